@@ -126,9 +126,9 @@ impl BlobStore {
         (Location::from(place.as_str()), self.directory.join(place))
     }
 
-    /// Stores bytes; durable when this returns. The blob stays at least until `counted_on_until`, and then until a
+    /// Stores bytes; durable when this returns. The blob stays at least until `retained_until`, and then until a
     /// sweep finds no record that names it. If a later record will name the blob, hold it with [`BlobStore::hold`].
-    pub async fn put(&self, bytes: Bytes, counted_on_until: Option<SystemTime>) -> Result<Digest, BlobError> {
+    pub async fn put(&self, bytes: Bytes, retained_until: Option<SystemTime>) -> Result<Digest, BlobError> {
         let digest = Digest::of(&bytes);
         if !self.has_room(bytes.len() as u64, bytes.len() as u64) {
             return Err(BlobError::Full { what: format!("blob {digest}") });
@@ -136,7 +136,7 @@ impl BlobStore {
         let (location, path) = self.next_incoming();
         let put = self.store.put(&location, bytes.into()).await;
         put.map_err(BlobError::failed("write", format!("blob {digest}")))?;
-        self.settle(path, digest, counted_on_until).await?;
+        self.settle(path, digest, retained_until).await?;
         Ok(digest)
     }
 
@@ -189,12 +189,12 @@ impl BlobStore {
     }
 
     /// Stores streamed content of at most `limit_bytes`; durable when this returns. Returns its digest and its length.
-    /// It stores nothing if the stream does not reach its end. The blob stays at least until `counted_on_until`.
+    /// It stores nothing if the stream does not reach its end. The blob stays at least until `retained_until`.
     pub async fn put_stream<E>(
         &self,
         pieces: impl Stream<Item = Result<Bytes, E>> + Unpin,
         limit_bytes: u64,
-        counted_on_until: SystemTime,
+        retained_until: SystemTime,
     ) -> Result<(Digest, u64), BlobError>
     where
         E: std::error::Error + Send + Sync + 'static,
@@ -202,7 +202,7 @@ impl BlobStore {
         let mut incoming = Incoming::create(self.next_incoming().1).await?;
         incoming.append(pieces, limit_bytes, |more, all| self.has_room(more, all)).await?;
         let digest = incoming.digest();
-        self.settle(incoming.path.clone(), digest, Some(counted_on_until)).await?;
+        self.settle(incoming.path.clone(), digest, Some(retained_until)).await?;
         Ok((digest, incoming.length_bytes))
     }
 
@@ -218,7 +218,7 @@ impl BlobStore {
         key: UploadKey,
         (offset, size_bytes): (u64, u64),
         mut pieces: impl Stream<Item = Result<Bytes, E>> + Unpin,
-        counted_on_until: SystemTime,
+        retained_until: SystemTime,
     ) -> Result<Received, BlobError> {
         let mut upload = Continued { waiting: &self.waiting, key, incoming: self.waiting.take(&key) };
         if offset == 0 {
@@ -246,7 +246,7 @@ impl BlobStore {
             }
             // A broken part of another length may have left bytes behind the end.
             whole.file.set_len(size_bytes).map_err(BlobError::failed("write", "incoming content"))?;
-            self.settle(whole.path.clone(), digest, Some(counted_on_until)).await?;
+            self.settle(whole.path.clone(), digest, Some(retained_until)).await?;
             return Ok(Received::Whole);
         }
         Ok(Received::Bytes(received_bytes))
@@ -255,7 +255,7 @@ impl BlobStore {
     /// Stores a file that the caller has hashed and that nobody writes any more; durable when this returns. The blob is
     /// another name of the file where the file system allows that, and a checked copy otherwise.
     pub async fn link_file(&self, path: &Path, digest: &Digest, size_bytes: u64) -> Result<(), BlobError> {
-        if self.is_checked(digest).await && self.count_on(digest, SystemTime::now()).await?.is_some() {
+        if self.is_checked(digest).await && self.retain_until(digest, SystemTime::now()).await?.is_some() {
             self.note_reuse(*digest);
             return Ok(());
         }
@@ -331,30 +331,33 @@ impl BlobStore {
 
     /// Promises to keep a blob until a time. Returns its length, or `None` if the blob is absent. A concurrent sweep
     /// either removes the blob before this call, or keeps it.
-    pub async fn count_on(&self, digest: &Digest, until: SystemTime) -> Result<Option<u64>, BlobError> {
+    pub async fn retain_until(&self, digest: &Digest, until: SystemTime) -> Result<Option<u64>, BlobError> {
         let (path, watch, digest) = (self.path_of(digest), self.watch.clone(), *digest);
-        let counted = tokio::task::spawn_blocking(move || watch.count_on(&path, &digest, until)).await;
+        let retained = tokio::task::spawn_blocking(move || watch.retain_until(&path, &digest, until)).await;
         let what = format!("blob {digest}");
-        counted.map_err(BlobError::failed("look for", &what))?.map_err(BlobError::failed("look for", what))
+        retained.map_err(BlobError::failed("look for", &what))?.map_err(BlobError::failed("look for", what))
     }
 
-    /// Like [`BlobStore::count_on`] for many blobs, in 1 change of threads. Returns those that are absent.
-    pub async fn count_on_all(
+    /// Like [`BlobStore::retain_until`] for many blobs, in 1 change of threads. Returns those that are absent.
+    pub async fn retain_all_until(
         self: Arc<Self>,
         digests: Vec<Digest>,
         until: SystemTime,
     ) -> Result<Vec<Digest>, BlobError> {
-        let count = move || {
+        let retain = move || {
             let mut absent = Vec::new();
             for digest in digests {
                 absent.extend(
-                    self.watch.count_on(&self.path_of(&digest), &digest, until)?.is_none().then_some(digest),
+                    self.watch
+                        .retain_until(&self.path_of(&digest), &digest, until)?
+                        .is_none()
+                        .then_some(digest),
                 );
             }
             std::io::Result::Ok(absent)
         };
-        let counted = tokio::task::spawn_blocking(count).await;
-        counted
+        let retained = tokio::task::spawn_blocking(retain).await;
+        retained
             .map_err(BlobError::failed("look for", "blobs"))?
             .map_err(BlobError::failed("look for", "blobs"))
     }
@@ -364,12 +367,12 @@ impl BlobStore {
         &self,
         incoming: PathBuf,
         digest: Digest,
-        counted_on_until: Option<SystemTime>,
+        retained_until: Option<SystemTime>,
     ) -> Result<(), BlobError> {
         let (path, directory, watch) = (self.path_of(&digest), self.directory.clone(), self.watch.clone());
         let settle = move || -> std::io::Result<()> {
             let file = File::open(&incoming)?;
-            if let Some(until) = counted_on_until {
+            if let Some(until) = retained_until {
                 file.set_modified(until)?;
             }
             file.sync_all()?;
@@ -377,7 +380,7 @@ impl BlobStore {
             if !folder.is_dir() {
                 std::fs::create_dir_all(folder)?;
             }
-            watch.put_in_place(&incoming, &path, &digest, counted_on_until)?;
+            watch.put_in_place(&incoming, &path, &digest, retained_until)?;
             // A rename between 2 names of one file leaves both.
             drop(std::fs::remove_file(&incoming));
             File::open(folder)?.sync_all()?;

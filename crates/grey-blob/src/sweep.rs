@@ -73,7 +73,7 @@ impl Watch {
         incoming: &Path,
         path: &Path,
         digest: &Digest,
-        counted_on_until: Option<SystemTime>,
+        retained_until: Option<SystemTime>,
     ) -> std::io::Result<()> {
         let _place = self.place(digest);
         let before = std::fs::metadata(path).and_then(|facts| facts.modified()).ok();
@@ -81,7 +81,7 @@ impl Watch {
             self.reuse().note(*digest);
         }
         let before = before.filter(|until| *until > SystemTime::now());
-        if let Some(until) = before.filter(|until| Some(*until) > counted_on_until) {
+        if let Some(until) = before.filter(|until| Some(*until) > retained_until) {
             File::open(incoming)?.set_modified(until)?;
         }
         self.checked.note(*digest, &std::fs::metadata(incoming)?);
@@ -90,7 +90,7 @@ impl Watch {
         Ok(())
     }
 
-    pub(crate) fn count_on(
+    pub(crate) fn retain_until(
         &self,
         path: &Path,
         digest: &Digest,
@@ -134,7 +134,7 @@ pub struct Hold {
 
 impl Hold {
     /// Holds a blob that is there, or that comes later. A sweep may still remove it until the next
-    /// [`BlobStore::count_on`] returns.
+    /// [`BlobStore::retain_until`] returns.
     pub fn add(&mut self, digest: Digest) {
         let mut held = self.store.watch.held();
         *held.now.entry(digest).or_insert(0) += 1;
@@ -360,9 +360,9 @@ impl Sweep {
             let since = held.since.as_ref();
             since.is_none_or(|since| since.len() > MAX_REMEMBERED || since.contains(digest))
         };
-        let counted_on =
+        let retained =
             facts.modified().map_err(failed("look for"))? > self.cutoff.unwrap_or_else(SystemTime::now);
-        if held || counted_on {
+        if held || retained {
             self.swept.blobs += 1;
             self.swept.bytes += facts.len();
             return Ok(());

@@ -151,7 +151,7 @@ pub(crate) fn allowed_methods(path: &str) -> String {
 pub(crate) fn principal(
     entrance: &Entrance,
     headers: &HeaderMap,
-    directory: &MembershipView,
+    membership: &MembershipView,
     wall_ms: u64,
 ) -> Result<Principal, Problem> {
     if matches!(entrance, Entrance::Socket) {
@@ -169,7 +169,7 @@ pub(crate) fn principal(
     {
         return Ok(Principal::Owner);
     }
-    let row = shown.parse::<ApiToken>().ok().and_then(|token| directory.tokens.get(&token.id()));
+    let row = shown.parse::<ApiToken>().ok().and_then(|token| membership.tokens.get(&token.id()));
     let row =
         row.ok_or_else(|| unauthorized(entrance, "the token is unknown, was revoked, or has expired"))?;
     // Only a sender who knows the secret reaches the row, so the message may name the expiry.
@@ -262,11 +262,11 @@ pub(crate) struct Submitter {
 /// Chooses the tenant of a submission. A tenant's principal submits for its own tenant only. Principals of
 /// the cluster may name any tenant, and submit for `default` if they name none.
 pub(crate) fn submitter_of(
-    directory: &MembershipView,
+    membership: &MembershipView,
     principal: &Principal,
     named: Option<&str>,
 ) -> Result<Submitter, Problem> {
-    match submitter_and_suspension(directory, principal, named)? {
+    match submitter_and_suspension(membership, principal, named)? {
         (submitter, false) => Ok(submitter),
         (submitter, true) => Err(suspended(&submitter.tenant)),
     }
@@ -281,7 +281,7 @@ pub(crate) fn suspended(tenant: &str) -> Problem {
 
 /// Like [`submitter_of`], but says whether the tenant is suspended instead of refusing it.
 pub(crate) fn submitter_and_suspension(
-    directory: &MembershipView,
+    membership: &MembershipView,
     principal: &Principal,
     named: Option<&str>,
 ) -> Result<(Submitter, bool), Problem> {
@@ -290,13 +290,13 @@ pub(crate) fn submitter_and_suspension(
         Scope::Only(tenant) => Some(tenant),
         Scope::Nothing => return Err(Problem::new(ErrorCode::Forbidden, "the token belongs to no tenant")),
     };
-    let of_number = |id: TenantId| directory.tenants.iter().find(|(_, entry)| entry.id == id);
+    let of_number = |id: TenantId| membership.tenants.iter().find(|(_, entry)| entry.id == id);
     let found = match (own, named) {
         (Some(own), None) => of_number(own),
         (Some(own), Some(named)) => of_number(own).filter(|(name, _)| name.as_str() == named),
-        (None, named) => directory.tenants.get_key_value(named.unwrap_or(DEFAULT_TENANT)),
+        (None, named) => membership.tenants.get_key_value(named.unwrap_or(DEFAULT_TENANT)),
     };
-    let (name, entry) = found.ok_or_else(|| unknown_tenant(directory, principal, named))?;
+    let (name, entry) = found.ok_or_else(|| unknown_tenant(membership, principal, named))?;
     let (tenant, id, defaults, scope) = (name.clone(), entry.id, entry.defaults, principal.scope());
     let least_isolation = entry.least_isolation;
     let name = principal.name().chars().take(limits::NAME_BYTES / 4).collect();
@@ -305,23 +305,23 @@ pub(crate) fn submitter_and_suspension(
 
 /// The tenants of a listing: all in the principal's scope, or only the named one.
 pub(crate) fn listed(
-    directory: &MembershipView,
+    membership: &MembershipView,
     principal: &Principal,
     named: Option<&str>,
 ) -> Result<Scope, Problem> {
     let Some(named) = named else { return Ok(principal.scope()) };
-    let found = directory.tenants.get(named).filter(|entry| principal.scope().has(entry.id));
-    found.map(|entry| Scope::Only(entry.id)).ok_or_else(|| unknown_tenant(directory, principal, Some(named)))
+    let found = membership.tenants.get(named).filter(|entry| principal.scope().has(entry.id));
+    found.map(|entry| Scope::Only(entry.id)).ok_or_else(|| unknown_tenant(membership, principal, Some(named)))
 }
 
 /// The same error for a tenant that does not exist and for one outside the principal's scope.
 pub(crate) fn unknown_tenant(
-    directory: &MembershipView,
+    membership: &MembershipView,
     principal: &Principal,
     named: Option<&str>,
 ) -> Problem {
     let shown: String = named.unwrap_or(DEFAULT_TENANT).chars().take(limits::NAME_BYTES).collect();
-    let seen = directory.tenants.iter().filter(|(_, entry)| principal.scope().has(entry.id));
+    let seen = membership.tenants.iter().filter(|(_, entry)| principal.scope().has(entry.id));
     let names: Vec<&str> = seen.map(|(name, _)| name.as_str()).take(20).collect();
     Problem::new(ErrorCode::UnknownTenant, format!("tenant `{shown}` is unknown"))
         .field("tenant")
@@ -343,7 +343,7 @@ mod tests {
         ApiToken::new([number; 32])
     }
 
-    fn directory() -> MembershipView {
+    fn membership() -> MembershipView {
         let defaults = TaskDefaults {
             resources: Resources::default(),
             timeout_ms: 1,
@@ -375,13 +375,13 @@ mod tests {
             row(6, "late", TokenRole::Operator, None, NOW_MS),
             row(7, "e", TokenRole::AuditReader, None, 2_000),
         ];
-        let mut directory = MembershipView::default();
-        directory.tenants.insert("default".to_owned(), tenant(TenantId(1), false));
-        directory.tenants.insert("own".to_owned(), tenant(OWN, false));
-        directory.tenants.insert("other".to_owned(), tenant(OTHER, false));
-        directory.tenants.insert("asleep".to_owned(), tenant(TenantId(4), true));
-        directory.tokens = rows.into_iter().map(|row| (row.id, row)).collect();
-        directory
+        let mut membership = MembershipView::default();
+        membership.tenants.insert("default".to_owned(), tenant(TenantId(1), false));
+        membership.tenants.insert("own".to_owned(), tenant(OWN, false));
+        membership.tenants.insert("other".to_owned(), tenant(OTHER, false));
+        membership.tenants.insert("asleep".to_owned(), tenant(TenantId(4), true));
+        membership.tokens = rows.into_iter().map(|row| (row.id, row)).collect();
+        membership
     }
 
     fn shown(token: &str) -> HeaderMap {
@@ -392,13 +392,13 @@ mod tests {
 
     /// The bearers of 5 tokens, nobody, the owner, and the bearer of the audit reader's token.
     fn everybody() -> Vec<Principal> {
-        let directory = directory();
+        let membership = membership();
         let bearer = |number| {
-            principal(&Entrance::Cluster, &shown(&token(number).reveal()), &directory, NOW_MS).unwrap()
+            principal(&Entrance::Cluster, &shown(&token(number).reveal()), &membership, NOW_MS).unwrap()
         };
         let mut all: Vec<Principal> = (1..=5).map(bearer).collect();
-        all.push(principal(&Entrance::Cluster, &HeaderMap::new(), &directory, NOW_MS).unwrap());
-        all.push(principal(&Entrance::Socket, &HeaderMap::new(), &directory, NOW_MS).unwrap());
+        all.push(principal(&Entrance::Cluster, &HeaderMap::new(), &membership, NOW_MS).unwrap());
+        all.push(principal(&Entrance::Socket, &HeaderMap::new(), &membership, NOW_MS).unwrap());
         all.push(bearer(7));
         all
     }
@@ -410,7 +410,7 @@ mod tests {
             let mut headers = HeaderMap::new();
             let value = format!("{value} {}", token(1).reveal());
             headers.insert(header::AUTHORIZATION, value.parse().unwrap());
-            let found = principal(&Entrance::Cluster, &headers, &directory(), NOW_MS);
+            let found = principal(&Entrance::Cluster, &headers, &membership(), NOW_MS);
             assert_eq!(found.is_ok(), is_known, "{value}");
         }
     }
@@ -618,15 +618,15 @@ mod tests {
         for (role, tenant) in [(Role::Viewer, None), (Role::Operator, Some(OWN))] {
             let wrong = Principal::Bearer { token: token(9).id(), name: String::new(), role, tenant };
             assert_eq!(wrong.scope(), Scope::Nothing);
-            assert!(submitter_of(&directory(), &wrong, None).is_err());
+            assert!(submitter_of(&membership(), &wrong, None).is_err());
         }
     }
 
     #[test]
     fn unknown_revoked_expired_or_malformed_token_is_unauthorized() {
-        let directory = directory();
+        let membership = membership();
         let refused =
-            |text: &str| principal(&Entrance::Cluster, &shown(text), &directory, NOW_MS).unwrap_err();
+            |text: &str| principal(&Entrance::Cluster, &shown(text), &membership, NOW_MS).unwrap_err();
         for (text, says) in [
             (token(9).reveal(), "revoked"),
             (token(6).reveal(), "expired"),
@@ -641,18 +641,18 @@ mod tests {
         assert_eq!(refused(&token(6).reveal()).detail, "the token expired at 1970-01-01T00:00:01.000Z");
         let mut basic = HeaderMap::new();
         basic.insert(header::AUTHORIZATION, "Basic abc".parse().unwrap());
-        assert_eq!(principal(&Entrance::Cluster, &basic, &directory, NOW_MS).unwrap_err().status, 401);
+        assert_eq!(principal(&Entrance::Cluster, &basic, &membership, NOW_MS).unwrap_err().status, 401);
         // The token of a local cluster's loopback interface is valid there only.
         let loopback = Entrance::Loopback { token: "local".to_owned() };
-        assert_eq!(principal(&loopback, &shown("local"), &directory, NOW_MS), Ok(Principal::Owner));
+        assert_eq!(principal(&loopback, &shown("local"), &membership, NOW_MS), Ok(Principal::Owner));
         assert_eq!(refused("local").status, 401);
-        let bearer = principal(&loopback, &shown(&token(1).reveal()), &directory, NOW_MS).unwrap();
+        let bearer = principal(&loopback, &shown(&token(1).reveal()), &membership, NOW_MS).unwrap();
         assert_eq!(bearer.scope(), Scope::Only(OWN));
     }
 
     #[test]
     fn request_uses_token_tenant_unless_operator_names_another() {
-        let (directory, all) = (directory(), everybody());
+        let (membership, all) = (membership(), everybody());
         let (submitter, operator) = (&all[1], &all[3]);
         for (principal, named, expected) in [
             (submitter, None, Ok("own")),
@@ -664,13 +664,13 @@ mod tests {
             (operator, Some("nobody"), Err(ErrorCode::UnknownTenant)),
             (operator, Some("asleep"), Err(ErrorCode::TenantSuspended)),
         ] {
-            let found = submitter_of(&directory, principal, named);
+            let found = submitter_of(&membership, principal, named);
             let found = found.as_ref().map(|found| found.tenant.as_str()).map_err(|problem| problem.code);
             assert_eq!(found, expected, "{named:?}");
         }
-        assert_eq!(submitter_of(&directory, submitter, None).unwrap().name, "s");
+        assert_eq!(submitter_of(&membership, submitter, None).unwrap().name, "s");
         // Another tenant's name and an unknown name get the same error.
-        let told = |named| submitter_of(&directory, submitter, Some(named)).unwrap_err();
+        let told = |named| submitter_of(&membership, submitter, Some(named)).unwrap_err();
         let (other, none) = (told("other"), told("nobody"));
         assert_eq!(other.detail.replace("other", "nobody"), none.detail);
         assert_eq!(other.hint, none.hint);
@@ -679,12 +679,12 @@ mod tests {
 
     #[test]
     fn listing_is_limited_to_tenants_of_principal() {
-        let (directory, all) = (directory(), everybody());
+        let (membership, all) = (membership(), everybody());
         let (viewer, auditor) = (&all[0], &all[4]);
-        assert_eq!(listed(&directory, viewer, None), Ok(Scope::Only(OWN)));
-        assert_eq!(listed(&directory, auditor, None), Ok(Scope::All));
-        assert_eq!(listed(&directory, auditor, Some("other")), Ok(Scope::Only(OTHER)));
-        assert_eq!(listed(&directory, viewer, Some("other")).unwrap_err().status, 404);
+        assert_eq!(listed(&membership, viewer, None), Ok(Scope::Only(OWN)));
+        assert_eq!(listed(&membership, auditor, None), Ok(Scope::All));
+        assert_eq!(listed(&membership, auditor, Some("other")), Ok(Scope::Only(OTHER)));
+        assert_eq!(listed(&membership, viewer, Some("other")).unwrap_err().status, 404);
     }
 
     #[test]

@@ -75,7 +75,7 @@ impl MembershipView {
                 || in_use(self.next_secrets_key.as_ref()) == in_use(state.next_secrets_key()))
     }
 
-    /// Reads the directory from a state.
+    /// Reads the view from a state.
     pub(crate) fn of(state: &State) -> MembershipView {
         let tenant = |(id, tenant): (&TenantId, &grey_core::Tenant)| {
             let entry = TenantEntry {
@@ -105,7 +105,7 @@ impl MembershipView {
         }
     }
 
-    /// A directory without tenants and tokens.
+    /// A view without tenants and tokens.
     pub(crate) fn of_nodes(rows: impl IntoIterator<Item = NodeRow>) -> MembershipView {
         let nodes: BTreeMap<Digest, NodeRow> = rows.into_iter().map(|row| (row.node, row)).collect();
         let by_tls_key = nodes.values().map(|row| (row.tls_key, row.node)).collect();

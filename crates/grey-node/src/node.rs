@@ -67,7 +67,7 @@ pub(crate) struct Node {
     /// Periodic backups, if they are configured.
     pub(crate) backups: Option<Arc<Backups>>,
     pub(crate) role: watch::Receiver<Role>,
-    pub(crate) directory: watch::Receiver<Arc<MembershipView>>,
+    pub(crate) membership: watch::Receiver<Arc<MembershipView>>,
     /// This server's number.
     pub(crate) server: u64,
     /// Whether this process is the whole cluster.
@@ -86,7 +86,7 @@ pub(crate) struct Node {
     /// The same executor, for programs inside of running tasks.
     pub(crate) programs: Option<Arc<ProcessExecutor>>,
     /// The logs of tasks that run on other machines, if there are any.
-    pub(crate) streams: Option<Arc<RemoteLogs>>,
+    pub(crate) remote_logs: Option<Arc<RemoteLogs>>,
     pub(crate) worker_versions: WorkerVersions,
     pub(crate) signing: Arc<Signing>,
     pub(crate) prover: Arc<Prover>,
@@ -106,8 +106,7 @@ pub(crate) struct Node {
     pub(crate) cache_index: std::sync::Mutex<Index>,
     pub(crate) activity: Arc<Activity>,
     pub(crate) uploads: ConcurrencyLimit,
-    /// Places for streams that stay open.
-    pub(crate) held: ConcurrencyLimit,
+    pub(crate) open_streams: ConcurrencyLimit,
     /// Places for reports on usage and fair shares.
     pub(crate) reports: ConcurrencyLimit,
     /// The place for a simulation.
@@ -196,7 +195,7 @@ pub(crate) struct NodeParts {
     pub(crate) retention: Arc<RetentionState>,
     pub(crate) items: Arc<ItemLists>,
     pub(crate) process: Option<Arc<ProcessExecutor>>,
-    pub(crate) streams: Option<Arc<RemoteLogs>>,
+    pub(crate) remote_logs: Option<Arc<RemoteLogs>>,
     pub(crate) worker_versions: WorkerVersions,
     pub(crate) signing: Arc<Signing>,
     pub(crate) issuing: Option<Arc<Issuing>>,
@@ -219,7 +218,7 @@ impl Node {
         let control = threads.control_client();
         let prover = Arc::new(Prover {
             control: control.clone(),
-            directory: threads.directory.clone(),
+            membership: threads.membership.clone(),
             signing: parts.signing.clone(),
             issuing: parts.issuing.clone(),
             tree: threads.tree.clone(),
@@ -239,7 +238,7 @@ impl Node {
             snapshots,
             backups: parts.backups,
             role: threads.role.clone(),
-            directory: threads.directory.clone(),
+            membership: threads.membership.clone(),
             server: parts.server,
             is_local: parts.is_local,
             records: threads.records.clone(),
@@ -252,7 +251,7 @@ impl Node {
             items: parts.items,
             process: parts.process.clone().map(|process| process as Arc<dyn Executor>),
             programs: parts.process,
-            streams: parts.streams,
+            remote_logs: parts.remote_logs,
             worker_versions: parts.worker_versions,
             signing: parts.signing,
             prover,
@@ -269,7 +268,7 @@ impl Node {
             new_gates: Arc::default(),
             activity: Arc::new(Activity::new()),
             uploads: ConcurrencyLimit::new(UPLOAD_LIMIT),
-            held: ConcurrencyLimit::new(OPEN_STREAM_LIMIT),
+            open_streams: ConcurrencyLimit::new(OPEN_STREAM_LIMIT),
             reports: ConcurrencyLimit::new(REPORT_LIMIT),
             simulations: ConcurrencyLimit::new(SIMULATION_LIMIT),
             configured_rate: parts.configured_rate,
@@ -298,7 +297,7 @@ impl Node {
     }
 
     pub(crate) fn tenant_name(&self, id: TenantId) -> String {
-        self.directory.borrow().tenant_name(id)
+        self.membership.borrow().tenant_name(id)
     }
 
     /// Whether this server answers requests that only the leader can answer. The only server of a local cluster always
@@ -310,7 +309,7 @@ impl Node {
     /// The numbers of the other servers that can lead, and have room on their disks.
     pub(crate) async fn ready_successors(&self) -> Vec<u64> {
         let Some(successors) = &self.successors else { return Vec::new() };
-        let mut others: Vec<ServerPlace> = self.directory().servers().collect();
+        let mut others: Vec<ServerPlace> = self.membership().servers().collect();
         others.retain(|place| place.number != self.server);
         successors.ready(&others).await
     }
@@ -324,12 +323,12 @@ impl Node {
 
     /// The name of a worker by its identity, while it belongs to the cluster.
     pub(crate) fn worker_name(&self, identity: &grey_proof::Digest) -> Option<String> {
-        let name = self.directory().node(identity).map(|row| row.name.clone());
+        let name = self.membership().node(identity).map(|row| row.name.clone());
         name.or_else(|| self.is_local.then(crate::config::host_name))
     }
 
     /// The current nodes, tenants and tokens.
-    pub(crate) fn directory(&self) -> Arc<MembershipView> {
-        self.directory.borrow().clone()
+    pub(crate) fn membership(&self) -> Arc<MembershipView> {
+        self.membership.borrow().clone()
     }
 }

@@ -76,7 +76,7 @@ pub(crate) fn start_collector(
             is_among_others,
         },
         among_others,
-        directory: threads.directory.clone(),
+        membership: threads.membership.clone(),
         worker: (!is_among_others).then(|| threads.worker.0.clone()),
         side: threads.side.clone(),
         gap: threads.gap.subscribe(),

@@ -42,17 +42,17 @@ fn is_there(store: &BlobStore, digest: &Digest) -> bool {
 async fn sweep_removes_only_blobs_without_reference_hold_or_promise() {
     let (_directory, store) = opened();
     let tomorrow = Some(SystemTime::now() + DAY);
-    let (mut named, mut unnamed, mut counted_on) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let (mut named, mut unnamed, mut retained) = (BTreeSet::new(), Vec::new(), Vec::new());
     for number in 0..300 {
         named.insert(put(&store, number, None).await);
         unnamed.push(put(&store, 1_000 + number, None).await);
-        counted_on.push(put(&store, 2_000 + number, tomorrow).await);
+        retained.push(put(&store, 2_000 + number, tomorrow).await);
     }
     let mut hold = store.hold();
     let held = hold.put(content(9_000)).await.unwrap();
     let mut sweep = store.begin_sweep();
     through(&mut sweep, &named);
-    assert!(named.iter().chain(&counted_on).chain([&held]).all(|digest| is_there(&store, digest)));
+    assert!(named.iter().chain(&retained).chain([&held]).all(|digest| is_there(&store, digest)));
     assert!(unnamed.iter().all(|digest| !is_there(&store, digest)));
     assert_eq!((sweep.swept.blobs, sweep.swept.removed), (601, 300));
     let bytes: u64 = (1_000..1_300).map(|number| content(number).len() as u64).sum();
@@ -84,14 +84,14 @@ async fn promise_keeps_blob_until_expiry_and_survives_repeated_put() {
     let (_directory, store) = opened();
     let digest = put(&store, 1, None).await;
     let length = content(1).len() as u64;
-    assert_eq!(store.count_on(&digest, SystemTime::now() + DAY).await.unwrap(), Some(length));
-    assert_eq!(store.count_on(&Digest::of(b"absent"), SystemTime::now() + DAY).await.unwrap(), None);
+    assert_eq!(store.retain_until(&digest, SystemTime::now() + DAY).await.unwrap(), Some(length));
+    assert_eq!(store.retain_until(&Digest::of(b"absent"), SystemTime::now() + DAY).await.unwrap(), None);
     // When: the same content is put as an output, without a promise.
     put(&store, 1, None).await;
     through(&mut store.begin_sweep(), &BTreeSet::new());
     assert!(is_there(&store, &digest), "the promise went with the file that was replaced");
     // A shorter promise does not replace a longer one.
-    store.count_on(&digest, SystemTime::now()).await.unwrap();
+    store.retain_until(&digest, SystemTime::now()).await.unwrap();
     put(&store, 1, Some(SystemTime::now() + Duration::from_secs(1))).await;
     let until = std::fs::metadata(store.path_of(&digest)).unwrap().modified().unwrap();
     assert!(until > SystemTime::now() + DAY / 2);
@@ -100,7 +100,7 @@ async fn promise_keeps_blob_until_expiry_and_survives_repeated_put() {
     file.set_modified(SystemTime::now() - DAY).unwrap();
     through(&mut store.begin_sweep(), &BTreeSet::new());
     assert!(!is_there(&store, &digest));
-    assert_eq!(store.count_on(&digest, SystemTime::now() + DAY).await.unwrap(), None);
+    assert_eq!(store.retain_until(&digest, SystemTime::now() + DAY).await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -139,7 +139,7 @@ async fn promised_blob_survives_concurrent_sweep() {
                 let number = asker * 1_000 + number;
                 let digest = put(&store, number, None).await;
                 // A sweep may have removed the blob already. A blob with a promise must exist.
-                let told = store.count_on(&digest, SystemTime::now() + DAY).await.unwrap();
+                let told = store.retain_until(&digest, SystemTime::now() + DAY).await.unwrap();
                 tokio::task::yield_now().await;
                 if told.is_some() {
                     promised.fetch_add(1, Ordering::Relaxed);

@@ -153,14 +153,14 @@ impl Blobs {
     }
 
     /// Promises to keep a blob that this server or its bucket has. Returns its length.
-    pub(crate) async fn count_on(
+    pub(crate) async fn retain_until(
         &self,
         digest: &Digest,
         until: SystemTime,
     ) -> Result<Option<u64>, BlobsError> {
         Ok(match self.bucket() {
-            Some(bucket) => bucket.count_on(*digest).await?,
-            None => self.local.count_on(digest, until).await?,
+            Some(bucket) => bucket.retain(*digest).await?,
+            None => self.local.retain_until(digest, until).await?,
         })
     }
 
@@ -215,7 +215,7 @@ impl Blobs {
         if self.others.as_ref().is_some_and(|others| others.own.is_none()) {
             // The blobs of a worker are a cache, and each has the time of its last use.
             let now = SystemTime::now();
-            return match self.local.count_on(digest, now).await? {
+            return match self.local.retain_until(digest, now).await? {
                 Some(_) => Ok(()),
                 None => self.fetch(digest, now).await,
             };

@@ -242,7 +242,7 @@ pub(crate) async fn begin(disk: &Arc<dyn Disk>, credentials: &NodeCredentials) -
 
 /// Follows the servers in the state, from `known` on, and pins the TLS keys of the nodes.
 fn follow_places(
-    mut directory: watch::Receiver<Arc<MembershipView>>,
+    mut membership: watch::Receiver<Arc<MembershipView>>,
     trust: Trust,
     known: Vec<ServerPlace>,
 ) -> watch::Receiver<Vec<ServerPlace>> {
@@ -250,13 +250,13 @@ fn follow_places(
     let (sender, places) = watch::channel(known);
     spawn_task("follow-places", async move {
         loop {
-            let known = directory.borrow_and_update().clone();
+            let known = membership.borrow_and_update().clone();
             let found: Vec<ServerPlace> = known.servers().collect();
             if !found.is_empty() {
                 trust.pin(known.trusted_nodes().map(|row| row.tls_key));
                 sender.send_replace(found);
             }
-            if directory.changed().await.is_err() {
+            if membership.changed().await.is_err() {
                 return;
             }
         }
@@ -266,15 +266,15 @@ fn follow_places(
 
 /// Follows the reasons to renew this server's certificate in the state.
 fn follow_renewal_calls(
-    mut directory: watch::Receiver<Arc<MembershipView>>,
+    mut membership: watch::Receiver<Arc<MembershipView>>,
     own: Digest,
 ) -> watch::Receiver<RenewalCall> {
     let (sender, call) = watch::channel(RenewalCall::default());
     spawn_task("follow-renewal-calls", async move {
         loop {
-            let found = directory.borrow_and_update().renewal_call(&own);
+            let found = membership.borrow_and_update().renewal_call(&own);
             sender.send_if_modified(|known| core::mem::replace(known, found) != found);
-            if directory.changed().await.is_err() {
+            if membership.changed().await.is_err() {
                 return;
             }
         }
@@ -315,7 +315,7 @@ async fn serve(
         _ => NodeError::io("listen on", config.listen)(error),
     })?;
     let listening = listener.local_addr().map_err(NodeError::io("listen on", config.listen))?;
-    let places = follow_places(threads.directory.clone(), trust.clone(), known.clone());
+    let places = follow_places(threads.membership.clone(), trust.clone(), known.clone());
     let own_hello = OwnHello { cluster, version: own_version(config.feature_level_limit) };
     let (doubt, own_key) = (RemovalCheck::default(), tls_key_of_seed(&joining.tls_seed));
     spawn_task(
@@ -324,7 +324,7 @@ async fn serve(
     );
     spawn_task(
         "membership",
-        look_for_itself(threads.directory.clone(), joining.key.verifying_key().id(), doubt.clone()),
+        look_for_itself(threads.membership.clone(), joining.key.verifying_key().id(), doubt.clone()),
     );
 
     spawn_task("log-leadership", log_leadership(threads.role.clone()));
@@ -336,11 +336,11 @@ async fn serve(
     let blobs = Arc::new(Blobs::among(local.clone(), servers, Some(own)).with_bucket(bucket));
     spawn_task("copy", copy(blobs.clone(), orders.copies));
     let issuing = Servers::new(dialler.clone(), places.clone());
-    let issuing = Arc::new(Issuing::open(&credentials, threads.directory.clone(), issuing)?);
+    let issuing = Arc::new(Issuing::open(&credentials, threads.membership.clone(), issuing)?);
     let admission = Arc::new(Admission::new(
         cluster,
         threads.control.clone(),
-        threads.directory.clone(),
+        threads.membership.clone(),
         threads.role.clone(),
         issuing.clone(),
         threads.refusals.clone(),
@@ -352,16 +352,16 @@ async fn serve(
     let others = Servers::new(dialler.clone(), places.clone());
     let key_file = config.secrets_key_file.clone();
     let keyring =
-        Keyring::new(config.data_dir.clone(), key_file, threads.directory.clone(), Some((others, own)));
+        Keyring::new(config.data_dir.clone(), key_file, threads.membership.clone(), Some((others, own)));
     let keyring = Arc::new(keyring);
     let control = threads.control_client();
     spawn_task("secrets", keyring.clone().follow(control.clone(), cluster, threads.role.clone()));
     let plane = Plane {
         cluster,
-        streams: streams.clone(),
+        remote_logs: streams.clone(),
         snapshots: snapshots.for_servers(),
         control: threads.control.clone(),
-        directory: threads.directory.clone(),
+        membership: threads.membership.clone(),
         role: threads.role.clone(),
         blobs: blobs.clone(),
         gatherer: Gatherer {
@@ -410,7 +410,7 @@ async fn serve(
         retention,
         items: Arc::default(),
         process: None,
-        streams: Some(streams),
+        remote_logs: Some(streams),
         worker_versions,
         signing,
         issuing: Some(issuing.clone()),
@@ -426,7 +426,7 @@ async fn serve(
         successors: Some(Successors::new(client_trust.clone())),
     };
     let node = Node::new(threads, parts);
-    spawn_task("address", check_address(threads.directory.clone(), itself, config.advertise.to_string()));
+    spawn_task("address", check_address(threads.membership.clone(), itself, config.advertise.to_string()));
     let _metrics = match config.metrics_listen {
         None => None,
         Some(address) => {
@@ -439,7 +439,7 @@ async fn serve(
     // The renewal task holds the node weakly: the server's threads end only after the last strong reference is dropped.
     let id = credentials.proof_key().verifying_key().id();
     let (credentials, vouched) = (Arc::new(Mutex::new(credentials)), Arc::downgrade(&node));
-    let told = (places.clone(), follow_renewal_calls(threads.directory.clone(), id));
+    let told = (places.clone(), follow_renewal_calls(threads.membership.clone(), id));
     spawn_task(
         "renew",
         renew(
@@ -473,11 +473,11 @@ async fn serve(
     let founding_ended = threads.is_first_start.then_some(founding_ended);
     // A wrong setting above must not interrupt the founding, which happens only once.
     let founding = Founding::read(&config.data_dir)?.map(|founding| {
-        let (engine_control, role, directory) =
-            (threads.control.clone(), threads.role.clone(), threads.directory.clone());
+        let (engine_control, role, membership) =
+            (threads.control.clone(), threads.role.clone(), threads.membership.clone());
         let version = own_version(config.feature_level_limit);
         spawn_task("found", async move {
-            if let Err(error) = enrol(engine_control, role, directory, cluster, founding, version).await {
+            if let Err(error) = enrol(engine_control, role, membership, cluster, founding, version).await {
                 tracing::error!(%error, "the cluster could not be founded");
             }
             drop(founding_ended);
@@ -549,15 +549,15 @@ async fn serve(
 /// Requests a removal check while the state does not list this server as admitted. The state may lag behind the
 /// server's admission, and a removed server receives no further entries.
 async fn look_for_itself(
-    mut directory: watch::Receiver<Arc<MembershipView>>,
+    mut membership: watch::Receiver<Arc<MembershipView>>,
     itself: Digest,
     doubt: RemovalCheck,
 ) {
-    let is_missing = |directory: &MembershipView| {
-        let row = directory.node(&itself);
-        directory.nodes().next().is_some() && row.is_none_or(|row| row.standing != NodeStanding::Admitted)
+    let is_missing = |membership: &MembershipView| {
+        let row = membership.node(&itself);
+        membership.nodes().next().is_some() && row.is_none_or(|row| row.standing != NodeStanding::Admitted)
     };
-    while directory.wait_for(|directory| is_missing(directory)).await.is_ok() {
+    while membership.wait_for(|membership| is_missing(membership)).await.is_ok() {
         doubt.raise();
         tokio::time::sleep(OWN_MEMBERSHIP_INTERVAL).await;
     }
@@ -565,12 +565,14 @@ async fn look_for_itself(
 
 /// Logs an error if the cluster knows this server at another address. Other nodes then cannot reach it.
 async fn check_address(
-    mut directory: watch::Receiver<Arc<MembershipView>>,
+    mut membership: watch::Receiver<Arc<MembershipView>>,
     itself: Digest,
     advertised: String,
 ) {
     // The wait fails only when the server ends.
-    let Ok(found) = directory.wait_for(|directory| directory.node(&itself).is_some()).await else { return };
+    let Ok(found) = membership.wait_for(|membership| membership.node(&itself).is_some()).await else {
+        return;
+    };
     let known = found.node(&itself).map_or("", |node| node.address.as_str());
     if known != advertised {
         let way = if found.servers().count() > 1 {
@@ -593,7 +595,7 @@ async fn check_address(
 async fn enrol(
     control: std::sync::mpsc::Sender<Message>,
     mut role: watch::Receiver<crate::messages::Role>,
-    mut directory: watch::Receiver<Arc<MembershipView>>,
+    mut membership: watch::Receiver<Arc<MembershipView>>,
     cluster: Digest,
     founding: EnrolFounder,
     version: NodeVersion,
@@ -605,7 +607,7 @@ async fn enrol(
     if role.wait_for(is_known).await.is_err() {
         return Ok(());
     }
-    if !role.borrow().leads || directory.borrow().nodes().next().is_some() {
+    if !role.borrow().leads || membership.borrow().nodes().next().is_some() {
         return Ok(());
     }
     let propose = async |command: Command| {
@@ -619,12 +621,12 @@ async fn enrol(
             }
         }
     };
-    if directory.borrow().tenants.is_empty() {
+    if membership.borrow().tenants.is_empty() {
         propose(bootstrap(cluster)).await?;
     }
     let node = founding.node.node;
     propose(Command::EnrolFounder(founding)).await?;
-    directory.wait_for(|directory| directory.nodes().next().is_some()).await.map_err(|_| gone())?;
+    membership.wait_for(|membership| membership.nodes().next().is_some()).await.map_err(|_| gone())?;
     propose(Command::SetNodeVersion(SetNodeVersion { node, version: version.clone() })).await?;
     raise(&control, OLDEST_FEATURE_LEVEL, version.understands).await?;
     tracing::info!(%cluster, "cluster founded");

@@ -70,7 +70,7 @@ pub(crate) struct Issuing {
     data_dir: PathBuf,
     root: Vec<u8>,
     own: u64,
-    directory: watch::Receiver<Arc<MembershipView>>,
+    membership: watch::Receiver<Arc<MembershipView>>,
     held: RwLock<Held>,
     /// Tells when this server issues with another key.
     changed: watch::Sender<()>,
@@ -95,7 +95,7 @@ impl Issuing {
     /// Opens the issuing keys in this server's directory.
     pub(crate) fn open(
         credentials: &NodeCredentials,
-        directory: watch::Receiver<Arc<MembershipView>>,
+        membership: watch::Receiver<Arc<MembershipView>>,
         servers: Servers,
     ) -> Result<Issuing, NodeError> {
         let key = credentials.authority()?.map(Key::new).transpose()?;
@@ -112,7 +112,7 @@ impl Issuing {
             data_dir: credentials.directory().to_path_buf(),
             root: credentials.tls.root().unwrap_or_default().to_vec(),
             own: credentials.number(),
-            directory,
+            membership,
             held: RwLock::new(Held { key, next, asked: None }),
             changed: watch::channel(()).0,
             files: std::sync::Mutex::default(),
@@ -146,7 +146,7 @@ impl Issuing {
     }
 
     fn row(&self) -> AuthorityRow {
-        self.directory.borrow().authority.clone().unwrap_or_default()
+        self.membership.borrow().authority.clone().unwrap_or_default()
     }
 
     /// The digest of the current key, if the applied state names one.
@@ -246,14 +246,14 @@ impl Issuing {
 
     /// The other servers that may have the key. Servers that are leaving may not.
     fn others(&self) -> Vec<ServerPlace> {
-        let directory = self.directory.borrow().clone();
-        let servers = directory.servers().filter(|place| place.number != self.own);
-        servers.filter(|place| directory.may_have_authority(place.number)).collect()
+        let membership = self.membership.borrow().clone();
+        let servers = membership.servers().filter(|place| place.number != self.own);
+        servers.filter(|place| membership.may_have_authority(place.number)).collect()
     }
 
     /// Whether this server may create the next key. A leaving server may not, because it would have that key.
     pub(crate) fn may_make(&self) -> bool {
-        self.directory.borrow().may_have_authority(self.own)
+        self.membership.borrow().may_have_authority(self.own)
     }
 
     /// Sends the next key to the other servers. Returns the servers that have stored it durably, this one included.
@@ -353,10 +353,10 @@ impl Issuing {
 
     /// Keeps the current key on this server, and logs a warning when a new one is due, until the server ends.
     pub(crate) async fn follow(self: Arc<Self>, mut role: watch::Receiver<Role>) {
-        let mut directory = self.directory.clone();
+        let mut membership = self.membership.clone();
         let mut warned: Option<Instant> = None;
         loop {
-            directory.mark_unchanged();
+            membership.mark_unchanged();
             if !role.borrow_and_update().leads {
                 self.ask_no_more();
             }
@@ -376,7 +376,7 @@ impl Issuing {
             }
             let wait = if is_complete { KEY_CHECK_INTERVAL } else { KEY_FETCH_INTERVAL };
             let changed = tokio::select! {
-                changed = directory.changed() => changed,
+                changed = membership.changed() => changed,
                 changed = role.changed() => changed,
                 () = tokio::time::sleep(wait) => Ok(()),
             };
@@ -521,7 +521,7 @@ mod tests {
         let (issuing, _) = founded(directory.path());
         let (leads, role) = watch::channel(Role { leads: true, leader: 1 });
         let (_told, directory) = watch::channel(Arc::default());
-        let issuing = Arc::new(Issuing { directory, ..issuing });
+        let issuing = Arc::new(Issuing { membership: directory, ..issuing });
         let following = tokio::spawn(issuing.clone().follow(role));
         let first = issuing.ask([7; 32]).unwrap().key;
         assert_eq!(issuing.ask([8; 32]).unwrap().key, first);

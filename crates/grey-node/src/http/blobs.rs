@@ -200,7 +200,7 @@ pub(crate) async fn missing(
             .blobs
             .local
             .clone()
-            .count_on_all(doubtful, until)
+            .retain_all_until(doubtful, until)
             .await
             .map_err(|error| blob_refused(&error))?;
         // An operator may name any digest, and most of these are new to the other servers, too.

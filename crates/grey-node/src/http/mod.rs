@@ -175,7 +175,7 @@ fn with_remote_execution(api: Router, state: Arc<MiddlewareState>) -> Router {
         let principal = crate::auth::principal(
             &state.entrance,
             headers,
-            &state.node.directory(),
+            &state.node.membership(),
             crate::clock::wall_ms(),
         );
         principal.is_ok_and(|principal| principal != crate::auth::Principal::Nobody)

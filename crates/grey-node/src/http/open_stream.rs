@@ -20,26 +20,26 @@ const MAX_TOKEN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// An open stream of a principal.
 pub(super) struct Session {
     principal: Principal,
-    directory: watch::Receiver<Arc<MembershipView>>,
+    membership: watch::Receiver<Arc<MembershipView>>,
     _place: Option<Permit>,
 }
 
 impl Session {
     /// Opens a session, within the limit of open streams.
     pub(super) async fn open(node: &Node, principal: Principal) -> Result<Session, Problem> {
-        let place = node.held.take(principal.scope()).await?;
-        Ok(Session { principal, directory: node.directory.clone(), _place: Some(place) })
+        let place = node.open_streams.take(principal.scope()).await?;
+        Ok(Session { principal, membership: node.membership.clone(), _place: Some(place) })
     }
 
     /// The session of a request that waits for the end of a task. It takes no place of a stream.
     pub(super) fn of_wait(node: &Node, principal: Principal) -> Session {
-        Session { principal, directory: node.directory.clone(), _place: None }
+        Session { principal, membership: node.membership.clone(), _place: None }
     }
 
     /// The remaining validity of the token, or the reason why it is invalid. `None` for a principal without a token.
     fn left(&mut self) -> Result<Option<Duration>, Problem> {
         let Principal::Bearer { token, .. } = &self.principal else { return Ok(None) };
-        let row = self.directory.borrow_and_update().tokens.get(token).map(|row| row.expires_wall_ms);
+        let row = self.membership.borrow_and_update().tokens.get(token).map(|row| row.expires_wall_ms);
         let left_ms = row.map(|expires_wall_ms| expires_wall_ms.saturating_sub(wall_ms()));
         match left_ms {
             Some(left_ms) if left_ms > 0 => Ok(Some(Duration::from_millis(left_ms))),
@@ -50,7 +50,7 @@ impl Session {
 
     /// Fails if the token has expired or was revoked, or if the node is stopping: an open stream would keep its process.
     pub(super) fn check(&mut self) -> Result<(), Problem> {
-        self.directory.has_changed().map_err(|_| gone())?;
+        self.membership.has_changed().map_err(|_| gone())?;
         self.left().map(drop)
     }
 
@@ -67,7 +67,7 @@ impl Session {
                 Ok(left) => left.unwrap_or(MAX_TOKEN_CHECK_INTERVAL).min(MAX_TOKEN_CHECK_INTERVAL),
                 Err(problem) => return problem,
             };
-            if let Ok(Err(_)) = tokio::time::timeout(left, self.directory.changed()).await {
+            if let Ok(Err(_)) = tokio::time::timeout(left, self.membership.changed()).await {
                 return gone();
             }
         }
@@ -87,7 +87,7 @@ mod tests {
 
     const TOKEN: Digest = Digest([7; 32]);
 
-    fn directory(expires_wall_ms: Option<u64>) -> Arc<MembershipView> {
+    fn membership(expires_wall_ms: Option<u64>) -> Arc<MembershipView> {
         let row = |expires_wall_ms| TokenRow {
             id: TOKEN,
             name: "r".to_owned(),
@@ -98,13 +98,13 @@ mod tests {
             created_by: String::new(),
         };
         let tokens = expires_wall_ms.into_iter().map(|at| (TOKEN, row(at))).collect();
-        let mut directory = MembershipView::default();
-        directory.tokens = tokens;
-        Arc::new(directory)
+        let mut membership = MembershipView::default();
+        membership.tokens = tokens;
+        Arc::new(membership)
     }
 
-    fn session(directory: &watch::Receiver<Arc<MembershipView>>, principal: &Principal) -> Session {
-        Session { principal: principal.clone(), directory: directory.clone(), _place: None }
+    fn session(membership: &watch::Receiver<Arc<MembershipView>>, principal: &Principal) -> Session {
+        Session { principal: principal.clone(), membership: membership.clone(), _place: None }
     }
 
     #[tokio::test]
@@ -116,26 +116,26 @@ mod tests {
             tenant: Some(TenantId(2)),
         };
         let later = wall_ms() + 3_600_000;
-        let (directories, seen) = watch::channel(directory(Some(later)));
+        let (views, seen) = watch::channel(membership(Some(later)));
         let mut going_on = session(&seen, &bearer);
         assert!(going_on.check().is_ok());
         let revoked = tokio::spawn(session(&seen, &bearer).over());
         let mut owner = Box::pin(session(&seen, &Principal::Owner).over());
         // A change that keeps the token valid does not end the session.
-        directories.send_replace(directory(Some(later + 1)));
+        views.send_replace(membership(Some(later + 1)));
         tokio::task::yield_now().await;
         assert!(!revoked.is_finished());
-        directories.send_replace(directory(None));
+        views.send_replace(membership(None));
         let problem = revoked.await.unwrap();
         assert_eq!((problem.status, problem.detail.as_str()), (401, "the token was revoked"));
         assert_eq!(going_on.check().unwrap_err().status, 401);
-        directories.send_replace(directory(Some(wall_ms() + 100)));
+        views.send_replace(membership(Some(wall_ms() + 100)));
         assert_eq!(session(&seen, &bearer).over().await.detail, "the token has expired");
         assert!(futures_util::FutureExt::now_or_never(&mut owner).is_none());
         // A stopping node ends all streams.
         let mut open = session(&seen, &Principal::Owner);
         assert!(open.check().is_ok());
-        drop(directories);
+        drop(views);
         assert_eq!(owner.await.status, 503);
         assert_eq!(open.check().unwrap_err().status, 503);
     }

@@ -21,7 +21,7 @@ use crate::random::random;
 /// The creator of a token that the root key has requested, in the token's row and in the audit log.
 pub(super) const ROOT_KEY_ACTOR: &str = "root key";
 
-pub(super) fn status(directory: &MembershipView, row: &TokenRow, wall_ms: u64) -> TokenStatus {
+pub(super) fn status(membership: &MembershipView, row: &TokenRow, wall_ms: u64) -> TokenStatus {
     // A client of an earlier version cannot read a list in which one token has a role that it does not know.
     let (role, exact_role) = match role_of(row.role) {
         Role::AuditReader => (Role::Auditor, Some(Role::AuditReader.name().to_owned())),
@@ -32,7 +32,7 @@ pub(super) fn status(directory: &MembershipView, row: &TokenRow, wall_ms: u64) -
         name: row.name.clone(),
         role,
         exact_role,
-        tenant: row.tenant.map(|tenant| directory.tenant_name(tenant)),
+        tenant: row.tenant.map(|tenant| membership.tenant_name(tenant)),
         created_at_ms: row.created_wall_ms,
         expires_at_ms: row.expires_wall_ms,
         created_by: row.created_by.clone(),
@@ -67,7 +67,7 @@ pub(super) fn secret() -> Result<[u8; 32], Problem> {
 
 /// The tenant of a new token, or the reason why the principal may not create it.
 fn tenant_of(
-    directory: &MembershipView,
+    membership: &MembershipView,
     principal: &Principal,
     role: Role,
     named: Option<&str>,
@@ -75,8 +75,8 @@ fn tenant_of(
     let field = |code, detail: String| Err(Problem::new(code, detail).field("tenant"));
     match (principal.scope(), role.is_of_a_tenant(), named) {
         (Scope::All, true, Some(named)) => {
-            let entry = directory.tenants.get(named);
-            Ok(Some(entry.ok_or_else(|| unknown_tenant(directory, principal, Some(named)))?.id))
+            let entry = membership.tenants.get(named);
+            Ok(Some(entry.ok_or_else(|| unknown_tenant(membership, principal, Some(named)))?.id))
         }
         (Scope::All, true, None) => field(
             ErrorCode::InvalidRequest,
@@ -88,11 +88,11 @@ fn tenant_of(
             format!("a token of the role {role} belongs to no tenant; leave out `tenant`"),
         ),
         (Scope::Only(own), true, named) => {
-            let entry = named.map(|named| directory.tenants.get(named).map(|entry| entry.id));
+            let entry = named.map(|named| membership.tenants.get(named).map(|entry| entry.id));
             match entry {
                 None => Ok(Some(own)),
                 Some(Some(id)) if id == own => Ok(Some(own)),
-                Some(_) => Err(unknown_tenant(directory, principal, named)),
+                Some(_) => Err(unknown_tenant(membership, principal, named)),
             }
         }
         (Scope::Only(_), false, _) | (Scope::Nothing, ..) => {
@@ -118,11 +118,11 @@ pub(crate) async fn list(
     State(node): State<Arc<Node>>,
     Extension(principal): Extension<Principal>,
 ) -> Result<Response, Refusal> {
-    let (directory, wall_ms) = (node.directory(), wall_ms());
+    let (membership, wall_ms) = (node.membership(), wall_ms());
     let mut rows = rows(&node).await?;
     rows.retain(|row| is_its(&principal, row));
     rows.sort_by_key(|row| (row.created_wall_ms, row.id));
-    json(&TokenList { tokens: rows.iter().map(|row| status(&directory, row, wall_ms)).collect() })
+    json(&TokenList { tokens: rows.iter().map(|row| status(&membership, row, wall_ms)).collect() })
 }
 
 /// `POST /v1/tokens`.
@@ -132,8 +132,8 @@ pub(crate) async fn create(
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let request: TokenRequest = parse(&whole(body)?, "the token")?;
-    let (directory, wall_ms) = (node.directory(), wall_ms());
-    let tenant = tenant_of(&directory, &principal, request.role, request.tenant.as_deref())?;
+    let (membership, wall_ms) = (node.membership(), wall_ms());
+    let tenant = tenant_of(&membership, &principal, request.role, request.tenant.as_deref())?;
     must_have_own_name(&request.name, tenant.is_some())?;
     must_last(request.valid_ms, limits::TOKEN_MS)?;
     let token = ApiToken::new(secret()?);
@@ -149,7 +149,7 @@ pub(crate) async fn create(
     let created = node.control.propose(Command::CreateToken(CreateToken { token: row.clone() })).await;
     let remedy = "revoke the token if `grey token list` shows it, and create another one";
     created.map_err(|problem| not_created(problem, remedy))?;
-    json(&TokenCreated { token: token.reveal(), status: status(&directory, &row, wall_ms) })
+    json(&TokenCreated { token: token.reveal(), status: status(&membership, &row, wall_ms) })
 }
 
 /// Refuses names that stand for others in the audit log and in jobs.
@@ -181,7 +181,7 @@ pub(crate) async fn revoke(
     rows.retain(|row| is_its(&principal, row));
     let row = one_of(&rows, &id, ("token", "token list"), |row| row.id)?;
     node.control.propose(Command::RevokeToken(RevokeToken { id: row.id })).await?;
-    json(&status(&node.directory(), row, wall_ms()))
+    json(&status(&node.membership(), row, wall_ms()))
 }
 
 /// The only item whose digest begins with `text`, which must have 8 digits or more. Errors name the item as `what`, and
@@ -218,7 +218,7 @@ mod tests {
     use crate::membership::TenantEntry;
     use grey_core::TaskDefaults;
 
-    fn directory() -> MembershipView {
+    fn membership() -> MembershipView {
         let defaults = TaskDefaults {
             resources: grey_core::Resources::default(),
             timeout_ms: 1,
@@ -232,15 +232,15 @@ mod tests {
             weight_milli: 1,
             suspended: false,
         };
-        let mut directory = MembershipView::default();
-        directory.tenants.insert("own".to_owned(), entry(2));
-        directory.tenants.insert("other".to_owned(), entry(3));
-        directory
+        let mut membership = MembershipView::default();
+        membership.tenants.insert("own".to_owned(), entry(2));
+        membership.tenants.insert("other".to_owned(), entry(3));
+        membership
     }
 
     #[test]
     fn tenant_admin_creates_tokens_of_own_tenant_only() {
-        let directory = directory();
+        let membership = membership();
         let admin = Principal::Bearer {
             token: Digest([9; 32]),
             name: "t".to_owned(),
@@ -267,7 +267,7 @@ mod tests {
             (&operator, Role::Auditor, Some("own"), Err(400)),
             (&Principal::Owner, Role::Operator, None, Ok(None)),
         ] {
-            let found = tenant_of(&directory, principal, role, named).map_err(|problem| problem.status);
+            let found = tenant_of(&membership, principal, role, named).map_err(|problem| problem.status);
             assert_eq!(found, expected, "{principal:?} {role} {named:?}");
         }
     }
@@ -307,7 +307,7 @@ mod tests {
                 created_wall_ms: 0,
                 created_by: String::new(),
             };
-            let status = status(&directory(), &row, 0);
+            let status = status(&membership(), &row, 0);
             assert_eq!(status.role_name(), role.name());
             // The roles of revision 4d711f0.
             let known = [Role::Viewer, Role::Submitter, Role::TenantAdmin, Role::Operator, Role::Auditor];

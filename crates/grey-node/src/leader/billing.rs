@@ -20,7 +20,7 @@ pub(crate) async fn keep_books(node: Weak<Node>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
-        if !node.leads() || node.directory().feature_level < BILLING_LEVEL {
+        if !node.leads() || node.membership().feature_level < BILLING_LEVEL {
             continue;
         }
         // After a failure, the next turn or the next leader tries again.

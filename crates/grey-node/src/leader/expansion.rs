@@ -117,7 +117,7 @@ impl List<'_> {
         let (blobs, until) = (&self.node.blobs, self.node.retention.promised_until());
         let store = |bytes: Bytes| async move {
             let digest = Digest::of(&bytes);
-            if blobs.local.count_on(&digest, blobs.kept_here(until)).await.map_err(failed)?.is_none() {
+            if blobs.local.retain_until(&digest, blobs.kept_here(until)).await.map_err(failed)?.is_none() {
                 blobs.local.put(bytes, Some(blobs.kept_here(until))).await.map_err(failed)?;
             }
             blobs.spread(&digest, Sender::Server).await.map(drop).map_err(failed)

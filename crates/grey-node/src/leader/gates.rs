@@ -162,7 +162,7 @@ impl Gates {
             }
         }
         // The collector must not remove the content of a hit before history has its record.
-        let _naming = node.retention.name_earlier().await;
+        let _pause = node.retention.pause_collector().await;
         let findings = on_thread(node, move |node| {
             // Followers and idle leaders keep up, too.
             drop(current_index(node));

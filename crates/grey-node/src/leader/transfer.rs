@@ -74,7 +74,7 @@ pub(crate) async fn transfer_to_ready(node: &Node) -> Option<u64> {
 
 /// Transfers leadership before the server ends, so that clients do not wait for an election.
 pub(crate) async fn hand_over(node: &Node) {
-    if !node.leads() || node.directory().servers().all(|place| place.number == node.server) {
+    if !node.leads() || node.membership().servers().all(|place| place.number == node.server) {
         return;
     }
     let handed = async {

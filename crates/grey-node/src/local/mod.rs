@@ -230,7 +230,7 @@ async fn serve(
     let (cluster, node) = (identity.cluster(), identity.signer.node);
     let teller = SpanSource { cluster, node, name: None, role: "local" };
     let traces = Traces::start(options.traces.as_ref(), &teller, threads.meters.clone())?;
-    let keyring = Keyring::new(options.data_dir.clone(), None, threads.directory.clone(), None);
+    let keyring = Keyring::new(options.data_dir.clone(), None, threads.membership.clone(), None);
     let keyring = Arc::new(keyring);
     let control = threads.control_client();
     spawn_task("secrets", keyring.clone().follow(control.clone(), cluster, threads.role.clone()));
@@ -251,7 +251,7 @@ async fn serve(
         retention,
         items,
         process: Some(process),
-        streams: None,
+        remote_logs: None,
         worker_versions: WorkerVersions::default(),
         signing: Arc::new(identity.into_signing()),
         issuing: None,

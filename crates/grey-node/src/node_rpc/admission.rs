@@ -37,7 +37,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Admission {
     cluster: Digest,
     control: Sender<Message>,
-    directory: watch::Receiver<Arc<MembershipView>>,
+    membership: watch::Receiver<Arc<MembershipView>>,
     role: watch::Receiver<Role>,
     issuing: Arc<Issuing>,
     refusals: Arc<RefusalTally>,
@@ -66,13 +66,13 @@ impl Admission {
     pub(crate) fn new(
         cluster: Digest,
         control: Sender<Message>,
-        directory: watch::Receiver<Arc<MembershipView>>,
+        membership: watch::Receiver<Arc<MembershipView>>,
         role: watch::Receiver<Role>,
         issuing: Arc<Issuing>,
         refusals: Arc<RefusalTally>,
         class: RootClass,
     ) -> Admission {
-        Admission { cluster, control, directory, role, issuing, refusals, class, naming: Mutex::new(()) }
+        Admission { cluster, control, membership, role, issuing, refusals, class, naming: Mutex::new(()) }
     }
 
     /// Handles the handshake of a node that joins.
@@ -119,8 +119,8 @@ impl Admission {
 
     /// Refusals of the cluster's nodes have their own code, so that they share no record with those of strangers.
     fn record_refusal(&self, connection: &Connection, renews: bool, reject: &Reject) {
-        let directory = self.directory.borrow().clone();
-        match connection.tls_key.and_then(|key| directory.node_of_key(&key)).filter(|_| renews) {
+        let membership = self.membership.borrow().clone();
+        match connection.tls_key.and_then(|key| membership.node_of_key(&key)).filter(|_| renews) {
             Some(row) => {
                 let action = format!("renew a certificate: {}", reject.detail);
                 let requester = requester(connection, audit_text(&row.name));
@@ -250,12 +250,12 @@ impl Admission {
             let spare = SetSpare { node: key.id(), spare: true, replaces: None };
             self.propose(Command::SetSpare(spare).requested_by(requester)).await?;
         }
-        let directory = self.directory.borrow().clone();
+        let membership = self.membership.borrow().clone();
         let server = match server {
             Some(server) => Some(server),
-            None => directory.node(&key.id()).and_then(|row| row.server),
+            None => membership.node(&key.id()).and_then(|row| row.server),
         };
-        let servers = directory.servers().map(|place| ServerAddress {
+        let servers = membership.servers().map(|place| ServerAddress {
             number: place.number,
             address: place.address,
             tls_key: place.tls_key,
@@ -304,8 +304,9 @@ impl Admission {
         if role.leads {
             return Ok(());
         }
-        let directory = self.directory.borrow().clone();
-        let leader = directory.servers().find(|place| place.number == role.leader).map(|place| place.address);
+        let membership = self.membership.borrow().clone();
+        let leader =
+            membership.servers().find(|place| place.number == role.leader).map(|place| place.address);
         Err(Reject { code: RejectCode::NotLeader, detail: "this server does not lead".to_owned(), leader })
     }
 
@@ -321,15 +322,15 @@ impl Admission {
             let secret = secret.ok_or_else(|| reject(RejectCode::Token, "a join token is needed"))?;
             // The state decides whether the token is valid. This early check only shortens the handshake.
             let (id, is_admitted) = (Digest::of(secret), self.is_admitted(&key.id(), hello.role));
-            return match self.directory.borrow().join_token(&id) {
+            return match self.membership.borrow().join_token(&id) {
                 _ if is_admitted => Ok(Asking::Renewing(key.id())),
                 Some(row) if row.role == hello.role => Ok(Asking::Joining(id)),
                 Some(_) => Err(reject(RejectCode::Token, "the join token is for another role")),
                 None => Err(reject(RejectCode::Token, "the join token is unknown, used up or expired")),
             };
         }
-        let directory = self.directory.borrow().clone();
-        let row = connection.tls_key.and_then(|key| directory.node_of_key(&key).cloned());
+        let membership = self.membership.borrow().clone();
+        let row = connection.tls_key.and_then(|key| membership.node_of_key(&key).cloned());
         let row =
             row.ok_or_else(|| reject(RejectCode::Unknown, "the node does not belong to this cluster"))?;
         if row.standing == NodeStanding::Blocked {
@@ -347,8 +348,8 @@ impl Admission {
     /// Whether the node was admitted, and only the answer was lost, as when the leader changes. Its token may be used up
     /// then. Its evidence has to prove that it has the key of that node.
     fn is_admitted(&self, node: &Digest, role: NodeRole) -> bool {
-        let directory = self.directory.borrow();
-        let row = directory.node(node);
+        let membership = self.membership.borrow();
+        let row = membership.node(node);
         row.is_some_and(|row| row.standing == NodeStanding::Admitted && row.role == role)
     }
 

@@ -64,11 +64,11 @@ type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub(crate) struct Plane {
     pub(crate) cluster: Digest,
     pub(crate) control: Sender<Message>,
-    pub(crate) directory: watch::Receiver<Arc<MembershipView>>,
+    pub(crate) membership: watch::Receiver<Arc<MembershipView>>,
     pub(crate) role: watch::Receiver<Role>,
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) snapshots: SnapshotSource,
-    pub(crate) streams: Arc<RemoteLogs>,
+    pub(crate) remote_logs: Arc<RemoteLogs>,
     pub(crate) gatherer: Gatherer,
     pub(crate) admission: Arc<Admission>,
     pub(crate) issuing: Arc<Issuing>,
@@ -103,10 +103,10 @@ impl Plane {
     fn caller_of(&self, key: Option<Digest>) -> Result<Caller, Status> {
         let key =
             key.ok_or_else(|| Status::unauthenticated("the request needs the certificate of a node"))?;
-        let directory = self.directory.borrow().clone();
-        let Some(row) = directory.node_of_key(&key) else {
+        let membership = self.membership.borrow().clone();
+        let Some(row) = membership.node_of_key(&key) else {
             let known = self.known.iter().find(|place| place.tls_key == key);
-            return match known.filter(|_| directory.nodes().next().is_none()) {
+            return match known.filter(|_| membership.nodes().next().is_none()) {
                 Some(place) => Ok(Caller::Server(place.number)),
                 None => Err(Status::unauthenticated(
                     "this server does not know the node yet, or it does not belong to this cluster, or was removed",
@@ -143,8 +143,8 @@ impl Plane {
     /// this server lists no nodes, each server in `known` may have it.
     fn keeper<T>(&self, request: &Request<T>) -> Result<u64, Status> {
         let number = self.server(request)?;
-        let directory = self.directory.borrow().clone();
-        if directory.nodes().next().is_some() && !directory.may_have_authority(number) {
+        let membership = self.membership.borrow().clone();
+        if membership.nodes().next().is_some() && !membership.may_have_authority(number) {
             return Err(Status::permission_denied("the server is leaving the cluster"));
         }
         Ok(number)
@@ -172,9 +172,10 @@ impl Plane {
     ) -> Status {
         let Talk { peer, connection, key, tls_key, version } = talk;
         // A worker with an earlier version does not support requests for its streams.
-        let mut asked = (version >= STREAMS_VERSION).then(|| self.streams.connected(key.id(), connection));
+        let mut asked =
+            (version >= STREAMS_VERSION).then(|| self.remote_logs.connected(key.id(), connection));
         let mut unanswered = Unanswered::default();
-        let refused = Plane::until_refused(self.directory.clone(), self.clone(), tls_key);
+        let refused = Plane::until_refused(self.membership.clone(), self.clone(), tls_key);
         let mut refused = core::pin::pin!(refused);
         loop {
             let has_room = unanswered.has_room();
@@ -236,13 +237,13 @@ impl Plane {
 
     /// Resolves when the node at the other end loses its access.
     async fn until_refused(
-        directory: watch::Receiver<Arc<MembershipView>>,
+        membership: watch::Receiver<Arc<MembershipView>>,
         plane: Arc<Plane>,
         key: Option<Digest>,
     ) -> Status {
-        let mut directory = directory;
+        let mut membership = membership;
         loop {
-            if directory.changed().await.is_err() {
+            if membership.changed().await.is_err() {
                 return Status::unavailable("the server is stopping");
             }
             if let Err(status) = plane.caller_of(key) {
@@ -328,7 +329,7 @@ impl NodePlane for Served {
             }
             _ => return Err(Status::invalid_argument("the first message must be a hello")),
         }
-        let refused = Plane::until_refused(plane.directory.clone(), plane.clone(), key);
+        let refused = Plane::until_refused(plane.membership.clone(), plane.clone(), key);
         let mut refused = core::pin::pin!(refused);
         loop {
             let message = tokio::select! {
@@ -388,7 +389,7 @@ impl NodePlane for Served {
         let mut stream = request.into_inner();
         let number = first(&mut stream).await?.number;
         let (input, output) = plane
-            .streams
+            .remote_logs
             .called(row.node, number)
             .ok_or_else(|| Status::not_found("nobody waits for this program"))?;
         tokio::spawn(async move {
@@ -423,11 +424,11 @@ impl NodePlane for Served {
         // A worker with an expired certificate needs the servers to renew it.
         let tls_key = connection(&request)?.tls_key;
         self.0.caller_of(tls_key)?;
-        let directory = self.0.directory.borrow().clone();
+        let membership = self.0.membership.borrow().clone();
         let caller =
-            tls_key.and_then(|key| directory.node_of_key(&key)).map(|row| row.node).unwrap_or_default();
-        let RenewalCall { issuer, appraisal_outdated } = directory.renewal_call(&caller);
-        let servers = directory.servers().map(|place| ServerAddress {
+            tls_key.and_then(|key| membership.node_of_key(&key)).map(|row| row.node).unwrap_or_default();
+        let RenewalCall { issuer, appraisal_outdated } = membership.renewal_call(&caller);
+        let servers = membership.servers().map(|place| ServerAddress {
             number: place.number,
             address: place.address,
             tls_key: Bytes::copy_from_slice(&place.tls_key.0),

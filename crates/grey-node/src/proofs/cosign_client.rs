@@ -205,10 +205,10 @@ impl Cosigners {
 
     async fn ask(&self, prover: &Prover, log: &LogTree) -> Result<Checkpoint, Problem> {
         let voters = prover.control.read_linearizable(|replica| replica.membership().voters).await?;
-        let (directory, places) = (prover.directory.borrow().clone(), self.servers.places());
+        let (membership, places) = (prover.membership.borrow().clone(), self.servers.places());
         let (size, root) = (log.size(), log.root());
         let Round { asked, awaited } = self.silent.begin(&voters, self.own);
-        let answers: FuturesUnordered<_> = directory
+        let answers: FuturesUnordered<_> = membership
             .nodes()
             .filter_map(|row| {
                 let number = row.server.filter(|number| asked.contains(number))?;

@@ -23,7 +23,7 @@ use crate::problems::unreadable;
 /// The state, keys and certificates from which this server builds proofs.
 pub(crate) struct Prover {
     pub(crate) control: ControlClient,
-    pub(crate) directory: watch::Receiver<Arc<MembershipView>>,
+    pub(crate) membership: watch::Receiver<Arc<MembershipView>>,
     pub(crate) signing: Arc<Signing>,
     /// Issues certificates; `None` in a local cluster.
     pub(crate) issuing: Option<Arc<Issuing>>,
@@ -87,8 +87,8 @@ pub(crate) async fn certified(
 /// All issuing certificates that this server has, current and earlier: those behind its own certificate, that of its
 /// issuing key, and those of the state.
 pub(crate) fn issuers(prover: &Prover) -> Vec<Envelope> {
-    let directory = prover.directory.borrow().clone();
-    let kept = directory.issuers.iter().filter_map(|bytes| serde_json::from_slice(bytes).ok());
+    let membership = prover.membership.borrow().clone();
+    let kept = membership.issuers.iter().filter_map(|bytes| serde_json::from_slice(bytes).ok());
     let held = prover.issuing.iter().filter_map(|issuing| issuing.certificate());
     let mut found: Vec<Envelope> = Vec::new();
     for issuer in prover.signing.certified().issuers.iter().cloned().chain(held).chain(kept) {

@@ -79,7 +79,7 @@ pub(crate) struct CollectorWiring {
     pub(crate) references: LiveReferences,
     /// Blobs of other servers, if there are any.
     pub(crate) among_others: Option<Arc<Blobs>>,
-    pub(crate) directory: watch::Receiver<Arc<MembershipView>>,
+    pub(crate) membership: watch::Receiver<Arc<MembershipView>>,
     /// The worker of this process, where it has one.
     pub(crate) worker: Option<Sender<WorkerMessage>>,
     pub(crate) side: SyncSender<HistoryRequest>,
@@ -228,7 +228,7 @@ impl Collector {
     }
 
     fn admitted_servers(&self) -> Vec<u64> {
-        self.wiring.directory.borrow().admitted_servers()
+        self.wiring.membership.borrow().admitted_servers()
     }
 
     /// With other servers, a missing copy of a blob has to be found soon.

@@ -173,7 +173,7 @@ impl RetentionState {
     }
 
     /// Must be held from the check of an earlier job's tasks until the new job that refers to them exists.
-    pub(crate) async fn name_earlier(&self) -> tokio::sync::RwLockReadGuard<'_, ()> {
+    pub(crate) async fn pause_collector(&self) -> tokio::sync::RwLockReadGuard<'_, ()> {
         self.naming.read().await
     }
 

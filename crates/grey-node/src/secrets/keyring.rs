@@ -60,7 +60,7 @@ pub(crate) struct Keyring {
     data_dir: PathBuf,
     /// The operator's file. With it, the key is never stored in the data directory.
     key_file: Option<PathBuf>,
-    directory: watch::Receiver<Arc<MembershipView>>,
+    membership: watch::Receiver<Arc<MembershipView>>,
     /// The other servers, and the own number; `None` in a local cluster.
     others: Option<(Servers, u64)>,
     held: Mutex<Held>,
@@ -72,11 +72,11 @@ impl Keyring {
     pub(crate) fn new(
         data_dir: PathBuf,
         key_file: Option<PathBuf>,
-        directory: watch::Receiver<Arc<MembershipView>>,
+        membership: watch::Receiver<Arc<MembershipView>>,
         others: Option<(Servers, u64)>,
     ) -> Keyring {
         let (held, searching) = (Mutex::default(), tokio::sync::Mutex::default());
-        Keyring { data_dir, key_file, directory, others, held, searching }
+        Keyring { data_dir, key_file, membership, others, held, searching }
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
@@ -85,7 +85,7 @@ impl Keyring {
 
     /// The id of the key that the stored secrets have.
     pub(super) fn wanted(&self) -> Option<Digest> {
-        self.directory.borrow().secrets_key.map(|row| row.id)
+        self.membership.borrow().secrets_key.map(|row| row.id)
     }
 
     /// The key with this id, if this server has it already.
@@ -95,22 +95,22 @@ impl Keyring {
 
     /// The id of the key that replaces the present one, during a replacement.
     pub(super) fn next(&self) -> Option<Digest> {
-        self.directory.borrow().next_secrets_key.map(|row| row.id)
+        self.membership.borrow().next_secrets_key.map(|row| row.id)
     }
 
     /// The id of the key for new values. The next key counts once the leader has used it, because a majority of the
     /// servers has it then.
     pub(super) fn sealing(&self) -> Option<Digest> {
-        let directory = self.directory.borrow();
-        let next = directory.next_secrets_key.filter(|row| row.secrets > 0);
-        next.or(directory.secrets_key).map(|row| row.id)
+        let membership = self.membership.borrow();
+        let next = membership.next_secrets_key.filter(|row| row.secrets > 0);
+        next.or(membership.secrets_key).map(|row| row.id)
     }
 
     /// The state of the key for operators; `None` while there are no secrets.
     pub(crate) fn status(&self) -> Option<SecretsKeyStatus> {
         let (row, next) = {
-            let directory = self.directory.borrow();
-            (directory.secrets_key?, directory.next_secrets_key)
+            let membership = self.membership.borrow();
+            (membership.secrets_key?, membership.next_secrets_key)
         };
         let problem = self.held().problem.clone();
         Some(SecretsKeyStatus {
@@ -307,11 +307,11 @@ impl Keyring {
         cluster: Digest,
         mut role: watch::Receiver<Role>,
     ) {
-        let mut directory = self.directory.clone();
+        let mut membership = self.membership.clone();
         loop {
             let rows = {
-                let directory = directory.borrow_and_update();
-                [directory.secrets_key, directory.next_secrets_key]
+                let membership = membership.borrow_and_update();
+                [membership.secrets_key, membership.next_secrets_key]
             };
             let leads = role.borrow_and_update().leads;
             let mut wait = CHECK_INTERVAL;
@@ -341,7 +341,7 @@ impl Keyring {
                 wait = if goes_on { SEARCH_INTERVAL } else { CHECK_INTERVAL };
             }
             tokio::select! {
-                changed = directory.changed() => if changed.is_err() { return },
+                changed = membership.changed() => if changed.is_err() { return },
                 changed = role.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(wait) => {}
             }

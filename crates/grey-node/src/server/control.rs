@@ -47,7 +47,7 @@ pub(crate) struct Wiring {
     pub(crate) peers: Option<Peers>,
     pub(crate) events: Arc<EventLog>,
     pub(crate) role: watch::Sender<Role>,
-    pub(crate) directory: watch::Sender<Arc<MembershipView>>,
+    pub(crate) membership: watch::Sender<Arc<MembershipView>>,
     pub(crate) retention: Arc<AppliedRetention>,
     /// Receives the digests of blobs that reports name, if there are other servers.
     pub(crate) blobs_to_fetch: Option<tokio::sync::mpsc::Sender<Digest>>,
@@ -256,7 +256,7 @@ impl Control {
     /// Publishes the nodes, tenants, tokens and retention settings of the applied state.
     fn publish(&self) {
         self.wiring.retention.publish(RetentionView::of(self.server.state()));
-        self.wiring.directory.send_replace(Arc::new(MembershipView::of(self.server.state())));
+        self.wiring.membership.send_replace(Arc::new(MembershipView::of(self.server.state())));
     }
 
     fn ticket(&mut self) -> Ticket {
@@ -469,7 +469,7 @@ impl Control {
             Ok(answer) => answer.is_routine(),
             Err(_) => true,
         };
-        if !routine || !self.wiring.directory.borrow().has_secrets_keys_of(self.server.state()) {
+        if !routine || !self.wiring.membership.borrow().has_secrets_keys_of(self.server.state()) {
             self.publish();
         }
         if let Err(Rejection::InternalBug { index, what }) = &applied.answer {

@@ -56,7 +56,7 @@ pub(crate) struct ServerThreads {
     pub(crate) kept: watch::Receiver<u64>,
     pub(crate) gap: watch::Sender<HistoryGap>,
     pub(crate) role: watch::Receiver<Role>,
-    pub(crate) directory: watch::Receiver<Arc<MembershipView>>,
+    pub(crate) membership: watch::Receiver<Arc<MembershipView>>,
     pub(crate) events: Arc<EventLog>,
     pub(crate) rate: Arc<EndRate>,
     pub(crate) samples: Arc<RunningSeries>,
@@ -147,7 +147,7 @@ pub(crate) fn start_server_threads(
     let (kept_sender, kept) = watch::channel(checkpoint_index);
     let gap = watch::Sender::new(HistoryGap::up_to(storage.side.gap()));
     let (role_sender, role) = watch::channel(Role::default());
-    let (directory_sender, directory) = watch::channel(Arc::default());
+    let (membership_sender, membership) = watch::channel(Arc::default());
     let events = Arc::new(EventLog::new(checkpoint_index));
     let ended = Arc::new(Notify::new());
     let meters = Arc::new(Meters::new());
@@ -166,7 +166,7 @@ pub(crate) fn start_server_threads(
         snapshots: options.snapshots,
         events: events.clone(),
         role: role_sender,
-        directory: directory_sender,
+        membership: membership_sender,
         retention: retention.clone(),
         rate: rate.clone(),
         samples: samples.clone(),
@@ -189,7 +189,7 @@ pub(crate) fn start_server_threads(
         kept,
         gap,
         role,
-        directory,
+        membership,
         events,
         rate,
         samples,

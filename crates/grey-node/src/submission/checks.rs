@@ -180,12 +180,12 @@ pub(crate) async fn usable(
         return Ok(None);
     }
     let until = node.retention.promised_until();
-    let found = node.blobs.count_on(digest, until).await.map_err(content_refused)?;
+    let found = node.blobs.retain_until(digest, until).await.map_err(content_refused)?;
     // An earlier leader stored its blobs on a majority of the servers, which may not include this one.
     if found.is_some() || node.blobs.bucket().is_some() || node.blobs.ensure(digest).await.is_err() {
         return Ok(found);
     }
-    node.blobs.count_on(digest, until).await.map_err(content_refused)
+    node.blobs.retain_until(digest, until).await.map_err(content_refused)
 }
 
 /// The line and the digest of the first file of a list that the sender cannot name.

@@ -16,7 +16,7 @@ const DIGESTS_READ: usize = 4_096;
 pub(crate) async fn record(node: &Node, scope: Scope, blob: BlobReference) {
     node.claims.sent(scope, blob.digest);
     if let Scope::Only(tenant) = scope
-        && node.directory().feature_level >= INPUTS_LEVEL
+        && node.membership().feature_level >= INPUTS_LEVEL
     {
         drop(
             node.control

@@ -82,7 +82,7 @@ pub(crate) async fn prepared(
     let mut submission = submission(submitter.id, &settings, key, fields, groups, wall_ms())?;
     variable_set::seal(&node.keyring, node.signing.cluster, &sets, &mut submission).await?;
     submission.submitter = submitter.name.clone();
-    if node.directory.borrow().feature_level < grey_core::USAGE_LEVEL {
+    if node.membership.borrow().feature_level < grey_core::USAGE_LEVEL {
         // Hints are no reason to refuse a task during an upgrade.
         for options in submission.groups.iter_mut().map(|group| &mut group.spec.options) {
             if options.sized_pools.or(options.large_outputs).is_some() {
@@ -130,7 +130,7 @@ pub(crate) async fn propose_as(
     // The lock keeps the collector from removing these output files until the new job refers to them.
     let _naming = match earlier.is_empty() {
         true => None,
-        false => Some(node.retention.name_earlier().await),
+        false => Some(node.retention.pause_collector().await),
     };
     check_outputs_retained(node, earlier).await?;
     node.must_have_room()?;

@@ -74,7 +74,7 @@ pub(crate) async fn keep_as_blob(
         Some(_)
             if is_claimed
                 && matches!(
-                    node.blobs.count_on(&blob.digest, node.retention.promised_until()).await,
+                    node.blobs.retain_until(&blob.digest, node.retention.promised_until()).await,
                     Ok(Some(_))
                 ) => {}
         Some(bytes) => store(node, &blob.digest, bytes).await?,

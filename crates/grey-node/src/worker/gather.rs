@@ -65,7 +65,7 @@ impl Gatherer {
             |(digest, bytes)| async move {
                 self.blobs.note_reuse(digest);
                 // Every task of an array gathers the same files, and so does a request that is repeated after its timeout.
-                if self.blobs.count_on(&digest, until).await?.is_none() {
+                if self.blobs.retain_until(&digest, until).await?.is_none() {
                     self.blobs.put(bytes.into(), Some(until)).await?;
                 }
                 Ok(())

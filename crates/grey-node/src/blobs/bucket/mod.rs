@@ -152,7 +152,7 @@ impl Bucket {
     }
 
     /// Promises to keep a blob. Returns its length, or `None` if the bucket lacks it.
-    pub(crate) async fn count_on(&self, digest: Digest) -> Result<Option<u64>, BucketError> {
+    pub(crate) async fn retain(&self, digest: Digest) -> Result<Option<u64>, BucketError> {
         if let Some(size_bytes) = self.promise(digest).await {
             return Ok(Some(size_bytes));
         }

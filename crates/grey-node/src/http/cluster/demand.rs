@@ -52,7 +52,7 @@ pub(crate) async fn report_pools(
         }
     }
     let shapes =
-        pools.iter().map(|pool| Ok((shape_of_request(&node.directory(), &pool.shape)?, pool.available)));
+        pools.iter().map(|pool| Ok((shape_of_request(&node.membership(), &pool.shape)?, pool.available)));
     let shapes = shapes.collect::<Result<Vec<_>, Problem>>()?;
     let kinds = node.control.read_linearizable(|replica| demand(replica.state())).await?;
     for (pool, (shape, _)) in pools.iter().zip(&shapes) {

@@ -116,7 +116,7 @@ pub(crate) async fn create_for_workers(
     must_last(valid_ms, limits::WORKER_TOKEN_MS)?;
     let terms = WorkerTerms {
         labels: labels.into_iter().collect(),
-        tenants: tenant_ids(&node.directory(), &tenants)?,
+        tenants: tenant_ids(&node.membership(), &tenants)?,
     };
     let command = |token| {
         Command::CreateWorkerToken(CreateWorkerToken {
@@ -132,7 +132,7 @@ async fn issue(
     valid_ms: u64,
     command: impl FnOnce(JoinTokenRow) -> Command,
 ) -> Result<Response, Refusal> {
-    if node.directory().nodes().next().is_none() {
+    if node.membership().nodes().next().is_none() {
         let detail = "a local cluster is one process, and no node can join it";
         let problem = Problem::new(ErrorCode::Conflict, detail);
         return Err(Refusal(problem.hint("`grey cluster init` creates a cluster of several machines")));

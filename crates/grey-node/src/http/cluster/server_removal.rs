@@ -33,10 +33,10 @@ async fn has_copied(node: &Node, place: &ServerPlace, admitted: &[u64]) -> Optio
 pub(crate) async fn until_others_have_blobs(node: &Node, removed: u64, name: &str) -> Result<(), Problem> {
     let begun = Instant::now();
     loop {
-        let directory = node.directory();
-        let admitted = directory.admitted_servers();
+        let membership = node.membership();
+        let admitted = membership.admitted_servers();
         let stays = |place: &ServerPlace| place.number != removed && admitted.contains(&place.number);
-        let staying: Vec<ServerPlace> = directory.servers().filter(stays).collect();
+        let staying: Vec<ServerPlace> = membership.servers().filter(stays).collect();
         let answers = join_all(staying.iter().map(|place| has_copied(node, place, &admitted))).await;
         let count = |answer| answers.iter().filter(|found| **found == Some(answer)).count();
         // The state refuses to remove the last server.

@@ -66,8 +66,8 @@ pub(crate) async fn leadership(
         let detail = format!("server {leader} leads now, not server {to}");
         return Err(Refusal(Problem::new(ErrorCode::Conflict, detail).hint("try again")));
     }
-    let directory = node.directory();
-    let name = directory.nodes().find(|row| row.server == Some(leader)).map(|row| row.name.clone());
+    let membership = node.membership();
+    let name = membership.nodes().find(|row| row.server == Some(leader)).map(|row| row.name.clone());
     json(&LeadershipTransferred { leader, name: name.unwrap_or_default(), before: node.server })
 }
 

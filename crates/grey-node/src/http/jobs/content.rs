@@ -63,7 +63,7 @@ async fn delete_of_job(node: &Node, job: JobId) -> Result<(JobInfo, u64), Refusa
     let records = node.records.clone();
     let inputs = JobInputs::of_job(record.groups.iter().map(|(_, spec)| spec), flow.as_ref());
     let stored = blocking(move || output_of(&records, job, &record)).await?.plus(inputs.stored());
-    let is_shared = |inputs: &Vec<_>| !inputs.is_empty() && node.directory().feature_level >= INPUTS_LEVEL;
+    let is_shared = |inputs: &Vec<_>| !inputs.is_empty() && node.membership().feature_level >= INPUTS_LEVEL;
     let added = DeleteFields { inputs: Some(inputs.blobs().collect()).filter(is_shared) };
     let deleted_bytes = stored.total();
     let command = DeleteContent { tenant: info.tenant, job, tasks: info.tasks, ended_at_ms, stored, added };

@@ -45,7 +45,7 @@ pub(crate) async fn list(
     let before = query.get("before").map(|text| value::<JobId>("before", text)).transpose()?;
     let limit = page(&query)?;
     let named = query.get("tenant").map(String::as_str);
-    let scope = auth::listed(&node.directory(), &principal, named)?;
+    let scope = auth::listed(&node.membership(), &principal, named)?;
     let state = query.get("state").map(|state| one_of("state", state, JobState::ALL)).transpose()?;
     let search = query.get("search").map(|text| TextFilter::of(text)).transpose()?;
     let since_ms = query.get("since_ms").map(|text| value("since_ms", text)).transpose()?.unwrap_or(0);

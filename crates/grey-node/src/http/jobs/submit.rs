@@ -134,7 +134,7 @@ pub(crate) async fn keyed_submitter(
     named: Option<&str>,
     key: Option<String>,
 ) -> Result<Submitter, Refusal> {
-    let (submitter, is_suspended) = auth::submitter_and_suspension(&node.directory(), principal, named)?;
+    let (submitter, is_suspended) = auth::submitter_and_suspension(&node.membership(), principal, named)?;
     if !is_suspended {
         return Ok(submitter);
     }

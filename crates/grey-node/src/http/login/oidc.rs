@@ -53,11 +53,11 @@ pub(crate) async fn exchange(
                 .retry_after_ms(READ_INTERVAL.as_secs() * 1_000)
         }
     })?;
-    let (directory, created_wall_ms) = (node.directory(), wall_ms());
+    let (membership, created_wall_ms) = (node.membership(), wall_ms());
     let tenant = match &identity.tenant {
         None => None,
         Some(name) => {
-            let entry = directory.tenants.get(name);
+            let entry = membership.tenants.get(name);
             let shown: String = name.chars().take(limits::NAME_BYTES).collect();
             let entry = entry.ok_or_else(|| {
                 refused(format!("the rules name the tenant `{shown}`, which does not exist"))
@@ -83,5 +83,5 @@ pub(crate) async fn exchange(
     };
     let created = node.control.propose(Command::CreateLoginToken(Box::new(command))).await;
     created.map_err(|problem| tokens::not_created(problem, "log in again"))?;
-    json(&TokenCreated { token: token.reveal(), status: tokens::status(&directory, &row, created_wall_ms) })
+    json(&TokenCreated { token: token.reveal(), status: tokens::status(&membership, &row, created_wall_ms) })
 }

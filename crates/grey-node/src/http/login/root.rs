@@ -72,6 +72,6 @@ pub(crate) async fn exchange(
     tracing::warn!(name = row.name, "the root key has created an operator's token");
     json(&TokenCreated {
         token: token.reveal(),
-        status: tokens::status(&node.directory(), &row, created_wall_ms),
+        status: tokens::status(&node.membership(), &row, created_wall_ms),
     })
 }

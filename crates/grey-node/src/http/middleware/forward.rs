@@ -83,7 +83,7 @@ impl Forwarder {
     /// Forwards a request to the leader and returns the response.
     pub(crate) async fn forward(&self, node: &Node, request: Request) -> Response {
         let role = *node.role.borrow();
-        let leader = match leader(role, node.server, &node.directory(), request.headers()) {
+        let leader = match leader(role, node.server, &node.membership(), request.headers()) {
             Ok(leader) => leader,
             Err(problem) => return Refusal(problem).into_response(),
         };
@@ -225,7 +225,12 @@ async fn stands_still(mut moves: watch::Receiver<()>, longest: Duration) {
 }
 
 /// The leader's address. A request that another server has forwarded gets an error.
-fn leader(role: Role, own: u64, directory: &MembershipView, headers: &HeaderMap) -> Result<Address, Problem> {
+fn leader(
+    role: Role,
+    own: u64,
+    membership: &MembershipView,
+    headers: &HeaderMap,
+) -> Result<Address, Problem> {
     let number = role.leader;
     if headers.contains_key(FORWARDED) {
         return Err(unavailable(
@@ -235,7 +240,7 @@ fn leader(role: Role, own: u64, directory: &MembershipView, headers: &HeaderMap)
     if number == 0 || number == own {
         return Err(unavailable("this server knows no leader at the moment"));
     }
-    let place = directory.servers().find(|place| place.number == number);
+    let place = membership.servers().find(|place| place.number == number);
     let place = place.ok_or_else(|| {
         unavailable(format!("this server does not know the address of the leader, server {number}"))
     })?;
@@ -317,7 +322,7 @@ mod tests {
         };
         let blocked =
             grey_core::NodeRow { standing: grey_core::NodeStanding::Blocked, ..row(3, "c.example.com:1") };
-        let directory =
+        let membership =
             MembershipView::of_nodes([row(1, "a.example.com:1"), row(2, "b.example.com:1"), blocked]);
         let (first_hop, mut second_hop) = (HeaderMap::new(), HeaderMap::new());
         second_hop.insert(FORWARDED, HeaderValue::from_static("1"));
@@ -329,7 +334,7 @@ mod tests {
             (3, &first_hop, None),
             (9, &first_hop, None),
         ] {
-            let found = leader(Role { leads: false, leader: leads }, 1, &directory, headers);
+            let found = leader(Role { leads: false, leader: leads }, 1, &membership, headers);
             match (found, expected) {
                 (Ok(address), Some(expected)) => assert_eq!(address.to_string(), expected),
                 (Err(problem), None) => {

@@ -276,7 +276,7 @@ async fn answer_here(state: &MiddlewareState, mut request: Request, next: Next) 
 async fn applied_all(state: &MiddlewareState) -> Result<(), Problem> {
     state.node.control.read_linearizable(|_| ()).await?;
     // The founding entries create the first node and the first token together.
-    let is_founded = state.node.is_local || state.node.directory().nodes().next().is_some();
+    let is_founded = state.node.is_local || state.node.membership().nodes().next().is_some();
     if is_founded {
         return Ok(());
     }
@@ -316,8 +316,8 @@ fn is_told(endpoint: &Endpoint, method: &Method) -> bool {
 
 /// Authenticates and authorizes a request, regardless of the job or task that it names.
 fn admit(state: &MiddlewareState, request: &Request) -> (Principal, Result<&'static Endpoint, Problem>) {
-    let (entrance, directory) = (&state.entrance, state.node.directory());
-    let principal = auth::principal(entrance, request.headers(), &directory, wall_ms());
+    let (entrance, membership) = (&state.entrance, state.node.membership());
+    let principal = auth::principal(entrance, request.headers(), &membership, wall_ms());
     let path = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let endpoint = auth::endpoint(request.method(), path);
     let principal = match principal {

@@ -32,8 +32,12 @@ const UNPROVED: &str = "unproved results";
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn user(node: &Node, principal: &Principal, query: &Parameters) -> Result<Submitter, Problem> {
-    Ok(auth::submitter_and_suspension(&node.directory(), principal, query.get("tenant").map(String::as_str))?
-        .0)
+    Ok(auth::submitter_and_suspension(
+        &node.membership(),
+        principal,
+        query.get("tenant").map(String::as_str),
+    )?
+    .0)
 }
 
 fn miss() -> Refusal {

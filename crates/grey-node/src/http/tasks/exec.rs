@@ -85,7 +85,7 @@ async fn open(node: &Arc<Node>, task: TaskId, ability: Ability) -> Result<(Recor
     }
     let attempt = AttemptId { task, epoch };
     let ((input, ours), (theirs, output)) = (channel(PIECES_WAITING), channel(PIECES_WAITING));
-    match (&node.programs, &node.streams) {
+    match (&node.programs, &node.remote_logs) {
         (Some(executor), _) => {
             tokio::spawn(attend(executor.clone(), attempt, ours, theirs, core::future::pending()));
         }

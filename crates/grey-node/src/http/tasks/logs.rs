@@ -178,7 +178,7 @@ async fn running(node: &Node, task: TaskId, stream: OutputStream) -> Result<Opti
     });
     let Some((epoch, worker)) = found.await? else { return Ok(None) };
     let id = StreamId { attempt: AttemptId { task, epoch }, stream };
-    let source = match (&node.process, &node.streams) {
+    let source = match (&node.process, &node.remote_logs) {
         (Some(process), _) => process.tail(id.attempt, stream).map(Source::Here),
         (None, Some(streams)) => {
             // The worker may not have started the attempt yet, or may have finished it.

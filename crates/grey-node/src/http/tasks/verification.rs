@@ -97,7 +97,7 @@ pub(crate) async fn verify(
     let facts = views::facts(&node, task).await?;
     let tenant = node.tenant_name(facts.info.tenant);
     let named = matches!(principal.scope(), Scope::All).then_some(tenant.as_str());
-    let submitter = auth::submitter_of(&node.directory(), &principal, named)?;
+    let submitter = auth::submitter_of(&node.membership(), &principal, named)?;
     let request = request(&node, task, submitter.name, reexecutions).await?;
     node.control.propose(Command::VerifyTask(request)).await?;
     json(&of_task(&node, task).await?.ok_or_else(|| none(task))?)

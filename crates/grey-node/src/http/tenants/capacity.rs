@@ -37,7 +37,7 @@ pub(crate) async fn show(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let named = query.get("tenant").map(String::as_str);
-    let (user, _) = auth::submitter_and_suspension(&node.directory(), &principal, named)?;
+    let (user, _) = auth::submitter_and_suspension(&node.membership(), &principal, named)?;
     let tenant = user.id;
     let read = node.control.read_linearizable(move |replica| {
         let (state, mut groups) = (replica.state(), BTreeMap::<EqualWorkers, Vec<String>>::new());

@@ -90,7 +90,7 @@ async fn of_scope(node: &Node, scope: Scope) -> Result<Vec<TenantStatus>, Proble
 
 pub(super) async fn named(node: &Node, principal: &Principal, name: &str) -> Result<TenantStatus, Refusal> {
     let found = of_scope(node, principal.scope()).await?.into_iter().find(|tenant| tenant.name == name);
-    found.ok_or_else(|| Refusal(unknown_tenant(&node.directory(), principal, Some(name))))
+    found.ok_or_else(|| Refusal(unknown_tenant(&node.membership(), principal, Some(name))))
 }
 
 /// `GET /v1/tenants`.
@@ -134,7 +134,7 @@ pub(crate) async fn create(
         let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("name");
         return Err(Refusal(problem.limit(MAX_NAME_BYTES as u64)));
     }
-    if node.directory().tenants.contains_key(&request.name) {
+    if node.membership().tenants.contains_key(&request.name) {
         let detail = format!("tenant `{}` already exists", request.name);
         return Err(Refusal(Problem::new(ErrorCode::Conflict, detail).field("name")));
     }
@@ -162,9 +162,9 @@ pub(crate) async fn create(
 }
 
 pub(super) fn id_of(node: &Node, principal: &Principal, name: &str) -> Result<TenantId, Refusal> {
-    let directory = node.directory();
-    let entry = directory.tenants.get(name);
-    Ok(entry.ok_or_else(|| unknown_tenant(&directory, principal, Some(name)))?.id)
+    let membership = node.membership();
+    let entry = membership.tenants.get(name);
+    Ok(entry.ok_or_else(|| unknown_tenant(&membership, principal, Some(name)))?.id)
 }
 
 /// `POST /v1/tenants/{name}/quota`.

@@ -32,14 +32,14 @@ const DUE_TIMES_SHOWN: usize = 5;
 
 /// The tenant of a request: that of the token, or the named one.
 fn tenant_of(node: &Node, principal: &Principal, query: &Parameters) -> Result<TenantId, Refusal> {
-    let (directory, named) = (node.directory(), query.get("tenant").map(String::as_str));
+    let (membership, named) = (node.membership(), query.get("tenant").map(String::as_str));
     let named = match principal.scope() {
         Scope::All => Some(named.unwrap_or(DEFAULT_TENANT)),
         Scope::Only(_) | Scope::Nothing => named,
     };
-    match auth::listed(&directory, principal, named)? {
+    match auth::listed(&membership, principal, named)? {
         Scope::Only(tenant) => Ok(tenant),
-        Scope::All | Scope::Nothing => Err(Refusal(auth::unknown_tenant(&directory, principal, named))),
+        Scope::All | Scope::Nothing => Err(Refusal(auth::unknown_tenant(&membership, principal, named))),
     }
 }
 
@@ -172,7 +172,7 @@ pub(crate) async fn set(
     let overlap = named("overlap", request.overlap, &Overlap::ALL, Overlap::name)?;
     let missed = named("missed", request.missed, &MissedRuns::ALL, MissedRuns::name)?;
     let (fields, groups) = listed(request.job)?;
-    let submitter = auth::submitter_of(&node.directory(), &principal, fields.tenant.as_deref())?;
+    let submitter = auth::submitter_of(&node.membership(), &principal, fields.tenant.as_deref())?;
     let (tenant, name) = (submitter.id, request.name);
     if groups.iter().any(|group| !group.request.secret_env.is_empty()) {
         return Err(grey_request::refuse(

@@ -37,10 +37,10 @@ fn status(name: &str, secret: &SealedSecret) -> SecretStatus {
 
 /// The tenant of a path, if the principal may see it.
 fn tenant_of(node: &Node, principal: &Principal, name: &str) -> Result<TenantId, Refusal> {
-    let directory = node.directory();
-    match listed(&directory, principal, Some(name))? {
+    let membership = node.membership();
+    match listed(&membership, principal, Some(name))? {
         Scope::Only(tenant) => Ok(tenant),
-        Scope::All | Scope::Nothing => Err(Refusal(unknown_tenant(&directory, principal, Some(name)))),
+        Scope::All | Scope::Nothing => Err(Refusal(unknown_tenant(&membership, principal, Some(name)))),
     }
 }
 

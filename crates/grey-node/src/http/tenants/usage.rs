@@ -70,7 +70,7 @@ pub(crate) fn only_tenant(
     query: &Parameters,
 ) -> Result<Option<String>, Refusal> {
     let named = query.get("tenant").map(String::as_str);
-    Ok(match listed(&node.directory(), principal, named)? {
+    Ok(match listed(&node.membership(), principal, named)? {
         Scope::All => None,
         Scope::Only(id) => Some(node.tenant_name(id)),
         // No tenant has this name.
