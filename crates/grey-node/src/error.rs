@@ -270,6 +270,17 @@ impl NodeError {
         let what = what.to_string();
         move |source| NodeError::Io { action, what, source }
     }
+
+    /// The error of a listener whose address the operator has chosen with `flag`.
+    pub(crate) fn listening(
+        address: std::net::SocketAddr,
+        flag: &'static str,
+    ) -> impl FnOnce(std::io::Error) -> NodeError {
+        move |error| match error.kind() {
+            std::io::ErrorKind::AddrInUse => NodeError::AddressInUse { address: address.to_string(), flag },
+            _ => NodeError::io("listen on", address)(error),
+        }
+    }
 }
 
 /// The reason why the inputs of an attempt are missing.

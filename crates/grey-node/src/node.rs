@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use grey_agent::Executor;
 use grey_api::Problem;
+use grey_blob::BlobStore;
 use grey_core::{Resources, TenantId};
 use grey_exec::ProcessExecutor;
 use grey_proof::PriceList;
@@ -18,30 +19,31 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use crate::audit::{AuditRecords, RefusalTally};
 use crate::auth::Scope;
 use crate::backup::{Backups, ClusterSnapshots};
-use crate::blobs::{BlobAccess, Blobs, ShownOutputs};
+use crate::blobs::{BlobAccess, Blobs, Bucket, ShownOutputs};
 use crate::concurrency_limit::{ConcurrencyLimit, LimitOptions, Permit};
+use crate::config::{Intake, Retention, ServerConfig, TracesConfig, WebhookHosts};
 use crate::control_client::ControlClient;
 use crate::credentials::{Issuing, Signing};
+use crate::error::NodeError;
 use crate::history::cache_index::Index;
 use crate::history::records::Records;
 use crate::membership::{MembershipView, ServerPlace};
 use crate::messages::Role;
 use crate::metrics::Meters;
+use crate::node_client::ClusterLink;
 use crate::oidc::Providers;
 use crate::proofs::{Cosigners, Prover};
 use crate::remote_logs::RemoteLogs;
 use crate::retention::RetentionState;
 use crate::samples::{OverTime, RunningSeries};
-use crate::secrets::Keyring;
+use crate::secrets::{Keyring, Vault};
 use crate::server::machine_pools::StartingPools;
-use crate::server::refusal_recorder::record_refusals;
 use crate::server::successors::Successors;
 use crate::server::worker_versions::WorkerVersions;
 use crate::server::{DiskRoom, EndRate, EventLog, Pressure, ServerThreads, SnapshotSource};
-use crate::spawn::spawn_task;
-use crate::traces::Traces;
+use crate::traces::{SpanSource, Traces};
 use crate::webhooks::Webhooks;
-use crate::worker::ItemLists;
+use crate::worker::{Gatherer, ItemLists};
 
 /// Uploads that are written at once. More uploads wait, and are refused after `wait`. Admission control does not count
 /// uploads, because they are no proposals.
@@ -184,86 +186,115 @@ impl Drop for ActivityGuard {
     }
 }
 
-/// The parts of a node that a local cluster and a server of several make differently.
-pub(crate) struct NodeParts {
+/// The settings and parts from which a node is made.
+pub(crate) struct NodeOptions<'a> {
+    /// This server's number.
     pub(crate) server: u64,
-    pub(crate) is_local: bool,
-    pub(crate) data_dir: PathBuf,
-    pub(crate) snapshots: SnapshotSource,
-    pub(crate) backups: Option<Arc<Backups>>,
-    pub(crate) blobs: Arc<Blobs>,
-    pub(crate) retention: Arc<RetentionState>,
-    pub(crate) items: Arc<ItemLists>,
-    pub(crate) process: Option<Arc<ProcessExecutor>>,
-    pub(crate) remote_logs: Option<Arc<RemoteLogs>>,
-    pub(crate) worker_versions: WorkerVersions,
-    pub(crate) signing: Arc<Signing>,
-    pub(crate) issuing: Option<Arc<Issuing>>,
-    pub(crate) keyring: Arc<Keyring>,
-    pub(crate) cosigners: Option<Cosigners>,
-    pub(crate) traces: Option<Arc<Traces>>,
-    pub(crate) capacity: Option<Resources>,
-    pub(crate) configured_rate: Option<grey_core::RateLimit>,
-    pub(crate) prices: Option<PriceList>,
-    pub(crate) webhooks: Arc<Webhooks>,
-    pub(crate) loopback: Option<LoopbackRequests>,
-    pub(crate) providers: Providers,
-    /// The other servers of a cluster; `None` in a local cluster.
-    pub(crate) successors: Option<Successors>,
+    pub(crate) data_dir: &'a Path,
+    pub(crate) signing: Signing,
+    pub(crate) blobs: BlobStore,
+    pub(crate) retention: Retention,
+    pub(crate) intake: Intake,
+    pub(crate) webhooks: &'a WebhookHosts,
+    pub(crate) metrics_listen: Option<SocketAddr>,
+    pub(crate) traces: Option<&'a TracesConfig>,
+    pub(crate) span_source: SpanSource<'a>,
+    pub(crate) kind: NodeKind<'a>,
+}
+
+/// The parts that only one kind of node has.
+pub(crate) enum NodeKind<'a> {
+    Local(LocalParts),
+    Server(Box<ServerParts<'a>>),
+}
+
+/// The parts of a local cluster.
+pub(crate) struct LocalParts {
+    pub(crate) process: Arc<ProcessExecutor>,
+    pub(crate) loopback: LoopbackRequests,
+}
+
+/// The parts of one server of several.
+pub(crate) struct ServerParts<'a> {
+    pub(crate) config: &'a ServerConfig,
+    pub(crate) link: &'a ClusterLink,
+    pub(crate) bucket: Option<Bucket>,
+    pub(crate) issuing: Arc<Issuing>,
+    pub(crate) remote_logs: Arc<RemoteLogs>,
+    /// The trust with which it calls the API of other servers.
+    pub(crate) client_trust: grey_api::Trust,
 }
 
 impl Node {
-    /// Connects the parts with the threads of the server.
-    pub(crate) fn new(threads: &ServerThreads, parts: NodeParts) -> Arc<Node> {
-        let control = threads.control_client();
-        let prover = Arc::new(Prover {
-            control: control.clone(),
-            membership: threads.membership.clone(),
-            signing: parts.signing.clone(),
-            issuing: parts.issuing.clone(),
-            tree: threads.tree.clone(),
-            cosigners: parts.cosigners,
-        });
-        let snapshots = ClusterSnapshots {
-            source: parts.snapshots,
-            prover: prover.clone(),
-            server: parts.server,
-            blobs: parts.blobs.clone(),
-            retention: parts.retention.clone(),
-            records: threads.records.clone(),
+    /// Connects the parts with the threads of the server. `startup::start_node` also starts its loops.
+    pub(crate) fn new(threads: &ServerThreads, options: NodeOptions<'_>) -> Result<Node, NodeError> {
+        let (server, data_dir) = (options.server, options.data_dir.to_path_buf());
+        let disk = Arc::new(options.blobs.leaving(threads.room.margins()));
+        let (blobs, local, cluster) = match options.kind {
+            NodeKind::Local(parts) => (Blobs::alone(disk), Some(parts), None),
+            NodeKind::Server(mut parts) => {
+                let blobs = Blobs::among(disk, parts.link.servers(), Some(server));
+                (blobs.with_bucket(parts.bucket.take()), None, Some(parts))
+            }
         };
-        spawn_task("audit", record_refusals(Arc::downgrade(&threads.refusals), control.clone()));
-        Arc::new(Node {
-            control,
-            snapshots,
-            backups: parts.backups,
+        let (local, cluster) = (local.as_ref(), cluster.as_deref());
+        let config = cluster.map(|cluster| cluster.config);
+        let (blobs, signing) = (Arc::new(blobs), Arc::new(options.signing));
+        let issuing = cluster.map(|cluster| cluster.issuing.clone());
+        let retention = Arc::new(RetentionState::new(options.retention, threads.retention.clone()));
+        let prover = Arc::new(Prover {
+            control: threads.control_client(),
+            membership: threads.membership.clone(),
+            signing: signing.clone(),
+            issuing: issuing.clone(),
+            tree: threads.tree.clone(),
+            cosigners: cluster.map(|cluster| Cosigners::new(cluster.link.servers(), server)),
+        });
+        let keyring = Keyring::new(
+            data_dir.clone(),
+            config.and_then(|config| config.secrets_key_file.clone()),
+            threads.membership.clone(),
+            cluster.map(|cluster| (cluster.link.servers(), server)),
+        );
+        Ok(Node {
+            control: threads.control_client(),
+            snapshots: ClusterSnapshots {
+                source: SnapshotSource::new(threads.control.clone(), threads.side.clone()),
+                prover: prover.clone(),
+                server,
+                blobs: blobs.clone(),
+                retention: retention.clone(),
+                records: threads.records.clone(),
+            },
+            backups: config
+                .and_then(|config| Backups::new(config, signing.cluster, server, threads.room.floor_bytes())),
             role: threads.role.clone(),
             membership: threads.membership.clone(),
-            server: parts.server,
-            is_local: parts.is_local,
+            server,
+            is_local: local.is_some(),
             records: threads.records.clone(),
             audit: AuditRecords(threads.audit.reader().clone()),
             refusals: threads.refusals.clone(),
-            blobs: parts.blobs,
+            blobs,
             claims: Arc::default(),
             shown: ShownOutputs::default(),
-            retention: parts.retention,
-            items: parts.items,
-            process: parts.process.clone().map(|process| process as Arc<dyn Executor>),
-            programs: parts.process,
-            remote_logs: parts.remote_logs,
-            worker_versions: parts.worker_versions,
-            signing: parts.signing,
+            retention,
+            items: Arc::default(),
+            process: local.map(|local| local.process.clone() as Arc<dyn Executor>),
+            programs: local.map(|local| local.process.clone()),
+            remote_logs: cluster.map(|cluster| cluster.remote_logs.clone()),
+            worker_versions: WorkerVersions::default(),
+            signing,
             prover,
-            issuing: parts.issuing,
-            keyring: parts.keyring,
+            issuing,
+            keyring: Arc::new(keyring),
             events: threads.events.clone(),
             rate: threads.rate.clone(),
             samples: threads.samples.clone(),
             over_time: OverTime::default(),
             machine_pools: StartingPools::default(),
-            cache_index: std::sync::Mutex::new(Index::new(threads.records.clone(), parts.data_dir.clone())),
-            data_dir: parts.data_dir,
+            cache_index: std::sync::Mutex::new(Index::new(threads.records.clone(), data_dir.clone())),
+            data_dir,
             shutdown: Notify::new(),
             new_gates: Arc::default(),
             activity: Arc::new(Activity::new()),
@@ -271,18 +302,33 @@ impl Node {
             open_streams: ConcurrencyLimit::new(OPEN_STREAM_LIMIT),
             reports: ConcurrencyLimit::new(REPORT_LIMIT),
             simulations: ConcurrencyLimit::new(SIMULATION_LIMIT),
-            configured_rate: parts.configured_rate,
-            prices: parts.prices,
-            webhooks: parts.webhooks,
-            providers: parts.providers,
-            successors: parts.successors,
+            configured_rate: options.intake.configured_rate(),
+            prices: config.and_then(|config| config.prices.clone()),
+            webhooks: Arc::new(Webhooks::new(options.webhooks.clone())),
+            providers: Providers::new(config.map(|config| config.oidc.clone()).unwrap_or_default()),
+            successors: cluster.map(|cluster| Successors::new(cluster.client_trust.clone())),
             pressure: threads.pressure.clone(),
             meters: threads.meters.clone(),
-            traces: parts.traces,
+            traces: Traces::start(options.traces, &options.span_source, threads.meters.clone())?,
             disk: threads.room.clone(),
-            capacity: parts.capacity,
-            loopback: parts.loopback,
+            capacity: local.map(|local| local.process.capabilities().resources),
+            loopback: local.map(|local| local.loopback.clone()),
         })
+    }
+
+    /// Finds the outputs of ended tasks for the attempts of a worker.
+    pub(crate) fn gatherer(&self) -> Gatherer {
+        Gatherer {
+            records: self.records.clone(),
+            kept: self.control.kept.clone(),
+            gap: self.control.gap.clone(),
+            blobs: self.blobs.local.clone(),
+        }
+    }
+
+    /// Decrypts secrets for the attempts of a worker.
+    pub(crate) fn vault(&self) -> Vault {
+        Vault { cluster: self.signing.cluster, control: self.control.clone(), keyring: self.keyring.clone() }
     }
 
     /// Whether the disk has room for new work.

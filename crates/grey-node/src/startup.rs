@@ -1,23 +1,31 @@
-//! Steps that a local cluster and a server of several share: founding entries, the collector, and the wait for the end.
+//! Starts a node with all of its loops, whether it is a local cluster or one server of several, and waits for its end.
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use grey_blob::BlobStore;
 use grey_core::{Bootstrap, Command, Resources, TaskDefaults, TenantRecord};
 use grey_proof::Digest;
 use grey_replica::Replica;
 use tokio::sync::Notify;
 
-use crate::blobs::Blobs;
 use crate::clock::wall_ms;
 use crate::config::Retention;
 use crate::error::NodeError;
 use crate::format::until_directory_is_gone;
-use crate::node::Node;
-use crate::retention::{Agreement, CollectorWiring, LiveReferences, RetentionState, collector_thread};
+use crate::http::metrics_listener::{self, MetricsListener};
+use crate::leader::billing::keep_books;
+use crate::leader::disk_handover::{hand_over_when_full, watch_other_disks};
+use crate::leader::gates::open_gates;
+use crate::leader::over_time::record_over_time;
+use crate::leader::schedules::run_schedules;
+use crate::leader::verification::start_requested;
+use crate::leader::webhooks::deliver_webhooks;
+use crate::node::{Node, NodeOptions};
+use crate::retention::{Agreement, CollectorWiring, LiveReferences, collector_thread};
 use crate::server::ServerThreads;
+use crate::server::refusal_recorder::record_refusals;
+use crate::spawn::spawn_task;
 
 /// How often the disk and the idle time are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -48,15 +56,47 @@ pub(crate) fn bootstrap(cluster: Digest) -> Command {
     Command::Bootstrap(Bootstrap { cluster, wall_ms: wall_ms(), tenants })
 }
 
-/// Starts the thread that removes expired data.
-pub(crate) fn start_collector(
+/// Starts a node on the threads of its server. Metrics are served until their listener is dropped.
+pub(crate) async fn start_node(
     threads: &mut ServerThreads,
-    blobs: &Arc<BlobStore>,
-    retention: &Arc<RetentionState>,
-    configured: Retention,
-    among_others: Option<Arc<Blobs>>,
-) -> Result<(), NodeError> {
-    let is_among_others = among_others.is_some();
+    options: NodeOptions<'_>,
+) -> Result<(Arc<Node>, Option<MetricsListener>), NodeError> {
+    let (retention, metrics_listen) = (options.retention, options.metrics_listen);
+    let node = Arc::new(Node::new(threads, options)?);
+    let source = metrics_listener::Source {
+        meters: node.meters.clone(),
+        data_dir: node.data_dir.clone(),
+        server: Some(node.clone()),
+        worker: node.is_local.then(|| threads.worker.0.clone()),
+    };
+    let metrics = metrics_listener::listen_if_configured(metrics_listen, source).await?;
+    start_collector(threads, &node, retention)?;
+    start_loops(&node);
+    Ok((node, metrics))
+}
+
+/// The loops hold the node weakly, and end with it.
+fn start_loops(node: &Arc<Node>) {
+    let weak = || Arc::downgrade(node);
+    let (control, cluster) = (&node.control, node.signing.cluster);
+    spawn_task("audit", record_refusals(Arc::downgrade(&node.refusals), control.clone()));
+    spawn_task("secrets", node.keyring.clone().follow(control.clone(), cluster, node.role.clone()));
+    spawn_task("gates", open_gates(weak()));
+    spawn_task("schedules", run_schedules(weak()));
+    spawn_task("webhooks", deliver_webhooks(weak()));
+    spawn_task("billing", keep_books(weak()));
+    spawn_task("over-time", record_over_time(weak()));
+    // These need another worker or another server.
+    if !node.is_local {
+        spawn_task("verify", start_requested(weak()));
+        spawn_task("disk", hand_over_when_full(weak()));
+        spawn_task("disks", watch_other_disks(weak()));
+    }
+}
+
+/// Starts the thread that removes expired data.
+fn start_collector(threads: &mut ServerThreads, node: &Node, configured: Retention) -> Result<(), NodeError> {
+    let is_among_others = !node.is_local;
     let agreement = Agreement {
         control: threads.control.clone(),
         role: threads.role.clone(),
@@ -67,15 +107,15 @@ pub(crate) fn start_collector(
     };
     let wiring = CollectorWiring {
         history: threads.history.clone(),
-        blobs: blobs.clone(),
-        retention: retention.clone(),
+        blobs: node.blobs.local.clone(),
+        retention: node.retention.clone(),
         references: LiveReferences {
             control: threads.control.clone(),
             kept: threads.kept.clone(),
             runtime: tokio::runtime::Handle::current(),
             is_among_others,
         },
-        among_others,
+        among_others: is_among_others.then(|| node.blobs.clone()),
         membership: threads.membership.clone(),
         worker: (!is_among_others).then(|| threads.worker.0.clone()),
         side: threads.side.clone(),

@@ -73,10 +73,13 @@ pub fn dev(arguments: &DevArguments, target: &Target, output: &Output) -> Result
         intake: arguments.intake.intake(),
         webhooks: arguments.webhooks.hosts(),
     };
-    let outcome = run_local(&options, |ready: &Ready| {
-        // A closed stdout must not end the cluster.
-        drop(output.result(&announcement(ready, &data_dir), || announced(ready, &data_dir)));
-    });
+    let outcome = run_local(
+        &options,
+        Box::new(|ready: &Ready| {
+            // A closed stdout must not end the cluster.
+            drop(output.result(&announcement(ready, &data_dir), || announced(ready, &data_dir)));
+        }),
+    );
     outcome.map(|()| 0).map_err(|error| {
         let error = CliError::failed(error.to_string());
         match target.directory() {

@@ -270,9 +270,13 @@ pub fn server(arguments: &ServerArguments, data_dir: Option<&Path>) -> Result<u8
     let config = arguments.config(data_dir)?;
     log_as(&config.log);
     make_directory(&config.data_dir)?;
-    let outcome = run_server(&config, super::content::access(&config)?, |ready| {
-        tracing::info!(cluster = %ready.cluster, server = ready.server, listen = %ready.listen, advertise = ready.advertise, "ready");
-    });
+    let outcome = run_server(
+        &config,
+        super::content::access(&config)?,
+        Box::new(|ready| {
+            tracing::info!(cluster = %ready.cluster, server = ready.server, listen = %ready.listen, advertise = ready.advertise, "ready");
+        }),
+    );
     ended_as_logged(outcome, &config.log)
 }
 
@@ -281,9 +285,13 @@ pub fn worker(arguments: &node_config::WorkerArguments, data_dir: Option<&Path>)
     let config = arguments.config(data_dir)?;
     log_as(&config.log);
     make_directory(&config.data_dir)?;
-    let outcome = run_worker(&config, PathBuf::from(LAUNCHER), |ready| {
-        tracing::info!(cluster = %ready.cluster, node = %ready.node, sandbox = ready.sandbox, highest_sandbox = ready.highest_sandbox, "ready");
-    });
+    let outcome = run_worker(
+        &config,
+        PathBuf::from(LAUNCHER),
+        Box::new(|ready| {
+            tracing::info!(cluster = %ready.cluster, node = %ready.node, sandbox = ready.sandbox, highest_sandbox = ready.highest_sandbox, "ready");
+        }),
+    );
     ended_as_logged(outcome, &config.log)
 }
 
@@ -317,11 +325,14 @@ pub fn local(arguments: &LocalArguments, data_dir: PathBuf) -> u8 {
         idle_exit: Some(arguments.idle_exit_ms.map_or(IDLE_EXIT, Duration::from_millis)),
     };
     let mut ready = false;
-    let outcome = run_local(&options, |_: &Ready| {
-        ready = true;
-        tracing::info!(data_dir = %options.data_dir.display(), "ready");
-        tell(&StartReport::Ready);
-    });
+    let outcome = run_local(
+        &options,
+        Box::new(|_: &Ready| {
+            ready = true;
+            tracing::info!(data_dir = %options.data_dir.display(), "ready");
+            tell(&StartReport::Ready);
+        }),
+    );
     match outcome {
         Ok(()) => {
             tracing::info!("ended");

@@ -9,6 +9,7 @@ mod replication;
 mod shown_outputs;
 
 pub(crate) use access::BlobAccess;
+pub(crate) use bucket::Bucket;
 pub(crate) use cluster_blobs::{Blobs, BlobsError, UPLOAD_GRACE};
 pub(crate) use replication::copy;
 pub(crate) use shown_outputs::{OutputPlace, ShownOutputs};

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grey_blob::BlobStore;
@@ -13,13 +13,14 @@ use grey_proof::Digest;
 use grey_replica::{LinkOptions, MonitorOptions, ServerOptions};
 use grey_store::{DirectoryDisk, Disk};
 use grey_trust::{
-    ClusterCertificate, IdentityHandle, JoinToken, Trust, client_config, client_plane_config, pem,
-    server_config, tls_key_of_seed,
+    ClusterCertificate, JoinToken, Trust, client_config, client_plane_config, pem, server_config,
+    tls_key_of_seed,
 };
 use grey_wire::{MESSAGE_BYTES, NodePlaneServer};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{Receiver, UnboundedReceiver, unbounded_channel};
 use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::task::JoinHandle;
 use tokio_rustls::rustls::server::ResolvesServerCert;
 
 use super::content_move::{BucketAccess, open_bucket};
@@ -27,52 +28,38 @@ use super::found::Founding;
 use super::health_log::{log_leadership, log_workers};
 use crate::attestation::PlatformSources;
 use crate::attestation::measurement::Measurement;
-use crate::backup::{Backups, ClusterSnapshots};
+use crate::backup::ClusterSnapshots;
 use crate::blobs::bucket::{Bucket, check_place, until_another_has_a_bucket};
-use crate::blobs::{Blobs, copy};
+use crate::blobs::copy;
 use crate::catch_up::{Backfiller, catch_up, initial_sync};
 use crate::config::{Join, ServerConfig};
 use crate::credentials::{
-    ClientRoots, Issuing, NodeCredentials, follow_certificate, node_secret, proof_key, renew, tls_seed,
+    ClientRoots, Issuing, NodeCredentials, Renewal, follow_certificate, node_secret, proof_key, tls_seed,
 };
 use crate::error::NodeError;
 use crate::files::lock_after_predecessor;
 use crate::format::check_node_directory;
-use crate::http::{self, metrics_listener};
-use crate::leader::billing::keep_books;
-use crate::leader::disk_handover::{hand_over_when_full, watch_other_disks};
-use crate::leader::gates::open_gates;
-use crate::leader::over_time::record_over_time;
-use crate::leader::schedules::run_schedules;
+use crate::http;
 use crate::leader::transfer::hand_over;
-use crate::leader::verification::start_requested;
-use crate::leader::webhooks::deliver_webhooks;
 use crate::membership::{MembershipView, RenewalCall, ServerPlace};
 use crate::messages::{Message, ProposalOutcome};
-use crate::node::{Node, NodeParts};
-use crate::node_client::{Asker, Dialler, Joining, RemovalCheck, Servers};
+use crate::node::{Node, NodeKind, NodeOptions, ServerParts};
+use crate::node_client::{Asker, ClusterLink, Dialler, Joining, RemovalCheck};
 use crate::node_rpc::{
     Admission, Connections, ListenerTls, MAX_STANDING_REQUESTS, OwnHello, Plane, Served, WorkerAddresses,
     dial_servers, listen,
 };
-use crate::oidc::Providers;
-use crate::proofs::{Cosigner, Cosigners};
+use crate::proofs::Cosigner;
 use crate::remote_logs::RemoteLogs;
-use crate::retention::RetentionState;
-use crate::secrets::{Keyring, Vault};
 use crate::server::agreement::{must_not_have_diverged, until_diverged};
 use crate::server::refusal_recorder::record_last_refusals;
-use crate::server::successors::Successors;
-use crate::server::worker_versions::WorkerVersions;
 use crate::server::{
     FOUNDER, Peers, ServerThreads, ServerThreadsOptions, SnapshotSource, end, own_version, raise,
     start_server_threads,
 };
 use crate::spawn::spawn_task;
-use crate::startup::{bootstrap, runtime, start_collector, wait_for_end};
-use crate::traces::{SpanSource, Traces};
-use crate::webhooks::Webhooks;
-use crate::worker::Gatherer;
+use crate::startup::{bootstrap, runtime, start_node, wait_for_end};
+use crate::traces::SpanSource;
 
 /// Blobs that wait to be fetched from other servers. The collector fetches those that find no room.
 const COPIES_WAITING: usize = 16_384;
@@ -163,7 +150,7 @@ pub(super) fn open_or_join(
 pub fn run_server(
     config: &ServerConfig,
     access: Option<BucketAccess>,
-    on_ready: impl FnOnce(&ServerReady),
+    on_ready: Box<dyn FnOnce(&ServerReady) + '_>,
 ) -> Result<(), NodeError> {
     config.retention.check()?;
     grey_exec::raise_descriptors();
@@ -190,7 +177,7 @@ pub fn run_server(
     let credentials = open_or_join(&runtime, directory, &joining, config.join.as_ref())?;
     let blob_store = BlobStore::open(&directory.join("blobs"))?;
     check_place(directory, &blob_store, config.content_store.as_ref())?;
-    let content = (blob_store, open_bucket(config, access, credentials.cluster())?);
+    let bucket = open_bucket(config, access, credentials.cluster())?;
     let disk: Arc<dyn Disk> =
         Arc::new(DirectoryDisk::open(directory).map_err(NodeError::io("open", directory.display()))?);
     let (dial, asked) = unbounded_channel();
@@ -218,7 +205,7 @@ pub fn run_server(
     };
     runtime.block_on(begin(&disk, &credentials))?;
     let mut threads = start_server_threads(disk.clone(), directory, options)?;
-    let orders = Orders { dial: asked, copies: copied, snapshots, disk, content };
+    let orders = Orders { dial: asked, copies: copied, snapshots, disk, blob_store, bucket };
     let connections = Connections::new();
     let served =
         runtime.block_on(serve(config, credentials, joining, orders, &connections, &mut threads, on_ready));
@@ -230,38 +217,28 @@ pub fn run_server(
 }
 
 /// Runs the initial sync of a server that joins.
-pub(crate) async fn begin(disk: &Arc<dyn Disk>, credentials: &NodeCredentials) -> Result<(), NodeError> {
-    let known = credentials.servers();
-    let trust = Trust::of_cluster(credentials.cluster());
-    trust.pin(known.iter().map(|place| place.tls_key));
-    let handle = IdentityHandle::new(&credentials.tls)?;
-    let dialler = Dialler::new(Arc::new(client_config(&trust, Some(&handle))?));
-    let (_places, known) = watch::channel(known);
-    initial_sync::begin(disk, credentials, &Servers::new(dialler, known)).await
+async fn begin(disk: &Arc<dyn Disk>, credentials: &NodeCredentials) -> Result<(), NodeError> {
+    let (link, _found) = ClusterLink::new(credentials.cluster(), &credentials.tls, credentials.servers())?;
+    initial_sync::begin(disk, credentials, &link.servers()).await
 }
 
-/// Follows the servers in the state, from `known` on, and pins the TLS keys of the nodes.
-fn follow_places(
+/// Follows the servers in the state, and pins the TLS keys of the nodes.
+async fn follow_places(
     mut membership: watch::Receiver<Arc<MembershipView>>,
     trust: Trust,
-    known: Vec<ServerPlace>,
-) -> watch::Receiver<Vec<ServerPlace>> {
-    trust.pin(known.iter().map(|place| place.tls_key));
-    let (sender, places) = watch::channel(known);
-    spawn_task("follow-places", async move {
-        loop {
-            let known = membership.borrow_and_update().clone();
-            let found: Vec<ServerPlace> = known.servers().collect();
-            if !found.is_empty() {
-                trust.pin(known.trusted_nodes().map(|row| row.tls_key));
-                sender.send_replace(found);
-            }
-            if membership.changed().await.is_err() {
-                return;
-            }
+    places: watch::Sender<Vec<ServerPlace>>,
+) {
+    loop {
+        let known = membership.borrow_and_update().clone();
+        let found: Vec<ServerPlace> = known.servers().collect();
+        if !found.is_empty() {
+            trust.pin(known.trusted_nodes().map(|row| row.tls_key));
+            places.send_replace(found);
         }
-    });
-    places
+        if membership.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Follows the reasons to renew this server's certificate in the state.
@@ -282,7 +259,7 @@ fn follow_renewal_calls(
     call
 }
 
-/// Requests of the engine's threads to the server's tasks.
+/// Requests of the engine's threads to the server's tasks, and the stores that these fill.
 struct Orders {
     /// Servers to connect to.
     dial: UnboundedReceiver<ServerPlace>,
@@ -291,8 +268,8 @@ struct Orders {
     /// Servers to fetch a snapshot from, which goes to `disk`.
     snapshots: UnboundedReceiver<u64>,
     disk: Arc<dyn Disk>,
-    /// The places of blobs.
-    content: (BlobStore, Option<Bucket>),
+    blob_store: BlobStore,
+    bucket: Option<Bucket>,
 }
 
 async fn serve(
@@ -302,211 +279,57 @@ async fn serve(
     orders: Orders,
     connections: &Connections,
     threads: &mut ServerThreads,
-    on_ready: impl FnOnce(&ServerReady),
+    on_ready: Box<dyn FnOnce(&ServerReady) + '_>,
 ) -> Result<(), NodeError> {
-    let (cluster, own, known) = (credentials.cluster(), credentials.number(), credentials.servers());
-    let trust = Trust::of_cluster(cluster);
-    let handle = IdentityHandle::new(&credentials.tls)?;
-    let dialler = Dialler::new(Arc::new(client_config(&trust, Some(&handle))?));
-    let listener = TcpListener::bind(config.listen).await.map_err(|error| match error.kind() {
-        std::io::ErrorKind::AddrInUse => {
-            NodeError::AddressInUse { address: config.listen.to_string(), flag: "--listen" }
-        }
-        _ => NodeError::io("listen on", config.listen)(error),
-    })?;
+    let (cluster, own) = (credentials.cluster(), credentials.number());
+    let (itself, tls_key) = (joining.key.verifying_key().id(), tls_key_of_seed(&joining.tls_seed));
+    let (link, found) = ClusterLink::new(cluster, &credentials.tls, credentials.servers())?;
+    let listener =
+        TcpListener::bind(config.listen).await.map_err(NodeError::listening(config.listen, "--listen"))?;
     let listening = listener.local_addr().map_err(NodeError::io("listen on", config.listen))?;
-    let places = follow_places(threads.membership.clone(), trust.clone(), known.clone());
-    let own_hello = OwnHello { cluster, version: own_version(config.feature_level_limit) };
-    let (doubt, own_key) = (RemovalCheck::default(), tls_key_of_seed(&joining.tls_seed));
+    spawn_task("follow-places", follow_places(threads.membership.clone(), link.trust.clone(), found));
+    let (hello, doubt) =
+        (OwnHello { cluster, version: own_version(config.feature_level_limit) }, RemovalCheck::default());
     spawn_task(
         "dial",
-        dial_servers(dialler.clone(), own_hello, orders.dial, threads.control.clone(), doubt.clone()),
+        dial_servers(link.dialler.clone(), hello, orders.dial, threads.control.clone(), doubt.clone()),
     );
-    spawn_task(
-        "membership",
-        look_for_itself(threads.membership.clone(), joining.key.verifying_key().id(), doubt.clone()),
-    );
+    watch_membership(config, threads, itself, doubt.clone());
 
-    spawn_task("log-leadership", log_leadership(threads.role.clone()));
-    spawn_task("log-workers", log_workers(threads.control_client()));
-
-    let (blob_store, bucket) = orders.content;
-    let local = Arc::new(blob_store.leaving(threads.room.margins()));
-    let servers = Servers::new(dialler.clone(), places.clone());
-    let blobs = Arc::new(Blobs::among(local.clone(), servers, Some(own)).with_bucket(bucket));
-    spawn_task("copy", copy(blobs.clone(), orders.copies));
-    let issuing = Servers::new(dialler.clone(), places.clone());
-    let issuing = Arc::new(Issuing::open(&credentials, threads.membership.clone(), issuing)?);
-    let admission = Arc::new(Admission::new(
-        cluster,
-        threads.control.clone(),
-        threads.membership.clone(),
-        threads.role.clone(),
-        issuing.clone(),
-        threads.refusals.clone(),
-        credentials.class(),
-    ));
-    let snapshots = SnapshotSource::new(threads.control.clone(), threads.side.clone());
-    let (streams, worker_versions) = (Arc::new(RemoteLogs::default()), WorkerVersions::default());
-    let signing = Arc::new(credentials.signing()?);
-    let others = Servers::new(dialler.clone(), places.clone());
-    let key_file = config.secrets_key_file.clone();
-    let keyring =
-        Keyring::new(config.data_dir.clone(), key_file, threads.membership.clone(), Some((others, own)));
-    let keyring = Arc::new(keyring);
-    let control = threads.control_client();
-    spawn_task("secrets", keyring.clone().follow(control.clone(), cluster, threads.role.clone()));
-    let plane = Plane {
-        cluster,
-        remote_logs: streams.clone(),
-        snapshots: snapshots.for_servers(),
-        control: threads.control.clone(),
-        membership: threads.membership.clone(),
-        role: threads.role.clone(),
-        blobs: blobs.clone(),
-        gatherer: Gatherer {
-            records: threads.records.clone(),
-            kept: threads.kept.clone(),
-            gap: threads.gap.subscribe(),
-            blobs: local.clone(),
-        },
-        admission,
-        issuing: issuing.clone(),
-        cosigner: Cosigner {
-            signing: signing.clone(),
-            tree: threads.tree.clone(),
-            kept: threads.kept.clone(),
-        },
-        vault: Vault { cluster, control, keyring: keyring.clone() },
-        worker_addresses: WorkerAddresses::default(),
-        worker_versions: worker_versions.clone(),
-        standings: Semaphore::new(MAX_STANDING_REQUESTS),
-        servers: Servers::new(dialler.clone(), places.clone()),
-        known,
-    };
-    let node_plane = NodePlaneServer::new(Served(Arc::new(plane)))
-        .max_decoding_message_size(MESSAGE_BYTES)
-        .max_encoding_message_size(MESSAGE_BYTES);
-    let node_plane = tonic::service::Routes::new(node_plane).into_axum_router();
-    let retention = Arc::new(RetentionState::new(config.retention, threads.retention.clone()));
-    start_collector(threads, &local, &retention, config.retention, Some(blobs.clone()))?;
-    let client_trust = grey_api::Trust::from_pem(pem(issuing.root()).as_bytes());
-    let client_trust = client_trust.map_err(|error| NodeError::Damaged {
-        file: config.data_dir.join("tls.chain").display().to_string(),
-        reason: error.to_string(),
-    })?;
-    let forwarder = http::Forwarder::new(client_trust.clone());
-    let itself = joining.key.verifying_key().id();
-    let teller = SpanSource { cluster, node: itself, name: Some(&config.name), role: "server" };
-    let traces = Traces::start(config.traces.as_ref(), &teller, threads.meters.clone())?;
-    let backups = Backups::new(config, cluster, own, threads.room.floor_bytes());
-    let parts = NodeParts {
+    let issuing = Arc::new(Issuing::open(&credentials, threads.membership.clone(), link.servers())?);
+    let (client_trust, remote_logs) = (client_trust(config, &issuing)?, Arc::new(RemoteLogs::default()));
+    let options = NodeOptions {
         server: own,
-        is_local: false,
-        data_dir: config.data_dir.clone(),
-        snapshots,
-        backups: backups.clone(),
-        blobs,
-        retention,
-        items: Arc::default(),
-        process: None,
-        remote_logs: Some(streams),
-        worker_versions,
-        signing,
-        issuing: Some(issuing.clone()),
-        keyring,
-        cosigners: Some(Cosigners::new(Servers::new(dialler.clone(), places.clone()), own)),
-        traces: traces.clone(),
-        capacity: None,
-        configured_rate: config.intake.configured_rate(),
-        prices: config.prices.clone(),
-        webhooks: Arc::new(Webhooks::new(config.webhooks.clone())),
-        loopback: None,
-        providers: Providers::new(config.oidc.clone()),
-        successors: Some(Successors::new(client_trust.clone())),
+        data_dir: &config.data_dir,
+        signing: credentials.signing()?,
+        blobs: orders.blob_store,
+        retention: config.retention,
+        intake: config.intake,
+        webhooks: &config.webhooks,
+        metrics_listen: config.metrics_listen,
+        traces: config.traces.as_ref(),
+        span_source: SpanSource { cluster, node: itself, name: Some(&config.name), role: "server" },
+        kind: NodeKind::Server(Box::new(ServerParts {
+            config,
+            link: &link,
+            bucket: orders.bucket,
+            issuing: issuing.clone(),
+            remote_logs: remote_logs.clone(),
+            client_trust: client_trust.clone(),
+        })),
     };
-    let node = Node::new(threads, parts);
-    spawn_task("address", check_address(threads.membership.clone(), itself, config.advertise.to_string()));
-    let _metrics = match config.metrics_listen {
-        None => None,
-        Some(address) => {
-            let (meters, data_dir) = (threads.meters.clone(), config.data_dir.clone());
-            let source =
-                metrics_listener::Source { meters, data_dir, server: Some(node.clone()), worker: None };
-            Some(metrics_listener::listen(address, source).await?)
-        }
-    };
-    // The renewal task holds the node weakly: the server's threads end only after the last strong reference is dropped.
-    let id = credentials.proof_key().verifying_key().id();
-    let (credentials, vouched) = (Arc::new(Mutex::new(credentials)), Arc::downgrade(&node));
-    let told = (places.clone(), follow_renewal_calls(threads.membership.clone(), id));
-    spawn_task(
-        "renew",
-        renew(
-            credentials,
-            handle.clone(),
-            joining,
-            dialler.clone(),
-            told,
-            None,
-            move |credentials: &NodeCredentials| {
-                if let Some(node) = vouched.upgrade() {
-                    node.signing.renewed(credentials.certified());
-                }
-            },
-        ),
-    );
-    let (for_clients, shown): (Arc<dyn ResolvesServerCert>, _) = match &config.certificate {
-        Some(files) => (Arc::new(follow_certificate(files.clone())?), None),
-        None => {
-            let shown = ClusterCertificate::new(handle.clone());
-            (Arc::new(shown.clone()), Some((shown, vec![config.advertise.host.clone()])))
-        }
-    };
-    ClientRoots::start(issuing.clone(), shown).await;
-    let tls = ListenerTls {
-        nodes: Arc::new(server_config(&trust, &handle)?),
-        clients: Arc::new(client_plane_config(for_clients)?),
-    };
-    // Connections wait in the listener's queue for the founding, or their requests would meet an early feature level.
-    let (founding_ended, founded) = oneshot::channel::<()>();
-    let founding_ended = threads.is_first_start.then_some(founding_ended);
+    let (node, _metrics) = start_node(threads, options).await?;
+    spawn_task("copy", copy(node.blobs.clone(), orders.copies));
+    let node_plane = node_plane(&node, &credentials, &link, issuing.clone(), remote_logs);
+    let client_plane = http::for_cluster(node.clone(), http::Forwarder::new(client_trust));
+    start_renewal(&node, credentials, joining, link.clone());
+    let (tls, others) = (listener_tls(config, &link, &issuing).await?, link.servers_without_certificate()?);
     // A wrong setting above must not interrupt the founding, which happens only once.
-    let founding = Founding::read(&config.data_dir)?.map(|founding| {
-        let (engine_control, role, membership) =
-            (threads.control.clone(), threads.role.clone(), threads.membership.clone());
-        let version = own_version(config.feature_level_limit);
-        spawn_task("found", async move {
-            if let Err(error) = enrol(engine_control, role, membership, cluster, founding, version).await {
-                tracing::error!(%error, "the cluster could not be founded");
-            }
-            drop(founding_ended);
-        })
-    });
+    let (founding, founded) = start_founding(config, cluster, threads)?;
     // The history thread ends only after these tasks are aborted below. An early return would skip that.
-    let others = Servers::new(dialler.clone(), places.clone());
-    let backfill = spawn_task("fill", Backfiller::new(threads, others, places.clone(), own).run());
-    let others = Servers::new(dialler.clone(), places.clone());
-    let control = threads.control.clone();
-    let catching_up =
-        spawn_task("catch-up", catch_up(orders.snapshots, orders.disk, others, places.clone(), control));
-    // Backups have their own permits: a slow backup disk must not delay other snapshots.
-    let source = SnapshotSource::new(threads.control.clone(), threads.side.clone());
-    let source = ClusterSnapshots { source, ..node.snapshots.clone() };
-    let backing_up = backups.map(|backups| {
-        spawn_task("backup", backups.write(source, threads.role.clone(), threads.gap.subscribe()))
-    });
+    let history_users = start_history_users(&node, threads, &link, orders.snapshots, orders.disk);
     spawn_task("issue", issuing.follow(threads.role.clone()));
-    spawn_task("verify", start_requested(Arc::downgrade(&node)));
-    spawn_task("disk", hand_over_when_full(Arc::downgrade(&node)));
-    spawn_task("disks", watch_other_disks(Arc::downgrade(&node)));
-    spawn_task("gates", open_gates(Arc::downgrade(&node)));
-    spawn_task("schedules", run_schedules(Arc::downgrade(&node)));
-    spawn_task("webhooks", deliver_webhooks(Arc::downgrade(&node)));
-    spawn_task("billing", keep_books(Arc::downgrade(&node)));
-    spawn_task("over-time", record_over_time(Arc::downgrade(&node)));
     let (stop, stopping) = watch::channel(false);
-    let client_plane = http::for_cluster(node.clone(), forwarder);
     let listens = listen(listener, tls, node_plane, client_plane, connections.clone(), stopping);
     let listens = spawn_task("listen", async move {
         // The sender is only ever dropped.
@@ -519,31 +342,174 @@ async fn serve(
         advertise: config.advertise.to_string(),
         cluster,
     });
-    let [compared, stores] = [(); 2].map(|()| Servers::new(dialler.clone(), places.clone()));
-    let others = Servers::new(Dialler::new(Arc::new(client_config(&trust, None)?)), places);
+
     let ended = tokio::select! {
         ended = wait_for_end(&node, &threads.ended, None) => ended,
-        removed = doubt.until_removed(&others, &own_key, Asker::Server { number: own }, &config.data_dir) => Err(removed),
-        apart = until_another_has_a_bucket(stores, config.content_store.as_ref()) => Err(apart),
-        diverged = until_diverged(threads.control.clone(), compared, own, &config.data_dir) => Err(diverged),
+        removed = doubt.until_removed(&others, &tls_key, Asker::Server { number: own }, &config.data_dir) => Err(removed),
+        apart = until_another_has_a_bucket(link.servers(), config.content_store.as_ref()) => Err(apart),
+        diverged = until_diverged(threads.control.clone(), link.servers(), own, &config.data_dir) => Err(diverged),
     };
     // An interrupted founding would leave the new cluster below the newest feature level.
-    if let Some(founding) = founding.filter(|_| node.leads()) {
+    if let Some(founding) = founding
+        && node.leads()
+    {
         drop(tokio::time::timeout(SHUTDOWN_GRACE, founding).await);
     }
     record_last_refusals(&node.refusals, &node.control).await;
     hand_over(&node).await;
     stop.send_replace(true);
     drop(tokio::time::timeout(SHUTDOWN_GRACE, listens).await);
-    // These tasks need the history thread.
-    for task in [Some(backfill), Some(catching_up), backing_up].into_iter().flatten() {
+    for task in history_users {
         task.abort();
         drop(task.await);
     }
-    if let Some(traces) = traces {
+    if let Some(traces) = &node.traces {
         traces.flush().await;
     }
     ended
+}
+
+/// Starts the tasks that log changes of the cluster, and that check this server's place in it.
+fn watch_membership(config: &ServerConfig, threads: &ServerThreads, itself: Digest, doubt: RemovalCheck) {
+    spawn_task("membership", look_for_itself(threads.membership.clone(), itself, doubt));
+    spawn_task("address", check_address(threads.membership.clone(), itself, config.advertise.to_string()));
+    spawn_task("log-leadership", log_leadership(threads.role.clone()));
+    spawn_task("log-workers", log_workers(threads.control_client()));
+}
+
+/// The trust with which this server calls the API of the others.
+fn client_trust(config: &ServerConfig, issuing: &Issuing) -> Result<grey_api::Trust, NodeError> {
+    grey_api::Trust::from_pem(pem(issuing.root()).as_bytes()).map_err(|error| NodeError::Damaged {
+        file: config.data_dir.join("tls.chain").display().to_string(),
+        reason: error.to_string(),
+    })
+}
+
+/// The routes for other nodes.
+fn node_plane(
+    node: &Node,
+    credentials: &NodeCredentials,
+    link: &ClusterLink,
+    issuing: Arc<Issuing>,
+    remote_logs: Arc<RemoteLogs>,
+) -> axum::Router {
+    let (cluster, control) = (credentials.cluster(), &node.control.sender);
+    let admission = Admission::new(
+        cluster,
+        control.clone(),
+        node.membership.clone(),
+        node.role.clone(),
+        issuing.clone(),
+        node.refusals.clone(),
+        credentials.class(),
+    );
+    let plane = Plane {
+        cluster,
+        remote_logs,
+        snapshots: node.snapshots.source.for_servers(),
+        control: control.clone(),
+        membership: node.membership.clone(),
+        role: node.role.clone(),
+        blobs: node.blobs.clone(),
+        gatherer: node.gatherer(),
+        admission: Arc::new(admission),
+        issuing,
+        cosigner: Cosigner {
+            signing: node.signing.clone(),
+            tree: node.prover.tree.clone(),
+            kept: node.control.kept.clone(),
+        },
+        vault: node.vault(),
+        worker_addresses: WorkerAddresses::default(),
+        worker_versions: node.worker_versions.clone(),
+        standings: Semaphore::new(MAX_STANDING_REQUESTS),
+        servers: link.servers(),
+        known: credentials.servers(),
+    };
+    let service = NodePlaneServer::new(Served(Arc::new(plane)))
+        .max_decoding_message_size(MESSAGE_BYTES)
+        .max_encoding_message_size(MESSAGE_BYTES);
+    tonic::service::Routes::new(service).into_axum_router()
+}
+
+fn start_renewal(node: &Arc<Node>, credentials: NodeCredentials, joining: Joining, link: ClusterLink) {
+    let call = follow_renewal_calls(node.membership.clone(), joining.key.verifying_key().id());
+    // The task holds the node weakly: the server's threads end only after the last strong reference is dropped.
+    let node = Arc::downgrade(node);
+    let on_renewal = Box::new(move |credentials: &NodeCredentials| {
+        if let Some(node) = node.upgrade() {
+            node.signing.renewed(credentials.certified());
+        }
+    });
+    spawn_task("renew", Renewal::new(credentials, joining, link, on_renewal).run(call, None));
+}
+
+/// The certificates for nodes and for clients. Both follow their renewals.
+async fn listener_tls(
+    config: &ServerConfig,
+    link: &ClusterLink,
+    issuing: &Arc<Issuing>,
+) -> Result<ListenerTls, NodeError> {
+    let (for_clients, shown): (Arc<dyn ResolvesServerCert>, _) = match &config.certificate {
+        Some(files) => (Arc::new(follow_certificate(files.clone())?), None),
+        None => {
+            let shown = ClusterCertificate::new(link.identity.clone());
+            (Arc::new(shown.clone()), Some((shown, vec![config.advertise.host.clone()])))
+        }
+    };
+    ClientRoots::start(issuing.clone(), shown).await;
+    Ok(ListenerTls {
+        nodes: Arc::new(server_config(&link.trust, &link.identity)?),
+        clients: Arc::new(client_plane_config(for_clients)?),
+    })
+}
+
+/// Founds the cluster if this is its first server. The channel closes when the server may accept connections. Until
+/// then they wait in the listener's queue, or their requests would meet an early feature level.
+fn start_founding(
+    config: &ServerConfig,
+    cluster: Digest,
+    threads: &ServerThreads,
+) -> Result<(Option<JoinHandle<()>>, oneshot::Receiver<()>), NodeError> {
+    let (founding_ended, founded) = oneshot::channel();
+    let founding_ended = threads.is_first_start.then_some(founding_ended);
+    let Some(founding) = Founding::read(&config.data_dir)? else { return Ok((None, founded)) };
+    let (control, role, membership) =
+        (threads.control.clone(), threads.role.clone(), threads.membership.clone());
+    let version = own_version(config.feature_level_limit);
+    let task = spawn_task("found", async move {
+        if let Err(error) = enrol(control, role, membership, cluster, founding, version).await {
+            tracing::error!(%error, "the cluster could not be founded");
+        }
+        drop(founding_ended);
+    });
+    Ok((Some(task), founded))
+}
+
+/// Starts the tasks that need the history thread: they fetch missing history and snapshots, and write backups.
+fn start_history_users(
+    node: &Node,
+    threads: &ServerThreads,
+    link: &ClusterLink,
+    wanted_snapshots: UnboundedReceiver<u64>,
+    disk: Arc<dyn Disk>,
+) -> Vec<JoinHandle<()>> {
+    let (control, places) = (&threads.control, &link.places);
+    let mut tasks = vec![
+        spawn_task("fill", Backfiller::new(threads, link.servers(), places.clone(), node.server).run()),
+        spawn_task(
+            "catch-up",
+            catch_up(wanted_snapshots, disk, link.servers(), places.clone(), control.clone()),
+        ),
+    ];
+    if let Some(backups) = node.backups.clone() {
+        // Backups have their own permits: a slow backup disk must not delay other snapshots.
+        let source = SnapshotSource::new(control.clone(), threads.side.clone());
+        let source = ClusterSnapshots { source, ..node.snapshots.clone() };
+        tasks
+            .push(spawn_task("backup", backups.write(source, threads.role.clone(), threads.gap.subscribe())));
+    }
+    tasks
 }
 
 /// Requests a removal check while the state does not list this server as admitted. The state may lag behind the

@@ -1,20 +1,18 @@
 //! A worker of a cluster.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex};
+use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
-use grey_agent::{Agent, AgentOptions, EventSink, Executor, WorkerLeaseOptions};
+use grey_agent::Executor;
 use grey_blob::BlobStore;
-use grey_core::{ADDRESS_LABEL, Devices, NodeRole, Signer, Tier, certified_tier, limits, validate};
-use grey_exec::{
-    NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, machine_resources, raise_descriptors,
-};
+use grey_core::{ADDRESS_LABEL, NodeRole, Signer, Tier, certified_tier, limits, validate};
+use grey_exec::{NetworkOptions, ProcessExecutor};
 use grey_proof::{Digest, Envelope};
-use grey_store::{DirectoryDisk, Disk, Journal};
-use grey_trust::{IdentityHandle, Trust, client_config, tls_key_of_seed};
+use grey_store::DirectoryDisk;
+use grey_trust::tls_key_of_seed;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -30,7 +28,7 @@ use crate::blobs::Blobs;
 use crate::clock::wall_ms;
 use crate::config::{AttestationConfig, Join, WorkerConfig};
 use crate::credentials::{
-    FirstRenewal, NodeCredentials, certificate_id, node_secret, proof_key, renew, tls_seed,
+    FirstRenewal, NodeCredentials, Renewal, certificate_id, node_secret, proof_key, tls_seed,
 };
 use crate::error::NodeError;
 use crate::files::lock_after_predecessor;
@@ -39,16 +37,14 @@ use crate::http::metrics_listener;
 use crate::membership::RenewalCall;
 use crate::messages::WorkerMessage;
 use crate::metrics::Meters;
-use crate::node_client::{Asker, Dialler, Joining, RemovalCheck, Servers};
-use crate::random::random;
-use crate::spawn::{spawn, spawn_task};
+use crate::node_client::{Asker, ClusterLink, Joining, RemovalCheck};
+use crate::spawn::spawn_task;
 use crate::startup::runtime;
 use crate::traces::{SpanSource, Traces};
-use crate::worker::devices::cards::offer;
+use crate::worker::devices::cards::{Offer, offer};
 use crate::worker::{
-    BlobCache, DiskPause, Here, Inputs, ItemLists, Leader, LocalLogs, MAX_ATTEMPTS, MAX_PROCESSES, Mounts,
-    Trees, Worker, WorkerWiring, cdi_directories, find_servers, follow_mounts, follow_renewal_calls,
-    link_to_leader, own_address,
+    BlobCache, Executors, Here, LocalLogs, WorkerKind, WorkerOptions, find_servers, follow_renewal_calls,
+    link_to_leader, own_address, process_options, start_worker,
 };
 
 /// The socket of the shim that holds the running attempts, in the data directory.
@@ -75,7 +71,7 @@ pub struct WorkerReady {
 pub fn run_worker(
     config: &WorkerConfig,
     launcher: PathBuf,
-    on_ready: impl FnOnce(&WorkerReady),
+    on_ready: Box<dyn FnOnce(&WorkerReady) + '_>,
 ) -> Result<(), NodeError> {
     let deadline = config.deadline.map(|time| Instant::now() + time);
     let (mut labels, devices) = offer(&config.labels, &config.devices, config.finds_cards)?;
@@ -120,190 +116,166 @@ fn tier_of(certificate: &Envelope) -> &'static str {
     certified_tier(serde_json::to_vec(certificate).ok().as_deref())
 }
 
+fn signer_of(credentials: &NodeCredentials) -> Result<Signer, NodeError> {
+    Ok(Signer {
+        cluster: credentials.cluster(),
+        node: credentials.proof_key().verifying_key().id(),
+        certificate: certificate_id(credentials.certificate())?,
+        tier: tier_of(credentials.certificate()),
+    })
+}
+
+async fn start_executors(
+    config: &WorkerConfig,
+    launcher: PathBuf,
+    link: &ClusterLink,
+    worker: Sender<WorkerMessage>,
+) -> Result<Executors, NodeError> {
+    let mut options = process_options(&config.data_dir, launcher)?;
+    let resources = &mut options.resources;
+    resources.memory_bytes = resources.memory_bytes.min(config.memory_bytes.unwrap_or(u64::MAX));
+    resources.cpu_millicores = resources.cpu_millicores.min(config.cpu_millicores.unwrap_or(u64::MAX));
+    options.shim_socket = Some(config.data_dir.join(SHIM_SOCKET_FILE));
+    options.default_limits = config.default_limits;
+    options.network = NetworkOptions {
+        allow: config.network_allow.clone(),
+        cluster: follow_addresses(&config.servers, link.servers(), link.places.clone()).await,
+    };
+    Executors::start(options, worker)
+}
+
+/// Opens the worker's blobs, and starts the task that removes those that it no longer needs.
+fn start_blob_cache(
+    config: &WorkerConfig,
+    link: &ClusterLink,
+    worker: Sender<WorkerMessage>,
+) -> Result<Arc<Blobs>, NodeError> {
+    let local = Arc::new(BlobStore::open(&config.data_dir.join("blobs"))?);
+    spawn_task("blob-cache", BlobCache { blobs: local.clone(), worker, max_age: config.cache_time }.run());
+    Ok(Arc::new(Blobs::among(local, link.servers(), None)))
+}
+
+/// The parts of the worker that the leader's requests reach.
+fn here(process: &Arc<ProcessExecutor>, worker: Sender<WorkerMessage>, doubt: RemovalCheck) -> Here {
+    let tails = Arc::new(LocalLogs::new(process.clone()));
+    spawn_task("tails", LocalLogs::sweep(Arc::downgrade(&tails)));
+    Here { worker, tails, programs: process.clone(), doubt }
+}
+
+/// The renewal that a worker with evidence of its hardware needs at its start. The machine may have booted another
+/// system, or the policy may have changed. So the tier of the last run earns no task before new evidence was appraised.
+fn first_renewal(
+    config: &WorkerConfig,
+    signer: &Signer,
+    has_registered: &Arc<AtomicBool>,
+) -> Option<FirstRenewal> {
+    let attests = signer.tier != Tier::Software.name() || config.attestation != AttestationConfig::default();
+    attests.then(|| FirstRenewal { has_registered: has_registered.clone(), is_appraised: Arc::default() })
+}
+
+fn on_registration(place: Arc<Place>, has_registered: Arc<AtomicBool>) -> Box<dyn FnOnce() + Send> {
+    let runtime = tokio::runtime::Handle::current();
+    Box::new(move || {
+        has_registered.store(true, Ordering::Relaxed);
+        runtime.spawn_blocking(move || place.record());
+    })
+}
+
+/// Tells the worker's thread of a renewed certificate.
+fn tell_certificate(worker: &Sender<WorkerMessage>, credentials: &NodeCredentials) {
+    match signer_of(credentials) {
+        Ok(Signer { certificate, tier, .. }) => {
+            drop(worker.send(WorkerMessage::Certified(certificate, tier)))
+        }
+        Err(error) => tracing::error!(%error, "the renewed certificate is not usable"),
+    }
+}
+
+fn ready(signer: &Signer, process: &ProcessExecutor) -> WorkerReady {
+    let capabilities = process.capabilities();
+    let highest = capabilities.highest();
+    WorkerReady {
+        cluster: signer.cluster,
+        node: signer.node,
+        sandbox: capabilities.sandbox.name().to_owned(),
+        highest_sandbox: highest.name().to_owned(),
+    }
+}
+
 async fn work(
     config: &WorkerConfig,
     credentials: NodeCredentials,
     joining: Joining,
     launcher: PathBuf,
-    (labels, devices): (Vec<(String, String)>, Vec<Devices>),
+    offer: Offer,
     deadline: Option<Instant>,
-    on_ready: impl FnOnce(&WorkerReady),
+    on_ready: Box<dyn FnOnce(&WorkerReady) + '_>,
 ) -> Result<Membership, NodeError> {
-    let directory = config.data_dir.as_path();
-    let disk: Arc<dyn Disk> =
-        Arc::new(DirectoryDisk::open(directory).map_err(NodeError::io("open", directory.display()))?);
-    let (cluster, key) = (credentials.cluster(), credentials.proof_key());
-    let signer = Signer {
-        cluster,
-        node: key.verifying_key().id(),
-        certificate: certificate_id(credentials.certificate())?,
-        tier: tier_of(credentials.certificate()),
-    };
-    let trust = Trust::of_cluster(cluster);
-    trust.pin(credentials.servers().iter().map(|place| place.tls_key));
-    let handle = IdentityHandle::new(&credentials.tls)?;
-    let dialler = Dialler::new(Arc::new(client_config(&trust, Some(&handle))?));
-    let (found, places) = watch::channel(credentials.servers());
-    let (itself, messages) = channel();
-    let sink_to = itself.clone();
-    let sink: EventSink = Arc::new(move |event| drop(sink_to.send(WorkerMessage::Event(event))));
-    let mut resources = machine_resources(directory)?;
-    resources.memory_bytes = resources.memory_bytes.min(config.memory_bytes.unwrap_or(u64::MAX));
-    resources.cpu_millicores = resources.cpu_millicores.min(config.cpu_millicores.unwrap_or(u64::MAX));
-    let process_options = ProcessOptions {
-        work_dir: directory.join("attempts"),
-        launcher,
-        shim_socket: Some(directory.join(SHIM_SOCKET_FILE)),
-        max_running: MAX_PROCESSES,
-        descriptors: raise_descriptors(),
-        resources,
-        default_limits: config.default_limits,
-        network: NetworkOptions {
-            allow: config.network_allow.clone(),
-            cluster: {
-                let servers = Servers::new(dialler.clone(), places.clone());
-                follow_addresses(&config.servers, servers, places.clone()).await
-            },
-        },
-    };
-    let process = ProcessExecutor::new(process_options, sink.clone())?;
-    let adoptable = process.adoptable();
-    if !adoptable.is_empty() {
-        tracing::info!(
-            attempts = adoptable.len(),
-            "adopting the running attempts of the previous worker process"
-        );
-    }
-    let programs = Arc::new(process);
-    let process: Arc<dyn Executor> = programs.clone();
-    let noop: Arc<dyn Executor> = Arc::new(NoopExecutor::new(resources, sink));
-    let capabilities = process.capabilities();
-    let mounts = Arc::new(Mounts::start(&config.mounts, directory)?);
-    follow_mounts(mounts.clone(), labels.clone(), itself.clone())?;
-    let incarnation = next_incarnation(directory, wall_ms());
-    let place = Arc::new(Place::of(directory));
-    let options = AgentOptions {
-        signer,
-        is_successor: place.is_unchanged(),
-        name: config.name.clone(),
-        lease: Some(WorkerLeaseOptions::default()),
-        incarnation,
-        capacity: capabilities.resources,
-        sandbox: capabilities.sandbox,
-        abilities: capabilities.abilities.clone(),
-        labels: mounts.labels(&labels),
-        devices,
-        parallel: MAX_ATTEMPTS,
-        salt_seed: random()?,
-    };
-    let journal = Journal::open(disk)?;
-    let outbox = journal.entries().iter().map(|(key, bytes)| (*key, bytes.as_slice()));
-    let mut agent = Agent::new(options, key, outbox, &adoptable)?;
-    if let Some(left) = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())) {
-        agent.ends_after(u64::try_from(left.as_micros()).unwrap_or(u64::MAX));
-    }
-    let local = Arc::new(BlobStore::open(&directory.join("blobs"))?);
-    let cache = BlobCache { blobs: local.clone(), worker: itself.clone(), max_age: config.cache_time };
-    spawn_task("blob-cache", cache.run());
-    let servers = Servers::new(dialler.clone(), places.clone());
-    let (say, said) = unbounded_channel();
-    let tails = Arc::new(LocalLogs::new(process.clone()));
-    spawn_task("tails", LocalLogs::sweep(Arc::downgrade(&tails)));
-    let doubt = RemovalCheck::default();
-    let here = Here { worker: itself.clone(), tails, programs: programs.clone(), doubt: doubt.clone() };
+    let data_dir = config.data_dir.as_path();
+    let disk = DirectoryDisk::open(data_dir).map_err(NodeError::io("open", data_dir.display()))?;
+    let (signer, tls_key) = (signer_of(&credentials)?, tls_key_of_seed(&joining.tls_seed));
+    let (link, found) = ClusterLink::new(signer.cluster, &credentials.tls, credentials.servers())?;
+    let (worker, messages) = channel();
+    let executors = start_executors(config, launcher, &link, worker.clone()).await?;
+    let process = executors.process.clone();
     let meters = Arc::new(Meters::new());
-    let teller = SpanSource { cluster, node: signer.node, name: Some(&config.name), role: "worker" };
-    let traces = Traces::start(config.traces.as_ref(), &teller, meters.clone())?;
-    // The machine may have booted another system, or the policy may have changed. So the tier of the last run earns no
-    // task before new evidence was appraised.
-    let attests = signer.tier != Tier::Software.name() || config.attestation != AttestationConfig::default();
-    let has_registered = Arc::new(AtomicBool::new(false));
-    let first = attests
-        .then(|| FirstRenewal { has_registered: has_registered.clone(), is_appraised: Arc::default() });
-    let tokio_handle = tokio::runtime::Handle::current();
-    let wiring = WorkerWiring {
-        on_registration: Some(Box::new({
-            let (place, has_registered) = (place.clone(), has_registered.clone());
-            move || {
-                has_registered.store(true, Ordering::Relaxed);
-                tokio_handle.spawn_blocking(move || place.record());
-            }
-        })),
-        is_appraised: first.as_ref().map(|first| first.is_appraised.clone()),
-        leader: Leader::Elsewhere(say),
-        itself: itself.clone(),
-        process,
-        noop,
-        inputs: Inputs {
-            blobs: Arc::new(Blobs::among(local, servers, None)),
-            items: Arc::new(ItemLists::default()),
-            mounts,
-            trees: Arc::new(Trees::open(directory, config.trees_bytes)?),
-            cdi_directories: cdi_directories(&config.cdi_dirs),
-            gatherer: None,
-            vault: None,
-        },
-        disk_pause: Some(DiskPause::new(directory.to_path_buf())),
+    let source =
+        SpanSource { cluster: signer.cluster, node: signer.node, name: Some(&config.name), role: "worker" };
+    let traces = Traces::start(config.traces.as_ref(), &source, meters.clone())?;
+    let (incarnation, place) = (next_incarnation(data_dir, wall_ms()), Arc::new(Place::of(data_dir)));
+    let (has_registered, ended) = (Arc::new(AtomicBool::new(false)), Arc::new(Notify::new()));
+    let first = first_renewal(config, &signer, &has_registered);
+    let (leader, said) = unbounded_channel();
+    let options = WorkerOptions {
+        data_dir,
+        name: config.name.clone(),
+        signer,
+        key: credentials.proof_key(),
+        incarnation,
+        offer,
+        mounts: &config.mounts,
+        cdi_dirs: &config.cdi_dirs,
+        trees_bytes: config.trees_bytes,
+        disk: Arc::new(disk),
+        blobs: start_blob_cache(config, &link, worker.clone())?,
+        items: Arc::default(),
         traces: traces.clone(),
-        runtime: tokio::runtime::Handle::current(),
+        ended: ended.clone(),
+        kind: WorkerKind::Remote {
+            leader,
+            is_successor: place.is_unchanged(),
+            deadline,
+            on_registration: on_registration(place.clone(), has_registered.clone()),
+            is_appraised: first.as_ref().map(|first| first.is_appraised.clone()),
+        },
     };
-    let ended = Arc::new(Notify::new());
-    let tell = ended.clone();
-    let thread = spawn("worker", move || {
-        let outcome = Worker::new(agent, journal, wiring).and_then(|worker| worker.run(&messages));
-        tell.notify_one();
-        outcome
-    })?;
-    let link = Servers::new(dialler.clone(), places.clone());
-    let (asked, own_key) = (places.clone(), tls_key_of_seed(&joining.tls_seed));
-    let seed = crate::random::seed()?;
-    let (link, (tells, call)) = (Arc::new(link), watch::channel(RenewalCall::default()));
+    let thread = start_worker(options, executors, messages)?;
+
+    let (servers, doubt, seed) = (Arc::new(link.servers()), RemovalCheck::default(), crate::random::seed()?);
     let configured = config.servers.iter().map(ToString::to_string).collect();
-    spawn_task("find-servers", find_servers(configured, dialler.clone(), found.clone(), has_registered));
-    spawn_task("link", link_to_leader(link.clone(), cluster, found, said, here, seed));
-    spawn_task("follow-renewal-calls", follow_renewal_calls(link, tells));
-    let (credentials, agent) = (Arc::new(Mutex::new(credentials)), itself.clone());
-    spawn_task(
-        "renew",
-        renew(
-            credentials,
-            handle,
-            joining,
-            dialler,
-            (places, call),
-            first,
-            move |credentials: &NodeCredentials| match certificate_id(credentials.certificate()) {
-                Ok(certificate) => {
-                    let tier = tier_of(credentials.certificate());
-                    drop(agent.send(WorkerMessage::Certified(certificate, tier)));
-                }
-                Err(error) => tracing::error!(%error, "the renewed certificate is not usable"),
-            },
-        ),
-    );
-    let _metrics = match config.metrics_listen {
-        None => None,
-        Some(address) => {
-            let data_dir = config.data_dir.clone();
-            let source =
-                metrics_listener::Source { meters, data_dir, server: None, worker: Some(itself.clone()) };
-            Some(metrics_listener::listen(address, source).await?)
-        }
+    spawn_task("find-servers", find_servers(configured, link.dialler.clone(), found.clone(), has_registered));
+    let here = here(&process, worker.clone(), doubt.clone());
+    spawn_task("link", link_to_leader(servers.clone(), signer.cluster, found, said, here, seed));
+    let ((calls, call), told) = (watch::channel(RenewalCall::default()), worker.clone());
+    spawn_task("follow-renewal-calls", follow_renewal_calls(servers, calls));
+    let on_renewal = Box::new(move |credentials: &NodeCredentials| tell_certificate(&told, credentials));
+    spawn_task("renew", Renewal::new(credentials, joining, link.clone(), on_renewal).run(call, first));
+    let source = metrics_listener::Source {
+        meters,
+        data_dir: data_dir.into(),
+        server: None,
+        worker: Some(worker.clone()),
     };
-    let highest = capabilities.highest();
-    on_ready(&WorkerReady {
-        cluster,
-        node: signer.node,
-        sandbox: capabilities.sandbox.name().to_owned(),
-        highest_sandbox: highest.name().to_owned(),
-    });
-    let asked = Servers::new(Dialler::new(Arc::new(client_config(&trust, None)?)), asked);
+    let _metrics = metrics_listener::listen_if_configured(config.metrics_listen, source).await?;
+    on_ready(&ready(&signer, &process));
+
+    let asked = link.servers_without_certificate()?;
     let told = tokio::select! {
-        told = until_end(&ended, &itself, config, deadline) => told,
-        gone = until_directory_is_gone(directory) => Err(gone),
-        removed = doubt.until_removed(&asked, &own_key, Asker::Worker { incarnation }, directory) => {
+        told = until_end(&ended, &worker, config, deadline) => told,
+        gone = until_directory_is_gone(data_dir) => Err(gone),
+        removed = doubt.until_removed(&asked, &tls_key, Asker::Worker { incarnation }, data_dir) => {
             // No worker will adopt the attempts, and the cluster takes no result of them.
-            programs.stop_all();
+            process.stop_all();
             place.forget();
             match removed {
                 NodeError::Removed { .. } if config.is_ephemeral => Ok(Membership::Ended),
@@ -311,7 +283,7 @@ async fn work(
             }
         }
     };
-    drop(itself.send(WorkerMessage::End));
+    drop(worker.send(WorkerMessage::End));
     let outcome = tokio::task::spawn_blocking(move || thread.join()).await;
     if let Some(traces) = traces {
         traces.flush().await;

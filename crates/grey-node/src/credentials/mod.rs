@@ -16,4 +16,4 @@ pub(crate) use node_credentials::{
     CA_FILE, NODE_FILE, NODE_KEY_FILE, NodeCredentials, node_secret, proof_key, tls_seed,
 };
 pub use rekey::certify;
-pub(crate) use renewal::{FirstRenewal, renew};
+pub(crate) use renewal::{FirstRenewal, Renewal};

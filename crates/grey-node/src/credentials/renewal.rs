@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use grey_trust::IdentityHandle;
-use grey_trust::join::{Reject, RejectCode};
+use grey_proof::Digest;
+use grey_trust::join::{Accept, Reject, RejectCode};
 use tokio::sync::watch;
 
 use super::node_credentials::NodeCredentials;
 use crate::clock::wall_ms;
 use crate::membership::{RenewalCall, ServerPlace};
-use crate::node_client::{Answered, Dialler, Joining};
+use crate::node_client::{Answered, ClusterLink, Joining};
 
 /// How often a node checks whether its certificate needs renewal.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -50,94 +50,116 @@ impl Asked {
     }
 }
 
-/// Renews a node's certificate whenever that is due, until the node ends.
-pub(crate) async fn renew(
+/// Renews a node's certificate whenever that is due.
+pub(crate) struct Renewal {
     credentials: Arc<Mutex<NodeCredentials>>,
-    handle: IdentityHandle,
+    cluster: Digest,
     joining: Joining,
-    dialler: Dialler,
-    (mut places, mut call): (watch::Receiver<Vec<ServerPlace>>, watch::Receiver<RenewalCall>),
-    mut first: Option<FirstRenewal>,
-    renewed: impl Fn(&NodeCredentials) + Send + Sync + 'static,
-) {
-    let mut look = tokio::time::interval(CHECK_INTERVAL);
-    let mut asked: Option<Asked> = None;
-    let mut is_kept = true;
-    loop {
-        // Without a sender of reasons, only the interval triggers a check.
-        let told = async {
-            if call.changed().await.is_err() {
-                core::future::pending::<()>().await;
-            }
-        };
-        tokio::select! {
-            _ = look.tick() => {}
-            () = tokio::time::sleep(FIRST_CHECK_INTERVAL), if first.is_some() => {}
-            () = told => {}
-            Ok(()) = places.changed() => {}
-        }
-        let current = *call.borrow();
-        let known = places.borrow().clone();
-        let looked = on_disk(&credentials, {
-            let known = known.clone();
-            move |credentials| {
-                if !known.is_empty()
-                    && known != credentials.servers()
-                    && let Err(error) = credentials.know(&known)
-                {
-                    tracing::warn!(%error, "the addresses of the servers could not be stored; a restart uses the previous ones");
+    link: ClusterLink,
+    on_renewal: Box<dyn Fn(&NodeCredentials) + Send + Sync>,
+    /// The last request that a server has answered.
+    asked: Option<Asked>,
+    /// Whether the disk has the certificate that is in use.
+    is_kept: bool,
+}
+
+impl Renewal {
+    pub(crate) fn new(
+        credentials: NodeCredentials,
+        joining: Joining,
+        link: ClusterLink,
+        on_renewal: Box<dyn Fn(&NodeCredentials) + Send + Sync>,
+    ) -> Renewal {
+        let (cluster, credentials) = (credentials.cluster(), Arc::new(Mutex::new(credentials)));
+        Renewal { credentials, cluster, joining, link, on_renewal, asked: None, is_kept: true }
+    }
+
+    /// Runs until the node ends. `call` has the cluster's reasons for a renewal.
+    pub(crate) async fn run(
+        mut self,
+        mut call: watch::Receiver<RenewalCall>,
+        mut first: Option<FirstRenewal>,
+    ) {
+        let mut look = tokio::time::interval(CHECK_INTERVAL);
+        loop {
+            // Without a sender of reasons, only the interval triggers a check.
+            let told = async {
+                if call.changed().await.is_err() {
+                    core::future::pending::<()>().await;
                 }
-                let is_kept = is_kept || keep(credentials);
-                let is_other = current.issuer.is_some_and(|issuer| credentials.issuer().ok() != Some(issuer));
-                (is_kept, credentials.cluster(), credentials.tls.needs_renewal(wall_ms()) || is_other)
+            };
+            tokio::select! {
+                _ = look.tick() => {}
+                () = tokio::time::sleep(FIRST_CHECK_INTERVAL), if first.is_some() => {}
+                () = told => {}
+                Ok(()) = self.link.places.changed() => {}
             }
-        });
-        let Some((now_kept, cluster, wanted)) = looked.await else { return };
-        is_kept = now_kept;
-        asked = asked.filter(|asked| asked.covers(current, wall_ms()));
-        let due = match &asked {
-            None => {
-                let is_first_due = first.as_ref().map(|first| first.has_registered.load(Ordering::Relaxed));
-                wanted || is_first_due.unwrap_or(current.appraisal_outdated)
+            let current = *call.borrow();
+            let known = self.link.places.borrow().clone();
+            let Some(wanted) = self.store_and_check(known.clone(), current).await else { return };
+            self.asked.take_if(|asked| !asked.covers(current, wall_ms()));
+            let due = match &self.asked {
+                None => {
+                    let is_first_due =
+                        first.as_ref().map(|first| first.has_registered.load(Ordering::Relaxed));
+                    wanted || is_first_due.unwrap_or(current.appraisal_outdated)
+                }
+                // The server has appraised refused evidence under the new policy, too.
+                Some(asked) => wanted && asked.was_refused,
+            };
+            if !due {
+                continue;
             }
-            // The server has appraised refused evidence under the new policy, too.
-            Some(asked) => wanted && asked.was_refused,
-        };
-        if !due {
-            continue;
+            if let Some(accept) = self.ask(known, current).await
+                && self.adopt(accept).await.is_none()
+            {
+                return;
+            }
+            if self.asked.is_some()
+                && let Some(first) = first.take()
+            {
+                first.is_appraised.store(true, Ordering::Release);
+                // A renewal for no other reason must not delay the next one.
+                self.asked.take_if(|asked| !asked.was_refused && !wanted && !current.appraisal_outdated);
+            }
         }
-        for place in known {
-            let answered = match dialler.dial(&place.address, Some(place.tls_key)).await {
-                Ok(dialled) => joining.ask(&dialled, &cluster, None).await,
+    }
+
+    /// Writes the servers and the certificate to the disk if it lacks them. Returns whether the certificate is old or
+    /// of another issuing key, or `None` if the node ends.
+    async fn store_and_check(&mut self, known: Vec<ServerPlace>, reasons: RenewalCall) -> Option<bool> {
+        let was_kept = self.is_kept;
+        let checked = on_disk(&self.credentials, move |credentials| {
+            if !known.is_empty()
+                && known != credentials.servers()
+                && let Err(error) = credentials.know(&known)
+            {
+                tracing::warn!(%error, "the addresses of the servers could not be stored; a restart uses the previous ones");
+            }
+            let is_kept = was_kept || keep(credentials);
+            let is_other = reasons.issuer.is_some_and(|issuer| credentials.issuer().ok() != Some(issuer));
+            (is_kept, credentials.tls.needs_renewal(wall_ms()) || is_other)
+        });
+        let (is_kept, is_wanted) = checked.await?;
+        self.is_kept = is_kept;
+        Some(is_wanted)
+    }
+
+    /// Asks one server after another until the leader answers. Returns its answer if it has accepted.
+    async fn ask(&mut self, servers: Vec<ServerPlace>, reasons: RenewalCall) -> Option<Box<Accept>> {
+        for place in servers {
+            let answered = match self.link.dialler.dial(&place.address, Some(place.tls_key)).await {
+                Ok(dialled) => self.joining.ask(&dialled, &self.cluster, None).await,
                 Err(error) => Err(error.to_string()),
             };
             match answered {
                 Ok(Answered::Accepted(accept)) => {
-                    asked = Some(Asked::now(current, false));
-                    let taken = on_disk(&credentials, move |credentials| {
-                        let renewed = credentials.renewed(&accept);
-                        renewed.map(|()| keep(credentials))
-                    });
-                    let Some(taken) = taken.await else { return };
-                    let credentials = credentials.lock().unwrap_or_else(PoisonError::into_inner);
-                    let shown = taken.and_then(|kept| {
-                        is_kept = kept;
-                        Ok(handle.replace(&credentials.tls)?)
-                    });
-                    match shown {
-                        // Used even if it could not be stored: the previous one expires, and the cluster counts on this
-                        // one.
-                        Ok(()) => {
-                            renewed(&credentials);
-                            tracing::info!("certificate renewed");
-                        }
-                        Err(error) => tracing::error!(%error, "the renewed certificate is not usable"),
-                    }
-                    break;
+                    self.asked = Some(Asked::now(reasons, false));
+                    return Some(accept);
                 }
                 Ok(Answered::Rejected(Reject { code: RejectCode::NotLeader, .. })) => {}
                 Ok(Answered::Rejected(reject)) => {
-                    asked = Some(Asked::now(current, true));
+                    self.asked = Some(Asked::now(reasons, true));
                     tracing::error!(code = ?reject.code, detail = reject.detail, "certificate renewal failed");
                     break;
                 }
@@ -146,11 +168,30 @@ pub(crate) async fn renew(
                 }
             }
         }
-        if let Some(first) = first.take_if(|_| asked.is_some()) {
-            first.is_appraised.store(true, Ordering::Release);
-            // A renewal for no other reason must not delay the next one.
-            asked = asked.filter(|asked| asked.was_refused || wanted || current.appraisal_outdated);
+        None
+    }
+
+    /// Stores a new certificate, and uses it. `None` if the node ends.
+    async fn adopt(&mut self, accept: Box<Accept>) -> Option<()> {
+        let taken = on_disk(&self.credentials, move |credentials| {
+            let renewed = credentials.renewed(&accept);
+            renewed.map(|()| keep(credentials))
+        });
+        let taken = taken.await?;
+        let credentials = self.credentials.lock().unwrap_or_else(PoisonError::into_inner);
+        let shown = taken.and_then(|is_kept| {
+            self.is_kept = is_kept;
+            Ok(self.link.identity.replace(&credentials.tls)?)
+        });
+        match shown {
+            // Used even if it could not be stored: the previous one expires, and the cluster counts on this one.
+            Ok(()) => {
+                (self.on_renewal)(&credentials);
+                tracing::info!("certificate renewed");
+            }
+            Err(error) => tracing::error!(%error, "the renewed certificate is not usable"),
         }
+        Some(())
     }
 }
 
@@ -167,7 +208,7 @@ async fn on_disk<Kept: Send + 'static, T: Send + 'static>(
     acting.await.ok()
 }
 
-/// Writes the credentials to the disk. Returns whether that worked; [`renew`] retries at every check.
+/// Writes the credentials to the disk. Returns whether that worked; [`Renewal`] retries at every check.
 fn keep(credentials: &NodeCredentials) -> bool {
     let kept = credentials.write();
     if let Err(error) = &kept {

@@ -49,14 +49,18 @@ pub(crate) struct MetricsListener {
     _tasks: JoinSet<()>,
 }
 
-/// Starts the listener.
-pub(crate) async fn listen(address: SocketAddr, source: Source) -> Result<MetricsListener, NodeError> {
-    let listener = TcpListener::bind(address).await.map_err(|error| match error.kind() {
-        std::io::ErrorKind::AddrInUse => {
-            NodeError::AddressInUse { address: address.to_string(), flag: "--metrics-listen" }
-        }
-        _ => NodeError::io("listen on", address)(error),
-    })?;
+/// Starts the listener, if the node has an address for it.
+pub(crate) async fn listen_if_configured(
+    address: Option<SocketAddr>,
+    source: Source,
+) -> Result<Option<MetricsListener>, NodeError> {
+    let Some(address) = address else { return Ok(None) };
+    listen(address, source).await.map(Some)
+}
+
+async fn listen(address: SocketAddr, source: Source) -> Result<MetricsListener, NodeError> {
+    let listener =
+        TcpListener::bind(address).await.map_err(NodeError::listening(address, "--metrics-listen"))?;
     let address = listener.local_addr().map_err(NodeError::io("listen on", address))?;
     let mut tasks = JoinSet::new();
     tasks.spawn(accept(listener, Arc::new(Scrapes { source, last: Mutex::default() })));

@@ -12,19 +12,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use grey_agent::{Agent, AgentOptions, Capabilities, EventSink, Executor};
+use grey_agent::Executor;
 use grey_blob::BlobStore;
-use grey_core::{NEWEST_FEATURE_LEVEL, RELEASED_LEVEL, TaskLimits, validate};
-use grey_exec::{
-    AddressRange, NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, machine_resources,
-    raise_descriptors,
-};
+use grey_core::{NEWEST_FEATURE_LEVEL, RELEASED_LEVEL, validate};
+use grey_exec::AddressRange;
 use grey_replica::ServerOptions;
-use grey_store::{DirectoryDisk, DirectoryLock, Disk, Journal};
+use grey_store::{DirectoryDisk, DirectoryLock, Disk};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{Notify, mpsc};
 
-use crate::blobs::Blobs;
 use crate::clock::wall_ms;
 use crate::config::{
     CHECKPOINT_BYTES, Intake, MountConfig, Retention, TracesConfig, WebhookHosts, host_name,
@@ -33,32 +29,17 @@ use crate::credentials::Identity;
 use crate::error::NodeError;
 use crate::format::{check_format, check_local_directory};
 use crate::http;
-use crate::http::metrics_listener::{self, MetricsListener};
-use crate::leader::billing::keep_books;
-use crate::leader::gates::open_gates;
-use crate::leader::over_time::record_over_time;
-use crate::leader::schedules::run_schedules;
-use crate::leader::webhooks::deliver_webhooks;
-use crate::messages::{Message, ProposalOutcome, WorkerMessage};
-use crate::node::{Node, NodeParts};
-use crate::oidc::Providers;
-use crate::random::random;
-use crate::retention::RetentionState;
-use crate::secrets::{Keyring, Vault};
+use crate::http::metrics_listener::MetricsListener;
+use crate::messages::{Message, ProposalOutcome};
+use crate::node::{LocalParts, LoopbackRequests, Node, NodeKind, NodeOptions};
 use crate::server::refusal_recorder::record_last_refusals;
-use crate::server::worker_versions::WorkerVersions;
 use crate::server::{
-    ServerThreads, ServerThreadsOptions, SnapshotSource, ask, end, own_version, raise, start_server_threads,
+    ServerThreads, ServerThreadsOptions, ask, end, own_version, raise, start_server_threads,
 };
-use crate::spawn::{spawn, spawn_task};
-use crate::startup::{bootstrap, runtime, start_collector, wait_for_end};
-use crate::traces::{SpanSource, Traces};
-use crate::webhooks::Webhooks;
+use crate::startup::{bootstrap, runtime, start_node, wait_for_end};
+use crate::traces::SpanSource;
 use crate::worker::devices::cards::{Offer, offer};
-use crate::worker::{
-    Gatherer, Inputs, ItemLists, Leader, MAX_ATTEMPTS, MAX_PROCESSES, Mounts, Trees, Worker, WorkerWiring,
-    cdi_directories, follow_mounts,
-};
+use crate::worker::{Executors, WorkerKind, WorkerOptions, process_options, start_worker};
 
 /// The number of the only server.
 pub(crate) const SERVER: u64 = 1;
@@ -119,7 +100,7 @@ pub struct Ready {
 }
 
 /// Runs a local cluster until it is stopped, has been idle for long enough, or fails.
-pub fn run_local(options: &LocalOptions, on_ready: impl FnOnce(&Ready)) -> Result<(), NodeError> {
+pub fn run_local(options: &LocalOptions, on_ready: Box<dyn FnOnce(&Ready) + '_>) -> Result<(), NodeError> {
     let plain = [options.listen, options.metrics_listen];
     if let Some(address) = plain.into_iter().flatten().find(|address| !address.ip().is_loopback()) {
         return Err(NodeError::NotLoopback { address: address.to_string() });
@@ -160,7 +141,7 @@ pub fn run_local(options: &LocalOptions, on_ready: impl FnOnce(&Ready)) -> Resul
         level = level_after_rollback_copy(&options.data_dir);
         threads = start()?;
     }
-    let served = runtime.block_on(serve((options, offered), identity, disk, &mut threads, level, on_ready));
+    let served = runtime.block_on(serve(options, offered, identity, disk, &mut threads, level, on_ready));
     let ended = end(threads);
     runtime.shutdown_timeout(SHUTDOWN_GRACE);
     // The error of a thread says why it has ended.
@@ -201,16 +182,19 @@ fn level_after_rollback_copy(data_dir: &Path) -> u16 {
 }
 
 async fn serve(
-    (options, offered): (&LocalOptions, Offer),
+    options: &LocalOptions,
+    offer: Offer,
     identity: Identity,
     disk: Arc<dyn Disk>,
     threads: &mut ServerThreads,
     feature_level: u16,
-    on_ready: impl FnOnce(&Ready),
+    on_ready: Box<dyn FnOnce(&Ready) + '_>,
 ) -> Result<(), NodeError> {
     let (socket, listener) = bind_socket(&options.data_dir)?;
     let on_loopback = match options.listen {
-        Some(address) => Some(bind_loopback(address).await?),
+        Some(address) => {
+            Some(TcpListener::bind(address).await.map_err(NodeError::listening(address, "--listen"))?)
+        }
         None => None,
     };
     let address = on_loopback.as_ref().and_then(|listener| listener.local_addr().ok());
@@ -223,57 +207,10 @@ async fn serve(
         // The thread returns its error when it is joined.
         () = threads.ended.notified() => return Ok(()),
     };
-    let blobs = BlobStore::open(&options.data_dir.join("blobs"))?;
-    let blobs = Arc::new(blobs.leaving(threads.room.margins()));
-    let retention = Arc::new(RetentionState::new(options.retention, threads.retention.clone()));
-    let items = Arc::new(ItemLists::default());
-    let (cluster, node) = (identity.cluster(), identity.signer.node);
-    let teller = SpanSource { cluster, node, name: None, role: "local" };
-    let traces = Traces::start(options.traces.as_ref(), &teller, threads.meters.clone())?;
-    let keyring = Keyring::new(options.data_dir.clone(), None, threads.membership.clone(), None);
-    let keyring = Arc::new(keyring);
-    let control = threads.control_client();
-    spawn_task("secrets", keyring.clone().follow(control.clone(), cluster, threads.role.clone()));
-    let vault = Vault { cluster, control, keyring: keyring.clone() };
-    let (capabilities, process) =
-        start_worker((options, offered), &identity, disk, threads, (&blobs, &items, vault), traces.clone())
-            .await?;
-    start_collector(threads, &blobs, &retention, options.retention, None)?;
     let cluster = identity.cluster().to_string();
     let (ask_for_loopback, requests) = mpsc::channel(1);
-    let parts = NodeParts {
-        server: SERVER,
-        is_local: true,
-        data_dir: options.data_dir.clone(),
-        snapshots: SnapshotSource::new(threads.control.clone(), threads.side.clone()),
-        backups: None,
-        blobs: Arc::new(Blobs::alone(blobs)),
-        retention,
-        items,
-        process: Some(process),
-        remote_logs: None,
-        worker_versions: WorkerVersions::default(),
-        signing: Arc::new(identity.into_signing()),
-        issuing: None,
-        keyring,
-        cosigners: None,
-        traces: traces.clone(),
-        capacity: Some(capabilities.resources),
-        configured_rate: options.intake.configured_rate(),
-        prices: None,
-        webhooks: Arc::new(Webhooks::new(options.webhooks.clone())),
-        loopback: Some(ask_for_loopback),
-        providers: Providers::new(Vec::new()),
-        successors: None,
-    };
-    let node = Node::new(threads, parts);
-    spawn_task("gates", open_gates(Arc::downgrade(&node)));
-    spawn_task("schedules", run_schedules(Arc::downgrade(&node)));
-    spawn_task("webhooks", deliver_webhooks(Arc::downgrade(&node)));
-    spawn_task("billing", keep_books(Arc::downgrade(&node)));
-    spawn_task("over-time", record_over_time(Arc::downgrade(&node)));
-    let metrics = listen_for_metrics(options, threads, &node).await?;
-    let sandbox = capabilities.sandbox.name().to_owned();
+    let Started { node, metrics, sandbox } =
+        start(options, offer, identity, disk, threads, ask_for_loopback).await?;
     let stopping = Arc::new(Notify::new());
     let mut servers = tokio::task::JoinSet::new();
     let wait = stopping.clone();
@@ -304,25 +241,77 @@ async fn serve(
     // Streams that never end by themselves are cut after the grace period.
     drop(tokio::time::timeout(SHUTDOWN_GRACE, async { while servers.join_next().await.is_some() {} }).await);
     drop(std::fs::remove_file(&socket));
-    if let Some(traces) = traces {
+    if let Some(traces) = &node.traces {
         traces.flush().await;
     }
     Ok(())
 }
 
-async fn listen_for_metrics(
+/// A server with its worker.
+struct Started {
+    node: Arc<Node>,
+    metrics: Option<MetricsListener>,
+    /// The sandbox level that is enforced for tasks.
+    sandbox: String,
+}
+
+/// Starts the node and its worker.
+async fn start(
     options: &LocalOptions,
-    threads: &ServerThreads,
-    node: &Arc<Node>,
-) -> Result<Option<MetricsListener>, NodeError> {
-    let Some(address) = options.metrics_listen else { return Ok(None) };
-    let source = metrics_listener::Source {
-        meters: threads.meters.clone(),
-        data_dir: options.data_dir.clone(),
-        server: Some(node.clone()),
-        worker: Some(threads.worker.0.clone()),
+    offer: Offer,
+    identity: Identity,
+    disk: Arc<dyn Disk>,
+    threads: &mut ServerThreads,
+    loopback: LoopbackRequests,
+) -> Result<Started, NodeError> {
+    let (data_dir, signer, key) = (options.data_dir.as_path(), identity.signer, identity.report_key());
+    let last_incarnation = move |state: &grey_core::State| {
+        let mut workers = state.workers().values();
+        workers.find(|worker| worker.node == signer.node).map_or(0, |worker| worker.incarnation)
     };
-    metrics_listener::listen(address, source).await.map(Some)
+    let incarnation = ask(threads, last_incarnation).await?.saturating_add(1);
+    let mut processes = process_options(data_dir, options.launcher.clone())?;
+    processes.network.allow.clone_from(&options.network_allow);
+    let executors = Executors::start(processes, threads.worker.0.clone())?;
+    let sandbox = executors.process.capabilities().sandbox.name().to_owned();
+    let node_options = NodeOptions {
+        server: SERVER,
+        data_dir,
+        signing: identity.into_signing(),
+        blobs: BlobStore::open(&data_dir.join("blobs"))?,
+        retention: options.retention,
+        intake: options.intake,
+        webhooks: &options.webhooks,
+        metrics_listen: options.metrics_listen,
+        traces: options.traces.as_ref(),
+        span_source: SpanSource { cluster: signer.cluster, node: signer.node, name: None, role: "local" },
+        kind: NodeKind::Local(LocalParts { process: executors.process.clone(), loopback }),
+    };
+    let (node, metrics) = start_node(threads, node_options).await?;
+    let worker_options = WorkerOptions {
+        data_dir,
+        name: host_name(),
+        signer,
+        key,
+        incarnation,
+        offer,
+        mounts: &options.mounts,
+        cdi_dirs: &options.cdi_dirs,
+        trees_bytes: None,
+        disk,
+        blobs: node.blobs.clone(),
+        items: node.items.clone(),
+        traces: node.traces.clone(),
+        ended: threads.ended.clone(),
+        kind: WorkerKind::Local {
+            control: threads.control.clone(),
+            gatherer: node.gatherer(),
+            vault: node.vault(),
+        },
+    };
+    let messages = threads.worker.1.take().ok_or(NodeError::ThreadEnded("worker"))?;
+    threads.handles.worker = Some(start_worker(worker_options, executors, messages)?);
+    Ok(Started { node, metrics, sandbox })
 }
 
 /// Waits for leadership, founds the cluster if it is new, and raises it to `feature_level`.
@@ -350,92 +339,6 @@ async fn found(threads: &ServerThreads, identity: &Identity) -> Result<(), NodeE
     }
 }
 
-async fn start_worker(
-    (options, (labels, devices)): (&LocalOptions, Offer),
-    identity: &Identity,
-    disk: Arc<dyn Disk>,
-    threads: &mut ServerThreads,
-    (blobs, items, vault): (&Arc<BlobStore>, &Arc<ItemLists>, Vault),
-    traces: Option<Arc<Traces>>,
-) -> Result<(Capabilities, Arc<ProcessExecutor>), NodeError> {
-    let node = identity.signer.node;
-    let lives = move |state: &grey_core::State| {
-        state.workers().values().find(|worker| worker.node == node).map_or(0, |worker| worker.incarnation)
-    };
-    let incarnation = ask(threads, lives).await?.saturating_add(1);
-    let (itself, messages) = (threads.worker.0.clone(), threads.worker.1.take());
-    let sink_to = itself.clone();
-    let sink: EventSink = Arc::new(move |event| drop(sink_to.send(WorkerMessage::Event(event))));
-    let resources = machine_resources(&options.data_dir)?;
-    let process_options = ProcessOptions {
-        work_dir: options.data_dir.join("attempts"),
-        launcher: options.launcher.clone(),
-        // This process is the whole cluster, so no other worker could adopt its tasks.
-        shim_socket: None,
-        max_running: MAX_PROCESSES,
-        descriptors: raise_descriptors(),
-        resources,
-        default_limits: TaskLimits::default(),
-        network: NetworkOptions { allow: options.network_allow.clone(), ..NetworkOptions::default() },
-    };
-    let process = Arc::new(ProcessExecutor::new(process_options, sink.clone())?);
-    let noop: Arc<dyn Executor> = Arc::new(NoopExecutor::new(resources, sink));
-    let capabilities = process.capabilities();
-    let mounts = Arc::new(Mounts::start(&options.mounts, &options.data_dir)?);
-    follow_mounts(mounts.clone(), labels.clone(), itself.clone())?;
-    let agent_options = AgentOptions {
-        signer: identity.signer,
-        name: host_name(),
-        lease: None,
-        is_successor: false,
-        incarnation,
-        capacity: capabilities.resources,
-        sandbox: capabilities.sandbox,
-        abilities: capabilities.abilities.clone(),
-        labels: mounts.labels(&labels),
-        devices,
-        parallel: MAX_ATTEMPTS,
-        salt_seed: random()?,
-    };
-    let key = identity.report_key();
-    let journal = Journal::open(disk)?;
-    let outbox = journal.entries().iter().map(|(key, bytes)| (*key, bytes.as_slice()));
-    let agent = Agent::new(agent_options, key, outbox, &[])?;
-    let wiring = WorkerWiring {
-        disk_pause: None,
-        on_registration: None,
-        is_appraised: None,
-        leader: Leader::Here(threads.control.clone()),
-        itself,
-        process: process.clone(),
-        noop,
-        inputs: Inputs {
-            blobs: Arc::new(Blobs::alone(blobs.clone())),
-            items: items.clone(),
-            mounts,
-            trees: Arc::new(Trees::open(&options.data_dir, None)?),
-            cdi_directories: cdi_directories(&options.cdi_dirs),
-            gatherer: Some(Gatherer {
-                records: threads.records.clone(),
-                kept: threads.kept.clone(),
-                gap: threads.gap.subscribe(),
-                blobs: blobs.clone(),
-            }),
-            vault: Some((vault, node)),
-        },
-        traces,
-        runtime: tokio::runtime::Handle::current(),
-    };
-    let messages = messages.ok_or(NodeError::ThreadEnded("worker"))?;
-    let tell = threads.ended.clone();
-    threads.handles.worker = Some(spawn("worker", move || {
-        let outcome = Worker::new(agent, journal, wiring).and_then(|worker| worker.run(&messages));
-        tell.notify_one();
-        outcome
-    })?);
-    Ok((capabilities, process))
-}
-
 /// Binds the socket. If its path is too long for the system, it is bound through the open directory. The caller holds
 /// the directory's lock, so the socket of an earlier process can be removed.
 fn bind_socket(data_dir: &Path) -> Result<(PathBuf, UnixListener), NodeError> {
@@ -459,13 +362,4 @@ fn bind_socket(data_dir: &Path) -> Result<(PathBuf, UnixListener), NodeError> {
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))
         .map_err(NodeError::io("protect", shown))?;
     Ok((path, listener))
-}
-
-async fn bind_loopback(address: SocketAddr) -> Result<TcpListener, NodeError> {
-    TcpListener::bind(address).await.map_err(|error| match error.kind() {
-        std::io::ErrorKind::AddrInUse => {
-            NodeError::AddressInUse { address: address.to_string(), flag: "--listen" }
-        }
-        _ => NodeError::io("listen on", address)(error),
-    })
 }

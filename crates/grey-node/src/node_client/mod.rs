@@ -2,6 +2,7 @@
 
 mod dial;
 mod join;
+mod link;
 mod removal_check;
 mod responsive;
 mod send;
@@ -12,6 +13,7 @@ mod transport;
 
 pub(crate) use dial::Dialler;
 pub(crate) use join::{Answered, CHALLENGE_TIMEOUT, JOIN_VERSION, Joining, encode_message};
+pub(crate) use link::ClusterLink;
 pub(crate) use removal_check::{Asker, RemovalCheck};
 pub(crate) use send::{NotTaken, say};
 pub(crate) use servers::{Gathered, Servers, content_of, pieces_of};

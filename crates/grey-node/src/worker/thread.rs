@@ -39,10 +39,6 @@ use crate::messages::{Message, Received, WorkerMessage};
 use crate::metrics::WorkerSample;
 use crate::traces::Traces;
 
-/// Attempts that the worker gives to its executors at once; their resources bound them further.
-pub(crate) const MAX_ATTEMPTS: u32 = 1_024;
-/// Processes that run at once.
-pub(crate) const MAX_PROCESSES: usize = 256;
 /// How many messages are handled before the agent's outputs are executed.
 const MESSAGES_PER_TURN: usize = 4_096;
 /// How often a connected worker announces itself until a server accepts it.

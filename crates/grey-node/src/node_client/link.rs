@@ -1,0 +1,49 @@
+//! A node's link to the servers of its cluster: whom it trusts, its certificate, and their addresses.
+
+use std::sync::Arc;
+
+use grey_proof::Digest;
+use grey_trust::{IdentityHandle, TlsIdentity, Trust, client_config};
+use tokio::sync::watch;
+
+use super::dial::Dialler;
+use super::servers::Servers;
+use crate::error::NodeError;
+use crate::membership::ServerPlace;
+
+/// Everything that a node needs to call the servers.
+#[derive(Clone)]
+pub(crate) struct ClusterLink {
+    pub(crate) trust: Trust,
+    /// The node's certificate, which a renewal replaces.
+    pub(crate) identity: IdentityHandle,
+    pub(crate) dialler: Dialler,
+    pub(crate) places: watch::Receiver<Vec<ServerPlace>>,
+}
+
+impl ClusterLink {
+    /// A link to the `known` servers, and the sender of later lists of servers.
+    pub(crate) fn new(
+        cluster: Digest,
+        tls: &TlsIdentity,
+        known: Vec<ServerPlace>,
+    ) -> Result<(ClusterLink, watch::Sender<Vec<ServerPlace>>), NodeError> {
+        let trust = Trust::of_cluster(cluster);
+        trust.pin(known.iter().map(|place| place.tls_key));
+        let identity = IdentityHandle::new(tls)?;
+        let dialler = Dialler::new(Arc::new(client_config(&trust, Some(&identity))?));
+        let (found, places) = watch::channel(known);
+        Ok((ClusterLink { trust, identity, dialler, places }, found))
+    }
+
+    /// A client with connections of its own.
+    pub(crate) fn servers(&self) -> Servers {
+        Servers::new(self.dialler.clone(), self.places.clone())
+    }
+
+    /// A client that shows no certificate, so that it also works after the node's has expired.
+    pub(crate) fn servers_without_certificate(&self) -> Result<Servers, NodeError> {
+        let dialler = Dialler::new(Arc::new(client_config(&self.trust, None)?));
+        Ok(Servers::new(dialler, self.places.clone()))
+    }
+}
