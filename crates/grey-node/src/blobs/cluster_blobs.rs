@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use futures_util::{Stream, TryStreamExt};
-use grey_blob::{BlobError, BlobStore, Pieces};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use grey_blob::{BlobError, BlobStore, Pieces, Swept};
 use grey_core::limits;
 use grey_proof::Digest;
 
-use super::bucket::{Bucket, BucketError, DirectError, DirectTransfers, PutError, Sender};
+use super::bucket::{Bucket, BucketError, DirectError, DirectTransfers, Garbage, PutError, Sender};
 use crate::membership::ServerPlace;
 use crate::node_client::{Servers, content_of};
 
@@ -26,6 +26,18 @@ const SWEEP_GRACE: Duration = Duration::from_secs(3_600);
 /// Larger content leaves the disk as soon as the bucket has it. Smaller content waits for a sweep, because a request may
 /// be about to read it.
 const MAX_LEFT_BYTES: u64 = 1 << 20;
+
+/// Blobs that are looked up at the same time.
+const CONCURRENT_CHECKS: usize = 16;
+
+/// How far a server looks for a blob.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Search {
+    /// Only where it keeps blobs itself.
+    OwnCopies,
+    /// Also on the other servers.
+    Cluster,
+}
 
 /// The reason why a blob cannot be fetched or replicated.
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +106,8 @@ impl BlobsError {
 /// Held during a fetch. It has the time and the reason of the last failure to find the blob on a server.
 type FetchLock = tokio::sync::Mutex<Option<(Instant, String)>>;
 
-/// The local blobs, and access to those of other servers.
+/// The blobs of the cluster as one node reaches them. A server's *own copy* of a blob is on its disk, or in the bucket if
+/// the cluster has one.
 pub(crate) struct Blobs {
     pub(crate) local: Arc<BlobStore>,
     /// Other servers; none for a cluster of one process.
@@ -139,20 +152,40 @@ impl Blobs {
         self
     }
 
-    fn shared_bucket(&self) -> Option<&Arc<Bucket>> {
+    pub(super) fn bucket(&self) -> Option<&Arc<Bucket>> {
         self.others.as_ref()?.bucket.as_ref()
     }
 
-    pub(crate) fn bucket(&self) -> Option<&Bucket> {
-        self.shared_bucket().map(Arc::as_ref)
+    /// The URL of the store that all servers share, if there is one.
+    pub(crate) fn store_url(&self) -> Option<String> {
+        self.bucket().map(|bucket| bucket.location().to_string())
+    }
+
+    /// Whether the disk of this server is only a cache of a shared store, which needs [`Blobs::sweep_shared`].
+    pub(crate) fn is_disk_a_cache(&self) -> bool {
+        self.bucket().is_some()
+    }
+
+    /// Removes garbage from the shared store, and counts the rest. Only the leader may. The search for the parts of
+    /// broken uploads lists every object.
+    pub(crate) async fn sweep_shared(
+        &self,
+        garbage: &impl Garbage,
+        with_parts: bool,
+    ) -> Result<Swept, BlobsError> {
+        let Some(bucket) = self.bucket() else { return Ok(Swept::default()) };
+        if with_parts {
+            bucket.sweep_parts(garbage, UPLOAD_GRACE).await?;
+        }
+        Ok(bucket.sweep(garbage).await?)
     }
 
     /// The time until which this disk keeps content that the cluster keeps `until` then.
     pub(crate) fn kept_here(&self, until: SystemTime) -> SystemTime {
-        if self.bucket().is_some() { SystemTime::now() + SWEEP_GRACE } else { until }
+        if self.is_disk_a_cache() { SystemTime::now() + SWEEP_GRACE } else { until }
     }
 
-    /// Promises to keep a blob that this server or its bucket has. Returns its length.
+    /// Promises to keep the own copy of a blob. Returns its length, or `None` without such a copy.
     pub(crate) async fn retain_until(
         &self,
         digest: &Digest,
@@ -164,6 +197,51 @@ impl Blobs {
         })
     }
 
+    /// Like [`Blobs::retain_until`], but also for a blob that only other servers have. An earlier leader stored its blobs
+    /// on a majority of the servers, which may not include this one.
+    pub(crate) async fn retain_or_fetch(
+        &self,
+        digest: &Digest,
+        until: SystemTime,
+    ) -> Result<Option<u64>, BlobsError> {
+        let found = self.retain_until(digest, until).await?;
+        if found.is_some() || self.bucket().is_some() || self.ensure(digest).await.is_err() {
+            return Ok(found);
+        }
+        self.retain_until(digest, until).await
+    }
+
+    /// Promises to keep many blobs. Returns those that the search does not find.
+    pub(crate) async fn retain_all(
+        &self,
+        mut digests: Vec<Digest>,
+        until: SystemTime,
+        search: Search,
+    ) -> Result<Vec<Digest>, BlobsError> {
+        if self.bucket().is_none() {
+            digests = self.local.clone().retain_all_until(digests, until).await?;
+            if search == Search::OwnCopies {
+                return Ok(digests);
+            }
+        }
+        let absent = |digest| async move {
+            self.retain_or_fetch(&digest, until).await.map(|size| size.is_none().then_some(digest))
+        };
+        let absent: Vec<_> =
+            stream::iter(digests).map(absent).buffered(CONCURRENT_CHECKS).try_collect().await?;
+        Ok(absent.into_iter().flatten().collect())
+    }
+
+    /// Brings the own copy of a blob to this disk. It waits for no other server, so the disk may still lack the blob.
+    pub(crate) async fn load_own_copy(&self, digest: &Digest) -> Result<(), BlobsError> {
+        if self.is_disk_a_cache() { self.ensure(digest).await } else { Ok(()) }
+    }
+
+    /// Whether this server has to fetch its own copy of a blob from another one.
+    pub(crate) fn lacks_own_copy(&self, digest: &Digest) -> bool {
+        self.bucket().is_none() && !self.local.path_of(digest).exists()
+    }
+
     /// The length and the content of the copy on this node.
     pub(crate) async fn own_reader(&self, digest: &Digest) -> Result<(u64, Pieces), BlobError> {
         self.local.damage(digest).map_or(Ok(()), Err)?;
@@ -172,7 +250,7 @@ impl Blobs {
 
     /// The length of a blob, wherever it is, and its content from `offset` on. Content from a bucket passes no disk.
     pub(crate) async fn reader(&self, digest: &Digest, offset: u64) -> Result<(u64, Pieces), BlobsError> {
-        match self.shared_bucket() {
+        match self.bucket() {
             Some(bucket) if self.local.size_bytes(digest).await?.is_none() => {
                 let copy =
                     bucket.find(*digest, |_| true).await?.ok_or(BlobError::NotFound { digest: *digest })?;
@@ -314,6 +392,12 @@ impl Blobs {
             return Err(BlobsError::Elsewhere { digest, reason });
         }
         Ok(())
+    }
+
+    /// Makes a blob that was passed to [`Blobs::keep`] this server's own copy, and with `replicate` durable. Returns how
+    /// many servers have it.
+    pub(crate) async fn finish_transfer(&self, digest: &Digest, replicate: bool) -> Result<u32, BlobsError> {
+        if replicate || self.is_disk_a_cache() { self.spread(digest, Sender::Server).await } else { Ok(1) }
     }
 
     /// Makes a blob of this node durable: in the bucket, or on a majority of the servers. Returns how many have it.

@@ -1,15 +1,21 @@
-//! Blobs of the cluster: on this node and on other servers.
+//! The blobs of a cluster. Only this folder knows whether they are on the disks of servers or in a bucket: others use
+//! [`Blobs`], and only the start, the restore and the move of a server open a [`Bucket`].
 
 mod access;
-pub(crate) mod bucket;
+mod bucket;
+mod client_parts;
 mod cluster_blobs;
 pub(crate) mod directories;
 pub(crate) mod item_lists;
 mod replication;
 mod shown_outputs;
+mod worker_parts;
 
 pub(crate) use access::BlobAccess;
-pub(crate) use bucket::Bucket;
-pub(crate) use cluster_blobs::{Blobs, BlobsError, UPLOAD_GRACE};
+pub(crate) use bucket::{
+    Bucket, Garbage, PutError, Sender, check_place, record_place, until_another_has_a_bucket,
+};
+pub(crate) use client_parts::Upload;
+pub(crate) use cluster_blobs::{Blobs, BlobsError, Search, UPLOAD_GRACE};
 pub(crate) use replication::copy;
 pub(crate) use shown_outputs::{OutputPlace, ShownOutputs};

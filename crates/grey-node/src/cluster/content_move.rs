@@ -6,7 +6,7 @@ use grey_proof::Digest;
 use grey_store::DirectoryLock;
 use object_store::aws::AmazonS3Builder;
 
-use crate::blobs::bucket::{Bucket, PutError, Sender, record_place};
+use crate::blobs::{Bucket, PutError, Sender, record_place};
 use crate::config::ServerConfig;
 use crate::credentials::NodeCredentials;
 use crate::error::NodeError;

@@ -14,7 +14,7 @@ use grey_trust::Authority;
 use super::content_move::{BucketAccess, failed, open_bucket};
 use super::found::{FirstServer, Founded, Origin};
 use crate::backup::{Header, Inventory, SnapshotSummary, Visitor, damaged, walk};
-use crate::blobs::bucket::{Bucket, Sender, record_place};
+use crate::blobs::{Bucket, Sender, record_place};
 use crate::clock::wall_ms;
 use crate::config::ServerConfig;
 use crate::credentials::{NodeCredentials, certificate_id};

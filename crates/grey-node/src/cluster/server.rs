@@ -29,8 +29,7 @@ use super::health_log::{log_leadership, log_workers};
 use crate::attestation::PlatformSources;
 use crate::attestation::measurement::Measurement;
 use crate::backup::ClusterSnapshots;
-use crate::blobs::bucket::{Bucket, check_place, until_another_has_a_bucket};
-use crate::blobs::copy;
+use crate::blobs::{Bucket, check_place, copy, until_another_has_a_bucket};
 use crate::catch_up::{Backfiller, catch_up, initial_sync};
 use crate::config::{Join, ServerConfig};
 use crate::credentials::{

@@ -8,8 +8,8 @@ use axum::body::{Body, Bytes};
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Path, Query, Request, State};
 use axum::response::Response;
-use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobRequest, BlobsMissing, ErrorCode, Problem};
+use futures_util::StreamExt;
+use grey_api::{BlobCreated, BlobParts, BlobQuery, BlobRequest, BlobsMissing, ErrorCode, Problem};
 use grey_blob::{BlobError, BlobStore, Received, UploadKey};
 use grey_core::{BlobReference, limits};
 use grey_proof::Digest;
@@ -18,8 +18,7 @@ use super::body_timeout::{MIN_UPLOAD_RATE, NEXT_PIECE, steady};
 use super::query::Parameters;
 use super::reply::{Refusal, json, parse, typed, value, whole};
 use crate::auth::{Principal, Scope};
-
-use crate::blobs::bucket::{BlobCopy, BucketError, PART_BYTES, Progress, Sender, part_bytes, part_count};
+use crate::blobs::{Search, Sender, Upload};
 use crate::node::Node;
 use crate::problems::{blob_refused, content_refused};
 use crate::submission::checks::usable;
@@ -29,10 +28,6 @@ use crate::submission::claims;
 pub(crate) const PATH: &str = "/v1/blobs";
 pub(crate) const MISSING_PATH: &str = "/v1/blobs/missing";
 pub(crate) const PARTS_PATH: &str = "/v1/blobs/parts";
-/// The most addresses in an answer.
-const SIGNED_PARTS: usize = 16;
-/// Blobs that are looked up at the same time.
-const CONCURRENT_CHECKS: usize = 16;
 /// The most digests in a request.
 const DIGESTS: usize = 1_000;
 
@@ -123,24 +118,6 @@ async fn acknowledge(node: &Node, scope: Scope, blob: BlobReference) -> Result<(
     Ok(())
 }
 
-/// The addresses of a copy's next parts.
-pub(super) async fn signed_parts<Signing: Future<Output = Result<String, BucketError>>>(
-    copy: &BlobCopy,
-    first: u64,
-    sign: impl Fn(u64) -> Signing,
-) -> Result<Vec<BlobPart>, Problem> {
-    let mut parts = Vec::new();
-    for number in (first..part_count(copy.size_bytes)).take(SIGNED_PARTS) {
-        let url = sign(number).await.map_err(content_refused)?;
-        parts.push(BlobPart {
-            offset: number * PART_BYTES,
-            size_bytes: part_bytes(copy.size_bytes, number),
-            url,
-        });
-    }
-    Ok(parts)
-}
-
 /// `POST /v1/blobs/parts`.
 pub(crate) async fn parts(
     State(node): State<Arc<Node>>,
@@ -149,28 +126,26 @@ pub(crate) async fn parts(
 ) -> Result<Response, Refusal> {
     let BlobRequest { digest, size_bytes } = parse(&whole(body)?, "the blob")?;
     let (blob, scope) = (BlobReference { digest: value("digest", &digest)?, size_bytes }, principal.scope());
-    let bucket = node.blobs.bucket().ok_or_else(|| {
-        Problem::new(ErrorCode::Conflict, "this cluster keeps content on the disks of its servers")
-            .hint("send it with POST /v1/blobs")
-    })?;
+    if !node.blobs.signs_parts() {
+        let problem =
+            Problem::new(ErrorCode::Conflict, "this cluster keeps content on the disks of its servers");
+        return Err(Refusal(problem.hint("send it with POST /v1/blobs")));
+    }
     if size_bytes > limits::OUTPUT_LIMIT_BYTES {
         return Err(Refusal(blob_refused(&BlobError::Oversized { limit_bytes: limits::OUTPUT_LIMIT_BYTES })));
     }
-    let (_place, copy) = (node.admit_upload(scope).await?, BlobCopy::of(blob, sender(scope)));
-    let (checked, parts) = match bucket.receive(copy).await.map_err(content_refused)? {
-        Progress::Lacks(first) => {
-            (first, signed_parts(&copy, first, |part| bucket.write_address(&copy, part)).await?)
+    let _place = node.admit_upload(scope).await?;
+    match node.blobs.receive_parts(blob, sender(scope)).await.map_err(content_refused)? {
+        Upload::Unfinished(parts) => json(&parts),
+        Upload::Whole => {
+            acknowledge(&node, scope, blob).await?;
+            json(&BlobParts { size_bytes, parts: Vec::new() })
         }
-        Progress::Checked(count) => (count, Vec::new()),
-        Progress::Whole => {
-            acknowledge(&node, scope, blob).await.map(|()| (part_count(size_bytes), Vec::new()))?
-        }
-        Progress::Mismatch => {
+        Upload::Mismatch => {
             let detail = format!("the parts in the bucket do not have the digest {digest}, and are removed");
-            return Err(Refusal(Problem::new(ErrorCode::InvalidRequest, detail).field("digest")));
+            Err(Refusal(Problem::new(ErrorCode::InvalidRequest, detail).field("digest")))
         }
-    };
-    json(&BlobParts { size_bytes: size_bytes.min(checked * PART_BYTES), parts })
+    }
 }
 
 /// `POST /v1/blobs/missing`.
@@ -192,28 +167,12 @@ pub(crate) async fn missing(
     let (node, scope) = (&*node, principal.scope());
     claims::learn(node, scope, digests.clone()).await?;
     // A blob that only other tenants have sent counts as missing.
-    let (mut doubtful, unsent): (Vec<Digest>, Vec<Digest>) =
+    let (sent, unsent): (Vec<Digest>, Vec<Digest>) =
         digests.iter().partition(|digest| node.claims.may_name(scope, digest));
     let mut absent = HashSet::<Digest>::from_iter(unsent);
-    if node.blobs.bucket().is_none() {
-        doubtful = node
-            .blobs
-            .local
-            .clone()
-            .retain_all_until(doubtful, until)
-            .await
-            .map_err(|error| blob_refused(&error))?;
-        // An operator may name any digest, and most of these are new to the other servers, too.
-        if scope == Scope::All {
-            absent.extend(doubtful.drain(..));
-        }
-    }
-    let lacking = |digest| async move {
-        usable(node, scope, &digest, None).await.map(|size| size.is_none().then_some(digest))
-    };
-    let lacking: Vec<_> =
-        stream::iter(doubtful).map(lacking).buffered(CONCURRENT_CHECKS).try_collect().await?;
-    absent.extend(lacking.into_iter().flatten());
+    // An operator may name any digest, and most of these are new to the other servers, too.
+    let search = if scope == Scope::All { Search::OwnCopies } else { Search::Cluster };
+    absent.extend(node.blobs.retain_all(sent, until, search).await.map_err(content_refused)?);
     let missing: Vec<Digest> = digests.into_iter().filter(|digest| absent.contains(digest)).collect();
     let received = missing
         .iter()
@@ -222,7 +181,7 @@ pub(crate) async fn missing(
         received.filter(|(_, bytes)| *bytes > 0).map(|(digest, bytes)| (digest.to_string(), bytes));
     json(&BlobsMissing {
         received: Some(received.collect()),
-        has_bucket: node.blobs.bucket().is_some(),
+        has_bucket: node.blobs.signs_parts(),
         missing: missing.iter().map(Digest::to_string).collect(),
     })
 }

@@ -14,7 +14,7 @@ use grey_directory::{Kind, MAX_PACK_BYTES, entries_of};
 use grey_proof::{DIRECTORY_MARK, Digest};
 use tokio::runtime::Handle;
 
-use crate::blobs::bucket::Sender;
+use crate::blobs::Sender;
 use crate::blobs::directories::{self, ReadError};
 use crate::clock::wall_ms;
 use crate::history::reports::Results;

@@ -2,7 +2,6 @@
 
 mod admission;
 mod appraisal;
-mod bucket_parts;
 mod listener;
 mod server_links;
 mod service;

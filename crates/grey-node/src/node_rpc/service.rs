@@ -27,11 +27,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Admission;
-use super::bucket_parts;
 use super::listener::Connection;
 use super::server_links::next_connection;
 use super::worker_addresses::WorkerAddresses;
-use crate::blobs::bucket::Sender as CopySender;
 use crate::blobs::{Blobs, BlobsError};
 use crate::credentials::Issuing;
 use crate::error::GatherError;
@@ -442,12 +440,7 @@ impl NodePlane for Served {
             issuer,
             appraisal_outdated,
             blob_scan,
-            content_store: self
-                .0
-                .blobs
-                .bucket()
-                .map(|bucket| bucket.location().to_string())
-                .unwrap_or_default(),
+            content_store: self.0.blobs.store_url().unwrap_or_default(),
         }))
     }
 
@@ -617,23 +610,20 @@ impl NodePlane for Served {
         let full =
             |error: &BlobsError| error.is_full().then(|| Status::resource_exhausted(error.to_string()));
         kept.map_err(|error| full(&error).unwrap_or_else(|| Status::failed_precondition(error.to_string())))?;
-        let servers = if opening.replicate || self.0.blobs.bucket().is_some() {
-            let spread = self.0.blobs.spread(&digest, CopySender::Server).await;
-            spread.map_err(|error| full(&error).unwrap_or_else(|| Status::unavailable(error.to_string())))?
-        } else {
-            1
-        };
+        let servers = self.0.blobs.finish_transfer(&digest, opening.replicate).await;
+        let servers = servers
+            .map_err(|error| full(&error).unwrap_or_else(|| Status::unavailable(error.to_string())))?;
         Ok(Response::new(StoreBlobReply { servers }))
     }
 
     async fn read_part(&self, request: Request<ReadPartRequest>) -> Answer<PartAddress> {
         self.0.worker(&request)?;
-        bucket_parts::read(self.0.blobs.bucket(), request.into_inner()).await.map(Response::new)
+        self.0.blobs.address_to_read(request.into_inner()).await.map(Response::new)
     }
 
     async fn write_part(&self, request: Request<WritePartRequest>) -> Answer<PartAddress> {
         let worker = self.0.worker(&request)?.node;
-        bucket_parts::write(self.0.blobs.bucket(), worker, request.into_inner()).await.map(Response::new)
+        self.0.blobs.address_to_write(worker, request.into_inner()).await.map(Response::new)
     }
 
     async fn secrets_key(&self, request: Request<SecretsKeyRequest>) -> Answer<SecretsKeyReply> {

@@ -291,26 +291,22 @@ impl Collector {
         *self.wiring.retention.largest_jobs.lock().unwrap_or_else(PoisonError::into_inner) = largest;
         let (segments, mut in_bucket) = (self.remove_segments(&over)?, None);
         self.remove_audit_records()?;
+        let is_disk_a_cache = self.shared_store().is_some();
         // Records that this server lacks may refer to blobs without a mark.
         if !self.lacked_history && !self.lacks_history() {
-            let has_bucket = self.bucket().is_some();
-            if has_bucket {
-                let swept = self.sweep_bucket(begin, (&marks, &live), unreported_since);
-                warned(
-                    "removing expired content from the bucket failed",
-                    swept.map(|swept| in_bucket = swept),
-                )?;
-            }
+            let swept = self.sweep_bucket(begin, (&marks, &live), unreported_since);
+            warned("removing expired content from the bucket failed", swept.map(|swept| in_bucket = swept))?;
             self.remove_deleted_blobs(&marks, unreported_since)?;
-            let stays =
-                |digest: &Digest| if has_bucket { lists.contains_key(digest) } else { marks.has(digest) };
+            let stays = |digest: &Digest| {
+                if is_disk_a_cache { lists.contains_key(digest) } else { marks.has(digest) }
+            };
             self.remove_blobs(&cutoffs, stays, &mut sweep)?;
             for (number, jobs) in &over.kept {
                 let redacted = self.redact_expired(*number, jobs, cutoffs.horizons.history_ms);
                 warned("removing expired output from history failed", redacted)?;
             }
         }
-        let swept = if self.bucket().is_some() { in_bucket } else { Some(sweep.swept) };
+        let swept = if is_disk_a_cache { in_bucket } else { Some(sweep.swept) };
         self.wiring.retention.looked(wall_ms(), swept, segments);
         Ok(())
     }
@@ -352,10 +348,10 @@ impl Collector {
     fn list_path(&self, list: &Digest) -> Result<Option<PathBuf>, Stop> {
         let (runtime, local) = (&self.wiring.references.runtime, &self.wiring.blobs);
         let mut verified = runtime.block_on(local.verified_path(list));
-        if let Some(blobs) =
-            self.wiring.among_others.as_ref().filter(|blobs| verified.is_err() && blobs.bucket().is_some())
+        if verified.is_err()
+            && let Some(blobs) = self.shared_store()
         {
-            match runtime.block_on(blobs.ensure(list)) {
+            match runtime.block_on(blobs.load_own_copy(list)) {
                 Err(error) if !error.is_absent() && !error.is_damage() => {
                     return Err(Stop::Failed(error.to_string()));
                 }
@@ -477,7 +473,7 @@ impl Collector {
     /// Fetches a blob that this server should have and lacks: it was down when the blob was stored, or has lost it.
     fn copy_here(&mut self, digest: &Digest) -> Result<(), Stop> {
         let Some(blobs) = &self.wiring.among_others else { return Ok(()) };
-        if blobs.bucket().is_some() || blobs.local.path_of(digest).exists() {
+        if !blobs.lacks_own_copy(digest) {
             return Ok(());
         }
         let Err(error) = self.wiring.references.runtime.block_on(blobs.copy_here(digest)) else {

@@ -179,13 +179,7 @@ pub(crate) async fn usable(
     if again.is_none() && !node.claims.may_name(scope, digest) {
         return Ok(None);
     }
-    let until = node.retention.promised_until();
-    let found = node.blobs.retain_until(digest, until).await.map_err(content_refused)?;
-    // An earlier leader stored its blobs on a majority of the servers, which may not include this one.
-    if found.is_some() || node.blobs.bucket().is_some() || node.blobs.ensure(digest).await.is_err() {
-        return Ok(found);
-    }
-    node.blobs.retain_until(digest, until).await.map_err(content_refused)
+    node.blobs.retain_or_fetch(digest, node.retention.promised_until()).await.map_err(content_refused)
 }
 
 /// The line and the digest of the first file of a list that the sender cannot name.

@@ -11,7 +11,7 @@ const SHOWN: usize = 3;
 
 /// The status as a function of the state, for the thread that has it.
 pub(crate) fn status(node: &Node, scope: Scope) -> impl FnOnce(&State) -> StorageStatus + Send + use<> {
-    let bucket = node.blobs.bucket().map(|bucket| bucket.location().to_string());
+    let bucket = node.blobs.store_url();
     let mut status =
         StorageStatus { bucket, holds_back: node.blobs.local.holds_back(), ..StorageStatus::default() };
     let mut jobs = node.retention.largest_jobs();

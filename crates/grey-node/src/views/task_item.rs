@@ -28,8 +28,8 @@ impl TaskItems {
             Items::Numbers(first) => Some(first.saturating_add(position.into()).to_string()),
             listed => {
                 let list = listed.list()?;
-                if node.blobs.bucket().is_some() && !node.items.has(&list.digest) {
-                    node.blobs.ensure(&list.digest).await.ok()?;
+                if !node.items.has(&list.digest) {
+                    node.blobs.load_own_copy(&list.digest).await.ok()?;
                 }
                 Some(node.items.item(&node.blobs.local, list, position).await.ok()?.text)
             }

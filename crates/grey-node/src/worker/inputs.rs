@@ -9,7 +9,6 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_agent::SecretValues;
 use grey_blob::{BlobError, Hold};
 use grey_core::{AttemptId, BlobReference, DirectoryReference, InputFile, Stage, TaskId, TaskSpec};
-use grey_directory::Blob;
 use grey_proof::Digest;
 use grey_request::ListedItem;
 
@@ -120,9 +119,8 @@ impl Inputs {
         hold.add(directory.index.digest);
         self.fetch(&directory.index).await?;
         let index = directories::index(&self.blobs, directory).await?;
-        let blobs = index.blobs().map(|Blob { digest, size_bytes }| BlobReference { digest, size_bytes });
-        self.paths_by_digest(blobs.chain([directory.index]).map(|blob| (blob.digest, blob)).collect(), hold)
-            .await
+        let blobs = index.blobs().chain([directory.index]);
+        self.paths_by_digest(blobs.map(|blob| (blob.digest, blob)).collect(), hold).await
     }
 
     pub(super) async fn paths_by_digest(

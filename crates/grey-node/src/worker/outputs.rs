@@ -12,8 +12,7 @@ use grey_proof::Digest;
 
 use super::contact::Contact;
 use super::room_wait::{RoomWait, could_hold, waits_after, waits_for_room};
-use crate::blobs::bucket::Sender;
-use crate::blobs::{Blobs, BlobsError};
+use crate::blobs::{Blobs, BlobsError, Sender};
 
 /// The timeout for storing an attempt's outputs on the servers, and the delay before a retry.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(120);

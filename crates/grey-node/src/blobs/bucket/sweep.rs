@@ -21,7 +21,7 @@ pub(crate) trait Garbage {
     /// Whether a task's job had not ended at the begin of the scan, so that its report may still come.
     fn is_live(&self, task: TaskId) -> bool;
     /// The time before which a client or a server must have written a copy that may go.
-    fn written_before(&self, copy: &BlobCopy) -> SystemTime;
+    fn written_before(&self, digest: &Digest, sender: Sender) -> SystemTime;
     /// Whether this server has led since the begin of the scan. Another leader may have named more blobs.
     async fn still_leads(&self) -> bool;
 }
@@ -30,7 +30,7 @@ fn is_unused(garbage: &impl Garbage, copy: &BlobCopy, written: SystemTime) -> bo
     !garbage.is_named(&copy.digest)
         && match copy.sender {
             Sender::Task(task, _) => !garbage.is_live(task),
-            _ => written < garbage.written_before(copy),
+            _ => written < garbage.written_before(&copy.digest, copy.sender),
         }
 }
 
@@ -129,7 +129,7 @@ mod tests {
         fn is_live(&self, task: TaskId) -> bool {
             task.0 >= 10
         }
-        fn written_before(&self, _: &BlobCopy) -> SystemTime {
+        fn written_before(&self, _: &Digest, _: Sender) -> SystemTime {
             at(100)
         }
         async fn still_leads(&self) -> bool {

@@ -13,9 +13,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{epoch, has_expired, output_file};
-use crate::blobs::bucket::{PART_BYTES, Sender as CopySender};
 use crate::blobs::directories;
-use crate::http::blobs::signed_parts;
 use crate::http::query::Parameters;
 use crate::http::reply::{Refusal, json, typed, value};
 use crate::node::Node;
@@ -89,13 +87,9 @@ pub(crate) async fn parts(
     // The request for the file itself explains a refusal.
     let is_kept =
         !node.retention.applied.is_deleted(facts.job) && !has_expired(&node, &facts, Class::Results);
-    if let (Some(bucket), Content::Blob(blob), true) = (node.blobs.bucket(), content, is_kept) {
-        // The address of another copy would show that another tenant has the same content.
-        let is_own = |sender| matches!(sender, CopySender::Task(task, _) if task == facts.task);
-        if let Some(copy) = bucket.find(blob.digest, is_own).await.map_err(content_refused)? {
-            answer.parts =
-                signed_parts(&copy, offset / PART_BYTES, |part| bucket.read_address(&copy, part)).await?;
-        }
+    if is_kept && let Content::Blob(blob) = content {
+        answer.parts =
+            node.blobs.parts_of_output(facts.task, blob.digest, offset).await.map_err(content_refused)?;
     }
     json(&answer)
 }

@@ -9,8 +9,7 @@ use grey_core::{TaskId, TaskRange};
 use grey_proof::Digest;
 
 use super::{CHECK_INTERVAL, Collector};
-use crate::blobs::UPLOAD_GRACE;
-use crate::blobs::bucket::{BlobCopy, Bucket, Garbage, Sender};
+use crate::blobs::{Blobs, Garbage, Sender, UPLOAD_GRACE};
 use crate::retention::live::LiveReferences;
 use crate::retention::marks::Marks;
 use crate::retention::stop::Stop;
@@ -53,9 +52,9 @@ impl Garbage for Scan<'_> {
         task >= self.begin.next_task || range.is_some_and(|range| range.contains(task))
     }
 
-    fn written_before(&self, copy: &BlobCopy) -> SystemTime {
+    fn written_before(&self, digest: &Digest, sender: Sender) -> SystemTime {
         let ago = |time| SystemTime::now().checked_sub(time).unwrap_or(SystemTime::UNIX_EPOCH);
-        match (copy.sender, self.deleted.get(&copy.digest)) {
+        match (sender, self.deleted.get(digest)) {
             (Sender::Server, Some(deleted_at)) => {
                 self.unreported_since.min(*deleted_at).max(ago(UPLOAD_GRACE))
             }
@@ -77,13 +76,14 @@ async fn until_ended(ended: &Receiver<()>) {
 }
 
 impl Collector {
-    pub(super) fn bucket(&self) -> Option<&Bucket> {
-        self.wiring.among_others.as_ref()?.bucket()
+    /// The blobs of the cluster, if they are in a store that all servers share.
+    pub(super) fn shared_store(&self) -> Option<&Blobs> {
+        self.wiring.among_others.as_deref().filter(|blobs| blobs.is_disk_a_cache())
     }
 
     /// `None` unless this scan sweeps a bucket.
     pub(super) fn begin_bucket_sweep(&self) -> Option<Begin> {
-        self.bucket()?;
+        self.shared_store()?;
         let (references, retention) = (&self.wiring.references, &self.wiring.retention);
         let deleted_jobs = retention.applied.view().deleted.len();
         let is_recent = |(at, deleted): (Instant, usize)| {
@@ -103,21 +103,15 @@ impl Collector {
         (marks, live): (&Marks, &[TaskRange]),
         unreported_since: SystemTime,
     ) -> Result<Option<Swept>, Stop> {
-        let Some((bucket, begin)) = self.bucket().zip(begin) else { return Ok(None) };
+        let Some((blobs, begin)) = self.shared_store().zip(begin) else { return Ok(None) };
         let (references, deleted, deleted_jobs) =
             (&self.wiring.references, &self.deleted_blobs, begin.deleted_jobs);
         let input_time = Duration::from_millis(self.wiring.retention.policy().inputs_ms);
         let scan = Scan { begin, marks, live, deleted, unreported_since, input_time, references };
         let has_parts = self.bucket_sweeps.parts_at.is_none_or(|at| at.elapsed() >= PARTS_INTERVAL);
-        let sweep = async {
-            if has_parts {
-                bucket.sweep_parts(&scan, UPLOAD_GRACE).await?;
-            }
-            bucket.sweep(&scan).await
-        };
         let swept = references.runtime.block_on(async {
             tokio::select! {
-                swept = sweep => swept.map_err(|error| Stop::Failed(error.to_string())),
+                swept = blobs.sweep_shared(&scan, has_parts) => swept.map_err(|error| Stop::Failed(error.to_string())),
                 () = until_ended(&self.ended) => Err(Stop::Ended),
             }
         })?;

@@ -1,0 +1,72 @@
+//! Signs the addresses at which workers read and write the parts of blobs in the bucket.
+
+use std::time::Duration;
+
+use grey_core::{TaskId, limits};
+use grey_proof::Digest;
+use grey_wire::{PartAddress, ReadPartRequest, WritePartRequest, decode_digest};
+use tonic::Status;
+
+use super::bucket::{BlobCopy, BucketError, Sender, part_count};
+use super::cluster_blobs::Blobs;
+
+/// Shorter than the timeout of workers, which would take a silent bucket for a silent server and give up the attempt.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(20);
+
+fn digest_of(bytes: &[u8]) -> Result<Digest, Status> {
+    decode_digest(bytes).map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+async fn answer(signing: impl Future<Output = Result<PartAddress, BucketError>>) -> PartAddress {
+    let silent = |_| Err(BucketError(format!("no answer within {} s", BUCKET_TIMEOUT.as_secs())));
+    let outcome = tokio::time::timeout(BUCKET_TIMEOUT, signing).await.unwrap_or_else(silent);
+    let answer =
+        outcome.unwrap_or_else(|BucketError(failure)| PartAddress { failure, ..PartAddress::default() });
+    PartAddress { has_bucket: true, ..answer }
+}
+
+impl Blobs {
+    /// Answers a worker that wants to read a part. Without a bucket, the answer sends it to the servers.
+    pub(crate) async fn address_to_read(&self, request: ReadPartRequest) -> Result<PartAddress, Status> {
+        let Some(bucket) = self.bucket() else { return Ok(PartAddress::default()) };
+        let digest = digest_of(&request.digest)?;
+        let signed = async {
+            let Some(copy) = BlobCopy::named(digest, &request.copy) else {
+                let found = bucket.find(digest, |_| true).await?;
+                let (copy, size_bytes) = found.map(|copy| (copy.name(), copy.size_bytes)).unwrap_or_default();
+                return Ok(PartAddress { copy, size_bytes, ..PartAddress::default() });
+            };
+            if request.probe {
+                bucket.is_whole(&copy).await?;
+            }
+            Ok(PartAddress { url: bucket.read_address(&copy, request.part).await?, ..PartAddress::default() })
+        };
+        Ok(answer(signed).await)
+    }
+
+    /// Answers a worker that wants to write a part, or that has written all.
+    pub(crate) async fn address_to_write(
+        &self,
+        worker: Digest,
+        request: WritePartRequest,
+    ) -> Result<PartAddress, Status> {
+        let Some(bucket) = self.bucket() else { return Ok(PartAddress::default()) };
+        let (WritePartRequest { size_bytes, task, part, probe, .. }, [a, b, c, d, e, f, g, h, ..]) =
+            (request.clone(), worker.0);
+        if size_bytes > limits::OUTPUT_LIMIT_BYTES || part > part_count(size_bytes) {
+            return Err(Status::invalid_argument("the blob is too large, or has no such part"));
+        }
+        let sender = Sender::Task(TaskId(task), u64::from_be_bytes([a, b, c, d, e, f, g, h]));
+        let copy = BlobCopy { digest: digest_of(&request.digest)?, sender, size_bytes };
+        let signed = async {
+            if part == part_count(size_bytes) {
+                return bucket.finish(&copy).await.map(|()| PartAddress::default());
+            }
+            if probe {
+                bucket.is_whole(&copy).await?;
+            }
+            Ok(PartAddress { url: bucket.write_address(&copy, part).await?, ..PartAddress::default() })
+        };
+        Ok(answer(signed).await)
+    }
+}
