@@ -38,12 +38,12 @@ use tenants::{metrics, prices, quota, schedules, secrets, simulation, task_bound
 use crate::auth::Entrance;
 use crate::node::Node;
 
-/// All routes, for one listener.
-fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> Router {
-    let api = Router::new()
+type Routes = Router<Arc<Node>>;
+
+/// Jobs, their events, and the schedules that submit them.
+fn job_routes(router: Routes) -> Routes {
+    router
         .route("/v1/jobs", post(submit::job).get(jobs::list))
-        .route("/v1/tasks", post(submit::tasks).get(tasks::list))
-        .route(task_stream::PATH, post(task_stream::stream))
         .route("/v1/jobs/{id}", get(jobs::show))
         .route("/v1/jobs/{id}/tasks", get(jobs::tasks))
         .route("/v1/jobs/{id}/waiting", get(jobs::waiting))
@@ -55,6 +55,19 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/jobs/{id}/cancel", post(jobs::cancel))
         .route("/v1/jobs/{id}/timeout", post(jobs::timeout))
         .route("/v1/jobs/{id}/rerun", post(rerun::rerun))
+        .route("/v1/events", get(events::all))
+        .route("/v1/schedules", get(schedules::list).post(schedules::set))
+        .route("/v1/schedules/{schedule}", get(schedules::show).delete(schedules::remove))
+        .route("/v1/schedules/{schedule}/pause", post(schedules::set_paused::<true>))
+        .route("/v1/schedules/{schedule}/resume", post(schedules::set_paused::<false>))
+        .route("/v1/schedules/{schedule}/run", post(schedules::submit))
+}
+
+/// Tasks, with their results and proofs.
+fn task_routes(router: Routes) -> Routes {
+    router
+        .route("/v1/tasks", post(submit::tasks).get(tasks::list))
+        .route(task_stream::PATH, post(task_stream::stream))
         .route("/v1/tasks/ended", post(ended::list))
         .route("/v1/tasks/{id}", get(tasks::show))
         .route("/v1/tasks/{id}/explain", get(tasks::explain))
@@ -76,17 +89,26 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/tasks/{id}/cancel", post(tasks::cancel))
         .route("/v1/tasks/{id}/timeout", post(tasks::timeout))
         .route("/v1/tasks/{id}/requeue", post(tasks::requeue))
-        .route("/v1/capacity", get(tenants::capacity::show))
+        .route("/v1/tasks/{id}/blobs", post(tasks::output_blobs::create))
+}
+
+/// Blobs and the result cache.
+fn content_routes(router: Routes) -> Routes {
+    router
         .route(blobs::PATH, post(blobs::create))
         .route("/v1/blobs/missing", post(blobs::missing))
         .route(blobs::PARTS_PATH, post(blobs::parts))
         .route("/v1/blobs/{digest}", get(blobs::read))
-        .route("/v1/tasks/{id}/blobs", post(tasks::output_blobs::create))
         .route("/v1/producers/{digest}", get(tasks::provenance::producer))
         .route("/v1/cache", get(tasks::cache::settings).post(tasks::cache::change_settings))
         .route(tasks::cache::LOOKUP_PATH, post(tasks::cache::lookup))
         .route("/v1/cache/unproved/{digest}", get(tasks::cache::unproved).post(tasks::cache::store_unproved))
-        .route("/v1/events", get(events::all))
+}
+
+/// Tenants, and what they use.
+fn tenant_routes(router: Routes) -> Routes {
+    router
+        .route("/v1/capacity", get(tenants::capacity::show))
         .route("/v1/metrics", get(metrics::show))
         .route("/v1/tenants", get(tenants::list).post(tenants::create))
         .route("/v1/tenants/{name}", get(tenants::show))
@@ -95,11 +117,20 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/tenants/{name}/resume", post(tenants::resume))
         .route("/v1/tenants/{name}/secrets", get(secrets::list))
         .route("/v1/tenants/{name}/secrets/{secret}", post(secrets::set).delete(secrets::remove))
-        .route("/v1/schedules", get(schedules::list).post(schedules::set))
-        .route("/v1/schedules/{schedule}", get(schedules::show).delete(schedules::remove))
-        .route("/v1/schedules/{schedule}/pause", post(schedules::set_paused::<true>))
-        .route("/v1/schedules/{schedule}/resume", post(schedules::set_paused::<false>))
-        .route("/v1/schedules/{schedule}/run", post(schedules::submit))
+        .route("/v1/usage", get(usage::show))
+        .route(simulation::PATH, post(simulation::simulate))
+        .route("/v1/usage/proofs", get(usage_proofs::list))
+        .route("/v1/usage/bill", get(usage_proofs::bill))
+        .route("/v1/prices", get(prices::show).post(prices::change))
+        .route("/v1/fairness", get(usage::shares))
+        .route("/v1/tenants/{name}/isolation", post(task_bounds::of_tenant::<LeastIsolation>))
+        .route("/v1/tenants/{name}/network", post(task_bounds::of_tenant::<WidestNetwork>))
+        .route("/v1/tenants/{name}/disconnect", post(task_bounds::of_tenant::<DisconnectSetting>))
+}
+
+/// Logins, tokens and the audit log.
+fn access_routes(router: Routes) -> Routes {
+    router
         .route("/v1/login/oidc", get(oidc::providers).post(oidc::exchange))
         .route("/v1/login/root", post(root::exchange))
         .route("/v1/tokens", get(tokens::list).post(tokens::create))
@@ -108,14 +139,14 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/join-tokens/{id}", delete(join_tokens::revoke))
         .route("/v1/join-tokens/workers", post(join_tokens::create_for_workers))
         .route("/v1/join-tokens/{id}/workers", delete(join_tokens::remove_workers))
-        .route("/v1/usage", get(usage::show))
-        .route(simulation::PATH, post(simulation::simulate))
-        .route("/v1/usage/proofs", get(usage_proofs::list))
-        .route("/v1/usage/bill", get(usage_proofs::bill))
-        .route("/v1/prices", get(prices::show).post(prices::change))
-        .route("/v1/fairness", get(usage::shares))
         .route("/v1/audit", get(audit::list))
         .route("/v1/audit/export", get(audit::export))
+        .route("/v1/identity", get(web_page::identity))
+}
+
+/// The cluster and its nodes.
+fn cluster_routes(router: Routes) -> Routes {
+    router
         .route("/v1/nodes", get(nodes::list))
         .route("/v1/nodes/{id}", get(nodes::show))
         .route("/v1/nodes/{id}/block", post(nodes::block))
@@ -135,12 +166,9 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/cluster/upgrade", post(upgrade::raise))
         .route("/v1/cluster/half-life", post(cluster::half_life))
         .route("/v1/cluster/isolation", post(task_bounds::of_cluster::<LeastIsolation>))
-        .route("/v1/tenants/{name}/isolation", post(task_bounds::of_tenant::<LeastIsolation>))
         .route("/v1/cluster/network", post(task_bounds::of_cluster::<WidestNetwork>))
-        .route("/v1/tenants/{name}/network", post(task_bounds::of_tenant::<WidestNetwork>))
         .route("/v1/cluster/preemption", post(cluster::set_preemption))
         .route("/v1/cluster/disconnect", post(task_bounds::of_cluster::<DisconnectSetting>))
-        .route("/v1/tenants/{name}/disconnect", post(task_bounds::of_tenant::<DisconnectSetting>))
         .route("/v1/cluster/demand", get(cluster::demand::list).post(cluster::demand::report_pools))
         .route("/v1/cluster/load", get(cluster::load))
         .route("/v1/cluster/trust-policy", get(trust::show).post(trust::change))
@@ -152,10 +180,17 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/cluster/secrets-key", post(secrets::replace_key))
         .route("/v1/cluster/shutdown", post(cluster::shutdown))
         .route("/v1/cluster/web", post(web_page::open))
-        .route("/v1/identity", get(web_page::identity))
         .route("/openapi.json", get(cluster::openapi))
         .route("/health/live", get(cluster::live))
         .route("/health/ready", get(cluster::ready))
+}
+
+/// All routes, for one listener.
+fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> Router {
+    let groups = [job_routes, task_routes, content_routes, tenant_routes, access_routes, cluster_routes];
+    let api = groups
+        .into_iter()
+        .fold(Router::new(), |router, add| add(router))
         // `guard` refuses unknown endpoints before this handler would run.
         .fallback(|| async { Refusal(Problem::new(ErrorCode::NotFound, "there is no such endpoint")) })
         .layer(DefaultBodyLimit::max(grey_api::MAX_REQUEST_BYTES))

@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use grey_api::ErrorCode;
 use grey_core::{
     APPRAISAL_LEVEL, AdmitNode, Answer, AppraiseNode, Command, NewNode, NodeAppraisal, NodeRole,
-    NodeStanding, Presence, RenewNode, Requester, SPARE_LEVEL, SetSpare, State, audit_text,
+    NodeStanding, Presence, RenewNode, Requester, SPARE_LEVEL, SetSpare, State, Tier, audit_text,
 };
 use grey_proof::{Digest, Envelope, RootClass, VerifyingKey};
 use grey_replica::{Replica, ReplicaError};
 use grey_trust::join::{
-    Accept, Challenge, Hello, JoinMessage as Said, Reject, RejectCode, ServerAddress, binding, verify_claim,
+    Accept, Challenge, Evidence, Hello, JoinMessage as Said, Reject, RejectCode, ServerAddress, binding,
+    verify_claim,
 };
 use grey_trust::tls_key;
 use grey_wire::JoinMessage;
@@ -60,6 +62,96 @@ enum Asking {
     Joining(Digest),
     /// A node of the cluster, with its identity.
     Renewing(Digest),
+}
+
+/// A node whose hello is accepted.
+struct Applicant {
+    hello: Hello,
+    key: VerifyingKey,
+    asking: Asking,
+    is_spare: bool,
+    /// The challenge of this handshake.
+    nonce: [u8; 32],
+}
+
+/// The facts that the log records about a node with valid evidence.
+struct Granted {
+    tls_key: Digest,
+    tier: Tier,
+    evidence: Digest,
+    serial: u64,
+}
+
+impl Applicant {
+    /// Checked before the token is used, so that the node can retry with it.
+    fn check(&self, known: &Known) -> Result<(), Reject> {
+        if let (Asking::Joining(_), Some(namesake)) = (&self.asking, &known.namesake) {
+            return Err(reject(RejectCode::Refused, namesake));
+        }
+        if self.is_spare && known.feature_level < SPARE_LEVEL {
+            let detail = format!(
+                "a spare server needs feature level {SPARE_LEVEL}, and {} is in force. Run \
+                 `grey cluster upgrade` first, or start the server without --spare. The token was not used \
+                 up",
+                known.feature_level
+            );
+            return Err(reject(RejectCode::Refused, detail));
+        }
+        Ok(())
+    }
+
+    /// The command that admits the node, or renews its certificate.
+    fn command(&self, granted: Granted, issued: &Issued) -> Command {
+        let Granted { tls_key, tier, evidence, serial } = granted;
+        let (hello, nonce, certificate) = (&self.hello, self.nonce, (issued.id, issued.encoded.clone()));
+        match self.asking {
+            Asking::Joining(token) => Command::AdmitNode(AdmitNode {
+                token,
+                nonce,
+                node: NewNode {
+                    node: self.key.id(),
+                    public_key: hello.public_key,
+                    tls_key,
+                    name: hello.name.clone(),
+                    role: hello.role,
+                    address: hello.address.clone(),
+                    tier,
+                    evidence,
+                    serial,
+                    certificate,
+                },
+                wall_ms: wall_ms(),
+            }),
+            Asking::Renewing(node) => Command::RenewNode(RenewNode {
+                node,
+                nonce,
+                tls_key,
+                tier,
+                evidence,
+                serial,
+                certificate: issued.is_new.then_some(certificate),
+                wall_ms: wall_ms(),
+            }),
+        }
+    }
+}
+
+/// Sends the challenge. Returns the node's evidence of its software, and that of its hardware.
+async fn challenge(
+    stream: &mut Streaming<JoinMessage>,
+    sender: &mpsc::Sender<Result<JoinMessage, Status>>,
+    nonce: [u8; 32],
+    for_platform: Vec<u8>,
+) -> Result<(Evidence, Bytes), Reject> {
+    let expires_ms = u64::try_from(CHALLENGE_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
+    let challenge = encode_message(&Said::Challenge(Challenge { nonce, expires_ms }));
+    let sent = sender.send(Ok(JoinMessage { platform: for_platform.into(), ..challenge })).await;
+    sent.map_err(|_| internal("the node closed the connection"))?;
+    let answer = message(stream, CHALLENGE_TIMEOUT).await?;
+    match read(&answer)? {
+        Said::Evidence(evidence) => Ok((evidence, answer.platform)),
+        _ => Err(reject(RejectCode::Malformed, "the node must send evidence at this point")),
+    }
 }
 
 impl Admission {
@@ -140,6 +232,77 @@ impl Admission {
         sender: &mpsc::Sender<Result<JoinMessage, Status>>,
         renews: bool,
     ) -> Result<Accept, Reject> {
+        let (applicant, offer) = self.greet(connection, stream, renews).await?;
+        let (platform_check, platform_challenge) = PlatformCheck::begin(self.trust_policy().await?, &offer)?;
+        let Applicant { hello, key, asking, nonce, .. } = &applicant;
+        let (evidence, platform) = challenge(stream, sender, *nonce, platform_challenge).await?;
+        let serial = u64::from_le_bytes(first_eight(&random().map_err(internal)?)) >> 12;
+        let naming = match asking {
+            Asking::Joining(_) => Some(self.naming.lock().await),
+            Asking::Renewing(_) => None,
+        };
+        let known = self.known(key.id(), hello.name.clone()).await?;
+        applicant.check(&known)?;
+        let (chain, tls_key) = self.issue_tls(hello, key, serial, known.issuer)?;
+        let bound = binding(&self.cluster, nonce, &key.id(), &tls_key, &connection.exporter);
+        let evidence_digest = verify_claim(&evidence, &bound, &hello.public_key)
+            .map_err(|code| reject(code, "the server refused the node's evidence"))?;
+        let is_recorded = known.feature_level >= APPRAISAL_LEVEL;
+        let (tier, appraisal) = platform_check.finish(&evidence, &platform, &bound);
+        let requester = requester(connection, &hello.name);
+        let tier = match tier {
+            Ok(tier) => tier,
+            Err(refused) => {
+                if let (Asking::Renewing(node), true) = (asking, is_recorded) {
+                    self.record_appraisal(*node, appraisal, &known, requester).await?;
+                }
+                return Err(refused);
+            }
+        };
+        let issued = self.issue_proof(hello, key, appraisal.certified_tier(), serial, &known)?;
+        let command =
+            applicant.command(Granted { tls_key, tier, evidence: evidence_digest, serial }, &issued);
+        let server = self.propose(command.requested_by(requester.clone())).await?;
+        drop(naming);
+        if is_recorded {
+            // Proposed before the accept message, so that a node never runs tasks without its record.
+            self.record_appraisal(key.id(), appraisal, &known, requester.clone()).await?;
+        }
+        if applicant.is_spare && !known.is_spare {
+            // Proposed before the accept message: until then, the node has no data and cannot become a voter.
+            let spare = SetSpare { node: key.id(), spare: true, replaces: None };
+            self.propose(Command::SetSpare(spare).requested_by(requester)).await?;
+        }
+        let membership = self.membership.borrow().clone();
+        let servers = membership.servers().map(|place| ServerAddress {
+            number: place.number,
+            address: place.address,
+            tls_key: place.tls_key,
+        });
+        let (node, remote) = (key.id(), connection.remote);
+        if renews {
+            tracing::info!(%node, name = hello.name, %remote, "a node renewed its certificate");
+        } else {
+            tracing::info!(%node, name = hello.name, role = ?hello.role, %remote, "a node joined");
+        }
+        Ok(Accept {
+            cluster: self.cluster,
+            server: server.or_else(|| membership.node(&node)?.server),
+            tls_chain: chain,
+            certificate: issued.encoded,
+            issuer: issued.issuer,
+            servers: servers.collect(),
+            tier,
+        })
+    }
+
+    /// Reads and checks the hello. Also returns the kinds of hardware evidence that the node offers.
+    async fn greet(
+        &self,
+        connection: &Connection,
+        stream: &mut Streaming<JoinMessage>,
+        renews: bool,
+    ) -> Result<(Applicant, Bytes), Reject> {
         let first = message(stream, HELLO_TIMEOUT).await?;
         let Said::Hello(hello) = read(&first)? else {
             return Err(reject(RejectCode::Malformed, "the first message must be a hello"));
@@ -156,125 +319,8 @@ impl Admission {
         let key = VerifyingKey::from_bytes(&hello.public_key)
             .map_err(|error| reject(RejectCode::Malformed, format!("the node's key: {error}")))?;
         let asking = self.asking(connection, &hello, &key, renews)?;
-        let (platform_check, platform_challenge) =
-            PlatformCheck::begin(self.trust_policy().await?, &first.platform)?;
         let nonce = random().map_err(internal)?;
-        let expires_ms = u64::try_from(CHALLENGE_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
-        let challenge = Challenge { nonce, expires_ms };
-        sender
-            .send(Ok(JoinMessage {
-                platform: platform_challenge.into(),
-                ..encode_message(&Said::Challenge(challenge))
-            }))
-            .await
-            .map_err(|_| internal("the node closed the connection"))?;
-        let answer = message(stream, CHALLENGE_TIMEOUT).await?;
-        let Said::Evidence(evidence) = read(&answer)? else {
-            return Err(reject(RejectCode::Malformed, "the node must send evidence at this point"));
-        };
-        let serial = u64::from_le_bytes(first_eight(&random().map_err(internal)?)) >> 12;
-        let naming = match asking {
-            Asking::Joining(_) => Some(self.naming.lock().await),
-            Asking::Renewing(_) => None,
-        };
-        let known = self.known(key.id(), hello.name.clone()).await?;
-        // Checked before the token is used, so that the node can retry with it under another name.
-        if let (Some(_), Some(namesake)) = (&naming, &known.namesake) {
-            return Err(reject(RejectCode::Refused, namesake));
-        }
-        if is_spare && known.feature_level < SPARE_LEVEL {
-            let detail = format!(
-                "a spare server needs feature level {SPARE_LEVEL}, and {} is in force. Run \
-                 `grey cluster upgrade` first, or start the server without --spare. The token was not used \
-                 up",
-                known.feature_level
-            );
-            return Err(reject(RejectCode::Refused, detail));
-        }
-        let (chain, leaf_key) = self.issue_tls(&hello, &key, serial, known.issuer)?;
-        let bound = binding(&self.cluster, &nonce, &key.id(), &leaf_key, &connection.exporter);
-        let evidence_digest = verify_claim(&evidence, &bound, &hello.public_key)
-            .map_err(|code| reject(code, "the server refused the node's evidence"))?;
-        let is_recorded = known.feature_level >= APPRAISAL_LEVEL;
-        let (tier, appraisal) = platform_check.finish(&evidence, &answer.platform, &bound);
-        let requester = requester(connection, &hello.name);
-        let tier = match tier {
-            Ok(tier) => tier,
-            Err(refused) => {
-                if let (Asking::Renewing(node), true) = (&asking, is_recorded) {
-                    self.record_refused(*node, appraisal, &known, requester).await?;
-                }
-                return Err(refused);
-            }
-        };
-        let issued = self.issue_proof(&hello, &key, appraisal.certified_tier(), serial, &known)?;
-        let certificate = (issued.id, issued.encoded.clone());
-        let command = match asking {
-            Asking::Joining(token) => Command::AdmitNode(AdmitNode {
-                token,
-                nonce,
-                node: NewNode {
-                    node: key.id(),
-                    public_key: hello.public_key,
-                    tls_key: leaf_key,
-                    name: hello.name.clone(),
-                    role: hello.role,
-                    address: hello.address.clone(),
-                    tier,
-                    evidence: evidence_digest,
-                    serial,
-                    certificate,
-                },
-                wall_ms: wall_ms(),
-            }),
-            Asking::Renewing(node) => Command::RenewNode(RenewNode {
-                node,
-                nonce,
-                tls_key: leaf_key,
-                tier,
-                evidence: evidence_digest,
-                serial,
-                certificate: issued.is_new.then_some(certificate),
-                wall_ms: wall_ms(),
-            }),
-        };
-        let server = self.propose(command.requested_by(requester.clone())).await?;
-        drop(naming);
-        if is_recorded && !known.appraisal.as_ref().is_some_and(|last| is_same_verdict(last, &appraisal)) {
-            // Proposed before the accept message, so that a node never runs tasks without its record.
-            let appraised = Command::AppraiseNode(AppraiseNode { node: key.id(), appraisal });
-            self.propose(appraised.requested_by(requester.clone())).await?;
-        }
-        if is_spare && !known.is_spare {
-            // Proposed before the accept message: until then, the node has no data and cannot become a voter.
-            let spare = SetSpare { node: key.id(), spare: true, replaces: None };
-            self.propose(Command::SetSpare(spare).requested_by(requester)).await?;
-        }
-        let membership = self.membership.borrow().clone();
-        let server = match server {
-            Some(server) => Some(server),
-            None => membership.node(&key.id()).and_then(|row| row.server),
-        };
-        let servers = membership.servers().map(|place| ServerAddress {
-            number: place.number,
-            address: place.address,
-            tls_key: place.tls_key,
-        });
-        let (node, remote) = (key.id(), connection.remote);
-        if renews {
-            tracing::info!(%node, name = hello.name, %remote, "a node renewed its certificate");
-        } else {
-            tracing::info!(%node, name = hello.name, role = ?hello.role, %remote, "a node joined");
-        }
-        Ok(Accept {
-            cluster: self.cluster,
-            server,
-            tls_chain: chain,
-            certificate: issued.encoded,
-            issuer: issued.issuer,
-            servers: servers.collect(),
-            tier,
-        })
+        Ok((Applicant { hello, key, asking, is_spare, nonce }, first.platform))
     }
 
     async fn trust_policy(&self) -> Result<PolicyInForce, Reject> {
@@ -283,15 +329,15 @@ impl Admission {
         PolicyInForce::of(row.as_ref(), self.class).map_err(internal)
     }
 
-    /// Stores that a node's evidence is not valid any more. The node gets no tasks from then on.
-    async fn record_refused(
+    /// Stores the verdict on a node's evidence. After a refusal the node gets no tasks.
+    async fn record_appraisal(
         &self,
         node: Digest,
         appraisal: NodeAppraisal,
         known: &Known,
         requester: Requester,
     ) -> Result<(), Reject> {
-        // The node retries, and only its first refusal changes anything.
+        // Nodes renew and retry, and only another verdict changes anything.
         if known.appraisal.as_ref().is_some_and(|last| is_same_verdict(last, &appraisal)) {
             return Ok(());
         }
