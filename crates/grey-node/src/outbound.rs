@@ -1,35 +1,24 @@
 //! HTTP requests to hosts outside of the cluster. Each has time limits, follows no redirect, and reads a bounded answer.
 
-use std::io;
+use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use axum::body::{Body, Bytes};
-use axum::http::{HeaderValue, Request, StatusCode, Uri, header};
-use grey_api::Wire;
+use axum::http::{Request, StatusCode, Uri};
 use grey_core::WebhookUrl;
 use grey_exec::is_machine_local;
-use http_body_util::{BodyExt, Limited};
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
-use tokio::task::JoinSet;
-use tokio::time::timeout_at;
-use tokio_rustls::TlsConnector;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::{Client, Proxy, Response, Url};
+use tokio::time::{timeout, timeout_at};
 use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
-use tower::ServiceExt;
 
-/// Time limit for a connection, with TLS.
+/// Time limit for the addresses of a host, and for a connection with TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the addresses of a host that a proxy connects to.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// The head start of an address before the next one of its host, as in RFC 8305.
-const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 /// Time limit for a whole request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The value of `User-Agent`.
@@ -37,10 +26,37 @@ const AGENT: &str = concat!("Grey/", env!("CARGO_PKG_VERSION"));
 /// How often the machine's root certificates are read again.
 const ROOTS_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Sends requests. Certificates must lead to a root of this machine, or of the file that `SSL_CERT_FILE` names.
+/// Decides whether a request may go to an address.
+pub(crate) type MayReach<'a> = &'a (dyn Fn(IpAddr) -> bool + Sync);
+
+/// Sends requests, each on a connection of its own.
 pub(crate) struct Outbound {
-    roots: Mutex<Option<(Instant, Arc<ClientConfig>)>>,
+    roots: Roots,
     proxies: Matcher,
+    connect_timeout: Duration,
+}
+
+/// The roots to which the certificate of a host must lead.
+enum Roots {
+    /// Those of this machine, or of the file that `SSL_CERT_FILE` names, with the time at which they were read.
+    Machine(Mutex<Option<(Instant, Arc<ClientConfig>)>>),
+    Own(grey_api::Trust),
+}
+
+/// The way to a host.
+enum Route {
+    Direct(CheckedAddresses),
+    Proxy(Box<Intercept>),
+}
+
+/// A resolver that knows only the addresses that were checked. A second lookup could return others.
+struct CheckedAddresses(Vec<SocketAddr>);
+
+impl Resolve for CheckedAddresses {
+    fn resolve(&self, _: Name) -> Resolving {
+        let addresses: Addrs = Box::new(self.0.clone().into_iter());
+        Box::pin(core::future::ready(Ok(addresses)))
+    }
 }
 
 impl Default for Outbound {
@@ -53,37 +69,14 @@ impl Default for Outbound {
 
 impl Outbound {
     fn with_proxy(proxy: &str, exceptions: &str) -> Outbound {
-        Outbound { roots: Mutex::default(), proxies: Matcher::builder().https(proxy).no(exceptions).build() }
+        let proxies = Matcher::builder().https(proxy).no(exceptions).build();
+        Outbound { roots: Roots::Machine(Mutex::default()), proxies, connect_timeout: CONNECT_TIMEOUT }
     }
 
-    /// The proxy for a URL, and the host and port to ask it for. No proxy can reach this machine's own addresses.
-    fn proxy(&self, url: &WebhookUrl) -> Option<(Intercept, Uri)> {
-        if !url.is_https || url.host == "localhost" || url.host.parse().is_ok_and(is_machine_local) {
-            return None;
-        }
-        let target: Uri = format!("https://{}:{}", bracketed(&url.host), url.port).parse().ok()?;
-        Some((self.proxies.intercept(&target)?, target))
-    }
-
-    fn tls(&self) -> Result<Arc<ClientConfig>, String> {
-        let mut roots = self.roots.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, config)) = roots.as_ref().filter(|(read, _)| read.elapsed() < ROOTS_INTERVAL) {
-            return Ok(config.clone());
-        }
-        let mut store = RootCertStore::empty();
-        // Machines have roots that no program can read, beside enough others.
-        store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        if store.is_empty() {
-            return Err("the server's machine has no root certificates; install the package ca-certificates, or name a file in SSL_CERT_FILE"
-                .to_owned());
-        }
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
-        let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-        let mut config = builder.with_root_certificates(store).with_no_client_auth();
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        let config = Arc::new(config);
-        *roots = Some((Instant::now(), config.clone()));
-        Ok(config)
+    /// A client for a service of the operator, which uses no proxy. With `trust`, the machine's roots do not count.
+    pub(crate) fn direct(trust: Option<grey_api::Trust>, connect_timeout: Duration) -> Outbound {
+        let roots = trust.map_or(Roots::Machine(Mutex::default()), Roots::Own);
+        Outbound { roots, proxies: Matcher::builder().build(), connect_timeout }
     }
 
     /// Sends a request to a URL. `may_reach` decides on each address of the host, which is resolved only once, unless a
@@ -94,220 +87,314 @@ impl Outbound {
     pub(crate) async fn send(
         &self,
         url: &WebhookUrl,
-        request: Request<Body>,
+        request: Request<Vec<u8>>,
         body_limit: usize,
-        may_reach: impl Fn(IpAddr) -> bool,
-    ) -> Result<(StatusCode, Result<Bytes, String>), String> {
-        let deadline = tokio::time::Instant::now() + REQUEST_TIMEOUT;
-        let exchange = async {
-            let opening = tokio::time::timeout(CONNECT_TIMEOUT, self.open(url, may_reach));
-            let mut sender = opening.await.map_err(|_| {
-                format!("{} did not accept the connection within {} s", url.host, CONNECT_TIMEOUT.as_secs())
-            })??;
-            let answer = sender.send_request(addressed(url, request)?).await;
-            answer.map_err(|error| format!("the request was not answered: {error}"))
-        };
-        let timeout = || format!("no answer within {} s", REQUEST_TIMEOUT.as_secs());
-        let (head, body) = timeout_at(deadline, exchange).await.map_err(|_| timeout())??.into_parts();
-        let body = match timeout_at(deadline, Limited::new(body, body_limit).collect()).await {
-            Ok(Ok(body)) => Ok(body.to_bytes()),
-            Ok(Err(_)) => Err(format!("the answer is incomplete or longer than {body_limit} bytes")),
-            Err(_) => Err(timeout()),
-        };
-        Ok((head.status, body))
+        may_reach: MayReach<'_>,
+    ) -> Result<(StatusCode, Result<Vec<u8>, String>), String> {
+        let (deadline, url) = (tokio::time::Instant::now() + REQUEST_TIMEOUT, as_sent(url)?);
+        let exchange = async { self.exchange(&url, self.route(&url, may_reach).await?, request).await };
+        let late = |_| format!("no answer within {} s", REQUEST_TIMEOUT.as_secs());
+        let answer = timeout_at(deadline, exchange).await.map_err(late)??;
+        let status = answer.status();
+        let body = timeout_at(deadline, body_of(answer, body_limit)).await.map_err(late).and_then(|body| {
+            body.ok_or_else(|| format!("the answer is incomplete or longer than {body_limit} bytes"))
+        });
+        Ok((status, body))
     }
 
-    /// Opens a connection for one request.
-    async fn open(
-        &self,
-        url: &WebhookUrl,
-        may_reach: impl Fn(IpAddr) -> bool,
-    ) -> Result<hyper::client::conn::http1::SendRequest<Body>, String> {
-        let stream = match self.proxy(url) {
-            Some((proxy, target)) => {
-                // Behind a proxy, a machine may be unable to resolve names of the internet.
-                if let Ok(Ok(found)) = tokio::time::timeout(LOOKUP_TIMEOUT, addresses(url)).await {
-                    check(url, &found, may_reach)?;
-                }
-                tunnel(&proxy, target).await?
-            }
-            None => connect(url, may_reach).await?,
+    /// The proxy for a URL. No proxy can reach this machine's own addresses.
+    fn proxy(&self, url: &Url) -> Option<Intercept> {
+        let host = host_of(url);
+        if host == "localhost" || host.parse().is_ok_and(is_machine_local) {
+            return None;
+        }
+        self.proxies.intercept(&url.origin().ascii_serialization().parse::<Uri>().ok()?)
+    }
+
+    /// Finds the way to the host. All of its addresses must be allowed, because a name that also leads to a forbidden one
+    /// is not to be trusted.
+    async fn route(&self, url: &Url, may_reach: MayReach<'_>) -> Result<Route, String> {
+        let (host, proxy) = (host_of(url), self.proxy(url));
+        let lookup = tokio::net::lookup_host((host, url.port_or_known_default().unwrap_or_default()));
+        let limit = if proxy.is_some() { LOOKUP_TIMEOUT } else { self.connect_timeout };
+        let addresses: Vec<SocketAddr> = match timeout(limit, lookup).await {
+            Ok(Ok(found)) => found.collect(),
+            // Behind a proxy, a machine may be unable to resolve names of the internet.
+            _ if proxy.is_some() => Vec::new(),
+            Ok(Err(error)) => return Err(format!("the host {host} has no address: {error}")),
+            Err(_) => return Err(format!("the name {host} was not resolved within {} s", limit.as_secs())),
         };
-        let refused = |error: hyper::Error| format!("the connection failed: {error}");
-        let stream: Box<dyn Wire> = if url.is_https {
-            let name = ServerName::try_from(url.host.clone()).map_err(|error| error.to_string())?;
-            let stream = TlsConnector::from(self.tls()?).connect(name, stream).await;
-            Box::new(TokioIo::new(stream.map_err(|error| match error.to_string() {
-                reason if reason.contains("UnknownIssuer") => format!(
-                    "TLS failed: {reason}; an operator can name the root certificate in SSL_CERT_FILE of the servers"
-                ),
-                reason => format!("TLS failed: {reason}"),
-            })?))
+        if let Some(forbidden) = addresses.iter().map(SocketAddr::ip).find(|address| !may_reach(*address)) {
+            return Err(format!(
+                "{host} leads to {forbidden}, which only an operator can allow, by this very address"
+            ));
+        }
+        Ok(proxy.map_or(Route::Direct(CheckedAddresses(addresses)), |proxy| Route::Proxy(Box::new(proxy))))
+    }
+
+    /// Sends a request, and returns when the head of the answer has arrived.
+    async fn exchange(&self, url: &Url, route: Route, request: Request<Vec<u8>>) -> Result<Response, String> {
+        let mut client = Client::builder()
+            .redirect(reqwest::redirect::Policy::none())
+            .no_proxy()
+            .tls_built_in_root_certs(false)
+            .http1_only()
+            .user_agent(AGENT)
+            .connect_timeout(self.connect_timeout);
+        if url.scheme() == "https" {
+            client = client.use_preconfigured_tls(ClientConfig::clone(&*self.roots.tls()?));
+        }
+        let is_proxied = matches!(route, Route::Proxy(_));
+        let client = match route {
+            Route::Direct(addresses) => client.dns_resolver(Arc::new(addresses)),
+            Route::Proxy(proxy) => client.proxy(tunnel(&proxy)?),
+        };
+        let (client, (head, body)) = (client.build().map_err(|error| cause(&error))?, request.into_parts());
+        let answer = client.request(head.method, url.clone()).headers(head.headers).body(body).send().await;
+        answer.map_err(|error| self.explained(url, is_proxied, error))
+    }
+
+    /// The reason for a failure. It leaves out the URL's path, which can be a secret.
+    fn explained(&self, url: &Url, is_proxied: bool, error: reqwest::Error) -> String {
+        let (host, error) = (host_of(url), error.without_url());
+        let cause = cause(&error);
+        if !error.is_connect() {
+            format!("the request was not answered: {cause}")
+        } else if error.is_timeout() {
+            format!("{host} did not accept the connection within {} s", self.connect_timeout.as_secs())
+        } else if cause.contains("UnknownIssuer") && matches!(self.roots, Roots::Machine(_)) {
+            format!(
+                "TLS failed: {cause}; an operator can install the package ca-certificates on the servers, or name the \
+                 root certificate in their SSL_CERT_FILE"
+            )
+        } else if is_proxied {
+            format!(
+                "no connection through the server's HTTPS_PROXY: {cause}; NO_PROXY names hosts to reach directly"
+            )
         } else {
-            Box::new(TokioIo::new(stream))
-        };
-        let (sender, connection) = hyper::client::conn::http1::handshake(stream).await.map_err(refused)?;
-        // The task ends when `sender` is dropped. `sender` reports its errors.
-        tokio::spawn(async move { drop(connection.await) });
-        Ok(sender)
+            format!("no connection to {host}:{}: {cause}", url.port_or_known_default().unwrap_or_default())
+        }
     }
 }
 
-/// A host as a URL has it.
-fn bracketed(host: &str) -> String {
-    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
+impl Roots {
+    fn tls(&self) -> Result<Arc<ClientConfig>, String> {
+        let mut roots = match self {
+            Roots::Own(trust) => return Ok(trust.config()),
+            Roots::Machine(roots) => roots.lock().unwrap_or_else(PoisonError::into_inner),
+        };
+        if let Some((_, config)) = roots.as_ref().filter(|(read, _)| read.elapsed() < ROOTS_INTERVAL) {
+            return Ok(config.clone());
+        }
+        let mut store = RootCertStore::empty();
+        // Machines have roots that no program can read, beside enough others.
+        store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        let has_roots = !store.is_empty();
+        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+        let mut config = builder.with_root_certificates(store).with_no_client_auth();
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let config = Arc::new(config);
+        // An operator who installs the first roots should not have to wait.
+        *roots = has_roots.then(|| (Instant::now(), config.clone()));
+        Ok(config)
+    }
 }
 
-/// Asks a proxy for a connection, by `CONNECT`.
-async fn tunnel(proxy: &Intercept, target: Uri) -> Result<TcpStream, String> {
+/// The URL as the HTTP client reads it. All checks of addresses use its host: the client takes a name such as `0x7f.1`
+/// for an address, and then asks no resolver.
+fn as_sent(WebhookUrl { is_https, host, port, path }: &WebhookUrl) -> Result<Url, String> {
+    let scheme = if *is_https { "https" } else { "http" };
+    let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
+    Url::parse(&format!("{scheme}://{host}:{port}{path}"))
+        .map_err(|error| format!("the URL cannot be sent: {error}"))
+}
+
+/// A name, or an address without brackets.
+fn host_of(url: &Url) -> &str {
+    url.host_str().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+/// A proxy that is asked for connections by `CONNECT`.
+fn tunnel(proxy: &Intercept) -> Result<Proxy, String> {
     if proxy.uri().scheme_str() != Some("http") {
         return Err("HTTPS_PROXY of the server must begin with http://".to_owned());
     }
-    let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new());
-    if let Some(credentials) = proxy.basic_auth() {
-        tunnel = tunnel.with_auth(credentials.clone());
-    }
-    let stream = tunnel.oneshot(target).await.map(TokioIo::into_inner);
-    stream.map_err(|error| {
-        format!(
-            "no connection through the server's HTTPS_PROXY: {error}; NO_PROXY names hosts to reach directly"
-        )
+    let tunnel = Proxy::https(proxy.uri().to_string());
+    let tunnel =
+        tunnel.map_err(|error| format!("HTTPS_PROXY of the server is not usable: {}", cause(&error)))?;
+    Ok(match proxy.basic_auth() {
+        Some(credentials) => tunnel.custom_http_auth(credentials.clone()),
+        None => tunnel,
     })
 }
 
-/// The request as it is sent over a connection to the URL's host.
-fn addressed(url: &WebhookUrl, request: Request<Body>) -> Result<Request<Body>, String> {
-    let (mut head, body) = request.into_parts();
-    let host = bracketed(&url.host);
-    let usual_port = if url.is_https { 443 } else { 80 };
-    let host = if url.port == usual_port { host } else { format!("{host}:{}", url.port) };
-    // The host was checked when the URL was parsed.
-    if let Ok(host) = HeaderValue::from_str(&host) {
-        head.headers.insert(header::HOST, host);
+/// The innermost error. The outer ones only name the step that has failed.
+fn cause(mut error: &dyn Error) -> String {
+    while let Some(source) = error.source() {
+        error = source;
     }
-    head.headers.insert(header::USER_AGENT, HeaderValue::from_static(AGENT));
-    // Browsers encode these characters, too.
-    let encoded = |letter: char| match letter {
-        '"' | '<' | '>' | '`' => format!("%{:02X}", u32::from(letter)),
-        _ => letter.to_string(),
-    };
-    let path: String = url.path.chars().map(encoded).collect();
-    head.uri = path.parse().map_err(|error| format!("the path of the URL cannot be sent: {error}"))?;
-    Ok(Request::from_parts(head, body))
+    error.to_string()
 }
 
-async fn addresses(WebhookUrl { host, port, .. }: &WebhookUrl) -> Result<Vec<SocketAddr>, String> {
-    let found = tokio::net::lookup_host((host.as_str(), *port)).await;
-    Ok(found.map_err(|error| format!("the host {host} has no address: {error}"))?.collect())
-}
-
-/// All addresses of a host must be allowed, because a name that also leads to a forbidden one is not to be trusted.
-fn check(url: &WebhookUrl, found: &[SocketAddr], may_reach: impl Fn(IpAddr) -> bool) -> Result<(), String> {
-    match found.iter().map(SocketAddr::ip).find(|address| !may_reach(*address)) {
-        Some(forbidden) => Err(format!(
-            "{} leads to {forbidden}, which only an operator can allow, by this very address",
-            url.host
-        )),
-        None => Ok(()),
-    }
-}
-
-/// Connects to the first address of the host that answers.
-async fn connect(url: &WebhookUrl, may_reach: impl Fn(IpAddr) -> bool) -> Result<TcpStream, String> {
-    let WebhookUrl { host, port, .. } = url;
-    let found = addresses(url).await?;
-    check(url, &found, may_reach)?;
-    let stream = connect_to_any(found).await;
-    let stream = stream.map_err(|error| format!("no connection to {host}:{port}: {error}"))?;
-    // Without it, requests would only be slower.
-    drop(stream.set_nodelay(true));
-    Ok(stream)
-}
-
-/// Tries the addresses in their order. A silent one, such as a filtered IPv6 address, stays open beside the next.
-async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let (mut attempts, mut failure) = (JoinSet::new(), io::Error::from(io::ErrorKind::AddrNotAvailable));
-    let mut addresses = addresses.into_iter();
-    loop {
-        if let Some(address) = addresses.next() {
-            attempts.spawn(TcpStream::connect(address));
+/// `None` if the body breaks off or exceeds the limit.
+async fn body_of(mut answer: Response, limit_bytes: usize) -> Option<Vec<u8>> {
+    let mut body = Vec::new();
+    while let Some(piece) = answer.chunk().await.ok()? {
+        if body.len() + piece.len() > limit_bytes {
+            return None;
         }
-        match tokio::time::timeout(NEXT_ADDRESS_AFTER, attempts.join_next()).await {
-            Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
-            Ok(Some(Ok(Err(error)))) => failure = error,
-            Ok(None) => return Err(failure),
-            Ok(Some(Err(_))) | Err(_) => {}
-        }
+        body.extend_from_slice(&piece);
     }
+    Some(body)
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use futures_util::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
     use super::*;
 
-    #[test]
-    fn every_accepted_character_of_a_url_reaches_the_receiver() {
-        let sent = |path: &str| {
-            let url = WebhookUrl::parse(&format!("https://a.example{path}")).ok()?;
-            Some(addressed(&url, Request::new(Body::empty())).unwrap().uri().to_string())
+    fn url(text: &str) -> WebhookUrl {
+        WebhookUrl::parse(text).unwrap()
+    }
+
+    async fn listener() -> (TcpListener, SocketAddr) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        (listener, address)
+    }
+
+    /// Answers a request without a body. Returns the request, and its connection.
+    async fn answer(listener: &TcpListener, answer: &str) -> (String, TcpStream) {
+        let (mut stream, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+        while !request.ends_with(b"\r\n\r\n") {
+            request.push(stream.read_u8().await.unwrap());
+        }
+        stream.write_all(format!("HTTP/1.1 {answer}").as_bytes()).await.unwrap();
+        (String::from_utf8(request).unwrap(), stream)
+    }
+
+    async fn get(text: &str, body_limit: usize) -> Result<(StatusCode, Result<Vec<u8>, String>), String> {
+        Outbound::with_proxy("", "").send(&url(text), Request::default(), body_limit, &|_| true).await
+    }
+
+    #[tokio::test]
+    async fn every_accepted_character_of_a_url_reaches_the_receiver() {
+        let (listener, address) = listener().await;
+        let sent = async |path: &str| {
+            let url = format!("http://{address}{path}");
+            let (answered, (request, _)) = tokio::join!(
+                async { get(&url, 0).await.unwrap() },
+                answer(&listener, "204 No Content\r\n\r\n")
+            );
+            assert_eq!(answered.0, StatusCode::NO_CONTENT);
+            request.split(' ').nth(1).unwrap().to_owned()
         };
-        assert_eq!(sent("/`?a=<\"b\">").unwrap(), "/%60?a=%3C%22b%22%3E");
-        for path in ('!'..='~').filter_map(|letter| sent(&format!("/a{letter}?b{letter}"))) {
-            assert!(path.starts_with("/a"), "{path}");
+        assert_eq!(sent("/`?a=<\"b\">").await, "/%60?a=%3C%22b%22%3E");
+        for letter in ('!'..='~').filter(|letter| !['#', '\\'].contains(letter)) {
+            let (path, escaped) = (format!("/a{letter}?b{letter}"), format!("%{:02X}", u32::from(letter)));
+            assert_eq!(sent(&path).await.replace(&escaped, &letter.to_string()), path);
         }
     }
 
     #[tokio::test]
     async fn request_with_tls_goes_through_the_proxy_unless_its_host_is_excepted() {
-        use tokio::io::{AsyncReadExt, AsyncWriteExt};
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let proxy = format!("http://ada:pw@{}", listener.local_addr().unwrap());
-        let outbound = Outbound::with_proxy(&proxy, ".corp.example");
-        let proxy_of = |url: &str| outbound.proxy(&WebhookUrl::parse(url).unwrap());
+        let (listener, address) = listener().await;
+        let outbound = Outbound::with_proxy(&format!("http://ada:pw@{address}"), ".corp.example");
+        let proxy_of = |text: &str| outbound.proxy(&as_sent(&url(text)).unwrap());
         for direct in
             ["https://a.corp.example", "http://a.example", "https://127.0.0.1:1", "https://localhost"]
         {
             assert!(proxy_of(direct).is_none(), "{direct}");
         }
-        let (proxy, target) = proxy_of("https://login.example/keys").unwrap();
-        for (answer, is_opened) in [("200 OK", true), ("407 Proxy Authentication Required", false)] {
+        let target = "https://login.example/keys";
+        for (status, is_opened) in [("200 OK", true), ("407 Proxy Authentication Required", false)] {
             let serve = async {
-                let (mut stream, mut request) = (listener.accept().await.unwrap().0, Vec::new());
-                while !request.ends_with(b"\r\n\r\n") {
-                    request.push(stream.read_u8().await.unwrap());
-                }
-                stream.write_all(format!("HTTP/1.1 {answer}\r\n\r\n").as_bytes()).await.unwrap();
-                String::from_utf8(request).unwrap()
+                let (request, mut stream) = answer(&listener, &format!("{status}\r\n\r\n")).await;
+                (request, stream.read_u8().await.ok())
             };
-            let (request, opened) = tokio::join!(serve, tunnel(&proxy, target.clone()));
+            let (url, route) =
+                (as_sent(&url(target)).unwrap(), Route::Proxy(proxy_of(target).unwrap().into()));
+            let ((request, next), failure) =
+                tokio::join!(serve, outbound.exchange(&url, route, Request::default()));
             assert!(request.starts_with("CONNECT login.example:443 ") && request.contains("Basic YWRhOnB3"));
-            assert_eq!(opened.is_ok(), is_opened, "{opened:?}");
+            let tls_handshake = 22;
+            assert_eq!(next, is_opened.then_some(tls_handshake));
+            assert!(failure.unwrap_err().contains("HTTPS_PROXY"));
         }
     }
 
     #[tokio::test]
     async fn forbidden_address_is_refused_before_the_proxy_is_asked() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let outbound = Outbound::with_proxy(&format!("http://{}", listener.local_addr().unwrap()), "");
-        let url = WebhookUrl::parse("https://192.0.2.1").unwrap();
-        assert!(outbound.proxy(&url).is_some());
-        let refusal = outbound.send(&url, Request::new(Body::empty()), 0, |_| false).await.unwrap_err();
+        let (_listener, address) = listener().await;
+        let (outbound, url) =
+            (Outbound::with_proxy(&format!("http://{address}"), ""), url("https://192.0.2.1"));
+        assert!(outbound.proxy(&as_sent(&url).unwrap()).is_some());
+        let refusal = outbound.send(&url, Request::default(), 0, &|_| false).await.unwrap_err();
         assert!(refusal.contains("only an operator can allow"), "{refusal}");
     }
 
     #[tokio::test]
-    async fn silent_address_does_not_hide_the_next_one() {
-        let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        socket.bind(any).unwrap();
+    async fn forbidden_address_is_refused_in_every_notation() {
+        let ((listener, address), outbound) = (listener().await, Outbound::with_proxy("", ""));
+        for host in ["127.0.0.1", "localhost", "2130706433", "0x7f.1", "127.0.0.1.", "[::ffff:127.0.0.1]"] {
+            let url = url(&format!("http://{host}:{}", address.port()));
+            let sent =
+                outbound.send(&url, Request::default(), 0, &|address| !is_machine_local(address)).await;
+            let refusal = sent.unwrap_err();
+            assert!(refusal.contains("only an operator can allow"), "{host}: {refusal}");
+        }
+        assert!(listener.accept().now_or_never().is_none());
+    }
+
+    #[tokio::test]
+    async fn redirect_is_not_followed() {
+        let (listener, address) = listener().await;
+        let (url, moved) =
+            (format!("http://{address}"), "302 Found\r\nlocation: /b\r\ncontent-length: 0\r\n\r\n");
+        let (answered, _) = tokio::join!(get(&url, 0), answer(&listener, moved));
+        assert_eq!(answered, Ok((StatusCode::FOUND, Ok(Vec::new()))));
+    }
+
+    #[tokio::test]
+    async fn answer_above_the_limit_keeps_only_its_status() {
+        let (listener, address) = listener().await;
+        let url = format!("http://{address}");
+        for (limit, body) in [(5, Some(b"12345".to_vec())), (4, None)] {
+            let (answered, _) =
+                tokio::join!(get(&url, limit), answer(&listener, "200 OK\r\ncontent-length: 5\r\n\r\n12345"));
+            let (status, read) = answered.unwrap();
+            assert_eq!((status, read.ok()), (StatusCode::OK, body));
+        }
+    }
+
+    #[tokio::test]
+    async fn failure_does_not_show_the_path() {
+        let (listener, address) = listener().await;
+        let url = format!("http://{address}/secret");
+        let (answered, ()) = tokio::join!(get(&url, 0), answer(&listener, "").map(drop));
+        let failure = answered.unwrap_err();
+        assert!(failure.contains("was not answered") && !failure.contains("secret"), "{failure}");
+    }
+
+    #[tokio::test]
+    async fn request_goes_to_the_checked_addresses_and_past_a_silent_one() {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         // Linux drops further connections while the only place in the backlog is taken.
         let full = socket.listen(0).unwrap();
         let _waiting = TcpStream::connect(full.local_addr().unwrap()).await.unwrap();
-        let open = tokio::net::TcpListener::bind(any).await.unwrap();
-        let addresses = vec![full.local_addr().unwrap(), open.local_addr().unwrap()];
-        let stream = tokio::time::timeout(REQUEST_TIMEOUT, connect_to_any(addresses)).await.unwrap().unwrap();
-        assert_eq!(stream.peer_addr().unwrap(), open.local_addr().unwrap());
-        assert!(connect_to_any(Vec::new()).await.is_err());
+        let (open, address) = listener().await;
+        let route = Route::Direct(CheckedAddresses(vec![full.local_addr().unwrap(), address]));
+        // A URL without a port leaves those of the addresses, and no resolver knows this name.
+        let (outbound, url) = (Outbound::with_proxy("", ""), as_sent(&url("http://hook.invalid")).unwrap());
+        let sent = async { outbound.exchange(&url, route, Request::default()).await.unwrap() };
+        let (answered, (request, _)) = tokio::join!(sent, answer(&open, "204 No Content\r\n\r\n"));
+        assert_eq!(answered.status(), StatusCode::NO_CONTENT);
+        assert!(request.contains("host: hook.invalid\r\n"), "{request}");
     }
 }

@@ -119,7 +119,8 @@ impl Trust {
         Trust { config: Arc::new(config), ..self }
     }
 
-    pub(crate) fn config(&self) -> Arc<ClientConfig> {
+    /// The settings for a TLS client with this trust.
+    pub fn config(&self) -> Arc<ClientConfig> {
         self.config.clone()
     }
 }

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use axum::body::Body;
 use axum::http::Request;
 use grey_core::WebhookUrl;
 use grey_exec::is_machine_local;
@@ -63,7 +62,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
     outbound: &Outbound,
     issuer: &str,
     url: &str,
-    request: Request<Body>,
+    request: Request<Vec<u8>>,
 ) -> Result<T, String> {
     let split = |url: &str| WebhookUrl::parse(url).map_err(|problem| format!("the provider's URL {problem}"));
     let (of_issuer, url) = (split(issuer)?, split(url)?);
@@ -75,7 +74,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
     let may_reach = |address: IpAddr| {
         !is_machine_local(address) || own == Some(address) || (is_localhost && address.is_loopback())
     };
-    let (status, body) = outbound.send(&url, request, DOCUMENT_BYTES, may_reach).await?;
+    let (status, body) = outbound.send(&url, request, DOCUMENT_BYTES, &may_reach).await?;
     let body = body?;
     if !status.is_success() {
         let error = serde_json::from_slice::<Value>(&body).ok();
@@ -87,7 +86,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
 }
 
 async fn get<T: DeserializeOwned>(outbound: &Outbound, issuer: &str, url: &str) -> Result<T, String> {
-    let request = Request::get("/").header("accept", "application/json").body(Body::empty());
+    let request = Request::get("/").header("accept", "application/json").body(Vec::new());
     ask(outbound, issuer, url, request.map_err(|error| error.to_string())?).await
 }
 

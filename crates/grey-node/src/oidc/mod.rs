@@ -6,7 +6,6 @@ mod rules;
 mod token;
 mod userinfo;
 
-use axum::body::Body;
 use axum::http::Request;
 use axum::http::request::Builder;
 use grey_api::{CodeLogin, LoginRequest, Role, client_authorization};
@@ -166,7 +165,7 @@ impl Providers {
             let request = request
                 .header("content-type", "application/x-www-form-urlencoded")
                 .header("accept", "application/json")
-                .body(Body::from(form))
+                .body(form.into_bytes())
                 .map_err(|error| error.to_string())?;
             keys::ask(&self.outbound, &provider.config.issuer, &endpoint, request).await
         };

@@ -1,6 +1,5 @@
 //! Claims that a provider gives only at its UserInfo endpoint (OpenID Connect Core, section 5.3).
 
-use axum::body::Body;
 use axum::http::Request;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -44,7 +43,7 @@ impl Providers {
         let request = Request::get("/")
             .header("accept", "application/json")
             .header("authorization", format!("Bearer {access_token}"))
-            .body(Body::empty())
+            .body(Vec::new())
             .map_err(|_| "the access token has a character that no token has")?;
         let found = keys::ask(&self.outbound, &provider.config.issuer, &endpoint, request).await;
         let found: Map<String, Value> = found.map_err(LoginError::UserInfo)?;

@@ -81,8 +81,8 @@ impl Exporting {
 /// The client of a collector.
 #[derive(Debug)]
 pub(super) enum Exporter {
-    Grpc(OtlpExporter),
-    Http(HttpExporter),
+    Grpc(Box<OtlpExporter>),
+    Http(Box<HttpExporter>),
 }
 
 impl SpanExporter for Exporter {
@@ -105,7 +105,9 @@ pub(super) fn exporter(config: &TracesConfig, resource: &Resource) -> Result<Exp
             trust.map_err(|error| unusable(format!("{}: {error}", path.display())))
         });
         let exporter = HttpExporter::new(&config.endpoint, trust.transpose()?, resource);
-        return exporter.map(Exporter::Http).ok_or_else(|| unusable("it names no host".to_owned()));
+        return exporter
+            .map(|exporter| Exporter::Http(Box::new(exporter)))
+            .ok_or_else(|| unusable("it names no host".to_owned()));
     }
     let mut builder = OtlpExporter::builder()
         .with_tonic()
@@ -117,7 +119,7 @@ pub(super) fn exporter(config: &TracesConfig, resource: &Resource) -> Result<Exp
     }
     let mut exporter = builder.build().map_err(|error| unusable(error.to_string()))?;
     exporter.set_resource(resource);
-    Ok(Exporter::Grpc(exporter))
+    Ok(Exporter::Grpc(Box::new(exporter)))
 }
 
 fn read_ca(path: &Path) -> Result<Vec<u8>, NodeError> {

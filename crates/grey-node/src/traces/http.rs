@@ -3,10 +3,9 @@
 use core::fmt;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Uri, header};
-use grey_api::{Address, Trust};
-use http_body_util::BodyExt;
+use grey_api::Trust;
+use grey_core::WebhookUrl;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::transform::common::tonic::ResourceAttributesWithSchema;
 use opentelemetry_proto::transform::trace::tonic::group_spans_by_resource_and_scope;
@@ -15,18 +14,21 @@ use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
 use opentelemetry_sdk::trace::{SpanData, SpanExporter};
 use prost::Message;
 
+use crate::outbound::Outbound;
+
 /// Additional headers for the collector, such as `authorization=Bearer%20TOKEN`, for traces or for all signals.
 const HEADERS: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_HEADERS", "OTEL_EXPORTER_OTLP_HEADERS"];
 /// The most headers of the environment.
 const MAX_HEADERS: usize = 32;
 /// Time limit for a connection to the collector.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Bytes of an answer that are read, so that the collector sees no broken connection.
+const ANSWER_BYTES: usize = 64 * 1024;
 
 /// Sends batches of spans to a URL.
 pub(super) struct HttpExporter {
-    address: Address,
-    trust: Option<Trust>,
-    uri: Uri,
+    outbound: Outbound,
+    url: WebhookUrl,
     headers: HeaderMap,
     resource: ResourceAttributesWithSchema,
 }
@@ -34,7 +36,7 @@ pub(super) struct HttpExporter {
 impl fmt::Debug for HttpExporter {
     // The headers may have a secret.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "HttpExporter({})", self.uri)
+        write!(formatter, "HttpExporter({:?})", self.url)
     }
 }
 
@@ -74,31 +76,18 @@ impl HttpExporter {
         let is_https = uri.scheme_str() == Some("https");
         let host = uri.host()?.trim_start_matches('[').trim_end_matches(']').to_owned();
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
-        let address = if is_https { Address::Https { host, port } } else { Address::Http { host, port } };
+        let url = WebhookUrl { is_https, host, port, path: uri.path_and_query()?.to_string() };
         let given = HEADERS.iter().find_map(|name| std::env::var(name).ok()).unwrap_or_default();
-        Some(HttpExporter { address, trust, uri, headers: headers(&given), resource: resource.into() })
+        let outbound = Outbound::direct(trust, CONNECT_TIMEOUT);
+        Some(HttpExporter { outbound, url, headers: headers(&given), resource: resource.into() })
     }
 
     async fn send(&self, body: Vec<u8>) -> Result<(), String> {
-        let connecting = grey_api::connect(&self.address, self.trust.as_ref(), grey_api::Backlog::Limited);
-        let stream = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
-        let stream = stream.map_err(|_| "the collector did not accept the connection in time".to_owned())?;
-        let stream = stream.map_err(|error| error.to_string())?;
-        let opened = hyper::client::conn::http1::handshake(stream).await;
-        let (mut sender, connection) = opened.map_err(|error| error.to_string())?;
-        // The task ends when `sender` is dropped. `sender` reports its errors.
-        tokio::spawn(async move { drop(connection.await) });
-        let path = self.uri.path_and_query().map_or("/", |path| path.as_str());
-        let mut request = Request::post(path)
-            .header(header::HOST, self.address.authority())
-            .header(header::CONTENT_TYPE, "application/x-protobuf")
-            .body(Body::from(body))
-            .map_err(|error| error.to_string())?;
+        let request = Request::post("/").header(header::CONTENT_TYPE, "application/x-protobuf").body(body);
+        let mut request = request.map_err(|error| error.to_string())?;
         request.headers_mut().extend(self.headers.clone());
-        let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
-        let status = response.status();
-        // Read the answer, so that the collector sees no broken connection. It is short.
-        drop(http_body_util::Limited::new(response.into_body(), 64 * 1024).collect().await);
+        // The operator has chosen the collector, which is often on this machine.
+        let (status, _) = self.outbound.send(&self.url, request, ANSWER_BYTES, &|_| true).await?;
         if status.is_success() { Ok(()) } else { Err(format!("the collector answered {status}")) }
     }
 }

@@ -147,7 +147,7 @@ async fn tls_collector() -> (String, String, tokio::task::JoinHandle<bool>) {
         .with_no_client_auth()
         .with_single_cert(chain, key.serialize_der().try_into().unwrap())
         .unwrap();
-    config.alpn_protocols = vec![b"h2".to_vec()];
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("https://localhost:{}", listener.local_addr().unwrap().port());
@@ -166,18 +166,19 @@ async fn tls_collector() -> (String, String, tokio::task::JoinHandle<bool>) {
 async fn collector_tls_trusts_only_certificates_of_ca_file() {
     let directory = tempfile::tempdir().unwrap();
     let (_, other, _) = tls_collector().await;
-    for is_its_own in [true, false] {
+    // Spans go by HTTP to a URL with a path, and by gRPC otherwise.
+    for (path, is_its_own) in [("", true), ("", false), ("/v1/traces", true), ("/v1/traces", false)] {
         let (endpoint, certificate, served) = tls_collector().await;
         let ca_file = directory.path().join("ca.pem");
         std::fs::write(&ca_file, if is_its_own { &certificate } else { &other }).unwrap();
-        let config = told(endpoint, Some(ca_file), false);
+        let config = told(endpoint + path, Some(ca_file), false);
         let (cluster, node) = (Digest::of(b"c"), Digest::of(b"n"));
         let teller = SpanSource { cluster, node, name: None, role: "server" };
         let traces = Traces::start(Some(&config), &teller, Arc::new(Meters::new())).unwrap().unwrap();
         tell(&traces, 1);
         let flushed = tokio::time::timeout(Duration::from_secs(30), served);
         let (_, believed) = tokio::join!(traces.flush(), flushed);
-        assert_eq!(believed.unwrap().unwrap(), is_its_own);
+        assert_eq!(believed.unwrap().unwrap(), is_its_own, "{path}");
     }
     let nowhere = Some(directory.path().join("nowhere.pem"));
     let config = told("https://localhost:1".to_owned(), nowhere, false);

@@ -4,7 +4,6 @@ mod signature;
 
 use std::net::IpAddr;
 
-use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use grey_core::WebhookUrl;
 use grey_exec::is_machine_local;
@@ -74,10 +73,11 @@ impl Webhooks {
             .header("content-type", "application/json")
             .header("webhook-id", event.id)
             .header("webhook-timestamp", event.timestamp_s)
-            .body(Body::from(event.body))
+            .body(event.body)
             .map_err(|error| failed(error.to_string()))?;
         let may_reach = |address: IpAddr| !is_machine_local(address) || self.hosts.name_address(address);
-        let (status, _) = self.outbound.send(&url, request, ANSWER_BYTES, may_reach).await.map_err(failed)?;
+        let (status, _) =
+            self.outbound.send(&url, request, ANSWER_BYTES, &may_reach).await.map_err(failed)?;
         match status {
             status if status.is_success() => Ok(()),
             status if status.is_redirection() => {
