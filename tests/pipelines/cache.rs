@@ -108,6 +108,30 @@ fn failure_is_not_cached() {
 }
 
 #[test]
+fn task_whose_inputs_collide_is_refused_also_with_the_cache() {
+    let home = Home::new();
+    let writes_job = |sources: u32| {
+        home.writes_job(&format!(
+            r#"cache = true
+            [[task]]
+            name = "make"
+            count = {sources}
+            outputs = ["x"]
+            command = ["sh", "-c", 'echo same > $GREY_OUT/x']
+            [[task]]
+            inputs = [{{ from = "make", to = "in" }}]
+            command = ["cat", "in/x"]"#
+        ));
+    };
+    writes_job(1);
+    home.submits("");
+    writes_job(2);
+    home.fails("grey submit job.toml --wait");
+    let result = home.runs(&format!("grey task result {} --json", last_task(&home, "j2")));
+    assert_has(&result, &["two inputs have the path `in/x`"]);
+}
+
+#[test]
 fn equal_tasks_that_wait_together_run_once_and_cancel_frees_the_others() {
     let home = Home::new();
     let (gate, runs) = (home.path("gate"), home.path("runs"));

@@ -123,3 +123,21 @@ fn cosign_verifies_slsa_provenance_offline_and_refuses_changed_file() {
     assert_has(&home.runs(&format!("exec 2>&1; {verify}")), &["Verified OK"]);
     home.fails(&format!("echo 6 > total; {verify}"));
 }
+
+#[test]
+fn chain_holds_when_an_input_and_an_output_have_the_same_empty_directory() {
+    let home = Home::new();
+    home.writes_job(
+        r#"[[task]]
+        name = "make"
+        outputs = ["**"]
+        command = ["sh", "-c", 'mkdir $GREY_OUT/empty']
+        [[task]]
+        inputs = ["data", { from = "make", to = "data" }]
+        command = ["test", "-d", "data/empty"]"#,
+    );
+    home.runs("mkdir -p data/empty");
+    home.submits("");
+    home.runs("grey cluster root > root.json; grey job proof j1 --bundle job.bundle");
+    assert_has(&home.runs("grey verify --root root.json job.bundle"), &["holds    chain"]);
+}

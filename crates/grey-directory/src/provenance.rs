@@ -65,7 +65,9 @@ pub fn gathered_inputs<'a>(
     }
     // Empty directories of the same name merge.
     files.sort_unstable_by(|left, right| left.0.cmp(&right.0));
-    files.dedup();
+    files.dedup_by(|(path, file), (last_path, last)| {
+        path == last_path && file.executable == last.executable && file.digest == last.digest
+    });
     if files.len() <= MAX_LISTED_INPUTS {
         let input = |(path, file): (String, &ResultFile)| Input {
             path,
@@ -75,28 +77,50 @@ pub fn gathered_inputs<'a>(
         inputs.extend(files.into_iter().map(input));
         return Ok(inputs);
     }
-    let mut directories: BTreeMap<&str, Vec<ListedEntry>> = BTreeMap::new();
-    for (path, &ResultFile { executable, size_bytes, digest, .. }) in
-        files.iter().map(|(path, file)| (path, *file))
-    {
-        let (first, below) = path.split_once('/').unwrap_or((path, ""));
-        let (parent, name) = below.rsplit_once('/').unwrap_or(("", below));
-        let (path, kind) = match name == DIRECTORY_MARK && size_bytes == 0 && !executable {
-            true => (parent, ListedKind::Directory),
-            false => (below, ListedKind::File { executable, size_bytes, digest }),
-        };
-        let entry = (!path.is_empty()).then(|| ListedEntry { path: path.to_owned(), kind });
-        directories.entry(first).or_default().extend(entry);
-    }
-    for (path, mut entries) in directories {
-        entries.sort_unstable_by(|left, right| walk_order(left.path.as_bytes(), right.path.as_bytes()));
-        inputs.push(Input {
-            path: path.to_owned(),
-            kind: InputKind::Directory,
-            digest: digest_of_listing(&entries)?,
+    let directories =
+        gathered_directories(files, |&&ResultFile { executable, size_bytes, digest, .. }| Kind::Named {
+            executable,
+            blob: Blob { digest, size_bytes },
         });
+    for (path, mut builder) in directories.map_err(|(_, error)| error)? {
+        inputs.push(Input { path, kind: InputKind::Directory, digest: builder.finish().0.digest });
     }
     Ok(inputs)
+}
+
+/// Gathered files that are too many to list, as a directory for each first name of their paths.
+///
+/// # Errors
+/// The first name whose files form no directory, with the reason.
+pub fn gathered_directories<File>(
+    files: Vec<(String, File)>,
+    kind_of: impl Fn(&File) -> Kind<'_>,
+) -> Result<BTreeMap<String, Builder>, (String, DirectoryError)> {
+    let is_plain_and_empty = |file: &File| match kind_of(file) {
+        Kind::Small { executable, bytes } => !executable && bytes.is_empty(),
+        Kind::Named { executable, blob } => !executable && blob.size_bytes == 0,
+        Kind::Directory | Kind::Link(_) => false,
+    };
+    // A mark stands for its directory, which comes before its content.
+    let entry = |(mut path, file): (String, File)| match path.rsplit_once('/') {
+        Some((parent, DIRECTORY_MARK)) if is_plain_and_empty(&file) => {
+            path.truncate(parent.len());
+            (path, None)
+        }
+        _ => (path, Some(file)),
+    };
+    let mut entries: Vec<(String, Option<File>)> = files.into_iter().map(entry).collect();
+    entries.sort_unstable_by(|(left, _), (right, _)| walk_order(left.as_bytes(), right.as_bytes()));
+    let mut builders: BTreeMap<String, Builder> = BTreeMap::new();
+    for (path, file) in entries {
+        let (first, below) = path.split_once('/').unwrap_or((&path, ""));
+        let builder = builders.entry(first.to_owned()).or_default();
+        if !below.is_empty() {
+            let kind = file.as_ref().map_or(Kind::Directory, &kind_of);
+            builder.add(below.as_bytes(), kind).map_err(|error| (first.to_owned(), error))?;
+        }
+    }
+    Ok(builders)
 }
 
 #[cfg(test)]
@@ -115,5 +139,23 @@ mod tests {
         entries.iter().for_each(|entry| builder.add(entry.path, entry.kind).unwrap());
         let listed = entries.map(|entry| entry.listed());
         assert_eq!(digest_of_listing(&listed).unwrap(), builder.finish().0.digest);
+    }
+
+    #[test]
+    fn empty_directories_merge_also_from_different_places() {
+        let file = |path: String| ResultFile {
+            path: path.into(),
+            executable: false,
+            size_bytes: 0,
+            digest: Digest::of(b""),
+        };
+        let (outer, inner) = (file(format!("b/c/{DIRECTORY_MARK}")), file(format!("c/{DIRECTORY_MARK}")));
+        // With the mark, these are as many files as a manifest lists, and then more.
+        for count in [MAX_LISTED_INPUTS - 1, MAX_LISTED_INPUTS] {
+            let others: Vec<ResultFile> = (0..count).map(|number| file(number.to_string())).collect();
+            let once = others.iter().chain([&outer]).map(|file| ("a", file));
+            let twice = gathered_inputs(once.clone().chain([("a/b", &inner)]));
+            assert!(twice.unwrap() == gathered_inputs(once).unwrap(), "{count} files");
+        }
     }
 }

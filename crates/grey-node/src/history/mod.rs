@@ -2,5 +2,6 @@
 
 pub(crate) mod applied_retention;
 pub(crate) mod cache_index;
+pub(crate) mod outputs;
 pub(crate) mod records;
 pub(crate) mod reports;

@@ -1,6 +1,6 @@
 //! The inputs that a task gets or got. The result equals what its worker states, without reading any content.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use grey_api::{ErrorCode, Problem};
@@ -11,6 +11,7 @@ use grey_proof::{Digest, ResultFile};
 use grey_request::ListedItem;
 use tokio::runtime::Handle;
 
+use crate::history::outputs::{OutputWalk, OutputsError, Placed};
 use crate::history::reports::Results;
 use crate::node::Node;
 use crate::views;
@@ -53,6 +54,8 @@ pub(crate) struct GroupInputs {
     pub(crate) spec: Arc<TaskSpec>,
     stage: Option<Arc<Stage>>,
     pub(crate) definition: Definition,
+    /// The paths of its own input files, if it also gets files of other tasks.
+    taken: BTreeSet<String>,
     list: Option<Result<Arc<List>, Problem>>,
     /// The sources of the last task, and their files. Most arrays have the same for all tasks.
     last: Option<(Vec<OutputsOf>, Gathered)>,
@@ -61,7 +64,11 @@ pub(crate) struct GroupInputs {
 impl GroupInputs {
     pub(crate) fn new(first: TaskId, spec: Arc<TaskSpec>, stage: Option<Arc<Stage>>) -> GroupInputs {
         let definition = Definition::of(&spec, stage.as_ref().is_some_and(|stage| stage.items.is_some()));
-        GroupInputs { first, spec, stage, definition, list: None, last: None }
+        let mut taken = BTreeSet::new();
+        if stage.as_ref().is_some_and(|stage| !stage.inputs.is_empty()) {
+            taken.extend(spec.inputs.iter().map(|input| input.path.clone()));
+        }
+        GroupInputs { first, spec, stage, definition, taken, list: None, last: None }
     }
 
     pub(crate) fn of(
@@ -106,33 +113,25 @@ impl GroupInputs {
     fn gather(&self, wanted: &[OutputsOf], results: &mut Results) -> Result<Gathered, Problem> {
         let (mut sources, mut files) = (Vec::new(), Vec::<(&str, ResultFile)>::new());
         let of_items = self.stage.iter().flat_map(|stage| stage.inputs_as(&self.spec, InputRole::Items));
+        let mut walk = OutputWalk::new(&self.taken, self.spec.skips_failures());
         for input in wanted.iter().chain(of_items) {
-            let mut tasks: Vec<(u64, u32)> = Vec::new();
-            for task in input.tasks.iter().flat_map(|range| range.tasks()) {
-                let success = results.success(task)?;
-                let Some(result) = success.as_ref().and_then(|attempt| attempt.result()) else {
-                    match self.spec.skips_failures() {
-                        true => continue,
-                        false => {
-                            return Err(gone(format!(
-                                "the result of {task}, from which it got files, is no longer kept"
-                            )));
-                        }
-                    }
-                };
-                if !input.path.is_empty() {
-                    files.extend(result.manifest().files.into_iter().map(|file| (input.path.as_str(), file)));
+            let source = walk.visit(results, input, &mut |Placed { place, file, .. }| {
+                let (size_bytes, digest) = (file.content.size_bytes(), file.content.digest());
+                files.push((
+                    place,
+                    ResultFile { path: file.path.clone(), executable: file.executable, size_bytes, digest },
+                ));
+            });
+            sources.push(source.map_err(|error| match error {
+                OutputsError::Unreadable(problem) => problem,
+                OutputsError::NoResult(task) => {
+                    gone(format!("the result of {task}, from which it got files, is no longer kept"))
                 }
-                if files.len() as u64 > grey_directory::MAX_FILES {
-                    return Err(gone("it has too many files from other tasks"));
-                }
-                match tasks.last_mut() {
-                    Some((first, count)) if *first + u64::from(*count) == task.0 => *count += 1,
-                    _ => tasks.push((task.0, 1)),
-                }
-            }
-            sources.push(Source { path: input.path.clone(), tasks });
+                error => gone(error),
+            })?);
         }
+        // Its paths are as large as those that follow.
+        drop(walk);
         let files = gathered_inputs(files.iter().map(|(path, file)| (*path, file))).map_err(gone)?;
         Ok(Gathered { sources: Arc::new(sources), digest: inputs_digest(&files), files: Arc::new(files) })
     }
