@@ -195,6 +195,29 @@ fn client_only_build_has_no_crates_of_servers_or_other_systems() {
     }
 }
 
+/// Each crate that a selection of packages and kinds of dependencies builds, with its features.
+fn crates_with_features(selection: &[&str]) -> BTreeSet<String> {
+    let mut tree = Command::new(std::env::var_os("CARGO").unwrap());
+    tree.args(["tree", "--locked", "--prefix", "none", "--format", "{p} [{f}]"]).args(selection);
+    let tree = tree.current_dir(root()).output().unwrap();
+    assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+    String::from_utf8_lossy(&tree.stdout)
+        .lines()
+        .map(|line| line.trim_end_matches(" (*)").to_owned())
+        .collect()
+}
+
+#[test]
+fn cargo_test_reuses_every_library_of_cargo_run() {
+    let run = crates_with_features(&["--package", "grey", "--edges", "normal,build"]);
+    let test = crates_with_features(&["--edges", "normal,build,dev"]);
+    assert!(run.len() > 100, "{run:?}");
+    let twice: Vec<&String> = run.difference(&test).collect();
+    assert!(twice.is_empty(), "tests need further features of {twice:?}; name them in Cargo.toml");
+    let manifest: toml::Table = fs::read_to_string(root().join("Cargo.toml")).unwrap().parse().unwrap();
+    assert_eq!(manifest["profile"].get("test"), None, "put its settings into `profile.dev`");
+}
+
 #[test]
 fn pure_crates_have_no_clock_chance_io_or_hash_order() {
     for name in PURE {
