@@ -13,6 +13,7 @@ concurrency:
   cancel-in-progress: true
 env:
   GREY_CI_USD_PER_MINUTE: ${{ vars.GREY_CI_USD_PER_MINUTE }}
+  GREY_TEST_THOROUGH: "1"
 jobs:
   suite:
     strategy:

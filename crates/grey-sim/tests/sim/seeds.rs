@@ -8,9 +8,12 @@ use grey_sim::{Counters, Fault, Options, run};
 
 /// Storms are shorter here than by default, so that many seeds fit into a test's time.
 const SECONDS: u64 = 10;
-/// Number of seeds, unless `GREY_SIM_SEEDS` sets another one. They begin at 1, or at `GREY_SIM_FIRST_SEED`, which may be
-/// `random`.
-const SEEDS: u64 = 100;
+
+/// The number of seeds, unless `GREY_SIM_SEEDS` sets another one. They begin at 1, or at `GREY_SIM_FIRST_SEED`, which may
+/// be `random`.
+fn usual_seeds() -> u64 {
+    if grey_testkit::is_thorough() { 100 } else { 20 }
+}
 
 fn options(seed: u64) -> Options {
     Options { seconds: SECONDS, ..Options::new(seed) }
@@ -29,7 +32,7 @@ fn quiet() {
 #[test]
 fn every_seed_holds_every_promise_and_every_class_of_fault_fires() {
     quiet();
-    let seeds = std::env::var("GREY_SIM_SEEDS").map_or(SEEDS, |text| text.parse().unwrap());
+    let seeds = std::env::var("GREY_SIM_SEEDS").map_or(usual_seeds(), |text| text.parse().unwrap());
     let first = match std::env::var("GREY_SIM_FIRST_SEED").as_deref() {
         Ok("random") => RandomState::new().hash_one(()) % 1_000_000_000_000,
         Ok(text) => text.parse().unwrap(),
