@@ -57,7 +57,7 @@ impl ListedItem {
     }
 
     /// The item as a manifest has it.
-    pub fn stated(&self) -> Item {
-        Item { text: self.text.clone(), file: self.file.as_ref().map(InputFile::stated) }
+    pub fn manifest_entry(&self) -> Item {
+        Item { text: self.text.clone(), file: self.file.as_ref().map(InputFile::manifest_entry) }
     }
 }

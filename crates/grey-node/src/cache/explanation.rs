@@ -154,7 +154,8 @@ fn all_inputs(group: &GroupInputs, own: Option<&TaskInputs>) -> GivenInputs {
 
 /// The entries of a directory of a group, while they are stored.
 fn listing(node: &Node, group: &GroupInputs, input: &Input) -> Option<Vec<ListedEntry>> {
-    let directory = group.spec.work().directories.iter().find(|directory| directory.as_input() == *input)?;
+    let directory =
+        group.spec.work().directories.iter().find(|directory| directory.manifest_entry() == *input)?;
     Handle::current().block_on(directories::listing(&node.blobs, &directory.content)).ok()
 }
 

@@ -78,7 +78,7 @@ impl GroupInputs {
         results: &mut Results,
     ) -> Result<TaskInputs, Problem> {
         let index = self.spec.index_of(self.first, task);
-        let item = self.item(node, index)?.map(|item| item.for_task(&self.spec).stated());
+        let item = self.item(node, index)?.map(|item| item.for_task(&self.spec).manifest_entry());
         let wanted = self.stage.as_ref().map(|stage| stage.sources_of(&self.spec, task)).unwrap_or_default();
         let gathered = match self.last.as_ref().filter(|(last, _)| *last == wanted) {
             Some((_, gathered)) => gathered.clone(),

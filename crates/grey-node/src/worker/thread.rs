@@ -616,8 +616,8 @@ async fn prepare(
     if let Some(stage) = stage {
         let gathered =
             inputs.gather(&stage, (execution.attempt.task, &execution.spec), assigned_index).await?;
-        let directories = gathered.directories.iter().map(InputDirectory::as_input);
-        received.gathered = gathered.files.iter().map(InputFile::stated).chain(directories).collect();
+        let directories = gathered.directories.iter().map(InputDirectory::manifest_entry);
+        received.gathered = gathered.files.iter().map(InputFile::manifest_entry).chain(directories).collect();
         let spec = Arc::make_mut(&mut execution.spec);
         spec.inputs.extend(gathered.files);
         if !gathered.directories.is_empty() {
@@ -629,7 +629,7 @@ async fn prepare(
             _ => None,
         };
         if let Some(item) = item {
-            received.item = Some(item.stated());
+            received.item = Some(item.manifest_entry());
             spec.add_file_of_item(item.file);
             spec.environment.push(("GREY_ITEM".to_owned(), item.text));
         }

@@ -14,14 +14,14 @@ use super::spec::{InputFile, TaskSpec};
 
 impl InputFile {
     /// The file as a manifest has it.
-    pub fn stated(&self) -> Input {
+    pub fn manifest_entry(&self) -> Input {
         Input { path: self.path.clone(), kind: InputKind::of_file(self.executable), digest: self.blob.digest }
     }
 }
 
 impl InputDirectory {
     /// The directory as a manifest has it.
-    pub fn as_input(&self) -> Input {
+    pub fn manifest_entry(&self) -> Input {
         Input { path: self.path.clone(), kind: InputKind::Directory, digest: self.content.digest }
     }
 }
@@ -71,7 +71,7 @@ impl Definition {
             |name: &str| environment.iter().find(|(other, _)| other == name).map(|(_, value)| value);
         let index = variable("GREY_INDEX")
             .and_then(|text| text.parse().ok().filter(|index: &u32| index.to_string() == *text));
-        let mut files: Vec<Input> = files.iter().map(InputFile::stated).collect();
+        let mut files: Vec<Input> = files.iter().map(InputFile::manifest_entry).collect();
         let item = variable("GREY_ITEM").filter(|_| !has_items);
         let item =
             item.map(|text| Item { text: text.clone(), file: files.pop_if(|file| file.path == *text) });
@@ -94,7 +94,7 @@ impl Definition {
         };
         let input = |kind, path: &str, digest| Input { path: path.to_owned(), kind, digest };
         files.extend(stdin.map(|blob| input(InputKind::Stdin, "", blob.digest)));
-        files.extend(directories.iter().map(InputDirectory::as_input));
+        files.extend(directories.iter().map(InputDirectory::manifest_entry));
         files.extend(spec.attempt_facts().saved_state.map(|state| Input::of_state(state.digest)));
         files.extend(trees.iter().map(|tree| input(InputKind::Archive, &tree.place, tree.blob.digest)));
         let mounts = mounts.iter().flat_map(|mounts| &mounts.mounts);

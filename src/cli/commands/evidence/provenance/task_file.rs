@@ -103,7 +103,8 @@ impl Own<'_> {
     }
 
     fn listing(&self, spec: &TaskSpec, input: &Input) -> Option<Vec<ListedEntry>> {
-        let directory = spec.work().directories.iter().find(|directory| directory.as_input() == *input)?;
+        let directory =
+            spec.work().directories.iter().find(|directory| directory.manifest_entry() == *input)?;
         let mut entries = Vec::new();
         for pack in Index::decode(&self.blob(directory.content.index.digest)?).ok()?.packs {
             entries.extend(entries_of(&self.blob(pack.digest)?).flatten().map(|entry| entry.listed()));
@@ -122,7 +123,7 @@ impl Own<'_> {
             }
             Items::Outputs(_) => return None,
         };
-        Some(items.into_iter().map(|item| item.for_task(step.spec).stated()).collect())
+        Some(items.into_iter().map(|item| item.for_task(step.spec).manifest_entry()).collect())
     }
 
     fn given(&self, step: &Step<'_>, own: &GivenInputs, signed: &GivenInputs) -> Vec<String> {
