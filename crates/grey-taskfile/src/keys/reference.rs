@@ -27,8 +27,8 @@ outputs = ["*.gz"]
 
 ## Values
 
-- A size has a unit: `B`; `kB` or `KB`, `MB`, `GB` and `TB`, which are powers of 1,000; or `KiB`, `MiB`, `GiB` and `TiB`,
-  which are powers of 1,024 and may leave out the `B`. Examples are `64MiB`, `512Mi` and `1.5GB`.
+- A size has a unit: `B`; `kB` or `KB`, `MB`, `GB` and `TB`, which are powers of 1,000; or `KiB`, `MiB`, `GiB` and
+  `TiB`, which are powers of 1,024 and may leave out the `B`. Examples are `64MiB`, `512Mi` and `1.5GB`.
 - A time has the units `d`, `h`, `m` or `min`, `s` and `ms`, each at most once and in any order: `500ms` or `1h30m`.
 - `cpu` is a number of cores, such as `2` or `0.5`, or of thousandths, such as `500m`.
 - An amount is rounded up to a whole byte, millisecond or thousandth.
