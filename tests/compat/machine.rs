@@ -32,7 +32,7 @@ pub(super) struct Machine {
     /// Its loopback interface, where it is not this machine's.
     pub(super) network: Option<Namespaces>,
     running: Vec<Child>,
-    /// What a client needs besides the data directory.
+    /// Further variables of every command, such as the address of a server.
     pub(super) environment: Vec<(&'static str, String)>,
 }
 

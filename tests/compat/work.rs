@@ -1,6 +1,7 @@
 //! Cached results, directories, waiting jobs and a bucket of the releases. `tests/record_release.rs` records them.
 
 use std::process::Stdio;
+use std::time::Duration;
 
 use bazel_remote_apis::build::bazel::remote::execution::v2::action_cache_client::ActionCacheClient;
 use bazel_remote_apis::build::bazel::remote::execution::v2::execution_client::ExecutionClient;
@@ -87,7 +88,8 @@ impl Work {
 
     async fn channel(&self) -> Channel {
         let id = self.machine.json(&["cluster", "root"])["cluster"].as_str().unwrap().parse().unwrap();
-        grey_testkit::channel::connect((id, &self.address), None).await.unwrap()
+        let recorded = Duration::from_secs(self.facts["now_s"].as_u64().unwrap());
+        grey_testkit::channel::connect_at((id, &self.address), recorded).await.unwrap()
     }
 
     fn call<T>(&self, message: T) -> Request<T> {

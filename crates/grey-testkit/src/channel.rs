@@ -2,13 +2,16 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use grey_proof::Digest;
 use grey_trust::{IdentityHandle, Trust, client_config};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
+use tokio_rustls::rustls::time_provider::TimeProvider;
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
@@ -17,7 +20,30 @@ pub async fn connect(
     (cluster, address): (Digest, &str),
     identity: Option<&IdentityHandle>,
 ) -> Result<Channel, tonic::transport::Error> {
-    let tls = Arc::new(client_config(&Trust::of_cluster(cluster), identity).unwrap());
+    connect_with(client_config(&Trust::of_cluster(cluster), identity).unwrap(), address).await
+}
+
+/// Connects to a server that runs with another clock, whose certificate may have expired by this machine's.
+pub async fn connect_at(
+    (cluster, address): (Digest, &str),
+    now: Duration,
+) -> Result<Channel, tonic::transport::Error> {
+    let mut tls = client_config(&Trust::of_cluster(cluster), None).unwrap();
+    tls.time_provider = Arc::new(StoppedClock(now));
+    connect_with(tls, address).await
+}
+
+#[derive(Debug)]
+struct StoppedClock(Duration);
+
+impl TimeProvider for StoppedClock {
+    fn current_time(&self) -> Option<UnixTime> {
+        Some(UnixTime::since_unix_epoch(self.0))
+    }
+}
+
+async fn connect_with(tls: ClientConfig, address: &str) -> Result<Channel, tonic::transport::Error> {
+    let tls = Arc::new(tls);
     let connector = service_fn(move |uri: Uri| {
         let tls = tls.clone();
         async move {
