@@ -238,9 +238,13 @@ def millicores(value: float | str) -> int:
 def thousandths(what: str, value: float | str) -> int:
     """Read a number that may have a fraction."""
     try:
-        return int(1000 * Decimal(str(value)))
+        whole, rest = divmod(1000 * Decimal(str(value)), 1)
+        amount = int(whole)
     except (ArithmeticError, ValueError):
         raise ConfigurationError(f"`{what}` is `{value}`; write a number such as 2 or 0.25") from None
+    if rest and not amount:
+        raise ConfigurationError(f"`{what}` is `{value}`, which would mean none; write a number such as 2 or 0.25")
+    return amount
 
 
 def scaled(what: str, text: str, units: Mapping[str, int], examples: str) -> int:
