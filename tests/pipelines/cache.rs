@@ -97,7 +97,34 @@ fn result_of_one_gpu_is_no_hit_for_another() {
     let first = variants.map(run);
     assert_eq!(first.iter().collect::<std::collections::BTreeSet<_>>().len(), variants.len());
     assert_eq!(variants.map(run), first);
+    assert_eq!(run("--gpu-model T4"), first[0]);
     assert_has(&cluster.runs("grey task explain t2"), &["it asks for another GPU model"]);
+}
+
+#[test]
+fn result_of_a_warned_task_whose_timeout_was_changed_is_no_hit() {
+    let home = Home::new();
+    let (started, go) = (home.path("started"), home.path("go"));
+    let (started_shown, go_shown) = (started.display(), go.display());
+    home.writes_job(&format!(
+        r#"[[task]]
+        cache = true
+        timeout = "1h"
+        warn_before = "59m"
+        command = ["sh", "-c", """trap 'echo partial; exit 0' USR1; touch {started_shown}
+            until [ -e {go_shown} ]; do sleep 0.1; done; echo full"""]"#
+    ));
+    home.runs("grey submit job.toml");
+    wait_until("the task runs", || started.exists());
+    home.runs("grey task timeout t1 3541s; grey job wait j1");
+    std::fs::write(go, "").unwrap();
+    home.runs("grey submit job.toml --wait");
+    assert_eq!(
+        ["t1", "t2"].map(|task| home.runs(&format!("grey task logs {task}"))),
+        ["partial\n", "full\n"]
+    );
+    home.runs("grey submit job.toml --wait");
+    assert_has(&home.runs("grey task explain t3"), &["hit: t2"]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use grey_api::Problem;
 use grey_core::{
     Change, InputDifference, JobId, ProgramDifference, Selection, TaskId, TaskRange, TaskSpec, Unusable,
-    input_differences, input_role, program_differences,
+    input_differences, input_role, option_as_variable, program_differences,
 };
 use grey_proof::Digest;
 use grey_proof::provenance::{GivenInputs, Input, ListedEntry, Program};
@@ -130,7 +130,10 @@ fn of_program(now: &Program, then: &Program) -> Vec<String> {
         ProgramDifference::Command(at) => {
             format!("word {} of the command is {}, and was {}", at + 1, word(now, at), word(then, at))
         }
-        ProgramDifference::Variable(name, change) => format!("the variable {} {}", shown(&name), how(change)),
+        ProgramDifference::Variable(name, change) => match option_as_variable(&name) {
+            Some(option) => format!("the option `{option}` {}", how(change)),
+            None => format!("the variable {} {}", shown(&name), how(change)),
+        },
         ProgramDifference::Secrets => "it has other secrets".to_owned(),
         ProgramDifference::Outputs | ProgramDifference::OptionalOutputs => {
             "it has other output patterns".to_owned()
@@ -214,6 +217,9 @@ fn without_difference(
         None if facts.spec.options.secrets.is_some() => {
             "a secret has changed, or the architectures of the workers have"
         }
-        None => "the architectures of the workers have changed, or the index of the cache was being rebuilt",
+        None => {
+            "the architectures of the workers have changed, an upgrade has added one of its options to the key, or the \
+             index of the cache was being rebuilt"
+        }
     })
 }

@@ -23,6 +23,7 @@ use crate::node::Node;
 use crate::proofs::prover::{certified, leaves_of};
 use crate::provenance::GroupInputs;
 use crate::retention::Class;
+use crate::views;
 
 /// The size of hits after which an entry gets no more, in bytes.
 const ENTRY_BYTES: usize = 1 << 20;
@@ -48,6 +49,8 @@ struct Keyed {
     tier: Tier,
     /// Whether it takes no earlier result.
     must_run: bool,
+    /// Its timeout, if it is warned of it.
+    warned_timeout_ms: Option<u64>,
 }
 
 /// The index of this server, with all keys that its history has.
@@ -125,6 +128,14 @@ impl<'a> Lookup<'a> {
         Ok(self.unusable(vec![(task, stored, tier)])?.is_empty().then_some((holder, attempt)))
     }
 
+    /// Whether the holder of a task's key still had the timeout in that key when it ended. A user may have changed it.
+    fn has_kept_timeout(&self, holder: TaskId, task: &Keyed) -> bool {
+        task.warned_timeout_ms.is_none_or(|timeout_ms| {
+            let facts = Handle::current().block_on(views::facts(self.node, holder));
+            facts.is_ok_and(|facts| facts.spec.policy().timeout_ms == timeout_ms)
+        })
+    }
+
     /// The findings for tasks of a job. A task that waits for an equal one is in neither list. History must have the
     /// entries of the tasks.
     pub(crate) fn resolve(&mut self, job: JobId, groups: Vec<DueGroup>) -> Result<ResolveTasks, Problem> {
@@ -137,12 +148,14 @@ impl<'a> Lookup<'a> {
                 continue;
             }
             let must_run = cache == CacheUse::Refresh;
+            let warned_timeout_ms = spec.needs().warning.map(|_| spec.policy().timeout_ms);
             let (tier, mut group) = (spec.constraints.tier, GroupInputs::new(first, spec, stage));
             for task in tasks {
                 match group.of(self.node, task, &mut results) {
                     Ok(inputs) => {
                         let key = group.definition.cache_key(&selection, inputs.index, &inputs.manifest);
-                        keyed.push(Keyed { task, key, manifest: inputs.manifest, tier, must_run });
+                        let manifest = inputs.manifest;
+                        keyed.push(Keyed { task, key, manifest, tier, must_run, warned_timeout_ms });
                     }
                     // Its attempt names the problem.
                     Err(_) => found.misses.push((task, None)),
@@ -163,6 +176,7 @@ impl<'a> Lookup<'a> {
             if holder.is_some_and(|holder| in_flight.contains(&holder)) {
                 continue;
             }
+            let holder = holder.filter(|holder| self.has_kept_timeout(*holder, one));
             let success = holder.and_then(|holder| Some((holder, results.success(holder).ok()??)));
             let success = success.filter(|(_, attempt)| attempt.manifest() == Some(one.manifest));
             let hit = success.and_then(|(holder, attempt)| {

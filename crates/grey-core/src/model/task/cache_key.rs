@@ -71,6 +71,8 @@ impl Selection {
         let Work { executor, secret_env, .. } = spec.work();
         // The warning comes a fixed time before the timeout, so the timeout decides how far the program gets.
         let warning = warning.map(|warning| (warning, spec.policy().timeout_ms));
+        // Models match in any case.
+        let model = model.map(str::to_ascii_lowercase);
         let isolation = (isolation.limits(), isolation.is_full());
         Selection {
             always: [

@@ -8,6 +8,10 @@ use super::parts::Work;
 use super::spec::TaskSpec;
 use super::trees::TaskTree;
 
+const SECRET_ENV: &str = "GREY_SECRET_ENV";
+const OUTPUT_PATHS: &str = "GREY_OUTPUT_PATHS";
+const WORKDIR: &str = "GREY_WORKDIR";
+
 /// The options that execution keys and manifests both state as variables, under names that no task can set. Secret
 /// variables count only by their presence.
 pub(super) fn as_variables(
@@ -16,12 +20,18 @@ pub(super) fn as_variables(
     workdir: Option<&str>,
 ) -> impl Iterator<Item = (String, String)> {
     let variables = [
-        secret_env.map(|_| ("GREY_SECRET_ENV", String::new())),
+        secret_env.map(|_| (SECRET_ENV, String::new())),
         // No path has an empty part.
-        output_paths.map(|paths| ("GREY_OUTPUT_PATHS", paths.join("//"))),
-        workdir.map(|path| ("GREY_WORKDIR", path.to_owned())),
+        output_paths.map(|paths| (OUTPUT_PATHS, paths.join("//"))),
+        workdir.map(|path| (WORKDIR, path.to_owned())),
     ];
     variables.into_iter().flatten().map(|(name, value)| (name.to_owned(), value))
+}
+
+/// The option that a manifest states as the variable of this name.
+pub fn option_as_variable(name: &str) -> Option<&'static str> {
+    let options = [(SECRET_ENV, "secret_env"), (OUTPUT_PATHS, "output_paths"), (WORKDIR, "workdir")];
+    options.into_iter().find_map(|(variable, option)| (variable == name).then_some(option))
 }
 
 impl TaskSpec {

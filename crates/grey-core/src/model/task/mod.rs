@@ -30,6 +30,7 @@ pub use cache_key::*;
 pub use constraint::*;
 pub use difference::*;
 pub use directories::*;
+pub use exec_key::option_as_variable;
 pub use flow::*;
 pub use gang::*;
 pub use gpu::*;
