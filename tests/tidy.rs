@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The workspace crates that each crate may import. A crate that is not listed may not exist.
-const MAY_IMPORT: [(&str, &[&str]); 25] = [
+const MAY_IMPORT: [(&str, &[&str]); 26] = [
     ("proof", &[]),
     ("core", &["proof"]),
     ("fixtures", &["core"]),
@@ -22,13 +22,14 @@ const MAY_IMPORT: [(&str, &[&str]); 25] = [
     ("store", &["core", "proof", "replica"]),
     ("blob", &["proof"]),
     ("directory", &["proof"]),
-    ("exec", &["agent", "core", "directory", "proof"]),
+    ("files", &["directory"]),
+    ("exec", &["agent", "core", "directory", "files", "proof"]),
     ("api", &["proof"]),
     ("request", &["api", "core", "proof"]),
     ("sbatch", &["api"]),
     ("reapi", &["api", "directory", "proof", "request", "taskfile"]),
     ("slurm", &["api", "request", "sbatch"]),
-    ("taskfile", &["api", "directory", "proof", "request", "sbatch"]),
+    ("taskfile", &["api", "directory", "files", "proof", "request", "sbatch"]),
     ("ui", &["api", "proof", "request"]),
     ("sim", &["proof", "core", "fixtures", "health", "agent", "replica", "store", "blob", "api"]),
     ("trust", &["core", "proof"]),

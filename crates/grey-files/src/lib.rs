@@ -1,0 +1,22 @@
+//! The two questions about local files: which ones belong to a directory that is sent, and whether one has changed.
+//!
+//! [`Walk`] answers the first, and [`Stamp`] the second. The Python package has the same rules, and
+//! `clients/python/tests/test_git_oracle.py` compares both with Git.
+
+mod error;
+mod git;
+mod ignore;
+mod links;
+mod paths;
+mod remark;
+mod selection;
+mod stamp;
+mod walk;
+
+pub use error::FilesError;
+pub use ignore::{MAX_RULES_BYTES, Rule, text_of_rules};
+pub use paths::portable;
+pub use remark::Remark;
+pub use selection::{GIT_IGNORE, GREY_IGNORE, REBUILDABLE_MARKS, is_ignored};
+pub use stamp::{FileSystem, Stamp, read_stamped};
+pub use walk::{Entry, Found, LeftOut, Purpose, Report, Walk};
