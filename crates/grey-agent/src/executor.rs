@@ -241,16 +241,12 @@ pub trait Executor: Send + Sync {
     /// A stream of an attempt that has been started and has not finished.
     fn tail(&self, attempt: AttemptId, stream: OutputStream) -> Option<Arc<dyn Tail>>;
 
-    /// The newest complete state of an attempt that is not released, unless it was dropped. Takes time in proportion to
-    /// its size.
+    /// The newest complete state of an attempt that is not released, unless it was dropped, with the output files so far.
+    /// Takes time in proportion to their size.
     ///
     /// # Errors
-    /// [`StateError`], also for a state above `limit_bytes`.
-    fn take_state(
-        &self,
-        _attempt: AttemptId,
-        _limit_bytes: u64,
-    ) -> Result<Option<CompleteState>, StateError> {
+    /// [`StateError`], also for a state above the task's output limit.
+    fn take_state(&self, _attempt: AttemptId, _spec: &TaskSpec) -> Result<Option<CompleteState>, StateError> {
         Ok(None)
     }
 

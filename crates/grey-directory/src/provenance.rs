@@ -11,6 +11,8 @@ use crate::error::DirectoryError;
 
 /// The path of the only file of a result whose files are too many to list.
 pub const WHOLE_RESULT: &[u8] = b".";
+/// In the message of a result, the start of the list of files that it lacks although the task has asked for them.
+pub const LEFT_OUT_MARK: &str = "left out: ";
 
 impl Entry<'_> {
     /// The entry as a bundle lists it.

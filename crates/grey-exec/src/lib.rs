@@ -33,6 +33,7 @@ mod port;
 mod probe;
 mod process;
 mod protocol;
+mod reading;
 mod sandbox;
 mod shim;
 mod shim_client;

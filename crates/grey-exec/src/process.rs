@@ -13,7 +13,7 @@ use grey_agent::{
 use grey_core::limits::WORKER_SLOTS;
 use grey_core::{
     Abilities, Ability, Architecture, AttemptId, LimitsObstacle, Outcome, Resources, SandboxLevel,
-    TaskLimits, Tolerance,
+    TaskLimits, TaskSpec, Tolerance,
 };
 
 use crate::attempt::limits::Limits;
@@ -359,8 +359,8 @@ impl Executor for ProcessExecutor {
         })
     }
 
-    fn take_state(&self, attempt: AttemptId, limit_bytes: u64) -> Result<Option<CompleteState>, StateError> {
-        state::take(&self.shared.work, attempt, limit_bytes)
+    fn take_state(&self, attempt: AttemptId, spec: &TaskSpec) -> Result<Option<CompleteState>, StateError> {
+        state::take(&self.shared.work, attempt, spec)
     }
 
     fn drop_state(&self, attempt: AttemptId) {

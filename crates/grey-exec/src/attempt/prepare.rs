@@ -10,7 +10,7 @@ use grey_core::{Rendezvous, TaskSpec};
 use crate::directory::{AttemptDirectory, OUT, REQUEUE, SECRETS, STATE, TEMPORARY, WORK};
 use crate::guard::program::SEARCH_PATH;
 use crate::os::fence::Fence;
-use crate::output::collect::has_project;
+use crate::output::places::has_project;
 use crate::protocol::plan::{Plan, PlannedSecret};
 
 /// Variables that size the thread pools of OpenMP, joblib, Go and Rayon.

@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use rustix::fs::{AtFlags, Dir, FileType, Mode};
 use rustix::io::Errno;
 
-use super::OPEN_DIRECTORY;
+use super::{OPEN_DIRECTORY, STATE_PACKS};
 
 /// The most files of an attempt at the level `limits`. Measuring them takes about a second.
 const FILES: usize = 1_000_000;
@@ -79,7 +79,8 @@ pub(crate) fn measure(
             Some(entry) => entry?,
         };
         let name = entry.file_name();
-        if name == c"." || name == c".." {
+        // The worker's copies of the task's files are not the task's doing. The output limit bounds them.
+        if name == c"." || name == c".." || (depth == 1 && name.to_bytes() == STATE_PACKS.as_bytes()) {
             continue;
         }
         count.files = count.files.saturating_add(1);

@@ -45,6 +45,8 @@ pub(crate) const REQUEUE: &str = "tmp/.grey-requeue";
 pub(crate) const TAKEN_STATE: &str = "state";
 /// Below an attempt's directory: the packs of that state.
 pub(crate) const STATE_PACKS: &str = "state-packs";
+/// File in an attempt's directory: it began with a state that lacks the output files of the attempts before it.
+pub(crate) const LACKS_OUTPUTS: &str = "lacks-outputs";
 /// After the name of an attempt's directory: the directory with the other layers of its overlay.
 pub(crate) const LAYERS_SUFFIX: &str = ".layers";
 /// The mode of an attempt's directory whose task has a user of its own. The task owns only the directories below.

@@ -1,28 +1,69 @@
 //! The inputs of an attempt as they were placed, to tell them from the files that the task creates or changes.
 //!
-//! Times alone cannot: `gzip` and `mv` keep them. The baseline is a file, because another worker may end the attempt.
+//! An input with another inode, size, time of modification or executable bit has changed. With the same ones it may have,
+//! too, as after `cp -p`. So it is compared with its digest, unless its stamp is the same and reliable, as
+//! [`grey_files::Stamp`] defines that. The baseline is a file, because another worker may end the attempt.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::time::{Duration, SystemTime};
+use std::os::fd::BorrowedFd;
+use std::time::{Duration, Instant, SystemTime};
 
-use grey_proof::DigestBuilder;
-use rustix::fs::{FileType, Mode, OFlags, Stat};
+use grey_directory::{Blob, LARGE_FILE_BYTES};
+use grey_files::FileSystem;
+use grey_proof::{Digest, DigestBuilder};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 
+use super::overlay::Layers;
 use crate::directory::{AttemptDirectory, BASELINE};
+use crate::reading::{digest_of, open};
 
 /// The most bytes of the file that are read.
 const MAX_BYTES: u64 = 1 << 30;
+/// The start of the file. That of a released worker has only marks.
+const MAGIC: &[u8] = b"inputs 2";
+/// The longest wait for the next tick of the file system's clock, and the interval between 2 checks.
+const TICK_TIMEOUT: Duration = Duration::from_millis(20);
+const TICK_INTERVAL: Duration = Duration::from_micros(500);
 
-type Mark = [u8; 8];
+/// The age of inputs when they are placed.
+const INPUT_AGE: Duration = Duration::from_secs(1);
 
-pub(crate) struct Baseline {
-    time: SystemTime,
-    marks: Vec<Mark>,
+type Word = [u8; 8];
+
+/// An entry as it was placed.
+#[derive(Clone, Copy, Default)]
+struct Record {
+    mark: Word,
+    /// The time of a file's last change, in nanoseconds. Other entries have 0, because their mark says everything.
+    changed_ns: i64,
+    executable: bool,
+    /// The start of a file's digest, if it was computed.
+    digest: Option<[u8; 15]>,
 }
 
-/// Changes with the path, the inode and the content of an entry. A directory stays the same when it gets other entries.
-fn mark(path: &[u8], stat: &Stat) -> Mark {
+impl Record {
+    fn encode(&self) -> Vec<u8> {
+        let digest = self.digest.unwrap_or_default();
+        [&self.mark[..], &self.changed_ns.to_le_bytes(), &[self.executable.into()], &digest].concat()
+    }
+
+    fn decode(bytes: &[u8; 32]) -> Option<Record> {
+        let (mark, rest) = bytes.split_first_chunk()?;
+        let (changed_ns, rest) = rest.split_first_chunk()?;
+        let (executable, digest) = rest.split_first()?;
+        Some(Record {
+            mark: *mark,
+            changed_ns: i64::from_le_bytes(*changed_ns),
+            executable: *executable == 1,
+            digest: digest.try_into().ok().filter(|digest| *digest != [0; 15]),
+        })
+    }
+}
+
+/// Changes with the path, the inode, the size and the time of modification of an entry. A directory stays the same when
+/// it gets other entries.
+fn mark(path: &[u8], stat: &Stat) -> Word {
     let mut hash = DigestBuilder::domain("grey/baseline");
     hash.field(path);
     hash.field(&stat.st_ino.to_le_bytes());
@@ -34,10 +75,29 @@ fn mark(path: &[u8], stat: &Stat) -> Mark {
     hash.finish().0.first_chunk().copied().unwrap_or_default()
 }
 
-impl Baseline {
-    pub(super) fn new() -> Baseline {
+fn changed_ns(stat: &Stat) -> i64 {
+    stat.st_ctime.saturating_mul(1_000_000_000).saturating_add(stat.st_ctime_nsec as i64)
+}
+
+fn is_executable(stat: &Stat) -> bool {
+    Mode::from_raw_mode(stat.st_mode).contains(Mode::XUSR)
+}
+
+/// A baseline while the inputs are placed.
+pub(super) struct NewBaseline {
+    time: SystemTime,
+    /// Whether the task can have output files. Otherwise its changes only appear in a note, which is not worth hashing.
+    is_exact: bool,
+    records: Vec<u8>,
+    /// The last change of a large file.
+    large_changed_ns: i64,
+}
+
+impl NewBaseline {
+    pub(super) fn new(is_exact: bool) -> NewBaseline {
         let now = SystemTime::now();
-        Baseline { time: now.checked_sub(Duration::from_secs(1)).unwrap_or(now), marks: Vec::new() }
+        let time = now.checked_sub(INPUT_AGE).unwrap_or(now);
+        NewBaseline { time, is_exact, records: MAGIC.to_vec(), large_changed_ns: 0 }
     }
 
     /// The time of modification of all inputs. So `make` finds none newer than another one, and all older than the
@@ -46,35 +106,108 @@ impl Baseline {
         self.time
     }
 
-    pub(super) fn add(&mut self, path: &[u8], stat: &Stat) {
-        self.marks.push(mark(path, stat));
+    pub(super) fn advance_time(&mut self) {
+        self.time = self.time.checked_add(INPUT_AGE).unwrap_or(self.time);
     }
 
+    /// Adds a directory or a symlink.
+    pub(super) fn add(&mut self, path: &[u8], stat: &Stat) {
+        self.records.extend(Record { mark: mark(path, stat), ..Record::default() }.encode());
+    }
+
+    pub(super) fn add_file(&mut self, path: &[u8], stat: &Stat, blob: impl FnOnce() -> Blob) {
+        let (blob, changed_ns) = (self.is_exact.then(blob), changed_ns(stat));
+        if blob.is_some_and(|blob| blob.size_bytes >= LARGE_FILE_BYTES) {
+            self.large_changed_ns = changed_ns;
+        }
+        let digest = blob.and_then(|blob| blob.digest.0.first_chunk().copied());
+        let record = Record { mark: mark(path, stat), changed_ns, executable: is_executable(stat), digest };
+        self.records.extend(record.encode());
+    }
+
+    /// The file's own time shows which inputs are from an earlier tick of the clock. Small ones from the same tick are
+    /// quickly compared; for large ones it is cheaper to wait for the next tick.
     pub(super) fn write(self, attempt: &AttemptDirectory) -> io::Result<()> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        File::from(rustix::fs::openat(attempt.descriptor(), BASELINE, flags, Mode::RUSR)?)
-            .write_all(self.marks.as_flattened())
+        let mut file = File::from(rustix::fs::openat(attempt.descriptor(), BASELINE, flags, Mode::RUSR)?);
+        file.write_all(&self.records)?;
+        let begun = Instant::now();
+        while changed_ns(&rustix::fs::fstat(&file)?) <= self.large_changed_ns
+            && begun.elapsed() < TICK_TIMEOUT
+        {
+            std::thread::sleep(TICK_INTERVAL);
+            file.set_modified(SystemTime::now())?;
+        }
+        Ok(())
     }
+}
 
+pub(crate) struct Baseline {
+    /// Sorted by their marks.
+    records: Vec<Record>,
+    /// The stamps from before this time are reliable.
+    reliable_before_ns: i64,
+    layers: Layers,
+}
+
+impl Baseline {
     /// An attempt without inputs has no such file, and all of its files are new.
     pub(crate) fn read(attempt: &AttemptDirectory) -> Baseline {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let mut bytes = Vec::new();
+        let (mut bytes, mut reliable_before_ns) = (Vec::new(), 0);
         if let Ok(file) = rustix::fs::openat(attempt.descriptor(), BASELINE, flags, Mode::empty()) {
+            if FileSystem::of(&file) == FileSystem::Local {
+                reliable_before_ns = rustix::fs::fstat(&file).map_or(0, |stat| changed_ns(&stat));
+            }
             // An input that is missing here only counts as changed.
             drop(File::from(file).take(MAX_BYTES).read_to_end(&mut bytes));
         }
-        let mut marks = bytes.as_chunks().0.to_vec();
-        marks.sort_unstable();
-        Baseline { time: SystemTime::UNIX_EPOCH, marks }
+        let mut records: Vec<Record> = match bytes.strip_prefix(MAGIC) {
+            Some(records) => records.as_chunks().0.iter().filter_map(Record::decode).collect(),
+            None => {
+                bytes.as_chunks().0.iter().map(|mark| Record { mark: *mark, ..Record::default() }).collect()
+            }
+        };
+        records.sort_unstable_by_key(|record| record.mark);
+        Baseline { records, reliable_before_ns, layers: Layers::of(&attempt.path) }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.marks.is_empty()
+        self.records.is_empty()
     }
 
-    /// Whether an entry of the working directory is an input as it was placed.
-    pub(crate) fn has(&self, path: &[u8], stat: &Stat) -> bool {
-        self.marks.binary_search(&mark(path, stat)).is_ok()
+    /// Whether an entry of the working directory is an input as it was placed. With `trusts_stamps`, every stamp counts as
+    /// reliable, which will do for a note.
+    pub(crate) fn has(&self, root: BorrowedFd<'_>, path: &[u8], trusts_stamps: bool) -> bool {
+        let Ok(stat) = rustix::fs::statat(root, path, AtFlags::SYMLINK_NOFOLLOW) else { return false };
+        let position = self.records.binary_search_by_key(&mark(path, &stat), |record| record.mark);
+        let Some(record) = position.ok().and_then(|position| self.records.get(position)) else {
+            return false;
+        };
+        if record.changed_ns == 0 {
+            return true;
+        }
+        let is_stamped = record.changed_ns == changed_ns(&stat);
+        record.executable == is_executable(&stat)
+            && match record.digest {
+                Some(_) if is_stamped && (trusts_stamps || record.changed_ns < self.reliable_before_ns) => {
+                    true
+                }
+                Some(start) => {
+                    self.digest(root, path, &stat).is_ok_and(|digest| digest.0.starts_with(&start))
+                }
+                None => is_stamped,
+            }
+    }
+
+    fn digest(&self, root: BorrowedFd<'_>, path: &[u8], stat: &Stat) -> io::Result<Digest> {
+        if !FileType::from_raw_mode(stat.st_mode).is_file() {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        let file = open(root, path, OFlags::empty())?;
+        match self.layers.shown_by(&file)? {
+            Some((digest, _)) => Ok(digest),
+            None => Ok(digest_of(File::from(file), io::sink())?.digest),
+        }
     }
 }

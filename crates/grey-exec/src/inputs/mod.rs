@@ -10,13 +10,15 @@ use std::path::Path;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use grey_agent::Execution;
-use grey_core::{DirectoryReference, InputDirectory};
-use grey_directory::{Blob, DirectoryError, Index, LARGE_FILE_BYTES, Merkle, Order, Summary, entries_of};
+use grey_core::{DirectoryReference, InputDirectory, TaskSpec};
+use grey_directory::{
+    Blob, DirectoryError, Entry, Index, LARGE_FILE_BYTES, Merkle, Order, Summary, entries_of,
+};
 use overlay::Layers;
 use placer::Placer;
-use rustix::fs::{AtFlags, Gid, Mode, Uid};
+use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
 
-use crate::directory::{AttemptDirectory, STATE, WORK};
+use crate::directory::{AttemptDirectory, LACKS_OUTPUTS, OUT, STATE, WORK};
 
 /// An overlay costs a mount, and slows the task's own file operations a little. Fewer bytes are copied.
 const SHARED_FROM_BYTES: u64 = 32 << 20;
@@ -65,6 +67,14 @@ pub(crate) struct Inputs {
     checked: Mutex<VecDeque<DirectoryReference>>,
 }
 
+/// Finds the file of a blob.
+type Source<'a, 'e> = &'a dyn Fn(Blob) -> Result<&'e Path, NotPlaced>;
+
+/// Whether a task's result can have files.
+pub(crate) fn wants_outputs(spec: &TaskSpec) -> bool {
+    !spec.outputs.is_empty() || spec.options.optional_outputs.is_some() || spec.options.output_paths.is_some()
+}
+
 fn source(execution: &Execution, blob: Blob) -> Result<&Path, NotPlaced> {
     let refusal = || NotPlaced::Refused(format!("the index of a directory lacks its blob {}", blob.digest));
     let path = execution.blobs.get(&blob.digest).ok_or_else(refusal)?;
@@ -95,9 +105,19 @@ impl Inputs {
         attempt: &AttemptDirectory,
         placement: &Placement<'_>,
     ) -> Result<(), NotPlaced> {
-        if execution.spec.options.resume.is_some() {
-            self.place_state(execution, attempt, placement)?;
+        self.place_inputs(execution, attempt, placement)?;
+        match execution.spec.options.resume {
+            Some(()) => self.place_state(execution, attempt, placement),
+            None => Ok(()),
         }
+    }
+
+    fn place_inputs(
+        &self,
+        execution: &Execution,
+        attempt: &AttemptDirectory,
+        placement: &Placement<'_>,
+    ) -> Result<(), NotPlaced> {
         let files = &execution.spec.inputs;
         let directories = execution.spec.options.directories.iter().flatten();
         let directories = directories.map(|directory| Ok((directory, index_of(execution, directory)?)));
@@ -115,13 +135,17 @@ impl Inputs {
         let large_bytes =
             sizes.filter(|size_bytes| *size_bytes >= LARGE_FILE_BYTES).fold(0, u64::saturating_add);
         let shares = large_bytes >= SHARED_FROM_BYTES && placement.may_mount && self.has_overlays(attempt);
-        let mut placer =
-            Placer::new((attempt, WORK), placement, shares.then(|| Layers::of(&attempt.path)), files)?;
+        let (layers, has_outputs) =
+            (shares.then(|| Layers::of(&attempt.path)), wants_outputs(&execution.spec));
+        let mut placer = Placer::new((attempt, WORK), placement, layers, files, has_outputs)?;
         for (file, source) in files.iter().zip(&execution.inputs) {
             placer.listed(file, source).map_err(|fault| fault.at(&file.path))?;
         }
         for (directory, index) in &directories {
-            self.place_directory(execution, directory, index, &mut placer)?;
+            placer.begin(directory)?;
+            self.each_entry(execution, directory, index, &mut |entry, source| {
+                placer.entry(directory, entry, source)
+            })?;
         }
         outputs
             .iter()
@@ -130,7 +154,8 @@ impl Inputs {
         Ok(placer.finish()?)
     }
 
-    /// Creates the directory of a task's states, with the last one in it.
+    /// Creates the directory of a task's states, with the last one in it. The output files in that state return to their
+    /// places, where they replace inputs and count as new.
     fn place_state(
         &self,
         execution: &Execution,
@@ -145,8 +170,29 @@ impl Inputs {
             .map_err(io::Error::from)?;
         let Some(&content) = execution.spec.attempt_facts().saved_state else { return Ok(()) };
         let directory = InputDirectory { path: String::new(), content };
-        let mut placer = Placer::new((attempt, STATE), placement, None, &[])?;
-        self.place_directory(execution, &directory, &index_of(execution, &directory)?, &mut placer)
+        let placer = |below| Placer::new((attempt, below), placement, None, &[], false);
+        let mut places = [(OUT, placer(OUT)?.after_inputs()), (WORK, placer(WORK)?.after_inputs())];
+        let (mut own, mut has_outputs) = (placer(STATE)?, false);
+        self.each_entry(execution, &directory, &index_of(execution, &directory)?, &mut |entry, source| {
+            let mut names = entry.path.splitn(2, |byte| *byte == b'/');
+            let (first, path) = (names.next(), names.next());
+            let Some((below, placer)) = places.iter_mut().find(|(below, _)| first == Some(below.as_bytes()))
+            else {
+                return own.entry(&directory, entry, source);
+            };
+            has_outputs = true;
+            path.map_or(Ok(()), |path| {
+                let entry = Entry { path, kind: entry.kind };
+                placer.make_room(below, &entry)?;
+                placer.entry(&directory, &entry, source)
+            })
+        })?;
+        if !has_outputs && wants_outputs(&execution.spec) {
+            let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            rustix::fs::openat(attempt.descriptor(), LACKS_OUTPUTS, flags, Mode::RUSR)
+                .map_err(io::Error::from)?;
+        }
+        Ok(())
     }
 
     fn has_overlays(&self, attempt: &AttemptDirectory) -> bool {
@@ -164,12 +210,13 @@ impl Inputs {
         }
     }
 
-    fn place_directory(
+    /// Passes the checked entries of a directory to `place`.
+    fn each_entry<'e>(
         &self,
-        execution: &Execution,
+        execution: &'e Execution,
         directory: &InputDirectory,
         index: &Index,
-        placer: &mut Placer<'_>,
+        place: &mut dyn FnMut(&Entry<'_>, Source<'_, 'e>) -> Result<(), NotPlaced>,
     ) -> Result<(), NotPlaced> {
         let checked = || self.checked.lock().unwrap_or_else(PoisonError::into_inner);
         let (content, refused) = (directory.content, refused(directory));
@@ -177,7 +224,6 @@ impl Inputs {
         let mut merkle = (!checked().contains(&content)).then(Merkle::default);
         let mut order = Order::default();
         let wrong = || refused(DirectoryError::Malformed("digest or size"));
-        placer.begin(directory)?;
         for pack in &index.packs {
             for entry in entries_of(&std::fs::read(source(execution, *pack)?)?) {
                 let entry = entry.map_err(&refused)?;
@@ -186,7 +232,7 @@ impl Inputs {
                 if order.size_bytes() > content.size_bytes {
                     return Err(wrong());
                 }
-                placer.entry(directory, &entry, |blob| match index.files.contains(&blob) {
+                place(&entry, &|blob| match index.files.contains(&blob) {
                     true => source(execution, blob),
                     false => Err(refused(DirectoryError::Malformed("index"))),
                 })?;

@@ -1,9 +1,11 @@
 //! Creates the files, directories and links of inputs. No path passes through a link.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use grey_core::{InputDirectory, InputFile};
@@ -12,7 +14,7 @@ use grey_proof::{DIRECTORY_MARK, Digest};
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
 
-use super::baseline::Baseline;
+use super::baseline::NewBaseline;
 use super::overlay::Layers;
 use super::{NotPlaced, Placement};
 use crate::directory::{AttemptDirectory, OPEN_DIRECTORY};
@@ -35,7 +37,7 @@ pub(super) struct Placer<'a> {
     /// The place of shared files; `None` if all are copied.
     layers: Option<Layers>,
     listed: BTreeMap<&'a [u8], Digest>,
-    baseline: Baseline,
+    baseline: NewBaseline,
     /// A directory of the project that another input has replaced, with its final `/`.
     replaced: Option<Vec<u8>>,
 }
@@ -57,6 +59,7 @@ impl<'a> Placer<'a> {
         placement: &'a Placement<'a>,
         layers: Option<Layers>,
         listed: &'a [InputFile],
+        has_outputs: bool,
     ) -> io::Result<Placer<'a>> {
         Ok(Placer {
             attempt,
@@ -64,7 +67,7 @@ impl<'a> Placer<'a> {
             placement,
             layers,
             listed: listed.iter().map(|file| (file.path.as_bytes(), file.blob.digest)).collect(),
-            baseline: Baseline::new(),
+            baseline: NewBaseline::new(has_outputs),
             replaced: None,
         })
     }
@@ -118,6 +121,23 @@ impl<'a> Placer<'a> {
             (placed, _) => placed.map_err(|error| failure(&path, error))?,
         }
         Ok(())
+    }
+
+    /// Makes the files that follow newer than all inputs, as those of the task itself are.
+    pub(super) fn after_inputs(mut self) -> Placer<'a> {
+        self.baseline.advance_time();
+        self
+    }
+
+    /// Removes an input that is in the way of an entry. Directories merge.
+    pub(super) fn make_room(&self, below: &str, Entry { path, kind }: &Entry<'_>) -> io::Result<()> {
+        let found = rustix::fs::statat(&self.root, *path, AtFlags::SYMLINK_NOFOLLOW);
+        match found.map(|stat| FileType::from_raw_mode(stat.st_mode).is_dir()) {
+            Ok(true) if *kind == Kind::Directory => Ok(()),
+            Ok(true) => std::fs::remove_dir_all(self.attempt.path.join(below).join(OsStr::from_bytes(path))),
+            Ok(false) => Ok(rustix::fs::unlinkat(&self.root, *path, AtFlags::empty())?),
+            Err(_) => Ok(()),
+        }
     }
 
     pub(super) fn finish(self) -> io::Result<()> {
@@ -181,7 +201,10 @@ impl<'a> Placer<'a> {
             rustix::fs::fchown(&file, user, group).map_err(io::Error::from)?;
         }
         file.set_modified(self.baseline.time())?;
-        self.baseline.add(path, &rustix::fs::fstat(&file).map_err(io::Error::from)?);
+        self.baseline.add_file(path, &rustix::fs::fstat(&file).map_err(io::Error::from)?, || match content {
+            Content::Bytes(bytes) => Blob::of(bytes),
+            Content::Stored(blob, _) => blob,
+        });
         Ok(Ok(()))
     }
 

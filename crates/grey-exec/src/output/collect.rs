@@ -4,23 +4,24 @@
 //! and named, so that it costs no other result.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::os::fd::AsFd;
 
 use grey_agent::{Captured, CapturedFile};
 use grey_core::limits::OUTPUT_FILES;
-use grey_core::{InputDirectory, OutputFile, TaskSpec};
-use grey_directory::{MAX_ENTRIES, MAX_FILES, link_stays_inside, walk_order};
+use grey_core::{OutputFile, TaskSpec};
+use grey_directory::{LEFT_OUT_MARK, MAX_ENTRIES, MAX_FILES, link_stays_inside, walk_order};
 use grey_proof::DIRECTORY_MARK;
-use rustix::fs::{AtFlags, FileType, OFlags};
+use rustix::fs::{AtFlags, FileType, OFlags, ResolveFlags};
 
 pub(crate) use super::file::Refusal;
-use super::file::{Base, open, shown, take};
+use super::file::{Base, shown, take};
 use super::packing::Packer;
-use super::search::{Search, Wanted};
-use crate::directory::{AttemptDirectory, OUT, PACKS, WORK};
+use super::places::{Place, has_project, keeps_changes, patterns, search};
+use super::search::{EVERYTHING, Search, Wanted};
+use crate::directory::{AttemptDirectory, LACKS_OUTPUTS, OUT, PACKS, WORK};
 use crate::inputs::baseline::Baseline;
 use crate::inputs::overlay::Layers;
+use crate::reading::{open, open_with, read_link};
 
 /// The entries of a directory that are read, unless the cluster takes more output files than a result lists.
 const ENTRIES: usize = 65_536;
@@ -33,84 +34,12 @@ pub(crate) struct Collected {
     pub(crate) files: Vec<CapturedFile>,
     /// The reason why a pattern has no file, or why the search ended early.
     pub(crate) missing: Option<String>,
-    /// The entries that match and cannot be taken; empty if there are none.
+    /// The files that the result lacks although they match; empty if there are none.
     pub(crate) left_out: String,
-    /// The new files that no pattern keeps.
+    /// The new files that no pattern keeps, and the directories that stay behind.
     pub(crate) dropped: Option<String>,
     /// Whether a file is left out because the output limit has no room for it.
     pub(crate) is_over_limit: bool,
-}
-
-/// The patterns of a task: those that need a match, and then the optional ones.
-pub(super) fn patterns(spec: &TaskSpec) -> Vec<&str> {
-    spec.outputs.iter().chain(spec.options.optional_outputs.iter().flatten()).map(String::as_str).collect()
-}
-
-pub(crate) fn has_project(spec: &TaskSpec) -> bool {
-    spec.options.directories.iter().flatten().any(InputDirectory::is_project)
-}
-
-/// The matches in `$GREY_OUT` or in the working directory.
-struct Place<'a> {
-    name: &'static str,
-    search: Search<'a>,
-    /// The position of each of its patterns among those of the task.
-    numbers: Vec<usize>,
-    is_complete: bool,
-}
-
-impl Place<'_> {
-    /// Whether a pattern of the task has matched anything, even if that cannot be taken.
-    fn has_match(&self, number: usize) -> bool {
-        let Some(own) = self.numbers.iter().position(|other| *other == number) else { return false };
-        self.search.found.get(own) == Some(&true)
-            || self.search.wanted.iter().any(|one| one.patterns.contains(&own))
-    }
-
-    fn of_task(&self, own: &[usize]) -> Vec<usize> {
-        own.iter().filter_map(|own| self.numbers.get(*own).copied()).collect()
-    }
-}
-
-/// Searches `$GREY_OUT`. Patterns without a match there, and all patterns of a project, are looked up among the new and
-/// changed files of the working directory.
-fn search<'a>(
-    directory: &AttemptDirectory,
-    spec: &'a TaskSpec,
-    baseline: &'a Baseline,
-    max_entries: usize,
-) -> Result<Vec<Place<'a>>, Refusal> {
-    if let Some(paths) = &spec.options.output_paths {
-        // A task that has removed its directory has no outputs.
-        let Ok(root) = open(directory.descriptor(), WORK.as_bytes(), OFlags::DIRECTORY) else {
-            return Ok(Vec::new());
-        };
-        let mut search = Search::of_paths(root, paths);
-        let is_complete = search.walk(max_entries)?;
-        return Ok(vec![Place { name: WORK, search, numbers: vec![0], is_complete }]);
-    }
-    let (patterns, mut places) = (patterns(spec), Vec::<Place<'_>>::new());
-    for (name, baseline) in [(OUT, None), (WORK, Some(baseline))] {
-        let is_open =
-            |number: &usize| has_project(spec) || !places.iter().any(|place| place.has_match(*number));
-        let numbers: Vec<usize> = (0..patterns.len()).filter(is_open).collect();
-        if numbers.is_empty() {
-            break;
-        }
-        let root = match open(directory.descriptor(), name.as_bytes(), OFlags::DIRECTORY) {
-            Ok(root) => root,
-            Err(_) if name == WORK => break,
-            Err(error) => {
-                let error = io::Error::from(error);
-                return Err(Refusal::Refused(format!("the output directory cannot be opened: {error}")));
-            }
-        };
-        let own: Vec<&str> = numbers.iter().filter_map(|number| patterns.get(*number).copied()).collect();
-        let mut search = Search::new(root, &own, baseline);
-        let is_complete = search.walk(max_entries)?;
-        places.push(Place { name, search, numbers, is_complete });
-    }
-    Ok(places)
 }
 
 /// A match at its path in the result.
@@ -181,9 +110,7 @@ pub(crate) fn collect(
     });
     let layers = Layers::of(&directory.path);
     let is_exact = spec.options.output_paths.is_some();
-    // A list of files cannot have links.
-    let keeps_links = is_exact
-        && chosen.iter().filter_map(|one| one.source).any(|(_, wanted)| wanted.kind == FileType::Symlink);
+    let keeps_links = needs_links(spec, &places, &chosen);
     let mut packer =
         (chosen.len() > OUTPUT_FILES || keeps_links).then(|| Packer::new(directory, PACKS)).transpose()?;
     let (mut files, mut too_large, mut left_out, mut found) =
@@ -248,11 +175,50 @@ pub(crate) fn collect(
     let lost = left_out.iter().find(|(_, patterns)| is_exact && !patterns.is_empty());
     let missing = missing.or(lost.map(|(why, _)| why.clone()));
     let dropped = if is_exact { None } else { dropped(directory, &baseline, &chosen) };
+    let dropped =
+        dropped.into_iter().chain(stayed_behind(&places)).reduce(|one, other| format!("{one}; {other}"));
+    left_out.splice(..0, lost_with_checkpoint(directory).map(|why| (why, Vec::new())));
     let left_out = match &left_out[..] {
         [] => String::new(),
-        all => format!("left out: {}", some_of(all.iter().map(|(why, _)| why.clone()), "; ")),
+        all => format!("{LEFT_OUT_MARK}{}", some_of(all.iter().map(|(why, _)| why.clone()), "; ")),
     };
     Ok(Collected { files, missing, left_out, dropped, is_over_limit })
+}
+
+/// Whether the result must be a directory, because a list of files cannot have links. A list has a link to a file as a
+/// copy, which will do among the changes of a project.
+fn needs_links(spec: &TaskSpec, places: &[Place<'_>], chosen: &[Chosen<'_>]) -> bool {
+    let mut links =
+        chosen.iter().filter_map(|one| one.source).filter(|(_, one)| one.kind == FileType::Symlink);
+    if spec.options.output_paths.is_some() {
+        return links.next().is_some();
+    }
+    let has_no_copy = |(place, Wanted { path, .. }): (usize, &Wanted)| {
+        let root = places.get(place)?.search.root.as_fd();
+        let behind =
+            open_with(root, path, OFlags::empty(), ResolveFlags::empty()).and_then(rustix::fs::fstat);
+        let is_file = behind.is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file());
+        Some(!is_file && link_stays_inside(path, read_link(root, path).ok()?.as_bytes()))
+    };
+    has_project(spec) && keeps_changes(spec) && links.any(|link| has_no_copy(link) == Some(true))
+}
+
+fn lost_with_checkpoint(directory: &AttemptDirectory) -> Option<String> {
+    rustix::fs::statat(directory.descriptor(), LACKS_OUTPUTS, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+    let note = "the output files of earlier attempts are missing, because the checkpoint did not have them (raise \
+                `output_limit` above the size of both, or copy the files into the checkpoint, as a gang must)";
+    Some(note.to_owned())
+}
+
+fn stayed_behind(places: &[Place<'_>]) -> Option<String> {
+    let paths: BTreeSet<&Vec<u8>> = places.iter().flat_map(|place| &place.search.rebuildable).collect();
+    let names = some_of(paths.iter().map(|path| quoted(path)), ", ");
+    (!paths.is_empty()).then(|| format!("caches and environments stay behind unless you name them: {names}"))
+}
+
+/// The start of a path, for a note that has several.
+fn quoted(path: &[u8]) -> String {
+    format!("`{}`", shown(path.get(..80).unwrap_or(path)))
 }
 
 /// The size of the files in `$GREY_OUT` that match a pattern, while the task may still change them; `None` if it is
@@ -313,7 +279,8 @@ fn dropped(directory: &AttemptDirectory, baseline: &Baseline, kept: &[Chosen<'_>
     let mut paths = BTreeSet::new();
     for (name, baseline) in [(OUT, None), (WORK, Some(baseline))] {
         let Ok(root) = open(directory.descriptor(), name.as_bytes(), OFlags::DIRECTORY) else { continue };
-        let mut search = Search::new(root, &["**"], baseline);
+        let mut search = Search::new(root, &[EVERYTHING], baseline);
+        (search.skips_rebuildable, search.trusts_stamps) = (true, true);
         // A part of the files is enough for a note.
         drop(search.walk(ENTRIES));
         let files =
@@ -324,7 +291,6 @@ fn dropped(directory: &AttemptDirectory, baseline: &Baseline, kept: &[Chosen<'_>
                 .filter(|path| kept.binary_search_by(|one| walk_order(one.path, path)).is_err()),
         );
     }
-    let names =
-        some_of(paths.iter().map(|path| format!("`{}`", shown(path.get(..80).unwrap_or(path)))), ", ");
+    let names = some_of(paths.iter().map(|path| quoted(path)), ", ");
     (!paths.is_empty()).then(|| format!("new files were dropped: {names}; `--out` or `outputs` keeps them"))
 }

@@ -12,16 +12,14 @@ use std::path::{Path, PathBuf};
 
 use grey_agent::{Captured, CapturedFile};
 use grey_core::limits::INLINE_OUTPUT_BYTES;
-use grey_directory::LARGE_FILE_BYTES;
-use grey_proof::{Digest, StreamDigest};
+use grey_directory::{Blob, LARGE_FILE_BYTES};
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
 use super::pattern::OutOfBudget;
 use crate::inputs::overlay::Layers;
+use crate::reading::{digest_of, open, open_with};
 
-/// Bytes read from a file at once.
-const READ_BYTES: usize = 256 * 1024;
 /// The most bytes of a path that Linux opens.
 pub(crate) const PATH_BYTES: usize = 4_095;
 
@@ -98,28 +96,6 @@ pub(crate) fn unreadable(path: &[u8], error: Errno) -> Refusal {
     refused(path, &format!("cannot be read: {}", io::Error::from(error)))
 }
 
-/// Opens a path below `directory` through no link and no mount.
-pub(crate) fn open(directory: BorrowedFd<'_>, path: &[u8], flags: OFlags) -> rustix::io::Result<OwnedFd> {
-    open_with(directory, path, flags | OFlags::NOFOLLOW, ResolveFlags::NO_SYMLINKS)
-}
-
-fn open_with(
-    directory: BorrowedFd<'_>,
-    path: &[u8],
-    flags: OFlags,
-    resolve: ResolveFlags,
-) -> rustix::io::Result<OwnedFd> {
-    let flags = flags | OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY;
-    let resolve = resolve | ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS | ResolveFlags::NO_XDEV;
-    loop {
-        match rustix::fs::openat2(directory, path, flags, Mode::empty(), resolve) {
-            // The kernel returns AGAIN when a concurrent rename makes the path uncertain.
-            Err(Errno::AGAIN | Errno::INTR) => {}
-            result => return result,
-        }
-    }
-}
-
 /// Opens the file to which a link leads, if it lies in the output directory, and returns its path there.
 fn follow(base: &Base<'_>, path: &[u8]) -> Option<(OwnedFd, PathBuf)> {
     let target = rustix::fs::readlinkat(base.root, path, Vec::new()).ok()?;
@@ -136,6 +112,12 @@ fn follow(base: &Base<'_>, path: &[u8]) -> Option<(OwnedFd, PathBuf)> {
 fn real_path(descriptor: BorrowedFd<'_>) -> Option<PathBuf> {
     let name = rustix::fs::readlink(format!("/proc/self/fd/{}", descriptor.as_raw_fd()), Vec::new()).ok()?;
     Some(PathBuf::from(std::ffi::OsStr::from_bytes(name.as_bytes())))
+}
+
+/// Whether a file has a name beside those in `names` and, if it may be stored already, that of its blob.
+pub(super) fn has_other_name(stat: &Stat, names: &BTreeMap<u64, u64>, may_be_stored: bool) -> bool {
+    let known = names.get(&stat.st_ino).copied().unwrap_or(0);
+    stat.st_nlink > 1 && u128::from(stat.st_nlink) > u128::from(known).saturating_add(may_be_stored.into())
 }
 
 /// Reads an output file. `None` if it is larger than `left_bytes`.
@@ -156,10 +138,7 @@ pub(crate) fn take(
     };
     let stat: Stat = rustix::fs::fstat(&descriptor).map_err(|error| unreadable(path, error))?;
     check_kind(path, FileType::from_raw_mode(stat.st_mode))?;
-    let names = base.names.get(&stat.st_ino).copied().unwrap_or(0);
-    if stat.st_nlink != 1
-        && u128::from(stat.st_nlink) > u128::from(names).saturating_add(base.is_resumed.into())
-    {
+    if has_other_name(&stat, base.names, base.is_resumed) {
         return Err(refused(
             path,
             "is a hard link, and has another name outside of $GREY_OUT (`cp` makes a copy)",
@@ -188,23 +167,11 @@ pub(crate) fn take(
             ));
         }
         None => {
-            let (size_bytes, digest) = digest_of(file)?;
+            let Blob { size_bytes, digest } = digest_of(file, io::sink())?;
             Captured::File { path: real, size_bytes, digest }
         }
     };
     *left_bytes = left_bytes.saturating_sub(size_bytes);
     let executable = Mode::from_raw_mode(stat.st_mode).contains(Mode::XUSR);
     Ok(Some(CapturedFile { path: path.to_vec(), executable, content }))
-}
-
-fn digest_of(mut file: impl Read) -> io::Result<(u64, Digest)> {
-    let (mut hash, mut buffer) = (StreamDigest::new(), vec![0; READ_BYTES]);
-    loop {
-        match file.read(&mut buffer) {
-            Ok(0) => return Ok(hash.finish()),
-            Ok(count) => hash.update(buffer.get(..count).unwrap_or_default()),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
 }

@@ -1,10 +1,13 @@
 //! The output of an attempt: its streams and its files.
 
 pub(crate) mod capture;
+mod carried;
 pub(crate) mod collect;
 mod file;
 mod packing;
 pub(crate) mod pattern;
+pub(crate) mod places;
+mod rebuildable;
 mod search;
 pub(crate) mod state;
 pub(crate) mod watch;

@@ -1,7 +1,7 @@
 //! Turns output files that are too many to list into a directory.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
@@ -13,6 +13,7 @@ use rustix::io::Errno;
 
 use super::file::Refusal;
 use crate::directory::{AttemptDirectory, OPEN_DIRECTORY};
+use crate::reading::digest_of;
 
 /// Takes entries in the order of a walk, and writes their packs into the directory of an attempt.
 pub(super) struct Packer {
@@ -20,6 +21,8 @@ pub(super) struct Packer {
     path: PathBuf,
     builder: Builder,
     blobs: Vec<Captured>,
+    /// The number of files in the folder.
+    created: usize,
 }
 
 impl Packer {
@@ -33,6 +36,7 @@ impl Packer {
             path: attempt.path.join(folder),
             builder: Builder::default(),
             blobs: Vec::new(),
+            created: 0,
         })
     }
 
@@ -67,15 +71,28 @@ impl Packer {
         Ok(self.store_new_blobs()?)
     }
 
+    /// Copies a file that its task may still change.
+    pub(super) fn copy(&mut self, content: impl Read) -> io::Result<Captured> {
+        let (file, path) = self.create()?;
+        let Blob { digest, size_bytes } = digest_of(content, file)?;
+        Ok(Captured::File { path, size_bytes, digest })
+    }
+
+    fn create(&mut self) -> io::Result<(File, PathBuf)> {
+        let name = self.created.to_string();
+        self.created += 1;
+        // A file of an earlier worker may be a blob by now, so it must not be overwritten.
+        let _ = rustix::fs::unlinkat(&self.folder, &name, AtFlags::empty());
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let file = rustix::fs::openat(&self.folder, &name, flags, Mode::RUSR | Mode::WUSR)?;
+        Ok((file.into(), self.path.join(name)))
+    }
+
     fn store_new_blobs(&mut self) -> io::Result<()> {
         for (Blob { digest, size_bytes }, bytes) in self.builder.take_blobs() {
-            let name = self.blobs.len().to_string();
-            // A file of an earlier worker may be a blob by now, so it must not be overwritten.
-            let _ = rustix::fs::unlinkat(&self.folder, &name, AtFlags::empty());
-            let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-            File::from(rustix::fs::openat(&self.folder, &name, flags, Mode::RUSR | Mode::WUSR)?)
-                .write_all(&bytes)?;
-            self.blobs.push(Captured::File { path: self.path.join(name), size_bytes, digest });
+            let (mut file, path) = self.create()?;
+            file.write_all(&bytes)?;
+            self.blobs.push(Captured::File { path, size_bytes, digest });
         }
         Ok(())
     }

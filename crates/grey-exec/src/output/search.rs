@@ -3,12 +3,18 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::{AsFd, OwnedFd};
 
-use rustix::fs::{AtFlags, Dir, FileType, OFlags};
+use rustix::fs::{Dir, FileType, OFlags};
 
-use super::file::{PATH_BYTES, Refusal, kind, open, too_long, unreadable};
+use super::file::{PATH_BYTES, Refusal, kind, too_long, unreadable};
 use super::pattern::Pattern;
+use super::rebuildable::is_rebuildable;
 use crate::inputs::baseline::Baseline;
+use crate::reading::open;
 
+/// The pattern that matches every path.
+pub(super) const EVERYTHING: &str = "**";
+/// The most directories for which ignore files are read. Further ones count as not ignored.
+const MAX_MARKED_DIRECTORIES: usize = 256;
 /// The most steps that matching all paths with all patterns may take: about a second, and more for each entry.
 pub(super) const MATCHING_STEPS: u64 = 200_000_000;
 const STEPS_PER_ENTRY: u64 = 1_000;
@@ -23,9 +29,17 @@ pub(super) struct Wanted {
 
 pub(super) struct Search<'a> {
     pub(super) root: OwnedFd,
-    /// The inputs, which no pattern matches unless they have changed.
+    /// The inputs, which no pattern matches unless they have changed, or lie in a whole directory.
     baseline: Option<&'a Baseline>,
+    pub(super) trusts_stamps: bool,
     patterns: Vec<Pattern>,
+    /// Which patterns take the whole directory that they name, with the inputs in it.
+    pub(super) is_whole: Vec<bool>,
+    /// Whether [`EVERYTHING`] passes over the directories that a tool can build again.
+    pub(super) skips_rebuildable: bool,
+    /// The directories that it has passed over.
+    pub(super) rebuildable: Vec<Vec<u8>>,
+    marked_directories: usize,
     /// Sorted paths that match only themselves. Together they count as 1 pattern after the others.
     paths: &'a [String],
     /// Which patterns have a file or a directory.
@@ -48,6 +62,12 @@ struct Waiting {
     named_by: Option<usize>,
     /// Whether a pattern can match below it. Other directories are read last, only to count the names of files.
     may_match: bool,
+    /// Whether [`EVERYTHING`] passes over it.
+    is_skipped: bool,
+}
+
+fn applies(pattern: &Pattern, is_skipped: bool) -> bool {
+    !is_skipped || pattern.text() != EVERYTHING
 }
 
 impl<'a> Search<'a> {
@@ -56,6 +76,11 @@ impl<'a> Search<'a> {
             root,
             baseline: baseline.filter(|baseline| !baseline.is_empty()),
             patterns: patterns.iter().map(|text| Pattern::new(text)).collect(),
+            trusts_stamps: false,
+            is_whole: Vec::new(),
+            skips_rebuildable: false,
+            rebuildable: Vec::new(),
+            marked_directories: 0,
             paths: &[],
             found: vec![false; patterns.len()],
             wanted: Vec::new(),
@@ -82,10 +107,35 @@ impl<'a> Search<'a> {
     }
 
     fn is_input(&self, path: &[u8]) -> bool {
-        self.baseline.is_some_and(|baseline| {
-            rustix::fs::statat(&self.root, path, AtFlags::SYMLINK_NOFOLLOW)
-                .is_ok_and(|stat| baseline.has(path, &stat))
-        })
+        self.baseline.is_some_and(|baseline| baseline.has(self.root.as_fd(), path, self.trusts_stamps))
+    }
+
+    /// Whether an entry that matches is an output. `named_by` is the pattern that names a directory above it.
+    fn is_output(&self, path: &[u8], named_by: Option<usize>) -> bool {
+        named_by.is_some_and(|number| self.is_whole.get(number) == Some(&true)) || !self.is_input(path)
+    }
+
+    /// Whether [`EVERYTHING`] passes over a directory that no pattern names, although it enters the one above.
+    fn skips(&mut self, path: &[u8]) -> bool {
+        if !self.skips_rebuildable || self.patterns.iter().all(|pattern| pattern.text() != EVERYTHING) {
+            return false;
+        }
+        let mut marked = self.marked_directories;
+        let may_read_rules = || {
+            marked += 1;
+            marked <= MAX_MARKED_DIRECTORIES
+        };
+        let skips = is_rebuildable(self.root.as_fd(), path, |mark| self.is_input(mark), may_read_rules);
+        self.marked_directories = marked;
+        self.rebuildable.extend(skips.then(|| path.to_vec()));
+        skips
+    }
+
+    fn subdirectory(&mut self, path: Vec<u8>, above: &Waiting) -> Result<Waiting, Refusal> {
+        let named_by = self.named_by(&path).into_iter().chain(above.named_by).min();
+        let is_skipped = named_by.is_none() && (above.is_skipped || self.skips(&path));
+        let may_match = named_by.is_some() || self.may_match_below(&path, is_skipped)?;
+        Ok(Waiting { path, named_by, may_match, is_skipped })
     }
 
     /// Reads at most this many entries. Returns whether it has seen every entry that can match.
@@ -94,9 +144,11 @@ impl<'a> Search<'a> {
             path: Vec::new(),
             named_by: self.as_exact_path(b"."),
             may_match: true,
+            is_skipped: false,
         }]);
         let mut last = Vec::new();
-        while let Some(Waiting { path, named_by, may_match }) = waiting.pop_front().or_else(|| last.pop()) {
+        while let Some(present) = waiting.pop_front().or_else(|| last.pop()) {
+            let Waiting { ref path, named_by, may_match, is_skipped } = present;
             let name = if path.is_empty() { b"." } else { path.as_slice() };
             let opened = open(self.root.as_fd(), name, OFlags::DIRECTORY).and_then(|directory| {
                 let entries = Dir::read_from(&directory)?;
@@ -104,15 +156,15 @@ impl<'a> Search<'a> {
             });
             let (directory, entries) = match opened {
                 Ok(opened) => opened,
-                Err(error) if path.is_empty() => return Err(unreadable(&path, error)),
+                Err(error) if path.is_empty() => return Err(unreadable(path, error)),
                 Err(error) => {
-                    self.leave_out(unreadable(&path, error), Vec::new())?;
+                    self.leave_out(unreadable(path, error), Vec::new())?;
                     continue;
                 }
             };
             let mut is_empty = true;
             for entry in entries {
-                let entry = entry.map_err(|error| unreadable(&path, error))?;
+                let entry = entry.map_err(|error| unreadable(path, error))?;
                 let name = entry.file_name().to_bytes();
                 if name == b"." || name == b".." {
                     continue;
@@ -140,10 +192,8 @@ impl<'a> Search<'a> {
                     kind => kind,
                 };
                 if kind == FileType::Directory {
-                    let named_by = self.named_by(&below).into_iter().chain(named_by).min();
-                    let may_match = named_by.is_some() || self.may_match_below(&below)?;
-                    let directory = Waiting { path: below, named_by, may_match };
-                    if may_match {
+                    let directory = self.subdirectory(below, &present)?;
+                    if directory.may_match {
                         waiting.push_back(directory)
                     } else {
                         last.push(directory)
@@ -152,26 +202,26 @@ impl<'a> Search<'a> {
                 }
                 let names = self.names.entry(entry.ino()).or_insert(0);
                 *names = names.saturating_add(1);
-                let mut patterns = self.matching(&below)?;
+                let mut patterns = self.matching(&below, is_skipped)?;
                 patterns.extend(named_by);
-                if !patterns.is_empty() && !self.is_input(&below) {
+                if !patterns.is_empty() && self.is_output(&below, named_by) {
                     self.wanted.push(Wanted { path: below, kind, patterns });
                 }
             }
             if is_empty
                 && !path.is_empty()
-                && !self.is_input(&path)
-                && (named_by.is_some() || self.takes_directories(&path)?)
+                && self.is_output(path, named_by)
+                && (named_by.is_some() || self.takes_directories(path, is_skipped)?)
             {
-                self.empty.push(path);
+                self.empty.push(present.path);
             }
         }
         Ok(true)
     }
 
-    fn may_match_below(&mut self, directory: &[u8]) -> Result<bool, Refusal> {
+    fn may_match_below(&mut self, directory: &[u8], is_skipped: bool) -> Result<bool, Refusal> {
         let start = [directory, b"/"].concat();
-        for pattern in &self.patterns {
+        for pattern in self.patterns.iter().filter(|pattern| applies(pattern, is_skipped)) {
             if pattern.text().as_bytes().starts_with(&start)
                 || pattern.may_begin_with(&start, &mut self.steps_left)?
             {
@@ -186,15 +236,16 @@ impl<'a> Search<'a> {
         let (mut named, is_new) = (self.as_exact_path(path), !self.is_input(path));
         for (number, (pattern, found)) in self.patterns.iter().zip(&mut self.found).enumerate() {
             if pattern.text().as_bytes() == path {
-                (named, *found) = (named.or(Some(number)), *found || is_new);
+                (named, *found) =
+                    (named.or(Some(number)), *found || is_new || self.is_whole.get(number) == Some(&true));
             }
         }
         named
     }
 
     /// Whether a pattern takes everything at this depth, such as `**`, and so also an empty directory.
-    fn takes_directories(&mut self, path: &[u8]) -> Result<bool, Refusal> {
-        let matching = self.matching(path)?;
+    fn takes_directories(&mut self, path: &[u8], is_skipped: bool) -> Result<bool, Refusal> {
+        let matching = self.matching(path, is_skipped)?;
         let mut taken = false;
         for number in matching {
             if self.patterns.get(number).is_some_and(|pattern| pattern.text().ends_with("**")) {
@@ -208,9 +259,10 @@ impl<'a> Search<'a> {
     }
 
     /// The positions of the patterns that match. Tries every pattern, because each must have a file in the end.
-    fn matching(&mut self, path: &[u8]) -> Result<Vec<usize>, Refusal> {
+    fn matching(&mut self, path: &[u8], is_skipped: bool) -> Result<Vec<usize>, Refusal> {
         let mut matching = Vec::from_iter(self.as_exact_path(path));
-        for (number, pattern) in self.patterns.iter().enumerate() {
+        for (number, pattern) in self.patterns.iter().enumerate().filter(|(_, one)| applies(one, is_skipped))
+        {
             // A name may contain the characters of patterns.
             let matched = pattern.text().as_bytes() == path || pattern.matches(path, &mut self.steps_left)?;
             if matched {

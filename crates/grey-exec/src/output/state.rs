@@ -1,5 +1,6 @@
 //! Takes the states that a task completes. The task renames a file or a directory in `$GREY_STATE` to `NAME.done`. The
-//! worker moves the newest of them out of the task's sight, and packs it under the name `last`.
+//! worker moves the newest of them out of the task's sight, and packs it under the name `last`, with the output files
+//! that the task has written so far.
 
 use std::ffi::{CStr, CString};
 use std::io;
@@ -7,16 +8,21 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, SystemTime};
 
 use grey_agent::{Captured, CompleteState, StateError};
-use grey_core::{AttemptId, DirectoryReference, amount};
+use grey_core::{AttemptId, DirectoryReference, TaskSpec, amount};
 use grey_directory::{MAX_ENTRIES, link_stays_inside, walk_order};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
-use super::file::{self, Base, Refusal, open};
+use super::carried;
+use super::file::{self, Base, Refusal};
 use super::packing::Packer;
-use super::search::Search;
-use crate::directory::{AttemptDirectory, NAMES, STATE, STATE_PACKS, TAKEN_STATE, WorkDirectory, names_in};
+use super::search::{EVERYTHING, Search};
+use crate::directory::{
+    AttemptDirectory, LACKS_OUTPUTS, NAMES, STATE, STATE_PACKS, TAKEN_STATE, WorkDirectory, names_in,
+};
 use crate::inputs::overlay::Layers;
+use crate::inputs::wants_outputs;
+use crate::reading::open;
 
 /// The end of the name of a complete state.
 const DONE: &[u8] = b".done";
@@ -37,7 +43,7 @@ fn times(stat: &Stat) -> [Duration; 2] {
 pub(crate) fn take(
     work: &WorkDirectory,
     attempt: AttemptId,
-    limit_bytes: u64,
+    spec: &TaskSpec,
 ) -> Result<Option<CompleteState>, StateError> {
     let directory = match work.reopen(attempt) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -48,7 +54,7 @@ pub(crate) fn take(
     let Ok(taken) = folder(&directory, TAKEN_STATE) else { return Ok(None) };
     let Ok(stat) = rustix::fs::statat(&taken, LAST, AtFlags::SYMLINK_NOFOLLOW) else { return Ok(None) };
     let [moved, _] = times(&stat);
-    match pack(&directory, taken, limit_bytes) {
+    match pack_with_outputs(work, &directory, spec) {
         Ok((content, blobs)) => {
             let age = SystemTime::UNIX_EPOCH
                 .elapsed()
@@ -100,13 +106,34 @@ fn move_newest(work: &WorkDirectory, directory: &AttemptDirectory) -> io::Result
     Ok(Some(completed))
 }
 
-/// Packs a state as a whole, or not at all.
-fn pack(
+/// Packs a state with all output files, or else with none, which the attempt that resumes from it then says.
+fn pack_with_outputs(
+    work: &WorkDirectory,
     directory: &AttemptDirectory,
-    taken: OwnedFd,
-    limit_bytes: u64,
+    spec: &TaskSpec,
 ) -> Result<(DirectoryReference, Vec<Captured>), Refusal> {
-    let mut search = Search::new(taken, &["**"], None);
+    let (mut packer, left_bytes) = pack(directory, spec.output_limit_bytes)?;
+    let lacks_outputs =
+        rustix::fs::statat(directory.descriptor(), LACKS_OUTPUTS, AtFlags::SYMLINK_NOFOLLOW).is_ok();
+    // The members of a gang share their state, and not their files.
+    if !wants_outputs(spec) || spec.options.gang.is_some() || lacks_outputs {
+        return Ok(packer.finish()?);
+    }
+    let with_outputs =
+        carried::add(&mut packer, directory, spec, left_bytes).and_then(|()| Ok(packer.finish()?));
+    with_outputs.or_else(|_| {
+        work.remove_from(
+            &directory.descriptor().try_clone_to_owned()?,
+            &CString::new(STATE_PACKS).map_err(io::Error::from)?,
+        )?;
+        Ok(pack(directory, spec.output_limit_bytes)?.0.finish()?)
+    })
+}
+
+/// Packs a state as a whole, or not at all. Also returns the bytes that are left of the limit.
+fn pack(directory: &AttemptDirectory, limit_bytes: u64) -> Result<(Packer, u64), Refusal> {
+    let taken = folder(directory, TAKEN_STATE).map_err(io::Error::from)?;
+    let mut search = Search::new(taken, &[EVERYTHING], None);
     if !search.walk(MAX_ENTRIES as usize)? {
         return Err(Refusal::Refused(format!(
             "it has more than {MAX_ENTRIES} entries; pack them into an archive"
@@ -137,7 +164,7 @@ fn pack(
             )?;
         }
     }
-    Ok(packer.finish()?)
+    Ok((packer, left_bytes))
 }
 
 fn too_large(limit_bytes: u64) -> Refusal {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rustix::event::Timespec;
 
-use super::collect;
+use super::{collect, places};
 use crate::directory::AttemptDirectory;
 use crate::os::clock::timespec;
 use grey_core::TaskSpec;
@@ -22,7 +22,7 @@ pub(crate) struct OutputWatch {
 
 impl OutputWatch {
     pub(crate) fn new(spec: &TaskSpec) -> OutputWatch {
-        let patterns = collect::patterns(spec);
+        let patterns = places::patterns(spec);
         OutputWatch { due: (!patterns.is_empty()).then(|| Instant::now() + INTERVAL) }
     }
 

@@ -44,15 +44,15 @@ pub(super) type Answers = watch::Sender<Option<Digest>>;
 impl Saver {
     pub(super) fn start(
         mut saving: Saving,
-        (attempt, spec): (AttemptId, &TaskSpec),
+        (attempt, spec): (AttemptId, &Arc<TaskSpec>),
         runtime: &Handle,
     ) -> (Saver, Answers) {
         let ((answers, mut answered), (running, mut ended)) = (watch::channel(None), oneshot::channel());
-        let (mut task, limit_bytes) = (JoinSet::new(), spec.output_limit_bytes);
+        let (mut task, saved) = (JoinSet::new(), spec.clone());
         let save_all = async move {
             loop {
                 let is_last = tokio::time::timeout(INTERVAL, &mut ended).await.is_ok();
-                match saving.save(attempt, limit_bytes, &mut answered).await {
+                match saving.save(attempt, saved.clone(), &mut answered).await {
                     Err(refusal @ StateError::Refused(_)) => {
                         saving.executor.stop(attempt, StopReason::Infrastructure);
                         return Err(refusal);
@@ -95,11 +95,11 @@ impl Saving {
     async fn save(
         &mut self,
         attempt: AttemptId,
-        limit_bytes: u64,
+        spec: Arc<TaskSpec>,
         answered: &mut watch::Receiver<Option<Digest>>,
     ) -> Result<(), StateError> {
         let executor = self.executor.clone();
-        let taken = tokio::task::spawn_blocking(move || executor.take_state(attempt, limit_bytes)).await;
+        let taken = tokio::task::spawn_blocking(move || executor.take_state(attempt, &spec)).await;
         let Some(CompleteState { content, blobs, age }) = taken.map_err(std::io::Error::other)?? else {
             return Ok(());
         };
