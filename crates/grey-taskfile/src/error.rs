@@ -20,6 +20,12 @@ pub struct Error {
     pub hint: Option<String>,
 }
 
+impl From<grey_files::FilesError> for Error {
+    fn from(error: grey_files::FilesError) -> Error {
+        Error::usage(error.to_string())
+    }
+}
+
 impl Error {
     pub(crate) fn usage(message: impl Into<String>) -> Error {
         Error { fault: Fault::Usage, message: message.into(), hint: None }

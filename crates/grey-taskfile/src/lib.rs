@@ -18,5 +18,5 @@ pub use job::{
     of_other_system, read, read_piped, translated,
 };
 pub use keys::flags::{TaskFlag, task_flags};
-pub use keys::options::{JOB as JOB_SUBJECT, RESULTS as RESULTS_SUBJECT};
+pub use keys::options::{FILES as FILES_SUBJECT, JOB as JOB_SUBJECT, RESULTS as RESULTS_SUBJECT};
 pub use keys::schema::schema;

@@ -89,6 +89,9 @@ impl Home {
             .env_remove("GREY_TENANT")
             .env_remove("OTEL_EXPORTER_OTLP_ENDPOINT")
             .env("XDG_CONFIG_HOME", self.path("config"))
+            .env("XDG_CACHE_HOME", self.path(".cache"))
+            .env("GIT_CONFIG_GLOBAL", self.path("config/git/config"))
+            .env("GIT_CONFIG_NOSYSTEM", "1")
             // No test reads the logins of this machine, or asks a public registry.
             .env("DOCKER_CONFIG", self.path("docker"))
             .env("GREY_REGISTRY_MIRROR", "127.0.0.1:9")

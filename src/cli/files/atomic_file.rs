@@ -22,13 +22,6 @@ pub fn write_whole(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
     file.finish()
 }
 
-/// Like [`write_whole`], for one of many files: a disk takes some milliseconds to make each durable.
-pub fn write_one_of_many(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    let mut file = AtomicFile::open(path, path.to_owned())?;
-    file.write(bytes)?;
-    file.rename()
-}
-
 /// A file that is being written. Without [`AtomicFile::finish`], an earlier file of its name stays.
 pub struct AtomicFile {
     file: File,
@@ -67,14 +60,10 @@ impl AtomicFile {
     }
 
     /// Makes the file durable, and gives it its name.
-    pub fn finish(self) -> Result<(), CliError> {
+    pub fn finish(mut self) -> Result<(), CliError> {
         if self.names.is_some() {
             self.file.sync_all().map_err(|error| self.failed(&error))?;
         }
-        self.rename()
-    }
-
-    fn rename(mut self) -> Result<(), CliError> {
         if let Some((temporary, target)) = &self.names {
             std::fs::rename(temporary, target).map_err(|error| self.failed(&error))?;
         }

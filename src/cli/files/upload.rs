@@ -8,13 +8,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use grey_api::{BlobCreated, BlobQuery, BlobRequest, Call, Client, calls, queries};
+use grey_files::Remark;
 use grey_taskfile::inputs::{Inputs, Upload};
 
 use super::cluster_bucket;
 use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, harmless};
 use crate::cli::units;
 
+/// The most remarks of a kind that are printed.
+const MAX_REMARKS: usize = 10;
 /// Number of digests in a request.
 const MAX_DIGESTS: usize = 1_000;
 /// The most times that a submission is repeated because the leader has changed since the upload.
@@ -59,8 +62,20 @@ impl Sent {
     }
 }
 
+/// Says where tasks see other files than the user may expect.
+pub fn print_remarks(inputs: &Inputs, output: &Output) {
+    let (warnings, notes): (Vec<_>, Vec<_>) = inputs.take_remarks().into_iter().partition(Remark::is_warning);
+    for (remarks, print) in [(notes, Output::note as fn(&Output, &str)), (warnings, Output::line_on_stderr)] {
+        remarks.iter().take(MAX_REMARKS).for_each(|remark| print(output, &harmless(&remark.to_string())));
+        if let Some(more @ 1..) = remarks.len().checked_sub(MAX_REMARKS) {
+            print(output, &format!("and {more} more like these; --dry-run lists every symlink"));
+        }
+    }
+}
+
 /// Uploads the inputs that the cluster does not have.
 pub async fn send(inputs: &Inputs, client: &Client, output: &Output) -> Result<(), CliError> {
+    print_remarks(inputs, output);
     for (name, digest) in inputs.pinned_images().iter().filter(|(name, _)| name.digest.is_none()) {
         output.note(&format!("{name} is sha256:{digest}"));
     }
@@ -141,7 +156,7 @@ async fn send_one(
     if has_bucket
         && cluster_bucket::upload(client, &blob, &upload, &sent.bytes)
             .await
-            .map_err(|error| changed_if_refused(error, &digest))?
+            .map_err(|error| changed_if_refused(error, inputs, &digest))?
     {
         return Ok(());
     }
@@ -153,21 +168,19 @@ async fn send_one(
             kept
         }
         (Upload::File(file, size_bytes), Some(offset)) if size_bytes > PART_BYTES => {
-            return send_parts(client, &digest, (file, size_bytes), offset, sent).await;
+            let sending = send_parts(client, &digest, (file, size_bytes), offset, sent).await;
+            return sending.map_err(|error| changed_if_refused(error, inputs, &digest));
         }
         (Upload::File(file, size_bytes), _) => {
             sent.post(client, calls::upload_blob(), file, size_bytes).await?
         }
     };
-    if kept.digest == digest { Ok(()) } else { Err(changed()) }
+    if kept.digest == digest { Ok(()) } else { Err(inputs.changed(&digest).into()) }
 }
 
-fn changed() -> CliError {
-    CliError::failed("an input changed while it was sent").hint("run it again")
-}
-
-fn changed_if_refused(error: CliError, digest: &str) -> CliError {
-    if error.message.contains(digest) && error.code == Some("invalid_request") { changed() } else { error }
+fn changed_if_refused(error: CliError, inputs: &Inputs, digest: &str) -> CliError {
+    let is_refused = error.message.contains(digest) && error.code == Some("invalid_request");
+    if is_refused { inputs.changed(digest).into() } else { error }
 }
 
 async fn send_parts(
@@ -184,7 +197,7 @@ async fn send_parts(
             file.seek(SeekFrom::Start(start + offset)).and_then(|_| file.try_clone()).map_err(unreadable)?;
         let upload = calls::upload_blob().digest(digest).size_bytes(size_bytes).offset(offset);
         let answer = sent.post(client, upload, part, PART_BYTES.min(size_bytes - offset)).await;
-        let received_bytes = answer.map_err(|error| changed_if_refused(error, digest))?.size_bytes;
+        let received_bytes = answer?.size_bytes;
         // Another server, or one that has restarted, has none of the earlier parts.
         if received_bytes <= offset && restarts.next().is_none() {
             return Err(CliError::failed("the cluster has lost the start of an upload again and again")

@@ -1,6 +1,7 @@
 //! The end of an attempt, in words.
 
 use grey_api::TaskResult;
+use grey_directory::LEFT_OUT_MARK;
 
 use super::streams::{Output, harmless};
 use crate::cli::units;
@@ -29,7 +30,11 @@ pub fn summarise(result: &TaskResult, output: &Output) {
     let say = |text: &str| if is_of_program { output.note(text) } else { output.line_on_stderr(text) };
     let outcome = outcome(result);
     if let Some(task) = &result.cached_from {
-        return say(&format!("cache hit: {task} {outcome} in {}", units::shown_time(result.duration_us)));
+        say(&format!("cache hit: {task} {outcome} in {}", units::shown_time(result.duration_us)));
+        if lacks_files(result) {
+            print_message("", result, output);
+        }
+        return;
     }
     say(&format!(
         "{outcome} in {}, attempt {}, peak memory {}, sandbox {}",
@@ -38,7 +43,20 @@ pub fn summarise(result: &TaskResult, output: &Output) {
         units::shown_size(result.peak_memory_bytes),
         result.sandbox,
     ));
-    if !result.message.is_empty() {
-        say(&harmless(&result.message));
+    match is_of_program {
+        _ if result.message.is_empty() => {}
+        true => print_message("", result, output),
+        false => say(&harmless(&result.message)),
     }
+}
+
+/// Whether a result lacks files that its task has written and asked for.
+pub fn lacks_files(result: &TaskResult) -> bool {
+    result.message.contains(LEFT_OUT_MARK)
+}
+
+/// Prints the message of a result. If it names missing files, `--quiet` keeps it.
+pub fn print_message(start: &str, result: &TaskResult, output: &Output) {
+    let text = format!("{start}{}", harmless(&result.message));
+    if lacks_files(result) { output.line_on_stderr(&text) } else { output.note(&text) }
 }

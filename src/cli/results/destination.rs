@@ -1,21 +1,24 @@
 //! Where a command writes the results of tasks: a directory, or a prefix of object storage.
 
 use std::fmt;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
 use grey_api::{Body, Call, Client, FileStatus, OutputDirectory, TaskResult, calls, queries};
-use grey_taskfile::inputs::Location;
+use grey_proof::{Digest, StreamDigest};
+use grey_taskfile::inputs::{Inputs, Location};
 
-use super::local_files::{Part, create_directories};
+use super::landing::{CONFLICT, Landing};
 use super::output_directory::unpack;
 use crate::cli::connection::retry::BROKEN_RETRIES;
 use crate::cli::error::{CliError, UNREACHABLE};
-use crate::cli::files::atomic_file::write_one_of_many;
 use crate::cli::files::cluster_bucket;
 use crate::cli::files::object_storage::Bucket;
+use crate::cli::output::Output;
 
 /// Objects that are written at the same time, and the bytes of each that are read at once.
 const CONCURRENT_OBJECTS: usize = 16;
@@ -24,14 +27,17 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// A directory, or a prefix.
 #[derive(Clone)]
 pub enum Destination {
-    Directory(PathBuf),
+    /// The directory that the user has named, and a path below it.
+    Directory(Arc<Landing>, PathBuf),
     Objects(Bucket, Location),
 }
 
 impl fmt::Display for Destination {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Destination::Directory(path) => write!(formatter, "{}", path.display()),
+            Destination::Directory(..) => {
+                write!(formatter, "{}", self.directory().unwrap_or_default().display())
+            }
             Destination::Objects(_, prefix) => write!(formatter, "{prefix}"),
         }
     }
@@ -43,12 +49,19 @@ fn pieces_of<'a>(body: Body) -> Pieces<'a> {
     stream::try_unfold(body, async |mut body| Ok(body.next().await?.map(|piece| (piece, body)))).boxed_local()
 }
 
-fn unwritable(path: &Path, error: &std::io::Error) -> CliError {
-    CliError::io("write", path.display(), error)
+/// The facts about a file that are known before its content.
+#[derive(Clone, Copy, Default)]
+pub struct Expected {
+    pub size_bytes: u64,
+    pub executable: bool,
+    pub digest: Option<Digest>,
 }
 
 /// Adds the command that saves the results later to an error.
 pub fn with_way_to_results(error: CliError, job: &str) -> CliError {
+    if error.code == Some(CONFLICT) {
+        return error;
+    }
     let later = format!(
         "the cluster keeps the results; `grey job result {job} --results DIRECTORY` saves all of them"
     );
@@ -61,21 +74,59 @@ impl Destination {
     pub fn of(path: &Path) -> Result<Destination, CliError> {
         Ok(match Location::of(path)? {
             Some(prefix) => Destination::Objects(Bucket::open(&prefix)?, prefix),
-            None => Destination::Directory(path.to_path_buf()),
+            None => Destination::Directory(Arc::new(Landing::new(path)), PathBuf::new()),
         })
+    }
+
+    /// Its path, unless it is in object storage.
+    pub fn directory(&self) -> Option<PathBuf> {
+        let Destination::Directory(landing, below) = self else { return None };
+        Some(if below.as_os_str().is_empty() { landing.top().to_owned() } else { landing.top().join(below) })
+    }
+
+    /// Tells which of the files here this command sends. With `keeps_changes`, the user has named no outputs.
+    pub fn note_inputs(&self, inputs: &Inputs, keeps_changes: bool) {
+        if let Destination::Directory(landing, _) = self {
+            landing.set_originals(inputs.take_originals(), keeps_changes);
+        }
+    }
+
+    /// Tells that the results are those of a job that an earlier command has submitted.
+    pub async fn note_earlier_job(&self, client: &Client, job: &str) {
+        // Without the time, files that were changed since count as older ones, which are kept, too.
+        if let Destination::Directory(landing, _) = self
+            && let Ok(status) = client.call(calls::get_job(job)).await
+        {
+            landing.set_submitted(SystemTime::UNIX_EPOCH + Duration::from_millis(status.created_at_ms));
+        }
+    }
+
+    /// Whether a file of a result would replace an input of this command that has another content.
+    pub fn would_change_input(&self, path: &Path, digest: &str) -> bool {
+        matches!(self, Destination::Directory(landing, below) if landing.is_other_original(&below.join(path), digest))
+    }
+
+    /// Ends a fetch, also one that has failed, and says what it has kept beside the results.
+    pub fn finish(&self, fetched: Result<(), CliError>, output: &Output) -> Result<(), CliError> {
+        match self {
+            Destination::Directory(landing, _) => landing.finish(fetched, output),
+            Destination::Objects(..) => fetched,
+        }
     }
 
     /// Finds out whether the bucket exists or the directory can be created, so that a wrong name does not cost a run.
     pub async fn check(&self) -> Result<(), CliError> {
         match self {
-            Destination::Directory(path) => match path.ancestors().find(|path| path.exists()) {
-                Some(file) if !file.is_dir() => Err(CliError::usage(format!(
-                    "the results cannot be written to {}: {} is a file",
-                    path.display(),
-                    file.display()
-                ))),
-                _ => Ok(()),
-            },
+            Destination::Directory(landing, _) => {
+                match landing.top().ancestors().find(|path| path.exists()) {
+                    Some(file) if !file.is_dir() => Err(CliError::usage(format!(
+                        "the results cannot be written to {}: {} is a file",
+                        landing.top().display(),
+                        file.display()
+                    ))),
+                    _ => Ok(()),
+                }
+            }
             Destination::Objects(bucket, prefix) => bucket.check(prefix).await,
         }
     }
@@ -83,7 +134,9 @@ impl Destination {
     /// A directory or prefix below this one.
     pub fn below(&self, name: &str) -> Destination {
         match self {
-            Destination::Directory(path) => Destination::Directory(path.join(name)),
+            Destination::Directory(landing, below) => {
+                Destination::Directory(landing.clone(), below.join(name))
+            }
             Destination::Objects(bucket, prefix) => Destination::Objects(bucket.clone(), prefix.below(name)),
         }
     }
@@ -91,7 +144,9 @@ impl Destination {
     /// Creates a directory at a relative path, which may be empty. Object storage has none.
     pub fn create(&self, path: &Path) -> Result<(), CliError> {
         match self {
-            Destination::Directory(directory) => create_directories(directory, path),
+            Destination::Directory(landing, below) => {
+                landing.create_directory(&below.iter().chain(path).collect::<PathBuf>())
+            }
             Destination::Objects(..) => Ok(()),
         }
     }
@@ -105,10 +160,10 @@ impl Destination {
         Ok(prefix.below(name))
     }
 
-    /// Writes a small file as a whole.
+    /// Writes a small file that Grey makes itself.
     pub async fn write(&self, path: &str, content: Bytes) -> Result<(), CliError> {
         match self {
-            Destination::Directory(directory) => write_one_of_many(&directory.join(path), &content),
+            Destination::Directory(landing, below) => landing.write_own(&below.join(path), &content),
             Destination::Objects(bucket, prefix) => {
                 let mut upload = bucket.write(&prefix.below(path), content.len() as u64)?;
                 upload.put(content).await?;
@@ -121,15 +176,13 @@ impl Destination {
     pub async fn download<Q>(
         &self,
         path: &Path,
-        size_bytes: u64,
-        executable: bool,
+        expected: Expected,
         client: &Client,
         source: Call<Bytes, Q>,
     ) -> Result<(), CliError> {
         let mut retries = 0..BROKEN_RETRIES;
         loop {
-            match self.save(path, size_bytes, executable, pieces_of(client.open(source.clone()).await?)).await
-            {
+            match self.save(path, expected, pieces_of(client.open(source.clone()).await?)).await {
                 Err(error) if error.exit_status == UNREACHABLE && retries.next().is_some() => {}
                 other => return other,
             }
@@ -144,14 +197,20 @@ impl Destination {
         result: &TaskResult,
         file: &FileStatus,
     ) -> Result<(), CliError> {
+        let (size_bytes, executable) = (file.size_bytes, file.executable);
+        if matches!(self, Destination::Directory(landing, below) if landing.is_link_to(&below.join(path), &file.digest, executable))
+        {
+            return Ok(());
+        }
+        let expected = Expected { size_bytes, executable, digest: file.digest.parse().ok() };
         if let Some(pieces) = cluster_bucket::download(client, result, file).await {
-            match self.save(path, file.size_bytes, file.executable, pieces).await {
+            match self.save(path, expected, pieces).await {
                 Err(error) if error.exit_status == UNREACHABLE => {}
                 other => return other,
             }
         }
         let source = calls::get_task_output(&result.task, file.number.into()).attempt(result.attempt);
-        self.download(path, file.size_bytes, file.executable, client, source).await
+        self.download(path, expected, client, source).await
     }
 
     /// Saves the output files in the archive at `source`. Object storage gets no links and no empty directories.
@@ -161,17 +220,17 @@ impl Destination {
         client: &Client,
         source: Call<Bytes, queries::Attempt>,
     ) -> Result<(), CliError> {
-        let unpacked = async |top: &Path| {
+        let unpacked = async |landing: &Arc<Landing>, below: &Path| {
             let mut retries = 0..BROKEN_RETRIES;
             loop {
-                match unpack(client.open(source.clone()).await?, directory, top).await {
+                match unpack(client.open(source.clone()).await?, directory, landing, below).await {
                     Err(error) if error.exit_status == UNREACHABLE && retries.next().is_some() => {}
                     other => return other,
                 }
             }
         };
         let (bucket, prefix) = match self {
-            Destination::Directory(top) => return unpacked(top).await.map(drop),
+            Destination::Directory(landing, below) => return unpacked(landing, below).await.map(drop),
             Destination::Objects(bucket, prefix) => (bucket, prefix),
         };
         let copy =
@@ -189,7 +248,7 @@ impl Destination {
             }
             upload.finish().await
         };
-        stream::iter(unpacked(copy.path()).await?)
+        stream::iter(unpacked(&Arc::new(Landing::temporary(copy.path())), Path::new("")).await?)
             .map(Ok)
             .try_for_each_concurrent(CONCURRENT_OBJECTS, send)
             .await
@@ -197,26 +256,29 @@ impl Destination {
 
     /// Writes a log as it arrives.
     pub async fn receive(&self, path: &Path, body: Body) -> Result<(), CliError> {
-        self.save(path, 0, false, pieces_of(body)).await
+        self.save(path, Expected::default(), pieces_of(body)).await
     }
 
     /// Writes content of about this size as it arrives. Objects are not executable.
     async fn save(
         &self,
         path: &Path,
-        size_bytes: u64,
-        executable: bool,
+        Expected { size_bytes, executable, digest }: Expected,
         mut body: Pieces<'_>,
     ) -> Result<(), CliError> {
         match self {
-            Destination::Directory(directory) => {
-                create_directories(directory, path.parent().unwrap_or(Path::new("")))?;
-                let path = directory.join(path);
-                let (part, mut file) = Part::create(&path)?;
+            Destination::Directory(landing, below) => {
+                let path = below.join(path);
+                let (mut part, mut hash) = (landing.begin(&path)?, StreamDigest::new());
                 while let Some(piece) = body.try_next().await? {
-                    file.write_all(&piece).map_err(|error| unwritable(&path, &error))?;
+                    if digest.is_none() {
+                        hash.update(&piece);
+                    }
+                    let unwritable =
+                        |error| CliError::io("write", landing.top().join(&path).display(), &error);
+                    part.write(&piece).map_err(unwritable)?;
                 }
-                part.finish(file, executable)
+                landing.land(&path, part, digest.unwrap_or_else(|| hash.finish().1), executable)
             }
             Destination::Objects(bucket, prefix) => {
                 let mut upload = bucket.write(&Destination::object(prefix, path)?, size_bytes)?;

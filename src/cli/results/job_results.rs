@@ -7,8 +7,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{Client, ErrorCode, StreamName, TaskResult, TaskStatus, calls};
 use serde::Serialize;
 
-use super::destination::Destination;
+use super::destination::{Destination, Expected};
 use super::expired::Expired;
+use super::messages::Messages;
 use super::task_results::{proof, relative, save_outputs, task_page};
 use crate::cli::error::CliError;
 use crate::cli::files::reading::digest_of;
@@ -27,8 +28,11 @@ pub async fn save_results(
     output: &Output,
     listed: impl FnMut(Vec<TaskStatus>),
 ) -> Result<(), CliError> {
-    let expired = Expired::default();
-    let save = async |task: &TaskStatus| save(client, task, to, &expired).await;
+    let (expired, messages) = (Expired::default(), Messages::default());
+    let save = async |task: &TaskStatus| {
+        task.result.iter().for_each(|result| messages.add(result, output));
+        save(client, task, to, &expired).await
+    };
     let saved = with_results(client, job, state, output, save, listed).await?;
     if let Err(error) = expired.finish() {
         return Err(
@@ -117,8 +121,8 @@ async fn save(
     let place = to.below(&task.id);
     let Some(result) = &task.result else { return save_cancelled(client, task, &place, expired).await };
     place.create(Path::new(""))?;
-    if let Destination::Directory(directory) = &place {
-        remove_earlier_outputs(directory, result)?;
+    if let Some(directory) = place.directory() {
+        remove_earlier_outputs(&directory, result)?;
     }
     for (stream, content) in [(StreamName::Stdout, &result.stdout), (StreamName::Stderr, &result.stderr)] {
         if content.size_bytes == 0 {
@@ -129,9 +133,8 @@ async fn save(
             continue;
         }
         let source = calls::get_task_logs(&task.id).stream(stream).attempt(result.attempt);
-        expired.tolerate(
-            place.download(Path::new(stream.name()), content.size_bytes, false, client, source).await,
-        )?;
+        let expected = Expected { size_bytes: content.size_bytes, ..Expected::default() };
+        expired.tolerate(place.download(Path::new(stream.name()), expected, client, source).await)?;
     }
     if result.files.is_empty() && result.directory.is_none() {
         // `grey verify --results` needs the directory.

@@ -1,97 +1,98 @@
-//! Writes fetched files below a local directory. No path passes through a link, and all files get the same time, so that
-//! none looks newer than another one.
+//! Writes one fetched file. It gets its name only when it is complete, and all files get the same time, so that none looks
+//! newer than another one.
 
-use std::fs::File;
-use std::io;
+use std::fs::{File, Metadata};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
-use crate::cli::error::CliError;
-use crate::cli::system::{create_link, make_executable};
+use crate::cli::system::{create_link, create_unnamed, give_name, set_permissions};
 
 /// The moment at which this command has begun to write files.
 static TIME: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
 
-fn unwritable(path: &Path) -> impl Fn(io::Error) -> CliError {
-    move |error| CliError::io("write", path.display(), &error)
-}
+/// A name that is removed unless it was renamed.
+struct Temporary(Option<PathBuf>);
 
-/// Creates a directory whose parent is no link.
-pub fn create_directory(path: &Path) -> Result<(), CliError> {
-    match (std::fs::create_dir(path), path.symlink_metadata()) {
-        (_, Ok(facts)) if facts.is_dir() => Ok(()),
-        (_, Ok(facts)) if facts.is_symlink() => Err(CliError::failed(format!(
-            "{} is a link, and results are never written through one",
-            path.display()
-        ))
-        .hint("remove the link, or choose another directory")),
-        (created, _) => created.map_err(|error| CliError::io("create", path.display(), &error)),
-    }
-}
-
-/// Creates the directories of a relative path. The top may be a link, because the user has named it.
-pub fn create_directories(top: &Path, below: &Path) -> Result<(), CliError> {
-    std::fs::create_dir_all(top).map_err(|error| CliError::io("create", top.display(), &error))?;
-    let mut path = top.to_owned();
-    below.iter().try_for_each(|name| {
-        path.push(name);
-        create_directory(&path)
-    })
-}
-
-/// A file while it is written. It must neither look like the whole file nor replace an earlier copy, so it has another
-/// name, and is removed after an error or a signal.
-pub struct Part<'a> {
-    path: &'a Path,
-    temporary: Option<PathBuf>,
-}
-
-impl<'a> Part<'a> {
-    fn beside(path: &'a Path) -> (Part<'a>, PathBuf) {
+impl Temporary {
+    fn create<T>(
+        directory: &Path,
+        create: impl FnOnce(&Path) -> io::Result<T>,
+    ) -> io::Result<(Temporary, T)> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let temporary = path.with_file_name(format!(".grey-{}-{number}.part", std::process::id()));
-        (Part { path, temporary: Some(temporary.clone()) }, temporary)
+        let path = directory.join(format!(".grey-{}-{number}.part", std::process::id()));
+        create(&path).map(|created| (Temporary(Some(path)), created))
     }
 
-    pub fn create(path: &'a Path) -> Result<(Part<'a>, File), CliError> {
-        let (part, temporary) = Part::beside(path);
-        Ok((part, File::create_new(temporary).map_err(unwritable(path))?))
-    }
-
-    pub fn finish(self, file: File, executable: bool) -> Result<(), CliError> {
-        // Some network file systems refuse to set times.
-        drop(file.set_modified(*TIME));
-        drop(file);
-        self.temporary
-            .iter()
-            .filter(|_| executable)
-            .try_for_each(|path| make_executable(path))
-            .map_err(unwritable(self.path))?;
-        self.rename()
-    }
-
-    fn rename(mut self) -> Result<(), CliError> {
-        self.temporary
-            .iter()
-            .try_for_each(|temporary| std::fs::rename(temporary, self.path))
-            .map_err(unwritable(self.path))?;
-        self.temporary = None;
+    fn rename(mut self, path: &Path) -> io::Result<()> {
+        self.0.iter().try_for_each(|temporary| std::fs::rename(temporary, path))?;
+        self.0 = None;
         Ok(())
     }
 }
 
-impl Drop for Part<'_> {
+impl Drop for Temporary {
     fn drop(&mut self) {
-        self.temporary.iter().for_each(|temporary| drop(std::fs::remove_file(temporary)));
+        self.0.iter().for_each(|temporary| drop(std::fs::remove_file(temporary)));
     }
 }
 
+/// A file while it is written. Where the file system allows, it has no name, so even `kill -9` leaves nothing.
+pub struct Part {
+    file: File,
+    temporary: Option<Temporary>,
+}
+
+impl Part {
+    pub fn create(directory: &Path) -> io::Result<Part> {
+        if let Some(file) = create_unnamed(directory) {
+            return Ok(Part { file, temporary: None });
+        }
+        let (temporary, file) = Temporary::create(directory, |path| File::create_new(path))?;
+        Ok(Part { file, temporary: Some(temporary) })
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all(bytes)
+    }
+
+    /// Gives the file its name. It takes over the permissions of the file that it replaces.
+    pub fn finish(self, path: &Path, executable: bool, replaced: Option<&Metadata>) -> io::Result<()> {
+        let Part { file, temporary } = self;
+        // Some network file systems refuse to set times, and some have no permissions.
+        drop(file.set_modified(*TIME));
+        match replaced.filter(|replaced| replaced.is_file()) {
+            Some(replaced) => {
+                set_permissions(&file, replaced, executable).or_else(|error| match executable {
+                    true => Err(error),
+                    false => Ok(()),
+                })?
+            }
+            None if executable => set_permissions(&file, &file.metadata()?, true)?,
+            None => {}
+        }
+        let temporary = match temporary {
+            Some(temporary) => temporary,
+            None => match give_name(&file, path) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                    Temporary::create(directory_of(path), |temporary| give_name(&file, temporary))?.0
+                }
+                named => return named,
+            },
+        };
+        drop(file);
+        temporary.rename(path)
+    }
+}
+
+pub fn directory_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(Path::new(""))
+}
+
 /// Creates or replaces a link.
-pub fn write_link(path: &Path, target: &Path) -> Result<(), CliError> {
-    let (part, temporary) = Part::beside(path);
-    create_link(target, &temporary).map_err(unwritable(path))?;
-    part.rename()
+pub fn write_link(path: &Path, target: &Path) -> io::Result<()> {
+    Temporary::create(directory_of(path), |temporary| create_link(target, temporary))?.0.rename(path)
 }

@@ -1,7 +1,8 @@
 //! Fetches output files that are too many to list. They come as one archive.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use grey_api::{Body, OutputDirectory};
@@ -10,7 +11,7 @@ use grey_proof::StreamDigest;
 use tar::EntryType;
 use tokio::sync::mpsc::{Receiver, channel};
 
-use super::local_files::{Part, create_directories, create_directory, write_link};
+use super::landing::Landing;
 use crate::cli::error::CliError;
 use crate::cli::system::path_of;
 
@@ -40,12 +41,14 @@ fn damaged(reason: impl core::fmt::Display) -> CliError {
 pub async fn unpack(
     mut body: Body,
     expected: &OutputDirectory,
-    top: &Path,
+    landing: &Arc<Landing>,
+    below: &Path,
 ) -> Result<Vec<PathBuf>, CliError> {
     let (pieces, coming) = channel(PIECES_WAITING);
-    let (top, expected) = (top.to_owned(), expected.clone());
-    let writing =
-        tokio::task::spawn_blocking(move || write(Pieces { coming, rest: Bytes::new() }, &expected, &top));
+    let (landing, below, expected) = (landing.clone(), below.to_owned(), expected.clone());
+    let writing = tokio::task::spawn_blocking(move || {
+        write(Pieces { coming, rest: Bytes::new() }, &expected, &landing, &below)
+    });
     let received = async move {
         while let Some(piece) = body.next().await? {
             // The writer has ended, and the body may still have an error.
@@ -59,8 +62,13 @@ pub async fn unpack(
     received.and(written)
 }
 
-fn write(archive: impl Read, expected: &OutputDirectory, top: &Path) -> Result<Vec<PathBuf>, CliError> {
-    create_directories(top, Path::new(""))?;
+fn write(
+    archive: impl Read,
+    expected: &OutputDirectory,
+    landing: &Landing,
+    below: &Path,
+) -> Result<Vec<PathBuf>, CliError> {
+    landing.create_directory(below)?;
     let (mut order, mut merkle, mut files) = (Order::default(), Merkle::default(), Vec::new());
     let mut buffer = vec![0; BUFFER_BYTES];
     for member in tar::Archive::new(archive).entries().map_err(damaged)? {
@@ -83,22 +91,24 @@ fn write(archive: impl Read, expected: &OutputDirectory, top: &Path) -> Result<V
         let unusable =
             || CliError::failed(format!("the output `{}` cannot be created here", name.escape_ascii()));
         let relative = path_of(name.to_vec()).filter(is_plain).ok_or_else(unusable)?;
-        let path = top.join(&relative);
+        let path = below.join(&relative);
         match kind {
-            Kind::Directory => create_directory(&path)?,
+            Kind::Directory => landing.create_directory(&path)?,
             Kind::Link(_) if !link_stays_inside(name, &target) => {
                 return Err(damaged(format!("the link `{}` leads out of it", name.escape_ascii())));
             }
-            Kind::Link(_) => write_link(&path, &path_of(target.clone()).ok_or_else(unusable)?)?,
+            Kind::Link(_) => landing.land_link(&path, &path_of(target.clone()).ok_or_else(unusable)?)?,
             Kind::Small { .. } | Kind::Named { .. } => {
-                let ((part, mut file), mut hash) = (Part::create(&path)?, StreamDigest::new());
+                let (mut part, mut hash) = (landing.begin(&path)?, StreamDigest::new());
                 while let length @ 1.. = member.read(&mut buffer).map_err(damaged)? {
                     let piece = buffer.get(..length).unwrap_or_default();
                     hash.update(piece);
-                    file.write_all(piece).map_err(|error| CliError::io("write", path.display(), &error))?;
+                    part.write(piece).map_err(|error| {
+                        CliError::io("write", landing.top().join(&path).display(), &error)
+                    })?;
                 }
                 let (size_bytes, digest) = hash.finish();
-                part.finish(file, executable)?;
+                landing.land(&path, part, digest, executable)?;
                 kind = Kind::Named { executable, blob: Blob { digest, size_bytes } };
                 files.push(relative);
             }
@@ -123,7 +133,7 @@ mod tests {
             (&[(link, "a", "../outside")][..], "leads out"),
             (&[(link, "a", "."), (link, "b", "a/..")], "leads out"),
             (&[(link, "a", "."), (file, "a/b", "")], "lies in no directory"),
-            (&[(folder, "mine", ""), (file, "mine/b", "")], "never written through"),
+            (&[(folder, "mine", ""), (file, "mine/b", "")], "differ from those"),
             (&[(file, "a", "")], "differ from those"),
         ] {
             let mut archive = tar::Builder::new(Vec::new());
@@ -138,7 +148,13 @@ mod tests {
             let (top, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
             std::os::unix::fs::symlink(outside.path(), top.path().join("mine")).unwrap();
             let expected = OutputDirectory { digest: String::new(), files: 0, size_bytes: 0 };
-            let error = write(&archive.into_inner().unwrap()[..], &expected, top.path()).unwrap_err();
+            let error = write(
+                &archive.into_inner().unwrap()[..],
+                &expected,
+                &Landing::temporary(top.path()),
+                Path::new(""),
+            )
+            .unwrap_err();
             assert!(error.message.contains(refusal), "{members:?}: {}", error.message);
             assert_eq!(outside.path().read_dir().unwrap().count(), 0);
         }

@@ -84,6 +84,11 @@ pub fn keep_changes_of_project(task: &mut TaskRequest) {
     }
 }
 
+/// Whether a task keeps all new and changed files, and names none.
+pub fn keeps_changes(task: &TaskRequest) -> bool {
+    task.outputs.is_empty() && task.optional_outputs == ["**"]
+}
+
 /// Lets a task keep all new and changed files, unless it names outputs.
 pub fn keep_changes(task: &mut TaskRequest) {
     if task.outputs.is_empty() && task.optional_outputs.is_empty() && task.output_paths.is_empty() {
@@ -100,7 +105,12 @@ pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination
         let source = calls::get_task_outputs(&result.task).attempt(result.attempt);
         expired.tolerate(to.download_all(directory, client, source).await)?;
     }
-    for file in &result.files {
+    // A local symlink stays if the file behind it is the same in the end, so that one comes first.
+    let directory = to.directory();
+    let is_link = |file: &FileStatus| Some(directory.as_ref()?.join(relative(file)?).is_symlink());
+    let mut files: Vec<&FileStatus> = result.files.iter().collect();
+    files.sort_by_cached_key(|file| is_link(file));
+    for file in files {
         let path = relative(file).ok_or_else(|| {
             CliError::failed(format!("the output file `{}` would lie outside of {to}", harmless(&file.path)))
         })?;

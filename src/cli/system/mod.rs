@@ -5,6 +5,8 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
+use std::path::PathBuf;
+
 use futures_util::FutureExt;
 pub use grey_taskfile::inputs::{identity, is_executable, is_pipe, private};
 #[cfg(unix)]
@@ -13,6 +15,13 @@ pub use unix::*;
 pub use windows::*;
 
 use super::error::CliError;
+
+/// Grey's directory for files that only save time.
+pub fn cache_directory() -> Option<PathBuf> {
+    let given =
+        std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|directory| directory.is_absolute());
+    Some(given.or_else(|| Some(home()?.join(".cache")))?.join("grey"))
+}
 
 /// Watches for Ctrl-C from here on.
 pub fn interrupts() -> Result<Interrupts, CliError> {

@@ -70,10 +70,37 @@ pub fn path_of_descriptor(file: &File) -> Option<PathBuf> {
     Some(PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))).filter(|path| path.exists())
 }
 
-/// Adds an execute bit for each read bit, so that the umask applies.
-pub fn make_executable(path: &Path) -> io::Result<()> {
-    let mode = path.metadata()?.permissions().mode();
-    std::fs::set_permissions(path, Permissions::from_mode(mode | (mode & 0o444) >> 2))
+/// Gives a file the permissions of another one. If the owner's execute bit has to change, all of them follow the read
+/// bits, so that the umask applies.
+pub fn set_permissions(file: &File, like: &Metadata, executable: bool) -> io::Result<()> {
+    let mode = like.permissions().mode() & 0o777;
+    file.set_permissions(Permissions::from_mode(match (mode & 0o100 != 0, executable) {
+        (false, true) => mode | (mode & 0o444) >> 2,
+        (true, false) => mode & 0o666,
+        _ => mode,
+    }))
+}
+
+/// A new file without a name in a directory's file system, if [`give_name`] can give it one later.
+#[cfg(target_os = "linux")]
+pub fn create_unnamed(directory: &Path) -> Option<File> {
+    use rustix::fs::{Mode, OFlags};
+    static HAS_PROC: std::sync::LazyLock<bool> =
+        std::sync::LazyLock::new(|| Path::new("/proc/self/fd").exists());
+    let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+    HAS_PROC.then(|| rustix::fs::open(directory, flags, Mode::from_raw_mode(0o666)).ok())?.map(File::from)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub fn create_unnamed(_directory: &Path) -> Option<File> {
+    None
+}
+
+/// Gives a file of [`create_unnamed`] a name that is not in use.
+pub fn give_name(file: &File, path: &Path) -> io::Result<()> {
+    use rustix::fs::{AtFlags, CWD};
+    let source = format!("/proc/self/fd/{}", file.as_raw_fd());
+    Ok(rustix::fs::linkat(CWD, source, CWD, path, AtFlags::SYMLINK_FOLLOW)?)
 }
 
 /// Creates a symbolic link.
@@ -224,7 +251,7 @@ mod tests {
     #[test]
     fn executable_is_as_private_as_other_files() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        make_executable(file.path()).unwrap();
+        set_permissions(file.as_file(), &file.path().metadata().unwrap(), true).unwrap();
         assert_eq!(file.path().metadata().unwrap().permissions().mode() & 0o777, 0o700);
     }
 }

@@ -53,8 +53,17 @@ pub fn path_of_descriptor(_file: &std::fs::File) -> Option<PathBuf> {
     None
 }
 
-pub fn make_executable(_path: &Path) -> io::Result<()> {
+pub fn set_permissions(_file: &std::fs::File, _like: &Metadata, _executable: bool) -> io::Result<()> {
     Ok(())
+}
+
+/// Every file has a name here.
+pub fn create_unnamed(_directory: &Path) -> Option<std::fs::File> {
+    None
+}
+
+pub fn give_name(_file: &std::fs::File, _path: &Path) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Creates a symbolic link.

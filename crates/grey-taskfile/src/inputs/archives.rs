@@ -6,6 +6,7 @@ use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use grey_files::Stamp;
 use tar::{Builder, EntryType, Header};
 
 use super::platform::{hard_link_key, is_executable};
@@ -76,13 +77,14 @@ impl<W: Write> Packer<W> {
                 return self.archive.append_link(&mut empty(EntryType::Link, mode), place, first);
             }
         }
+        let mut file = File::open(path)?;
+        let opened = file.metadata()?;
         // Python ignores its compiled files if the time of their source has changed.
-        let mut header = header(EntryType::Regular, mode, facts.len(), facts.modified()?);
-        // A file can grow meanwhile, and the content must have the size in its header.
-        let mut content = File::open(path)?.take(facts.len());
-        self.archive.append_data(&mut header, place, &mut content)?;
-        if content.limit() > 0 {
-            return Err(io::Error::other("the file has become shorter while it was read"));
+        let mut header = header(EntryType::Regular, mode, opened.len(), opened.modified()?);
+        self.archive.append_data(&mut header, place, (&mut file).take(opened.len()))?;
+        // The file is read only once, so nothing else would notice a mixture of 2 versions.
+        if Stamp::of(&file.metadata()?) != Stamp::of(&opened) {
+            return Err(io::Error::other("the file changed while it was read"));
         }
         Ok(())
     }
@@ -102,18 +104,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_that_changes_keeps_its_first_size_or_is_refused() {
+    fn file_that_changes_while_it_is_packed_is_refused() {
+        /// Changes a file when the archive gets its first bytes.
+        struct Changing(PathBuf, &'static str);
+        impl Write for Changing {
+            fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+                std::fs::write(&self.0, self.1).map(|()| bytes.len())
+            }
+            fn flush(&mut self) -> io::Result<()> {
+                Ok(())
+            }
+        }
         let directory = tempfile::tempdir().unwrap();
-        let (path, place) = (directory.path().join("log"), Path::new("log"));
-        std::fs::write(&path, "12").unwrap();
-        let facts = path.metadata().unwrap();
-        let packed = |content: &str| {
-            std::fs::write(&path, content).unwrap();
-            let mut packer = Packer { archive: Builder::new(Vec::new()), linked: BTreeMap::new() };
-            packer.add(&path, place, &facts).and_then(|()| packer.archive.into_inner())
-        };
-        assert_eq!(packed(&"12".repeat(600)).unwrap(), packed("12").unwrap());
-        assert!(packed("1").unwrap_err().to_string().contains("shorter"));
+        let path = directory.path().join("log");
+        for later in ["1", "345"] {
+            std::fs::write(&path, "12").unwrap();
+            let mut packer =
+                Packer { archive: Builder::new(Changing(path.clone(), later)), linked: BTreeMap::new() };
+            let error = packer.add(&path, Path::new("log"), &path.metadata().unwrap()).unwrap_err();
+            assert!(error.to_string().contains("changed while it was read"), "{error}");
+        }
     }
 
     #[cfg(unix)]

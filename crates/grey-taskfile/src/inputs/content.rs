@@ -1,25 +1,27 @@
 //! Inputs of a task: files and standard input.
 
 use std::cell::{RefCell, RefMut};
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::fs::{File, OpenOptions};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{File, Metadata, OpenOptions};
 use std::io::{Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use grey_api::{BlobRequest, DirectoryRequest, InputRequest};
-use grey_directory::{Blob, Index, Merkle, Summary};
+use grey_api::{BlobRequest, DirectoryRequest, InputRequest, TaskRequest};
+use grey_directory::{Blob, LARGE_FILE_BYTES, Summary};
+use grey_files::{Purpose, Remark};
+use grey_proof::provenance::ListedEntry;
 use grey_proof::{DIRECTORY_MARK, Digest};
 
 use super::archives;
-use super::directories::{PackPlan, Part, blob_of, scan};
+use super::comparison::{Comparison, compare};
+use super::directories::{PackPlan, Part, Scanned, blob_of, scan};
 use super::images::{ImageName, Registries};
-use super::memory::Memory;
+use super::local::{Local, LocalSettings, Originals, PathContent, Previewed};
 use super::objects::{Location, Objects};
 use super::platform::{is_executable, is_pipe, private};
-use super::reading::{digest_of, unreadable};
-use super::walk::Purpose;
+use super::reading::{changed, digest_of, unreadable};
 use crate::error::Error;
 
 /// Maximum number of files that a command passes to a task.
@@ -40,13 +42,20 @@ pub struct Inputs {
     /// Objects that any of this command's tasks has as an input.
     objects: Option<Rc<RefCell<dyn Objects>>>,
     /// Size and digest of the files that any of them has, so that each is read once.
-    digests: Rc<RefCell<BTreeMap<PathBuf, (u64, String)>>>,
+    digests: Rc<RefCell<BTreeMap<PathBuf, Blob>>>,
     /// The same for directories.
-    scanned: Rc<RefCell<BTreeMap<(PathBuf, Purpose), DirectoryRequest>>>,
-    memory: Rc<Memory>,
+    scanned: Rc<RefCell<BTreeMap<(PathBuf, Purpose), Directory>>>,
+    local: Rc<Local>,
     registries: Option<Rc<RefCell<dyn Registries>>>,
     /// The images that were named, with the digests that they have now.
     pinned: Vec<(ImageName, Digest)>,
+}
+
+/// A local directory as tasks get it.
+#[derive(Clone)]
+struct Directory {
+    request: DirectoryRequest,
+    leads_outside: bool,
 }
 
 /// The content of an image.
@@ -95,6 +104,10 @@ fn listed_files(directory: &Path, room: usize) -> Option<usize> {
     Some(count.max(1)).filter(|count| *count <= room)
 }
 
+fn size_of_file(path: &Path) -> Option<u64> {
+    path.metadata().ok().filter(Metadata::is_file).map(|facts| facts.len())
+}
+
 fn text_of(place: &Path) -> Result<&str, Error> {
     place
         .to_str()
@@ -138,10 +151,58 @@ impl Inputs {
         Inputs { registries: Some(Rc::new(RefCell::new(registries))), ..self }
     }
 
-    /// Remembers the digests of files in a directory, and reads those only once that do not change.
+    /// Reads local files with these settings.
     #[must_use]
-    pub fn remembering_in(self, directory: PathBuf) -> Inputs {
-        Inputs { memory: Rc::new(Memory::open(directory)), ..self }
+    pub fn reading(self, settings: LocalSettings) -> Inputs {
+        Inputs { local: Rc::new(Local::new(settings)), ..self }
+    }
+
+    /// Inputs that cannot be sent, and that list their files for [`Inputs::take_preview`] without reading them.
+    #[must_use]
+    pub fn previewing(self) -> Inputs {
+        self.local.preview.replace(Some(BTreeSet::new()));
+        self.without_content()
+    }
+
+    /// The paths that tasks would get, and those that are left out.
+    pub fn take_preview(&self) -> Vec<Previewed> {
+        self.local.preview.take().into_iter().flatten().collect()
+    }
+
+    /// The facts about the directories that the user has not heard yet.
+    pub fn take_remarks(&self) -> Vec<Remark> {
+        self.local.remarks.take()
+    }
+
+    /// The inputs that results could replace.
+    pub fn take_originals(&self) -> Originals {
+        self.local.originals.take()
+    }
+
+    /// Whether a task can reach files that no digest covers through a symlink among its inputs.
+    pub fn lead_outside(&self, task: &TaskRequest) -> bool {
+        let is_got = |one: &Directory| task.directories.iter().any(|got| got.digest == one.request.digest);
+        self.scanned.borrow().values().any(|one| one.leads_outside && is_got(one))
+    }
+
+    /// Compares the local directory that has this digest with the entries that a task got.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub fn compare(&self, digest: &str, got: &[ListedEntry]) -> Result<Option<Comparison>, Error> {
+        let scanned = self.scanned.borrow();
+        let found = scanned.iter().find(|(_, one)| one.request.digest == digest);
+        found.map(|((top, purpose), _)| compare(top, *purpose, &self.local, got)).transpose()
+    }
+
+    /// The error for content that the cluster found to differ from its digest.
+    pub fn changed(&self, digest: &str) -> Error {
+        let named = match self.sources.get(digest) {
+            Some((Source::Path(path), _)) => Some(changed(path)),
+            Some((Source::Pack(plan), _)) => plan.check().err(),
+            _ => None,
+        };
+        named.unwrap_or_else(|| changed(Path::new("an input")))
     }
 
     /// Adds a directory as the working directory.
@@ -150,6 +211,7 @@ impl Inputs {
             return Err(Error::usage(format!("the project {} is no directory", path.display()))
                 .hint("name the directory around it, or send the file as an input"));
         }
+        self.local.note_project(path);
         self.add_directory(path, Path::new(""), Purpose::Project)
     }
 
@@ -165,18 +227,23 @@ impl Inputs {
                     };
                     self.sources.insert(blob.digest.to_string(), (source, blob.size_bytes));
                 };
-                let (Summary { digest, files, size_bytes }, index) = match self.is_without_content {
-                    true => (Merkle::default().finish(), Index::default()),
-                    false => scan(path, purpose, &self.memory, &mut keep)?,
+                let Scanned { merkle, index, leads_outside } = match self.is_without_content {
+                    true => {
+                        self.local.preview_directory(path, place, purpose).map(|()| Scanned::default())?
+                    }
+                    false => scan(path, purpose, &self.local, &mut keep)?,
                 };
+                let Summary { digest, files, size_bytes } = merkle.finish();
                 let BlobRequest { digest: index_digest, size_bytes: index_size_bytes } =
                     self.add_bytes(index.encode());
                 let (path, digest) = (String::new(), digest.to_string());
-                DirectoryRequest { path, digest, files, size_bytes, index_digest, index_size_bytes }
+                let request =
+                    DirectoryRequest { path, digest, files, size_bytes, index_digest, index_size_bytes };
+                Directory { request, leads_outside }
             }
         };
         self.scanned.borrow_mut().insert((path.to_owned(), purpose), directory.clone());
-        self.directories.push(DirectoryRequest { path: text_of(place)?.to_owned(), ..directory });
+        self.directories.push(DirectoryRequest { path: text_of(place)?.to_owned(), ..directory.request });
         Ok(())
     }
 
@@ -200,6 +267,9 @@ impl Inputs {
             }
         }
         match stdin {
+            Some(path) if self.is_without_content && (path == Path::new("-") || is_pipe(path)) => {
+                self.local.note_preview(|| Previewed::new(path, "stdin", None));
+            }
             Some(path) if path == Path::new("-") => self.spool(std::io::stdin().lock())?,
             Some(path) if is_pipe(path) => {
                 self.spool(File::open(path).map_err(|error| unreadable(path, &error))?)?
@@ -240,12 +310,13 @@ impl Inputs {
     /// Empty inputs of the same kind.
     pub(crate) fn another(&self) -> Inputs {
         let (is_without_content, objects) = (self.is_without_content, self.objects.clone());
-        let (digests, scanned, memory) = (self.digests.clone(), self.scanned.clone(), self.memory.clone());
-        Inputs { is_without_content, objects, digests, scanned, memory, ..Inputs::default() }
+        let (digests, scanned, local) = (self.digests.clone(), self.scanned.clone(), self.local.clone());
+        Inputs { is_without_content, objects, digests, scanned, local, ..Inputs::default() }
     }
 
     /// Takes a file as standard input.
     pub(crate) fn read_stdin(&mut self, path: &Path) -> Result<(), Error> {
+        self.local.note_preview(|| Previewed::new(path, "stdin", size_of_file(path)));
         self.stdin = Some(match Location::of(path)? {
             Some(location) => self.add_object(&location)?,
             None if path.is_dir() => {
@@ -263,12 +334,12 @@ impl Inputs {
     /// Adds an object, or all objects below a prefix, at a place in the working directory.
     fn add_objects(&mut self, location: &Location, place: &Path) -> Result<(), Error> {
         if !location.is_prefix() {
-            return self.add_file(place, false, |inputs| inputs.add_object(location));
+            return self.add_file(place, None, |inputs| inputs.add_object(location));
         }
         // One more than allowed, so that the limit is noticed.
         let found = self.objects()?.list(location, MAX_FILES + 1)?;
         found.iter().try_for_each(|(object, relative)| {
-            self.add_file(&place.join(relative), false, |inputs| inputs.add_object(object))
+            self.add_file(&place.join(relative), None, |inputs| inputs.add_object(object))
         })
     }
 
@@ -319,9 +390,10 @@ impl Inputs {
             let entries = std::fs::read_dir(path).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
             let mut entries = entries.map_err(|error| unreadable(path, &error))?;
             entries.sort_by_key(std::fs::DirEntry::file_name);
+            self.local.note_named(path, PathContent::Directory);
             if entries.is_empty() {
                 let mark = place.join(DIRECTORY_MARK);
-                return self.add_file(&mark, false, |inputs| Ok(inputs.add_bytes(Vec::new())));
+                return self.add_file(&mark, None, |inputs| Ok(inputs.add_bytes(Vec::new())));
             }
             for entry in entries {
                 self.add_listed(&entry.path(), &place.join(entry.file_name()))?;
@@ -331,24 +403,28 @@ impl Inputs {
         if !facts.is_file() {
             return Err(Error::usage(format!("{} is neither a file nor a directory", path.display())));
         }
-        let executable = is_executable(&facts);
-        self.add_file(place, executable, |inputs| {
+        self.add_file(place, Some(&facts), |inputs| {
             let (size_bytes, digest) = inputs.add_source(path)?;
             Ok(BlobRequest { digest, size_bytes })
         })
     }
 
+    /// Only a local file has `facts`.
     fn add_file(
         &mut self,
         place: &Path,
-        executable: bool,
+        facts: Option<&Metadata>,
         content: impl FnOnce(&mut Inputs) -> Result<BlobRequest, Error>,
     ) -> Result<(), Error> {
         if self.files.len() >= MAX_FILES {
             return Err(Error::usage(format!("the task has more than {MAX_FILES} input files"))
                 .hint("send the directory around them"));
         }
-        let path = text_of(place)?;
+        let (path, executable) = (text_of(place)?, facts.is_some_and(is_executable));
+        self.local.note_preview(|| match place.parent().filter(|_| place.ends_with(DIRECTORY_MARK)) {
+            Some(directory) => Previewed::new(directory, "directory", None),
+            None => Previewed::new(place, "file", facts.map(Metadata::len)),
+        });
         let BlobRequest { digest, size_bytes } = content(self)?;
         self.files.push(InputRequest { path: path.to_owned(), digest, size_bytes, executable });
         Ok(())
@@ -364,6 +440,7 @@ impl Inputs {
     /// Adds a file for one of the tasks that `each` creates.
     pub(crate) fn add_item(&mut self, path: &Path, place: &str) -> Result<InputRequest, Error> {
         let facts = path.metadata().map_err(|error| unreadable(path, &error))?;
+        self.local.note_preview(|| Previewed::new(Path::new(place), "file", Some(facts.len())));
         let (size_bytes, digest) = self.add_source(path)?;
         let executable = is_executable(&facts);
         Ok(InputRequest { path: place.to_owned(), digest, size_bytes, executable })
@@ -373,16 +450,20 @@ impl Inputs {
         must_be_no_pipe(path)?;
         let facts =
             File::open(path).and_then(|file| file.metadata()).map_err(|error| unreadable(path, &error))?;
-        let (length, digest) = match self.digests.borrow_mut().entry(path.to_owned()) {
-            _ if self.is_without_content => (0, Digest::of(path.as_os_str().as_encoded_bytes()).to_string()),
-            Entry::Occupied(known) => known.get().clone(),
+        let Blob { digest, size_bytes } = match self.digests.borrow_mut().entry(path.to_owned()) {
+            _ if self.is_without_content => {
+                Blob { size_bytes: 0, ..Blob::of(path.as_os_str().as_encoded_bytes()) }
+            }
+            Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => {
-                let Blob { digest, size_bytes } = blob_of(path, &facts, &self.memory)?;
-                new.insert((size_bytes, digest.to_string())).clone()
+                let blob = blob_of(path, &facts, &self.local.memory)?;
+                let executable = is_executable(&facts);
+                self.local.note_named(path, PathContent::File { digest: blob.digest, executable });
+                *new.insert(blob)
             }
         };
-        self.sources.insert(digest.clone(), (Source::Path(path.to_path_buf()), length));
-        Ok((length, digest))
+        self.sources.insert(digest.to_string(), (Source::Path(path.to_path_buf()), size_bytes));
+        Ok((size_bytes, digest.to_string()))
     }
 
     /// Whether 2 files of these inputs surely have different content. It reads those that were only opened.
@@ -400,6 +481,7 @@ impl Inputs {
 
     /// Adds an archive that a task sees unpacked. A directory becomes one.
     pub(crate) fn add_archive(&mut self, path: &Path) -> Result<BlobRequest, Error> {
+        self.local.note_preview(|| Previewed::new(path, "archive", size_of_file(path)));
         if let Some(location) = Location::of(path)? {
             return self.add_object(&location);
         }
@@ -497,7 +579,12 @@ impl Inputs {
         let Some((source, size_bytes)) = self.sources.get(digest) else { return Ok(None) };
         let file = match source {
             Source::Bytes(bytes) => return Ok(Some(Upload::Bytes(bytes.clone()))),
-            Source::Pack(plan) => return Ok(Some(Upload::Bytes(plan.read(|_| {})?))),
+            Source::Pack(plan) => return Ok(Some(Upload::Bytes(plan.read()?))),
+            Source::Path(path)
+                if size_of_file(path) < Some(*size_bytes) && *size_bytes >= LARGE_FILE_BYTES =>
+            {
+                return Err(changed(path));
+            }
             Source::Path(path) => File::open(path).map_err(|error| unreadable(path, &error))?,
             Source::Object(offset) => {
                 let file = self.objects()?.at(*offset);

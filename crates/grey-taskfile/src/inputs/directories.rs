@@ -1,16 +1,17 @@
 //! Turns a local directory into packs and large files. It reads only the files that it does not remember.
 
 use std::fs::{File, Metadata};
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use grey_directory::{Blob, Cutter, Entry, Index, Kind, LARGE_FILE_BYTES, Merkle, Pack, Summary};
-use grey_proof::Digest;
+use grey_files::{Found, Purpose, Stamp, read_stamped};
+use grey_proof::{Digest, DigestBuilder};
 
-use super::memory::{Facts, Memory};
+use super::local::{Local, PathContent};
+use super::memory::{Memory, new_key};
 use super::platform::is_executable;
-use super::reading::{digest_of, unreadable};
-use super::walk::{Found, Purpose, walk};
+use super::reading::{changed, digest_of, unreadable};
 use crate::error::Error;
 
 /// An entry whose small content is still on the disk.
@@ -18,44 +19,106 @@ use crate::error::Error;
 enum Planned {
     Directory,
     Link(Vec<u8>),
-    Small { executable: bool, size_bytes: u64, file: PathBuf },
-    Large { executable: bool, blob: Blob },
+    /// It gets its blob when its pack ends.
+    Small {
+        executable: bool,
+        blob: Blob,
+    },
+    Large {
+        executable: bool,
+        blob: Blob,
+    },
 }
 
-/// The entries of a pack, with their paths from the top.
+impl Planned {
+    /// The kind of the entry, with every file by its digest.
+    fn kind(&self) -> Kind<'_> {
+        match *self {
+            Planned::Directory => Kind::Directory,
+            Planned::Link(ref target) => Kind::Link(target),
+            Planned::Small { executable, blob } | Planned::Large { executable, blob } => {
+                Kind::Named { executable, blob }
+            }
+        }
+    }
+
+    fn content(&self) -> PathContent {
+        match *self {
+            Planned::Directory => PathContent::Directory,
+            Planned::Link(ref target) => PathContent::Link(target.clone()),
+            Planned::Small { executable, blob } | Planned::Large { executable, blob } => {
+                PathContent::File { digest: blob.digest, executable }
+            }
+        }
+    }
+}
+
+/// The entries of a pack, each with its path from the top and its path on this machine.
 #[derive(Debug, Default)]
-pub(super) struct PackPlan(Vec<(Vec<u8>, Planned)>);
+pub(super) struct PackPlan(Vec<(Vec<u8>, PathBuf, Planned)>);
+
+/// Reads a small file into an empty buffer.
+type ReadSmall<'a> = &'a mut dyn FnMut(&Path, Blob, &mut Vec<u8>) -> Result<(), Error>;
 
 impl PackPlan {
-    /// The pack. `each_small` gets the content of its small files.
-    pub(super) fn read(&self, mut each_small: impl FnMut(&[u8])) -> Result<Vec<u8>, Error> {
+    fn pack(&self, read: ReadSmall<'_>) -> Result<Vec<u8>, Error> {
         let (mut pack, mut bytes) = (Pack::default(), Vec::new());
-        for (path, planned) in &self.0 {
-            let kind = match planned {
-                Planned::Directory => Kind::Directory,
-                Planned::Link(target) => Kind::Link(target),
-                Planned::Large { executable, blob } => Kind::Named { executable: *executable, blob: *blob },
-                Planned::Small { executable, size_bytes, file } => {
+        for (path, file, planned) in &self.0 {
+            let kind = match *planned {
+                Planned::Small { executable, blob } => {
                     bytes.clear();
-                    bytes.resize(*size_bytes as usize, 0);
-                    // A file that has grown meanwhile counts as it was.
-                    let read = File::open(file).and_then(|mut opened| opened.read_exact(&mut bytes));
-                    read.map_err(|error| match error.kind() {
-                        std::io::ErrorKind::UnexpectedEof => changed(file),
-                        _ => unreadable(file, &error),
-                    })?;
-                    each_small(&bytes);
-                    Kind::Small { executable: *executable, bytes: &bytes }
+                    read(file, blob, &mut bytes)?;
+                    Kind::Small { executable, bytes: &bytes }
                 }
+                _ => planned.kind(),
             };
             pack.add(&Entry { path, kind });
         }
         Ok(pack.into_bytes())
     }
+
+    /// Reads the pack again for its upload. The cluster compares it with its digest, so a file arrives only if 2 readings
+    /// agree. A log that has grown meanwhile arrives as it was.
+    pub(super) fn read(&self) -> Result<Vec<u8>, Error> {
+        self.pack(&mut read_start)
+    }
+
+    /// Fails with the name of the first file that differs from its first reading.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let mut compare = |file: &Path, blob: Blob, bytes: &mut Vec<u8>| {
+            read_start(file, blob, bytes)?;
+            if Blob::of(bytes) == blob { Ok(()) } else { Err(changed(file)) }
+        };
+        self.pack(&mut compare).map(drop)
+    }
+
+    /// Reads the files for the first time. Returns a record with the pack and then each small file, and whether those had
+    /// these stamps, and reliably so.
+    fn first_reading(&self, stamps: &[Stamp]) -> Result<(Vec<u8>, bool), Error> {
+        let (mut small, mut stamps, mut is_reliable) = (Vec::new(), stamps.iter(), true);
+        let pack = self.pack(&mut |file, _, bytes| {
+            let read = read_stamped(file, |opened, _| opened.take(LARGE_FILE_BYTES).read_to_end(bytes));
+            let (length, stamp) = read.map_err(|error| lost(file, &error))?;
+            is_reliable &= stamp.as_ref() == stamps.next();
+            small.extend(encoded(Blob::of(bytes)));
+            if (length as u64) < LARGE_FILE_BYTES { Ok(()) } else { Err(changed(file)) }
+        })?;
+        Ok(([encoded(Blob::of(&pack)), small].concat(), is_reliable))
+    }
 }
 
-fn changed(file: &Path) -> Error {
-    Error::failed(format!("{} changed while it was read", file.display())).hint("run the command again")
+/// Reads as many bytes of a file as its blob has.
+fn read_start(file: &Path, blob: Blob, bytes: &mut Vec<u8>) -> Result<(), Error> {
+    bytes.resize(blob.size_bytes as usize, 0);
+    File::open(file).and_then(|mut opened| opened.read_exact(bytes)).map_err(|error| lost(file, &error))
+}
+
+/// The error for a file that was there a moment ago.
+fn lost(file: &Path, error: &std::io::Error) -> Error {
+    match error.kind() {
+        ErrorKind::UnexpectedEof | ErrorKind::NotFound => changed(file),
+        _ => unreadable(file, error),
+    }
 }
 
 /// A blob of a directory, and where its content is.
@@ -75,90 +138,91 @@ fn decoded(record: &mut &[u8]) -> Option<Blob> {
 }
 
 fn damaged() -> Error {
-    Error::failed("a remembered digest is damaged")
-        .hint("remove the folder `grey/digests` of your cache directory")
+    Error::failed("a remembered digest is damaged").hint("--rehash replaces it")
 }
 
 /// The digest of a whole file. Small ones are not worth a record.
 pub(super) fn blob_of(path: &Path, facts: &Metadata, memory: &Memory) -> Result<Blob, Error> {
     let read = || {
-        let read = File::open(path).and_then(|mut file| digest_of(&mut file, |_| Ok(())));
-        read.map(|(size_bytes, digest)| Blob { digest, size_bytes }).map_err(|error| unreadable(path, &error))
+        let read = read_stamped(path, |file, _| digest_of(file, |_| Ok(())));
+        let ((size_bytes, digest), stamp) = read.map_err(|error| lost(path, &error))?;
+        Ok::<_, Error>((Blob { digest, size_bytes }, stamp))
     };
     if facts.len() < LARGE_FILE_BYTES {
-        return read();
+        return Ok(read()?.0);
     }
-    let mut known = Facts::new();
-    known.add_file(facts);
-    decoded(&mut &memory.recall(known, || read().map(encoded))?[..]).ok_or_else(damaged)
+    let (mut key, stamp) = (new_key(), memory.stamp(path, facts));
+    key.field(&stamp.to_bytes());
+    let record = memory.recall(key, || read().map(|(blob, found)| (encoded(blob), found == Some(stamp))))?;
+    decoded(&mut &record[..]).ok_or_else(damaged)
 }
 
 struct Scan<'a> {
     top: &'a Path,
-    memory: &'a Memory,
+    local: &'a Local,
     each_part: &'a mut dyn FnMut(Blob, Part),
     merkle: Merkle,
     cutter: Cutter,
     index: Index,
     plan: PackPlan,
-    facts: Facts,
+    /// The key of the record of the present pack, and the stamps of its small files.
+    key: DigestBuilder,
+    stamps: Vec<Stamp>,
 }
 
 impl Scan<'_> {
-    fn add(&mut self, file: PathBuf, path: &[u8], found: Found) -> Result<(), Error> {
-        self.facts.add_bytes(path);
+    fn add(&mut self, grey_files::Entry { local, path, found, .. }: grey_files::Entry) -> Result<(), Error> {
+        self.key.field(&path);
         let (planned, content_bytes) = match found {
             Found::Directory => {
-                self.facts.add_bytes(b"directory");
+                self.key.field(b"directory");
                 (Planned::Directory, 0)
             }
             Found::Link(target) => {
-                self.facts.add_bytes(&[b"link ", &target[..]].concat());
+                self.key.field(&[b"link ", &target[..]].concat());
                 let length = target.len() as u64;
                 (Planned::Link(target), length)
             }
             Found::File(facts) => {
                 let (executable, size_bytes) = (is_executable(&facts), facts.len());
-                self.facts.add_bytes(if executable { b"program" } else { b"file" });
-                self.facts.add_file(&facts);
+                self.key.field(if executable { b"program" } else { b"file" });
                 if size_bytes < LARGE_FILE_BYTES {
-                    (Planned::Small { executable, size_bytes, file }, size_bytes)
+                    let stamp = self.local.memory.stamp(&local, &facts);
+                    self.key.field(&stamp.to_bytes());
+                    self.stamps.push(stamp);
+                    (
+                        Planned::Small { executable, blob: Blob { digest: Digest::ZERO, size_bytes } },
+                        size_bytes,
+                    )
                 } else {
-                    let blob = blob_of(&file, &facts, self.memory)?;
+                    let blob = blob_of(&local, &facts, &self.local.memory)?;
+                    self.key.field(&encoded(blob));
                     self.index.files.insert(blob);
-                    (self.each_part)(blob, Part::File(file));
+                    (self.each_part)(blob, Part::File(local.clone()));
                     (Planned::Large { executable, blob }, 0)
                 }
             }
         };
-        self.plan.0.push((path.to_vec(), planned));
-        if self.cutter.ends_after(path, content_bytes) { self.end_pack() } else { Ok(()) }
+        let is_last = self.cutter.ends_after(&path, content_bytes);
+        self.plan.0.push((path, local, planned));
+        if is_last { self.end_pack() } else { Ok(()) }
     }
 
     fn end_pack(&mut self) -> Result<(), Error> {
-        let (plan, facts) =
-            (core::mem::take(&mut self.plan), core::mem::replace(&mut self.facts, Facts::new()));
+        let (mut plan, stamps) = (core::mem::take(&mut self.plan), core::mem::take(&mut self.stamps));
         if plan.0.is_empty() {
             return Ok(());
         }
-        // The record has the pack, and then each small file.
-        let record = self.memory.recall(facts, || {
-            let mut small = Vec::new();
-            let pack = plan.read(|bytes| small.extend(encoded(Blob::of(bytes))))?;
-            Ok::<_, Error>([encoded(Blob::of(&pack)), small].concat())
-        })?;
+        let key = core::mem::replace(&mut self.key, new_key());
+        let record = self.local.memory.recall(key, || plan.first_reading(&stamps))?;
         let mut record = &record[..];
         let pack = decoded(&mut record).ok_or_else(damaged)?;
-        for (path, planned) in &plan.0 {
-            let kind = match *planned {
-                Planned::Directory => Kind::Directory,
-                Planned::Link(ref target) => Kind::Link(target),
-                Planned::Small { executable, .. } => {
-                    Kind::Named { executable, blob: decoded(&mut record).ok_or_else(damaged)? }
-                }
-                Planned::Large { executable, blob } => Kind::Named { executable, blob },
-            };
-            let added = self.merkle.add(&Entry { path, kind });
+        for (path, file, planned) in &mut plan.0 {
+            if let Planned::Small { blob, .. } = planned {
+                *blob = decoded(&mut record).ok_or_else(damaged)?;
+            }
+            self.local.note_sent(file, || planned.content());
+            let added = self.merkle.add(&Entry { path, kind: planned.kind() });
             added.map_err(|error| Error::usage(format!("{} cannot be sent: {error}", self.top.display())))?;
         }
         self.index.packs.push(pack);
@@ -167,17 +231,26 @@ impl Scan<'_> {
     }
 }
 
+/// A directory that was read.
+#[derive(Default)]
+pub(super) struct Scanned {
+    pub(super) merkle: Merkle,
+    pub(super) index: Index,
+    /// Whether a task can reach other files through a symlink in it.
+    pub(super) leads_outside: bool,
+}
+
 pub(super) fn scan(
     top: &Path,
     purpose: Purpose,
-    memory: &Memory,
+    local: &Local,
     each_part: &mut dyn FnMut(Blob, Part),
-) -> Result<(Summary, Index), Error> {
-    let (merkle, cutter, index, plan) = Default::default();
-    let mut scan = Scan { top, memory, each_part, merkle, cutter, index, plan, facts: Facts::new() };
-    walk(top, purpose, &mut |file, path, found| scan.add(file, path, found))?;
+) -> Result<Scanned, Error> {
+    let (merkle, cutter, index, plan, stamps) = Default::default();
+    let mut scan = Scan { top, local, each_part, merkle, cutter, index, plan, key: new_key(), stamps };
+    let report = local.walk.run(top, purpose, &mut |entry| scan.add(entry))?;
     scan.end_pack()?;
-    Ok((scan.merkle.finish(), scan.index))
+    Ok(Scanned { merkle: scan.merkle, index: scan.index, leads_outside: local.note_report(report) })
 }
 
 /// The digest of a directory of fetched results.
@@ -185,70 +258,33 @@ pub(super) fn scan(
 /// # Errors
 /// It cannot be read, or is beyond a limit.
 pub fn summary_of_results(top: &Path) -> Result<Summary, Error> {
-    Ok(scan(top, Purpose::Results, &Memory::default(), &mut |_, _| {})?.0)
+    Ok(scan(top, Purpose::Results, &Local::default(), &mut |_, _| {})?.merkle.finish())
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-    use std::os::unix::fs::symlink;
-
     use super::*;
 
-    fn create(top: &Path, files: &[(&str, &[u8])]) {
-        for (name, content) in files {
-            std::fs::create_dir_all(top.join(name).parent().unwrap()).unwrap();
-            std::fs::write(top.join(name), content).unwrap();
-        }
-    }
-
-    /// The files and links in the packs of a directory.
-    fn sent(top: &Path, purpose: Purpose) -> String {
-        let mut names = Vec::new();
-        let mut note = |blob, part| {
-            let Part::Pack(plan) = part else { return };
-            let pack = plan.read(|_| {}).unwrap();
-            assert_eq!(Blob::of(&pack), blob);
-            for Entry { path, kind } in grey_directory::entries_of(&pack).map(Result::unwrap) {
-                let mark = if matches!(kind, Kind::Link(_)) { "@" } else { "" };
-                names.extend((kind != Kind::Directory).then(|| format!("{}{mark}", path.escape_ascii())));
-            }
+    #[test]
+    fn file_that_changes_before_its_upload_arrives_as_it_was_or_is_named() {
+        let top = tempfile::tempdir().unwrap();
+        let (log, mut packs) = (top.path().join("log"), Vec::new());
+        std::fs::write(&log, "12").unwrap();
+        scan(top.path(), Purpose::Input, &Local::default(), &mut |blob, part| packs.push((blob, part)))
+            .unwrap();
+        let [(blob, Part::Pack(plan))] = &packs[..] else { unreachable!() };
+        let after = |content: &str| {
+            std::fs::write(&log, content).unwrap();
+            (
+                plan.read().is_ok_and(|pack| Blob::of(&pack) == *blob),
+                plan.check().err().map(|error| error.message),
+            )
         };
-        scan(top, purpose, &Memory::default(), &mut note).unwrap();
-        names.join(" ")
-    }
-
-    #[test]
-    fn project_leaves_out_what_git_would_and_what_greyignore_names() {
-        let folder = tempfile::tempdir().unwrap();
-        let wide: Vec<u8> = "\u{feff}secret\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        create(folder.path(), &[(".git/HEAD", b""), (".gitignore", b"*.log\n/p/build/\n[\n")]);
-        let top = folder.path().join("p");
-        create(
-            &top,
-            &[
-                (".gitignore", b"\xef\xbb\xbfdata\r\n.*\n"),
-                (".greyignore", b"!data\n"),
-                ("s/.gitignore", &wide),
-            ],
-        );
-        create(
-            &top,
-            &["a.log", "a.py", "build/x", "data/x", "s/.git", "s/build/x", "s/secret"]
-                .map(|name| (name, &b""[..])),
-        );
-        assert_eq!(sent(&top, Purpose::Project), "a.py data/x s/build/x");
-    }
-
-    #[test]
-    fn link_to_a_file_is_its_content_unless_it_stays_within_a_project() {
-        let folder = tempfile::tempdir().unwrap();
-        create(folder.path(), &[("outside", b"1"), ("p/file", b"2")]);
-        let top = folder.path().join("p");
-        for (name, target) in [("in", "file"), ("none", "missing"), ("out", "../outside"), ("self", ".")] {
-            symlink(target, top.join(name)).unwrap();
+        assert_eq!(after("123"), (true, None));
+        for content in ["1", "21"] {
+            let (is_same, refusal) = after(content);
+            assert!(!is_same && refusal.unwrap().ends_with("log changed while it was sent"));
         }
-        assert_eq!(sent(&top, Purpose::Input), "file in none@ out self@");
-        assert_eq!(sent(&top, Purpose::Project), "file in@ none@ out self@");
     }
 }

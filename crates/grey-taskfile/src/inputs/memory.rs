@@ -1,131 +1,115 @@
 //! Remembers digests between commands, so that unchanged files are not read again.
 //!
-//! Each record is a file whose name is a hash over the facts of the files that it describes. A changed file has other
-//! facts, so no record is ever wrong, and old ones only need to be removed. A failure here costs only time.
+//! Each record is a file whose name is a hash over the stamps of the files that it describes. It is written only for
+//! reliable stamps, so no record is ever wrong, and old ones only need to be removed. A failure here costs only time.
 
-use std::fs::Metadata;
-use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs::{File, Metadata};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use grey_files::{FileSystem, Stamp};
 use grey_proof::{Digest, DigestBuilder};
-
-use super::platform::{changed_at, file_key};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const KEPT_FOR: Duration = DAY.saturating_mul(30);
 /// The file whose time is that of the last removal of old records.
 const SWEPT: &str = "swept";
-/// A file can change again within one step of its clock without getting another time. The step is coarse on file
-/// systems that keep whole seconds.
-const FINE_STEP: Duration = Duration::from_millis(20);
-const COARSE_STEP: Duration = Duration::from_secs(2);
 
-/// The facts of some files.
-pub(super) struct Facts {
-    hash: DigestBuilder,
-    /// Whether a further change of each file would show in its facts.
-    is_settled: bool,
-}
-
-impl Facts {
-    pub(super) fn new() -> Facts {
-        Facts { hash: DigestBuilder::domain("grey/remembered/v1"), is_settled: true }
-    }
-
-    pub(super) fn add_bytes(&mut self, bytes: &[u8]) {
-        self.hash.field(bytes);
-    }
-
-    /// Adds a file that is read only after this call.
-    pub(super) fn add_file(&mut self, facts: &Metadata) {
-        let (device, inode) = file_key(facts);
-        [device, inode, facts.len()].into_iter().for_each(|number| self.hash.number(number));
-        let since_1970 = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let changed = changed_at(facts);
-        for time in [facts.modified().ok(), changed] {
-            self.hash.field(&time.map(since_1970).unwrap_or_default().as_nanos().to_le_bytes());
-        }
-        self.is_settled &= changed.is_some_and(|changed| {
-            let step = if since_1970(changed).subsec_nanos() == 0 { COARSE_STEP } else { FINE_STEP };
-            changed.elapsed().is_ok_and(|age| age > step)
-        });
-    }
+/// The start of the key of a record.
+pub(super) fn new_key() -> DigestBuilder {
+    DigestBuilder::domain("grey/remembered/v2")
 }
 
 /// The records in a directory; the default has none.
 #[derive(Debug, Default)]
-pub(super) struct Memory(Option<PathBuf>);
+pub(super) struct Memory {
+    directory: Option<PathBuf>,
+    /// Whether records are only written.
+    rehashes: bool,
+    /// The file system of each device that was met.
+    devices: RefCell<BTreeMap<u64, FileSystem>>,
+}
 
 impl Memory {
-    pub(super) fn open(directory: PathBuf) -> Memory {
-        let memory = Memory(Some(directory));
-        drop(memory.sweep());
-        memory
+    pub(super) fn open(directory: Option<PathBuf>, rehashes: bool) -> Memory {
+        directory.iter().for_each(|directory| remove_old_records(directory));
+        Memory { directory, rehashes, devices: RefCell::default() }
     }
 
-    /// The record for these facts. Without one, `compute` makes it.
+    /// The present stamp of a file for which a directory has listed these facts.
+    pub(super) fn stamp(&self, path: &Path, facts: &Metadata) -> Stamp {
+        let (listed, mut devices) = (Stamp::of(facts), self.devices.borrow_mut());
+        if self.directory.is_none()
+            || devices.get(&listed.device).is_some_and(|kind| *kind != FileSystem::Other)
+        {
+            return listed;
+        }
+        // The reader of the file reports why it cannot be opened.
+        let Ok(file) = File::open(path) else { return listed };
+        devices.entry(listed.device).or_insert_with(|| FileSystem::of(&file));
+        file.metadata().map_or(listed, |facts| Stamp::of(&facts))
+    }
+
+    /// The record under a key. Without one, `compute` makes it, and says whether all stamps in the key were reliable.
     pub(super) fn recall<E>(
         &self,
-        facts: Facts,
-        compute: impl FnOnce() -> Result<Vec<u8>, E>,
+        key: DigestBuilder,
+        compute: impl FnOnce() -> Result<(Vec<u8>, bool), E>,
     ) -> Result<Vec<u8>, E> {
-        let Some(directory) = self.0.as_ref().filter(|_| facts.is_settled) else { return compute() };
-        let path = directory.join(facts.hash.finish().to_string());
-        // A crash, or another command at the same moment, can leave a part of a record.
-        let stored = std::fs::read(&path).unwrap_or_default();
-        if let Some((_, record)) =
-            stored.split_first_chunk().filter(|(sum, record)| Digest::of(record).0 == **sum)
+        let Some(directory) = &self.directory else { return Ok(compute()?.0) };
+        let path = directory.join(key.finish().to_string());
+        if self.rehashes {
+            // The user doubts it, and a new one may not follow.
+            drop(std::fs::remove_file(&path));
+        } else if let Some((sum, record)) = std::fs::read(&path).unwrap_or_default().split_first_chunk()
+            // A crash, or another command at the same moment, can leave a part of a record.
+            && Digest::of(record).0 == *sum
         {
             return Ok(record.to_vec());
         }
-        let record = compute()?;
-        drop(
-            std::fs::create_dir_all(directory)
-                .and_then(|()| std::fs::write(path, [&Digest::of(&record).0[..], &record].concat())),
-        );
+        let (record, is_reliable) = compute()?;
+        if is_reliable && std::fs::create_dir_all(directory).is_ok() {
+            drop(std::fs::write(path, [&Digest::of(&record).0[..], &record].concat()));
+        }
         Ok(record)
-    }
-
-    fn sweep(&self) -> std::io::Result<()> {
-        let Some(directory) = &self.0 else { return Ok(()) };
-        let age = |facts: Metadata| facts.modified().ok()?.elapsed().ok();
-        if directory.join(SWEPT).metadata().ok().and_then(age).is_some_and(|age| age < DAY) {
-            return Ok(());
-        }
-        std::fs::write(directory.join(SWEPT), "")?;
-        for entry in std::fs::read_dir(directory)? {
-            let entry = entry?;
-            if age(entry.metadata()?).is_none_or(|age| age > KEPT_FOR) {
-                std::fs::remove_file(entry.path())?;
-            }
-        }
-        Ok(())
     }
 }
 
-#[cfg(all(test, unix))]
+/// Removes the files of a cache directory that were not written for 30 days. It looks at them once a day.
+pub fn remove_old_records(directory: &Path) {
+    let age = |facts: Metadata| facts.modified().ok()?.elapsed().ok();
+    let swept = directory.join(SWEPT);
+    if swept.metadata().ok().and_then(age).is_some_and(|age| age < DAY) || std::fs::write(swept, "").is_err()
+    {
+        return;
+    }
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        if entry.metadata().ok().and_then(age).is_some_and(|age| age > KEPT_FOR) {
+            drop(std::fs::remove_file(entry.path()));
+        }
+    }
+}
+
+#[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
 
     #[test]
-    fn record_is_recalled_until_its_file_changes_even_with_the_same_size_and_time() {
+    fn record_is_recalled_only_if_its_stamps_were_reliable_and_rehashing_replaces_it() {
         let folder = tempfile::tempdir().unwrap();
-        let (memory, path) = (Memory::open(folder.path().join("memory")), folder.path().join("file"));
-        let settled = || loop {
-            let mut facts = Facts::new();
-            facts.add_file(&path.metadata().unwrap());
-            if facts.is_settled {
-                return facts;
-            }
+        let recalled = |rehashes, computed: &str, is_reliable| {
+            let memory = Memory::open(Some(folder.path().join("memory")), rehashes);
+            String::from_utf8(
+                memory.recall(new_key(), || Ok::<_, ()>((computed.into(), is_reliable))).unwrap(),
+            )
+            .unwrap()
         };
-        let recalled = |facts, computed: &str| memory.recall(facts, || Ok::<_, ()>(computed.into())).unwrap();
-        std::fs::write(&path, "one").unwrap();
-        let time = path.metadata().unwrap().modified().unwrap();
-        assert_eq!(recalled(Facts { is_settled: false, ..settled() }, "too early"), b"too early");
-        assert_eq!([recalled(settled(), "1"), recalled(settled(), "again")], [b"1", b"1"]);
-        std::fs::write(&path, "two").unwrap();
-        std::fs::File::open(&path).unwrap().set_modified(time).unwrap();
-        assert_eq!(recalled(settled(), "2"), b"2");
+        assert_eq!(recalled(false, "too early", false), "too early");
+        assert_eq!([recalled(false, "1", true), recalled(false, "again", true)], ["1", "1"]);
+        assert_eq!([recalled(true, "2", true), recalled(false, "again", true)], ["2", "2"]);
+        assert_eq!([recalled(true, "3", false), recalled(false, "4", true)], ["3", "4"]);
     }
 }

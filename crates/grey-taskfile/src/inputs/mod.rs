@@ -1,19 +1,23 @@
 //! The files, directories and objects that tasks get, named by their digests.
 
 mod archives;
+mod comparison;
 mod content;
 mod directories;
 mod images;
+mod local;
 mod memory;
 pub(crate) mod objects;
 pub(crate) mod platform;
 pub(crate) mod reading;
-mod walk;
 
+pub use comparison::Comparison;
 pub(crate) use content::Image;
 pub use content::{Inputs, Upload};
 pub use directories::summary_of_results;
 pub use images::{DEFAULT_REGISTRY, ImageName, Registries, ResolvedImage};
+pub use local::{LocalSettings, Originals, PathContent, Previewed};
+pub use memory::remove_old_records;
 pub use objects::{Location, ObjectCopy, Objects, is_object};
 pub use platform::{identity, is_executable, is_pipe, private};
 pub use reading::{read_all, read_bounded};

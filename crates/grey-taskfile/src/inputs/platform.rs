@@ -29,23 +29,6 @@ mod unix {
         path.metadata().map(|facts| (facts.dev(), facts.ino()))
     }
 
-    /// The device and the inode of a file.
-    pub fn file_key(facts: &Metadata) -> (u64, u64) {
-        (facts.dev(), facts.ino())
-    }
-
-    /// The time of a file's last change, which no program can set.
-    pub fn changed_at(facts: &Metadata) -> Option<std::time::SystemTime> {
-        let since_1970 =
-            std::time::Duration::new(facts.ctime().try_into().ok()?, facts.ctime_nsec().try_into().ok()?);
-        std::time::SystemTime::UNIX_EPOCH.checked_add(since_1970)
-    }
-
-    /// The target of a link, with `/` between its names.
-    pub fn portable(target: &Path) -> Vec<u8> {
-        target.as_os_str().as_encoded_bytes().to_vec()
-    }
-
     /// Whether a path names a pipe, which can be read only once.
     pub fn is_pipe(path: &Path) -> bool {
         path.metadata().is_ok_and(|facts| facts.file_type().is_fifo())
@@ -78,19 +61,6 @@ mod windows {
 
     pub fn identity(path: &Path) -> io::Result<FileIdentity> {
         path.canonicalize()
-    }
-
-    pub fn file_key(_facts: &Metadata) -> (u64, u64) {
-        (0, 0)
-    }
-
-    /// Without inodes and such a time, the facts of a file do not prove that it is the same. So none is remembered.
-    pub fn changed_at(_facts: &Metadata) -> Option<std::time::SystemTime> {
-        None
-    }
-
-    pub fn portable(target: &Path) -> Vec<u8> {
-        target.to_string_lossy().replace('\\', "/").into_bytes()
     }
 
     /// Whether a path names a pipe, which can be read only once.

@@ -11,6 +11,11 @@ pub fn unreadable(path: &Path, error: &io::Error) -> Error {
     Error { fault: Fault::Usage, ..Error::io("read", path.display(), error) }
 }
 
+pub(super) fn changed(file: &Path) -> Error {
+    Error::failed(format!("{} changed while it was sent", file.display()))
+        .hint("run the command again when the file is complete, or do not send it")
+}
+
 /// Reads a file that must not be larger than `limit_bytes`.
 pub fn read_bounded(path: &Path, limit_bytes: u64) -> Result<Vec<u8>, Error> {
     read_all(path, File::open(path), limit_bytes)

@@ -218,8 +218,8 @@ pub static OPTIONS: &[Field] = &[
     )),
     field(
         "project",
-        "A directory whose files fill the working directory, without `.git` and what `.gitignore` and \
-         `.greyignore` name.",
+        "A directory whose files fill the working directory: those that Git shows, tracked or not. \
+         `.greyignore` can leave out more, or ask for others.",
         Shape::Text(&ANY),
     )
     .api("directories")

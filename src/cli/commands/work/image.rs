@@ -7,7 +7,7 @@ use grey_taskfile::{FlaggedTask, task_flags};
 
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
-use crate::cli::files::object_storage::with_objects;
+use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::files::upload;
 use crate::cli::output::Output;
 use crate::cli::system::block_on;
@@ -32,7 +32,7 @@ pub fn image(
     target: &Target,
     output: &Output,
 ) -> Result<u8, CliError> {
-    let (mut flags, mut inputs) = (FlaggedTask::default(), with_objects());
+    let (mut flags, mut inputs) = (FlaggedTask::default(), ReadingArguments::default().inputs(None));
     task_flags()
         .into_iter()
         .filter(|flag| flag.long() == "image")

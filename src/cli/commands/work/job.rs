@@ -410,7 +410,7 @@ async fn result(client: &Client, arguments: &ResultArguments, output: &Output) -
     }
     if let Some(path) = junit {
         // The report may lie among the results.
-        if let Some(Destination::Directory(directory)) = &results {
+        if let Some(directory) = &results.as_ref().and_then(Destination::directory) {
             client.call(calls::get_job(job)).await?;
             std::fs::create_dir_all(directory)
                 .map_err(|error| CliError::io("write", directory.display(), &error))?;
@@ -424,11 +424,12 @@ async fn result(client: &Client, arguments: &ResultArguments, output: &Output) -
     let (mut tasks, expired) = (TaskPrinter::new(output), Expired::default());
     if let Some(results) = &results {
         let unfinished = unfinished(client, job).await;
+        results.note_earlier_job(client, job).await;
         // The default action of a signal would leave a part of a file.
         let mut stops = StopSignals::watch_for_cleanup()?;
         let saving = save_results(client, job, state, results, output, |page| tasks.add(page));
         tokio::select! {
-            saved = saving => expired.tolerate(saved)?,
+            saved = saving => expired.tolerate(results.finish(saved, output))?,
             () = stops.recv() => return Ok(stops.exit_status),
         }
         if let Some(unfinished) = unfinished {

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Read};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{Client, JobRequest, TaskResult, calls};
 use grey_request::{check_job, limits};
-use grey_taskfile::inputs::Inputs;
 use grey_taskfile::{JOB_SUBJECT, RESULTS_SUBJECT, map_lines};
 
 use super::job::causes;
@@ -16,15 +15,15 @@ use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::StopSignals;
 use crate::cli::connection::submission::submit_job;
 use crate::cli::error::{ANSWER_IS_NO, CliError};
-use crate::cli::files::object_storage::with_objects;
-use crate::cli::files::reading::digest_of;
+use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::files::upload;
 use crate::cli::output::{Output, harmless};
-use crate::cli::results::cache::{hits, note_uncached};
+use crate::cli::results::cache::{hits, restrict_cache};
 use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::logs;
 use crate::cli::results::logs::Route;
-use crate::cli::results::task_results::{every_task, keep_changes, save_outputs};
+use crate::cli::results::messages::Messages;
+use crate::cli::results::task_results::{every_task, keep_changes, keeps_changes, relative, save_outputs};
 use crate::cli::system::block_on;
 use crate::cli::units;
 
@@ -48,6 +47,8 @@ Output is printed in the order of the lines. Ctrl-C cancels the job. Exit status
 pub struct MapArguments {
     #[command(flatten)]
     task: TaskArguments,
+    #[command(flatten)]
+    reading: ReadingArguments,
     /// Directory or s3:// prefix for the files of all tasks
     #[arg(long, value_name = "DIR", help_heading = RESULTS_SUBJECT)]
     results: Option<PathBuf>,
@@ -87,7 +88,8 @@ fn lines(arguments: &MapArguments) -> Result<Vec<u8>, CliError> {
 
 pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
-    let (items, mut inputs) = ((lines(arguments)?, if arguments.null { '\0' } else { '\n' }), with_objects());
+    let items = (lines(arguments)?, if arguments.null { '\0' } else { '\n' });
+    let mut inputs = arguments.reading.inputs(arguments.results.as_deref());
     let (mut task, notes) = output.during_blocking("reading the inputs", || {
         let mut task = arguments.task.0.request(&arguments.command, &mut inputs)?;
         map_lines(&mut task, items, &mut inputs).map(|notes| (task, notes))
@@ -98,12 +100,13 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         return Ok(0);
     }
     keep_changes(&mut task);
+    results.iter().for_each(|results| results.note_inputs(&inputs, keeps_changes(&task)));
     let name = task.name.clone().unwrap_or_default();
     let tenant = arguments.tenant.clone().or_else(|| target.tenant());
-    let request =
+    let mut request =
         JobRequest { name, tenant, parallel: arguments.parallel, tasks: vec![task], ..JobRequest::default() };
     check_job(request.clone()).map_err(|problem| with_options(CliError::usage(problem.detail)))?;
-    note_uncached(&request.tasks, output);
+    restrict_cache(&mut request.tasks, &inputs, output);
     block_on(async {
         let client = connect(target, output).await?;
         if let Some(results) = &results {
@@ -133,7 +136,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         };
         hits(&status).inspect(|hits| output.note(hits));
         tokio::select! {
-            saved = save(&client, job, results.as_ref(), &inputs, output) => saved.map_err(|error| with_way_to_results(error, job))?,
+            saved = save(&client, job, results.as_ref(), output) => saved.map_err(|error| with_way_to_results(error, job))?,
             () = stops.recv() => return Ok(stops.exit_status),
         }
         if status.counts.failed > 0 {
@@ -143,37 +146,30 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
     })
 }
 
-/// Whether a local file has the content of one that was sent, and would get another.
-fn is_original(path: &Path, digest: &str, inputs: &Inputs) -> bool {
-    let present =
-        path.is_file().then(|| digest_of(path).ok()).flatten().map(|(_, present)| present.to_string());
-    present.is_some_and(|present| present != digest && inputs.size_bytes(&present).is_some())
-}
-
 /// Fetches the files of all tasks into one directory. A task gets a subdirectory if one of its files would replace that of
 /// another task, or an original.
-async fn save(
-    client: &Client,
-    job: &str,
-    to: Option<&Destination>,
-    inputs: &Inputs,
-    output: &Output,
-) -> Result<(), CliError> {
+async fn save(client: &Client, job: &str, to: Option<&Destination>, output: &Output) -> Result<(), CliError> {
     let (mut taken, mut results) = (BTreeMap::<String, String>::new(), Vec::<(TaskResult, bool)>::new());
-    let (mut files, mut first_apart) = (0, None);
+    let (mut files, mut first_apart, messages) = (0, None, Messages::default());
     every_task(client, job, None, async |task| {
-        let Some(result) = task.result.filter(|result| !result.files.is_empty() || result.directory.is_some()) else {
+        task.result.iter().filter(|_| to.is_some()).for_each(|result| messages.add(result, output));
+        let Some(result) =
+            task.result.filter(|result| !result.files.is_empty() || result.directory.is_some())
+        else {
             return Ok(());
         };
         files += result.directory.as_ref().map_or(result.files.len() as u64, |directory| directory.files);
         let clash = result.files.iter().find(|file| {
             taken.get(&file.path).is_some_and(|digest| *digest != file.digest)
-                || matches!(to, Some(Destination::Directory(top)) if is_original(&top.join(&file.path), &file.digest, inputs))
+                || to.zip(relative(file)).is_some_and(|(to, path)| to.would_change_input(&path, &file.digest))
         });
-        let clash = clash.map(|file| file.path.clone()).or_else(|| result.directory.as_ref().map(|_| ".".to_owned()));
+        let clash =
+            clash.map(|file| file.path.clone()).or_else(|| result.directory.as_ref().map(|_| ".".to_owned()));
         let is_apart = clash.is_some();
         first_apart = first_apart.take().or(clash.map(|path| (result.task.clone(), path)));
-        taken.extend(result.files.iter().filter(|_| !is_apart).map(|file| (file.path.clone(), file.digest.clone())));
+        taken.extend(
+            result.files.iter().filter(|_| !is_apart).map(|file| (file.path.clone(), file.digest.clone())),
+        );
         results.extend(to.map(|_| (result, is_apart)));
         Ok(())
     })
@@ -190,10 +186,11 @@ async fn save(
         true => save_outputs(client, result, &to.below(&result.task)).await,
         false => save_outputs(client, result, to).await,
     });
-    output
-        .during("fetching the results", saving.buffer_unordered(CONCURRENT_TASKS).try_collect::<()>())
-        .await?;
-    output.note(&format!("{files} output file(s) in {to}"));
+    let saving = saving.buffer_unordered(CONCURRENT_TASKS).try_collect::<()>();
+    let saved = output.during("fetching the results", saving).await;
+    if saved.is_ok() {
+        output.note(&format!("{files} output file(s) in {to}"));
+    }
     if let Some((task, path)) = first_apart {
         let apart = results.iter().filter(|(_, is_apart)| *is_apart).count();
         output.note(&format!(
@@ -201,5 +198,5 @@ async fn save(
             harmless(&path)
         ));
     }
-    Ok(())
+    to.finish(saved, output)
 }

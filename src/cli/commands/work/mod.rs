@@ -1,5 +1,6 @@
 //! Commands that submit work and follow it.
 
+mod dry_run;
 pub mod events;
 mod exec;
 pub mod image;

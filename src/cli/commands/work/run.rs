@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use grey_api::{Address, Client, JobRequest, TaskRequest, TaskResult, TaskStatus, calls};
+use grey_taskfile::inputs::Inputs;
 
+use super::dry_run;
 use super::run_advice::{advice, unsent_stdin};
 pub use super::run_arguments::RunArguments;
 use super::run_arguments::with_options;
@@ -17,14 +19,13 @@ use crate::cli::connection::stop_signals::StopSignals;
 use crate::cli::connection::submission::{note_duplicate, submit_job};
 use crate::cli::error::{CliError, INTERRUPTED, RUN_FAILED};
 use crate::cli::files::atomic_file::writable;
-use crate::cli::files::object_storage::with_objects;
 use crate::cli::files::upload;
 use crate::cli::output::outcome::summarise;
 use crate::cli::output::{Output, harmless, is_stopping};
-use crate::cli::results::cache::note_uncached;
+use crate::cli::results::cache::restrict_cache;
 use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::live_output::LiveOutput;
-use crate::cli::results::task_results::{keep_changes_of_project, save_outputs, save_proof};
+use crate::cli::results::task_results::{keep_changes_of_project, keeps_changes, save_outputs, save_proof};
 use crate::cli::system::{has_unread_input, runtime};
 
 /// How long one request waits for the task to end, in milliseconds.
@@ -44,17 +45,15 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         output.bytes(flags.task_file(&arguments.command, &arguments.job())?.as_bytes())?;
         return Ok(0);
     }
+    let mut inputs = arguments.reading.inputs(arguments.results.as_deref());
+    if arguments.dry_run {
+        inputs = inputs.previewing();
+        output.during_blocking("listing the inputs", || flags.request(&arguments.command, &mut inputs))?;
+        return dry_run::print(&inputs, output);
+    }
     writable("--proof", arguments.proof.as_deref())?;
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
-    let mut inputs = with_objects();
-    let mut gather = || flags.request(&arguments.command, &mut inputs);
-    // Progress would overwrite the text that a person types.
-    let is_typed = flags.reads_own_stdin() && std::io::stdin().is_terminal();
-    let mut asked = if is_typed { gather() } else { output.during_blocking("reading the inputs", gather) }?;
-    if results.is_some() {
-        keep_changes_of_project(&mut asked);
-    }
-    note_uncached(core::slice::from_ref(&asked), output);
+    let asked = task(arguments, results.as_ref(), &mut inputs, output)?;
     let runtime = runtime()?;
     let running = async {
         let client = connect(target, output).await?;
@@ -133,6 +132,26 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     // A write to a stalled reader may be left.
     runtime.shutdown_background();
     ran
+}
+
+/// The task of the command. Adds its files to `inputs`.
+fn task(
+    arguments: &RunArguments,
+    results: Option<&Destination>,
+    inputs: &mut Inputs,
+    output: &Output,
+) -> Result<TaskRequest, CliError> {
+    let flags = &arguments.task.0;
+    let mut gather = || flags.request(&arguments.command, inputs);
+    // Progress would overwrite the text that a person types.
+    let is_typed = flags.reads_own_stdin() && std::io::stdin().is_terminal();
+    let mut task = if is_typed { gather() } else { output.during_blocking("reading the inputs", gather) }?;
+    if let Some(results) = results {
+        keep_changes_of_project(&mut task);
+        results.note_inputs(inputs, keeps_changes(&task));
+    }
+    restrict_cache(core::slice::from_mut(&mut task), inputs, output);
+    Ok(task)
 }
 
 /// Adds to an error that the task goes on, so that the user does not start it again.
@@ -318,6 +337,7 @@ async fn finish(
         let count = result.directory.as_ref().map_or(result.files.len() as u64, |directory| directory.files);
         let fetching = output.during("fetching the output files", save_outputs(client, result, results));
         saved = fetching.await.map(|()| output.note(&format!("{count} output file(s) in {results}")));
+        saved = results.finish(saved, output);
     }
     summarise(result, output);
     if let Some(advice) =

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use grey_api::JobRequest;
-use grey_taskfile::{FlaggedTask, JOB_SUBJECT, RESULTS_SUBJECT, task_flags};
+use grey_taskfile::{FILES_SUBJECT, FlaggedTask, JOB_SUBJECT, RESULTS_SUBJECT, task_flags};
 use serde_json::Value as Json;
 
 use crate::cli::error::CliError;
+use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::units;
 
 /// Arguments of `grey run`.
@@ -18,6 +19,7 @@ Examples:
   grey run --timeout 30s --cpu 500m --memory 256MiB -- ./simulate --steps 1000
   grey run --out '*.png' --results plots -- sh -c 'plot > \"$GREY_OUT/a.png\"'
   grey run --project . --results out -- python3 train.py
+  grey run --project . --dry-run
   grey run --in data.csv --in scripts -- python3 scripts/clean.py data.csv
   grey run --in s3://bucket/data.csv -- wc -l data.csv
   grey run --image python:3.12-slim -- python3 -c 'print(1)'
@@ -36,10 +38,15 @@ output that was already printed is skipped. If the new output differs, a termina
 pipe or file ends with status 125. `--buffered` prints only the output of the last attempt, at its end.
 
 Ctrl-C and SIGTERM cancel the task.")]
-#[command(group = clap::ArgGroup::new("kept").args(["out", "optional-out", "project"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("kept").args(["out", "optional-out", "output-path", "project"]).multiple(true))]
 pub struct RunArguments {
     #[command(flatten)]
     pub task: TaskArguments,
+    #[command(flatten)]
+    pub reading: ReadingArguments,
+    /// Run nothing, and list the files that would be sent, and the rule for each path that is left out
+    #[arg(long, conflicts_with = "print_task_file", help_heading = FILES_SUBJECT)]
+    pub dry_run: bool,
     /// Directory or s3:// prefix for the kept files; with --project and no --out, for all new and changed files
     #[arg(long, value_name = "DIR", requires = "kept", help_heading = RESULTS_SUBJECT)]
     pub results: Option<PathBuf>,
@@ -74,7 +81,7 @@ pub struct RunArguments {
     #[arg(long, conflicts_with_all = ["results", "proof", "buffered", "key"], help_heading = JOB_SUBJECT)]
     pub print_task_file: bool,
     /// The program and its arguments, as separate words [default: the program of the image]
-    #[arg(required_unless_present_any = ["image", "executor"], trailing_var_arg = true, value_name = "COMMAND")]
+    #[arg(required_unless_present_any = ["image", "executor", "dry_run"], trailing_var_arg = true, value_name = "COMMAND")]
     pub command: Vec<String>,
 }
 

@@ -15,9 +15,10 @@ use crate::cli::clock::{time_ms, wall_ms};
 use crate::cli::connection::routes::{checked_name, tenant_name};
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
-use crate::cli::files::object_storage::with_objects;
+use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::files::upload;
 use crate::cli::output::{Output, harmless, table};
+use crate::cli::results::cache::restrict_cache;
 use crate::cli::system::block_on;
 
 /// Subcommands of `grey schedule`.
@@ -168,8 +169,9 @@ fn prepared(arguments: &CreateArguments, output: &Output) -> Result<Prepared, Cl
             let error = CliError::usage(format!("there is no task file {}", file.display()));
             return Err(error.hint(format!("a command follows `--`, as in `-- {}`", file.display())));
         }
-        let mut prepared =
-            output.during_blocking("reading the inputs", || grey_taskfile::read(file, with_objects()))?;
+        let mut prepared = output.during_blocking("reading the inputs", || {
+            grey_taskfile::read(file, ReadingArguments::default().inputs(None))
+        })?;
         if prepared.request.tasks.is_empty() {
             let error =
                 CliError::usage(format!("{} has no tasks now, because `each` has no items", file.display()));
@@ -231,6 +233,7 @@ async fn create(
     long_step(&cron).iter().chain(&either_day(&cron)).for_each(|note| output.note(note));
     let mut job = prepared.request;
     job.tenant = arguments.tenant.tenant.clone().or(job.tenant).or_else(|| target.tenant());
+    restrict_cache(&mut job.tasks, &prepared.inputs, output);
     upload::send(&prepared.inputs, client, output).await?;
     let zone = own(&arguments.zone, of_file.zone);
     let since_ms = arguments.since.map(|since| since.time_ms(&cron, zone.as_deref()));

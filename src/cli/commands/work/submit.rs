@@ -4,9 +4,10 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use grey_api::{Client, calls};
-use grey_taskfile::{PipedFile, Prepared};
+use grey_taskfile::{FILES_SUBJECT, PipedFile, Prepared};
 use serde::Serialize;
 
+use super::dry_run;
 use super::job::{wait, wait_for_one_of_many};
 use super::standard_input::StandardInput;
 use super::stream;
@@ -14,10 +15,10 @@ use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::submission::{note_duplicate, submit_job};
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use crate::cli::files::atomic_file::writable;
-use crate::cli::files::object_storage::with_objects;
+use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::files::upload;
 use crate::cli::output::Output;
-use crate::cli::results::cache::note_uncached;
+use crate::cli::results::cache::restrict_cache;
 use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::job_results::save_results;
 use crate::cli::results::junit;
@@ -76,6 +77,11 @@ pub struct SubmitArguments {
     /// Check the file and print all problems, without submitting it; exits with 1 if there are any
     #[arg(long, conflicts_with_all = ["wait", "key"], help_heading = "Job")]
     check: bool,
+    #[command(flatten)]
+    reading: ReadingArguments,
+    /// Submit nothing, and list the files that would be sent, and the rule for each path that is left out
+    #[arg(long, conflicts_with = "check", help_heading = FILES_SUBJECT)]
+    dry_run: bool,
     /// Wait until the job has ended; exits with 0 when all of its tasks succeeded
     #[arg(long, help_heading = "Results")]
     pub wait: bool,
@@ -129,11 +135,10 @@ fn check(file: &Path, output: &Output) -> Result<u8, CliError> {
         prepared.notes.iter().for_each(|note| output.note(note));
         prepared.request.tasks.iter().map(|task| u64::from(task.tasks())).sum()
     };
+    let inputs = ReadingArguments::default().inputs(None).without_content();
     let checked = Source::of(file).and_then(|source| match source {
-        Source::File => Ok(count(grey_taskfile::read(file, with_objects().without_content())?)),
-        Source::PipedFile(piped) => {
-            Ok(count(grey_taskfile::read_piped(&piped, with_objects().without_content())?))
-        }
+        Source::File => Ok(count(grey_taskfile::read(file, inputs)?)),
+        Source::PipedFile(piped) => Ok(count(grey_taskfile::read_piped(&piped, inputs)?)),
         Source::Lines(lines) => output.during_blocking("checking the tasks", || stream::check(lines, file)),
     });
     let tasks = checked.map_err(|error| CliError { exit_status: ANSWER_IS_NO, ..error })?;
@@ -146,13 +151,16 @@ fn check(file: &Path, output: &Output) -> Result<u8, CliError> {
     Ok(0)
 }
 
-/// The destination of the results, if one is given and its bucket exists.
-async fn results(arguments: &SubmitArguments) -> Result<Option<Destination>, CliError> {
-    let results = arguments.results.as_deref().map(Destination::of).transpose()?;
-    if let Some(results) = &results {
-        results.check().await?;
+async fn check_results(results: Option<&Destination>) -> Result<(), CliError> {
+    match results {
+        Some(results) => results.check().await,
+        None => Ok(()),
     }
-    Ok(results)
+}
+
+/// Ends the fetch of all jobs.
+fn finish(results: Option<&Destination>, output: &Output) -> Result<(), CliError> {
+    results.map_or(Ok(()), |results| results.finish(Ok(()), output))
 }
 
 /// Refuses the options that only a single job can have.
@@ -160,6 +168,10 @@ fn check_stream_options(arguments: &SubmitArguments) -> Result<(), CliError> {
     if !arguments.after.is_empty() || !arguments.after_any.is_empty() || !arguments.after_failure.is_empty() {
         let error = CliError::usage("a stream of tasks cannot wait for jobs");
         return Err(error.hint("submit a task file"));
+    }
+    if arguments.dry_run {
+        return Err(CliError::usage("--dry-run needs a task file")
+            .hint("--check reads a stream without submitting it"));
     }
     if arguments.cache.is_some() {
         return Err(CliError::usage("--cache needs a task file").hint("add \"cache\": true to each line"));
@@ -176,6 +188,20 @@ fn check_stream_options(arguments: &SubmitArguments) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Reads a task file and the files that it names.
+fn read(arguments: &SubmitArguments, source: &Source, output: &Output) -> Result<Prepared, CliError> {
+    let inputs = arguments.reading.inputs(arguments.results.as_deref());
+    let inputs = if arguments.dry_run { inputs.previewing() } else { inputs };
+    let read = output.during_blocking("reading the inputs", || match source {
+        Source::PipedFile(piped) => grey_taskfile::read_piped(piped, inputs),
+        _ => grey_taskfile::read(&arguments.file, inputs),
+    });
+    read.map_err(CliError::from).map_err(|error| match source {
+        Source::File if !arguments.file.exists() => no_file(error, arguments),
+        _ => error,
+    })
+}
+
 /// Submits a task file.
 pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     if arguments.check {
@@ -187,14 +213,11 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         check_stream_options(arguments)?;
         return stream(lines, arguments, target, output);
     }
-    let read = output.during_blocking("reading the inputs", || match &source {
-        Source::PipedFile(piped) => grey_taskfile::read_piped(piped, with_objects()),
-        _ => grey_taskfile::read(&arguments.file, with_objects()),
-    });
-    let mut prepared = read.map_err(CliError::from).map_err(|error| match source {
-        Source::File if !arguments.file.exists() => no_file(error, arguments),
-        _ => error,
-    })?;
+    let results = arguments.results.as_deref().map(Destination::of).transpose()?;
+    let mut prepared = read(arguments, &source, output)?;
+    if arguments.dry_run {
+        return dry_run::print(&prepared.inputs, output);
+    }
     prepared.request.within_quota |= arguments.within_quota;
     prepared.request.after.extend_from_slice(&arguments.after);
     prepared.request.after_any.extend_from_slice(&arguments.after_any);
@@ -208,17 +231,18 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         task.cache.clone_from(&arguments.cache);
     }
     prepared.notes.iter().for_each(|note| output.note(note));
-    note_uncached(&prepared.request.tasks, output);
+    restrict_cache(&mut prepared.request.tasks, &prepared.inputs, output);
     if prepared.request.tasks.is_empty() {
         return nothing(arguments, output);
     }
-    if arguments.results.is_some() {
+    if let Some(results) = &results {
+        results.note_inputs(&prepared.inputs, false);
         prepared.request.tasks.iter_mut().for_each(keep_changes_of_project);
     }
     let tenant = &mut prepared.request.tenant;
     *tenant = arguments.tenant.clone().or(tenant.take()).or_else(|| target.tenant());
     block_on(async {
-        let results = results(arguments).await?;
+        check_results(results.as_ref()).await?;
         let client = connect(target, output).await?;
         upload::send(&prepared.inputs, &client, output).await?;
         // Retries would wait for room in the quota.
@@ -251,6 +275,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         {
             return Ok(INTERRUPTED);
         }
+        finish(results.as_ref(), output)?;
         if status != 0 {
             let job = &created.job;
             let counts = client.call(calls::get_job(job)).await?.counts;
@@ -277,7 +302,7 @@ async fn save(
         let Some(results) = results else { return Ok(()) };
         let fetching =
             output.during("fetching the results", save_results(client, job, None, results, output, drop));
-        fetching.await.map_err(|error| with_way_to_results(error, job))
+        fetching.await.or_else(|error| results.finish(Err(with_way_to_results(error, job)), output))
     };
     // The wait has replaced the default action of the signal for good.
     let mut interrupts = interrupts()?;
@@ -318,7 +343,8 @@ fn stream(
     output: &Output,
 ) -> Result<u8, CliError> {
     block_on(async {
-        let results = results(arguments).await?;
+        let results = arguments.results.as_deref().map(Destination::of).transpose()?;
+        check_results(results.as_ref()).await?;
         let client = connect(target, output).await?;
         let Some(jobs) = stream::send(lines, &client, arguments, target.tenant(), output).await? else {
             return Ok(INTERRUPTED);
@@ -336,6 +362,6 @@ fn stream(
                 return Ok(INTERRUPTED);
             }
         }
-        Ok(worst)
+        finish(results.as_ref(), output).map(|()| worst)
     })
 }

@@ -355,8 +355,9 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                     // The default action of a signal would leave a part of a file.
                     let (destination, mut stops) =
                         (Destination::of(directory)?, StopSignals::watch_for_cleanup()?);
+                    destination.note_earlier_job(&client, &result.job).await;
                     tokio::select! {
-                        saved = save_outputs(&client, &result, &destination) => saved?,
+                        saved = save_outputs(&client, &result, &destination) => destination.finish(saved, output)?,
                         () = stops.recv() => return Ok(stops.exit_status),
                     }
                 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
-use std::path::PathBuf;
 
 use grey_proof::StreamDigest;
 use grey_taskfile::Error;
@@ -13,21 +12,9 @@ use super::bucket::Bucket;
 use crate::cli::error::CliError;
 use crate::cli::files::blocking::Blocking;
 use crate::cli::files::registry::Pulls;
-use crate::cli::system::home;
 
 /// Empty inputs that can take objects, and images by name.
-pub fn with_objects() -> Inputs {
-    let inputs = without_memory();
-    let given =
-        std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|directory| directory.is_absolute());
-    match given.or_else(|| Some(home()?.join(".cache"))) {
-        Some(cache) => inputs.remembering_in(cache.join("grey/digests")),
-        None => inputs,
-    }
-}
-
-/// Like [`with_objects`], but every file is hashed, also if its size and times have not changed.
-pub fn without_memory() -> Inputs {
+pub fn remote_inputs() -> Inputs {
     Inputs::with_objects(ObjectInputs::default()).pulling_from(Pulls::default())
 }
 

@@ -10,7 +10,7 @@ use std::path::Path;
 
 pub use bucket::Bucket;
 use grey_taskfile::inputs::is_object;
-pub use inputs::{with_objects, without_memory};
+pub use inputs::remote_inputs;
 
 use crate::cli::error::CliError;
 

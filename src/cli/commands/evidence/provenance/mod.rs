@@ -63,8 +63,9 @@ pub fn verify(
         ..CliError::failed(format!("{}: {problem}", name.display()))
     })?;
     match given.task_file {
-        Some(path) => output
-            .during_blocking("hashing the inputs", || task_file::compare(&chain, path, &mut findings))?,
+        Some(path) => output.during_blocking("hashing the inputs", || {
+            task_file::compare(&chain, path, given.results, &mut findings)
+        })?,
         None => findings
             .not_checked("Commands and input files were not compared: give them with --task-file FILE."),
     }

@@ -1,23 +1,26 @@
 //! Compares the reader's task file, and the files that it names, with the tasks of a bundle.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::Path;
 
-use grey_directory::{Index, entries_of};
 use grey_proof::Digest;
-use grey_proof::provenance::{DisclosedInputs, GivenInputs, Input, InputKind, Item, ListedEntry, Program};
+use grey_proof::provenance::{DisclosedInputs, GivenInputs, Input, InputKind, Item, Program};
 use grey_request::{
     Change, Definition, InputDifference, InputRole, Items, ListedItem, ProgramDifference, Source,
     StageSubmission, Submit, TaskSpec, checked, input_differences, input_role, parse_item,
     program_differences,
 };
-use grey_taskfile::inputs::{Inputs, Upload};
+use grey_taskfile::inputs::{Comparison, Inputs, Upload};
 
 use super::chain::{Chain, ForLast, Task, tasks_of};
 use super::findings::Findings;
 use crate::cli::error::CliError;
-use crate::cli::files::object_storage::without_memory;
+use crate::cli::files::local_inputs::for_verification;
+
+/// The most paths that a sentence names.
+const MAX_NAMED: usize = 10;
 
 /// A group of the task file, with the bundle's task for each of its own.
 struct Step<'a> {
@@ -89,6 +92,8 @@ fn steps<'a>(chain: &Chain, submission: &'a Submit) -> Vec<Step<'a>> {
 struct Own<'a> {
     inputs: &'a Inputs,
     chain: &'a Chain,
+    /// The comparisons of directories, by the reader's digest and the signed one. Many tasks have the same.
+    compared: RefCell<BTreeMap<[Digest; 2], Result<Option<Comparison>, String>>>,
 }
 
 impl Own<'_> {
@@ -100,16 +105,6 @@ impl Own<'_> {
                 file.take(size_bytes).read_to_end(&mut bytes).ok().map(|_| bytes)
             }
         }
-    }
-
-    fn listing(&self, spec: &TaskSpec, input: &Input) -> Option<Vec<ListedEntry>> {
-        let directory =
-            spec.work().directories.iter().find(|directory| directory.manifest_entry() == *input)?;
-        let mut entries = Vec::new();
-        for pack in Index::decode(&self.blob(directory.content.index.digest)?).ok()?.packs {
-            entries.extend(entries_of(&self.blob(pack.digest)?).flatten().map(|entry| entry.listed()));
-        }
-        Some(entries)
     }
 
     /// The items of a group, if the task file has them.
@@ -126,11 +121,53 @@ impl Own<'_> {
         Some(items.into_iter().map(|item| item.for_task(step.spec).manifest_entry()).collect())
     }
 
+    /// Compares the directories whose digests differ entry by entry, if the bundle has their entries. Returns the
+    /// differences, and the reader's inputs with the signed digests of these directories.
+    fn directories(&self, own: &GivenInputs, signed: &GivenInputs) -> (Vec<InputDifference>, GivenInputs) {
+        let (mut found, mut own, mut compared) = (Vec::new(), own.clone(), self.compared.borrow_mut());
+        for input in own.files.iter_mut().filter(|input| input.kind == InputKind::Directory) {
+            let is_other =
+                |other: &&Input| (other.kind, &other.path) == (input.kind, &input.path) && *other != input;
+            let Some(digest) = signed.files.iter().find(is_other).map(|other| other.digest) else { continue };
+            let Some(entries) = self.chain.listings.get(&digest) else { continue };
+            let compare =
+                || self.inputs.compare(&input.digest.to_string(), entries).map_err(|error| error.message);
+            if let Ok(Some(comparison)) = compared.entry([input.digest, digest]).or_insert_with(compare) {
+                found.extend(comparison.differences.iter().map(|(below, change)| {
+                    let path =
+                        if input.path.is_empty() { below.clone() } else { format!("{}/{below}", input.path) };
+                    InputDifference::Input(InputKind::File, path, *change)
+                }));
+                input.digest = digest;
+            }
+        }
+        (found, own)
+    }
+
+    /// Names the entries of directories that only one side has, and that are no difference.
+    fn note_uncompared(&self, findings: &mut Findings) {
+        let compared = self.compared.borrow();
+        compared
+            .values()
+            .filter_map(|one| one.as_ref().err())
+            .for_each(|why| findings.refuse("inputs", why.clone()));
+        let all = || compared.values().flatten().flatten();
+        let not_sent: BTreeSet<&String> = all().flat_map(|one| &one.not_sent).collect();
+        let not_cloned: BTreeSet<&String> = all().flat_map(|one| &one.not_cloned).collect();
+        for (paths, what) in [
+            (not_sent, "untracked or ignored path(s) are here, and were not among the tasks' files"),
+            (not_cloned, "directory(s) of the tasks are not here, as in a fresh clone"),
+        ] {
+            let names: Vec<String> = paths.iter().take(MAX_NAMED).map(|path| format!("`{path}`")).collect();
+            let more = if paths.len() > MAX_NAMED { " and others" } else { "" };
+            if !paths.is_empty() {
+                findings.not_checked(format!("{} {what}: {}{more}.", paths.len(), names.join(", ")));
+            }
+        }
+    }
+
     fn given(&self, step: &Step<'_>, own: &GivenInputs, signed: &GivenInputs) -> Vec<String> {
-        let name = step.name();
-        let listings = |own: &Input, signed: &Input| {
-            Some([self.listing(step.spec, own)?, self.chain.listings.get(&signed.digest)?.to_vec()])
-        };
+        let (name, (in_directories, own)) = (step.name(), self.directories(own, signed));
         // A tenant's isolation can take the network from a task that names none.
         let is_default =
             step.spec.options.full_isolation.is_none() && step.spec.options.host_network.is_none();
@@ -147,7 +184,11 @@ impl Own<'_> {
             InputDifference::Network if is_default && signed.network == "none" => None,
             InputDifference::Network => Some(format!("{name} had the network `{}`", signed.network)),
         };
-        input_differences(own, signed, &listings).into_iter().filter_map(said).collect()
+        in_directories
+            .into_iter()
+            .chain(input_differences(&own, signed, &|_, _| None))
+            .filter_map(said)
+            .collect()
     }
 }
 
@@ -348,11 +389,17 @@ fn compare_step(
     }
 }
 
-pub(super) fn compare(chain: &Chain, path: &Path, findings: &mut Findings) -> Result<(), CliError> {
-    let prepared = grey_taskfile::read(path, without_memory())?;
+pub(super) fn compare(
+    chain: &Chain,
+    path: &Path,
+    results: Option<&Path>,
+    findings: &mut Findings,
+) -> Result<(), CliError> {
+    let prepared = grey_taskfile::read(path, for_verification(results))?;
     let submission = checked(prepared.request)
         .map_err(|problem| CliError::usage(format!("{}: {}", path.display(), problem.detail)))?;
-    let (steps, own) = (steps(chain, &submission), Own { inputs: &prepared.inputs, chain });
+    let (steps, own) =
+        (steps(chain, &submission), Own { inputs: &prepared.inputs, chain, compared: RefCell::default() });
     let mut links = Links {
         chain,
         stages: BTreeMap::new(),
@@ -363,6 +410,7 @@ pub(super) fn compare(chain: &Chain, path: &Path, findings: &mut Findings) -> Re
     }
     let mut counts = Counts::default();
     steps.iter().for_each(|step| compare_step(step, &own, &links, &mut counts, findings));
+    own.note_uncompared(findings);
     let Counts { with_inputs, with_commands, unsuccessful } = counts;
     let (others, earlier): (Vec<_>, Vec<_>) = chain
         .tasks

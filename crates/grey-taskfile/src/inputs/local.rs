@@ -1,0 +1,146 @@
+//! How a command reads the files of this machine, and what it has seen there. All of its tasks share this.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use grey_files::{Entry, Found, Purpose, Remark, Report, Walk};
+use grey_proof::Digest;
+use serde::Serialize;
+
+use super::memory::Memory;
+use crate::error::Error;
+
+/// The settings for local files. The default remembers nothing.
+#[derive(Debug, Clone, Default)]
+pub struct LocalSettings {
+    pub walk: Walk,
+    /// The directory in which digests are remembered between commands.
+    pub memory: Option<PathBuf>,
+    /// Whether every file is read, also if its digest is remembered.
+    pub rehashes: bool,
+}
+
+/// The content of a path, as far as a task can see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PathContent {
+    File { digest: Digest, executable: bool },
+    Link(Vec<u8>),
+    Directory,
+}
+
+/// The part of the inputs that lies in the directory of the results, by paths from there.
+#[derive(Debug, Clone, Default)]
+pub struct Originals {
+    pub sent: BTreeMap<PathBuf, PathContent>,
+    /// The directories that a project ignores.
+    pub ignored: BTreeSet<PathBuf>,
+    /// Whether the directory is a project, or has one in it.
+    pub has_project: bool,
+}
+
+/// A path that a task would get, or that is left out.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Previewed {
+    /// The path in the working directory. Standard input and archives have their local path.
+    pub path: String,
+    /// `file`, `directory`, `symlink`, `stdin` or `archive`.
+    pub kind: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub size_bytes: Option<u64>,
+    /// The target of a symlink.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+    /// The rule that leaves it out, or another cause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub left_out: Option<String>,
+}
+
+impl Previewed {
+    pub(super) fn new(path: &Path, kind: &'static str, size_bytes: Option<u64>) -> Previewed {
+        let path = String::from_utf8_lossy(&grey_files::portable(path)).into_owned();
+        Previewed { path, kind, size_bytes, target: None, left_out: None }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Local {
+    pub(super) walk: Walk,
+    pub(super) memory: Memory,
+    pub(super) remarks: RefCell<Vec<Remark>>,
+    pub(super) originals: RefCell<Originals>,
+    /// Only a command that sends nothing has this.
+    pub(super) preview: RefCell<Option<BTreeSet<Previewed>>>,
+}
+
+impl Local {
+    pub(super) fn new(LocalSettings { walk, memory, rehashes }: LocalSettings) -> Local {
+        Local { walk, memory: Memory::open(memory, rehashes), ..Local::default() }
+    }
+
+    fn among_results<'a>(&self, local: &'a Path) -> Option<&'a Path> {
+        local.strip_prefix(self.walk.results.as_ref()?).ok().filter(|below| !below.as_os_str().is_empty())
+    }
+
+    pub(super) fn note_project(&self, top: &Path) {
+        let is_among = |results: &PathBuf| top.canonicalize().is_ok_and(|top| top.starts_with(results));
+        self.originals.borrow_mut().has_project |= self.walk.results.as_ref().is_some_and(is_among);
+    }
+
+    /// Notes an entry that is sent. No directory in its path is a symlink.
+    pub(super) fn note_sent(&self, local: &Path, content: impl FnOnce() -> PathContent) {
+        if let Some(below) = self.among_results(local) {
+            self.originals.borrow_mut().sent.insert(below.to_owned(), content());
+        }
+    }
+
+    /// Notes a file that is sent, by any path.
+    pub(super) fn note_named(&self, path: &Path, content: PathContent) {
+        let real =
+            || Some(std::path::absolute(path).ok()?.parent()?.canonicalize().ok()?.join(path.file_name()?));
+        if let Some(local) = self.walk.results.as_ref().and_then(|_| real()) {
+            self.note_sent(&local, || content);
+        }
+    }
+
+    /// Returns whether a task can reach other files through the directory.
+    pub(super) fn note_report(&self, Report { left_out, remarks, .. }: Report) -> bool {
+        let ignored = left_out.iter().filter(|one| one.is_directory && one.is_ignored());
+        let ignored = ignored.filter_map(|one| self.among_results(&one.local));
+        self.originals.borrow_mut().ignored.extend(ignored.map(Path::to_owned));
+        let leads_outside = remarks.iter().any(Remark::leads_outside);
+        self.remarks.borrow_mut().extend(remarks);
+        leads_outside
+    }
+
+    pub(super) fn note_preview(&self, row: impl FnOnce() -> Previewed) {
+        if let Some(rows) = &mut *self.preview.borrow_mut() {
+            rows.insert(row());
+        }
+    }
+
+    /// Lists a directory that a task would get at `place`, if this is a preview.
+    pub(super) fn preview_directory(&self, top: &Path, place: &Path, purpose: Purpose) -> Result<(), Error> {
+        if self.preview.borrow().is_none() {
+            return Ok(());
+        }
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let row = |path: &[u8], kind, size_bytes| Previewed::new(&place.join(text(path)), kind, size_bytes);
+        let report = self.walk.run(top, purpose, &mut |Entry { path, found, .. }| {
+            self.note_preview(|| match found {
+                Found::Directory => row(&path, "directory", None),
+                Found::Link(target) => {
+                    Previewed { target: Some(text(&target)), ..row(&path, "symlink", None) }
+                }
+                Found::File(facts) => row(&path, "file", Some(facts.len())),
+            });
+            Ok::<(), Error>(())
+        })?;
+        for one in &report.left_out {
+            let kind = if one.is_directory { "directory" } else { "file" };
+            self.note_preview(|| Previewed { left_out: Some(one.reason()), ..row(&one.path, kind, None) });
+        }
+        self.note_report(report);
+        Ok(())
+    }
+}

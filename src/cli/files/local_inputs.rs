@@ -1,0 +1,49 @@
+//! The options for the way in which a command reads local files.
+
+use std::path::Path;
+
+use grey_files::Walk;
+use grey_taskfile::inputs::{Inputs, LocalSettings};
+
+use super::object_storage::remote_inputs;
+use crate::cli::system::cache_directory;
+
+/// The default follows the environment.
+#[derive(clap::Args, Default)]
+pub struct ReadingArguments {
+    /// Read every file, also if Grey remembers its digest [env: GREY_REHASH=1]
+    #[arg(long, help_heading = grey_taskfile::FILES_SUBJECT)]
+    rehash: bool,
+    /// Send a symlink to a directory elsewhere as a link, and not as a copy. The task then reads and changes what the
+    /// worker has at that path [env: GREY_KEEP_LINKS=1]
+    #[arg(long, help_heading = grey_taskfile::FILES_SUBJECT)]
+    keep_links: bool,
+}
+
+fn is_set(variable: &str) -> bool {
+    std::env::var(variable)
+        .is_ok_and(|value| !["", "0", "false", "no", "off"].contains(&value.to_ascii_lowercase().as_str()))
+}
+
+/// The real path of a directory for results, if it exists.
+fn real(results: Option<&Path>) -> Option<std::path::PathBuf> {
+    results?.canonicalize().ok()
+}
+
+impl ReadingArguments {
+    /// Empty inputs for a command that fetches its results to this directory.
+    pub fn inputs(&self, results: Option<&Path>) -> Inputs {
+        let keeps_links = self.keep_links || is_set("GREY_KEEP_LINKS");
+        remote_inputs().reading(LocalSettings {
+            walk: Walk { results: real(results), keeps_links, skips_private_rules: false },
+            memory: cache_directory().map(|cache| cache.join("digests")),
+            rehashes: self.rehash || is_set("GREY_REHASH"),
+        })
+    }
+}
+
+/// Empty inputs for a verifier. It reads every file, and no setting of its user changes which ones.
+pub fn for_verification(results: Option<&Path>) -> Inputs {
+    let walk = Walk { results: real(results), keeps_links: false, skips_private_rules: true };
+    remote_inputs().reading(LocalSettings { walk, ..LocalSettings::default() })
+}

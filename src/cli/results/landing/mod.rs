@@ -1,0 +1,319 @@
+//! Puts fetched files into a local directory without destroying anything of the user's.
+//!
+//! A fetch replaces only what Grey has sent from there or has fetched itself. Of any other file both versions are kept.
+//! No path passes through a symlink.
+
+mod history;
+mod report;
+mod verdict;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::Metadata;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
+
+use grey_files::{GIT_IGNORE, REBUILDABLE_MARKS, Stamp, portable};
+use grey_proof::Digest;
+use grey_taskfile::inputs::{Originals, PathContent};
+use history::History;
+pub use report::CONFLICT;
+use verdict::{Verdict, Versions, content_of};
+
+use super::local_files::{Part, directory_of, write_link};
+use crate::cli::error::CliError;
+
+/// The directory among the results for the versions that cannot have their own path. Each fetch has a number in it.
+const KEPT: &str = "grey-kept";
+/// Below that: the task's version of a conflict, and the user's version of a file that was replaced.
+const FROM_TASK: &str = "from-task";
+const REPLACED: &str = "replaced";
+
+/// The most open directories that are remembered. A job can have one for each of a million tasks.
+const MAX_OPEN_WAYS: usize = 1 << 16;
+
+/// The way of the files of a directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Open,
+    /// Something of the user's is in its place, so they go to [`FROM_TASK`].
+    Blocked,
+    /// It is the user's own environment or cache, so they are dropped.
+    Spared,
+}
+
+/// A directory for results. All paths are relative to it.
+pub struct Landing {
+    /// It may be a symlink, because the user has named it.
+    top: PathBuf,
+    /// The start of this command.
+    begun: SystemTime,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    originals: Originals,
+    /// The time of the submission, if an earlier command has made it.
+    submitted: Option<SystemTime>,
+    spares_rebuildable: bool,
+    is_temporary: bool,
+    history: Option<History>,
+    ways: BTreeMap<PathBuf, Way>,
+    /// This fetch's directory in [`KEPT`], once it has one.
+    kept: Option<PathBuf>,
+    conflicts: BTreeSet<PathBuf>,
+    displaced: BTreeSet<PathBuf>,
+    spared: BTreeSet<PathBuf>,
+}
+
+fn failed<'a>(action: &'a str, path: &'a Path) -> impl Fn(io::Error) -> CliError + 'a {
+    move |error| CliError::io(action, path.display(), &error)
+}
+
+impl Landing {
+    /// Writes nothing.
+    pub fn new(top: &Path) -> Landing {
+        Landing { top: top.to_owned(), begun: SystemTime::now(), state: Mutex::default() }
+    }
+
+    /// A directory that this command removes again.
+    pub fn temporary(top: &Path) -> Landing {
+        Landing { state: Mutex::new(State { is_temporary: true, ..State::default() }), ..Landing::new(top) }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn top(&self) -> &Path {
+        &self.top
+    }
+
+    /// Tells the files that this command has sent from here. With `spares_rebuildable`, the user has named no outputs.
+    pub fn set_originals(&self, originals: Originals, spares_rebuildable: bool) {
+        let mut state = self.state();
+        (state.originals, state.spares_rebuildable) = (originals, spares_rebuildable);
+    }
+
+    /// Tells when an earlier command has submitted the job.
+    pub fn set_submitted(&self, time: SystemTime) {
+        self.state().submitted = Some(time);
+    }
+
+    /// Whether a file was sent from this path with another content.
+    pub fn is_other_original(&self, path: &Path, digest: &str) -> bool {
+        let state = self.state();
+        matches!(state.originals.sent.get(path), Some(PathContent::File { digest: sent, .. }) if sent.to_string() != digest)
+    }
+
+    /// Creates a directory with those above it.
+    pub fn create_directory(&self, path: &Path) -> Result<(), CliError> {
+        self.way(&mut self.state(), path).map(drop)
+    }
+
+    /// Begins a file.
+    pub fn begin(&self, path: &Path) -> Result<Part, CliError> {
+        let directory = match self.way(&mut self.state(), directory_of(path))? {
+            Way::Open => self.top.join(directory_of(path)),
+            Way::Blocked | Way::Spared => self.top.clone(),
+        };
+        Part::create(&directory).map_err(failed("write", &self.top.join(path)))
+    }
+
+    /// Whether a path is a symlink straight to a file with this digest. A list of outputs has such a link as a copy.
+    pub fn is_link_to(&self, path: &Path, digest: &str, executable: bool) -> bool {
+        let place = self.top.join(path);
+        let behind = || {
+            let target = directory_of(&place).join(place.read_link().ok()?);
+            content_of(&target, &target.symlink_metadata().ok()?)
+        };
+        digest.parse().is_ok_and(|digest| behind() == Some(PathContent::File { digest, executable }))
+            && self.state().originals.sent.contains_key(path)
+    }
+
+    /// Ends a file of a task.
+    pub fn land(&self, path: &Path, part: Part, digest: Digest, executable: bool) -> Result<(), CliError> {
+        // Windows has no executable bit, so its files are never found with one.
+        let content = PathContent::File { digest, executable: executable && cfg!(unix) };
+        self.put(path, &content, |place, replaced| part.finish(place, executable, replaced))
+    }
+
+    pub fn land_link(&self, path: &Path, target: &Path) -> Result<(), CliError> {
+        self.put(path, &PathContent::Link(portable(target)), |place, _| write_link(place, target))
+    }
+
+    /// Writes a file that Grey makes itself, such as a proof. It replaces any other.
+    pub fn write_own(&self, path: &Path, bytes: &[u8]) -> Result<(), CliError> {
+        let (mut part, mut state) = (self.begin(path)?, self.state());
+        let place = match self.way(&mut state, directory_of(path))? {
+            Way::Open => self.top.join(path),
+            Way::Blocked | Way::Spared => self.kept_path(&mut state, FROM_TASK, path)?,
+        };
+        part.write(bytes).and_then(|()| part.finish(&place, false, None)).map_err(failed("write", &place))
+    }
+
+    fn put(
+        &self,
+        path: &Path,
+        incoming: &PathContent,
+        write: impl FnOnce(&Path, Option<&Metadata>) -> io::Result<()>,
+    ) -> Result<(), CliError> {
+        let (state, local) = (&mut *self.state(), self.top.join(path));
+        let (verdict, replaced) = match self.way(state, directory_of(path))? {
+            Way::Open => self.judge(state, path, incoming)?,
+            Way::Blocked => (Verdict::Conflict, None),
+            Way::Spared => (Verdict::Skip, None),
+        };
+        if verdict == Verdict::Conflict {
+            let place = self.kept_path(state, FROM_TASK, path)?;
+            return write(&place, None).map_err(failed("write", &place));
+        }
+        if verdict != Verdict::Skip {
+            state.history.iter_mut().for_each(|history| history.add(path, incoming));
+            write(&local, replaced.as_ref()).map_err(failed("write", &local))?;
+        }
+        Ok(())
+    }
+
+    /// Decides about a path whose directory is open, and moves an older version away if it has to. Also returns the facts
+    /// about the local version.
+    fn judge(
+        &self,
+        state: &mut State,
+        path: &Path,
+        incoming: &PathContent,
+    ) -> Result<(Verdict, Option<Metadata>), CliError> {
+        let place = self.top.join(path);
+        let facts = match place.symlink_metadata() {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            found => Some(found.map_err(failed("read", &place))?),
+        };
+        let sent = state.originals.sent.get(path);
+        let local = facts.as_ref().and_then(|facts| match (sent, place.metadata()) {
+            // A symlink that was sent as its file counts as that file.
+            (Some(PathContent::File { .. }), Ok(behind)) if behind.is_file() => content_of(&place, &behind),
+            _ => content_of(&place, facts),
+        });
+        let verdict = match (&facts, &local) {
+            (Some(_), None) => Verdict::Conflict,
+            (_, local) => {
+                let submitted = state.submitted.unwrap_or(self.begun);
+                let is_new =
+                    facts.as_ref().is_some_and(|facts| Stamp::of(facts).has_changed_since(submitted));
+                let history = state.history.as_mut().zip(local.as_ref());
+                let was_fetched = || history.is_some_and(|(history, local)| history.has(path, local));
+                Versions { local: local.as_ref(), sent, incoming }.verdict(was_fetched, is_new)
+            }
+        };
+        match verdict {
+            Verdict::Conflict => drop(state.conflicts.insert(path.to_owned())),
+            Verdict::Displace => {
+                let kept = self.kept_path(state, REPLACED, path)?;
+                std::fs::rename(&place, kept).map_err(failed("move", &place))?;
+                state.displaced.insert(path.to_owned());
+            }
+            Verdict::Write | Verdict::Skip => {}
+        }
+        Ok((verdict, facts))
+    }
+
+    /// Creates a directory unless something is in its way.
+    fn way(&self, state: &mut State, path: &Path) -> Result<Way, CliError> {
+        if let Some(known) = state.ways.get(path) {
+            return Ok(*known);
+        }
+        let place = self.top.join(path);
+        let way = match path.parent().map(|parent| self.way(state, parent)).transpose()? {
+            None => {
+                std::fs::create_dir_all(&self.top).map_err(failed("create", &self.top))?;
+                state.history = self
+                    .top
+                    .canonicalize()
+                    .ok()
+                    .filter(|_| !state.is_temporary)
+                    .map(|real| History::open(&real));
+                Way::Open
+            }
+            Some(Way::Open) => match self.judge(state, path, &PathContent::Directory)? {
+                (Verdict::Conflict, _) => Way::Blocked,
+                (_, Some(facts)) if facts.is_dir() && is_users_own(state, path, &place) => {
+                    state.spared.insert(path.to_owned());
+                    Way::Spared
+                }
+                (verdict, facts) => {
+                    let is_in_the_way =
+                        verdict == Verdict::Write && facts.is_some_and(|facts| !facts.is_dir());
+                    replace_by_directory(&place, is_in_the_way).map_err(failed("create", &place))?;
+                    Way::Open
+                }
+            },
+            Some(inherited) => inherited,
+        };
+        if way == Way::Blocked {
+            let kept = self.kept_path(state, FROM_TASK, path)?;
+            replace_by_directory(&kept, false).map_err(failed("create", &kept))?;
+        }
+        if state.ways.len().is_multiple_of(MAX_OPEN_WAYS) {
+            state.ways.retain(|path, way| *way != Way::Open || path.parent().is_none());
+        }
+        state.ways.insert(path.to_owned(), way);
+        Ok(way)
+    }
+
+    /// The place of a version that cannot have its own path. Its directory exists afterwards.
+    fn kept_path(&self, state: &mut State, side: &str, path: &Path) -> Result<PathBuf, CliError> {
+        let all = self.top.join(KEPT);
+        let kept = match &state.kept {
+            Some(kept) => kept,
+            None => {
+                state.kept.insert(new_kept_directory(&all).map_err(failed("create a directory in", &all))?)
+            }
+        };
+        let mut place = kept.clone();
+        for name in Path::new(side).iter().chain(directory_of(path)) {
+            place.push(name);
+            replace_by_directory(&place, false).map_err(failed("create", &place))?;
+        }
+        Ok(kept.join(side).join(path))
+    }
+}
+
+/// Whether a directory is an environment or a cache that the project ignores. The worker leaves those behind, too, but
+/// it knows only the ignore files that it got.
+fn is_users_own(state: &State, path: &Path, place: &Path) -> bool {
+    state.spares_rebuildable
+        && path.ancestors().any(|above| state.originals.ignored.contains(above))
+        && REBUILDABLE_MARKS.iter().any(|mark| place.join(mark).exists())
+}
+
+/// Makes sure that a path is a directory, and no symlink to one.
+fn replace_by_directory(path: &Path, removes_file: bool) -> io::Result<()> {
+    if removes_file {
+        std::fs::remove_file(path)?;
+    }
+    match std::fs::create_dir(path) {
+        Err(_) if path.symlink_metadata().is_ok_and(|facts| facts.is_dir()) => Ok(()),
+        created => created,
+    }
+}
+
+fn new_kept_directory(all: &Path) -> io::Result<PathBuf> {
+    replace_by_directory(all, false)?;
+    // Under its new name, an ignored file would otherwise become a part of the project.
+    match std::fs::File::create_new(all.join(GIT_IGNORE)) {
+        Ok(mut rules) => io::Write::write_all(&mut rules, b"*\n")?,
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+        Err(error) => return Err(error),
+    }
+    let mut number = 0_u64;
+    loop {
+        number += 1;
+        let directory = all.join(number.to_string());
+        match std::fs::create_dir(&directory) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            created => return created.map(|()| directory),
+        }
+    }
+}

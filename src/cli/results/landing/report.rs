@@ -1,0 +1,128 @@
+//! Tells the user where a fetch has differed from simply writing the results.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use grey_taskfile::inputs::Originals;
+
+use super::{FROM_TASK, KEPT, Landing, REPLACED};
+use crate::cli::error::{CliError, RUN_FAILED};
+use crate::cli::output::{Output, harmless};
+
+/// The code of the error for paths that both the user and a task have changed.
+pub const CONFLICT: &str = "results_conflict";
+/// The number of paths that a message names.
+const NAMED: usize = 3;
+/// The search for other files ends after this many of them.
+const MAX_OTHERS: usize = 1_000;
+
+fn listed<'a>(paths: impl IntoIterator<Item = &'a PathBuf, IntoIter: ExactSizeIterator>) -> String {
+    let paths = paths.into_iter();
+    let more =
+        paths.len().checked_sub(NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
+    let names: Vec<String> =
+        paths.take(NAMED).map(|path| format!("`{}`", harmless(&path.to_string_lossy()))).collect();
+    names.join(", ") + &more.unwrap_or_default()
+}
+
+impl Landing {
+    /// Ends a fetch, also one that has failed.
+    ///
+    /// # Errors
+    /// The fetch has failed, or there are conflicts.
+    pub fn finish(&self, fetched: Result<(), CliError>, output: &Output) -> Result<(), CliError> {
+        let state = self.state();
+        let kept = state.kept.clone().unwrap_or_default();
+        if !state.displaced.is_empty() {
+            output.line_on_stderr(&format!(
+                "the results replace {}, which Grey had neither sent nor fetched; your earlier version is in {}",
+                listed(&state.displaced),
+                kept.join(REPLACED).display()
+            ));
+        }
+        if !state.spared.is_empty() {
+            let names = listed(&state.spared);
+            output.note(&format!(
+                "your own caches and environments stay as they are unless you name them: {names}"
+            ));
+        }
+        if fetched.is_ok() && !state.originals.has_project {
+            self.note_other_files(&state.originals, output);
+        }
+        if state.conflicts.is_empty() {
+            return fetched;
+        }
+        let (links, others): (Vec<_>, Vec<_>) = state
+            .conflicts
+            .iter()
+            .partition(|path| state.ways.contains_key(*path) && self.top.join(path).is_symlink());
+        let reasons = [
+            (others, "changed both here and in the task"),
+            (links, "is a symlink here, and results are never written through one"),
+        ];
+        let reasons = reasons.into_iter().filter(|(paths, _)| !paths.is_empty());
+        let reasons: Vec<String> =
+            reasons.map(|(paths, reason)| format!("{} {reason}", listed(paths))).collect();
+        let message = format!(
+            "{}; yours stays in {}, and the task's version is in {}",
+            reasons.join("; "),
+            self.top.display(),
+            kept.join(FROM_TASK).display()
+        );
+        if let Err(error) = fetched {
+            output.line_on_stderr(&message);
+            return Err(error);
+        }
+        let error = CliError { code: Some(CONFLICT), exit_status: RUN_FAILED, ..CliError::failed(message) };
+        Err(error.hint(format!(
+            "all other results are in place; merge the 2 versions, and remove {}",
+            kept.display()
+        )))
+    }
+
+    /// In the directory in which the user works, other files are no surprise.
+    fn note_other_files(&self, originals: &Originals, output: &Output) {
+        let real = self.top.canonicalize().unwrap_or_default();
+        if std::env::current_dir().and_then(|own| own.canonicalize()).is_ok_and(|own| own.starts_with(real)) {
+            return;
+        }
+        let others = older_files(&self.top, self.begun, originals);
+        if !others.is_empty() {
+            let least = if others.len() < MAX_OTHERS { "" } else { "at least " };
+            output.note(&format!(
+                "{} also has {least}{} file(s) of an earlier run or from elsewhere: {}",
+                self.top.display(),
+                others.len(),
+                listed(&others)
+            ));
+        }
+    }
+}
+
+/// The files below a directory that were last written before a time, and are no inputs.
+fn older_files(top: &Path, time: SystemTime, originals: &Originals) -> BTreeSet<PathBuf> {
+    let is_older = |written: SystemTime| {
+        // Some file systems round times down to 2 s.
+        let is_coarse =
+            written.duration_since(SystemTime::UNIX_EPOCH).is_ok_and(|time| time.subsec_nanos() == 0);
+        written + Duration::from_secs(if is_coarse { 2 } else { 0 }) < time
+    };
+    let (mut found, mut waiting) = (BTreeSet::new(), vec![PathBuf::new()]);
+    while let Some(directory) = waiting.pop() {
+        for entry in std::fs::read_dir(top.join(&directory)).into_iter().flatten().flatten() {
+            let path = directory.join(entry.file_name());
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                waiting.extend(Some(path).filter(|path| path != Path::new(KEPT)));
+            } else if entry.metadata().and_then(|facts| facts.modified()).is_ok_and(is_older)
+                && !originals.sent.contains_key(&path)
+            {
+                found.insert(path);
+            }
+            if found.len() == MAX_OTHERS {
+                return found;
+            }
+        }
+    }
+    found
+}
