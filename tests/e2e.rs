@@ -7,6 +7,7 @@ mod chaos;
 mod cluster;
 mod compat;
 mod examples;
+mod files;
 mod isolation;
 mod operations;
 mod pipelines;

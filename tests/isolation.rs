@@ -11,6 +11,7 @@ mod files;
 pub(crate) mod images;
 mod machine;
 mod mounts;
+mod plain_copy;
 mod registries;
 mod resources;
 mod shared_inputs;

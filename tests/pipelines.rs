@@ -38,7 +38,7 @@ outputs = ["total"]
 "#;
 
 /// A user with a shell, at a local cluster or at one of several processes.
-trait User {
+pub(crate) trait User {
     fn shell(&self, arguments: &[&str]) -> Command;
 
     fn file(&self, name: &str) -> PathBuf;
@@ -121,6 +121,6 @@ impl User for TestCluster {
 }
 
 #[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
+pub(crate) fn assert_has(text: &str, parts: &[&str]) {
     parts.iter().for_each(|part| assert!(text.contains(part), "`{part}` is not in:\n{text}"));
 }

@@ -30,7 +30,7 @@ const NEW_SEEDS: Step = Step {
     words: &["test", "--test", "sim", "seeds::", "--", "--nocapture"],
 };
 
-pub const PARTS: [Part; 15] = [
+pub const PARTS: [Part; 16] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
     Part {
         name: "chaos",
@@ -72,6 +72,14 @@ pub const PARTS: [Part; 15] = [
     Part {
         name: "mutants",
         steps: &[step(&["test", "--features", "grey-sim/mutants", "--test", "sim", "mutants::"])],
+    },
+    Part {
+        name: "plain-copy",
+        // Each of 2 users runs these cases, and so does a worker without namespaces.
+        steps: &[Step {
+            environment: &[("GREY_TEST_CASES", "3400")],
+            words: &["test", "--test", "e2e", "isolation::plain_copy::"],
+        }],
     },
     Part { name: "limits", steps: &[step(&[".ci/limits-v2"])] },
     Part {

@@ -1,0 +1,105 @@
+//! The local files that a fetch replaces, and those that it keeps.
+
+use std::process::Stdio;
+
+use grey_testkit::{Home, kill, wait_until};
+
+use super::{said, with_repository};
+use crate::pipelines::{User, assert_has};
+
+#[test]
+fn file_that_both_sides_have_changed_is_kept_twice_with_status_125() {
+    let home = Home::new();
+    // The task stands in for its user, and edits the originals while it runs.
+    let edit =
+        format!("cd {}; echo mine >> notes; echo mine > new; echo mine >> db/a", home.path("p").display());
+    for (count, later) in [(1, false), (2_000, false), (1, true)] {
+        home.runs("rm -rf p; mkdir -p p/db; echo sent | tee p/notes p/other p/db/a; chmod 600 p/other");
+        let task = format!("echo task | tee -a notes new other; seq {count} | split -l 1 -a 4 - db/; {edit}");
+        let run = "cd p; grey run --project . --out db --out '*' --json";
+        let ran = home.tries(&match later {
+            true => format!(
+                "{run} -- sh -c '{task}' > ../result; grey task result --results . \
+                 $(sed -n 's/.*\"task\": \"\\(.*\\)\".*/\\1/p' ../result)"
+            ),
+            false => format!("{run} --results . -- sh -c '{task}'"),
+        });
+        assert_eq!(ran.status, 125, "{ran:?}");
+        assert_has(
+            &ran.errors,
+            &["`new`, `notes` changed both here and in the task", "grey-kept/1/from-task"],
+        );
+        let files =
+            home.runs("cd p; for f in notes new other db/a grey-kept/1/from-task/n*; do xargs < $f; done");
+        assert_eq!(files, "sent mine\nmine\nsent task\nsent mine\ntask\nsent task\n");
+        assert_eq!(home.runs("stat -c %a p/other"), "600\n");
+        assert!(
+            !home.runs("cd p; grey run --project . --dry-run -o jsonl | grep -v left_out").contains("/notes")
+        );
+    }
+}
+
+#[test]
+fn older_file_that_was_never_sent_is_kept_and_an_earlier_result_is_replaced() {
+    let home = Home::new();
+    home.runs("mkdir p; echo train.log > p/.gitignore; echo mine > p/train.log; grey run -- true");
+    let run = |text: &str| {
+        said(&home, &format!("grey run -q --project p --results p -- sh -c 'echo {text} >> train.log'"))
+    };
+    assert_has(&run("1"), &["the results replace `train.log`", "p/grey-kept/1/replaced"]);
+    assert_eq!(run("2"), "");
+    assert_eq!(home.runs("cat p/train.log p/grey-kept/*/replaced/train.log"), "2\nmine\n");
+}
+
+#[test]
+fn own_environment_stays_also_if_only_a_private_rule_ignores_it() {
+    let Some(home) = with_repository("echo env > .git/info/exclude; mkdir env; echo mine > env/pyvenv.cfg")
+    else {
+        return;
+    };
+    let notes =
+        said(&home, "grey run --project p --results p -- sh -c 'mkdir env; touch env/a env/pyvenv.cfg'");
+    assert_has(&notes, &["stay as they are unless you name them: `env`"]);
+    assert_eq!(home.runs("ls p/env; cat p/env/*"), "pyvenv.cfg\nmine\n");
+}
+
+#[test]
+fn second_map_replaces_its_results_whatever_their_content() {
+    let home = Home::new();
+    let go = "ls *.txt | grey map -q --results out -- sh -c 'grep ERR $GREY_ITEM > $GREY_ITEM.err; true'";
+    home.runs(&format!("echo ok > a.txt; : > b.txt; {go}; echo ERR > a.txt; {go}"));
+    assert_eq!(home.runs("ls out | xargs; cat out/a.txt.err"), "a.txt.err b.txt.err\nERR\n");
+}
+
+#[test]
+fn files_of_an_earlier_run_are_named() {
+    let home = Home::new();
+    let run = |parts| said(&home, &format!("grey run --out 'part*' --results r -- touch {parts}"));
+    assert!(!run("part1 part2 part3").contains("earlier run"));
+    assert_has(&run("part1 part2"), &["r also has 1 file(s) of an earlier run or from elsewhere: `part3`"]);
+    home.writes_job("[[task]]\ncommand = ['true']");
+    let submit = || said(&home, "grey submit job.toml --wait --results res");
+    assert!(!submit().contains("earlier run"));
+    assert_has(&submit(), &["res also has 4 file(s) of an earlier run", "`t3/proof.json`"]);
+}
+
+#[test]
+fn fetch_that_is_killed_leaves_no_part_of_a_file() {
+    let home = Home::new();
+    home.runs("grey run --output-limit 1GiB --out large -- truncate -s 200M large; mkdir r");
+    let mut fetch =
+        home.command(&["task", "result", "t1", "--results", "r"]).stdout(Stdio::null()).spawn().unwrap();
+    let (descriptors, results) = (format!("/proc/{}/fd", fetch.id()), home.path("r").canonicalize().unwrap());
+    let is_writing = || {
+        let mut open = std::fs::read_dir(&descriptors).into_iter().flatten().flatten();
+        open.any(|one| one.path().read_link().is_ok_and(|file| file.parent() == Some(&results)))
+    };
+    // Given: the cluster stands still while the file is written, unless the fetch is over by then.
+    wait_until("the fetch has begun", || is_writing() || fetch.try_wait().unwrap().is_some());
+    kill(home.process_id(), "STOP");
+    fetch.kill().unwrap();
+    fetch.wait().unwrap();
+    kill(home.process_id(), "CONT");
+    let sizes = home.runs("find r -type f -printf '%s '");
+    assert!(["", "209715200 "].contains(&sizes.as_str()), "{sizes}");
+}
