@@ -103,3 +103,36 @@ fn fetch_that_is_killed_leaves_no_part_of_a_file() {
     let sizes = home.runs("find r -type f -printf '%s '");
     assert!(["", "209715200 "].contains(&sizes.as_str()), "{sizes}");
 }
+
+#[test]
+fn file_that_the_task_has_not_seen_or_that_grey_has_not_written_is_kept() {
+    let home = Home::new();
+    home.runs("mkdir p d; echo mine > p/a; echo other > a; echo mine > d/notes");
+    home.runs("grey run --project p --results p --in a -- touch a");
+    assert_eq!(home.runs("cat p/a p/grey-kept/1/replaced/a"), "other\nmine\n");
+    home.runs("grey run --in d --out d --results . -- true");
+    home.runs("grey run --out d --results . -- sh -c 'mkdir d; echo other > d/notes'");
+    assert_eq!(home.runs("cat d/notes grey-kept/1/replaced/d/notes"), "other\nmine\n");
+}
+
+#[test]
+fn repository_and_symlink_to_a_file_elsewhere_are_never_replaced() {
+    let Some(home) = with_repository("echo mine > ../shared; ln -s ../shared link; cp .git/config ..") else {
+        return;
+    };
+    let ran = home
+        .tries("grey run --project p --results p -- sh -c 'echo 2 >> link; mkdir .git; touch .git/config'");
+    assert_eq!(ran.status, 125, "{ran:?}");
+    assert_has(&ran.errors, &["`.git` is your repository", "`link` is a symlink here"]);
+    assert_eq!(home.runs("cmp config p/.git/config; readlink p/link; cat shared"), "../shared\nmine\n");
+}
+
+#[test]
+fn result_is_older_than_an_edit_during_the_run_and_removals_are_named() {
+    let home = Home::new();
+    home.runs("mkdir p; touch -d 2020-01-01 p/source p/other p/journal");
+    let task = format!("touch built {}; rm journal", home.path("p/source").display());
+    let warning = said(&home, &format!("grey run -q --project p --results p -- sh -c '{task}'"));
+    assert_has(&warning, &["has removed files that stay in your project: `journal`"]);
+    home.runs("[ p/source -nt p/built ]; [ p/built -nt p/other ]");
+}

@@ -36,6 +36,13 @@ fn verdict_does_not_depend_on_private_rules() {
     assert_refused(&home, "chmod +x a.py", "`a.py` differs");
     assert_refused(&home, "rm a.py", "`a.py` is missing");
     assert_refused(&home, "touch b.py; git add -f b.py", "`b.py` is not among");
+    assert_refused(
+        &home,
+        "touch b.py; git add -f b.py; echo b.py > .greyignore",
+        "`.greyignore` is not among",
+    );
+    home.runs("echo .greyignore >> changed/.greyignore");
+    assert_has(&home.runs(&verify("changed")), &[".greyignore names were not compared"]);
     assert_refused(&home, "touch b.py; rm -rf .git; mkdir empty", "`b.py` is not among");
 }
 

@@ -13,6 +13,8 @@ use crate::error::DirectoryError;
 pub const WHOLE_RESULT: &[u8] = b".";
 /// In the message of a result, the start of the list of files that it lacks although the task has asked for them.
 pub const LEFT_OUT_MARK: &str = "left out: ";
+/// The same for the files of its project that the task has removed, which a result cannot express.
+pub const REMOVED_MARK: &str = "the task has removed files that stay in your project: ";
 
 impl Entry<'_> {
     /// The entry as a bundle lists it.

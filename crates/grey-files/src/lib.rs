@@ -15,7 +15,7 @@ mod walk;
 
 pub use error::FilesError;
 pub use ignore::{MAX_RULES_BYTES, Rule, text_of_rules};
-pub use paths::portable;
+pub use paths::{local as local_path, portable};
 pub use remark::Remark;
 pub use selection::{GIT_IGNORE, GREY_IGNORE, REBUILDABLE_MARKS, is_ignored};
 pub use stamp::{FileSystem, Stamp, read_stamped};

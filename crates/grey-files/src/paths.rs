@@ -14,13 +14,14 @@ pub fn portable(path: &Path) -> Vec<u8> {
     }
 }
 
+/// The path of this machine for bytes with `/` between the names.
 #[cfg(unix)]
-pub(crate) fn local(bytes: &[u8]) -> PathBuf {
+pub fn local(bytes: &[u8]) -> PathBuf {
     <std::ffi::OsStr as std::os::unix::ffi::OsStrExt>::from_bytes(bytes).into()
 }
 
 #[cfg(windows)]
-pub(crate) fn local(bytes: &[u8]) -> PathBuf {
+pub fn local(bytes: &[u8]) -> PathBuf {
     String::from_utf8_lossy(bytes).into_owned().into()
 }
 

@@ -1,7 +1,7 @@
 //! The end of an attempt, in words.
 
 use grey_api::TaskResult;
-use grey_directory::LEFT_OUT_MARK;
+use grey_directory::{LEFT_OUT_MARK, REMOVED_MARK};
 
 use super::streams::{Output, harmless};
 use crate::cli::units;
@@ -50,9 +50,9 @@ pub fn summarise(result: &TaskResult, output: &Output) {
     }
 }
 
-/// Whether a result lacks files that its task has written and asked for.
+/// Whether a result lacks changes that its task has made and asked for.
 pub fn lacks_files(result: &TaskResult) -> bool {
-    result.message.contains(LEFT_OUT_MARK)
+    [LEFT_OUT_MARK, REMOVED_MARK].iter().any(|mark| result.message.contains(mark))
 }
 
 /// Prints the message of a result. If it names missing files, `--quiet` keeps it.

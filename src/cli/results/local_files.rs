@@ -1,17 +1,12 @@
-//! Writes one fetched file. It gets its name only when it is complete, and all files get the same time, so that none looks
-//! newer than another one.
+//! Writes one fetched file. It gets its name only when it is complete.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use crate::cli::system::{create_link, create_unnamed, give_name, set_permissions};
-
-/// The moment at which this command has begun to write files.
-static TIME: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
 
 /// A name that is removed unless it was renamed.
 struct Temporary(Option<PathBuf>);
@@ -44,15 +39,17 @@ impl Drop for Temporary {
 pub struct Part {
     file: File,
     temporary: Option<Temporary>,
+    /// Its time of modification.
+    time: SystemTime,
 }
 
 impl Part {
-    pub fn create(directory: &Path) -> io::Result<Part> {
+    pub fn create(directory: &Path, time: SystemTime) -> io::Result<Part> {
         if let Some(file) = create_unnamed(directory) {
-            return Ok(Part { file, temporary: None });
+            return Ok(Part { file, temporary: None, time });
         }
         let (temporary, file) = Temporary::create(directory, |path| File::create_new(path))?;
-        Ok(Part { file, temporary: Some(temporary) })
+        Ok(Part { file, temporary: Some(temporary), time })
     }
 
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -61,9 +58,9 @@ impl Part {
 
     /// Gives the file its name. It takes over the permissions of the file that it replaces.
     pub fn finish(self, path: &Path, executable: bool, replaced: Option<&Metadata>) -> io::Result<()> {
-        let Part { file, temporary } = self;
+        let Part { file, temporary, time } = self;
         // Some network file systems refuse to set times, and some have no permissions.
-        drop(file.set_modified(*TIME));
+        drop(file.set_modified(time));
         match replaced.filter(|replaced| replaced.is_file()) {
             Some(replaced) => {
                 set_permissions(&file, replaced, executable).or_else(|error| match executable {

@@ -35,6 +35,8 @@ pub(crate) const TEMPORARY: &str = "tmp";
 pub(crate) const SECRETS: &str = "secrets";
 /// File in an attempt's directory: its inputs as they were placed.
 pub(crate) const BASELINE: &str = "baseline";
+/// File in an attempt's directory: the paths of the files of its project, each followed by a NUL.
+pub(crate) const PROJECT_PATHS: &str = "project-paths";
 /// Below an attempt's directory: the packs of its output files, if it has many.
 pub(crate) const PACKS: &str = "packs";
 /// Below an attempt's directory: the directory in which the task finds its state and saves further ones.

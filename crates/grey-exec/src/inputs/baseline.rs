@@ -6,16 +6,17 @@
 
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant, SystemTime};
 
 use grey_directory::{Blob, LARGE_FILE_BYTES};
 use grey_files::FileSystem;
 use grey_proof::{Digest, DigestBuilder};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
+use rustix::io::Errno;
 
 use super::overlay::Layers;
-use crate::directory::{AttemptDirectory, BASELINE};
+use crate::directory::{AttemptDirectory, BASELINE, PROJECT_PATHS, WORK};
 use crate::reading::{digest_of, open};
 
 /// The most bytes of the file that are read.
@@ -89,6 +90,7 @@ pub(super) struct NewBaseline {
     /// Whether the task can have output files. Otherwise its changes only appear in a note, which is not worth hashing.
     is_exact: bool,
     records: Vec<u8>,
+    project_paths: Vec<u8>,
     /// The last change of a large file.
     large_changed_ns: i64,
 }
@@ -97,7 +99,13 @@ impl NewBaseline {
     pub(super) fn new(is_exact: bool) -> NewBaseline {
         let now = SystemTime::now();
         let time = now.checked_sub(INPUT_AGE).unwrap_or(now);
-        NewBaseline { time, is_exact, records: MAGIC.to_vec(), large_changed_ns: 0 }
+        NewBaseline {
+            time,
+            is_exact,
+            records: MAGIC.to_vec(),
+            project_paths: Vec::new(),
+            large_changed_ns: 0,
+        }
     }
 
     /// The time of modification of all inputs. So `make` finds none newer than another one, and all older than the
@@ -115,6 +123,13 @@ impl NewBaseline {
         self.records.extend(Record { mark: mark(path, stat), ..Record::default() }.encode());
     }
 
+    /// Notes a file or a symlink of the project, so that its removal can be named.
+    pub(super) fn add_project_path(&mut self, path: &[u8]) {
+        if self.is_exact {
+            self.project_paths.extend(path.iter().chain(b"\0"));
+        }
+    }
+
     pub(super) fn add_file(&mut self, path: &[u8], stat: &Stat, blob: impl FnOnce() -> Blob) {
         let (blob, changed_ns) = (self.is_exact.then(blob), changed_ns(stat));
         if blob.is_some_and(|blob| blob.size_bytes >= LARGE_FILE_BYTES) {
@@ -129,7 +144,11 @@ impl NewBaseline {
     /// quickly compared; for large ones it is cheaper to wait for the next tick.
     pub(super) fn write(self, attempt: &AttemptDirectory) -> io::Result<()> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let mut file = File::from(rustix::fs::openat(attempt.descriptor(), BASELINE, flags, Mode::RUSR)?);
+        let create = |name| rustix::fs::openat(attempt.descriptor(), name, flags, Mode::RUSR).map(File::from);
+        if !self.project_paths.is_empty() {
+            create(PROJECT_PATHS)?.write_all(&self.project_paths)?;
+        }
+        let mut file = create(BASELINE)?;
         file.write_all(&self.records)?;
         let begun = Instant::now();
         while changed_ns(&rustix::fs::fstat(&file)?) <= self.large_changed_ns
@@ -140,6 +159,31 @@ impl NewBaseline {
         }
         Ok(())
     }
+}
+
+/// The files and symlinks of the project that the task has removed.
+pub(crate) fn removed_from_project(attempt: &AttemptDirectory) -> Vec<Vec<u8>> {
+    let (top, mut paths) = (attempt.descriptor(), Vec::new());
+    let Ok((list, work)) = open(top, PROJECT_PATHS.as_bytes(), OFlags::empty())
+        .and_then(|list| Ok((list, open(top, WORK.as_bytes(), OFlags::DIRECTORY)?)))
+    else {
+        return Vec::new();
+    };
+    drop(File::from(list).take(MAX_BYTES).read_to_end(&mut paths));
+    // If something else has replaced a directory above the path, the result has that.
+    let is_gone = |path: &&[u8]| {
+        let mut parts = path.rsplitn(2, |byte| *byte == b'/');
+        let (name, above) = (parts.next().unwrap_or_default(), parts.next().unwrap_or(b"."));
+        let found = open(work.as_fd(), above, OFlags::DIRECTORY)
+            .and_then(|above| rustix::fs::statat(above, name, AtFlags::SYMLINK_NOFOLLOW));
+        matches!(found, Err(Errno::NOENT))
+    };
+    paths
+        .split(|byte| *byte == 0)
+        .filter(|path| !path.is_empty())
+        .filter(is_gone)
+        .map(<[u8]>::to_vec)
+        .collect()
 }
 
 pub(crate) struct Baseline {

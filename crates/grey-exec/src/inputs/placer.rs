@@ -112,6 +112,9 @@ impl<'a> Placer<'a> {
                 self.file(&path, executable, Content::Stored(blob, source(blob)?))?
             }
         };
+        if of.is_project() && entry.kind != Kind::Directory {
+            self.baseline.add_project_path(&path);
+        }
         // The item of an array can be a file of a directory that the task also gets.
         let is_listed = |digest: Digest| self.listed.get(&path[..]) == Some(&digest);
         match (placed, entry.kind) {

@@ -9,7 +9,7 @@ use std::os::fd::AsFd;
 use grey_agent::{Captured, CapturedFile};
 use grey_core::limits::OUTPUT_FILES;
 use grey_core::{OutputFile, TaskSpec};
-use grey_directory::{LEFT_OUT_MARK, MAX_ENTRIES, MAX_FILES, link_stays_inside, walk_order};
+use grey_directory::{LEFT_OUT_MARK, MAX_ENTRIES, MAX_FILES, REMOVED_MARK, link_stays_inside, walk_order};
 use grey_proof::DIRECTORY_MARK;
 use rustix::fs::{AtFlags, FileType, OFlags, ResolveFlags};
 
@@ -19,7 +19,7 @@ use super::packing::Packer;
 use super::places::{Place, has_project, keeps_changes, patterns, search};
 use super::search::{EVERYTHING, Search, Wanted};
 use crate::directory::{AttemptDirectory, LACKS_OUTPUTS, OUT, PACKS, WORK};
-use crate::inputs::baseline::Baseline;
+use crate::inputs::baseline::{Baseline, removed_from_project};
 use crate::inputs::overlay::Layers;
 use crate::reading::{open, open_with, read_link};
 
@@ -36,7 +36,7 @@ pub(crate) struct Collected {
     pub(crate) missing: Option<String>,
     /// The files that the result lacks although they match; empty if there are none.
     pub(crate) left_out: String,
-    /// The new files that no pattern keeps, and the directories that stay behind.
+    /// The new files that no pattern keeps, the directories that stay behind, and the files that were removed.
     pub(crate) dropped: Option<String>,
     /// Whether a file is left out because the output limit has no room for it.
     pub(crate) is_over_limit: bool,
@@ -175,8 +175,8 @@ pub(crate) fn collect(
     let lost = left_out.iter().find(|(_, patterns)| is_exact && !patterns.is_empty());
     let missing = missing.or(lost.map(|(why, _)| why.clone()));
     let dropped = if is_exact { None } else { dropped(directory, &baseline, &chosen) };
-    let dropped =
-        dropped.into_iter().chain(stayed_behind(&places)).reduce(|one, other| format!("{one}; {other}"));
+    let notes = [removed(directory, spec), dropped, stayed_behind(&places)];
+    let dropped = notes.into_iter().flatten().reduce(|one, other| format!("{one}; {other}"));
     left_out.splice(..0, lost_with_checkpoint(directory).map(|why| (why, Vec::new())));
     let left_out = match &left_out[..] {
         [] => String::new(),
@@ -208,6 +208,15 @@ fn lost_with_checkpoint(directory: &AttemptDirectory) -> Option<String> {
     let note = "the output files of earlier attempts are missing, because the checkpoint did not have them (raise \
                 `output_limit` above the size of both, or copy the files into the checkpoint, as a gang must)";
     Some(note.to_owned())
+}
+
+/// Names the removed files that the task's outputs would cover. A result cannot remove a file, and one that stays, such as
+/// the journal of a database, can spoil those that come back.
+fn removed(directory: &AttemptDirectory, spec: &TaskSpec) -> Option<String> {
+    let (patterns, mut paths) = (patterns(spec), removed_from_project(directory));
+    paths.retain(|path| patterns.iter().any(|one| *one == EVERYTHING || is_below(path, one.as_bytes())));
+    (!paths.is_empty())
+        .then(|| format!("{REMOVED_MARK}{}", some_of(paths.iter().map(|path| quoted(path)), ", ")))
 }
 
 fn stayed_behind(places: &[Place<'_>]) -> Option<String> {

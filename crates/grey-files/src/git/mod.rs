@@ -49,7 +49,10 @@ impl Repository {
         own.join("HEAD").symlink_metadata().ok()?;
         let common =
             line_of(&own.join("commondir")).map_or_else(|| own.clone(), |path| own.join(local(&path)));
-        Some(Repository { own, common })
+        ["objects", "refs"]
+            .iter()
+            .all(|name| common.join(name).is_dir())
+            .then_some(Repository { own, common })
     }
 
     fn branch(&self) -> Option<Vec<u8>> {

@@ -39,7 +39,15 @@ fn sent(top: &Path) -> String {
 #[test]
 fn project_leaves_out_what_git_would_also_by_files_in_other_encodings() {
     let folder = tempfile::tempdir().unwrap();
-    create(folder.path(), &[(".git/HEAD", ""), (".gitignore", "*.log\n/p/build/\n[\n!\n")]);
+    create(
+        folder.path(),
+        &[
+            (".git/HEAD", ""),
+            (".git/objects/x", ""),
+            (".git/refs/x", ""),
+            (".gitignore", "*.log\n/p/build/\n[\n!\n"),
+        ],
+    );
     let top = folder.path().join("p");
     create(&top, &[(".gitignore", "\u{feff}data\r\n"), (".greyignore", "!data\n")]);
     empty(&top, "a.log a.py build/x data/x s/.git s/build/x s/secret");
@@ -75,7 +83,16 @@ fn ignored_directory_is_reported_once_with_its_rule() {
 #[test]
 fn private_rules_count_unless_they_are_skipped() {
     let top = tempfile::tempdir().unwrap();
-    create(top.path(), &[(".git/HEAD", ""), (".git/info/exclude", "token"), ("token", "")]);
+    create(
+        top.path(),
+        &[
+            (".git/HEAD", ""),
+            (".git/objects/x", ""),
+            (".git/refs/x", ""),
+            (".git/info/exclude", "token"),
+            ("token", ""),
+        ],
+    );
     assert_eq!(sent(top.path()), "");
     let shared = Walk { skips_private_rules: true, ..Walk::default() };
     assert_eq!(walked(&shared, top.path(), Purpose::Project).0, "token");
@@ -84,7 +101,10 @@ fn private_rules_count_unless_they_are_skipped() {
 #[test]
 fn project_in_an_ignored_directory_is_sent_and_an_empty_one_names_its_rule() {
     let home = tempfile::tempdir().unwrap();
-    create(home.path(), &[(".git/HEAD", ""), (".gitignore", "p/\n.env")]);
+    create(
+        home.path(),
+        &[(".git/HEAD", ""), (".git/objects/x", ""), (".git/refs/x", ""), (".gitignore", "p/\n.env")],
+    );
     empty(home.path(), "p/a p/.env");
     let (names, report) = walked(&Walk::default(), &home.path().join("p"), Purpose::Project);
     assert!(names == "a" && matches!(report.remarks[..], [Remark::IgnoredItself { .. }]), "{report:?}");

@@ -72,8 +72,9 @@ pub(super) fn compare(
     let mut patterns = (purpose == Purpose::Project).then(|| ReleasedPatterns::new(top));
     for (path, Entry { found: kind, is_untracked, .. }) in own {
         let is_directory = matches!(kind, Found::Directory);
-        match is_untracked
-            || patterns.as_mut().is_some_and(|patterns| patterns.leave_out(&path, is_directory))
+        // Such a file could hide any other one.
+        let is_optional = is_untracked && !Path::new(&path).ends_with(GREY_IGNORE);
+        match is_optional || patterns.as_mut().is_some_and(|patterns| patterns.leave_out(&path, is_directory))
         {
             true => found.not_sent.push(path),
             false => found.differences.push((path, Change::New)),

@@ -176,7 +176,12 @@ impl Inputs {
 
     /// The inputs that results could replace.
     pub fn take_originals(&self) -> Originals {
-        self.local.originals.take()
+        self.local.take_originals()
+    }
+
+    /// The files `.greyignore` that have applied, and that no task gets.
+    pub fn unsent_rules(&self) -> Vec<PathBuf> {
+        self.local.unsent_rules.borrow().clone()
     }
 
     /// Whether a task can reach files that no digest covers through a symlink among its inputs.
@@ -231,7 +236,7 @@ impl Inputs {
                     true => {
                         self.local.preview_directory(path, place, purpose).map(|()| Scanned::default())?
                     }
-                    false => scan(path, purpose, &self.local, &mut keep)?,
+                    false => scan((path, place), purpose, &self.local, &mut keep)?,
                 };
                 let Summary { digest, files, size_bytes } = merkle.finish();
                 let BlobRequest { digest: index_digest, size_bytes: index_size_bytes } =
@@ -390,7 +395,7 @@ impl Inputs {
             let entries = std::fs::read_dir(path).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
             let mut entries = entries.map_err(|error| unreadable(path, &error))?;
             entries.sort_by_key(std::fs::DirEntry::file_name);
-            self.local.note_named(path, PathContent::Directory);
+            self.local.note_named(Some(path), place, PathContent::Directory);
             if entries.is_empty() {
                 let mark = place.join(DIRECTORY_MARK);
                 return self.add_file(&mark, None, |inputs| Ok(inputs.add_bytes(Vec::new())));
@@ -403,31 +408,41 @@ impl Inputs {
         if !facts.is_file() {
             return Err(Error::usage(format!("{} is neither a file nor a directory", path.display())));
         }
-        self.add_file(place, Some(&facts), |inputs| {
+        self.add_file(place, Some((path, &facts)), |inputs| {
             let (size_bytes, digest) = inputs.add_source(path)?;
             Ok(BlobRequest { digest, size_bytes })
         })
     }
 
-    /// Only a local file has `facts`.
+    /// Only a file of this machine has `local`.
     fn add_file(
         &mut self,
         place: &Path,
-        facts: Option<&Metadata>,
+        local: Option<(&Path, &Metadata)>,
         content: impl FnOnce(&mut Inputs) -> Result<BlobRequest, Error>,
     ) -> Result<(), Error> {
         if self.files.len() >= MAX_FILES {
             return Err(Error::usage(format!("the task has more than {MAX_FILES} input files"))
                 .hint("send the directory around them"));
         }
+        let (local, facts) = local.unzip();
         let (path, executable) = (text_of(place)?, facts.is_some_and(is_executable));
         self.local.note_preview(|| match place.parent().filter(|_| place.ends_with(DIRECTORY_MARK)) {
             Some(directory) => Previewed::new(directory, "directory", None),
             None => Previewed::new(place, "file", facts.map(Metadata::len)),
         });
         let BlobRequest { digest, size_bytes } = content(self)?;
-        self.files.push(InputRequest { path: path.to_owned(), digest, size_bytes, executable });
+        let file = InputRequest { path: path.to_owned(), digest, size_bytes, executable };
+        self.note_file(local, &file);
+        self.files.push(file);
         Ok(())
+    }
+
+    fn note_file(&self, local: Option<&Path>, file: &InputRequest) {
+        if let Ok(digest) = file.digest.parse() {
+            let content = PathContent::File { digest, executable: file.executable };
+            self.local.note_named(local, Path::new(&file.path), content);
+        }
     }
 
     /// Adds generated content.
@@ -443,7 +458,9 @@ impl Inputs {
         self.local.note_preview(|| Previewed::new(Path::new(place), "file", Some(facts.len())));
         let (size_bytes, digest) = self.add_source(path)?;
         let executable = is_executable(&facts);
-        Ok(InputRequest { path: place.to_owned(), digest, size_bytes, executable })
+        let file = InputRequest { path: place.to_owned(), digest, size_bytes, executable };
+        self.note_file(Some(path), &file);
+        Ok(file)
     }
 
     fn add_source(&mut self, path: &Path) -> Result<(u64, String), Error> {
@@ -455,12 +472,7 @@ impl Inputs {
                 Blob { size_bytes: 0, ..Blob::of(path.as_os_str().as_encoded_bytes()) }
             }
             Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(new) => {
-                let blob = blob_of(path, &facts, &self.local.memory)?;
-                let executable = is_executable(&facts);
-                self.local.note_named(path, PathContent::File { digest: blob.digest, executable });
-                *new.insert(blob)
-            }
+            Entry::Vacant(new) => *new.insert(blob_of(path, &facts, &self.local.memory)?),
         };
         self.sources.insert(digest.to_string(), (Source::Path(path.to_path_buf()), size_bytes));
         Ok((size_bytes, digest.to_string()))

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use grey_directory::{Blob, Cutter, Entry, Index, Kind, LARGE_FILE_BYTES, Merkle, Pack, Summary};
-use grey_files::{Found, Purpose, Stamp, read_stamped};
+use grey_files::{Found, Purpose, Stamp, local_path, read_stamped};
 use grey_proof::{Digest, DigestBuilder};
 
 use super::local::{Local, PathContent};
@@ -159,6 +159,9 @@ pub(super) fn blob_of(path: &Path, facts: &Metadata, memory: &Memory) -> Result<
 
 struct Scan<'a> {
     top: &'a Path,
+    /// Its path in the working directory.
+    place: &'a Path,
+    purpose: Purpose,
     local: &'a Local,
     each_part: &'a mut dyn FnMut(Blob, Part),
     merkle: Merkle,
@@ -221,7 +224,10 @@ impl Scan<'_> {
             if let Planned::Small { blob, .. } = planned {
                 *blob = decoded(&mut record).ok_or_else(damaged)?;
             }
-            self.local.note_sent(file, || planned.content());
+            if self.local.walk.results.is_some() {
+                let place = self.place.join(local_path(path));
+                self.local.note_sent(Some(file), &place, self.purpose, planned.content());
+            }
             let added = self.merkle.add(&Entry { path, kind: planned.kind() });
             added.map_err(|error| Error::usage(format!("{} cannot be sent: {error}", self.top.display())))?;
         }
@@ -241,13 +247,14 @@ pub(super) struct Scanned {
 }
 
 pub(super) fn scan(
-    top: &Path,
+    (top, place): (&Path, &Path),
     purpose: Purpose,
     local: &Local,
     each_part: &mut dyn FnMut(Blob, Part),
 ) -> Result<Scanned, Error> {
     let (merkle, cutter, index, plan, stamps) = Default::default();
-    let mut scan = Scan { top, local, each_part, merkle, cutter, index, plan, key: new_key(), stamps };
+    let mut scan =
+        Scan { top, place, purpose, local, each_part, merkle, cutter, index, plan, key: new_key(), stamps };
     let report = local.walk.run(top, purpose, &mut |entry| scan.add(entry))?;
     scan.end_pack()?;
     Ok(Scanned { merkle: scan.merkle, index: scan.index, leads_outside: local.note_report(report) })
@@ -258,7 +265,7 @@ pub(super) fn scan(
 /// # Errors
 /// It cannot be read, or is beyond a limit.
 pub fn summary_of_results(top: &Path) -> Result<Summary, Error> {
-    Ok(scan(top, Purpose::Results, &Local::default(), &mut |_, _| {})?.merkle.finish())
+    Ok(scan((top, Path::new("")), Purpose::Results, &Local::default(), &mut |_, _| {})?.merkle.finish())
 }
 
 #[cfg(test)]
@@ -271,8 +278,10 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let (log, mut packs) = (top.path().join("log"), Vec::new());
         std::fs::write(&log, "12").unwrap();
-        scan(top.path(), Purpose::Input, &Local::default(), &mut |blob, part| packs.push((blob, part)))
-            .unwrap();
+        scan((top.path(), Path::new("")), Purpose::Input, &Local::default(), &mut |blob, part| {
+            packs.push((blob, part))
+        })
+        .unwrap();
         let [(blob, Part::Pack(plan))] = &packs[..] else { unreachable!() };
         let after = |content: &str| {
             std::fs::write(&log, content).unwrap();

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use grey_files::{Entry, Found, Purpose, Remark, Report, Walk};
+use grey_files::{Entry, Found, GREY_IGNORE, Purpose, Remark, Report, Walk};
 use grey_proof::Digest;
 use serde::Serialize;
 
@@ -32,7 +32,10 @@ pub enum PathContent {
 /// The part of the inputs that lies in the directory of the results, by paths from there.
 #[derive(Debug, Clone, Default)]
 pub struct Originals {
+    /// The entries that the task has at the same path, so that its result is their next version.
     pub sent: BTreeMap<PathBuf, PathContent>,
+    /// The entries that it has at another path, or not at all because another input has replaced them.
+    pub sent_elsewhere: BTreeMap<PathBuf, PathContent>,
     /// The directories that a project ignores.
     pub ignored: BTreeSet<PathBuf>,
     /// Whether the directory is a project, or has one in it.
@@ -68,7 +71,11 @@ pub(super) struct Local {
     pub(super) walk: Walk,
     pub(super) memory: Memory,
     pub(super) remarks: RefCell<Vec<Remark>>,
-    pub(super) originals: RefCell<Originals>,
+    originals: RefCell<Originals>,
+    /// The paths in the working directory of the inputs that come from elsewhere, and whether each is a directory.
+    foreign: RefCell<BTreeMap<PathBuf, bool>>,
+    /// The files `.greyignore` that are not sent.
+    pub(super) unsent_rules: RefCell<Vec<PathBuf>>,
     /// Only a command that sends nothing has this.
     pub(super) preview: RefCell<Option<BTreeSet<Previewed>>>,
 }
@@ -87,20 +94,48 @@ impl Local {
         self.originals.borrow_mut().has_project |= self.walk.results.as_ref().is_some_and(is_among);
     }
 
-    /// Notes an entry that is sent. No directory in its path is a symlink.
-    pub(super) fn note_sent(&self, local: &Path, content: impl FnOnce() -> PathContent) {
-        if let Some(below) = self.among_results(local) {
-            self.originals.borrow_mut().sent.insert(below.to_owned(), content());
+    /// Notes an entry that a task gets at `place`. No directory in its local path is a symlink, and an object has none.
+    pub(super) fn note_sent(
+        &self,
+        local: Option<&Path>,
+        place: &Path,
+        purpose: Purpose,
+        content: PathContent,
+    ) {
+        let (mut originals, below) =
+            (self.originals.borrow_mut(), local.and_then(|local| self.among_results(local)));
+        if below == Some(place) {
+            originals.sent.insert(place.to_owned(), content);
+            return;
+        }
+        if self.walk.results.is_some() && purpose != Purpose::Project {
+            self.foreign.borrow_mut().insert(place.to_owned(), content == PathContent::Directory);
+        }
+        originals.sent_elsewhere.extend(below.map(|below| (below.to_owned(), content)));
+    }
+
+    /// Notes an input by any of its paths.
+    pub(super) fn note_named(&self, path: Option<&Path>, place: &Path, content: PathContent) {
+        let real = |path: &Path| {
+            Some(std::path::absolute(path).ok()?.parent()?.canonicalize().ok()?.join(path.file_name()?))
+        };
+        if self.walk.results.is_some() {
+            self.note_sent(path.and_then(real).as_deref(), place, Purpose::Input, content);
         }
     }
 
-    /// Notes a file that is sent, by any path.
-    pub(super) fn note_named(&self, path: &Path, content: PathContent) {
-        let real =
-            || Some(std::path::absolute(path).ok()?.parent()?.canonicalize().ok()?.join(path.file_name()?));
-        if let Some(local) = self.walk.results.as_ref().and_then(|_| real()) {
-            self.note_sent(&local, || content);
-        }
+    pub(super) fn take_originals(&self) -> Originals {
+        let (mut originals, foreign) = (self.originals.take(), self.foreign.take());
+        // Directories merge, and anything else replaces the entry of a project with all below it.
+        let is_replaced = |path: &PathBuf, content: &mut PathContent| {
+            path.ancestors().any(|above| {
+                foreign.get(above).is_some_and(|is_directory| {
+                    !is_directory || (above == path && *content != PathContent::Directory)
+                })
+            })
+        };
+        originals.sent_elsewhere.extend(originals.sent.extract_if(.., is_replaced));
+        originals
     }
 
     /// Returns whether a task can reach other files through the directory.
@@ -108,6 +143,8 @@ impl Local {
         let ignored = left_out.iter().filter(|one| one.is_directory && one.is_ignored());
         let ignored = ignored.filter_map(|one| self.among_results(&one.local));
         self.originals.borrow_mut().ignored.extend(ignored.map(Path::to_owned));
+        let rules = left_out.iter().filter(|one| one.local.ends_with(GREY_IGNORE));
+        self.unsent_rules.borrow_mut().extend(rules.map(|one| one.local.clone()));
         let leads_outside = remarks.iter().any(Remark::leads_outside);
         self.remarks.borrow_mut().extend(remarks);
         leads_outside

@@ -12,7 +12,7 @@ use std::fs::Metadata;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use grey_files::{GIT_IGNORE, REBUILDABLE_MARKS, Stamp, portable};
 use grey_proof::Digest;
@@ -87,6 +87,13 @@ impl Landing {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The time of all fetched files. So none looks newer than another one, and `make` finds them newer than the inputs and
+    /// older than an edit during the run. It is a multiple of 10 ms, which most file systems store exactly.
+    fn file_time(&self) -> SystemTime {
+        let since_1970 = self.begun.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        SystemTime::UNIX_EPOCH + Duration::from_millis((since_1970.as_millis() as u64 / 10 + 1) * 10)
+    }
+
     pub fn top(&self) -> &Path {
         &self.top
     }
@@ -104,8 +111,9 @@ impl Landing {
 
     /// Whether a file was sent from this path with another content.
     pub fn is_other_original(&self, path: &Path, digest: &str) -> bool {
-        let state = self.state();
-        matches!(state.originals.sent.get(path), Some(PathContent::File { digest: sent, .. }) if sent.to_string() != digest)
+        let Originals { sent, sent_elsewhere, .. } = &self.state().originals;
+        let found = sent.get(path).or(sent_elsewhere.get(path));
+        matches!(found, Some(PathContent::File { digest: sent, .. }) if sent.to_string() != digest)
     }
 
     /// Creates a directory with those above it.
@@ -119,7 +127,7 @@ impl Landing {
             Way::Open => self.top.join(directory_of(path)),
             Way::Blocked | Way::Spared => self.top.clone(),
         };
-        Part::create(&directory).map_err(failed("write", &self.top.join(path)))
+        Part::create(&directory, self.file_time()).map_err(failed("write", &self.top.join(path)))
     }
 
     /// Whether a path is a symlink straight to a file with this digest. A list of outputs has such a link as a copy.
@@ -171,7 +179,6 @@ impl Landing {
             return write(&place, None).map_err(failed("write", &place));
         }
         if verdict != Verdict::Skip {
-            state.history.iter_mut().for_each(|history| history.add(path, incoming));
             write(&local, replaced.as_ref()).map_err(failed("write", &local))?;
         }
         Ok(())
@@ -191,12 +198,18 @@ impl Landing {
             found => Some(found.map_err(failed("read", &place))?),
         };
         let sent = state.originals.sent.get(path);
-        let local = facts.as_ref().and_then(|facts| match (sent, place.metadata()) {
-            // A symlink that was sent as its file counts as that file.
-            (Some(PathContent::File { .. }), Ok(behind)) if behind.is_file() => content_of(&place, &behind),
-            _ => content_of(&place, facts),
-        });
+        // A symlink that was sent as its file counts as that file.
+        let is_followed = matches!(sent, Some(PathContent::File { .. }))
+            && facts.as_ref().is_some_and(Metadata::is_symlink);
+        let local = match is_followed {
+            true => place.metadata().ok().and_then(|behind| content_of(&place, &behind)),
+            false => facts.as_ref().and_then(|facts| content_of(&place, facts)),
+        };
         let verdict = match (&facts, &local) {
+            _ if is_followed && [local.as_ref(), sent].contains(&Some(incoming)) => Verdict::Skip,
+            _ if is_followed => Verdict::Conflict,
+            // A repository is never sent, so the task's has nothing to do with it.
+            (Some(_), _) if state.originals.has_project && path.ends_with(".git") => Verdict::Conflict,
             (Some(_), None) => Verdict::Conflict,
             (_, local) => {
                 let submitted = state.submitted.unwrap_or(self.begun);
@@ -207,6 +220,12 @@ impl Landing {
                 Versions { local: local.as_ref(), sent, incoming }.verdict(was_fetched, is_new)
             }
         };
+        // A file that the user has written, or that the task has only continued, remains the user's work.
+        let is_own =
+            sent.is_none() && local.as_ref() != Some(incoming) && *incoming != PathContent::Directory;
+        if is_own && matches!(verdict, Verdict::Write | Verdict::Displace) {
+            state.history.iter_mut().for_each(|history| history.add(path, incoming));
+        }
         match verdict {
             Verdict::Conflict => drop(state.conflicts.insert(path.to_owned())),
             Verdict::Displace => {
@@ -237,7 +256,7 @@ impl Landing {
                 Way::Open
             }
             Some(Way::Open) => match self.judge(state, path, &PathContent::Directory)? {
-                (Verdict::Conflict, _) => Way::Blocked,
+                (Verdict::Conflict | Verdict::Skip, _) => Way::Blocked,
                 (_, Some(facts)) if facts.is_dir() && is_users_own(state, path, &place) => {
                     state.spared.insert(path.to_owned());
                     Way::Spared

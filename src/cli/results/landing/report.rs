@@ -1,10 +1,10 @@
 //! Tells the user where a fetch has differed from simply writing the results.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use grey_taskfile::inputs::Originals;
+use grey_taskfile::inputs::{Originals, PathContent};
 
 use super::{FROM_TASK, KEPT, Landing, REPLACED};
 use crate::cli::error::{CliError, RUN_FAILED};
@@ -36,7 +36,7 @@ impl Landing {
         let kept = state.kept.clone().unwrap_or_default();
         if !state.displaced.is_empty() {
             output.line_on_stderr(&format!(
-                "the results replace {}, which Grey had neither sent nor fetched; your earlier version is in {}",
+                "the results replace {}; your earlier version is in {}",
                 listed(&state.displaced),
                 kept.join(REPLACED).display()
             ));
@@ -53,17 +53,22 @@ impl Landing {
         if state.conflicts.is_empty() {
             return fetched;
         }
-        let (links, others): (Vec<_>, Vec<_>) = state
-            .conflicts
-            .iter()
-            .partition(|path| state.ways.contains_key(*path) && self.top.join(path).is_symlink());
-        let reasons = [
-            (others, "changed both here and in the task"),
-            (links, "is a symlink here, and results are never written through one"),
-        ];
-        let reasons = reasons.into_iter().filter(|(paths, _)| !paths.is_empty());
-        let reasons: Vec<String> =
-            reasons.map(|(paths, reason)| format!("{} {reason}", listed(paths))).collect();
+        let mut by_reason: BTreeMap<&str, Vec<&PathBuf>> = BTreeMap::new();
+        for path in &state.conflicts {
+            let (local, sent) = (self.top.join(path), state.originals.sent.get(path));
+            let reason = match local.symlink_metadata() {
+                _ if path.ends_with(".git") => "is your repository, which results never change",
+                Ok(facts) if facts.is_symlink() && !matches!(sent, Some(PathContent::Link(_))) => {
+                    "is a symlink here, and results are never written through one"
+                }
+                Ok(facts) if facts.is_dir() => "is a directory here, and not in the result",
+                _ => "changed both here and in the task",
+            };
+            by_reason.entry(reason).or_default().push(path);
+        }
+        let reasons = Vec::from_iter(
+            by_reason.into_iter().map(|(reason, paths)| format!("{} {reason}", listed(paths))),
+        );
         let message = format!(
             "{}; yours stays in {}, and the task's version is in {}",
             reasons.join("; "),
@@ -116,6 +121,7 @@ fn older_files(top: &Path, time: SystemTime, originals: &Originals) -> BTreeSet<
                 waiting.extend(Some(path).filter(|path| path != Path::new(KEPT)));
             } else if entry.metadata().and_then(|facts| facts.modified()).is_ok_and(is_older)
                 && !originals.sent.contains_key(&path)
+                && !originals.sent_elsewhere.contains_key(&path)
             {
                 found.insert(path);
             }

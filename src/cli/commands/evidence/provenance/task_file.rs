@@ -151,6 +151,12 @@ impl Own<'_> {
             .values()
             .filter_map(|one| one.as_ref().err())
             .for_each(|why| findings.refuse("inputs", why.clone()));
+        for file in self.inputs.unsent_rules() {
+            findings.not_checked(format!(
+                "The files that {} names were not compared, and it is not among the tasks' files itself.",
+                file.display()
+            ));
+        }
         let all = || compared.values().flatten().flatten();
         let not_sent: BTreeSet<&String> = all().flat_map(|one| &one.not_sent).collect();
         let not_cloned: BTreeSet<&String> = all().flat_map(|one| &one.not_cloned).collect();
