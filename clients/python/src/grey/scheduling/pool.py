@@ -71,6 +71,8 @@ class Pool:
         self._next_poll = 0.0
         self.owed = 0
         """How many processes should end for other tenants. The first ones that are between calls do."""
+        self.copied_up: set[str] = set()
+        """The inputs that calls open for writing. New processes do so before they record the times of their files."""
 
     def accept(self, calls: Sequence[Call], *, has_results: bool = False) -> None:
         """Queue calls of one function. Only a single call may have results among its arguments."""

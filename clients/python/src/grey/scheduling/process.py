@@ -54,6 +54,7 @@ class Owner(Protocol):
     builder: TaskBuilder
     submitter: Submitter
     owed: int
+    copied_up: set[str]
 
     def give_back(self, queue: Queue, calls: Sequence[Call]) -> None: ...
     def run_alone(self, calls: Sequence[Call]) -> None: ...
@@ -320,6 +321,8 @@ class Process:
 
         options = self.queue.function.options
         settings = self._pool.builder.settings(options, number_of, is_single=False) if self._batch == 1 else None
+        if settings:
+            settings["copied_up"] = list(self._pool.copied_up)
         functions, calls = batch_of(self.calls, number_of)
         for number, value in needed.items():
             if number not in self._values:
@@ -344,7 +347,10 @@ class Process:
         if kind == formats.RECORDS:
             self._read_records(content)
         elif kind == formats.STATE:
-            self._sent_batch, allowed, self._is_ready = PROGRESS.unpack(content)
+            self._sent_batch, allowed, self._is_ready, is_spent = PROGRESS.unpack(content)
+            if is_spent:
+                self._pool.copied_up.update(self._reader.retimed)
+                self.retire()
             if self._sent_batch == self._batch and allowed < len(self.calls):
                 self._give_back(allowed)
         else:

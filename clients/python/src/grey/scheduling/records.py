@@ -22,6 +22,7 @@ from grey.worker.formats import (
     LOG,
     RECORD,
     RESULT,
+    SPENT,
     TRACEBACK,
     WRITTEN,
 )
@@ -60,6 +61,8 @@ class RecordReader:
         self._large: tuple[tuple[bytes, int, int], InFile] | None = None
         self._missing = 0
         self._traceback = ""
+        self.retimed: list[str] = []
+        """Inputs whose new time has ended the process, and which may have no other change."""
 
     def feed(self, piece: bytes) -> Iterator[tuple[bytes, bytes | Value, str, int, int]]:
         """For each call that ends in a piece: the kind and body of its record, its traceback, and its streams' ends."""
@@ -106,6 +109,12 @@ class RecordReader:
             self._state.writers.add(data[0])
             text = "`%s` wrote %s, which its worker deletes; keep files with grey.Options(outputs=%r) and save_files()"
             LOGGER.warning(text, data[0], ", ".join(data[1]), data[1][:1])
+        elif kind == SPENT and data[2]:
+            self.retimed = data[2]
+        elif kind == SPENT and (key := f"spent {data[0]}") not in self._state.writers:
+            self._state.writers.add(key)
+            advice = "write files that calls share in an `initializer`, and others in a tempfile.TemporaryDirectory()"
+            LOGGER.warning("`%s` %s, so the next call needs a new process; %s", *data[:2], advice)
         elif kind == BROKEN:
             self._state.broken = data
             self._state.fail_all(self._state.broken_error())

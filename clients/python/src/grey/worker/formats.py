@@ -25,6 +25,8 @@ BATCH_VARIABLE = "CALLS_BATCH"
 # The output files: the records of all calls, and a result that stays in the cluster.
 RESULT = "calls.result"
 KEPT_RESULT = f"{RESULT}.large"
+# The files in `TMPDIR` with the output of a process's calls.
+STREAM_FILE = "calls.{}"
 
 # Arguments of the launcher. `SERVE` is a task that takes calls, and `CONNECT` the program that connects it to a client.
 SERVE = "--serve"
@@ -49,6 +51,9 @@ VALUE, EXCEPTION, KEPT, DIED, TIMED_OUT, STOPPED = b"v", b"x", b"k", b"d", b"t",
 ENDINGS = frozenset((VALUE, EXCEPTION, KEPT, DIED, TIMED_OUT, STOPPED))
 # The traceback of the next exception, a record of `logging`, the names of new files, and a failed initializer.
 TRACEBACK, LOG, WRITTEN, BROKEN = b"T", b"L", b"W", b"B"
+# The name of a function, the reason why no call can follow its call in this process, and the inputs that further
+# processes should open for writing before their first call.
+SPENT = b"S"
 
 # The head of a message: its kind and the length of its content.
 MESSAGE = Struct("<cI")
@@ -59,8 +64,9 @@ HELLO, PIECE, BATCH, CHUNK, STOP, FINISH = b"h", b"p", b"b", b"c", b"s", b"f"
 RECORDS, STDOUT, STDERR, STATE = b"r", b"1", b"2", b"n"
 # A piece begins with the number of its value and its offset, and a batch with its number and that of its calls.
 NUMBERS = Struct("<QQ")
-# The number of the batch, how many of its calls may start, and whether the process waits for the next batch.
-PROGRESS = Struct("<QQ?")
+# The number of the batch, how many of its calls may start, whether the process waits for the next batch, and whether
+# it is spent.
+PROGRESS = Struct("<QQ??")
 
 # Tasks have neither the address nor a token of the cluster.
 NO_NESTED_CALLS = "calls cannot submit calls"

@@ -5,9 +5,23 @@ from __future__ import annotations
 import _pickle
 import os
 
+from .cleaning import Cleaner, copy_up, offer_cache_directory
+from .connection import scratch_directory
 from .exceptions import explained, shown
 from .exits import exit_of_child
-from .formats import BROKEN, EXCEPTION, KEPT, KEPT_RESULT, OUTPUT_PARTS, RESULT, TRACEBACK, VALUE, VALUE_FILE, WRITTEN
+from .formats import (
+    BROKEN,
+    EXCEPTION,
+    KEPT,
+    KEPT_RESULT,
+    OUTPUT_PARTS,
+    RESULT,
+    SPENT,
+    TRACEBACK,
+    VALUE,
+    VALUE_FILE,
+    WRITTEN,
+)
 from .journal import Journal, forward_logs, write_all
 from .loading import WORK, SentFunction, initialize, load_arguments
 from .results import stored_form
@@ -24,6 +38,8 @@ if TYPE_CHECKING:
 # Loaded functions that a process keeps, with their caches.
 MAX_FUNCTIONS = 64
 MAX_NAMED_FILES = 10
+# New files that deserve no warning. Libraries keep their caches under hidden names.
+UNNAMED = (".", "__pycache__", RESULT)
 
 
 def awaited(value: Any) -> Any:
@@ -46,35 +62,66 @@ class Runner:
         self.functions: dict[object, SentFunction] = {}
         self.latest: SentFunction | None = None
         self.settings: dict[str, Any] = {}
-        self.files = self.listed_files()
         self.has_failed = False
+        # A task with a single call has no cleaner, and lists its files instead.
+        self.cleaner: Cleaner | None = None
+        self.files: set[str] = set()
+        self.writers: set[str] = set()
 
     def listed_files(self) -> set[str]:
-        """The names in the directories that calls write to. Libraries keep their caches under hidden ones."""
+        """The names in the directories that calls write to."""
         try:
             names = (*os.listdir(WORK), *os.listdir(self.out))  # noqa: PTH208
         except OSError:
             return set()
-        return {name for name in names if not name.startswith((".", "__pycache__", RESULT))}
+        return {name for name in names if not name.startswith(UNNAMED)}
 
     def run_batch(self, batch: bytes, may_start: Callable[[], bool]) -> None:
         """Run the calls of a batch, as long as they may start."""
         settings, dropped, functions, calls = _pickle.loads(batch)
         self.drop_values(dropped)
+        # Threads of earlier calls may have written since.
+        if not self.clean():
+            return
         for key, chunk, arguments in calls:
             if not may_start() or not (self.settings or self.begin(settings)):
                 break
             if self.latest is None or self.latest is not self.functions.get(key):
                 self.latest = self.change_function(key, functions[key])
-            if not self.run(self.latest, chunk, arguments):
+            may_go_on = self.run(self.latest, chunk, arguments)
+            if not (self.clean() and may_go_on):
                 break
-        if self.latest and not self.settings.get("keeps_files") and (new := self.listed_files() - self.files):
-            self.files |= new
-            self.journal.note(WRITTEN, (self.latest.name, sorted(new)[:MAX_NAMED_FILES]))
+        if not self.cleaner and not self.settings.get("keeps_files"):
+            self.note_written(self.listed_files() - self.files)
+
+    def note_written(self, names: set[str]) -> None:
+        """Tell the client once that a function writes files that nobody gets."""
+        if names and self.latest and self.latest.name not in self.writers:
+            self.writers.add(self.latest.name)
+            self.journal.note(WRITTEN, (self.latest.name, sorted(names)[:MAX_NAMED_FILES]))
+
+    def clean(self) -> bool:
+        """Remove the traces of the latest call among the files. Returns False if the process must end instead."""
+        if not (self.cleaner and self.latest):
+            return True
+        if added := self.cleaner.restore():
+            places = (path.rpartition("/") for path in added)
+            roots = WORK, self.cleaner.out
+            self.note_written({name for root, _, name in places if root in roots and not name.startswith(UNNAMED)})
+            # The variables and the caches of a script's functions may refer to the files.
+            for function in self.functions.values():
+                function.loaded = None
+        if self.cleaner.reason:
+            retimed = sorted(self.cleaner.retimed_inputs() - set(self.settings["copied_up"]))
+            self.journal.note(SPENT, (self.latest.name, self.cleaner.reason, retimed))
+        return not self.cleaner.reason
 
     def begin(self, settings: dict[str, Any]) -> bool:
         """Prepare the process for its first call. Returns False if the initializer has failed."""
-        self.settings = settings
+        self.settings, scratch = settings, scratch_directory()
+        if is_shared := bool(self.streams.files):
+            offer_cache_directory()
+            copy_up(settings["copied_up"])
         if settings["log_levels"]:
             forward_logs(self.journal, settings["log_levels"])
         try:
@@ -83,7 +130,10 @@ class Runner:
         except BaseException as error:  # noqa: BLE001 - the caller gets all of them
             self.journal.note(BROKEN, self.report(explained(error)))
             return False
-        self.files = self.listed_files()
+        if is_shared:
+            self.cleaner = Cleaner(self.out, scratch)
+        else:
+            self.files = self.listed_files()
         return True
 
     def drop_values(self, numbers: list[int]) -> None:
@@ -123,6 +173,8 @@ class Runner:
         try:
             call = function.for_chunk(chunk)
             arguments, keywords = load_arguments(packed)
+            if self.cleaner:
+                self.cleaner.begin_call()
             value = awaited(call(*arguments, **keywords))
         except BaseException as error:  # noqa: BLE001 - the caller gets all of them
             value, is_value = explained(error), False

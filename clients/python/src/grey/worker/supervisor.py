@@ -27,11 +27,13 @@ from .formats import (
     RECORD,
     RECORDS,
     RESULT,
+    SPENT,
     STATE,
     STDERR,
     STDOUT,
     STOP,
     STOPPED,
+    STREAM_FILE,
     TIMED_OUT,
     VALUE_FILE,
     message,
@@ -65,7 +67,7 @@ class Supervisor:
     def __init__(self, out: str, timeout: float, grace: float, output_limit: float) -> None:
         self.timeout, self.grace, self.output_limit = timeout, grace, output_limit
         flags = os.O_RDWR | os.O_CREAT | os.O_APPEND
-        self.streams = [os.open(f"{scratch_directory()}/calls.{number}", flags, 0o600) for number in (1, 2)]
+        self.streams = [os.open(f"{scratch_directory()}/{STREAM_FILE.format(one)}", flags, 0o600) for one in (1, 2)]
         self.child = Child(out, self.streams)
         self.journal = Journal(f"{out}/{RESULT}")
         self.listener = listen()
@@ -83,7 +85,7 @@ class Supervisor:
         self.told = b""
         self.heard_at = self.told_at = self.call_at = time.monotonic()
         self.take_back_at = self.cancel_at = self.kill_at = NEVER
-        self.is_ending = False
+        self.is_ending = self.is_spent = False
         # The record of a call that the end of the child interrupts.
         self.verdict: bytes | None = DIED
         self.status = 0
@@ -185,7 +187,8 @@ class Supervisor:
                 self.ended, self.ended_in_all, fitting = self.ended + 1, self.ended_in_all + 1, (out, err)
                 self.call_at = time.monotonic()
             self.status = self.status if self.status > 1 else EXIT_STATUS.get(kind, self.status)
-            self.is_ending = self.is_ending or kind in (KEPT, BROKEN)
+            if kind in (KEPT, BROKEN, SPENT):
+                self.is_ending, self.is_spent = True, kind == SPENT
         ends = max(ends[0], fitting[0]), max(ends[1], fitting[1])
         if self.ended_in_all and self.whole + sum(ends) > self.output_limit:
             # Above the limit, the earlier calls would lose their proof. This one runs again in a task of its own.
@@ -249,7 +252,7 @@ class Supervisor:
             piece = os.pread(self.journal.file, min(self.whole - self.sent, PIECE_BYTES), self.sent)
             found, self.sent = found + message(RECORDS, piece), self.sent + len(piece)
         is_ready = self.sent == self.whole and not self.is_busy and not self.is_ending
-        state = PROGRESS.pack(self.batch, self.allowed, is_ready)
+        state = PROGRESS.pack(self.batch, self.allowed, is_ready, self.is_spent)
         if state != self.told or time.monotonic() > self.told_at + HEARTBEAT_SECONDS:
             found, self.told = found + message(STATE, state), state
         return found

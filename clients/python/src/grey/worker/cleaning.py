@@ -1,0 +1,242 @@
+"""Lets each call of a process start with the same files, or finds that only a new process can.
+
+The files of a process are its inputs and those that its initializer and its imports have written. All others are
+removed after their call. Nothing is copied, so a change to one of the former cannot be undone.
+"""
+
+from __future__ import annotations
+
+import _thread
+import os
+import sys
+from stat import S_ISDIR
+
+from .baseline import Baseline, entries_of, status_of
+from .connection import SOCKET, scratch_directory
+from .formats import KEPT_RESULT, RESULT, STREAM_FILE, VALUE_FILE
+from .holdings import open_files, outline, running_beside
+from .loading import WORK, initialized
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+    from typing import Any
+
+LIBRARY_CACHE = "calls.cache"
+# Tracebacks and warnings leave out the frames of this file.
+IMPORT_FILE = "<frozen importlib._bootstrap>"
+
+
+def offer_cache_directory() -> None:
+    """Give libraries a place for downloads that lasts as long as the process, unless the inputs have their own."""
+    if not status_of(os.path.expanduser("~/.cache")):  # noqa: PTH111
+        os.environ.setdefault("XDG_CACHE_HOME", f"{scratch_directory()}/{LIBRARY_CACHE}")
+
+
+def copy_up(paths: Iterable[str]) -> None:
+    """Open inputs for writing. An overlay then copies them and sets their time, which must not count as a change."""
+    for path in paths:
+        try:
+            os.close(os.open(f"{WORK}/{path}", os.O_RDWR | os.O_NOFOLLOW))
+        except OSError:  # The inputs are others by now.
+            continue
+
+
+def mount_points() -> set[str]:
+    """The paths at which other directories appear."""
+    with open("/proc/self/mountinfo", "rb") as file:  # noqa: PTH123
+        points = [line.split(b" ")[4] for line in file]
+    # Spaces and backslashes have octal escapes.
+    return {os.fsdecode(one.decode("unicode_escape").encode("latin-1") if b"\\" in one else one) for one in points}
+
+
+def tree_of(paths: Iterable[str]) -> dict[str, os.stat_result]:
+    """These paths and all below them, each directory before its entries. Directories become writable."""
+    found, waiting = {}, list(paths)
+    while waiting:
+        if status := status_of(path := waiting.pop()):
+            found[path] = status
+            if S_ISDIR(status.st_mode):
+                os.chmod(path, 0o700)  # noqa: PTH101
+                waiting += entries_of(path)
+    return found
+
+
+class Cleaner:
+    """Restores the directories of the task between calls."""
+
+    def __init__(self, out: str, scratch: str) -> None:
+        """Take the present files as those of the process."""
+        self.out, scratch = os.path.realpath(out), os.path.realpath(scratch)
+        # With `env`, `TMPDIR` can be a directory that others use, too.
+        is_own = scratch.rpartition("/")[0] == self.out.rpartition("/")[0]
+        self.scratch = scratch if is_own else None
+        self.reason = ""
+        """Why the process can run no further call."""
+        self.is_calling = self.is_importing = self.has_called = False
+        self.thread = _thread.get_ident(), os.getpid()
+        self.modules: dict[str, dict[str, Any]] = {}
+        self.known_modules: set[str] = set()
+        self.outlines: dict[str, list[int]] = {}
+        self.running = 0
+        self.retimed: set[str] = set()
+        roots = [WORK, *([scratch] if is_own else []), self.out]
+        own = [f"{self.out}/{name}" for name in (RESULT, KEPT_RESULT)]
+        own += [f"{scratch}/{name}" for name in (SOCKET, LIBRARY_CACHE, *map(STREAM_FILE.format, (1, 2)))]
+        values = f"{WORK}/{VALUE_FILE.format('')}"
+        try:
+            exempt = {*own, *mount_points()} - {*roots}
+            self.baseline = Baseline(roots, lambda path: path in exempt or path.startswith(values))
+            self.directory = os.open(".", os.O_PATH)
+        except OSError as error:
+            self.give_up(error)
+            return
+        self.note_state()
+        self.follow_imports()
+
+    def give_up(self, error: OSError) -> None:
+        """End the process, because its files are unknown."""
+        self.reason = self.reason or f"may have changed files ({error})"
+
+    def shown_path(self, path: str) -> str:
+        """A path as a call writes it."""
+        for root, name in ((WORK, ""), (self.out, "$GREY_OUT/"), (self.scratch, "$TMPDIR/")):
+            if root and f"{path}/".startswith(f"{root}/"):
+                return name + path[len(root) + 1 :] or "."
+        return path
+
+    def retimed_inputs(self) -> set[str]:
+        """The inputs that a call may only have opened for writing, as SQLite does for a query."""
+        return {path.removeprefix(f"{WORK}/") for path in self.retimed if path.startswith(f"{WORK}/")}
+
+    def namespaces(self) -> dict[str, dict[str, Any]]:
+        """The variables of the program's code that outlast a loaded function."""
+        return self.modules | {f"{name} (initializer)": variables for name, variables in initialized.items()}
+
+    def note_state(self) -> None:
+        """Note the variables of the program's modules: of all before the first call, and later of new ones."""
+        for name in sys.modules.keys() - self.known_modules:
+            self.known_modules.add(name)
+            # `getattr` would load a lazy module.
+            if issubclass(type(module := sys.modules.get(name)), type(sys)):
+                variables = object.__getattribute__(module, "__dict__")
+                is_sent = str(variables.get("__file__")).startswith(f"{WORK}/")
+                if is_sent and name.partition(".")[0] not in ("__main__", "grey", "cloudpickle"):
+                    self.modules[name] = variables
+        if not self.has_called:
+            self.outlines, self.running = {}, running_beside()
+
+    def note_outlines(self) -> None:
+        """Take the outlines that are missing."""
+        own = {*self.modules, *initialized}
+        for name, variables in self.namespaces().items():
+            if name not in self.outlines:
+                self.outlines[name] = outline(variables, own)
+
+    def follow_imports(self) -> None:
+        """Keep the files that an import writes, because it runs only once. Python has no hook for its end."""
+        machinery: Any = sys.modules["_frozen_importlib"]
+        load = machinery._find_and_load_unlocked  # noqa: SLF001
+
+        def find_and_load(*arguments: object) -> Any:
+            if self.is_importing or self.reason or (_thread.get_ident(), os.getpid()) != self.thread:
+                return load(*arguments)
+            self.is_importing = True
+            finish = self.begin_import()
+            try:
+                return load(*arguments)
+            finally:
+                finish()
+                self.is_importing = False
+
+        find_and_load.__code__ = find_and_load.__code__.replace(co_filename=IMPORT_FILE)
+        machinery._find_and_load_unlocked = find_and_load  # noqa: SLF001
+
+    def begin_import(self) -> Callable[[], None]:
+        """Set the changes of the call aside. Returns the function for the end of the import."""
+        baseline, is_alone = self.baseline, not (self.is_calling and running_beside())
+        try:
+            baseline.compare()
+            directory = os.stat(".")  # noqa: PTH116
+        except OSError as error:
+            self.give_up(error)
+        added, changed, baseline.added, baseline.changed = baseline.added, baseline.changed, set(), set()
+
+        def finish() -> None:
+            try:
+                baseline.compare()
+                baseline.added -= added
+                written = [one for one in baseline.added | baseline.changed if "/__pycache__" not in one]
+                if written and not is_alone:
+                    self.reason = f"wrote {self.shown_path(min(written))} during an import, beside other threads"
+                baseline.adopt()
+                if not self.reason and not os.path.samestat(directory, os.stat(".")):  # noqa: PTH116
+                    os.close(self.directory)
+                    self.directory = os.open(".", os.O_PATH)
+            except OSError as error:
+                self.give_up(error)
+            baseline.added |= added
+            baseline.changed |= changed
+            self.note_state()
+            if self.has_called:
+                self.note_outlines()
+
+        return finish
+
+    def begin_call(self) -> None:
+        """The function is loaded, and its own code runs from now on."""
+        if not self.has_called:
+            self.has_called = True
+            self.note_outlines()
+        self.is_calling = True
+
+    def restore(self) -> list[str]:
+        """Undo what calls have done, or else set `reason`. Returns the outermost paths that they have added."""
+        self.is_calling = False
+        if self.reason:
+            return []
+        baseline, added = self.baseline, []
+        try:
+            os.fchdir(self.directory)
+            baseline.compare()
+            if baseline.added or baseline.changed:
+                added, baseline.added = [path for path in baseline.added if status_of(path)], set()
+                self.remove(added)
+        except OSError as error:
+            self.give_up(error)
+        return added
+
+    def remove(self, added: list[str]) -> None:
+        """Remove new paths, if the process is as good as a new one afterwards."""
+        if self.baseline.changed:
+            self.reason = f"changed {self.shown_path(min(self.baseline.changed))}"
+            self.retimed = self.baseline.retimed & self.baseline.changed
+        elif added:
+            tree = tree_of(added)
+            self.reason = self.dependence(tree)
+            for path, status in () if self.reason else reversed(tree.items()):
+                (os.rmdir if S_ISDIR(status.st_mode) else os.unlink)(path)
+
+    def dependence(self, tree: dict[str, os.stat_result]) -> str:
+        """The reason why later calls may count on these new files, if there is one."""
+        held = {file for _, file in open_files()}
+        sources = {variables.get("__file__") for variables in self.modules.values()}
+        for path, status in tree.items():
+            if (status.st_dev, status.st_ino) in held:
+                return f"left {self.shown_path(path)} open"
+            if S_ISDIR(status.st_mode):
+                # Libraries such as `multiprocessing` create theirs once.
+                if path.rpartition("/")[0] == self.scratch and not path.rpartition("/")[2].startswith("."):
+                    return f"left the temporary directory {self.shown_path(path)}"
+            elif status.st_nlink > 1:
+                return f"left the hard link {self.shown_path(path)}"
+            elif path in sources:
+                return f"wrote and imported {self.shown_path(path)}"
+        left = f"left {self.shown_path(min(tree, default=WORK))}"
+        if running_beside() > self.running:
+            return f"{left} and a thread or a child process"
+        own = {*self.modules, *initialized}
+        for name, variables in self.namespaces().items():
+            if outline(variables, own) != self.outlines.get(name):
+                return f"{left}, which a changed variable or cache of {name} may refer to"
+        return ""
