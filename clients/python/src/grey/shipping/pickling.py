@@ -24,6 +24,7 @@ from grey.worker.formats import LARGE_BYTES, PLAIN, PROTOCOL, Pieces, Reduced
 from grey.worker.loading import reference
 from grey.worker.results import WITH_BUFFERS, load_stored
 
+from .arrays import JoblibCalls
 from .generators import global_generator, is_generator, random_module
 from .packed import Handle, Packed, parts_of_stream
 from .values import Value, value_of
@@ -100,6 +101,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         self._future = future
         self.packed = Packed(0, [], buffers, [])
         self.has_generator = False
+        self._joblib: JoblibCalls | None = None
 
     def pack(self, objects: Sequence[object]) -> Packed:
         """Pickle objects one after the other. They stay shared, and each has the same bytes beside most others."""
@@ -123,6 +125,11 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
 
     def reducer_override(self, value: object) -> Any:
         """Pickle a value in another way than by default."""
+        if isinstance(value, JoblibCalls):
+            self._joblib = value
+            return operator.itemgetter(0), ((value.calls,),)
+        if self._joblib and (array := self._joblib.reduced_array(value)) is not NotImplemented:
+            return array
         if isinstance(value, (BuiltinFunctionType, MethodType)) and (module := random_module(value)):
             return getattr, (module, value.__name__)
         if is_generator(value):
