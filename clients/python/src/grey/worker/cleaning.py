@@ -15,7 +15,7 @@ from .baseline import Baseline, entries_of, status_of
 from .connection import SOCKET, scratch_directory
 from .formats import KEPT_RESULT, RESULT, STREAM_FILE, VALUE_FILE
 from .holdings import open_files, outline, running_beside
-from .loading import WORK, initialized
+from .loading import WORK, initialized, initialized_classes
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -111,7 +111,8 @@ class Cleaner:
 
     def namespaces(self) -> dict[str, dict[str, Any]]:
         """The variables of the program's code that outlast a loaded function."""
-        return self.modules | {f"{name} (initializer)": variables for name, variables in initialized.items()}
+        classes = {kind.__qualname__: {"class": kind} for kind in initialized_classes}
+        return self.modules | {f"{name} (initializer)": one for name, one in initialized.items()} | classes
 
     def note_state(self) -> None:
         """Note the variables of the program's modules: of all before the first call, and later of new ones."""

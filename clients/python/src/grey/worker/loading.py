@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 WORK = os.environ.get("CALLS_WORK", "")
 # The variables that the initializer has used or set, for each module that travels by value.
 initialized: dict[object, dict[str, Any]] = {}
+# The classes that the initializer has used. They stay as it has left them, whatever later pickles say.
+initialized_classes: list[type] = []
 
 
 # `cloudpickle` needs much longer to import than Python to start. Most functions need only these parts of it.
@@ -149,7 +151,7 @@ class Loader(_pickle.Unpickler):
         found = super().find_class(module, name)
         if name != SET_CLASS:
             return found
-        return lambda kind, state: classes.append(found(kind, state))
+        return lambda kind, state: None if kind in initialized_classes else classes.append(found(kind, state))
 
 
 def load_reference(target: Packed | Part, classes: list[type]) -> Any:
@@ -157,7 +159,7 @@ def load_reference(target: Packed | Part, classes: list[type]) -> Any:
     if isinstance(target, tuple):
         return load_packed(target, classes)[0]
     with open_part(target) as file:
-        return load_stored(file, function_classes + classes, mapped)
+        return load_stored(file, initialized_classes + function_classes + classes, mapped)
 
 
 def load_packed(packed: Packed, classes: list[type]) -> list[Any]:
@@ -252,8 +254,9 @@ def load_arguments(arguments: bytes | Packed) -> tuple[Any, dict[str, Any]]:
 
 
 def initialize(packed: Packed) -> None:
-    """Run the initializer. Functions that travel by value then see its variables instead of the program's."""
+    """Run the initializer. Functions that travel by value then see its variables and classes."""
     namespaces: list[dict[str, Any]] = []
+    classes: list[type] = []
 
     def noting(code: Any, variables: dict[str, Any], *rest: Any) -> Any:
         namespaces.append(variables)
@@ -261,8 +264,9 @@ def initialize(packed: Packed) -> None:
 
     LIGHT["_make_function"] = noting
     try:
-        initializer, arguments = load_packed(packed, [])[0]
+        initializer, arguments = load_packed(packed, classes)[0]
     finally:
         LIGHT["_make_function"] = make_function
     initializer(*arguments)
+    initialized_classes.extend(classes)
     initialized.update({variables.get("__name__"): variables for variables in namespaces})
