@@ -7,6 +7,7 @@ import dataclasses
 import enum
 import functools
 import hashlib
+import importlib
 import io
 import operator
 import pickle
@@ -81,6 +82,16 @@ def with_whole_members(kind: Any, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
     return make, arguments, (attributes, (unused, setting)), *rest
 
 
+def with_quoted_annotations(function: FunctionType) -> FunctionType:
+    """A copy of a function whose annotations cannot be evaluated. From Python 3.14 on, `cloudpickle` tries that."""
+    annotationlib = importlib.import_module("annotationlib")
+    copy = FunctionType(function.__code__, function.__globals__, None, function.__defaults__, function.__closure__)
+    for name in ("__name__", "__qualname__", "__module__", "__doc__", "__kwdefaults__", "__dict__"):
+        setattr(copy, name, getattr(function, name))
+    copy.__annotations__ = annotationlib.get_annotations(function, format=annotationlib.Format.STRING)
+    return copy
+
+
 class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     """Keeps the file names of functions, which `cloudpickle` replaces, for remote tracebacks.
 
@@ -139,6 +150,9 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         if value is dataclasses.MISSING:
             # A copy would be the default of each field without one.
             return getattr, (dataclasses, "MISSING")
+        if type(value).__name__ == "ForwardRef" and type(value).__module__ == "annotationlib":
+            # The type of a dataclass's field can be one, and it refers to all variables of its module.
+            return type(value), (operator.attrgetter("__forward_arg__")(value),)
         if isinstance(value, Handle):
             return self._reference(value._packed)  # noqa: SLF001
         if isinstance(value, futures.Future):
@@ -162,7 +176,12 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             state = {name: one for name, one in vars(value).items() if name != "lock"}
             return functools.cached_property, (value.func,), state
         if not isinstance(value, CodeType):
-            reduced = super().reducer_override(value)
+            try:
+                reduced = super().reducer_override(value)
+            except (AttributeError, NameError):
+                if getattr(value, "__annotate__", None) is None or not isinstance(value, FunctionType):
+                    raise
+                return super().reducer_override(with_quoted_annotations(value))
             if not (isinstance(value, type) and isinstance(reduced, tuple)):
                 return reduced
             _sent_classes.add(value)
