@@ -15,7 +15,6 @@ import threading
 import time
 import uuid
 import weakref
-from collections import deque
 from concurrent import futures
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast
@@ -25,7 +24,7 @@ from .collector import without_collection
 from .errors import GreyError, PickleError
 from .futures.callbacks import Callbacks
 from .futures.future import Future
-from .futures.mapped import MappedCall, Mapping
+from .futures.mapped import Backlog, MappedCall, Mapping
 from .futures.progress import REDRAW_SECONDS, Progress
 from .options import Options, whole_number
 from .scheduling.calls import Call, Function
@@ -140,15 +139,20 @@ class Executor(futures.Executor):
         *iterables: Iterable[Any],
         timeout: float | None = None,
         chunksize: int = 1,
+        buffersize: int | None = None,
         progress: bool = False,
     ) -> Iterator[T]:
         """Run `fn` for each item, and return the results in the order of the items.
 
         A chunk runs in one process, with one copy of `fn`. `progress` shows on stderr how many calls have ended.
+        With `buffersize`, only so many chunks are submitted ahead of the results that were read.
         """
         deadline = None if timeout is None else time.monotonic() + timeout
         mapping = Mapping()
-        waiting = deque(self._run_each(fn, iterables, chunksize, lambda name: MappedCall(self, name, mapping)))
+        run = functools.partial(
+            self._run_each, fn, chunksize=chunksize, new=lambda name: MappedCall(self, name, mapping)
+        )
+        waiting = Backlog(run, iterables, max(1, whole_number("chunksize", chunksize)), buffersize, progress=progress)
         line = Progress(name_of(fn), len(waiting)) if progress else None
 
         def results() -> Iterator[T]:
@@ -160,7 +164,7 @@ class Executor(futures.Executor):
                         line.show(mapping.ended)
                     # A call that is not over at the deadline is cancelled with those after it.
                     value = [waiting[0].result(None if deadline is None else deadline - time.monotonic())]
-                    waiting.popleft()
+                    waiting.advance()
                     # This frame must not keep a large result.
                     yield value.pop()
             finally:

@@ -5,13 +5,17 @@ Nobody gets their futures. So they share a lock, and have no callbacks: both wou
 
 from __future__ import annotations
 
+import itertools
 import threading
+from collections import deque
 from concurrent import futures
 from typing import TYPE_CHECKING, Any, Protocol
 
 from .results import NO_OUTPUT, Outcome, Output, Place, Stored, load_outcome
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
     from grey.shipping.values import Value
 
 
@@ -112,3 +116,42 @@ class MappedCall:
                 mapping.changed.notify()
         self._executor.forget(self)
         return True
+
+
+class Backlog(deque[MappedCall]):
+    """The calls of a `map` whose results nobody has read: all of them, or as many chunks as its buffer holds."""
+
+    def __init__(
+        self,
+        run: Callable[[Sequence[Iterable[Any]]], list[MappedCall]],
+        iterables: Sequence[Iterable[Any]],
+        chunksize: int,
+        buffersize: int | None,
+        *,
+        progress: bool,
+    ) -> None:
+        """`run` submits a call for each item."""
+        self._run, self._chunksize, self._refill_at = run, chunksize, -1
+        if buffersize is None:
+            super().__init__(run(iterables))
+            return
+        if not isinstance(buffersize, int):
+            raise TypeError(f"`buffersize` is {buffersize!r}; write a whole number")
+        if buffersize < 1:
+            raise ValueError(f"`buffersize` is {buffersize}; write 1 or more, or leave it out")
+        if progress:
+            raise ValueError("`progress` needs the number of all items, which `buffersize` hides; leave one out")
+        self._iterators, self._refill_at = [iter(one) for one in iterables], (buffersize - 1) * chunksize
+        self._submit(buffersize * chunksize)
+
+    def _submit(self, count: int) -> None:
+        calls = self._run([itertools.islice(one, count) for one in self._iterators])
+        self.extend(calls)
+        if len(calls) < count:
+            self._refill_at = -1
+
+    def advance(self) -> None:
+        """Forget the first call, and submit a further chunk if it has room."""
+        self.popleft()
+        if len(self) <= self._refill_at:
+            self._submit(self._chunksize)
