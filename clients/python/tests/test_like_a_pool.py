@@ -1,0 +1,109 @@
+"""Programs give the same results with `ProcessPoolExecutor` and with Grey."""
+
+from __future__ import annotations
+
+import itertools
+import subprocess
+import sys
+import textwrap
+
+import pytest
+
+import grey
+
+POOLS = ("from concurrent.futures import ProcessPoolExecutor as Pool", "from grey import Executor as Pool")
+
+
+def agreed(tmp_path, definitions, main):
+    """The output of a script, which must be the same with either pool."""
+    outputs = []
+    for pool in POOLS:
+        body = textwrap.indent(textwrap.dedent(main), "    ")
+        (tmp_path / "own.py").write_text(f"{pool}\n{textwrap.dedent(definitions)}\nif __name__ == '__main__':{body}")
+        ran = subprocess.run([sys.executable, "own.py"], cwd=tmp_path, capture_output=True, text=True, check=False)
+        assert ran.returncode == 0, ran.stderr
+        outputs.append(ran.stdout)
+    assert outputs[0] == outputs[1]
+    return outputs[0].splitlines()
+
+
+def test_work_of_the_initializer_on_a_class_lasts(tmp_path):
+    definitions = """
+        class Base:
+            table = {}
+        class Model(Base):
+            weights = None
+            stale = 1
+            @classmethod
+            def load(cls, weights):
+                cls.weights, cls.table["a"] = weights, 1
+                del cls.stale
+            def state(self):
+                return self.weights, self.table, hasattr(self, "stale")
+        def load(weights): Model.load(weights)
+        def of_class(): return Model().state()
+        def of_argument(model): return model.state()
+        def create(): return Model()
+    """
+    main = """
+        for initializer in (load, Model.load):
+            with Pool(max_workers=1, initializer=initializer, initargs=[9]) as pool:
+                for call in [(of_class,), (of_argument, Model()), (Model().state,), (of_class,)]:
+                    print(pool.submit(*call).result())
+                assert pool.submit(create).result().state() == (None, {}, True)
+    """
+    assert agreed(tmp_path, definitions, main) == ["(9, {'a': 1}, False)"] * 8
+
+
+def test_result_of_an_earlier_call_leaves_the_class_as_the_initializer_has(client):
+    class Model:
+        weights = None
+
+    def load():
+        Model.weights = 9
+
+    with grey.Executor(client) as plain:
+        model = plain.submit(Model)
+        with grey.Executor(client, initializer=load) as executor:
+            assert executor.submit(lambda one: one.weights, model).result(60) == 9
+
+
+def test_annotations_may_name_what_only_type_checkers_import(tmp_path):
+    # Python evaluates them on demand from 3.14 on.
+    table = "Table" if sys.version_info >= (3, 14) else '"Table"'
+    definitions = f"""
+        import dataclasses, typing
+        if typing.TYPE_CHECKING:
+            from tables import Table
+        @dataclasses.dataclass
+        class Job:
+            table: {table}
+            def size(self, other: {table} = ()) -> int: return len(self.table)
+        def count(job: Job, depth: int, *, unused: {table} = None) -> {table}:
+            return count(job, depth - 1) if depth else Job([job.size()])
+    """
+    main = """
+        with Pool(max_workers=1) as pool:
+            print(pool.submit(count, Job("abc"), 2).result())
+    """
+    assert agreed(tmp_path, definitions, main) == ["Job(table=[3])"]
+
+
+@pytest.mark.parametrize("chunksize", [1, 3])
+def test_map_with_a_buffer_reads_only_so_far_ahead(executor, chunksize):
+    numbers = itertools.count()
+    results = executor.map(pow, numbers, itertools.repeat(2), buffersize=2, chunksize=chunksize)
+    assert list(itertools.islice(results, 7)) == [number**2 for number in range(7)]
+    results.close()
+    assert 7 < next(numbers) <= 7 + 3 * chunksize
+    assert list(executor.map(abs, range(-7, 0), buffersize=1, chunksize=chunksize)) == list(range(7, 0, -1))
+
+
+def test_map_refuses_a_wrong_buffer(executor):
+    for error, given in [
+        (ValueError, {}),
+        (TypeError, {"buffersize": 1.5}),
+        (ValueError, {"buffersize": 1, "progress": True}),
+    ]:
+        with pytest.raises(error, match="buffersize"):
+            executor.map(abs, [1], **{"buffersize": 0} | given)
