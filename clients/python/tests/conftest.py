@@ -16,16 +16,18 @@ import grey
 from grey.local import find_binary
 
 VARIABLES = ("GREY_ADDR", "GREY_TOKEN", "GREY_CA", "GREY_CONTEXT", "GREY_DATA", "GREY_TENANT")
+SWITCHES = ("GREY_KEEP_LINKS", "GREY_REHASH")
 
 
 @pytest.fixture(scope="session", autouse=True)
 def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """The directory of the tests' cluster and contexts, which no variable of the caller changes."""
     directory = tmp_path_factory.mktemp("home")
-    for variable in VARIABLES:
+    for variable in (*VARIABLES, *SWITCHES):
         os.environ.pop(variable, None)
     os.environ["XDG_DATA_HOME"] = str(directory / "data")
     os.environ["XDG_CONFIG_HOME"] = str(directory / "config")
+    os.environ["XDG_CACHE_HOME"] = str(directory / "cache")
     yield directory
     run("down")
 

@@ -26,6 +26,8 @@ import cloudpickle
 
 from grey.client import digest_of
 from grey.errors import ConfigurationError
+from grey.files.evidence import Evidence, hashed
+from grey.files.switches import REHASH, switch
 from grey.worker.formats import CANNOT_START, DIRECTORY
 
 from .edits import has_changed
@@ -171,7 +173,7 @@ class Bundle:
         self._seen: set[str] = set()
         self._found: dict[str, Path] = {}
         self._zipped: dict[str, bytes] = {}
-        self._state: dict[str, int] | None = None
+        self._state: Evidence | None = None
         self._specs: list[object] = []
         self._files: list[BundleFile] = []
         self.partial: dict[str, dict[str, bytes]] = {}
@@ -193,14 +195,13 @@ class Bundle:
                 if (zipped := zipped_sources(self._names)) != self._zipped:
                     self._zipped, self._state = zipped, None
             is_reloaded = any(map(operator.is_not, self._specs, specs_of(self._found)))
-            if self._state is None or is_reloaded or self._state != modification_times(self._state):
+            if self._state is None or is_reloaded or not self._state.holds():
                 self._found = {name: path for name, path in self._found.items() if path.exists()}
                 self._specs = specs_of(self._found)
+                # The evidence comes first, so that a later change of anything that is read here shows.
+                self._state, state = None, evidence_of(self._found)
                 note_imported(self._found)
                 sources = project_sources(self._found)
-                # The time of a package's directory changes when it gets another file.
-                directories = {file.parent for name, file in sources.items() if "/" in name}
-                state = modification_times(map(str, {*sources.values(), *directories}))
                 self.partial = partial_packages(self._found)
                 contents = {
                     LAUNCHER: launcher(self._found, self.partial),
@@ -211,15 +212,17 @@ class Bundle:
             return self._files
 
 
-def modification_times(paths: Iterable[str]) -> dict[str, int]:
-    """The times of those files that exist."""
-    found = {}
-    for path in paths:
-        try:
-            found[path] = os.stat(path).st_mtime_ns  # noqa: PTH116 - every submission asks for all files
-        except OSError:
-            continue
-    return found
+def evidence_of(modules: dict[str, Path]) -> Evidence:
+    """The present state of the sources of these modules, and of the directories of packages, which can get others."""
+    evidence = Evidence(rehashes=switch(None, REHASH))
+    sources = project_sources(modules)
+    for directory in {file.parent for name, file in sources.items() if "/" in name}:
+        with contextlib.suppress(OSError):
+            evidence.entries(os.fsencode(directory))
+    for file in set(sources.values()):
+        with contextlib.suppress(OSError):
+            evidence.read(os.fsencode(file), hashed)
+    return evidence
 
 
 def project_modules(names: Sequence[str] = ()) -> Iterator[tuple[str, Path]]:

@@ -38,7 +38,7 @@ def has_changed(module: ModuleType, path: Path) -> bool:
     """
     status, loader = path.stat(), type(getattr(module, "__loader__", None)).__name__
     # Other loaders, such as that of pytest, change the code.
-    if status.st_mtime < started_at() or loader != "SourceFileLoader":
+    if status.st_ctime < started_at() or loader != "SourceFileLoader":
         return False
     with contextlib.suppress(OSError), Path(getattr(module, "__cached__", None) or path.parent).open("rb") as compiled:
         _, flags, time_s, size = (int.from_bytes(compiled.read(4), "little") for _ in range(4))

@@ -1,0 +1,41 @@
+"""Helpers for tests that write local files."""
+
+from __future__ import annotations
+
+import os
+import time
+from pathlib import Path
+
+from conftest import require
+
+from grey.files import stamps
+
+
+def write(top, files):
+    for name, text in files.items():
+        (top / name).parent.mkdir(parents=True, exist_ok=True)
+        (top / name).write_text(text)
+
+
+def write_in_disguise(path, text):
+    """Write a file with a fixed time, as unpacking an archive does."""
+    path.write_text(text)
+    os.utime(path, (1_600_000_000, 1_600_000_000))
+
+
+def settle(top):
+    """Wait until the tick of the last change below a directory is over, so that its stamps are reliable."""
+    descriptor = os.open(top, os.O_RDONLY)
+    kind = stamps.file_system_of(descriptor)
+    os.close(descriptor)
+    if kind != "local":
+        require("temporary-disk", "the test of stamps")
+    assert kind == "local", "give pytest a --basetemp on a local disk"
+    times = [path.lstat().st_ctime_ns for path in (top, *top.rglob("*"))]
+    end = max(one + (stamps.FINE_TICK_NS if one % stamps.SECOND_NS else stamps.COARSE_TICK_NS) for one in times)
+    while time.time_ns() <= end:
+        time.sleep(0.005)
+
+
+def read(path):
+    return Path(path).read_text()
