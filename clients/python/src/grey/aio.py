@@ -235,7 +235,10 @@ class AsyncClient:
         )
 
     async def upload(self, content: bytes | str | PathLike[str] | IO[bytes]) -> BlobCreated:
-        """Upload bytes, the file of a path, or an open binary file or pipe, for `inputs` and `stdin` of tasks."""
+        """Upload bytes, the file of a path, or an open binary file or pipe, for `inputs` and `stdin` of tasks.
+
+        A file that is overwritten meanwhile is refused.
+        """
         return await self._run(self.client.upload, content)
 
     async def missing_blobs(self, digests: Iterable[str]) -> list[str]:

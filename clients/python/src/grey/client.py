@@ -10,6 +10,7 @@ import json
 import os
 import re
 import shutil
+import stat
 import tempfile
 import time
 import uuid
@@ -29,7 +30,9 @@ from .errors import (
     RefusedError,
     UnreachableError,
 )
+from .files.bounded import bounded, change_check
 from .operations import Operations
+from .output_archive import output_entries
 from .transport import HELD_AFTER, RETRY_DEADLINE, BrokenBodyError, DeadlineError, Response, Transport
 
 if TYPE_CHECKING:
@@ -188,12 +191,21 @@ class Client(Operations):
         return cast("JobCreated", self.request("POST", "/v1/jobs", json=job, key=key or uuid.uuid4().hex))
 
     def upload(self, content: bytes | str | PathLike[str] | IO[bytes]) -> BlobCreated:
-        """Upload bytes, the file of a path, or an open binary file or pipe, for `inputs` and `stdin` of tasks."""
+        """Upload bytes, the file of a path, or an open binary file or pipe, for `inputs` and `stdin` of tasks.
+
+        A file that is overwritten meanwhile is refused.
+        """
         if isinstance(content, (bytes, bytearray, memoryview)):
             return self._upload(io.BytesIO(content), memoryview(content).nbytes)
         if isinstance(content, (str, PathLike)):
             with Path(content).open("rb") as file:
                 return self.upload(file)
+        check = change_check(content)
+        created = self._upload_rest(content)
+        check(created)
+        return created
+
+    def _upload_rest(self, content: IO[bytes]) -> BlobCreated:
         if not has_known_size(content):
             # A request states its length, and a retry sends its body again.
             with tempfile.TemporaryFile() as copy:
@@ -204,7 +216,7 @@ class Client(Operations):
         begin = content.tell()
         size = content.seek(0, io.SEEK_END) - begin
         content.seek(begin)
-        return self._upload(content, size)
+        return self._upload(bounded(content, begin + size), size)
 
     def _upload(self, file: IO[bytes], size_bytes: int) -> BlobCreated:
         if direct := self._bucket.upload(file, size_bytes):
@@ -459,34 +471,50 @@ class Client(Operations):
 
     def output(self, task: str, file: int | str, *, attempt: int | None = None) -> bytes:
         """An output file of a task, by its number or path."""
-        return downloaded(lambda: self._output(task, file, attempt).read())
+        return downloaded(lambda: b"".join(self._output(task, file, attempt)[0]))
 
     def save_output(self, task: str, file: int | str, path: str | PathLike[str], *, attempt: int | None = None) -> None:
         """Write an output file of a task to a local file, which is replaced at the end.
 
         A file that is named by its path stays executable.
         """
-        files = self.result(task, attempt=attempt)["files"] if isinstance(file, str) else []
-        mode = 0o777 if any(one["path"] == file and one["executable"] for one in files) else 0o666
-        downloaded(lambda: self._save(self._output(task, file, attempt), path, mode))
+        downloaded(lambda: self._save(path, *self._output(task, file, attempt)))
 
-    def _save(self, response: Response, path: str | PathLike[str], mode: int = 0o666) -> None:
+    def _save(self, path: str | PathLike[str], pieces: Iterable[bytes], mode: int) -> None:
         target = Path(path)
         temporary = target.with_name(f".grey-{uuid.uuid4().hex}")
         try:
             with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as opened:
-                opened.writelines(response.pieces())
+                opened.writelines(pieces)
             temporary.replace(target)
         finally:
             temporary.unlink(missing_ok=True)
 
-    def _output(self, task: str, file: int | str, attempt: int | None) -> Response:
+    def _output(self, task: str, file: int | str, attempt: int | None) -> tuple[Iterator[bytes], int]:
+        """The content of an output file, and the mode for a copy of it."""
+        mode = 0o666
         if isinstance(file, str):
-            files = {one["path"]: one["number"] for one in self.result(task, attempt=attempt)["files"]}
+            result = self.result(task, attempt=attempt)
+            if result.get("directory"):
+                return self._output_of_directory(task, file, attempt)
+            files = {one["path"]: one for one in result["files"]}
             if file not in files:
                 raise GreyError(f"task {task} has no output file `{file}`; its files are {', '.join(files) or 'none'}")
-            file = files[file]
-        return self._transport.request("GET", f"/v1/tasks/{task}/outputs/{file}", query={"attempt": attempt})
+            mode, file = 0o777 if files[file]["executable"] else mode, files[file]["number"]
+        response = self._transport.request("GET", f"/v1/tasks/{task}/outputs/{file}", query={"attempt": attempt})
+        return response.pieces(), mode
+
+    def _output_of_directory(self, task: str, file: str, attempt: int | None) -> tuple[Iterator[bytes], int]:
+        entries = output_entries(self._transport, task, attempt)
+
+        def then_close(pieces: Iterator[bytes]) -> Iterator[bytes]:
+            with contextlib.closing(entries):
+                yield from pieces
+
+        for member, pieces in entries:
+            if member.name == file and member.isfile():
+                return then_close(pieces), 0o777 if member.mode & stat.S_IXUSR else 0o666
+        raise GreyError(f"task {task} has no output file `{file}` in its directory of results")
 
     def proof(self, task: str, *, attempt: int | None = None) -> ExecutionProof:
         """The signed proof of an execution. `grey verify` checks it, if it was written as JSON."""
@@ -614,7 +642,7 @@ class Client(Operations):
 
     def save_snapshot(self, path: str | PathLike[str]) -> None:
         """Write a backup of the whole cluster to a local file, which only its owner can read."""
-        downloaded(lambda: self._save(self._transport.request("GET", "/v1/cluster/snapshot"), path, 0o600))
+        downloaded(lambda: self._save(path, self._transport.request("GET", "/v1/cluster/snapshot").pieces(), 0o600))
 
     def tokens(self) -> list[TokenStatus]:
         """The tokens of the tenant, without their secrets."""

@@ -434,6 +434,9 @@ class Transport:
                     raise refusal from None
                 raise
             response = Response(self, connection)
+        except ConfigurationError:  # The file in the body has changed.
+            connection.close()
+            raise
         except BROKEN as error:
             connection.close()
             # A cancellation breaks the connection, and says nothing of the server.
