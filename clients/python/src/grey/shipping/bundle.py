@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from types import CodeType
 
 PACKAGE = Path(__file__).parents[1]
+ONLY_FOR_CALLERS = PACKAGE / "inputs"
 LAUNCHER = f"{DIRECTORY}/calls.py"
 MODULES = "calls.zip"
 # The variable with the directory of the caller's packages, if the task has them.
@@ -347,7 +348,8 @@ def project_sources(modules: dict[str, Path]) -> dict[str, Path]:
 
 def archive(sources: dict[str, Path], zipped: dict[str, bytes]) -> bytes:
     """An archive with these files, and with the packages that every call needs."""
-    files = sources | {f"grey/{file.relative_to(PACKAGE).as_posix()}": file for file in PACKAGE.rglob("*.py")}
+    own = (file for file in PACKAGE.rglob("*.py") if file.parent != ONLY_FOR_CALLERS)
+    files = sources | {f"grey/{file.relative_to(PACKAGE).as_posix()}": file for file in own}
     files |= {f"cloudpickle/{file.name}": file for file in Path(cloudpickle.__file__).parent.glob("*.py")}
     contents = zipped | {name: source_of(file) for name, file in files.items()}
     buffer = io.BytesIO()
