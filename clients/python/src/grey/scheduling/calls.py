@@ -57,6 +57,11 @@ class Function(NamedTuple):
     options: Options
     chunksize: int = 1
 
+    @property
+    def place(self) -> object:
+        """Equal for functions whose calls can share a process or a job."""
+        return self.options.key
+
 
 @dataclass(eq=False, slots=True)
 class Call:

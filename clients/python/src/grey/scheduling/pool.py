@@ -79,7 +79,7 @@ class Pool:
         function = calls[0].function
         results = {value for value in calls[0].values() if value.stored} if has_results else set()
         stored = sorted(results, key=lambda value: value.number)[:MAX_INPUT_VALUES]
-        key = function.options.key, *stored
+        key = function.place, *stored
         with self.state.changed:
             if function.options.needs_own_task or function.options.key in self._unserved:
                 self._single.queue(calls)
@@ -267,7 +267,7 @@ class Pool:
         timeout_ms, starts = self._room.timeout_ms(function.options), list[Start]()
 
         def requests() -> list[TaskRequest]:
-            starts.append(Start(self.builder.workplace(function.options), values, timeout_ms, submissions))
+            starts.append(Start(self.builder.workplace(function), values, timeout_ms, submissions))
             request = self.builder.process(function, starts[-1].workplace, values, timeout_ms)
             return [{**request, "count": count} if count > 1 else request]
 

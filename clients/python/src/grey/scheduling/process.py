@@ -268,7 +268,7 @@ class Process:
         self._checked, options = submissions, self.queue.function.options
         try:
             if options.files or options.project or options.trees or options.image:
-                return self._pool.builder.workplace(options) != self._workplace
+                return self._pool.builder.workplace(self.queue.function) != self._workplace
             return self._pool.builder.bundle.files() != self._workplace.files
         except (GreyError, OSError):  # The calls get the reason from the start of the next process.
             return True

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from grey.client import small_content
 from grey.errors import CallError, GreyError
 from grey.futures.results import Outcome, Output, Place, Stored
-from grey.shipping.archives import Reference
+from grey.shipping.blobs import Reference
 from grey.shipping.values import InCluster, InFile, Value
 from grey.worker.formats import (
     BROKEN,

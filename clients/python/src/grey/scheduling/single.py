@@ -101,7 +101,7 @@ class SingleCalls:
 
     def _dispatch(self) -> None:
         while calls := self._next_calls():
-            for _, equal in itertools.groupby(calls, key=lambda call: call.function.options.key):
+            for _, equal in itertools.groupby(calls, key=lambda call: call.function.place):
                 self._submit(list(equal))
 
     def _next_calls(self) -> list[Call]:

@@ -20,7 +20,8 @@ from typing import TYPE_CHECKING, Any, cast
 from grey.client import Client, digest_of
 from grey.errors import RefusedError
 from grey.shipping import environment
-from grey.shipping.archives import Archives, Reference
+from grey.shipping.archives import Archives
+from grey.shipping.blobs import Reference
 from grey.shipping.bundle import LAUNCHER, PACKAGES, PROJECT, Bundle
 from grey.shipping.directories import Directories
 from grey.shipping.values import InCluster, Value
@@ -238,10 +239,10 @@ class TaskBuilder:
             }
         )
 
-    def workplace(self, options: Options) -> Workplace:
+    def workplace(self, function: Function) -> Workplace:
         """What a task would see if it started now."""
         files = self.bundle.files()
-        return Workplace(files, self.surroundings(options))
+        return Workplace(files, self.surroundings(function.options))
 
     def process(self, function: Function, place: Workplace, values: Iterable[Value], timeout_ms: int) -> TaskRequest:
         """The task of a process that starts with these values, and whose calls have this timeout."""
@@ -256,7 +257,7 @@ class TaskBuilder:
 
     def single_calls(self, calls: Sequence[Call]) -> list[TaskRequest]:
         """A task for each of these calls, which have the same options."""
-        place = self.workplace(calls[0].function.options)
+        place = self.workplace(calls[0].function)
         return [self._single_call(call, place) for call in calls]
 
     def _single_call(self, call: Call, place: Workplace) -> TaskRequest:

@@ -12,10 +12,12 @@ import tarfile
 import tempfile
 import threading
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, NamedTuple, cast
+from typing import IO, TYPE_CHECKING, cast
 
 from grey.cluster import variable
 from grey.errors import ConfigurationError
+
+from .blobs import Reference
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -25,13 +27,6 @@ if TYPE_CHECKING:
 BUFFER_BYTES = 1 << 20
 # Digests that the cache keeps.
 MAX_KNOWN = 1000
-
-
-class Reference(NamedTuple):
-    """Uploaded content."""
-
-    digest: str
-    size_bytes: int
 
 
 class HashingFile:

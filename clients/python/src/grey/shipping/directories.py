@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any
 from grey.client import MAX_PAGE, digest_of
 from grey.errors import ConfigurationError
 
-from .archives import Reference, fingerprint
+from .archives import fingerprint
+from .blobs import Reference
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -18,7 +18,7 @@ from grey.worker.formats import PIECE_BYTES
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from .archives import Reference
+    from .blobs import Reference
 
 # The windows of a buffer by which an equal one is looked up.
 SAMPLES = 64
