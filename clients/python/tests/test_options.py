@@ -41,6 +41,8 @@ WITHOUT_OPTION = {
     "warn_signal",
     "workdir",
 }
+# They decide which content the members with files name.
+READING = {"keep_links", "rehash"}
 
 
 def test_each_member_of_a_task_has_an_option_or_is_excluded():
@@ -54,7 +56,7 @@ def test_each_member_of_a_task_has_an_option_or_is_excluded():
 def test_each_option_sets_a_member_of_a_task():
     names = {field.name for field in dataclasses.fields(grey.Options)}
     constraints = set(types.ConstraintsRequest.__annotations__)
-    assert names - {*options.MEMBERS, *options.UPLOADED} == {*constraints, "environment", "cache"}
+    assert names - {*options.MEMBERS, *options.UPLOADED} == {*constraints, "environment", "cache", *READING}
 
 
 def test_request_has_each_option_in_the_form_of_the_api():

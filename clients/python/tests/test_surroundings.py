@@ -123,7 +123,7 @@ def test_project_is_the_directory_that_the_command_line_sends(client, tmp_path):
             lambda: (__import__("calls").VALUE, Path("in/set/x").read_text(), Path("a.log").exists())
         )
         assert call.result(60) == (7, "1", False)
-        [own, _] = executor._scheduler._pool.builder.surroundings(options).members["directories"]
+        [own, _] = executor._scheduler._snapshots.take(options).members["directories"]
     assert run("run", "--project", str(tmp_path), "--", "true").returncode == 0
     inputs = client.request("GET", f"/v1/tasks/{next(client.jobs())['first_task']}/provenance")["inputs"]
     assert own["digest"] in json.dumps(inputs)

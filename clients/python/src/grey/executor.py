@@ -9,6 +9,7 @@ import inspect
 import itertools
 import logging
 import math
+import operator
 import os
 import sys
 import threading
@@ -129,7 +130,8 @@ class Executor(futures.Executor):
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Run a call. Futures and handles among the arguments stand for their values."""
         function = self._function(fn)
-        call = Call(Future(self, function.name), function, pickling.dump_arguments(function.name, args, kwargs, Future))
+        arguments = pickling.dump_arguments(function.name, args, kwargs, Future)
+        call = Call(Future(self, function.name), self._scheduler.with_files(function), arguments)
         self._scheduler.accept([call])
         return cast("Future[T]", call.future)
 
@@ -195,11 +197,14 @@ class Executor(futures.Executor):
                 calls = []
                 with without_collection() if is_listed else contextlib.nullcontext():
                     for number, arguments in enumerate(itertools.islice(pickled, size)):
+                        # A generator can also write a file for each item.
+                        if not (is_listed and accepted):
+                            function = self._scheduler.with_files(function)
                         chunk = next(_chunks) if chunksize > 1 and number % chunksize == 0 else chunk
                         accepted.append(future := new(function.name))
                         calls.append(Call(future, function, arguments, chunk))
-                if calls:
-                    self._scheduler.accept(calls)
+                for _, equal in itertools.groupby(calls, key=operator.attrgetter("function.files")):
+                    self._scheduler.accept(list(equal))
                 if len(calls) < size:
                     return accepted
                 size *= 2

@@ -110,6 +110,10 @@ class Options:
     """With True, the call may preempt tasks of its own tenant that have a lower priority."""
     secret_env: Mapping[str, str] = field(default_factory=dict, repr=False)
     """Variables that are stored encrypted, only until the job of the call ends."""
+    keep_links: bool | None = None
+    """Whether a symlink to a directory elsewhere stays a symlink. The default is `GREY_KEEP_LINKS`."""
+    rehash: bool | None = None
+    """Whether each submission reads all files, also unchanged ones. The default is `GREY_REHASH`."""
 
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written."""
@@ -136,6 +140,9 @@ class Options:
             raise ConfigurationError("`environment` and `image` both bring a Python", "leave one out")
         if self.cache not in CACHE_POLICIES:
             raise ConfigurationError(f'`cache` is {self.cache!r}; write True, False or "always"')
+        for what in ("keep_links", "rehash"):
+            if (value := getattr(self, what)) not in (None, False, True):
+                raise ConfigurationError(f"`{what}` is {value!r}; write True or False")
         for what in ("inputs", "outputs"):
             if isinstance(value := getattr(self, what), str) or hasattr(value, "__fspath__"):
                 raise ConfigurationError(f"`{what}` is one name, `{value}`; write a list: [{str(value)!r}]")
@@ -157,7 +164,7 @@ class Options:
     def key(self) -> str:
         """Equal for equal options."""
         uploaded = [self.environment, self.archives(), self.files, self.project, list(self.outputs)]
-        return json.dumps([self.members, *uploaded], default=str)
+        return json.dumps([self.members, *uploaded, self.keep_links, self.rehash], default=str)
 
     @functools.cached_property
     def files(self) -> dict[str, Path]:
@@ -165,6 +172,11 @@ class Options:
         if hasattr(self.inputs, "items"):
             return {place: Path(source).absolute() for place, source in self.inputs.items()}
         return {Path(os.path.abspath(one)).name: Path(one).absolute() for one in self.inputs}  # noqa: PTH100
+
+    @functools.cached_property
+    def has_files(self) -> bool:
+        """Whether a call gets local files, or keeps some."""
+        return bool(self.project or self.files or self.outputs or self.image or self.trees)
 
     @property
     def needs_own_task(self) -> bool:

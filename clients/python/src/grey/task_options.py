@@ -106,3 +106,5 @@ if TYPE_CHECKING:
         preemptible: bool | None
         preempt: bool | None
         secret_env: Mapping[str, str] | None
+        keep_links: bool | None
+        rehash: bool | None

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from grey.futures.callbacks import Callbacks
     from grey.futures.future import Future
     from grey.futures.mapped import MappedCall
+    from grey.inputs.snapshots import Snapshot
     from grey.options import Options
     from grey.shipping.bundle import BundleFile
     from grey.shipping.values import Value
@@ -56,11 +57,14 @@ class Function(NamedTuple):
     key: bytes
     options: Options
     chunksize: int = 1
+    files: Snapshot | None = None
+    submitted_ns: int = 0
+    """The time of `files`, by the clock of the file system."""
 
     @property
     def place(self) -> object:
         """Equal for functions whose calls can share a process or a job."""
-        return self.options.key
+        return self.options.key, self.files
 
 
 @dataclass(eq=False, slots=True)

@@ -7,6 +7,7 @@ import os
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
+from grey.files.stamps import file_clock_ns
 from grey.futures.future import Future
 from grey.futures.mapped import MappedCall
 
@@ -18,13 +19,15 @@ from .submission import Submitter
 from .waits import WaitLog
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
     from concurrent import futures
 
+    from grey.inputs.snapshots import Snapshots
     from grey.options import Options
+    from grey.shipping.blobs import OnDisk, Reference
     from grey.shipping.values import Value
 
-    from .calls import Call, Origin
+    from .calls import Call, Function, Origin
     from .state import State
     from .tasks import TaskBuilder
 
@@ -43,16 +46,37 @@ class Scheduler:
         self._single = single = SingleCalls(executor, state, builder, submitter, log)
         self._pool = Pool(executor, state, builder=builder, submitter=submitter, room=room, single=single, log=log)
         self._recent: deque[list[Value]] = deque(maxlen=RECENT_CALLS)
+        self._submitter, self._uploads = submitter, builder.uploads
+        self._snapshots: Snapshots | None = None
+
+    def with_files(self, function: Function) -> Function:
+        """The function with the local files of its options, as they are now."""
+        if not function.options.has_files:
+            return function
+        self._check_open()
+        if self._snapshots is None:
+            from grey.inputs import snapshots  # noqa: PLC0415 - calls lack it, and programs without files need not wait
+
+            with self.state.changed:
+                self._snapshots = self._snapshots or snapshots.Snapshots(self._upload)
+        now_ns = file_clock_ns()
+        return function._replace(files=self._snapshots.take(function.options), submitted_ns=now_ns)
+
+    def _upload(self, parts: Mapping[Reference, OnDisk]) -> None:
+        self._submitter.patiently(lambda: self._uploads.ensure(parts))
+
+    def _check_open(self) -> None:
+        if self.state.broken:
+            raise self.state.broken_error()
+        if self.state.is_shut:
+            raise RuntimeError("cannot schedule new futures after shutdown")
 
     def accept(self, calls: list[Call]) -> None:
-        """Run calls of one function, each as soon as the calls among its arguments have ended."""
+        """Run calls of one function with the same files, each as soon as the calls among its arguments have ended."""
         dependent = [call for call in calls if not isinstance(call.arguments, bytes) and call.dependencies]
         others = set(dependent)
         with self.state.changed:
-            if self.state.broken:
-                raise self.state.broken_error()
-            if self.state.is_shut:
-                raise RuntimeError("cannot schedule new futures after shutdown")
+            self._check_open()
             self.state.open.update(call.future for call in calls)
             self.state.submissions += 1
             if ready := [call for call in calls if call not in others] if others else calls:

@@ -7,23 +7,22 @@ import json
 import logging
 import os
 import pickle
-import stat
 import sys
 import threading
 import time
 import warnings
 import weakref
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from grey.client import Client, digest_of
 from grey.errors import RefusedError
+from grey.files.switches import REHASH, switch
 from grey.shipping import environment
-from grey.shipping.archives import Archives
-from grey.shipping.blobs import Reference
+from grey.shipping.archives import read_archive
+from grey.shipping.blobs import UPLOAD_SECONDS, Reference, Uploads
 from grey.shipping.bundle import LAUNCHER, PACKAGES, PROJECT, Bundle
-from grey.shipping.directories import Directories
+from grey.shipping.reading import Reading
 from grey.shipping.values import InCluster, Value
 from grey.worker.formats import BATCH_FILE, BATCH_VARIABLE, PROTOCOL, RESULT, SERVE, SINGLE, VALUE_FILE
 
@@ -32,6 +31,7 @@ from .calls import Call, Function, Surroundings, Workplace, batch_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
+    from grey.inputs.snapshots import Snapshot
     from grey.options import Options
     from grey.shipping.packed import Packed
     from grey.types import TaskRequest
@@ -47,8 +47,6 @@ MAX_JOB_BYTES = 5 << 20
 TASK_BYTES = 2 * INLINE_BYTES
 # Larger uploads are worth the question whether the cluster has the content already.
 QUESTION_BYTES = 256 << 10
-# A blob is uploaded again after this time. The cluster keeps it for at least a day.
-UPLOAD_SECONDS = 12 * 3600
 # A larger result stays in the cluster. A process must end for that, and a task with a single call ends anyway.
 MAX_RESULT_BYTES = 256 << 20
 MAX_SINGLE_RESULT_BYTES = 1 << 20
@@ -70,13 +68,12 @@ class TaskBuilder:
     _uploaded: dict[str, float] = field(default_factory=dict)
     _values: weakref.WeakKeyDictionary[Value, Reference] = field(default_factory=weakref.WeakKeyDictionary)
     _lock: threading.RLock = field(default_factory=threading.RLock)
-    _archives: Archives = field(init=False)
-    _directories: Directories = field(init=False)
+    uploads: Uploads = field(init=False)
     _environment: Surroundings | None = None
 
     def __post_init__(self) -> None:
         """Prepare the uploads."""
-        self._archives, self._directories = Archives(self.client), Directories(self.client)
+        self.uploads = Uploads(self.client)
 
     @property
     def is_here(self) -> bool:
@@ -88,26 +85,24 @@ class TaskBuilder:
         with self._lock:
             self._uploaded.clear()
             self._values.clear()
-            self._archives.forget()
-            self._directories.forget()
+            self.uploads.forget()
             self._environment = None
 
-    def surroundings(self, options: Options) -> Surroundings:
-        """Upload the files of a function, as far as they have changed."""
+    def surroundings(self, options: Options, files: Snapshot | None = None) -> Surroundings:
+        """Upload the files of a function, as far as the cluster lacks them."""
+        members: dict[str, Any] = {"optional_outputs": list(options.outputs)} if options.outputs else {}
+        if files:
+            self.uploads.ensure(files.parts)
+            members |= files.members
+            if files.leads_outside and options.members.get("cache") == "on":
+                members["cache"] = "off"
         with self._lock:
-            return self._surroundings(options)
+            return self._surroundings(options, members)
 
-    def _surroundings(self, options: Options) -> Surroundings:
-        members = self._files(options)
-        trees = []
-        for path, source in options.archives().items():
-            reference = self._archives.upload_path(source)._asdict()
-            if path == "/":
-                members["image"] = reference
-            else:
-                trees.append({"path": path, **reference})
+    def _surroundings(self, options: Options, members: dict[str, Any]) -> Surroundings:
+        trees = list(members.get("trees", ()))
         python, variables = self._default_python(options), dict[str, str]()
-        if options.environment and (own := self._local_environment()):
+        if options.environment and (own := self._local_environment(options)):
             python, variables = own.python, own.variables
             trees += own.members["trees"]
         elif self.is_here and not options.is_isolated and "PYTHONPATH" in os.environ:
@@ -115,22 +110,6 @@ class TaskBuilder:
             variables = {"PYTHONPATH": os.environ["PYTHONPATH"]}
         variables = variables | ({PROJECT: "1"} if options.project else {})
         return Surroundings(python, members | ({"trees": trees} if trees else {}), variables, self.bundle.partial)
-
-    def _files(self, options: Options) -> dict[str, Any]:
-        """The members with the inputs and the project."""
-        inputs, directories = [], []
-        # Only with a project does a pattern match in the working directory and in `GREY_OUT`, which has the result.
-        if options.project or options.outputs:
-            project = Path(options.project) if options.project else None
-            directories.append({"path": "", **self._directories.upload(project, is_project=True)})
-        for place, source in options.files.items():
-            if source.is_dir():
-                directories.append({"path": place, **self._directories.upload(source, is_project=False)})
-            else:
-                is_executable = bool(source.stat().st_mode & stat.S_IXUSR)
-                inputs.append({**entry(place, self._archives.upload_path(source)), "executable": is_executable})
-        found = {"inputs": inputs, "directories": directories, "optional_outputs": list(options.outputs)}
-        return {name: value for name, value in found.items() if value}
 
     def advice(self, options: Options, python: str) -> str:
         """How to give a Python to calls that did not find `python`."""
@@ -153,18 +132,20 @@ class TaskBuilder:
         is_same = self.is_here and not options.image and is_visible
         return self.python or (sys.executable if is_same else VERSION)
 
-    def _local_environment(self) -> Surroundings | None:
+    def _local_environment(self, options: Options) -> Surroundings | None:
         """Upload the packages of this program, and its Python if tasks do not see it.
 
         Returns None if no worker can show them.
         """
         if not self._is_current(self._environment) and self._has_isolation():
-            packages = self._archives.upload(environment.packages(), "the search path of Python")
+            reading = Reading(rehashes=switch(options.rehash, REHASH))
+            packages = read_archive(reading, environment.packages(), "the search path of Python")
             trees = [{"path": environment.PACKAGES, **packages._asdict()}]
             python = self.python or VERSION
             if own := None if self.python else environment.interpreter():
                 python = own.program
-                trees.append({"path": own.prefix, **self._archives.upload(own.files, own.prefix)._asdict()})
+                trees.append({"path": own.prefix, **read_archive(reading, own.files, own.prefix)._asdict()})
+            self.uploads.ensure(reading.parts)
             variables = {PACKAGES: environment.PACKAGES}
             self._environment = Surroundings(python, {"trees": trees}, variables, self.bundle.partial)
         return self._environment
@@ -240,9 +221,9 @@ class TaskBuilder:
         )
 
     def workplace(self, function: Function) -> Workplace:
-        """What a task would see if it started now."""
+        """The files of a function's calls, with the present modules."""
         files = self.bundle.files()
-        return Workplace(files, self.surroundings(function.options))
+        return Workplace(files, self.surroundings(function.options, function.files))
 
     def process(self, function: Function, place: Workplace, values: Iterable[Value], timeout_ms: int) -> TaskRequest:
         """The task of a process that starts with these values, and whose calls have this timeout."""
@@ -256,7 +237,7 @@ class TaskBuilder:
         return cast("TaskRequest", request)
 
     def single_calls(self, calls: Sequence[Call]) -> list[TaskRequest]:
-        """A task for each of these calls, which have the same options."""
+        """A task for each of these calls, which have the same options and files."""
         place = self.workplace(calls[0].function)
         return [self._single_call(call, place) for call in calls]
 

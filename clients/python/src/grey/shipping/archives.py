@@ -1,23 +1,23 @@
-"""Packs files into archives, and uploads each content once."""
+"""Packs files into archives, unless their digest is remembered."""
 
 from __future__ import annotations
 
 import contextlib
 import hashlib
-import json
 import os
 import posixpath
 import stat
 import tarfile
 import tempfile
-import threading
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, cast
+from typing import IO, TYPE_CHECKING, NamedTuple, cast
 
-from grey.cluster import variable
 from grey.errors import ConfigurationError
+from grey.files.evidence import Evidence
+from grey.files.stamps import Stamp, changed, stamp_of
 
 from .blobs import Reference
+from .reading import Reading, decoded, encoded, is_executable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -25,8 +25,28 @@ if TYPE_CHECKING:
     from grey.client import Client
 
 BUFFER_BYTES = 1 << 20
-# Digests that the cache keeps.
-MAX_KNOWN = 1000
+
+
+class Member(NamedTuple):
+    """A file with its stamp, a symlink with its target, or else a directory."""
+
+    name: str
+    path: bytes = b""
+    stamp: Stamp = ()
+    target: str | None = None
+
+
+class HashingReader:
+    """Passes on what is read, and computes its digest."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+        self.hash = hashlib.sha256()
+
+    def read(self, size: int) -> bytes:
+        """Read bytes."""
+        self.hash.update(content := self._file.read(size))
+        return content
 
 
 class HashingFile:
@@ -52,32 +72,102 @@ class HashingFile:
         return Reference(self._hash.hexdigest(), self._size)
 
 
-def pack(entries: Mapping[str, Path], file: IO[bytes], *, keeps_links: bool) -> Reference:
-    """Write an archive. Without `keeps_links`, links stay links only if they lead to another entry."""
-    hashing = HashingFile(file)
-    opened = cast("IO[bytes]", hashing)
-    with tarfile.TarFile(fileobj=opened, mode="w", format=tarfile.GNU_FORMAT, copybufsize=BUFFER_BYTES) as writer:
-        for name, path in sorted(entries.items()):
-            member = tarfile.TarInfo(name)
-            if path.is_symlink():
-                target = os.readlink(path)  # noqa: PTH115 - a path loses `./`
-                if keeps_links or posixpath.normpath(posixpath.join(posixpath.dirname(name), target)) in entries:
-                    member.type, member.linkname = tarfile.SYMTYPE, target
-                    writer.addfile(member)
+def add_file(writer: tarfile.TarFile, member: Member, evidence: Evidence) -> bool:
+    """Add a file to an archive. Returns whether its stamp is reliable."""
+
+    def read(descriptor: int) -> tuple[None, str]:
+        status, header = os.fstat(descriptor), tarfile.TarInfo(member.name)
+        # Python ignores its compiled files if the time of their source has changed.
+        header.size, header.mtime = status.st_size, int(status.st_mtime)
+        header.mode = 0o755 if is_executable(status) else 0o644
+        with open(descriptor, "rb", closefd=False) as file:
+            source = HashingReader(file)
+            try:
+                writer.addfile(header, cast("IO[bytes]", source))
+            finally:
+                # The file is read only once, so nothing else would notice a mixture of 2 versions.
+                if not member.stamp == stamp_of(status) == stamp_of(os.fstat(descriptor)):
+                    raise changed(member.path)
+        return None, source.hash.hexdigest()
+
+    return evidence.read(member.path, read)[2]
+
+
+class Archive:
+    """An archive that is packed when its digest or its content is needed."""
+
+    def __init__(self, members: list[Member], what: str) -> None:
+        self._members, self._what = members, what
+        # It waits for its upload, if the cluster lacks it.
+        self._packed: tuple[IO[bytes], Reference] | None = None
+
+    def pack(self, evidence: Evidence) -> tuple[Reference, bool]:
+        """Write the archive. Also returns whether all stamps are reliable."""
+        with contextlib.ExitStack() as after_failure:
+            file = after_failure.enter_context(tempfile.TemporaryFile())
+            hashing = HashingFile(file)
+            is_reliable = self._write(cast("IO[bytes]", hashing), evidence)
+            after_failure.pop_all()
+        self._packed = file, hashing.reference()
+        return hashing.reference(), is_reliable
+
+    def _write(self, file: IO[bytes], evidence: Evidence) -> bool:
+        is_reliable = True
+        with tarfile.TarFile(fileobj=file, mode="w", format=tarfile.GNU_FORMAT, copybufsize=BUFFER_BYTES) as writer:
+            for member in self._members:
+                if member.stamp:
+                    is_reliable &= add_file(writer, member, evidence)
                     continue
-            if path.is_dir():
-                member.type, member.mode = tarfile.DIRTYPE, 0o755
-                writer.addfile(member)
+                header = tarfile.TarInfo(member.name)
+                if member.target is None:
+                    header.type, header.mode = tarfile.DIRTYPE, 0o755
+                else:
+                    header.type, header.linkname = tarfile.SYMTYPE, member.target
+                writer.addfile(header)
+        return is_reliable
+
+    def upload(self, client: Client, expected: Reference) -> None:
+        """Upload the archive, which has to be as it was first packed."""
+        if not self._packed:
+            self.pack(Evidence())
+        file, found = cast("tuple[IO[bytes], Reference]", self._packed)
+        if found != expected:
+            raise changed(self._what)
+        file.seek(0)
+        client.upload(file)
+
+    def release(self) -> None:
+        """Remove the temporary file."""
+        packed, self._packed = self._packed, None
+        if packed:
+            packed[0].close()
+
+
+def read_archive(reading: Reading, entries: Mapping[str, Path], what: str, *, keeps_links: bool = False) -> Reference:
+    """Add an archive of these files. Without `keeps_links`, links stay links only if they lead to another entry."""
+    if not entries:
+        raise ConfigurationError(f"{what} has no files")
+    members = []
+    for name, source in sorted(entries.items()):
+        status = os.lstat(path := os.fsencode(source))
+        if stat.S_ISLNK(status.st_mode):
+            target = os.readlink(source)  # noqa: PTH115 - a path loses `./`
+            if keeps_links or posixpath.normpath(posixpath.join(posixpath.dirname(name), target)) in entries:
+                members.append(Member(name, target=target))
                 continue
-            with path.open("rb") as source:
-                status = os.fstat(source.fileno())
-                member.size, member.mtime = status.st_size, int(status.st_mtime)
-                member.mode = 0o755 if status.st_mode & 0o100 else 0o644
-                try:
-                    writer.addfile(member, source)
-                except OSError as error:
-                    raise ConfigurationError(f"{path} has changed while it was read: {error}") from error
-    return hashing.reference()
+            status = source.stat()
+        is_directory = stat.S_ISDIR(status.st_mode)
+        members.append(Member(name) if is_directory else Member(name, path, reading.evidence.stamp(path, status)))
+    archive = Archive(members, what)
+
+    def compute() -> tuple[bytes, bool]:
+        blob, is_reliable = archive.pack(reading.evidence)
+        return encoded([blob]), is_reliable
+
+    key = "archive", [(one.name, one.stamp, one.target) for one in members]
+    [blob] = decoded(reading.memory.recall(key, compute))
+    reading.parts[blob] = archive
+    return blob
 
 
 def files_below(
@@ -102,102 +192,15 @@ def files_below(
                 yield from ((f"{prefix}{name}/{below}", path) for below, path in files_below(link, followed=passed))
 
 
-def entries_below(root: Path) -> Iterator[tuple[str, Path]]:
-    """The files, directories and links below a directory, with their relative names, as `grey` packs them."""
-    for path in root.iterdir():
-        if path.is_symlink() or path.is_file():
-            yield path.name, path
-        elif path.is_dir():
-            yield path.name, path
-            yield from ((f"{path.name}/{name}", below) for name, below in entries_below(path))
-
-
-def fingerprint(entries: Mapping[str, Path], *, keeps_links: bool) -> str:
-    """Changes when the files change."""
-    found = hashlib.sha256()
-    for name, path in sorted(entries.items()):
-        status = path.lstat() if keeps_links else path.stat()
-        target = path.readlink() if stat.S_ISLNK(status.st_mode) else ""
-        facts = f"{name}\0{path}\0{status.st_size}\0{status.st_mtime_ns}\0{status.st_mode}\0{target}\0"
-        found.update(facts.encode(errors="replace"))
-    return found.hexdigest()
-
-
-class Archives:
-    """Uploads archives of one program. A cache knows the digests of those that earlier programs have packed."""
-
-    def __init__(self, client: Client) -> None:
-        self._client = client
-        self._lock = threading.Lock()
-        self._uploaded: dict[str, Reference] = {}
-
-    def forget(self) -> None:
-        """Upload everything again, if the cluster lacks it."""
-        self._uploaded.clear()
-
-    def upload_path(self, source: Path) -> Reference:
-        """Upload an archive, or a directory as an archive."""
-        if source.is_dir():
-            return self.upload(dict(entries_below(source)), str(source), keeps_links=True)
-        status = source.stat()
-        key = f"{source.absolute()}\0{status.st_size}\0{status.st_mtime_ns}"
-        with self._lock:
-            if key not in self._uploaded:
-                self._uploaded[key] = self._upload_file(source, key)
-            return self._uploaded[key]
-
-    def upload(self, entries: Mapping[str, Path], what: str, *, keeps_links: bool = False) -> Reference:
-        """Upload an archive of these files."""
-        if not entries:
-            raise ConfigurationError(f"{what} has no files")
-        with self._lock:
-            key = fingerprint(entries, keeps_links=keeps_links)
-            if key not in self._uploaded:
-                known = known_digests().get(key)
-                if not known or self._client.missing_blobs([known[0]]):
-                    with tempfile.TemporaryFile() as file:
-                        known = pack(entries, file, keeps_links=keeps_links)
-                        file.seek(0)
-                        self._client.upload(file)
-                    remember(key, known)
-                self._uploaded[key] = Reference(*known)
-            return self._uploaded[key]
-
-    def _upload_file(self, source: Path, key: str) -> Reference:
-        name = hashlib.sha256(key.encode(errors="replace")).hexdigest()
-        known = known_digests().get(name)
-        if not known or self._client.missing_blobs([known[0]]):
-            created = self._client.upload(source)
-            known = Reference(created["digest"], created["size_bytes"])
-            remember(name, known)
-        return Reference(*known)
-
-
-def cache_file() -> Path:
-    """The file with the digests of earlier archives."""
-    shared = variable("XDG_CACHE_HOME")
-    return (Path(shared) if shared and Path(shared).is_absolute() else Path.home() / ".cache") / "grey/archives.json"
-
-
-def known_digests() -> dict[str, Reference]:
-    """Digests and sizes by fingerprint. Nothing depends on them: without them, an archive is packed again."""
-    path = cache_file()
-    with contextlib.suppress(OSError, ValueError, TypeError, AttributeError):
-        status = path.stat()
-        # Others must not choose which content our tasks get.
-        if status.st_uid == os.getuid() and not status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
-            found = json.loads(path.read_text(encoding="utf-8"))
-            return {str(name): Reference(str(digest), int(size)) for name, (digest, size) in found.items()}
-    return {}
-
-
-def remember(name: str, reference: Reference) -> None:
-    """Add a digest to the cache, and drop the oldest ones."""
-    known = known_digests() | {name: reference}
-    path = cache_file()
-    with contextlib.suppress(OSError):
-        path.parent.mkdir(parents=True, exist_ok=True)
-        temporary = path.with_name(f"{path.name}.{os.getpid()}")
-        temporary.write_text(json.dumps(dict(list(known.items())[-MAX_KNOWN:])), encoding="utf-8")
-        temporary.chmod(0o600)
-        temporary.replace(path)
+def entries_below(evidence: Evidence, root: Path) -> dict[str, Path]:
+    """The files, directories and links below a directory, by their relative names, as `grey` packs them."""
+    found, waiting = {}, [("", os.fsencode(root))]
+    while waiting:
+        prefix, directory = waiting.pop()
+        for entry in evidence.entries(directory):
+            name = prefix + os.fsdecode(entry.name)
+            if entry.is_symlink() or entry.is_file() or entry.is_dir():
+                found[name] = Path(os.fsdecode(entry.path))
+            if entry.is_dir(follow_symlinks=False):
+                waiting.append((f"{name}/", entry.path))
+    return found
