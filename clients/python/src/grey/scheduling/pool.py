@@ -230,6 +230,7 @@ class Pool:
                 is_due = not queue.calls and (is_limited or now > process.created_at + START_SECONDS)
             elif process.idle_since and not queue.calls:
                 is_due = now > process.idle_since + (WANTED_IDLE_SECONDS if is_wanted else IDLE_SECONDS)
+                is_due |= bool(queue.function.files and queue.function.files.is_superseded)
             else:
                 is_due = is_wanted and now > process.connected_at + TURN_SECONDS
             if is_due or self.state.is_over:

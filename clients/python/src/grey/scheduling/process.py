@@ -262,13 +262,11 @@ class Process:
         return bool(is_full) or time.monotonic() > (self.connected_at or 0) + MAX_AGE_SECONDS
 
     def _is_outdated(self) -> bool:
-        """Whether the program has other modules or files than the process, after it has submitted further calls."""
+        """Whether the program has other modules than the process, after it has submitted further calls."""
         if (submissions := self._state.submissions) == self._checked:
             return False
-        self._checked, options = submissions, self.queue.function.options
+        self._checked = submissions
         try:
-            if options.files or options.project or options.trees or options.image:
-                return self._pool.builder.workplace(self.queue.function) != self._workplace
             return self._pool.builder.bundle.files() != self._workplace.files
         except (GreyError, OSError):  # The calls get the reason from the start of the next process.
             return True
