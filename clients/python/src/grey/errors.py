@@ -5,6 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
     from .types import Problem
 
 
@@ -74,6 +77,18 @@ class CallError(GreyError):
 
     def __reduce__(self) -> tuple[type[CallError], tuple[str, str, str | None, int | None]]:
         return CallError, (self.message, self.task, self.outcome, self.exit_code)
+
+
+class ConflictError(GreyError):
+    """Some result files could not have their paths, so both versions were kept. All other files are saved."""
+
+    def __init__(self, message: str, conflicts: Mapping[Path, Path]) -> None:
+        super().__init__(message)
+        self.conflicts = dict(conflicts)
+        """The place of the call's version of each such path."""
+
+    def __reduce__(self) -> tuple[type[ConflictError], tuple[str, dict[Path, Path]]]:
+        return ConflictError, (self.message, self.conflicts)
 
 
 class PickleError(GreyError, TypeError):

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 from grey.errors import GreyError, RefusedError
 
 from .results import ALL_OUTPUT, NO_OUTPUT, Outcome, Output, Place, Stored, load_outcome
+from .saving import save_files
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -148,16 +149,12 @@ class Future(futures.Future[T]):
             futures.wait([self], FOLLOW_INTERVAL)
 
     def save_files(self, directory: str | PathLike[str] = ".") -> list[Path]:
-        """Wait for the call, and write the files that `Options(outputs=...)` has kept. Returns their paths."""
+        """Wait for the call, and write the files that `Options(outputs=...)` has kept. Returns their paths.
+
+        If you have changed one of them since the submission, both versions are kept, and this raises `ConflictError`.
+        """
         self.exception()
-        top, saved = Path(directory), []
-        for file in self.place.files if self.place else ():
-            saved.append(path := top / file["path"])
-            if not path.parent.resolve().is_relative_to(top.resolve()):
-                raise GreyError(f"`{path}` would lie outside of {top.absolute()}")
-            path.parent.mkdir(parents=True, exist_ok=True)
-            self._executor.client.save_output(cast("str", self._task), file["path"], path)
-        return saved
+        return save_files(self._executor.client, self.place, Path(directory)) if self.place else []
 
     def proof(self) -> ExecutionProof:
         """The signed proof of the task that ran the call. Its process ends for this, after its present call."""

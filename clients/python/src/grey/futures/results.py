@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 from grey.errors import CallError, RemoteTraceback
+from grey.files.originals import Originals
 from grey.shipping.pickling import load_result
 
 from .hints import add_hint, with_sources
@@ -37,6 +38,9 @@ class Place(NamedTuple):
 
     task: str
     files: Sequence[FileStatus] = ()
+    directory: str | None = None
+    """The digest of a result that has a directory instead of a list of files."""
+    originals: Originals = Originals({}, 0)
 
 
 @dataclass(eq=False)

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import logging
 import pickle
 import re
 from typing import TYPE_CHECKING, Any
 
-from grey.client import small_content
+from grey.client import downloaded, small_content
 from grey.errors import CallError, GreyError
 from grey.futures.results import Outcome, Output, Place, Stored
+from grey.output_archive import output_entries
 from grey.shipping.blobs import Reference
 from grey.shipping.values import InCluster, InFile, Value
 from grey.worker.formats import (
@@ -142,6 +144,9 @@ class EndedTaskReader:
         self.outcome: str | None = result["outcome"] if result else None
         self.exit_code: int | None = result["exit_code"] if result else None
         self._files = {file["path"]: file for file in result["files"]} if result else {}
+        directory = result.get("directory") if result else None
+        self.directory = directory["digest"] if directory else None
+        """The digest of a result that has a directory instead of a list of files."""
 
     @property
     def cannot_start(self) -> bool:
@@ -151,6 +156,8 @@ class EndedTaskReader:
     @property
     def is_small(self) -> bool:
         """Whether `records` needs no download."""
+        if self.directory:
+            return False
         return RESULT not in self._files or RESULT in (self._entry.get("content") or {}).get("files", {})
 
     @property
@@ -160,18 +167,34 @@ class EndedTaskReader:
 
     def records(self, offset: int = 0) -> Iterator[bytes]:
         """The result file from an offset on."""
-        if RESULT not in self._files or self._files[RESULT]["size_bytes"] <= offset:
+        if RESULT in self._files and self._files[RESULT]["size_bytes"] <= offset:
             return
-        if self.is_small:
+        if RESULT in self._files and self.is_small:
             yield small_content((self._entry.get("content") or {})["files"][RESULT])[offset:]
             return
-        for piece in self._in_cluster(RESULT).pieces():
+        for piece in value.pieces() if (value := self._value(RESULT)) else ():
             yield piece[offset:]
             offset = max(0, offset - len(piece))
 
     def kept(self) -> Value | None:
         """The result that stays in the cluster."""
-        return self._in_cluster(KEPT_RESULT) if KEPT_RESULT in self._files else None
+        return self._value(KEPT_RESULT)
+
+    def _value(self, name: str) -> Value | None:
+        if self.directory:
+            extract = functools.partial(self._extracted, name)
+            return self._submitter.patiently(lambda: downloaded(extract))
+        return self._in_cluster(name) if name in self._files else None
+
+    def _extracted(self, name: str) -> InFile | None:
+        """Download a file of a directory. The cluster serves no single one."""
+        with contextlib.closing(output_entries(self._client.transport, self.task)) as entries:
+            for member, pieces in entries:
+                if member.name == name:
+                    with (file := InFile(member.size)).writer:
+                        file.writer.writelines(pieces)
+                    return file
+        return None
 
     def _in_cluster(self, name: str) -> InCluster:
         task, file, client, submitter = self.task, self._files[name], self._client, self._submitter
@@ -182,11 +205,8 @@ class EndedTaskReader:
 
     def error(self, function: Function, python: str) -> CallError:
         """The error of a call that has no record."""
-        entry, result = self._entry, self._entry.get("result")
-        reason = entry.get("reason") or self.outcome or entry["state"]
-        if result and result.get("directory"):
-            reason = "it kept more than 1,024 files; pack them into an archive"
-        elif (self.outcome, self.exit_code) == ("exited", 0):
+        reason = self._entry.get("reason") or self.outcome or self._entry["state"]
+        if (self.outcome, self.exit_code) == ("exited", 0):
             reason = exit_reason(0)
         if self.outcome == "out_of_memory":
             reason = re.sub(r'`memory = ("[^"]*")` or `--memory [^`]*`', r"`grey.Options(memory=\1)`", reason)

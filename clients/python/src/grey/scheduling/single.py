@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from grey.errors import GreyError
+from grey.files.originals import Originals
 from grey.futures.results import ALL_OUTPUT, Place
 from grey.worker.formats import KEPT
 
@@ -232,7 +233,9 @@ class SingleCalls:
             for stream in ("stdout", "stderr") if self._executor.echo else ():
                 with contextlib.suppress(GreyError):
                     getattr(sys, stream).write(self._client.logs(ended.task, stream).decode(errors="replace"))
-            reader, place = RecordReader(self._state), Place(ended.task, ended.own_files)
+            function, reader = call.function, RecordReader(self._state)
+            originals = Originals(function.files.sent if function.files else {}, function.submitted_ns)
+            place = Place(ended.task, ended.own_files, ended.directory, originals)
             # Warnings follow the result, and should be there when the program has it.
             endings = [ending for piece in ended.records() for ending in reader.feed(piece)]
             for kind, body, traceback, _, _ in endings:

@@ -1,0 +1,64 @@
+"""Saves the files that a call has kept."""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import os
+import stat
+from typing import TYPE_CHECKING
+
+from grey.client import downloaded
+from grey.errors import GreyError
+from grey.files.landing import Landing
+from grey.files.merkle import Merkle
+from grey.output_archive import output_entries
+from grey.worker.formats import KEPT_RESULT, RESULT
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from grey.client import Client
+    from grey.types import FileStatus
+
+    from .results import Place
+
+
+def save_files(client: Client, place: Place, top: Path) -> list[Path]:
+    """Write the files below a directory, and return their paths."""
+    landing = Landing(top, place.originals)
+    if place.directory:
+        downloaded(functools.partial(save_directory, client, place, landing))
+    for file in place.files:
+        downloaded(functools.partial(save_file, client, place.task, file, landing))
+    return landing.finish()
+
+
+def save_file(client: Client, task: str, file: FileStatus, landing: Landing) -> None:
+    """Save a file of the result's list."""
+    path = os.fsdecode(bytes.fromhex(exact)) if (exact := file.get("path_hex")) else file["path"]
+    pieces = client.transport.request("GET", f"/v1/tasks/{task}/outputs/{file['number']}").pieces()
+    landing.file(path, pieces, file["digest"], is_executable=file["executable"])
+
+
+def save_directory(client: Client, place: Place, landing: Landing) -> None:
+    """Save a result that is a directory, and compare it with its digest."""
+    merkle = Merkle()
+    for member, pieces in output_entries(client.transport, place.task):
+        path, is_executable = os.fsencode(member.name), bool(member.mode & stat.S_IXUSR)
+        if member.isdir():
+            landing.directory(member.name)
+            merkle.add_directory(path)
+        elif member.issym():
+            landing.link(member.name, member.linkname)
+            merkle.add_link(path, os.fsencode(member.linkname))
+        elif member.name in (RESULT, KEPT_RESULT):
+            digest = hashlib.sha256()
+            for piece in pieces:
+                digest.update(piece)
+            merkle.add_file(path, digest.hexdigest(), member.size, is_executable=is_executable)
+        else:
+            saved = landing.file(member.name, pieces, None, is_executable=is_executable)
+            merkle.add_file(path, *saved, is_executable=is_executable)
+    if merkle.finish() != place.directory:
+        raise GreyError(f"the files of task {place.task} do not have the digest that its result names")
