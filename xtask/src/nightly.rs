@@ -30,7 +30,7 @@ const NEW_SEEDS: Step = Step {
     words: &["test", "--test", "sim", "seeds::", "--", "--nocapture"],
 };
 
-pub const PARTS: [Part; 16] = [
+pub const PARTS: [Part; 17] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
     Part {
         name: "chaos",
@@ -90,6 +90,7 @@ pub const PARTS: [Part; 16] = [
     Part { name: "models", steps: &[step(&["xtask", "verify", "--extended", "models"])] },
     Part { name: "simulation", steps: &[step(&["xtask", "verify", "--extended", "simulation"])] },
     Part { name: "install", steps: &[step(&[".ci/install"])] },
+    Part { name: "git-oracle", steps: &[step(&[".ci/git-oracle"])] },
     Part { name: "interop", steps: &[step(&["xtask", "interop"])] },
     Part { name: "fuzz", steps: &[step(&["xtask", "fuzz"])] },
     Part {
