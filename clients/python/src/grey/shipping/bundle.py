@@ -4,6 +4,7 @@ from __future__ import annotations
 import __future__
 
 import ast
+import base64
 import contextlib
 import functools
 import importlib
@@ -18,6 +19,7 @@ import threading
 import warnings
 import zipfile
 import zipimport
+import zlib
 from importlib.util import MAGIC_NUMBER, source_hash
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -67,10 +69,12 @@ if sys.version_info[:2] != ({major}, {minor}):
 
 
 def namespace(name, modules):
+    import binascii
     import marshal
+    import zlib
 
     names = {{"__name__": name}}
-    for code in marshal.loads(bytes.fromhex(modules)):
+    for code in marshal.loads(zlib.decompress(binascii.a2b_base64(modules))):
         exec(code, names)
     return names
 
@@ -307,11 +311,11 @@ def worker_code(name: str, compiled: dict[str, CodeType]) -> None:
 
 
 @functools.cache
-def embedded(name: str) -> bytes:
-    """The bytecode of a module of `grey.worker` and of those that it imports, for the launcher."""
+def embedded(name: str) -> str:
+    """The bytecode of a module of `grey.worker` and of those that it imports, compressed for the launcher."""
     compiled: dict[str, CodeType] = {}
     worker_code(name, compiled)
-    return marshal.dumps(tuple(compiled.values()))
+    return base64.b64encode(zlib.compress(marshal.dumps(tuple(compiled.values())))).decode()
 
 
 def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> bytes:
@@ -328,8 +332,8 @@ def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> 
         project=PROJECT,
         is_first=is_first,
         partial=partial,
-        code=embedded("main").hex(),
-        finder=embedded("complete_packages").hex() if partial else "",
+        code=embedded("main"),
+        finder=embedded("complete_packages") if partial else "",
     ).encode()
 
 
