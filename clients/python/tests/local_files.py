@@ -39,3 +39,7 @@ def settle(top):
 
 def read(path):
     return Path(path).read_text()
+
+
+# The files by which Git takes a directory for a repository.
+REPOSITORY = {".git/HEAD": "", ".git/objects/none": "", ".git/refs/none": ""}

@@ -11,7 +11,7 @@ import warnings
 from pathlib import Path
 
 import pytest
-from local_files import read, settle, write, write_in_disguise
+from local_files import REPOSITORY, read, settle, write, write_in_disguise
 
 import grey
 from grey.files.evidence import Evidence
@@ -215,7 +215,7 @@ CHANGES = {
 @pytest.mark.parametrize("change", CHANGES)
 def test_many_submissions_compare_few_stamps_and_see_each_change(tmp_path, monkeypatch, change):
     top = tmp_path / "top"
-    write(tmp_path, {".git/HEAD": "", "hard": "1", "soft": "1", "top/.gitignore": "build/\nlog", "top/build/a": ""})
+    write(tmp_path, {**REPOSITORY, "hard": "1", "soft": "1", "top/.gitignore": "build/\nlog", "top/build/a": ""})
     write(top, {"log": ""} | {f"sub/f{number}": "1" for number in range(100)})
     (top / "hard").hardlink_to(tmp_path / "hard")
     (top / "soft").symlink_to("../soft")

@@ -7,7 +7,7 @@ import os
 import struct
 
 import pytest
-from local_files import write
+from local_files import REPOSITORY, write
 
 import grey
 from grey.files.evidence import Evidence
@@ -69,7 +69,7 @@ def test_ignore_file_of_powershell_counts(tmp_path):
 
 
 def test_project_that_its_repository_ignores_has_its_files_or_names_the_rule(tmp_path):
-    write(tmp_path, {".git/HEAD": "", ".gitignore": "own/", "own/a": ""})
+    write(tmp_path, {**REPOSITORY, ".gitignore": "own/", "own/a": ""})
     assert walked(tmp_path / "own") == ({"a": True}, "")
     write(tmp_path, {".gitignore": "*"})
     found, said = walked(tmp_path / "own")
@@ -106,7 +106,7 @@ def test_deep_directory_does_not_exceed_the_recursion_limit(tmp_path):
 def test_damaged_index_is_refused_by_name(tmp_path):
     content = index_of(b"a/b", b"c")
     assert git_index.parse(content, 20)[0] == [(b"a/b", 0o100000), (b"a/c", 0o100000)]
-    write(tmp_path, {".git/HEAD": ""})
+    write(tmp_path, REPOSITORY)
     for place in range(len(content)):
         (tmp_path / ".git/index").write_bytes(content[:place])
         with pytest.raises(grey.ConfigurationError, match=r"\.git/index is damaged"):

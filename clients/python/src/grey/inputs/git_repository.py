@@ -48,4 +48,6 @@ def repository_at(evidence: Evidence, directory: bytes) -> Repository | None:
     head = os.path.join(own, b"HEAD")
     if not evidence.probe(head) and not os.path.lexists(head):
         return None
-    return Repository(own, os.path.join(own, line_of(evidence, os.path.join(own, b"commondir"))))
+    common = os.path.join(own, line_of(evidence, os.path.join(own, b"commondir")))
+    is_whole = all(os.path.isdir(os.path.join(common, name)) for name in (b"objects", b"refs"))
+    return Repository(own, common) if is_whole else None
