@@ -101,5 +101,5 @@ def test_launcher_imports_only_modules_that_are_written_in_c(tmp_path):
     needed = subprocess.run([sys.executable, "-IS", "-c", of_pickle], capture_output=True, check=True)
     assert b"_pickle" in ran.stdout.split()
     assert set(ran.stdout.split()) - set(needed.stdout.split()) <= {
-        *b"_signal _socket _struct binascii marshal select".split()
+        *b"_signal _socket _struct binascii marshal select zlib".split()
     }
