@@ -21,7 +21,7 @@ use crate::reading::{digest_of, open};
 
 /// The most bytes of the file that are read.
 const MAX_BYTES: u64 = 1 << 30;
-/// The start of the file. That of a released worker has only marks.
+/// The start of the file. A released worker writes only marks.
 const MAGIC: &[u8] = b"inputs 2";
 /// The longest wait for the next tick of the file system's clock, and the interval between 2 checks.
 const TICK_TIMEOUT: Duration = Duration::from_millis(20);

@@ -1,7 +1,7 @@
 //! Adds a task's output files to its checkpoint, so that the next attempt starts with them.
 //!
 //! They lie beside `last`, in directories with the names of their places. The task runs meanwhile, so each file is copied
-//! as it is at that moment, as a disk has it after a crash. That is never before the checkpoint.
+//! as it is at that moment, as a disk has it after a crash. No copy is older than the checkpoint.
 
 use std::fs::File;
 use std::io::Read;

@@ -18,7 +18,7 @@ const EXTENDED: u16 = 0x4000;
 /// A path and its mode.
 type Entry = (Vec<u8>, u32);
 
-/// The tracked paths, sorted. That of a submodule ends with `/`.
+/// The tracked paths, sorted. The path of a submodule ends with `/`.
 #[derive(Debug, Default)]
 pub(crate) struct Tracked {
     paths: Vec<Vec<u8>>,

@@ -13,7 +13,7 @@ use grey_taskfile::inputs::{PathContent, read_bounded, remove_old_records};
 
 use crate::cli::system::cache_directory;
 
-/// The size from which the file keeps only its newer half. That has more entries than a result.
+/// The size from which the file keeps only its newer half, which has more entries than a result.
 const MAX_BYTES: u64 = 64 << 20;
 
 type Entry = [u8; 16];
