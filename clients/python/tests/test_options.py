@@ -115,6 +115,7 @@ def test_request_has_each_option_in_the_form_of_the_api():
         ("processes", 1.5, "write a whole number"),
         ("open_files", True, "write a whole number"),
         ("stop_grace", -1, "write 0 or more"),
+        ("gpu", 0.0005, "would mean none"),
     ],
 )
 def test_wrong_value_is_refused_by_the_name_of_its_option(name, value, advice):
