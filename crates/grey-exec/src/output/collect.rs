@@ -4,6 +4,8 @@
 //! and named, so that it costs no other result.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
 use std::os::fd::AsFd;
 
 use grey_agent::{Captured, CapturedFile};
@@ -21,7 +23,7 @@ use super::search::{EVERYTHING, Search, Wanted};
 use crate::directory::{AttemptDirectory, LACKS_OUTPUTS, OUT, PACKS, WORK};
 use crate::inputs::baseline::{Baseline, removed_from_project};
 use crate::inputs::overlay::Layers;
-use crate::reading::{open, open_with, read_link};
+use crate::reading::{digest_of, open, open_with, read_link};
 
 /// The entries of a directory that are read, unless the cluster takes more output files than a result lists.
 const ENTRIES: usize = 65_536;
@@ -53,10 +55,10 @@ fn is_below(path: &[u8], directory: &[u8]) -> bool {
     path.strip_prefix(directory).is_some_and(|rest| rest.starts_with(b"/"))
 }
 
-/// The matches of all places in the order of a walk. Of two that exclude each other, the first one stays, and of two
-/// with the same path that of `$GREY_OUT`.
-fn choose<'a>(places: &'a [Place<'_>]) -> Vec<Chosen<'a>> {
-    let mut chosen = Vec::new();
+/// The matches of all places in the order of a walk, and the paths that lose content to another match. Of two that exclude
+/// each other, the first one stays, and of two with the same path that of `$GREY_OUT`.
+fn choose<'a>(places: &'a [Place<'_>]) -> (Vec<Chosen<'a>>, Vec<&'a [u8]>) {
+    let (mut chosen, mut clashes) = (Vec::new(), Vec::new());
     for (number, place) in places.iter().enumerate() {
         chosen.extend(
             place.search.wanted.iter().map(|one| Chosen { path: &one.path, source: Some((number, one)) }),
@@ -64,10 +66,28 @@ fn choose<'a>(places: &'a [Place<'_>]) -> Vec<Chosen<'a>> {
         chosen.extend(place.search.empty.iter().map(|path| Chosen { path, source: None }));
     }
     chosen.sort_by(|left, right| walk_order(left.path, right.path));
+    let content = |one: &Chosen<'_>| {
+        let root = places.get(one.source?.0)?.search.root.as_fd();
+        let file = File::from(open_with(root, one.path, OFlags::empty(), ResolveFlags::empty()).ok()?);
+        file.metadata().ok()?.is_file().then(|| digest_of(file, io::sink()).ok())?
+    };
     chosen.dedup_by(|next, kept| {
-        next.path == kept.path || (kept.source.is_some() && is_below(next.path, kept.path))
+        let is_inside = kept.source.is_some() && is_below(next.path, kept.path);
+        // Tasks often copy a file to `$GREY_OUT`, which loses nothing.
+        if is_inside || (next.path == kept.path && content(next) != content(kept)) {
+            clashes.push(kept.path);
+        }
+        is_inside || next.path == kept.path
     });
-    chosen
+    clashes.dedup();
+    (chosen, clashes)
+}
+
+fn clash(path: &[u8]) -> (String, Vec<usize>) {
+    (
+        format!("one {}, because $GREY_OUT and the working directory each have their own", quoted(path)),
+        Vec::new(),
+    )
 }
 
 /// Drops the files beyond a limit, and says so.
@@ -101,7 +121,7 @@ pub(crate) fn collect(
     };
     let baseline = Baseline::read(directory);
     let places = search(directory, spec, &baseline, max_entries)?;
-    let mut chosen = choose(&places);
+    let (mut chosen, clashes) = choose(&places);
     let is_unsearched = places.iter().any(|place| !place.is_complete);
     let cut = keep_at_most(&mut chosen, max_files).or_else(|| {
         is_unsearched.then(|| {
@@ -177,6 +197,7 @@ pub(crate) fn collect(
     let dropped = if is_exact { None } else { dropped(directory, &baseline, &chosen) };
     let notes = [removed(directory, spec), dropped, stayed_behind(&places)];
     let dropped = notes.into_iter().flatten().reduce(|one, other| format!("{one}; {other}"));
+    left_out.extend(clashes.into_iter().map(clash));
     left_out.splice(..0, lost_with_checkpoint(directory).map(|why| (why, Vec::new())));
     let left_out = match &left_out[..] {
         [] => String::new(),
