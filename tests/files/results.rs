@@ -89,3 +89,25 @@ fn new_symlink_to_a_directory_is_a_change_of_a_project() {
     home.runs("mkdir p; grey run --project p --results r -- sh -c 'mkdir -p runs/3; ln -s runs/3 latest'");
     assert_eq!(home.runs("readlink r/latest"), "runs/3\n");
 }
+
+#[test]
+fn file_that_is_hidden_by_another_one_in_grey_out_is_named() {
+    let home = Home::new();
+    home.writes("p/a", "0");
+    let run =
+        |script| said(&home, &format!("rm -rf r; grey run -q --project p --results r -- sh -c '{script}'"));
+    assert_has(&run("echo 1 > log; echo 2 > $GREY_OUT/log"), &["left out: one `log`"]);
+    assert_eq!(run("echo 1 > log; cp log $GREY_OUT"), "");
+}
+
+#[test]
+fn make_gets_a_warning_unless_it_builds_everything() {
+    let home = Home::new();
+    home.writes("p/Makefile", "all:\n");
+    for (command, warns) in
+        [("make", true), ("sh -c 'cd . && make all'", true), ("make -sB", false), ("echo make", false)]
+    {
+        let text = said(&home, &format!("grey run -q --project p -- {command} || true"));
+        assert_eq!(text.contains("`make -B` builds everything"), warns, "{command}: {text}");
+    }
+}

@@ -3,6 +3,7 @@
 pub mod atomic_file;
 mod blocking;
 pub mod cluster_bucket;
+pub mod file_times;
 pub mod local_inputs;
 pub mod object_storage;
 pub mod reading;

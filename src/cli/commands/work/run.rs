@@ -19,6 +19,7 @@ use crate::cli::connection::stop_signals::StopSignals;
 use crate::cli::connection::submission::{note_duplicate, submit_job};
 use crate::cli::error::{CliError, INTERRUPTED, RUN_FAILED};
 use crate::cli::files::atomic_file::writable;
+use crate::cli::files::file_times::warn_of_file_times;
 use crate::cli::files::upload;
 use crate::cli::output::outcome::summarise;
 use crate::cli::output::{Output, harmless, is_stopping};
@@ -150,6 +151,7 @@ fn task(
         keep_changes_of_project(&mut task);
         results.note_inputs(inputs, keeps_changes(&task));
     }
+    warn_of_file_times(core::slice::from_ref(&task), output);
     restrict_cache(core::slice::from_mut(&mut task), inputs, output);
     Ok(task)
 }

@@ -15,6 +15,7 @@ use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::submission::{note_duplicate, submit_job};
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use crate::cli::files::atomic_file::writable;
+use crate::cli::files::file_times::warn_of_file_times;
 use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::files::upload;
 use crate::cli::output::Output;
@@ -231,6 +232,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         task.cache.clone_from(&arguments.cache);
     }
     prepared.notes.iter().for_each(|note| output.note(note));
+    warn_of_file_times(&prepared.request.tasks, output);
     restrict_cache(&mut prepared.request.tasks, &prepared.inputs, output);
     if prepared.request.tasks.is_empty() {
         return nothing(arguments, output);
