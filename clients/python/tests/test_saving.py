@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
-from local_files import settle, write
+from conftest import run
+from local_files import REPOSITORY, settle, write
 
 import grey
 from grey.transport import Response
@@ -16,10 +19,136 @@ def texts(top):
     return {str(path.relative_to(top)): path.read_text() for path in top.rglob("*") if path.is_file()}
 
 
+def finished(client, work, **options):
+    """A finished call that keeps its files."""
+    with grey.Executor(client, options=grey.Options(**{"outputs": ["**"]} | options)) as executor:
+        return executor.submit(work)
+
+
 def written(client, files, **options):
-    """An ended call that has written these files."""
-    with grey.Executor(client, options=grey.Options(outputs=["**"], **options)) as executor:
-        return executor.submit(lambda: write(Path(), files))
+    """A finished call that has written these files."""
+    return finished(client, lambda: write(Path(), files), **options)
+
+
+def entries(top):
+    def content(path):
+        return path.readlink() if path.is_symlink() else path.is_dir() or (path.read_text(), path.stat().st_mode)
+
+    return {str(path.relative_to(top)): content(path) for path in top.rglob("*")}
+
+
+# Commands that prepare a project, and those of its task.
+LANDINGS = {
+    "older file": ("echo old > .gitignore; echo mine > old; chmod 600 old", "echo call > old"),
+    "older file with the same content": ("echo old > .gitignore; echo same > old", "echo same > old"),
+    "older symlink": ("echo old > .gitignore; ln -s nowhere old", "echo call > old"),
+    "older file in place of a directory": ("echo old > .gitignore; echo mine > old", "mkdir old; echo call > old/a"),
+    "own directory in place of a file": ("echo old > .gitignore; mkdir old", "echo call > old"),
+    "file becomes a directory": ("echo sent > a", "rm a; mkdir a; echo call > a/b"),
+    "directory becomes a file": ("mkdir a; echo sent > a/b", "rm -r a; echo call > a"),
+    "empty directory": ("true", "mkdir -p a/b"),
+    "repository": ("true", "mkdir .git; echo call > .git/HEAD; echo call > .git/index"),
+    "symlink that is sent as a file": ("echo mine > ../far; ln -s ../far a", "echo call >> a"),
+    "symlink that is sent as a directory": ("mkdir ../far; ln -s ../far a", "echo call > a/b"),
+    "symlink that is made again": ("echo sent > z; ln -s z a", "echo call > z; ln -sf ./z a"),
+    "own environment": (
+        "mkdir env .git/info; echo env > .git/info/exclude; echo mine > env/pyvenv.cfg",
+        "mkdir env; echo call > env/pyvenv.cfg; echo call > env/more",
+    ),
+}
+
+
+@pytest.mark.parametrize("case", LANDINGS)
+def test_files_land_as_with_the_command_line(client, tmp_path, case):
+    before, task = LANDINGS[case]
+    ours, theirs = tmp_path / "python/top", tmp_path / "command/top"
+    for top in (theirs, ours):
+        write(top, REPOSITORY | {"source": ""})
+        subprocess.check_call(["sh", "-ec", before], cwd=top)
+    call, status = finished(client, lambda: subprocess.check_call(["sh", "-ec", task]), project=ours), 0
+    call.result()
+    try:
+        call.save_files(ours)
+    except grey.ConflictError:
+        status = 125
+    ran = run("run", "--project", ".", "--results", ".", "--", "sh", "-ec", task, cwd=theirs)
+    assert (entries(ours.parent), status) == (entries(theirs.parent), ran.returncode), ran.stderr
+
+
+@pytest.mark.parametrize("way", ["not sent", "other name", "other directory", "hidden by an input"])
+def test_older_file_that_the_call_did_not_have_at_its_path_is_kept(client, tmp_path, caplog, way):
+    write(top := tmp_path / "top", {"a": "mine", "b": "other"})
+    options = {
+        "other name": {"inputs": {"in": top / "a"}},
+        "other directory": {"project": tmp_path},
+        "hidden by an input": {"project": top, "inputs": {"a": top / "b"}},
+    }
+    assert written(client, {"a": "call"}, **options.get(way, {})).save_files(top) == [top / "a"]
+    assert texts(top) == {"a": "call", "b": "other", "grey-kept/1/replaced/a": "mine", "grey-kept/.gitignore": "*\n"}
+    assert f"replace {top}/a; your earlier version is in {top}/grey-kept/1/replaced" in caplog.text
+
+
+def test_second_change_of_an_input_does_not_replace_the_first(client, tmp_path):
+    write(tmp_path, {"a": "sent", "in/b": "sent"})
+    inputs = [tmp_path / "a", tmp_path / "in"]
+    first, second = (written(client, {"a": text, "in/b": text}, inputs=inputs) for text in "12")
+    first.save_files(tmp_path)
+    assert texts(tmp_path) == {"a": "1", "in/b": "1"}
+    with pytest.raises(grey.ConflictError) as caught:
+        second.save_files(tmp_path)
+    assert [(one.read_text(), other.read_text()) for one, other in caught.value.conflicts.items()] == [("1", "2")] * 2
+
+
+def test_programs_and_commands_replace_the_results_of_each_other(client, tmp_path):
+    written(client, {"out": "1"}).save_files(tmp_path)
+    assert (
+        run("run", "--out", "out", "--results", ".", "--", "sh", "-c", "printf 2 > out", cwd=tmp_path).returncode == 0
+    )
+    assert texts(tmp_path) == {"out": "2"}
+    program = "import grey, os\nwith grey.Executor(options=grey.Options(outputs=['out'])) as executor:\n"
+    program += "    executor.submit(os.system, 'printf 3 > out').save_files()"
+    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True)
+    assert texts(tmp_path) == {"out": "3"}
+
+
+def test_program_without_a_cache_directory_replaces_its_own_results(client, tmp_path, monkeypatch):
+    calls = [written(client, {"out": text}) for text in "12"]
+    monkeypatch.setenv("XDG_CACHE_HOME", os.devnull)
+    for call in calls:
+        call.save_files(tmp_path)
+    assert texts(tmp_path) == {"out": "2"}
+
+
+def test_call_whose_files_exceed_the_limit_fails_and_keeps_the_others(client, tmp_path, caplog):
+    call = finished(client, lambda: write(Path(), {"small": "1", "z": "x" * (2 << 20)}), output_limit=1 << 20)
+    with pytest.raises(grey.CallError, match="`z` does not fit"):
+        call.result()
+    assert call.save_files(tmp_path) == [tmp_path / "small"]
+    assert "may be incomplete" in caplog.text
+
+
+@pytest.mark.parametrize("fail", [lambda: 1 / 0, lambda: os._exit(3)])
+def test_failed_call_saves_its_files_with_a_warning(client, tmp_path, caplog, fail):
+    call = finished(client, lambda: (write(Path(), {"checkpoint": "1"}), fail()))
+    assert call.save_files(tmp_path) == [tmp_path / "checkpoint"]
+    assert f"may be incomplete: {type(call.exception()).__name__}" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("task", "pattern", "said", "count"),
+    [("mkfifo a", "**", "left out: ", 2), ("rm sent", "**", "has removed", 2), ("touch a", "b", "dropped: `a`", 1)],
+)
+def test_changes_that_a_result_lacks_are_named(client, tmp_path, caplog, *, task, pattern, said, count):
+    write(tmp_path, {"sent": ""})
+    with grey.Executor(client, options=grey.Options(project=tmp_path, outputs=[pattern])) as executor:
+        list(executor.map(os.system, [task] * 2))
+    assert caplog.text.count(said) == count
+
+
+def test_names_that_are_not_utf8_stay_apart(client, tmp_path):
+    files = {os.fsdecode(b"\xe4"): "1", os.fsdecode(b"\xf6"): "2"}
+    written(client, files).save_files(tmp_path)
+    assert texts(tmp_path) == files
 
 
 def test_edit_after_the_submission_stays_beside_the_version_of_the_call(client, tmp_path):
@@ -34,6 +163,7 @@ def test_edit_after_the_submission_stays_beside_the_version_of_the_call(client, 
     kept = {name: tmp_path / "grey-kept/1/from-task" / name for name in ("created", "edited")}
     assert caught.value.conflicts == {tmp_path / name: path for name, path in kept.items()}
     expected = results | dict.fromkeys(kept, "mine") | {f"grey-kept/1/from-task/{name}": "call" for name in kept}
+    expected["grey-kept/1/replaced/old"] = "earlier"
     assert texts(tmp_path) == expected | {".gitignore": "old", "grey-kept/.gitignore": "*\n"}
     assert (tmp_path / "same").stat().st_mode & 0o777 == 0o600
 
@@ -56,8 +186,9 @@ def test_nothing_is_written_through_a_symlink(client, tmp_path):
         (tmp_path / "top" / name).symlink_to(target)
     with pytest.raises(grey.ConflictError) as caught:
         written(client, dict.fromkeys(("near/a", "far/a", "file"), "call")).save_files(tmp_path / "top")
-    assert [path.read_text() for path in caught.value.conflicts.values()] == ["call"] * 3
-    assert [(tmp_path / "top" / name).read_text() for name in ("near/a", "far/a", "file")] == ["mine"] * 3
+    assert [path.read_text() for path in caught.value.conflicts.values()] == ["call"] * 2
+    assert [(tmp_path / "top" / name).read_text() for name in ("near/a", "far/a", "file")] == ["mine", "mine", "call"]
+    assert (tmp_path / "top/grey-kept/1/replaced/file").readlink() == Path("../store/a")
 
 
 @pytest.mark.parametrize("ending", [KeyboardInterrupt, None])

@@ -1,86 +1,113 @@
-"""Puts result files into a local directory without destroying an edit. No path passes through a symlink."""
+"""Puts result files into a local directory without destroying anything of the user's.
+
+A fetch replaces only the files that were sent from there or that Grey has fetched. Of any other file both versions are
+kept. No path passes through a symlink.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import itertools
+import logging
 import os
 import stat
 import threading
 import uuid
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING
 
 from grey.errors import ConflictError, GreyError
 
-from .evidence import hashed
-from .originals import Content, Originals, file_content
-from .stamps import stamp_of
+from .history import history_of
+from .originals import A_DIRECTORY, Content, Originals, file_content
+from .verdict import Verdict, content_at, verdict_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Collection, Iterable, Iterator
     from pathlib import Path
 
+LOGGER = logging.getLogger("grey")
 # The directory among the results for the versions that cannot have their own path. Each fetch has a number in it.
 KEPT = "grey-kept"
-FROM_TASK = "from-task"
-MAX_NAMED_CONFLICTS = 5
-MAX_SAVED = 1 << 20
+# Below that: the call's version of a conflict, and the user's version of a file that was replaced.
+FROM_TASK, REPLACED = "from-task", "replaced"
+# A directory with one of these is an environment or a cache.
+REBUILDABLE_MARKS = ("pyvenv.cfg", "conda-meta", "CACHEDIR.TAG")
+MAX_NAMED_PATHS = 5
 
-
-# The content that this program has last saved at each path. Such a file is nobody's work.
-_saved: dict[bytes, Content] = {}
+# No other thread changes a path between its verdict and its replacement.
 _lock = threading.Lock()
 
 
-def content_at(path: Path, status: os.stat_result) -> Content:
-    """The content of a path with these facts. It is "other" if it cannot be read, or changes meanwhile."""
-    with contextlib.suppress(OSError):
-        if stat.S_ISLNK(status.st_mode):
-            return Content("link", os.readlink(path))
-        if stat.S_ISREG(status.st_mode):
-            with path.open("rb") as file:
-                digest = hashed(file.fileno())[1]
-            if stamp_of(path.stat()) == stamp_of(status):
-                return file_content(digest, is_executable=bool(status.st_mode & stat.S_IXUSR))
-    return Content("other")
-
-
-def make_directory(path: Path) -> bool:
-    """Create a directory. Returns False if something else is in its place, also a symlink to a directory."""
+def make_directory(path: Path) -> None:
+    """Make sure that a path is a directory, and no symlink to one."""
     with contextlib.suppress(FileExistsError):
         path.mkdir()
-    return stat.S_ISDIR(path.lstat().st_mode)
+    if not stat.S_ISDIR(path.lstat().st_mode):
+        raise GreyError(f"{path} is no directory, so Grey cannot save files in it", "rename it")
 
 
-def names_of(path: str) -> list[str]:
-    """The names in the path of a result."""
-    names = path.split("/")
-    if any(name in ("", ".", "..") for name in names):
+def checked(path: str) -> str:
+    """The path of a result, unless it could lead elsewhere."""
+    if any(name in ("", ".", "..") for name in path.split("/")):
         raise GreyError(f"the result has the path `{path}`, which does not lie below its directory")
-    return names
+    return path
+
+
+def some_of(paths: Collection[Path]) -> str:
+    """The first paths, and the number of the others."""
+    more = len(paths) - MAX_NAMED_PATHS
+    return ", ".join(map(str, itertools.islice(paths, MAX_NAMED_PATHS))) + (f" and {more} more" if more > 0 else "")
 
 
 class Landing:
-    """A directory for the results of one call. It may be a symlink itself, because the user has named it."""
+    """A directory for the results of one call. It may be a symlink itself, because the user has named it.
+
+    The end of its `with` reports the paths that have 2 versions, also after a failure.
+    """
 
     def __init__(self, top: Path, originals: Originals) -> None:
         self._top, self._originals = top, originals
-        self._real = os.path.realpath(top)
-        self._kept: Path | None = None
-        self._saved: dict[Path, None] = {}
+        self._real = os.fsencode(os.path.realpath(top))
+        self._history = history_of(self._real)
+        # The project with a final `/`, if it lies in this directory or is this directory.
+        project = os.path.join(originals.sent[b""].local, b"") if b"" in originals.sent else b""
+        self._project = project if project.startswith(os.path.join(self._real, b"")) else None
+        # The verdict that the entries of each directory inherit. With `WRITE`, each gets its own.
+        self._ways: dict[str, Verdict] = {}
+        self.saved: dict[Path, None] = {}
+        """The files and symlinks that have their own paths, in order."""
         self._conflicts: dict[Path, Path] = {}
+        self._obstacles: dict[Path, None] = {}
+        self._displaced: list[Path] = []
+        self._spared: list[Path] = []
+
+    def __enter__(self) -> Landing:
+        return self
+
+    def __exit__(self, failure: type[BaseException] | None, *_: object) -> None:
+        if self._displaced:
+            text = "the results replace %s; your earlier version is in %s"
+            LOGGER.warning(text, some_of(self._displaced), self._kept / REPLACED)
+        if self._spared:
+            text = "your own caches and environments stay as they are unless `outputs` names them: %s"
+            LOGGER.warning(text, some_of(self._spared))
+        if self._obstacles:
+            text = f"{some_of(self._obstacles)} changed here after the submission, or cannot be replaced safely; your"
+            text += f" versions stay, and those of the call are in {self._kept / FROM_TASK}"
+            if not failure:
+                raise ConflictError(text, self._conflicts)
+            LOGGER.warning("%s", text)
 
     def directory(self, path: str) -> None:
         """Create a directory."""
-        if not self._open_way(names := names_of(path)):
-            self._kept_path(names).mkdir(exist_ok=True)
+        self._way(checked(path))
 
     def file(self, path: str, pieces: Iterable[bytes], digest: str | None, *, is_executable: bool) -> tuple[str, int]:
         """Save a file, whole or not at all. Returns its digest and its size."""
-        names, found = names_of(path), hashlib.sha256()
-        part, flags = self._part(names), os.O_WRONLY | os.O_CREAT | os.O_EXCL
-        try:
+        found, flags = hashlib.sha256(), os.O_WRONLY | os.O_CREAT | os.O_EXCL
+        with self._part(path) as part:
             with os.fdopen(os.open(part, flags, 0o777 if is_executable else 0o666), "wb") as opened:
                 for piece in pieces:
                     found.update(piece)
@@ -88,90 +115,123 @@ class Landing:
                 size_bytes = opened.tell()
             if digest not in (None, found.hexdigest()):
                 raise GreyError(f"the download of `{path}` does not have the digest that the result names")
-            self._put(names, part, file_content(found.hexdigest(), is_executable=is_executable))
-        finally:
-            part.unlink(missing_ok=True)
+            self._put(path, part, file_content(found.hexdigest(), is_executable=is_executable))
         return found.hexdigest(), size_bytes
 
     def link(self, path: str, target: str) -> None:
         """Save a symlink."""
-        part = self._part(names := names_of(path))
-        try:
+        with self._part(path) as part:
             part.symlink_to(target)
-            self._put(names, part, Content("link", target))
+            self._put(path, part, Content("link", target))
+
+    @contextlib.contextmanager
+    def _part(self, path: str) -> Iterator[Path]:
+        """The temporary name under which an entry is written."""
+        parent = os.path.dirname(checked(path))
+        part = self._top / (parent if self._way(parent) is Verdict.WRITE else "") / f".grey-{uuid.uuid4().hex}.part"
+        try:
+            yield part
         finally:
             part.unlink(missing_ok=True)
 
-    def finish(self) -> list[Path]:
-        """The paths of the files and symlinks. Raises `ConflictError` if some had to go elsewhere."""
-        if not self._conflicts:
-            return list(self._saved)
-        named = ", ".join(map(str, itertools.islice(self._conflicts, MAX_NAMED_CONFLICTS)))
-        more = len(self._conflicts) - MAX_NAMED_CONFLICTS
-        text = f"{named}{f' and {more} more' if more > 0 else ''} changed here after the submission, or cannot be"
-        text += f" replaced safely; your versions stay, and those of the call are in {self._kept}"
-        raise ConflictError(text, self._conflicts)
-
-    def _open_way(self, names: list[str]) -> bool:
-        """Create a directory with those above it, unless something is in its way."""
-        self._top.mkdir(parents=True, exist_ok=True)
-        return all(make_directory(self._top.joinpath(*names[: depth + 1])) for depth in range(len(names)))
-
-    def _part(self, names: list[str]) -> Path:
-        """The name under which an entry is written."""
-        return self._top.joinpath(*(names[:-1] if self._open_way(names[:-1]) else ()), f".grey-{uuid.uuid4().hex}")
-
-    def _put(self, names: list[str], part: Path, incoming: Content) -> None:
-        place, key = self._top.joinpath(*names), os.fsencode(os.path.join(self._real, *names))
+    def _put(self, path: str, part: Path, incoming: Content) -> None:
+        place, way = self._top / path, self._way(os.path.dirname(path))
         with _lock:
-            verdict = self._verdict(place, key, incoming) if part.parent == place.parent else "conflict"
-            if verdict == "conflict":
-                self._conflicts[place] = part.replace(self._kept_path(names))
+            verdict = self._judge(path, incoming) if way is Verdict.WRITE else way
+            if verdict is Verdict.CONFLICT:
+                self._conflicts[place] = part.replace(self._kept_path(FROM_TASK, path))
                 return
-            if verdict == "write":
+            if verdict is not Verdict.SKIP:
                 # A private file stays private.
                 with contextlib.suppress(FileNotFoundError):
                     if incoming.kind != "link" and stat.S_ISREG(mode := place.lstat().st_mode):
                         part.chmod(mode & 0o666 | ((mode & 0o444) >> 2 if incoming.kind == "program" else 0))
+                if verdict is Verdict.DISPLACE:
+                    self._displace(path)
                 part.replace(place)
-                if len(_saved) >= MAX_SAVED:
-                    _saved.clear()
-                _saved[key] = incoming
-            self._saved[place] = None
+            if way is Verdict.WRITE:
+                self.saved[place] = None
 
-    def _verdict(self, place: Path, key: bytes, incoming: Content) -> Literal["write", "skip", "conflict"]:
-        sent = self._originals.sent.get(key)
-        try:
-            status = place.lstat()
-        except FileNotFoundError:
-            return "skip" if sent == incoming else "write"
-        if sent is None and stat.S_ISREG(status.st_mode) and status.st_ctime_ns < self._originals.submitted_ns:
-            # The call would have replaced it here, too.
-            return "write"
-        local = content_at(place, status)
-        # A symlink to a file can travel as that file.
-        if local.kind == "link" and sent and sent.kind != "link" and place.is_file():
-            local = content_at(place, place.stat())
-        if local == incoming or sent == incoming != local != _saved.get(key):
-            return "skip"
-        return "write" if local in (sent, _saved.get(key)) else "conflict"
+    def _way(self, path: str) -> Verdict:
+        """Create a directory with those above it. Returns the verdict for its entries."""
+        if not self._ways:
+            self._top.mkdir(parents=True, exist_ok=True)
+            self._ways[""] = Verdict.WRITE
+        for step in () if path in self._ways else itertools.accumulate(path.split("/"), "{}/{}".format):
+            if step not in self._ways:
+                outer = self._ways[os.path.dirname(step)]
+                self._ways[step] = self._open(step) if outer is Verdict.WRITE else outer
+                if self._ways[step] is Verdict.CONFLICT:
+                    make_directory(self._kept_path(FROM_TASK, step))
+        return self._ways[path]
 
-    def _kept_path(self, names: list[str]) -> Path:
+    def _open(self, path: str) -> Verdict:
+        """Create a directory within an open one, unless something of the user's is in its way."""
+        place = self._top / path
+        with _lock:
+            if (verdict := self._judge(path, A_DIRECTORY)) is Verdict.CONFLICT:
+                return verdict
+            if verdict is Verdict.DISPLACE:
+                self._displace(path)
+            elif place.is_symlink() or place.is_file():
+                place.unlink()
+            elif self._is_own_environment(path):
+                self._spared.append(place)
+                return Verdict.SKIP
+            make_directory(place)
+        return Verdict.WRITE
+
+    def _is_own_environment(self, path: str) -> bool:
+        """Whether a directory is an environment or a cache that the project ignores.
+
+        The worker leaves those behind, too, but it knows only the ignore files that it got.
+        """
+        if self._originals.names_outputs or self._project != os.path.join(self._real, b"") or self._sent(path):
+            return False
+        return any((self._top / path / mark).exists() for mark in REBUILDABLE_MARKS)
+
+    def _sent(self, path: str) -> Content | None:
+        """The version that the call got from this path at this path, so that its result is the next one."""
+        sent = self._originals.sent.get(exact := os.fsencode(path))
+        return sent.content if sent and sent.local == os.path.join(self._real, exact) else None
+
+    def _judge(self, path: str, incoming: Content) -> Verdict:
+        """Decide about a path whose directory is open."""
+        local, sent = content_at(place := self._top / path), self._sent(path)
+        if local and self._project and place.name == ".git":
+            # A repository is never sent, so the call's has nothing to do with it.
+            verdict = Verdict.CONFLICT
+        else:
+            fetched, time_ns = functools.partial(self._history.has, path), self._originals.submitted_ns
+            verdict = verdict_of(place, local, sent=sent, incoming=incoming, was_fetched=fetched, submitted_ns=time_ns)
+        if verdict is Verdict.CONFLICT:
+            self._obstacles[place] = None
+        # A file that the user has written, or that the call has only continued, remains the user's work.
+        elif not sent and incoming not in (local, A_DIRECTORY):
+            self._history.add(path, incoming)
+        return verdict
+
+    def _displace(self, path: str) -> None:
+        (self._top / path).rename(self._kept_path(REPLACED, path))
+        self._displaced.append(self._top / path)
+
+    @functools.cached_property
+    def _kept(self) -> Path:
+        """A new directory in `KEPT`."""
+        make_directory(self._top / KEPT)
+        # Under its new name, an ignored file would otherwise become a part of the project.
+        with contextlib.suppress(FileExistsError), (self._top / KEPT / ".gitignore").open("x") as rules:
+            rules.write("*\n")
+        for number in itertools.count(1):
+            with contextlib.suppress(FileExistsError):
+                (kept := self._top / KEPT / str(number)).mkdir()
+                break
+        return kept
+
+    def _kept_path(self, side: str, path: str) -> Path:
         """The place of a version that cannot have its own path. Its directory exists afterwards."""
-        if self._kept is None:
-            self._make_own(self._top / KEPT)
-            # Under its new name, an ignored file would otherwise become a part of the project.
-            with contextlib.suppress(FileExistsError), (self._top / KEPT / ".gitignore").open("x") as rules:
-                rules.write("*\n")
-            for number in itertools.count(1):
-                with contextlib.suppress(FileExistsError):
-                    (self._top / KEPT / str(number)).mkdir()
-                    break
-            self._kept = self._top / KEPT / str(number) / FROM_TASK
-        for depth in range(len(names)):
-            self._make_own(self._kept.joinpath(*names[:depth]))
-        return self._kept.joinpath(*names)
-
-    def _make_own(self, path: Path) -> None:
-        if not make_directory(path):
-            raise GreyError(f"{path} is no directory, so Grey cannot keep a second version of a result there")
+        place = self._kept / side
+        for name in path.split("/"):
+            make_directory(place)
+            place /= name
+        return place

@@ -14,6 +14,8 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from .evidence import status_of
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -26,17 +28,25 @@ DOMAIN = "grey/python/remembered/v1"
 SUM_BYTES = 32
 
 
-def memory_directory() -> Path | None:
-    """The directory of the records; None if there is none that only this user can change."""
+def records_directory(name: str) -> Path | None:
+    """A directory in Grey's cache; None if this user cannot have it."""
     shared = Path(os.environ.get("XDG_CACHE_HOME", ""))
     try:
-        directory = (shared if shared.is_absolute() else Path.home() / ".cache") / "grey/python-digests"
+        directory = (shared if shared.is_absolute() else Path.home() / ".cache") / "grey" / name
         directory.mkdir(0o700, parents=True, exist_ok=True)
-        status = directory.stat()
+        if directory.stat().st_uid != os.getuid():
+            return None
     except (OSError, RuntimeError):
         return None
+    return directory
+
+
+def memory_directory() -> Path | None:
+    """The directory of the digests; None if there is none that only this user can change."""
+    if not (directory := records_directory("python-digests")) or not (status := status_of(bytes(directory))):
+        return None
     # Others must not choose which content our tasks get.
-    return directory if status.st_uid == os.getuid() and not status.st_mode & (stat.S_IWGRP | stat.S_IWOTH) else None
+    return None if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH) else directory
 
 
 def remove_old_records(directory: Path) -> None:

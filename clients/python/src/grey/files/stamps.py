@@ -31,7 +31,6 @@ COARSE_TICK_NS = 2 * SECOND_NS
 # The age of a change after which no writer can hide a further one. Linux writes changed pages to the disk within 35 s,
 # and the next write to such a page sets the time again. This also allows for a file server with another clock.
 WRITTEN_BACK_AFTER_NS = 60 * SECOND_NS
-CLOCK_REALTIME_COARSE = 5
 # This machine's kernel sees every writer, and sets the times.
 LOCAL = {b"ext2", b"ext3", b"ext4", b"xfs", b"btrfs", b"f2fs", b"zfs", b"bcachefs", b"overlay"}
 # Some writes change no time: those through a memory map on tmpfs, and on FAT those whose writer restores the time.
@@ -44,11 +43,6 @@ Stamp: TypeAlias = tuple[int, ...]
 stamp_of: Callable[[os.stat_result], Stamp] = operator.attrgetter(
     "st_dev", "st_ino", "st_mode", "st_size", "st_mtime_ns", "st_ctime_ns"
 )
-
-
-def file_clock_ns() -> int:
-    """A time that no later change of a file precedes. The usual clock is ahead of the one for files."""
-    return time.clock_gettime_ns(CLOCK_REALTIME_COARSE) if sys.platform == "linux" else time.time_ns()
 
 
 def changed(path: str | bytes | os.PathLike[str]) -> ConfigurationError:

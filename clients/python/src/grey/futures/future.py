@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 from concurrent import futures
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from .callbacks import Callbacks
 
 T = TypeVar("T")
+LOGGER = logging.getLogger("grey")
 # How often `follow_logs` asks for the output of a call that shares its task.
 FOLLOW_INTERVAL = 0.1
 # For a moment after a process has written output, or has ended, neither its worker nor the cluster has all of it.
@@ -152,8 +154,12 @@ class Future(futures.Future[T]):
         """Wait for the call, and write the files that `Options(outputs=...)` has kept. Returns their paths.
 
         If you have changed one of them since the submission, both versions are kept, and this raises `ConflictError`.
+        An older file of yours moves to `grey-kept`. The files of a failed call are saved with a warning.
         """
-        self.exception()
+        if (error := self.exception()) is not None:
+            LOGGER.warning(
+                "`%s` failed, so its files may be incomplete: %s: %s", self._name, type(error).__name__, error
+            )
         return save_files(self._executor.client, self.place, Path(directory)) if self.place else []
 
     def proof(self) -> ExecutionProof:

@@ -23,20 +23,32 @@ if TYPE_CHECKING:
 
     from .results import Place
 
+# An empty file of this name stands for an empty directory in a list of files.
+DIRECTORY_MARK = ".grey-directory"
+
 
 def save_files(client: Client, place: Place, top: Path) -> list[Path]:
     """Write the files below a directory, and return their paths."""
-    landing = Landing(top, place.originals)
-    if place.directory:
-        downloaded(functools.partial(save_directory, client, place, landing))
-    for file in place.files:
-        downloaded(functools.partial(save_file, client, place.task, file, landing))
-    return landing.finish()
+    with Landing(top, place.originals) as landing:
+        if place.directory:
+            downloaded(functools.partial(save_directory, client, place, landing))
+        # A local symlink stays if the file behind it is the same in the end, so that one comes first.
+        for file in sorted(place.files, key=lambda file: (top / path_of(file)).is_symlink()):
+            downloaded(functools.partial(save_file, client, place.task, file, landing))
+    return list(landing.saved)
+
+
+def path_of(file: FileStatus) -> str:
+    """The exact path of a listed file, also if it is not UTF-8."""
+    return os.fsdecode(bytes.fromhex(exact)) if (exact := file.get("path_hex")) else file["path"]
 
 
 def save_file(client: Client, task: str, file: FileStatus, landing: Landing) -> None:
     """Save a file of the result's list."""
-    path = os.fsdecode(bytes.fromhex(exact)) if (exact := file.get("path_hex")) else file["path"]
+    parent, _, name = (path := path_of(file)).rpartition("/")
+    if parent and name == DIRECTORY_MARK and not (file["size_bytes"] or file["executable"]):
+        landing.directory(parent)
+        return
     pieces = client.transport.request("GET", f"/v1/tasks/{task}/outputs/{file['number']}").pieces()
     landing.file(path, pieces, file["digest"], is_executable=file["executable"])
 

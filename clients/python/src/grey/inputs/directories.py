@@ -8,10 +8,10 @@ import os
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from grey.files.merkle import Merkle
-from grey.files.originals import Content, file_content
+from grey.files.originals import A_DIRECTORY, Content, Sent, file_content, is_executable
 from grey.files.stamps import changed
 from grey.shipping.blobs import Reference, reference_of
-from grey.shipping.reading import LARGE_FILE_BYTES, Reading, decoded, encoded, is_executable, read_again
+from grey.shipping.reading import LARGE_FILE_BYTES, Reading, decoded, encoded, read_again
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -115,8 +115,9 @@ def read_pack(reading: Reading, entries: list[Entry]) -> tuple[Reference, Pack]:
     return blob, Pack(plan, small)
 
 
-def read_directory(reading: Reading, entries: Iterable[Entry]) -> dict[str, Any]:
-    """The members of a directory in a task, except its path."""
+def read_directory(reading: Reading, place: bytes, entries: Iterable[Entry]) -> dict[str, Any]:
+    """The members of a directory in a task, except its path, which is `place`."""
+    prefix = os.path.join(place, b"")
     merkle, packs, large = Merkle(), [], set[Reference]()
     for taken in cut(entries):
         blob, pack = read_pack(reading, taken)
@@ -125,14 +126,16 @@ def read_directory(reading: Reading, entries: Iterable[Entry]) -> dict[str, Any]
         for kind, path, local, rest in pack.plan:
             if kind == DIRECTORY:
                 merkle.add_directory(path)
+                content = A_DIRECTORY
             elif kind == LINK:
                 merkle.add_link(path, rest)
-                reading.sent.setdefault(local, Content("link", os.fsdecode(rest)))
+                content = Content("link", os.fsdecode(rest))
             else:
                 file = decoded(rest)[0] if rest else next(small)
                 large.update([file] if rest else ())
                 merkle.add_file(path, *file, is_executable=kind.isupper())
-                reading.sent[local] = file_content(file.digest, is_executable=kind.isupper())
+                content = file_content(file.digest, is_executable=kind.isupper())
+            reading.sent[prefix + path] = Sent(local, content)
     listed = [("pack", one) for one in packs] + [("file", one) for one in sorted(large)]
     lines = (json.dumps({"path": kind, **one._asdict()}, separators=(",", ":")) + "\n" for kind, one in listed)
     index = reading.in_memory("".join(lines).encode())

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from grey.errors import ConfigurationError
+from grey.files.originals import A_DIRECTORY, Sent, file_content
 from grey.files.stamps import changed
 from grey.files.switches import KEEP_LINKS, REHASH, switch
 from grey.shipping.archives import entries_below, read_archive
@@ -25,7 +26,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from types import FrameType
 
-    from grey.files.originals import Content
     from grey.options import Options
     from grey.shipping.blobs import OnDisk, Reference
 
@@ -66,7 +66,7 @@ class Snapshot:
     members: dict[str, Any]
     """The members of a task that name them."""
     parts: Mapping[Reference, bytes | OnDisk]
-    sent: Mapping[bytes, Content]
+    sent: Mapping[bytes, Sent]
     remarks: list[str]
     leads_outside: bool
     is_superseded: bool = False
@@ -84,7 +84,9 @@ def snapshot_of(sources: Sources, reading: Reading) -> Snapshot:
         if source:
             top = os.fsencode(source)
             walks.append(Walk(reading.evidence, top, is_project=is_project, keeps_links=sources.keeps_links))
-        members["directories"].append({"path": place, **read_directory(reading, walks[-1].entries if source else ())})
+            reading.sent[os.fsencode(place)] = Sent(os.path.realpath(top), A_DIRECTORY)
+        entries = walks[-1].entries if source else ()
+        members["directories"].append({"path": place, **read_directory(reading, os.fsencode(place), entries)})
 
     # Only with a project does a pattern match in the working directory and in `GREY_OUT`, which has the result.
     if sources.project or sources.has_outputs:
@@ -94,6 +96,8 @@ def snapshot_of(sources: Sources, reading: Reading) -> Snapshot:
             add_directory(place, source, is_project=False)
         else:
             blob, is_executable = reading.named_file(source)
+            local = os.fsencode(source.parent.resolve() / source.name)
+            reading.sent[os.fsencode(place)] = Sent(local, file_content(blob.digest, is_executable=is_executable))
             members["inputs"].append({"path": place, **blob._asdict(), "executable": is_executable})
     for place, source in sources.archives:
         if source.is_dir():
@@ -165,6 +169,7 @@ class Snapshots:
             if sources.project and snapshot.changes_in_a_row == MAX_CHANGES_IN_A_ROW:
                 named = {os.fsencode(source.resolve()) for _, source in sources.inputs}
                 top = os.path.join(os.fsencode(sources.project.resolve()), b"")
-                new = {path for path, _ in snapshot.sent.items() - earlier.sent.items() if path.startswith(top)} - named
+                new = {one.local for one in {*snapshot.sent.values()} - {*earlier.sent.values()}} - named
+                new = {path for path in new if path.startswith(top)}
                 snapshot.remarks += [remarks.always_changing(os.fsdecode(path)) for path in sorted(new)[:1]]
         return snapshot, Watch(reading.evidence)

@@ -59,7 +59,7 @@ class Function(NamedTuple):
     chunksize: int = 1
     files: Snapshot | None = None
     submitted_ns: int = 0
-    """The time of `files`, by the clock of the file system."""
+    """The time of `files`."""
 
     @property
     def place(self) -> object:

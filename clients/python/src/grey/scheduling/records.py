@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from grey.client import downloaded, small_content
 from grey.errors import CallError, GreyError
 from grey.futures.results import Outcome, Output, Place, Stored
+from grey.futures.saving import path_of
 from grey.output_archive import output_entries
 from grey.shipping.blobs import Reference
 from grey.shipping.values import InCluster, InFile, Value
@@ -41,6 +42,8 @@ if TYPE_CHECKING:
     from .tasks import TaskBuilder
 
 LOGGER = logging.getLogger("grey")
+# The message of a task has one of these if its result lacks changes that `outputs` asks for.
+LACKING_MARKS = ("left out: ", "the task has removed files")
 
 TAIL_BYTES = 2000
 NO_PYTHON = frozenset({"command_not_found", "command_not_executable"})
@@ -107,14 +110,12 @@ class RecordReader:
             logger = logging.getLogger(data["name"])
             if logger.isEnabledFor(data["levelno"]):
                 logger.handle(logging.makeLogRecord(data))
-        elif kind == WRITTEN and data[0] not in self._state.writers:
-            self._state.writers.add(data[0])
+        elif kind == WRITTEN and self._state.is_first_warning(kind, data[0]):
             text = "`%s` wrote %s, which its worker deletes; keep files with grey.Options(outputs=%r) and save_files()"
             LOGGER.warning(text, data[0], ", ".join(data[1]), data[1][:1])
         elif kind == SPENT and data[2]:
             self.retimed = data[2]
-        elif kind == SPENT and (key := f"spent {data[0]}") not in self._state.writers:
-            self._state.writers.add(key)
+        elif kind == SPENT and self._state.is_first_warning(kind, data[0]):
             advice = "write files that calls share in an `initializer`, and others in a tempfile.TemporaryDirectory()"
             LOGGER.warning("`%s` %s, so the next call needs a new process; %s", *data[:2], advice)
         elif kind == BROKEN:
@@ -143,7 +144,8 @@ class EndedTaskReader:
         self.is_cancelled = entry["state"] == "cancelled"
         self.outcome: str | None = result["outcome"] if result else None
         self.exit_code: int | None = result["exit_code"] if result else None
-        self._files = {file["path"]: file for file in result["files"]} if result else {}
+        self._files = {path_of(file): file for file in result["files"]} if result else {}
+        self._message = result.get("message", "") if result else ""
         directory = result.get("directory") if result else None
         self.directory = directory["digest"] if directory else None
         """The digest of a result that has a directory instead of a list of files."""
@@ -202,6 +204,19 @@ class EndedTaskReader:
         return InCluster(
             task, stored, lambda path: submitter.patiently(lambda: client.save_output(task, file["number"], path))
         )
+
+    def warn_of_files(self, state: State, function: Function) -> None:
+        """Pass on the worker's note about the files that are not kept: always if `outputs` asks for them, else once."""
+        is_lacking = any(mark in self._message for mark in LACKING_MARKS)
+        if is_lacking or (self._message and state.is_first_warning("outputs", function.name)):
+            LOGGER.warning("`%s`, task %s: %s", function.name, self.task, self._message.replace("`--out` or ", ""))
+
+    def error_of_files(self, function: Function) -> CallError | None:
+        """The error of a call that has returned, if its task could not keep all of its files."""
+        if not function.options.outputs or self.outcome not in ("output_limit", "output_refused"):
+            return None
+        text = f"`{function.name}` has returned, but its files are incomplete: {self._message}"
+        return CallError(text, self.task, self.outcome, self.exit_code)
 
     def error(self, function: Function, python: str) -> CallError:
         """The error of a call that has no record."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import functools
 import os
+import time
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
-from grey.files.stamps import file_clock_ns
 from grey.futures.future import Future
 from grey.futures.mapped import MappedCall
 
@@ -59,7 +59,7 @@ class Scheduler:
 
             with self.state.changed:
                 self._snapshots = self._snapshots or snapshots.Snapshots(self._upload)
-        now_ns = file_clock_ns()
+        now_ns = time.time_ns()
         return function._replace(files=self._snapshots.take(function.options), submitted_ns=now_ns)
 
     def _upload(self, parts: Mapping[Reference, OnDisk]) -> None:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from grey.errors import GreyError
 from grey.files.originals import Originals
+from grey.futures.future import Future
 from grey.futures.results import ALL_OUTPUT, Place
 from grey.worker.formats import KEPT
 
@@ -234,11 +235,20 @@ class SingleCalls:
                 with contextlib.suppress(GreyError):
                     getattr(sys, stream).write(self._client.logs(ended.task, stream).decode(errors="replace"))
             function, reader = call.function, RecordReader(self._state)
-            originals = Originals(function.files.sent if function.files else {}, function.submitted_ns)
+            sent, outputs = function.files.sent if function.files else {}, list(function.options.outputs)
+            originals = Originals(sent, function.submitted_ns, names_outputs=outputs != ["**"])
             place = Place(ended.task, ended.own_files, ended.directory, originals)
+            if isinstance(call.future, Future):
+                # A call that crashes or times out keeps its files, too.
+                call.future.place = place
             # Warnings follow the result, and should be there when the program has it.
             endings = [ending for piece in ended.records() for ending in reader.feed(piece)]
             for kind, body, traceback, _, _ in endings:
+                if not traceback and (incomplete := ended.error_of_files(function)):
+                    call.future.end(error=incomplete)
+                    return
+                if outputs:
+                    ended.warn_of_files(self._state, function)
                 if (result := ended.kept() if kind == KEPT else body) is not None:
                     settle(call, result, traceback, ALL_OUTPUT, place)
             if not call.future.done():

@@ -29,7 +29,14 @@ class State:
         # The traceback of an initializer that has failed.
         self.broken = ""
         # The functions that have been warned of files that they wrote.
-        self.writers: set[str] = set()
+        self._warned: set[tuple[object, str]] = set()
+
+    def is_first_warning(self, subject: object, function: str) -> bool:
+        """Whether a function has had no warning about a subject. It has one afterwards."""
+        with self.changed:
+            is_first = (subject, function) not in self._warned
+            self._warned.add((subject, function))
+        return is_first
 
     def without_calls(self) -> State:
         """The state for a child of `fork`, which leaves the calls and the lock to its parent."""

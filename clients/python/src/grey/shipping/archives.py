@@ -14,10 +14,11 @@ from typing import IO, TYPE_CHECKING, NamedTuple, cast
 
 from grey.errors import ConfigurationError
 from grey.files.evidence import Evidence
+from grey.files.originals import is_executable
 from grey.files.stamps import Stamp, changed, stamp_of
 
 from .blobs import Reference
-from .reading import Reading, decoded, encoded, is_executable
+from .reading import Reading, decoded, encoded
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from grey.files.evidence import Evidence, content_of, hashed
 from grey.files.memory import Memory
-from grey.files.originals import Content, file_content
+from grey.files.originals import Sent, is_executable
 from grey.files.stamps import changed, stamp_of
 
 from .blobs import LargeFile, OnDisk, Reference, reference_of
@@ -30,11 +30,6 @@ def encoded(blobs: Iterable[Reference]) -> bytes:
 def decoded(record: bytes) -> list[Reference]:
     """The blobs in a record."""
     return [Reference(digest.hex(), size_bytes) for digest, size_bytes in BLOB.iter_unpack(record)]
-
-
-def is_executable(status: os.stat_result) -> bool:
-    """Whether the owner of a file may execute it."""
-    return bool(status.st_mode & stat.S_IXUSR)
 
 
 def read_again(path: bytes, blob: Reference) -> bytes:
@@ -59,8 +54,8 @@ class Reading:
         self.evidence = Evidence(rehashes=rehashes)
         self.memory = Memory(rehashes=rehashes)
         self.parts: dict[Reference, bytes | OnDisk] = {}
-        self.sent: dict[bytes, Content] = {}
-        """The files in the working directory of a call, by local paths in which no directory is a symlink."""
+        self.sent: dict[bytes, Sent] = {}
+        """The entries of a call's working directory, by their paths there. An input replaces that of a project."""
 
     def in_memory(self, content: bytes) -> Reference:
         """Add bytes."""
@@ -95,7 +90,4 @@ class Reading:
             blob = self.in_memory(content)
             if status.st_size and not is_reliable:
                 read_again(path, blob)
-        content_sent = file_content(blob.digest, is_executable=is_executable(status))
-        for local in (source.parent.resolve() / source.name, source.resolve()):
-            self.sent[os.fsencode(local)] = content_sent
         return blob, is_executable(status)

@@ -1,0 +1,82 @@
+"""Decides what a fetch may do with a local path, by the same rules as the command line."""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import os
+import stat
+from typing import TYPE_CHECKING
+
+from .evidence import hashed
+from .originals import A_DIRECTORY, Content, file_content, is_executable
+from .stamps import stamp_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+
+class Verdict(enum.Enum):
+    """The treatment of a local path for which there is a result."""
+
+    WRITE = enum.auto()
+    """Nothing of the user's is there."""
+    SKIP = enum.auto()
+    """The local state stays, and the result is not needed."""
+    DISPLACE = enum.auto()
+    """The result takes the place of something older, which is kept elsewhere."""
+    CONFLICT = enum.auto()
+    """The user's version stays, and the result is kept elsewhere."""
+
+
+def content_at(path: Path) -> Content | None:
+    """The content of a path, if it exists. It is "other" if it cannot be read, or changes meanwhile."""
+    with contextlib.suppress(OSError):
+        try:
+            status = path.lstat()
+        except FileNotFoundError:
+            return None
+        if stat.S_ISDIR(status.st_mode):
+            return A_DIRECTORY
+        if stat.S_ISLNK(status.st_mode):
+            return Content("link", os.readlink(path))
+        if stat.S_ISREG(status.st_mode):
+            with path.open("rb") as file:
+                digest = hashed(file.fileno())[1]
+            if stamp_of(path.lstat()) == stamp_of(status):
+                return file_content(digest, is_executable=is_executable(status))
+    return Content("other")
+
+
+def verdict_of(
+    place: Path,
+    local: Content | None,
+    *,
+    sent: Content | None,
+    incoming: Content,
+    was_fetched: Callable[[Content], bool],
+    submitted_ns: int,
+) -> Verdict:
+    """Compare the versions of a path: the present one, the one that the call got there, and its result."""
+    if sent == incoming and incoming not in (local, A_DIRECTORY):
+        return Verdict.SKIP
+    if local is None or local == incoming:
+        return Verdict.WRITE
+    if sent and local.kind == "link":
+        # A symlink to a file can travel as a copy of that file, in both directions.
+        is_copy = sent.kind in ("file", "program")
+        behind = place.parent / (os.path.realpath(place) if is_copy else local.value)
+        if incoming.kind in ("file", "program") and content_at(behind) == incoming:
+            return Verdict.SKIP
+    if local == sent:
+        # A directory may have files that were not sent.
+        return Verdict.DISPLACE if local == A_DIRECTORY else Verdict.WRITE
+    if sent or local.kind in ("directory", "other"):
+        return Verdict.CONFLICT
+    if was_fetched(local):
+        return Verdict.WRITE
+    # The user has pointed it somewhere on purpose, and results never pass through a symlink.
+    if local.kind == "link" and incoming == A_DIRECTORY:
+        return Verdict.CONFLICT
+    return Verdict.DISPLACE if place.lstat().st_ctime_ns < submitted_ns else Verdict.CONFLICT
