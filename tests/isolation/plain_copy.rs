@@ -29,7 +29,8 @@ const OPERATIONS: [&str; 24] = [
     "touch -r X .time; printf N | dd of=X conv=notrunc; touch -r .time X; rm .time",
     "cp -p X Y",
     "cp -p X Y",
-    "cp -a X Y",
+    // A copy of a directory into itself stops halfway, at a place that depends on the order of its inodes.
+    "case $(realpath -m Y)/ in \"$(realpath X)\"/*) ;; *) cp -a X Y;; esac",
     "cp X Y",
     "mv X Y",
     "mv X .swap && { mv Y X; mv .swap Y; }",
