@@ -275,6 +275,17 @@ ONCE = {
     "cache": "import functools\n@functools.cache\ndef once(): unpack()",
     "variable": "done = False\ndef once():\n global done\n done = done or unpack()",
     "member": "class State: done = []\ndef once():\n State.done or State.done.append(unpack())",
+    "closure": "def memo(f):\n done = []\n return lambda: done or done.append(f())\nonce = memo(lambda: unpack())",
+    "nonlocal": "def memo(x):\n def f():\n  nonlocal x\n  x = x or unpack()\n return f\nonce = memo(False)",
+    "default": "def once(done=[]): done or done.append(unpack())",
+    "keyword": "def once(*, done=[]): done or done.append(unpack())",
+    "slot": "class State: __slots__ = ['x']\ns = State()\ndef once(): s.x = hasattr(s, 'x') or unpack()",
+    "static method": "class State:\n @staticmethod\n def f(x=[]): x or x.append(unpack())\ndef once(): State.f()",
+}
+# These cannot be pickled, so only a module can have them.
+ONCE_IN_MODULES = {
+    "local": "import threading\ns = threading.local()\ndef once(): s.x = hasattr(s, 'x') or unpack()",
+    "event": "import threading\ndone = threading.Event()\ndef once(): done.is_set() or (unpack(), done.set())",
 }
 UNPACK = """
 def unpack():
@@ -290,6 +301,17 @@ def count(_):
 def test_code_that_remembers_its_files_finds_them_in_each_call(client, module, once):
     assert in_turn(client, script(ONCE[once] + UNPACK)["count"], range(3))[0] == [1, 1, 1]
     assert in_turn(client, module(ONCE[once] + UNPACK).count, range(3))[0] == [1, 1, 1]
+
+
+@pytest.mark.parametrize("once", ONCE_IN_MODULES)
+def test_module_that_remembers_its_files_for_threads_finds_them_in_each_call(client, module, once):
+    assert in_turn(client, module(ONCE_IN_MODULES[once] + UNPACK).count, range(3))[0] == [1, 1, 1]
+
+
+def test_module_whose_state_stays_the_same_keeps_its_process(client, module):
+    sources = [*ONCE.values(), *ONCE_IN_MODULES.values(), "def touch(name): Path(name).touch()"]
+    own = module("kept = []\n" + "\nkept.append(list(globals().values())[-4:])\n".join(sources))
+    assert in_turn(client, own.touch, "abc")[1] == 1
 
 
 def test_libraries_that_remember_their_files_find_them_in_each_call(client, caplog):

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 # The most values that the outline of one module has.
 MAX_OUTLINE_VALUES = 5000
 MADV_DONTNEED = 4
+# The classes of Python in whose attributes programs remember things.
+HOLDERS = {("types", "SimpleNamespace"), ("_thread", "_local"), ("threading", "Event")}
 
 
 def open_files() -> Iterator[tuple[int, tuple[int, int]]]:
@@ -109,9 +111,29 @@ def contents_of(value: Any, own: Container[object]) -> Any:
         return dict.values(value)
     if kind in (list, set, tuple):
         return value
-    if kind is type(contents_of) or issubclass(kind, type):
+    if kind in (classmethod, staticmethod):
+        return [value.__func__]
+    if (kind.__module__, kind.__name__) == ("builtins", "cell"):
+        return [value.cell_contents]
+    if kind is type(contents_of):
+        hidden = filter(None, (value.__closure__, value.__defaults__, value.__kwdefaults__))
+        return [*variables_in(vars(value)), *hidden] if value.__module__ in own else ()
+    if issubclass(kind, type):
         return variables_in(vars(value)) if value.__module__ in own else ()
-    return variables_in(vars(value)) if kind.__module__ in own or kind.__name__ == "SimpleNamespace" else ()
+    return attributes_of(value) if kind.__module__ in own or (kind.__module__, kind.__name__) in HOLDERS else ()
+
+
+def attributes_of(value: Any) -> list[Any]:
+    """The values in the dictionary and in the slots of an object."""
+    kind = type(value)
+    found = variables_in(vars(value)) if kind.__dictoffset__ or issubclass(kind, _thread._local) else []  # noqa: SLF001
+    for base in kind.__mro__:
+        for member in vars(base).values() if "__slots__" in vars(base) else ():
+            try:
+                found += [member.__get__(value)] if type(member).__name__ == "member_descriptor" else ()
+            except AttributeError:  # The slot is empty.
+                continue
+    return found
 
 
 def outline(variables: dict[str, Any], own: Container[object]) -> list[int]:
@@ -126,6 +148,6 @@ def outline(variables: dict[str, Any], own: Container[object]) -> list[int]:
                 found.append(len(contents := contents_of(value, own)))
                 if type(contents) is not range and len(values) + len(contents) <= MAX_OUTLINE_VALUES:
                     values += contents
-        except Exception:  # noqa: BLE001, S112 - objects raise anything, for example if they have only slots
+        except Exception:  # noqa: BLE001, S112 - objects raise anything, and so does an empty cell
             continue
     return found
