@@ -143,3 +143,9 @@ def test_options_read_amounts_as_the_cases_shared_with_task_files_say(cases):
 def test_cases_shared_with_task_files_have_every_unit(option, units):
     (accepted,) = (dict(cases["accepted"]) for cases in UNITS if cases["option"] == option)
     assert {f"2{unit}" for unit in units} <= set(accepted)
+
+
+@pytest.mark.parametrize("what", ["inputs", "outputs"])
+def test_iterator_of_files_is_refused(what):
+    with pytest.raises(grey.ConfigurationError, match=f"`{what}` can be read only once"):
+        grey.Options(**{what: iter([__file__])})

@@ -146,6 +146,8 @@ class Options:
         for what in ("inputs", "outputs"):
             if isinstance(value := getattr(self, what), str) or hasattr(value, "__fspath__"):
                 raise ConfigurationError(f"`{what}` is one name, `{value}`; write a list: [{str(value)!r}]")
+            if hasattr(value, "__next__"):
+                raise ConfigurationError(f"`{what}` can be read only once; write `list(...)` around it")
         if self.project is not None and not Path(self.project).is_dir():
             raise ConfigurationError(f"`project`: there is no directory {Path(self.project).absolute()}")
         if len(self.files) < len(self.inputs):
