@@ -99,6 +99,17 @@ def test_second_change_of_an_input_does_not_replace_the_first(client, tmp_path):
     assert [(one.read_text(), other.read_text()) for one, other in caught.value.conflicts.items()] == [("1", "2")] * 2
 
 
+def test_edit_survives_a_later_call_and_a_renamed_directory(client, tmp_path):
+    write(tmp_path, {"a": "sent", "old/b": "mine"})
+    first = written(client, {"a": "1", "new/b": "1"}, project=tmp_path)
+    write(tmp_path, {"a": "mine"})
+    (tmp_path / "old").rename(tmp_path / "new")
+    written(client, {"a": "mine 2"}, project=tmp_path).save_files(tmp_path)
+    with pytest.raises(grey.ConflictError):
+        first.save_files(tmp_path)
+    assert texts(tmp_path).items() >= {"a": "mine 2", "grey-kept/1/replaced/new/b": "mine"}.items()
+
+
 def test_programs_and_commands_replace_the_results_of_each_other(client, tmp_path):
     written(client, {"out": "1"}).save_files(tmp_path)
     assert (
