@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import tempfile
 import threading
 from concurrent import futures
+from pathlib import Path
 
 import joblib
 import numpy as np
@@ -123,3 +125,38 @@ def test_old_joblib_is_refused_with_the_least_version(monkeypatch):
     monkeypatch.delattr(joblib.parallel.ParallelBackendBase, "supports_retrieve_callback")
     with pytest.raises(grey.ConfigurationError, match=r"joblib 1\.3"):
         joblib.parallel_config("grey")
+
+
+@pytest.mark.parametrize("retries", [0, 1])
+@pytest.mark.parametrize("directory", [tempfile.gettempdir, os.getcwd])
+def test_items_of_a_batch_start_with_clean_files(client, caplog, directory, retries):
+    def append(number):
+        if number % 4 == 0:
+            return str(number)
+        with open(f"{directory()}/seen", "a") as file:
+            file.write(str(number))
+        return Path(file.name).read_text()
+
+    with grey.Executor(client, options=grey.Options(retries=retries)) as executor:
+        assert outcome("grey", append, range(8), {"executor": executor}, batch_size=4) == list("01234567")
+    assert ("append` wrote seen" in caplog.text) == (directory is os.getcwd)
+
+
+def test_batch_that_writes_nothing_stays_one_call():
+    def count(seen):
+        seen.append(1)
+        return len(seen)
+
+    assert agreed(count, [[]] * 6, batch_size=3, pre_dispatch="all") == [1, 2, 3] * 2
+
+
+@pytest.mark.parametrize("batch_size", ["auto", 2])
+def test_item_gets_the_inputs_that_its_generator_has_written(client, tmp_path, batch_size):
+    def items():
+        for number in range(6):
+            (tmp_path / "in").write_text(str(number))
+            yield Path("in")
+
+    (tmp_path / "in").touch()
+    with grey.Executor(client, options=grey.Options(inputs=[tmp_path / "in"])) as executor:
+        assert outcome("grey", Path.read_text, items(), {"executor": executor}, batch_size=batch_size) == list("012345")

@@ -107,3 +107,79 @@ def test_map_refuses_a_wrong_buffer(executor):
     ]:
         with pytest.raises(error, match="buffersize"):
             executor.map(abs, [1], **{"buffersize": 0} | given)
+
+
+def test_work_of_the_initializer_lasts_however_it_reaches_an_object(tmp_path):
+    definitions = """
+        import multiprocessing, sys
+        multiprocessing.set_start_method("fork")
+        class Model:
+            v = 0
+            def load(self): self.v = 1
+            def get(self): return self.v
+        model, D, X = Model(), {}, 0
+        registry = {"model": model}
+        def pair():
+            v = 0
+            def write():
+                nonlocal v
+                v = 1
+            return write, lambda: v
+        write, read = pair()
+        def fill(d=D): d["a"] = 1
+        def by_name(): model.load()
+        def by_registry(): registry["model"].load()
+        def by_module(): sys.modules["__main__"].X = 1
+        def of_model(): return model.v
+        def of_registry(): return registry["model"].v
+        def of_global(): return len(D)
+        def of_default(d=D): return len(d)
+        def of_closure(): return read()
+        def of_module(): return X
+        def apply(function): return function()
+    """
+    main = """
+        for initializer, initargs, function in [
+            (model.load, (), of_model), (by_name, (), of_registry), (by_registry, (), of_model),
+            (fill, (D,), of_global), (fill, (), of_default), (write, (), of_closure), (by_module, (), of_module),
+        ]:
+            with Pool(max_workers=1, initializer=initializer, initargs=initargs) as pool:
+                calls = [(function,), (function,), (apply, function), (model.get,), (len, D)]
+                print(*(pool.submit(*call).result() for call in calls))
+    """
+    assert agreed(tmp_path, definitions, main) == ["1 1 1 0 0"] * 7
+
+
+READING = """
+R, SET, TABLE = 3, 3, {"rate": 3}
+class Settings: rate = 3
+def helper(): return R
+def init():
+    global SET
+    SET = 3
+    print(helper(), Settings.rate, TABLE)
+def get(): return R, helper(), SET
+def of_class(): return Settings.rate
+def of_table(): return TABLE["rate"]
+"""
+
+
+@pytest.mark.filterwarnings("error")
+def test_initializer_that_only_reads_a_constant_does_not_freeze_it(client):
+    exec(READING, script := {"__name__": "__main__"})
+    with grey.Executor(client, max_workers=1, initializer=script["init"]) as executor:
+        for rate in (2, 3, 2, [4], 3):
+            script["R"] = script["SET"] = script["Settings"].rate = rate
+            assert executor.submit(script["get"]).result(60) == (rate, rate, 3)
+            assert executor.submit(script["of_class"]).result(60) == rate
+            assert executor.submit(script["of_table"]).result(60) == 3
+
+
+@pytest.mark.parametrize("change", ["TABLE['rate'] = 2", "TABLE = {'rate': 2}"])
+def test_later_change_to_an_object_of_the_initializer_gets_one_warning(client, change):
+    exec(READING, script := {"__name__": "__main__"})
+    with grey.Executor(client, initializer=script["init"]) as executor:
+        exec(change, script)
+        with pytest.warns(UserWarning, match="`TABLE` has changed") as caught:
+            assert [executor.submit(script["of_table"]).result(60) for _ in "ab"] == [3, 3]
+    assert [one.filename for one in caught] == [__file__]

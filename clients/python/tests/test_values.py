@@ -117,3 +117,23 @@ def test_large_result_takes_memory_once_and_only_when_it_is_read(executor):
     assert (unread < 3 * SIZE, read < 13 * SIZE) == (True, True)
     assert call.result().flags.writeable
     assert executor.submit(np.sum, call).result(60) == 10 * SIZE
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("way", ["function", "argument", "initializer"])
+def test_writable_memory_map_in_a_variable_gets_one_warning(executor, tmp_path, way):
+    script = {"__name__": "__main__", "M": np.memmap(tmp_path / "table", float, "w+", shape=4)[1:]}
+    exec("def write(): M[0] = 1", script)
+    send = {
+        "function": lambda: executor.submit(script["write"]).result(60),
+        "argument": lambda: executor.submit(lambda one: one(), script["write"]).result(60),
+        "initializer": lambda: grey.Executor(executor.client, initializer=script["write"]),
+    }[way]
+    # A pool copies an argument, too.
+    assert executor.submit(len, script["M"]).result(60) == 3
+    with pytest.warns(UserWarning, match=r"writable `numpy.memmap` of .*table in `M`"):
+        send()
+    send()
+    np.ones(4).tofile(tmp_path / "other")
+    script["M"] = np.memmap(tmp_path / "other", float, "c")
+    send()

@@ -35,6 +35,7 @@ from .scheduling.tasks import TaskBuilder
 from .shipping import pickling
 from .shipping.bundle import MODULES, Bundle
 from .shipping.packed import Handle, Packed
+from .shipping.packer import Packer
 from .worker.formats import NO_NESTED_CALLS
 
 if TYPE_CHECKING:
@@ -103,7 +104,7 @@ class Executor(futures.Executor):
         self.echo = "ipykernel" in sys.modules if echo is None else echo
         # All jobs of the executor have them. The web page shows those of one function as one row.
         self.labels = {"client": "python", **dict.fromkeys(("executor", "group"), uuid.uuid4().hex[:12])}
-        self._initializer = initializer and pickling.dump_value((initializer, tuple(initargs)), "the initializer")
+        self._packer = Packer(initializer, initargs)
         self._limit = max_workers
         self._options = options or Options()
         self._name = name
@@ -115,7 +116,7 @@ class Executor(futures.Executor):
     def _begin_in_process(self, state: State) -> None:
         """Start without calls and threads. A child of `fork` has none of its parent's threads."""
         self.callbacks = Callbacks()
-        builder = TaskBuilder(self.client, self._python, Bundle(self._modules), self._initializer)
+        builder = TaskBuilder(self.client, self._python, Bundle(self._modules), self._packer.initializer)
         self._scheduler = Scheduler(self, state, builder)
 
     @property
@@ -130,10 +131,16 @@ class Executor(futures.Executor):
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Run a call. Futures and handles among the arguments stand for their values."""
         function = self._function(fn)
-        arguments = pickling.dump_arguments(function.name, args, kwargs, Future)
+        arguments = pickling.dump_arguments(function.name, args, kwargs, Future, self._packer.finish)
         call = Call(Future(self, function.name), self._scheduler.with_files(function), arguments)
         self._scheduler.accept([call])
         return cast("Future[T]", call.future)
+
+    def _submit(self, function: Function, args: Sequence[Any]) -> Future[Any]:
+        """Run a call of a function that has its files already."""
+        arguments = pickling.dump_arguments(function.name, args, {}, Future, self._packer.finish)
+        self._scheduler.accept([Call(future := Future[Any](self, function.name), function, arguments)])
+        return future
 
     def map(
         self,
@@ -223,7 +230,7 @@ class Executor(futures.Executor):
                 repeated = {key: one for key, one in repeated.items() if is_self_contained(one)}
                 handles = {key: handles.get(key) or self.put(one) for key, one in repeated.items()}
                 given = [handles.get(id(one), one) for one in item]
-            arguments = pickling.dump_arguments(name, given, {}, Future)
+            arguments = pickling.dump_arguments(name, given, {}, Future, self._packer.finish)
             if is_listed and isinstance(arguments, Packed):
                 large = item if handles or arguments.buffers or len(arguments.parts) > 1 else ()
             yield arguments
@@ -235,7 +242,8 @@ class Executor(futures.Executor):
         name, own = name_of(fn), getattr(fn, "options", None)
         if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
             raise PickleError(f"`{name}` yields, and a generator cannot travel", "return a list of its values")
-        return Function(name, *pickling.dump_function(fn, name), own if isinstance(own, Options) else self._options)
+        options = own if isinstance(own, Options) else self._options
+        return Function(name, *pickling.dump_function(fn, name, self._packer.finish), options)
 
     def cancel(self, calls: Iterable[futures.Future[Any] | MappedCall]) -> int:
         """Cancel calls of this executor, also while they run. Returns how many had not ended."""

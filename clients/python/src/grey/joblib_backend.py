@@ -6,18 +6,18 @@ import dataclasses
 import operator
 import sys
 import threading
-from concurrent import futures
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from .errors import ConfigurationError
 from .executor import IS_IN_CALL, Executor
+from .joblib_batches import Batch, take_files_with_items
 from .options import Options
-from .shipping.arrays import JoblibCalls
 from .shipping.pickling import dump_value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
+    from concurrent import futures
     from importlib.machinery import ModuleSpec
     from types import ModuleType
 
@@ -85,7 +85,7 @@ def register(joblib: ModuleType) -> None:
             self._given, self._options, self._configured = executor, options, configured
             self._executor = executor or shared_executor(0, options)
             self._mapping: tuple[int | None, str | None] = None, None
-            self._open: set[futures.Future[Any]] = set()
+            self._open: set[Any] = set()
 
         def effective_n_jobs(self, n_jobs: int | None) -> int:
             if n_jobs == 0:
@@ -108,15 +108,12 @@ def register(joblib: ModuleType) -> None:
             most = 0 if n_jobs in (None, -1) else count
             self._executor = self._given or shared_executor(most, options, initializer, initargs)
             self._mapping = given.get("max_nbytes"), given.get("mmap_mode")
+            take_files_with_items(parallel, self._executor)
             return count
 
         def submit(self, func: Callable[[], Any], callback: Callable[[Any], None]) -> futures.Future[Any]:
-            future: futures.Future[Any]
-            try:
-                future = self._executor.submit(operator.methodcaller("__call__"), JoblibCalls(func, *self._mapping))
-            except Exception as error:  # noqa: BLE001 - joblib also submits from callbacks, where it would be lost
-                future = futures.Future()
-                future.set_exception(error)
+            future = Batch(self._executor, func, self._mapping)
+            future.start()
             self._open.add(future)
             future.add_done_callback(self._open.discard)
             future.add_done_callback(callback)
@@ -129,7 +126,8 @@ def register(joblib: ModuleType) -> None:
             return future.result()
 
         def abort_everything(self, ensure_ready: bool = True) -> None:  # noqa: ARG002, FBT001, FBT002
-            self._executor.cancel(list(self._open))
+            cancelled = [batch for batch in list(self._open) if batch.cancel()]
+            self._executor.cancel([call for batch in cancelled for call in list(batch.calls)])
 
     joblib.register_parallel_backend("grey", GreyBackend)
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-import sys
 import threading
 import warnings
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from grey.caller import level_of_caller
 from grey.errors import ConfigurationError
 from grey.files.originals import A_DIRECTORY, Sent, file_content
 from grey.files.stamps import changed
@@ -24,12 +24,10 @@ from .watch import Watch
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
-    from types import FrameType
 
     from grey.options import Options
     from grey.shipping.blobs import OnDisk, Reference
 
-PACKAGE = f"{Path(__file__).parents[1]}/"
 # The sets of files whose last snapshot an executor keeps.
 MAX_LATEST = 16
 # A project that changes so often in a row has a file that the program itself writes.
@@ -111,15 +109,6 @@ def snapshot_of(sources: Sources, reading: Reading) -> Snapshot:
     members = {name: value for name, value in members.items() if value}
     found = [remark for walk in walks for remark in walk.remarks]
     return Snapshot(members, reading.parts, reading.sent, found, any(walk.leads_outside for walk in walks))
-
-
-def level_of_caller() -> int:
-    """The `stacklevel` at which a warning of the calling function names a line outside of this package."""
-    level = 1
-    frame: FrameType | None = sys._getframe(1)  # noqa: SLF001
-    while frame and frame.f_code.co_filename.startswith(PACKAGE):
-        level, frame = level + 1, frame.f_back
-    return level
 
 
 class Snapshots:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import mmap
 import operator
 import sys
+import warnings
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from grey.caller import level_of_caller
 from grey.errors import PickleError
 from grey.worker.formats import PROTOCOL, Reduced
 
@@ -23,6 +25,28 @@ def memory_map_of(array: Any) -> Any:
             return array if isinstance(array, sys.modules["numpy"].memmap) else None
         array = base
     return None
+
+
+def writes_to_file(value: Any) -> bool:
+    """Whether a value is an array whose changes go to a file."""
+    if (numpy := sys.modules.get("numpy")) is None or not isinstance(value, numpy.ndarray):
+        return False
+    return (whole := memory_map_of(value)) is not None and whole.mode != "c" and bool(value.flags.writeable)
+
+
+_warned: set[str] = set()
+
+
+def warn_of_map(subject: str, array: Any, variable: str | None) -> None:
+    """Say once that the writes of a function to an array do not reach its file."""
+    place = f" in `{variable}`" if variable else ""
+    text = (
+        f"{subject} carries a writable `numpy.memmap` of {memory_map_of(array).filename}{place}, and writes to its "
+        f'copy are lost; open it with mode="r" to read it; else {SHARED_HINT}'
+    )
+    if text not in _warned:
+        warnings.warn(text, stacklevel=level_of_caller())
+        _warned.add(text)
 
 
 class JoblibCalls(NamedTuple):

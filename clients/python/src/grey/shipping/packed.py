@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
+import operator
+import pickle
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, TypeVar
 
 from grey.errors import PickleError
-from grey.worker.formats import LARGE_BYTES
+from grey.worker.formats import LARGE_BYTES, PROTOCOL
 
 from .values import Value, value_of
 
@@ -44,6 +47,11 @@ class Packed:
                 yield from one.values()
             elif isinstance(one, Value):
                 yield one
+
+    def key(self) -> bytes:
+        """Equal for equal pickles, for as long as their large values exist."""
+        content = pickle.dumps(self.sent(operator.attrgetter("number")), PROTOCOL)
+        return hashlib.blake2b(content, digest_size=16).digest()
 
     def sent(self, number_of: Callable[[Value], int]) -> formats.Packed:
         """The form in which a task gets it."""

@@ -6,7 +6,6 @@ import contextlib
 import dataclasses
 import enum
 import functools
-import hashlib
 import importlib
 import io
 import operator
@@ -20,18 +19,22 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import cloudpickle
 
+from grey.caller import level_of_caller
 from grey.errors import PickleError
 from grey.worker.formats import LARGE_BYTES, PLAIN, PROTOCOL, Pieces, Reduced
 from grey.worker.loading import reference
 from grey.worker.results import WITH_BUFFERS, load_stored
 
-from .arrays import JoblibCalls
+from .arrays import JoblibCalls, warn_of_map, writes_to_file
 from .generators import global_generator, is_generator, random_module
 from .packed import Handle, Packed, parts_of_stream
 from .values import Value, value_of
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Iterable, Sequence
+
+    # Makes the pickle that is sent, from objects and the pickler that has written their plain one.
+    Finish = Callable[[Sequence[object], "Pickler"], Packed]
 
 # `functools` has no public names for the type of functions with a cache, and for what they say about it.
 CACHED: Any = type(functools.cache(len))
@@ -92,6 +95,22 @@ def with_quoted_annotations(function: FunctionType) -> FunctionType:
     return copy
 
 
+class Rewriter:
+    """Changes the form in which some objects are pickled."""
+
+    def substitute(self, value: object) -> object:  # noqa: ARG002
+        """The object to pickle in the place of a value, or None."""
+        return None
+
+    def definition(self, value: object, reduced: tuple[Any, ...]) -> tuple[Any, ...]:  # noqa: ARG002
+        """The form of a function or a class that travels by value."""
+        return reduced
+
+    def originals(self) -> Iterable[object]:
+        """The mutable objects that it has replaced with copies."""
+        return ()
+
+
 class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     """Keeps the file names of functions, which `cloudpickle` replaces, for remote tracebacks.
 
@@ -99,7 +118,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     caches begin empty.
     """
 
-    def __init__(self, future: type[futures.Future[Any]] | None = None) -> None:
+    def __init__(self, future: type[futures.Future[Any]] | None = None, rewriters: Sequence[Rewriter] = ()) -> None:
         """Futures of the class `future` stand for their results, and others are refused."""
         self._stream, buffers = Pieces(), list[Value]()
 
@@ -109,10 +128,45 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return view.nbytes < LARGE_BYTES
 
         super().__init__(self._stream, PROTOCOL, is_in_band)
-        self._future = future
+        self.future = future
+        self._rewriters = rewriters
+        self.functions: list[tuple[FunctionType, dict[str, object]]] = []
+        """Those that travel by value, with their global variables."""
+        self.annotations: list[object] = []
+        self.has_classes = False
+        self._maps: list[object] = []
         self.packed = Packed(0, [], buffers, [])
         self.has_generator = False
         self._joblib: JoblibCalls | None = None
+
+    @staticmethod
+    def of(
+        objects: Sequence[object], future: type[futures.Future[Any]] | None = None, rewriters: Sequence[Rewriter] = ()
+    ) -> Pickler:
+        """A pickler that has packed these objects."""
+        pickler = (SubstitutingPickler if rewriters else Pickler)(future, rewriters)
+        pickler.pack(objects)
+        return pickler
+
+    def objects(self) -> list[object]:
+        """The objects so far, except numbers, in an order that does not depend on their addresses."""
+        written = [one for _, one in sorted(self.memo.copy().values(), key=operator.itemgetter(0))]
+        return written + [one for rewriter in self._rewriters for one in rewriter.originals()]
+
+    def variables(self) -> dict[str, object]:
+        """The variables of the functions so far, by their names."""
+        found: dict[str, object] = {}
+        for function, used in self.functions:
+            free = function.__code__.co_freevars
+            found |= used | {name: value for name, value in variables_of(function).items() if name in free}
+        return found
+
+    def warn_of_maps(self, subject: str) -> None:
+        """Warn of writable memory maps, except those that are arguments: a pool copies these, too."""
+        for array in self._maps:
+            name = next((name for name, value in self.variables().items() if value is array), None)
+            if name or not self.future:
+                warn_of_map(subject, array, name)
 
     def pack(self, objects: Sequence[object]) -> Packed:
         """Pickle objects one after the other. They stay shared, and each has the same bytes beside most others."""
@@ -126,7 +180,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
                     self.packed.parts += [small, part]
                     small = b""
             self._stream.clear()
-        self.packed.count = len(objects)
+        self.packed.count += len(objects)
         self.packed.parts.append(small)
         return self.packed
 
@@ -141,6 +195,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return operator.itemgetter(0), ((value.calls,),)
         if self._joblib and (array := self._joblib.reduced_array(value)) is not NotImplemented:
             return array
+        if hasattr(type(value), "__array_interface__") and writes_to_file(value):
+            self._maps.append(value)
         if isinstance(value, (BuiltinFunctionType, MethodType)) and (module := random_module(value)):
             return getattr, (module, value.__name__)
         if is_generator(value):
@@ -156,9 +212,9 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         if isinstance(value, Handle):
             return self._reference(value._packed)  # noqa: SLF001
         if isinstance(value, futures.Future):
-            if self._future is None:
+            if self.future is None:
                 raise FutureInFunctionError("it contains a future")
-            if not isinstance(value, self._future):
+            if not isinstance(value, self.future):
                 raise PickleError("a future of another executor is among the arguments", "pass its `result()`")
             return self._reference(value)
         if isinstance(value, CACHED) and travels_by_value(value):
@@ -175,25 +231,45 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             # Some versions of Python have a lock in it.
             state = {name: one for name, one in vars(value).items() if name != "lock"}
             return functools.cached_property, (value.func,), state
-        if not isinstance(value, CodeType):
-            try:
-                reduced = super().reducer_override(value)
-            except (AttributeError, NameError):
-                if getattr(value, "__annotate__", None) is None or not isinstance(value, FunctionType):
-                    raise
-                return super().reducer_override(with_quoted_annotations(value))
-            if not (isinstance(value, type) and isinstance(reduced, tuple)):
-                return reduced
+        if isinstance(value, CodeType):
+            nameless = Reduced(self.dispatch_table[CodeType](value))
+            return operator.methodcaller("replace", co_filename=value.co_filename), (nameless,)
+        try:
+            reduced = super().reducer_override(value)
+        except (AttributeError, NameError):
+            if getattr(value, "__annotate__", None) is None or not isinstance(value, FunctionType):
+                raise
+            reduced = super().reducer_override(with_quoted_annotations(value))
+        # A built-in type has no state.
+        return reduced if reduced is NotImplemented or not reduced[2:] else self._definition(value, reduced)
+
+    def _definition(self, value: Any, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
+        if isinstance(value, FunctionType):
+            self.functions.append((value, reduced[2][1]["__globals__"]))
+            self.annotations.append(reduced[2][1].get("__annotations__"))
+        else:
+            self.has_classes = True
             _sent_classes.add(value)
             if isinstance(value, enum.EnumMeta):
-                return with_whole_members(value, reduced)
-            if vars(value).get("__slots__"):
+                reduced = with_whole_members(value, reduced)
+            elif vars(value).get("__slots__"):
                 # `cloudpickle` builds the class without its slots. Instances of that one could not be loaded here.
                 namespace = next((one for one in reduced[1][3:4] if isinstance(one, dict)), {})
-                namespace["__slots__"] = value.__slots__  # type: ignore[attr-defined]
-            return reduced
-        nameless = Reduced(self.dispatch_table[CodeType](value))
-        return operator.methodcaller("replace", co_filename=value.co_filename), (nameless,)
+                namespace["__slots__"] = value.__slots__
+        for rewriter in self._rewriters:
+            reduced = rewriter.definition(value, reduced)
+        return reduced
+
+
+class SubstitutingPickler(Pickler):
+    """Asks its rewriters about every object. `reducer_override` never sees a list, a dictionary or a set."""
+
+    def persistent_id(self, value: object) -> object:
+        """The substitute of a value, which the worker takes as it is."""
+        for rewriter in self._rewriters:
+            if (found := rewriter.substitute(value)) is not None:
+                return found
+        return None
 
 
 # The value of a name that a module does not have. The program can define it later.
@@ -236,14 +312,14 @@ class PickledFunction(NamedTuple):
 _pickled: weakref.WeakKeyDictionary[object, tuple[PickledFunction, Uses]] = weakref.WeakKeyDictionary()
 
 
-def dump_function(function: object, name: str) -> PickledFunction:
+def dump_function(function: object, name: str, finish: Finish) -> PickledFunction:
     """Pickle a function, unless it was pickled before and uses only what cannot change."""
     is_kept = isinstance(function, FunctionType) and not cloudpickle.list_registry_pickle_by_value()
     if is_kept and (known := _pickled.get(function)) and known[1].is_current():
         return known[0]
     pickler = Pickler()
     try:
-        packed = pickler.pack([function])
+        pickler.pack([function])
     except PickleError:
         raise
     except Exception as error:
@@ -251,8 +327,11 @@ def dump_function(function: object, name: str) -> PickledFunction:
         raise PickleError(f"the function `{name}` cannot be pickled: {error}", advice) from error
     if pickler.has_generator:
         warn_of_generator(function, name)
-    content = pickle.dumps(packed.sent(operator.attrgetter("number")), PROTOCOL)
-    pickled = PickledFunction(packed, hashlib.blake2b(content, digest_size=16).digest())
+    pickler.warn_of_maps(f"`{name}`")
+    packed = finish([function], pickler)
+    pickled = PickledFunction(packed, packed.key())
+    # Any other pickle than the plain one belongs to its executor.
+    is_kept = is_kept and packed is pickler.packed
     # The cache would keep large values for as long as the function lives.
     if isinstance(function, FunctionType) and is_kept and not any(packed.values()) and (uses := uses_of(function)):
         _pickled[function] = pickled, uses
@@ -300,8 +379,13 @@ def uses_of(function: FunctionType) -> Uses | None:
 
 def dump_value(value: object, what: str) -> Packed:
     """Pickle a value that many calls use."""
+    return pickler_of(value, what).packed
+
+
+def pickler_of(value: object, what: str) -> Pickler:
+    """A pickler that has packed such a value."""
     try:
-        return Pickler().pack([value])
+        return Pickler.of([value])
     except PickleError:
         raise
     except Exception as error:
@@ -309,14 +393,19 @@ def dump_value(value: object, what: str) -> Packed:
 
 
 def dump_arguments(
-    name: str, arguments: Sequence[Any], keywords: dict[str, Any], future: type[futures.Future[Any]]
+    name: str,
+    arguments: Sequence[Any],
+    keywords: dict[str, Any],
+    future: type[futures.Future[Any]],
+    finish: Finish | None = None,
 ) -> bytes | Packed:
     """Pickle the arguments of a call."""
     is_plain = not keywords and PLAIN.issuperset(map(type, arguments))
     if is_plain and sum(map(sys.getsizeof, arguments)) < LARGE_BYTES:
         return pickle.dumps(arguments, PROTOCOL)
+    objects = [tuple(keywords), *arguments, *keywords.values()]
     try:
-        return Pickler(future).pack([tuple(keywords), *arguments, *keywords.values()])
+        pickler = Pickler.of(objects, future)
     except PickleError:
         raise
     except Exception as error:
@@ -325,6 +414,8 @@ def dump_arguments(
         kind = type(named.get(wrong)).__qualname__
         message = f"argument {wrong} of `{name}`, a `{kind}`, cannot be pickled: {error}"
         raise PickleError(message, "create such an object within the function") from error
+    pickler.warn_of_maps(f"an argument of `{name}`")
+    return finish(objects, pickler) if finish else pickler.packed
 
 
 def can_be_pickled(value: object) -> bool:
@@ -381,5 +472,5 @@ def warn_of_generator(function: object, name: str) -> None:
         warnings.warn(
             f"`{name}` carries a random generator{next(found, '')}, and each copy of it repeats the same numbers; "
             "pass a seed to each call, and create the generator there",
-            stacklevel=5,
+            stacklevel=level_of_caller(),
         )

@@ -15,7 +15,8 @@ from .baseline import Baseline, entries_of, status_of
 from .connection import SOCKET, scratch_directory
 from .formats import KEPT_RESULT, RESULT, STREAM_FILE, VALUE_FILE
 from .holdings import open_files, outline, running_beside
-from .loading import WORK, initialized, initialized_classes
+from .initialized import initialized, initialized_classes, used_objects
+from .loading import WORK
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -78,7 +79,7 @@ class Cleaner:
         self.modules: dict[str, dict[str, Any]] = {}
         self.known_modules: set[str] = set()
         self.outlines: dict[str, list[int]] = {}
-        self.running = 0
+        self.running = self.outlined_objects = 0
         self.retimed: set[str] = set()
         roots = [WORK, *([scratch] if is_own else []), self.out]
         own = [f"{self.out}/{name}" for name in (RESULT, KEPT_RESULT)]
@@ -112,7 +113,8 @@ class Cleaner:
     def namespaces(self) -> dict[str, dict[str, Any]]:
         """The variables of the program's code that outlast a loaded function."""
         classes = {kind.__qualname__: {"class": kind} for kind in initialized_classes}
-        return self.modules | {f"{name} (initializer)": one for name, one in initialized.items()} | classes
+        objects = {f"{type(one).__name__} {key} (initializer)": {"object": one} for key, one in used_objects.items()}
+        return self.modules | {f"{name} (initializer)": one for name, one in initialized.items()} | classes | objects
 
     def note_state(self) -> None:
         """Note the variables of the program's modules: of all before the first call, and later of new ones."""
@@ -186,10 +188,21 @@ class Cleaner:
 
     def begin_call(self) -> None:
         """The function is loaded, and its own code runs from now on."""
-        if not self.has_called:
-            self.has_called = True
+        if not self.has_called or self.outlined_objects != len(used_objects):
+            self.has_called, self.outlined_objects = True, len(used_objects)
             self.note_outlines()
         self.is_calling = True
+
+    def is_clean(self) -> bool:
+        """Return to the directory in which calls begin, and tell whether the files need no `restore`."""
+        try:
+            if not self.reason:
+                os.fchdir(self.directory)
+                self.baseline.compare()
+                self.baseline.added = set(filter(status_of, self.baseline.added))
+        except OSError as error:
+            self.give_up(error)
+        return not (self.reason or self.baseline.added or self.baseline.changed)
 
     def restore(self) -> list[str]:
         """Undo what calls have done, or else set `reason`. Returns the outermost paths that they have added."""

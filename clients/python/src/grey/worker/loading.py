@@ -8,6 +8,8 @@ import os
 import sys
 
 from .formats import PLAIN, VALUE_FILE
+from .initialized import constants, initialized, initialized_classes, initialized_object, initialized_objects
+from .items import run_items
 from .results import SET_CLASS, load_stored, read_buffer
 
 TYPE_CHECKING = False
@@ -19,10 +21,11 @@ if TYPE_CHECKING:
 
 # The task's working directory, which a call can leave. Programs that import this module do not use it.
 WORK = os.environ.get("CALLS_WORK", "")
-# The variables that the initializer has used or set, for each module that travels by value.
-initialized: dict[object, dict[str, Any]] = {}
-# The classes that the initializer has used. They stay as it has left them, whatever later pickles say.
-initialized_classes: list[type] = []
+# Pickles name these by their modules, whose import would give copies without the state of this process.
+OWN_FUNCTIONS = {
+    ("grey.worker.initialized", "initialized_object"): initialized_object,
+    ("grey.worker.items", "run_items"): run_items,
+}
 
 
 # `cloudpickle` needs much longer to import than Python to start. Most functions need only these parts of it.
@@ -40,8 +43,10 @@ def set_state(function: Any, state: tuple[dict[str, Any], dict[str, Any]]) -> No
     attributes, slots = state
     function.__dict__.update(attributes)
     slots.pop("_cloudpickle_submodules", None)
-    function.__globals__.update(slots.pop("__globals__"))
-    function.__globals__.update(initialized.get(function.__globals__.get("__name__"), ()))
+    function.__globals__.update(sent := slots.pop("__globals__"))
+    if (module := function.__globals__.get("__name__")) in initialized:
+        initialized[module].update(constants.changes(module, sent))
+        function.__globals__.update(initialized[module])
     function.__globals__["__builtins__"] = __builtins__
     for number, cell in enumerate(slots.pop("__closure__") or ()):
         try:
@@ -50,6 +55,12 @@ def set_state(function: Any, state: tuple[dict[str, Any], dict[str, Any]]) -> No
             continue
     for name, value in slots.items():
         setattr(function, name, value)
+
+
+def set_constants(kind: type, state: tuple[dict[str, Any], object]) -> None:
+    """Set the attributes of a class that the initializer has only read."""
+    for name, value in constants.changes(kind, state[0]).items():
+        setattr(kind, name, value)
 
 
 def builtin_type(name: str) -> Any:
@@ -140,10 +151,17 @@ class Loader(_pickle.Unpickler):
         self.references = references
         self.classes = classes
 
+    @staticmethod
+    def persistent_load(substitute: Any) -> Any:
+        """The object that the client has pickled in the place of another."""
+        return substitute
+
     def find_class(self, module: str, name: str) -> Any:
         """The object of this name, without an import of `cloudpickle` if possible."""
         if module == "cloudpickle.cloudpickle" and name in LIGHT:
             return LIGHT[name]
+        if (module, name) in OWN_FUNCTIONS:
+            return OWN_FUNCTIONS[module, name]
         # A reference to the loader would keep large arguments until the garbage collector runs.
         references, classes = self.references, self.classes
         if (module, name) == ("grey.worker.loading", "reference"):
@@ -151,7 +169,9 @@ class Loader(_pickle.Unpickler):
         found = super().find_class(module, name)
         if name != SET_CLASS:
             return found
-        return lambda kind, state: None if kind in initialized_classes else classes.append(found(kind, state))
+        return lambda kind, state: (
+            set_constants(kind, state) if kind in initialized_classes else classes.append(found(kind, state))
+        )
 
 
 def load_reference(target: Packed | Part, classes: list[type]) -> Any:
@@ -227,14 +247,16 @@ class SentFunction:
         self.loaded: Callable[..., Any] | None = None
         self.is_shared = False
         self.has_classes = False
-        self.chunk = 0
+        self.chunk = self.version = 0
 
     def for_chunk(self, chunk: int) -> Callable[..., Any]:
         """The function for the next call. A call outside of a chunk has the number 0."""
-        if self.loaded is None or not (self.is_shared or (chunk and chunk == self.chunk)):
+        is_usable = self.version == constants.version and (self.is_shared or (chunk and chunk == self.chunk))
+        if self.loaded is None or not is_usable:
             self.leave()
             self.loaded, self.chunk = load_function(self.packed), chunk
             self.is_shared, self.has_classes = is_constant(self.loaded), bool(function_classes)
+            self.version = constants.version
         return self.loaded
 
     def leave(self) -> None:
@@ -254,7 +276,7 @@ def load_arguments(arguments: bytes | Packed) -> tuple[Any, dict[str, Any]]:
 
 
 def initialize(packed: Packed) -> None:
-    """Run the initializer. Functions that travel by value then see its variables and classes."""
+    """Run the initializer. Functions that travel by value then see its variables, objects and classes."""
     namespaces: list[dict[str, Any]] = []
     classes: list[type] = []
 
@@ -264,9 +286,23 @@ def initialize(packed: Packed) -> None:
 
     LIGHT["_make_function"] = noting
     try:
-        initializer, arguments = load_packed(packed, classes)[0]
+        (initializer, arguments), objects, assigned = load_packed(packed, classes)
     finally:
         LIGHT["_make_function"] = make_function
+    modules = {variables.get("__name__"): variables for variables in namespaces}
+    owners: dict[Any, Any] = {**modules, **{kind: vars(kind) for kind in classes}}
+    before = {
+        owner: {name: value for name, value in variables.items() if (owner, name) not in assigned}
+        for owner, variables in owners.items()
+    }
+    # The launcher has the place of the script in `sys.modules`.
+    launcher = vars(sys.modules["__main__"])
+    own = dict(launcher)
     initializer(*arguments)
+    if added := {name: value for name, value in launcher.items() if name not in own or own[name] is not value}:
+        modules.setdefault("__main__", {}).update(added)
+    for owner, variables in owners.items():
+        constants.note(owner, before[owner], variables)
+    initialized_objects.extend(objects)
     initialized_classes.extend(classes)
-    initialized.update({variables.get("__name__"): variables for variables in namespaces})
+    initialized.update(modules)

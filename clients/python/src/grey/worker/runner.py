@@ -22,6 +22,7 @@ from .formats import (
     VALUE_FILE,
     WRITTEN,
 )
+from .items import clean_checks
 from .journal import Journal, forward_logs, write_all
 from .loading import WORK, SentFunction, initialize, load_arguments
 from .results import stored_form
@@ -132,6 +133,7 @@ class Runner:
             return False
         if is_shared:
             self.cleaner = Cleaner(self.out, scratch)
+            clean_checks.append(self.cleaner.is_clean)
         else:
             self.files = self.listed_files()
         return True
