@@ -202,6 +202,7 @@ fn finished(task: TaskId) -> Finished {
             stderr: Content::EMPTY,
             files: Vec::new(),
             message: String::new(),
+            added: Default::default(),
         },
         usage: vec![Usage::default()],
         manifests: Vec::new(),

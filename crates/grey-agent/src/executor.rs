@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use grey_core::{
-    Abilities, AttemptId, DirectoryReference, Outcome, Resources, Sample, SandboxLevel, TaskSpec, Tolerance,
-    Usage, UsageSource,
+    Abilities, AttemptId, DirectoryReference, Outcome, Resources, ResultFields, Sample, SandboxLevel,
+    TaskSpec, Tolerance, Usage, UsageSource,
 };
 use grey_proof::Digest;
 
@@ -133,6 +133,8 @@ pub struct Executed {
     pub files: Vec<CapturedFile>,
     /// A message for users, at most [`grey_core::limits::MESSAGE_BYTES`] bytes.
     pub message: String,
+    /// The list of its reads is inline here, whatever its size.
+    pub added: ResultFields,
 }
 
 /// Events of an executor. For each attempt, `Started` comes at most once, then `Finished` exactly once.

@@ -108,7 +108,12 @@ pub(crate) fn hashed_bytes(tenant: &str, result: &AttemptResult) -> usize {
     };
     let files: usize = result.files.iter().map(|file| file.path.len() + content(&file.content) + 64).sum();
     let outputs = content(&result.stdout) + content(&result.stderr) + files;
-    STATEMENT_BYTES + tenant.len() + outputs + result.message.len()
+    let reads = result
+        .added
+        .reads
+        .as_ref()
+        .map_or(0, |reads| content(&reads.list) + reads.not_cached.as_ref().map_or(0, String::len));
+    STATEMENT_BYTES + tenant.len() + outputs + reads + result.message.len()
 }
 
 impl Outbox {

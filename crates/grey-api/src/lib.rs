@@ -63,7 +63,9 @@ pub use types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
 pub use types::directories::{DirectoryRequest, OutputBlobs, OutputDirectory, OutputEntry};
 pub use types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 pub use types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
-pub use types::jobs::cache::{CacheSettings, UnprovedRequest, UnprovedResult};
+pub use types::jobs::cache::{
+    CacheSettings, ONLY_INDEX_DIFFERS, ReadPath, TaskReads, UnprovedRequest, UnprovedResult,
+};
 pub use types::jobs::resources::TaskResources;
 pub use types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,

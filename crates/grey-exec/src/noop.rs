@@ -50,6 +50,7 @@ impl Executor for NoopExecutor {
             stderr: Captured::Inline(Vec::new()),
             files: Vec::new(),
             message: String::new(),
+            added: Default::default(),
         })));
     }
 

@@ -191,6 +191,7 @@ pub(crate) fn probe_internet(
 /// A plan that only tries a fence.
 fn plan(fence: Fence, directory: &Path) -> Plan {
     Plan {
+        is_watched: false,
         workdir: None,
         fence,
         probe: true,

@@ -31,6 +31,7 @@ use crate::output::state;
 use crate::port::SocketReports;
 use crate::probe::{Unconnectable, probe, probe_full, probe_internet, without_earlier_probe};
 use crate::protocol::exec_order::ExecOrder;
+use crate::reads::{Inspector, ReadList};
 use crate::sandbox::image_root;
 use crate::sandbox::network::spec::NetworkOptions;
 use crate::sandbox::prepare::{Confiner, Unconfinable};
@@ -90,6 +91,7 @@ struct Shared {
     sink: EventSink,
     shortages: Shortages,
     sampler: Sampler,
+    inspector: Inspector,
     inputs: Inputs,
     limits: Result<Limits, Unenforceable>,
     /// Unset while the shim has an earlier version, which cannot enforce the level `full`.
@@ -216,6 +218,7 @@ impl ProcessExecutor {
             sink,
             shortages: Shortages::default(),
             sampler: Sampler::default(),
+            inspector: Inspector::default(),
             inputs: Inputs::default(),
             limits,
             confiner,
@@ -229,6 +232,11 @@ impl ProcessExecutor {
         let sampler = std::thread::Builder::new().name("grey-sampler".to_owned()).stack_size(STACK_BYTES);
         sampler.spawn(move || sample(&sampled)).map_err(|source| ExecError::Thread { source })?;
         Ok(ProcessExecutor { shared })
+    }
+
+    /// A sentence about the first path of a list that a task would find changed on this machine. It blocks the thread.
+    pub fn first_change(&self, list: &ReadList) -> Option<String> {
+        self.shared.inspector.first_change(list)
     }
 
     /// Starts a program inside of a running attempt, with its user, limits and filters. The returned streams report
@@ -699,6 +707,7 @@ impl Shared {
             confiner: self.confiner(),
             network: &self.options.network,
             sampler: &self.sampler,
+            inspector: &self.inspector,
             inputs: &self.inputs,
         };
         let Queued { execution, pending_control, found } = queued;

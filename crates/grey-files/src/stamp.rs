@@ -61,19 +61,27 @@ impl Stamp {
         self.changed.or(self.modified).is_none_or(|changed| changed >= time)
     }
 
+    /// The time for which a further write may still set the same time as the last one.
+    pub fn rest_of_tick(self) -> Duration {
+        self.changed.and_then(|time| tick(time).checked_sub(time.elapsed().ok()?)).unwrap_or_default()
+    }
+
     /// Whether every write to the open file from now on will change the stamp.
     fn is_reliable(self, file: &File) -> bool {
         let Some((changed, age)) = self.changed.and_then(|time| Some((time, time.elapsed().ok()?))) else {
             return false;
         };
-        let tick = if since_1970(changed).subsec_nanos() == 0 { COARSE_TICK } else { FINE_TICK };
         match FileSystem::of(file) {
-            FileSystem::Local if age <= tick => false,
+            FileSystem::Local if age <= tick(changed) => false,
             FileSystem::Local => has_writer(file).map_or(age > WRITTEN_BACK_AFTER, |has_writer| !has_writer),
             FileSystem::Other => age > WRITTEN_BACK_AFTER,
             FileSystem::Unstamped => false,
         }
     }
+}
+
+fn tick(time: SystemTime) -> Duration {
+    if since_1970(time).subsec_nanos() == 0 { COARSE_TICK } else { FINE_TICK }
 }
 
 fn since_1970(time: SystemTime) -> Duration {

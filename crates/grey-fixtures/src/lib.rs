@@ -57,5 +57,6 @@ pub fn attempt_result() -> AttemptResult {
         stderr: Content::EMPTY,
         files: Vec::new(),
         message: String::new(),
+        added: Default::default(),
     }
 }

@@ -435,6 +435,7 @@ mod tests {
                 "get /v1/tasks/{id}/outputs/{number}",
                 "get /v1/tasks/{id}/outputs/{number}/parts",
                 "get /v1/tasks/{id}/proof",
+                "get /v1/tasks/{id}/reads",
                 "get /v1/tasks/{id}/provenance",
                 "get /v1/tasks/{id}/usage",
                 "get /v1/tasks/busiest",

@@ -12,6 +12,7 @@ mod clock;
 mod cluster;
 mod concurrency_limit;
 pub mod config;
+mod confirmations;
 mod control_client;
 mod credentials;
 mod error;

@@ -22,6 +22,7 @@ use crate::backup::{Backups, ClusterSnapshots};
 use crate::blobs::{BlobAccess, Blobs, Bucket, ShownOutputs};
 use crate::concurrency_limit::{ConcurrencyLimit, LimitOptions, Permit};
 use crate::config::{Intake, Retention, ServerConfig, TracesConfig, WebhookHosts};
+use crate::confirmations::Confirmations;
 use crate::control_client::ControlClient;
 use crate::credentials::{Issuing, Signing};
 use crate::error::NodeError;
@@ -106,6 +107,7 @@ pub(crate) struct Node {
     /// Wakes the loop that opens gates, when a job with one is submitted.
     pub(crate) new_gates: Arc<Notify>,
     pub(crate) cache_index: std::sync::Mutex<Index>,
+    pub(crate) confirmations: Confirmations,
     pub(crate) activity: Arc<Activity>,
     pub(crate) uploads: ConcurrencyLimit,
     pub(crate) open_streams: ConcurrencyLimit,
@@ -297,6 +299,7 @@ impl Node {
             data_dir,
             shutdown: Notify::new(),
             new_gates: Arc::default(),
+            confirmations: Confirmations::default(),
             activity: Arc::new(Activity::new()),
             uploads: ConcurrencyLimit::new(UPLOAD_LIMIT),
             open_streams: ConcurrencyLimit::new(OPEN_STREAM_LIMIT),

@@ -1,4 +1,4 @@
-//! The output of attempts on other machines, which the leader reads while they run. Requests use the connection that
+//! The leader's requests to workers, such as those for the output of running attempts. They use the connection that
 //! the worker has made, because a worker does not listen.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grey_agent::OutputStream;
-use grey_core::AttemptId;
+use grey_core::{AttemptId, Content, limits};
 use grey_proof::Digest;
 use grey_wire::{ExecRequest, StreamPiece, StreamRequest};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -40,6 +40,8 @@ pub(crate) enum Asked {
     Stream(Question),
     /// Start a program inside of an attempt.
     Exec(ExecRequest),
+    /// Compare this encoded list of reads with the machine.
+    Check(Bytes, oneshot::Sender<StreamPiece>),
 }
 
 /// Both ends of a program's streams, until the worker calls for them.
@@ -59,12 +61,15 @@ impl Unanswered {
         self.waiting.len() < MAX_UNANSWERED
     }
 
-    /// Numbers a request, and stores the channel for its answer.
-    pub(super) fn ask(&mut self, question: Question) -> StreamRequest {
-        let Question { ask, reply } = question;
+    /// Stores the channel for the answer to a request, and returns the request's number.
+    pub(super) fn number(&mut self, reply: oneshot::Sender<StreamPiece>) -> u64 {
         self.last_number = self.last_number.wrapping_add(1);
         self.waiting.insert(self.last_number, reply);
-        StreamRequest { number: self.last_number, ..ask }
+        self.last_number
+    }
+
+    pub(super) fn ask(&mut self, Question { ask, reply }: Question) -> StreamRequest {
+        StreamRequest { number: self.number(reply), ..ask }
     }
 
     /// Passes an answer to its requester, if that still waits.
@@ -131,6 +136,15 @@ impl RemoteLogs {
 }
 
 impl RemoteLogs {
+    /// A worker's reason why a result with these reads is no hit, if it has one. `None` if it is not connected.
+    pub(crate) async fn check(&self, worker: &Digest, list: &Content) -> Option<Option<String>> {
+        let (_, questions) = self.workers().get(worker).cloned()?;
+        let (reply, answer) = oneshot::channel();
+        questions.send(Asked::Check(postcard::to_allocvec(list).ok()?.into(), reply)).await.ok()?;
+        let reason = answer.await.ok()?.error;
+        Some((!reason.is_empty()).then(|| reason.chars().take(limits::MESSAGE_BYTES).collect()))
+    }
+
     fn programs(&self) -> MutexGuard<'_, BTreeMap<(Digest, u64), Awaited>> {
         self.programs.lock().unwrap_or_else(PoisonError::into_inner)
     }

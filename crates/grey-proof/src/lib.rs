@@ -61,7 +61,7 @@ pub use merkle::{
     MerkleTree, StatementLeaves, inclusion_path, leaf_hash, leaf_salt, merkle_root, node_hash,
     statement_leaf, verify_inclusion,
 };
-pub use proof::Proof;
+pub use proof::{Proof, UNDECLARED_READS};
 pub use report::{LogEntry, REPORT_PAYLOAD_TYPE, ReportHeader, report_digest};
 pub use result::{DIRECTORY_MARK, ExecInputs, ResultFile, ResultManifest, exec_key};
 pub use root::{ROOT_TYPE, RootClass, RootFile, RootKey};

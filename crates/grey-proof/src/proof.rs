@@ -9,6 +9,10 @@ use crate::root::{RootFile, pretty};
 use crate::signed_claims::{Claims, Statement};
 use crate::verify::{Evidence, Subject, Verification, Verifier, verify_as};
 
+/// Follows the name of the executor in the statement of an attempt that was seen to use files of its worker, beside those
+/// of the distribution. Released verifiers refuse further members, and accept any name.
+pub const UNDECLARED_READS: &str = "+undeclared-reads";
+
 /// A proof of either version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
@@ -54,6 +58,12 @@ impl Proof {
             Proof::V1(proof) => proof.statement.claims(&proof.result),
             Proof::V2(proof) => proof.statement.claims(&proof.result),
         }
+    }
+
+    /// Whether the statement has the flag [`UNDECLARED_READS`]. Only cached tasks are watched, so its absence says nothing
+    /// about other ones.
+    pub fn has_undeclared_reads(&self) -> bool {
+        matches!(self, Proof::V2(proof) if proof.statement.context.executor.contains(UNDECLARED_READS))
     }
 
     /// The statement as it stands in the proof.

@@ -6,8 +6,8 @@ use std::mem::take;
 use grey_api::{ConstraintsRequest, DirectoryRequest, InputRequest, Problem, TaskRequest};
 use grey_core::{
     BlobReference, Constraints, DirectoryReference, ExecutorKind, InputDirectory, InputFile, Placeholders,
-    Resources, Retries, SandboxLevel, TaskDefaults, TaskLimits, TaskNetwork, TaskOptions, TaskSecrets,
-    TaskSpec, Tier, TimeoutWarning, amount, limits,
+    ReadCheck, Resources, Retries, SandboxLevel, TaskDefaults, TaskLimits, TaskNetwork, TaskOptions,
+    TaskSecrets, TaskSpec, Tier, TimeoutWarning, amount, limits,
 };
 use grey_proof::Digest;
 
@@ -58,15 +58,24 @@ fn unknown(field: &str, given: &str, what: &str) -> Problem {
 fn use_cache(spec: &mut TaskSpec, policy: Option<&str>) -> Result<(), Problem> {
     let is_cached = match policy {
         None | Some("off") => false,
-        Some("on") => spec.work().uncovered_input().is_none(),
+        Some("on" | "strict") => spec.work().uncovered_input().is_none(),
         Some("always" | "refresh") => true,
         Some(other) => {
-            return Err(unknown("cache", other, "a policy; use `on`, `off`, `always` or `refresh`"));
+            return Err(unknown(
+                "cache",
+                other,
+                "a policy; use `on`, `off`, `strict`, `always` or `refresh`",
+            ));
         }
     };
     if is_cached && spec.executor == ExecutorKind::Process {
         spec.options.cache = Some(());
         spec.options.refresh = (policy == Some("refresh")).then_some(());
+        spec.options.read_check = Some(match policy {
+            Some("always") => ReadCheck::Off,
+            Some("strict") => ReadCheck::Strict,
+            _ => ReadCheck::On,
+        });
     }
     Ok(())
 }

@@ -229,6 +229,9 @@ mod tests {
         let content = ContentStatus { size_bytes: 0, digest: String::new() };
         let result = TaskResult {
             cached_from: None,
+            undeclared_reads: None,
+            not_cached: None,
+            architecture: None,
             task: id.to_owned(),
             job: "j1".to_owned(),
             attempt: 1,

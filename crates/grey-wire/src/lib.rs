@@ -24,8 +24,8 @@ pub use error::WireError;
 pub use generated::node_plane_client::NodePlaneClient;
 pub use generated::node_plane_server::{NodePlane, NodePlaneServer};
 pub use generated::{
-    AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CosignReply, CosignRequest, ExecPiece,
-    ExecRequest, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage,
+    AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CheckRequest, CosignReply, CosignRequest,
+    ExecPiece, ExecRequest, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage,
     KeepAuthorityReply, KeepAuthorityRequest, NamedSecretsKeyRequest, PartAddress, ReadPartRequest,
     ReplicateReply, ReplicateRequest, SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply,
     SecretsRequest, ServerAddress, ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply,

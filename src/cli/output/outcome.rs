@@ -30,7 +30,9 @@ pub fn summarise(result: &TaskResult, output: &Output) {
     let say = |text: &str| if is_of_program { output.note(text) } else { output.line_on_stderr(text) };
     let outcome = outcome(result);
     if let Some(task) = &result.cached_from {
-        say(&format!("cache hit: {task} {outcome} in {}", units::shown_time(result.duration_us)));
+        let is_unwatched = result.undeclared_reads.is_none() && result.sandbox != "full";
+        let label = if is_unwatched { "; Grey did not watch what it read" } else { "" };
+        say(&format!("cache hit: {task} {outcome} in {}{label}", units::shown_time(result.duration_us)));
         if lacks_files(result) {
             print_message("", result, output);
         }
@@ -43,6 +45,12 @@ pub fn summarise(result: &TaskResult, output: &Output) {
         units::shown_size(result.peak_memory_bytes),
         result.sandbox,
     ));
+    if let Some(reason) = &result.not_cached {
+        output.line_on_stderr(&format!(
+            "not cached: {}; --cache=always caches without watching",
+            harmless(reason)
+        ));
+    }
     match is_of_program {
         _ if result.message.is_empty() => {}
         true => print_message("", result, output),

@@ -12,7 +12,7 @@ const ALWAYS: &str = "`cache = \"always\"` or --cache=always caches it anyway";
 /// a task runs although it asks for the cache.
 pub fn restrict_cache(tasks: &mut [TaskRequest], inputs: &Inputs, output: &Output) {
     let is_unsafe = |task: &&mut TaskRequest| {
-        matches!(task.cache.as_deref(), Some("on" | "refresh")) && inputs.lead_outside(task)
+        matches!(task.cache.as_deref(), Some("on" | "strict" | "refresh")) && inputs.lead_outside(task)
     };
     let mut restricted = tasks.iter_mut().filter(is_unsafe).peekable();
     if restricted.peek().is_some() {
@@ -21,7 +21,7 @@ pub fn restrict_cache(tasks: &mut [TaskRequest], inputs: &Inputs, output: &Outpu
         ));
     }
     restricted.for_each(|task| task.cache = None);
-    let mut asking = tasks.iter().filter(|task| task.cache.as_deref() == Some("on"));
+    let mut asking = tasks.iter().filter(|task| matches!(task.cache.as_deref(), Some("on" | "strict")));
     if let Some((task, input)) = asking.find_map(|task| Some((task, uncovered_input(task)?))) {
         let name =
             task.name.as_ref().map_or_else(|| "the task".to_owned(), |name| format!("`{}`", harmless(name)));

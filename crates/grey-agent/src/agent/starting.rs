@@ -144,6 +144,7 @@ pub fn unstarted(outcome: Outcome, message: &str, wall_ms: u64) -> (AttemptResul
         stderr: Content::EMPTY,
         files: Vec::new(),
         message: message.to_owned(),
+        added: Default::default(),
     };
     (result, Usage { started_at_ms: wall_ms, duration_us: 0, cpu_time_us: 0, peak_memory_bytes: 0 })
 }

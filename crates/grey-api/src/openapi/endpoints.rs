@@ -186,6 +186,8 @@ endpoints! {
     get_task_exec_key(id: &str) = get "/v1/tasks/{id}/exec-key",
         ChangeWork, query Attempt, gives ExecutionKey,
         "Get the execution key of an attempt and its secret salt, to show what a proof is about";
+    get_task_reads(id: &str) = get "/v1/tasks/{id}/reads", ReadWork, gives TaskReads,
+        "List the paths that a cached task's last attempt has used outside of its inputs";
     get_task_provenance(id: &str) = get "/v1/tasks/{id}/provenance", ReadWork, gives TaskProvenance,
         "Get the inputs that a task's last attempt got, and their sources";
     get_bundle(id: &str) = get "/v1/tasks/{id}/bundle",

@@ -26,7 +26,7 @@ use crate::types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
 use crate::types::directories::OutputBlobs;
 use crate::types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 use crate::types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
-use crate::types::jobs::cache::{CacheSettings, UnprovedRequest, UnprovedResult};
+use crate::types::jobs::cache::{CacheSettings, TaskReads, UnprovedRequest, UnprovedResult};
 use crate::types::jobs::resources::TaskResources;
 use crate::types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
@@ -114,6 +114,7 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     TimeoutChanged,
     Capacity,
     CacheSettings,
+    TaskReads,
     UnprovedRequest,
     UnprovedResult,
     Producer,

@@ -97,8 +97,10 @@ words! {
     VerifyPolicy = "always";
     /// The signal that warns of a timeout.
     WarningSignal = "USR1" | "USR2" | "HUP" | "INT" | "TERM";
+    /// The kind of a path that a task has used.
+    PathKind = "file" | "directory" | "symlink" | "other" | "missing";
     /// The use of the result cache.
-    CachePolicy = "off" | "on" | "always" | "refresh";
+    CachePolicy = "off" | "on" | "always" | "refresh" | "strict";
     /// Whether a change took effect, or requests were refused.
     AuditOutcomeName = "applied" | "refused";
     /// `process` runs a command. `noop` runs nothing and measures the control plane.

@@ -9,12 +9,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::content::Retained;
 use crate::model::{
-    Ability, Answer, AttemptPointer, AttemptResult, CacheKeys, Circumstances, Effect, Epoch, Event,
-    EventKind, Finished, HistoryRecord, JobId, ListedManifests, Origin, Rejection, ReportFields,
+    Ability, Answer, Architecture, AttemptPointer, AttemptResult, CacheKeys, Circumstances, Effect, Epoch,
+    Event, EventKind, Finished, HistoryRecord, JobId, ListedManifests, Origin, Rejection, ReportFields,
     ReportRecord, ReportedRun, Reused, RunContext, Selection, SignedRoot, StatementVersion, TaskId,
     TaskRange, TaskSecrets, TaskSpec, TenantId, Tier, Usage, Verdict, certified_tier, limits,
 };
 use crate::state::{State, Stop, Transaction};
+use crate::workers::Worker;
 
 /// The findings of lookups in the result cache. Those that the state does not confirm are skipped, and their tasks stay at
 /// the gate.
@@ -101,24 +102,40 @@ impl Hit {
 }
 
 impl State {
-    /// The numbers of the architectures of the workers that could run a task.
-    fn architectures_for(&self, spec: &TaskSpec) -> BTreeSet<u16> {
-        // A worker that is blocked or leaves must not change the keys of the results of others.
-        let has_labels =
-            |labels: &[(String, String)]| spec.constraints.labels.iter().all(|label| labels.contains(label));
-        let workers = self.workers.values().filter(|worker| has_labels(&worker.labels));
-        let abilities = workers.flat_map(|worker| worker.abilities.iter());
-        abilities.filter(|ability| matches!(ability, Ability::Architecture(_))).map(Ability::number).collect()
+    /// The digests that release 0.3.0 may have had in place of [`State::selection_digest`].
+    pub fn released_selection_digests(&self, tenant: TenantId, spec: &TaskSpec) -> Vec<Digest> {
+        let [x86, arm] =
+            ["x86_64", "aarch64"].map(|name| Ability::Architecture(Architecture::named(name)).number());
+        [[x86].into(), [arm].into(), [x86, arm].into()]
+            .map(|present| self.selection(tenant, spec, present))
+            .to_vec()
     }
 
-    /// The digest of all that selects a task's result beside its manifest.
+    /// The digest of all that selects a task's result beside its manifest. Its constraints say where it may run, so the
+    /// workers that are present do not count.
     pub fn selection_digest(&self, tenant: TenantId, spec: &TaskSpec) -> Digest {
+        self.selection(tenant, spec, BTreeSet::new())
+    }
+
+    fn selection(&self, tenant: TenantId, spec: &TaskSpec, architectures: BTreeSet<u16>) -> Digest {
         let names = spec.work().secrets.into_iter().flat_map(TaskSecrets::names);
         // A secret that is deleted and set again begins with version 1.
         let version =
             |name: &String| self.secret(tenant, name).map(|secret| (secret.version, secret.changed_wall_ms));
-        let (architectures, secrets) = (self.architectures_for(spec), names.map(version).collect());
+        let secrets = names.map(version).collect();
         Selection::of(spec).digest(&Circumstances { tenant, architectures, secrets })
+    }
+
+    /// The workers that take tasks now and could run this one, however busy they are.
+    pub fn workers_for<'a>(
+        &'a self,
+        tenant: TenantId,
+        spec: &'a TaskSpec,
+    ) -> impl Iterator<Item = &'a Worker> {
+        let serves = move |id| self.restriction(id).is_none_or(|restriction| restriction.serves(tenant));
+        let usable =
+            self.workers.iter().filter(move |(id, worker)| worker.usable_slots() > 0 && serves(**id));
+        usable.map(|(_, worker)| worker).filter(|worker| worker.suits(spec) && !self.is_blocked(&worker.node))
     }
 
     /// The tasks whose result a re-execution has contradicted.

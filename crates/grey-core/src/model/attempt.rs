@@ -2,11 +2,13 @@
 
 use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, ResultFile, ResultManifest};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::ids::{Epoch, TaskRange};
+use super::level::WATCH_LEVEL;
+use super::tagged::tagged_fields;
 use super::tagged::tail::Tail;
-use super::task::{BlobReference, DirectoryReference, SandboxLevel};
+use super::task::{Architecture, BlobReference, DirectoryReference, SandboxLevel};
 
 /// How an attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -172,7 +174,7 @@ impl OutputFile {
 }
 
 /// The common result of equal attempts: everything except their times and usage.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AttemptResult {
     pub outcome: Outcome,
     /// The isolation that was enforced.
@@ -186,6 +188,72 @@ pub struct AttemptResult {
     pub files: Vec<OutputFile>,
     /// The reason for the outcome, for people, if the outcome alone does not show it. At most 512 bytes.
     pub message: String,
+    pub added: ResultFields,
+}
+
+tagged_fields! {
+    pub struct ResultFields ends AttemptResult.added {
+        /// The architecture of its worker, if its task has a [`ReadCheck`](crate::ReadCheck).
+        architecture: Architecture = 1, since WATCH_LEVEL;
+        /// Its reads, unless that check is off.
+        reads: Box<Reads> = 2, since WATCH_LEVEL;
+    }
+}
+
+/// The paths that an attempt has used outside of its inputs and of the distribution's directories.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reads {
+    /// The paths with their states, in an encoding of workers. It is empty if there are none.
+    pub list: Content,
+    /// Whether the list has more than places that a search for the distribution's programs has passed. The attempt's
+    /// statement says so.
+    pub are_undeclared: bool,
+    /// The reason why the result must not be used again, for people. At most 512 bytes.
+    pub not_cached: Option<String>,
+}
+
+impl Reads {
+    pub const NONE: Reads = Reads { list: Content::EMPTY, are_undeclared: false, not_cached: None };
+}
+
+/// The encoding of a result's [`UsageSource`]. Results stand in the middle of messages, where no tail can follow them, so
+/// a further variant carries their tagged fields.
+#[derive(Serialize, Deserialize)]
+enum SourceAndFields<F> {
+    None,
+    ResourceUsage,
+    ControlGroup,
+    WithFields(UsageSource, F),
+}
+
+impl Serialize for AttemptResult {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let AttemptResult { outcome, sandbox, usage_source, stdout, stderr, files, message, added } = self;
+        let source = match usage_source {
+            _ if !added.is_empty() => SourceAndFields::WithFields(*usage_source, added),
+            UsageSource::None => SourceAndFields::None,
+            UsageSource::ResourceUsage => SourceAndFields::ResourceUsage,
+            UsageSource::ControlGroup => SourceAndFields::ControlGroup,
+        };
+        (outcome, sandbox, source, stdout, stderr, files, message).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for AttemptResult {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<AttemptResult, D::Error> {
+        let (outcome, sandbox, source, stdout, stderr, files, message) =
+            Deserialize::deserialize(deserializer)?;
+        let (usage_source, added) = match source {
+            SourceAndFields::None => (UsageSource::None, ResultFields::default()),
+            SourceAndFields::ResourceUsage => (UsageSource::ResourceUsage, ResultFields::default()),
+            SourceAndFields::ControlGroup => (UsageSource::ControlGroup, ResultFields::default()),
+            SourceAndFields::WithFields(source, added) if !ResultFields::is_empty(&added) => (source, added),
+            SourceAndFields::WithFields(..) => {
+                return Err(serde::de::Error::custom("the list of fields is empty"));
+            }
+        };
+        Ok(AttemptResult { outcome, sandbox, usage_source, stdout, stderr, files, message, added })
+    }
 }
 
 impl AttemptResult {
@@ -199,12 +267,17 @@ impl AttemptResult {
         self.outcome == Outcome::Infrastructure && self.message.starts_with(AttemptResult::LEASE_EXPIRED)
     }
 
-    /// The blobs among its streams and its files, streams first; `true` for a stream. Of a directory, it has
+    pub fn has_undeclared_reads(&self) -> bool {
+        self.added.reads.as_ref().is_some_and(|reads| reads.are_undeclared)
+    }
+
+    /// The blobs among its streams, its files and its reads, streams first; `true` for a stream. Of a directory, it has
     /// only the index.
     pub fn blobs(&self) -> impl Iterator<Item = (bool, BlobReference)> + '_ {
         let streams = [&self.stdout, &self.stderr].into_iter().map(|content| (true, content));
         let files = self.files.iter().map(|file| (false, &file.content));
-        streams.chain(files).filter_map(|(is_stream, content)| match content {
+        let reads = self.added.reads.iter().map(|reads| (false, &reads.list));
+        streams.chain(files).chain(reads).filter_map(|(is_stream, content)| match content {
             Content::Blob(blob) => Some((is_stream, *blob)),
             Content::Directory(directory) => Some((is_stream, directory.index)),
             Content::Inline(_) => None,

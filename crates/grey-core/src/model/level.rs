@@ -150,3 +150,6 @@ pub const BATCH_LEVEL: u16 = 35;
 
 /// Introduces outputs by their exact paths, tasks that replace a cached result, and results without a proof.
 pub const BUILD_LEVEL: u16 = 35;
+
+/// Introduces the watching of what cached tasks read.
+pub const WATCH_LEVEL: u16 = OPEN_LEVEL;

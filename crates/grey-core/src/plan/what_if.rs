@@ -518,6 +518,7 @@ fn finished(run: &[Attempt]) -> Option<Finished> {
             stderr: Content::EMPTY,
             files: Vec::new(),
             message: String::new(),
+            added: Default::default(),
         },
         usage: run.iter().map(usage).collect(),
         manifests: Vec::new(),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::quarantine::{HealthEvent, WorkerHealth};
 use crate::jobs::{ASSIGNED, LiveTask, Phase, RUNNING, Ran, Setback};
 use crate::model::{
-    Answer, AttemptId, AttemptPointer, AttemptResult, BILLING_LEVEL, DIRECTORY_LEVEL, Effect, Event,
+    Answer, AttemptId, AttemptPointer, AttemptResult, BILLING_LEVEL, Content, DIRECTORY_LEVEL, Effect, Event,
     EventKind, ExecutorKind, FULL_ISOLATION_LEVEL, Finished, HistoryRecord, Interrupted, JobId,
     ListedManifests, OLDEST_FEATURE_LEVEL, Outcome, PIPELINE_LEVEL, Rejection, ReportFields, ReportRecord,
     ReportedRun, RunContext, SHARING_LEVEL, STATEMENT_V2_LEVEL, SandboxLevel, SignedRoot, StatementVersion,
@@ -55,6 +55,7 @@ impl Report {
         let interrupted = self.finished.iter().filter(|run| run.result.outcome == Outcome::Interrupted);
         isolation
             .chain(directories)
+            .chain(self.finished.iter().map(|run| run.result.tail_level()))
             .chain(manifests)
             .chain(interrupted.map(|_| SHARING_LEVEL))
             .fold(statements, u16::max)
@@ -431,6 +432,16 @@ fn check_shape(body: &Report) -> Result<(), Rejection> {
         attempts = attempts.saturating_add(run.tasks.count as usize);
         if run.tasks.count == 0 || run.usage.len() != run.tasks.count as usize {
             return refuse("finished", "has a run whose figures do not match its tasks", 0);
+        }
+        if let Some(reads) = &run.result.added.reads {
+            let fits = match &reads.list {
+                Content::Inline(bytes) => bytes.len() <= limits::INLINE_OUTPUT_BYTES,
+                Content::Blob(_) => true,
+                Content::Directory(_) => false,
+            };
+            if !fits || reads.not_cached.as_ref().is_some_and(|why| why.len() > limits::MESSAGE_BYTES) {
+                return refuse("reads", "are too long for a report", limits::INLINE_OUTPUT_BYTES as u64);
+            }
         }
         if run.result.message.len() > limits::MESSAGE_BYTES {
             return refuse("message", "is too long", limits::MESSAGE_BYTES as u64);

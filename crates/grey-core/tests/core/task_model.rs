@@ -132,6 +132,7 @@ fn cases() -> Vec<Case> {
         disconnect_ms = Some(1) => Hit, Keeps;
         requeue = set => Hit, Keeps;
         resume = set => Hit, Keeps;
+        read_check = Some(grey_core::ReadCheck::Strict) => Hit, Keeps;
         cache = None => Hit, Keeps;
         refresh = set => Hit, Keeps;
         unproved_key = Some(digest) => Hit, Keeps;

@@ -16,7 +16,10 @@ use std::time::Duration;
 
 use grey_agent::{Captured, CapturedFile, Executed, Execution, StopReason};
 use grey_core::limits::MESSAGE_BYTES;
-use grey_core::{AttemptId, AttemptResult, Outcome, SandboxLevel, Usage, UsageSource, amount};
+use grey_core::{
+    Architecture, AttemptId, AttemptResult, Outcome, ReadCheck, Reads, ResultFields, SandboxLevel, Usage,
+    UsageSource, amount,
+};
 use limits::{Capped, Limits};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
@@ -34,6 +37,7 @@ use crate::output::watch::OutputWatch;
 use crate::protocol::message::{Clock, End, Halted, ToShim};
 use crate::protocol::plan::{Plan, Report};
 use crate::protocol::record::{self, Kept};
+use crate::reads::Inspector;
 use crate::sandbox::network::spec::{Network, NetworkOptions};
 use crate::sandbox::prepare::{Confined, Confiner, Sees};
 use crate::sandbox::surroundings;
@@ -76,6 +80,7 @@ pub(crate) fn never_ran(
         stderr: Captured::Inline(Vec::new()),
         files: Vec::new(),
         message: bounded(message),
+        added: ResultFields::default(),
     }
 }
 
@@ -97,6 +102,7 @@ pub(crate) struct Ground<'a> {
     pub(crate) network: &'a NetworkOptions,
     pub(crate) sampler: &'a Sampler,
     pub(crate) inputs: &'a Inputs,
+    pub(crate) inspector: &'a Inspector,
 }
 
 /// The result of [`run`] and [`resume`].
@@ -202,6 +208,7 @@ fn start_and_run(
         .map_err(|error| NotStarted::failed("the attempt's directory cannot be created", error))?;
     let mut plan = prepare::plan(ground.fence, execution, &directory)
         .map_err(|message| NotStarted::Ended(Outcome::Infrastructure, message))?;
+    plan.is_watched = execution.spec.is_watched() && ground.shim_client.takes_watches();
     let capped = cap(ground, execution, &mut plan)?;
     let confined = confine(ground, execution, capped.as_ref(), &mut plan)?;
     let placement = Placement {
@@ -639,6 +646,27 @@ impl<'a> Running<'a> {
         }
     }
 
+    /// The facts that decide whether the result of a cached task can be used again.
+    fn facts_for_cache(&self, outcome: Outcome) -> ResultFields {
+        let spec = &self.execution.spec;
+        let reads = match spec
+            .options
+            .read_check
+            .filter(|_| matches!(outcome, Outcome::Exited(_) | Outcome::Signaled(_)))
+        {
+            None => return ResultFields::default(),
+            Some(ReadCheck::Off) => None,
+            Some(_) if spec.is_watched() => Some(self.ground.inspector.reads_of(self.directory)),
+            Some(_) => Some(Reads::NONE),
+        };
+        let fit =
+            |reads: Reads| Box::new(Reads { not_cached: reads.not_cached.as_deref().map(bounded), ..reads });
+        ResultFields {
+            architecture: Some(Architecture::named(std::env::consts::ARCH)),
+            reads: reads.map(fit),
+        }
+    }
+
     /// Builds the result from outcome, output and files.
     fn finish(
         self,
@@ -647,6 +675,7 @@ impl<'a> Running<'a> {
         usage: Usage,
     ) -> Executed {
         let (sandbox, usage_source) = (self.level, self.usage_source);
+        let added = self.facts_for_cache(outcome);
         let [stdout, stderr] = self.streams.map(|stream| stream.capture.finish(self.directory));
         let executed = |stdout, stderr, files, outcome, message: &str| Executed {
             attempt: self.execution.attempt,
@@ -658,6 +687,7 @@ impl<'a> Running<'a> {
             stderr,
             files,
             message: bounded(message),
+            added,
         };
         match (stdout, stderr) {
             (Ok(stdout), Ok(stderr)) => executed(stdout, stderr, files, outcome, &message),

@@ -37,6 +37,8 @@ pub(crate) const SECRETS: &str = "secrets";
 pub(crate) const BASELINE: &str = "baseline";
 /// File in an attempt's directory: the paths of the files of its project, each followed by a NUL.
 pub(crate) const PROJECT_PATHS: &str = "project-paths";
+/// File in an attempt's directory: the paths that it has used elsewhere, if it is watched.
+pub(crate) const READS: &str = "reads";
 /// Below an attempt's directory: the packs of its output files, if it has many.
 pub(crate) const PACKS: &str = "packs";
 /// Below an attempt's directory: the directory in which the task finds its state and saves further ones.

@@ -156,7 +156,7 @@ impl<'a> Programs<'a> {
             Opened { stdin: stdin.into(), stdout, stderr, cgroups: cgroups.map_err(failed)?, is_terminal };
         let (verdict, answer) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(refused)?;
         let main = opened.cgroups.run_until_exec(self.thread, |is_inside| {
-            program::run(self.thread, &plan, &opened, is_inside, &answer)
+            program::run(self.thread, &plan, &opened, is_inside, &answer, None)
         });
         let main = main.map_err(failed)?;
         drop(answer);

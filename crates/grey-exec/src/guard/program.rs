@@ -14,6 +14,7 @@ use rustix::process::{Resource, Rlimit, Signal};
 use super::{Opened, enter_sandbox};
 use crate::os::system::{self, SingleThread};
 use crate::protocol::plan::{NotStarted, Plan, ResourceCaps, Stage};
+use crate::reads::tracer::Tracer;
 use crate::sandbox::privileges::NotGivenUp;
 use crate::sandbox::spec::Entry;
 
@@ -45,9 +46,14 @@ pub(crate) fn run(
     opened: &Opened,
     is_inside: bool,
     answer: &OwnedFd,
+    tracer: Option<&Tracer>,
 ) -> ! {
     let error = match prepare(thread, plan, opened, is_inside, answer) {
-        Ok(()) => become_program(plan),
+        Ok(()) => {
+            // A task that cannot be watched still runs. Its result is not cached.
+            let _ = tracer.map(Tracer::join);
+            become_program(plan)
+        }
         Err(error) => error,
     };
     let [low, second, third, high] = match error {

@@ -19,6 +19,7 @@ use crate::os::system::{self, Forked, SingleThread};
 use crate::protocol::plan::{
     CONTROL_EXEC, CONTROL_SIGNAL, CONTROL_SOCKETS, CONTROL_TERMINATE, Plan, Report, Stage,
 };
+use crate::reads::tracer::Tracer;
 use crate::sandbox::network::gateway::Started;
 
 /// The time that other processes get after the end of the main one. A filter such as `> >(gzip)` still has data then.
@@ -37,20 +38,22 @@ pub(crate) fn supervise(
 ) -> Result<(), Failure> {
     let process = || Failure::at(Stage::Process);
     let signals = system::child_signals().map_err(process())?;
+    let tracer =
+        plan.is_watched.then(|| Tracer::start(thread, &plan.directory)).transpose().map_err(process())?;
     let (verdict, answer) =
         rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(io::Error::from).map_err(process())?;
     let isolated = plan.fence != Fence::Subreaper;
     let main = if isolated {
-        let run = |is_inside| program::run(thread, plan, opened, is_inside, &answer);
+        let run = |is_inside| program::run(thread, plan, opened, is_inside, &answer, tracer.as_ref());
         opened.cgroups.run_until_exec(thread, run).map_err(process())?
     } else {
         // Without a namespace, only this process can end the attempt, so it must not block while the program is loaded.
         match system::fork(thread).map_err(process())? {
-            Forked::Child => program::run(thread, plan, opened, false, &answer),
+            Forked::Child => program::run(thread, plan, opened, false, &answer, tracer.as_ref()),
             Forked::Parent(pid) => pid,
         }
     };
-    drop(answer);
+    drop((answer, tracer));
     let programs = Programs::new(thread, plan, opened);
     let watched = Watched { main, isolated, verdict: Some(verdict), status: None, lease, programs, gateway };
     watched.watch(&signals, channel)

@@ -6,4 +6,5 @@ pub(crate) mod fence;
 pub(crate) mod machine;
 pub(crate) mod mount_table;
 pub(crate) mod namespace_file;
+pub(crate) mod ptrace;
 pub(crate) mod system;

@@ -181,6 +181,8 @@ pub(crate) const WARN_TAG: u8 = b'A';
 
 /// Listed by a shim whose guards start a program in the working directory of its plan.
 pub(crate) const WORKDIR_TAG: u8 = b'w';
+/// Listed by a shim whose guards watch the paths that a task uses.
+pub(crate) const WATCH_TAG: u8 = b'v';
 
 /// Tags of the messages that this version's shim accepts beyond those of [`PROTOCOL`]. The shim lists them in a file
 /// that it sends with its first message. A shim that sends no file accepts none.
@@ -201,6 +203,7 @@ pub(crate) const ADDED_TAGS: &[u8] = &[
     LAYERS_TAG,
     WARN_TAG,
     WORKDIR_TAG,
+    WATCH_TAG,
 ];
 
 struct Writer(Vec<u8>);

@@ -31,6 +31,8 @@ pub(crate) const CONTROL_KILL: u8 = b'K';
 const SECRETS_MARK: [u8; 4] = [0xff; 4];
 /// Precedes the working directory of a plan, before its secrets.
 const WORKDIR_MARK: [u8; 4] = [0xfe; 4];
+/// Stands before the working directory of a plan whose task is watched.
+const WATCH_MARK: [u8; 4] = [0xfd; 4];
 /// With the number of a signal added, asks a guard whose task runs to send it to the main process.
 pub(crate) const CONTROL_SIGNAL: u8 = 0x80;
 /// Asks a guard whose task runs for another program inside of the attempt, with its descriptors. Only for a shim that
@@ -127,6 +129,9 @@ pub(crate) struct Plan {
     pub(crate) command: Vec<Vec<u8>>,
     /// The whole environment, each `NAME=value`.
     pub(crate) environment: Vec<Vec<u8>>,
+    /// Whether a tracer notes the paths that the task uses. Shims that do not list
+    /// [`crate::protocol::message::WATCH_TAG`] refuse it.
+    pub(crate) is_watched: bool,
     /// The directory in which the program starts, relative to [`Plan::work`]. Shims that do not list
     /// [`crate::protocol::message::WORKDIR_TAG`] refuse it.
     pub(crate) workdir: Option<PathBuf>,
@@ -157,6 +162,9 @@ impl Plan {
         for list in [&self.command, &self.environment] {
             put_length(&mut bytes, list.len());
             list.iter().for_each(|item| put(&mut bytes, item));
+        }
+        if self.is_watched {
+            bytes.extend_from_slice(&WATCH_MARK);
         }
         if let Some(workdir) = &self.workdir {
             bytes.extend_from_slice(&WORKDIR_MARK);
@@ -200,6 +208,8 @@ impl Plan {
         })?;
         let command = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
         let environment = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
+        let is_watched = rest.starts_with(&WATCH_MARK);
+        rest = rest.strip_prefix(&WATCH_MARK).unwrap_or(rest);
         let workdir = match rest.strip_prefix(&WORKDIR_MARK) {
             None => None,
             Some(named) => {
@@ -229,6 +239,7 @@ impl Plan {
             inputs,
             command,
             environment,
+            is_watched,
             workdir,
             secrets,
             resource_caps,
@@ -392,6 +403,7 @@ mod tests {
 
     fn plan() -> Plan {
         Plan {
+            is_watched: false,
             workdir: None,
             fence: Fence::UserNamespaces,
             probe: false,
@@ -468,8 +480,12 @@ mod tests {
         for end in plain.len() + 1..bytes.len() {
             assert_eq!(Plan::decode(&bytes[4..end]), None, "{end} bytes were taken");
         }
-        let limited =
-            Plan { resource_caps: Some(ResourceCaps::default()), workdir: Some("/data".into()), ..with };
+        let limited = Plan {
+            resource_caps: Some(ResourceCaps::default()),
+            is_watched: true,
+            workdir: Some("/data".into()),
+            ..with
+        };
         assert_eq!(Plan::decode(&limited.encode()[4..]).as_ref(), Some(&limited));
         assert!(!format!("{limited:?}").contains("98, 99"));
     }

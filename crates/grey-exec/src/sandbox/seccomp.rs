@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use libc::{c_long, sock_filter};
 
 /// The identifier of this processor's system calls; `None` if Grey has no filter for it.
-const ARCHITECTURE: Option<u32> = if cfg!(target_arch = "x86_64") {
+pub(crate) const ARCHITECTURE: Option<u32> = if cfg!(target_arch = "x86_64") {
     Some(0xc000_003e)
 } else if cfg!(target_arch = "aarch64") {
     Some(0xc000_00b7)
@@ -17,13 +17,13 @@ const ARCHITECTURE: Option<u32> = if cfg!(target_arch = "x86_64") {
     None
 };
 /// Calls of the x32 ABI have this bit, on x86-64 only.
-const X32_CALLS: u32 = 0x4000_0000;
+pub(crate) const X32_CALLS: u32 = 0x4000_0000;
 
 /// The places of the facts about a call.
 const NUMBER: u32 = 0;
 const ARCHITECTURE_PLACE: u32 = 4;
 /// The lower halves of the first and the third argument, on these little-endian processors.
-const FIRST_ARGUMENT: u32 = 16;
+pub(crate) const FIRST_ARGUMENT: u32 = 16;
 const THIRD_ARGUMENT: u32 = 32;
 
 /// Flags of `clone` that create namespaces: for mounts, control groups, host names, IPC, users, processes and the
@@ -80,24 +80,24 @@ const REFUSED: &[c_long] = &[
     libc::SYS_modify_ldt,
 ];
 
-fn operation(code: u32, value: u32, if_true: u8, if_false: u8) -> sock_filter {
+pub(crate) fn operation(code: u32, value: u32, if_true: u8, if_false: u8) -> sock_filter {
     sock_filter { code: u16::try_from(code).unwrap_or(0), jt: if_true, jf: if_false, k: value }
 }
 
-fn load(place: u32) -> sock_filter {
+pub(crate) fn load(place: u32) -> sock_filter {
     operation(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, place, 0, 0)
 }
 
 /// Skips operations: `if_true` if the comparison with the loaded value holds, otherwise `if_false`.
-fn compare(comparison: u32, value: u32, if_true: u8, if_false: u8) -> sock_filter {
+pub(crate) fn compare(comparison: u32, value: u32, if_true: u8, if_false: u8) -> sock_filter {
     operation(libc::BPF_JMP | comparison | libc::BPF_K, value, if_true, if_false)
 }
 
-fn allow() -> sock_filter {
+pub(crate) fn allow() -> sock_filter {
     operation(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0, 0)
 }
 
-fn refuse(error: i32) -> sock_filter {
+pub(crate) fn refuse(error: i32) -> sock_filter {
     operation(libc::BPF_RET, libc::SECCOMP_RET_ERRNO | error.unsigned_abs(), 0, 0)
 }
 
@@ -134,10 +134,10 @@ fn internet_only() -> Vec<sock_filter> {
 }
 
 /// Neighbouring calls, and the operations that decide about them.
-struct Rule {
-    first: u32,
-    last: u32,
-    operations: Vec<sock_filter>,
+pub(crate) struct Rule {
+    pub(crate) first: u32,
+    pub(crate) last: u32,
+    pub(crate) operations: Vec<sock_filter>,
 }
 
 /// The rules, ascending by call.
@@ -218,26 +218,26 @@ pub(crate) fn with_sockets(sockets: Sockets) -> Option<&'static [sock_filter]> {
 }
 
 fn build(sockets: Sockets) -> Option<Vec<sock_filter>> {
-    let mut filter = vec![
-        load(ARCHITECTURE_PLACE),
-        // Calls of another architecture have other numbers.
-        compare(libc::BPF_JEQ, ARCHITECTURE?, 1, 0),
-        refuse(libc::ENOSYS),
-        load(NUMBER),
-    ];
+    filter_of(&rules(sockets), refuse(libc::ENOSYS))
+}
+
+/// The filter for rules that ascend by call. `foreign` decides about the calls of another ABI, which have other numbers.
+pub(crate) fn filter_of(rules: &[Rule], foreign: sock_filter) -> Option<Vec<sock_filter>> {
+    let mut filter =
+        vec![load(ARCHITECTURE_PLACE), compare(libc::BPF_JEQ, ARCHITECTURE?, 1, 0), foreign, load(NUMBER)];
     if cfg!(target_arch = "x86_64") {
-        filter.extend([compare(libc::BPF_JGE, X32_CALLS, 0, 1), refuse(libc::ENOSYS)]);
+        filter.extend([compare(libc::BPF_JGE, X32_CALLS, 0, 1), foreign]);
     }
-    filter.extend(search(&rules(sockets)));
+    filter.extend(search(rules));
     Some(filter)
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// The result of the filter for a call, as the kernel computes it.
-    fn decide(filter: &[sock_filter], architecture: u32, call: u32, argument: u32) -> u32 {
+    pub(crate) fn decide(filter: &[sock_filter], architecture: u32, call: u32, argument: u32) -> u32 {
         decide_both(filter, architecture, call, [argument, 0])
     }
 
@@ -256,6 +256,7 @@ mod tests {
                         ARCHITECTURE_PLACE => architecture,
                         FIRST_ARGUMENT => arguments[0],
                         THIRD_ARGUMENT => arguments[1],
+                        fourth if fourth == THIRD_ARGUMENT + 8 => 0,
                         other => panic!("loads from {other}"),
                     };
                     continue;

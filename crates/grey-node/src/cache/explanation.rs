@@ -2,26 +2,25 @@
 
 use std::sync::Arc;
 
-use grey_api::Problem;
+use grey_api::{ONLY_INDEX_DIFFERS, Problem};
 use grey_core::{
-    Change, InputDifference, JobId, ProgramDifference, Selection, TaskId, TaskRange, TaskSpec, Unusable,
+    CacheUse, Change, InputDifference, ProgramDifference, Selection, TaskId, TaskRange, Unusable,
     input_differences, input_role, option_as_variable, program_differences,
 };
 use grey_proof::Digest;
 use grey_proof::provenance::{GivenInputs, Input, ListedEntry, Program};
 use tokio::runtime::Handle;
 
+use super::confirmation::reads_to_confirm;
+use super::last_run::last_run;
 use super::lookup::Lookup;
 use crate::blobs::directories;
-use crate::history::reports::Results;
+use crate::confirmations::{Answer, Question};
+use crate::history::reports::{Attempt, Results};
 use crate::node::Node;
-use crate::problems::unreadable;
 use crate::provenance::{GroupInputs, JobGroups, TaskInputs, on_thread};
 use crate::views::{self, TaskFacts};
-
-/// The most ended jobs that are searched for the last run, and how many are read at once.
-const MAX_JOBS_SEARCHED: usize = 2_000;
-const JOBS_READ: usize = 20;
+use crate::worker::with_read_list;
 
 /// The most differences that are named, and the most characters of a text in one.
 const MAX_DIFFERENCES: usize = 10;
@@ -44,16 +43,38 @@ pub(crate) async fn explanation(node: &Arc<Node>, task: TaskId) -> Result<Vec<St
 }
 
 fn explain(node: &Node, facts: &TaskFacts) -> Result<Vec<String>, Problem> {
-    let (runtime, mut results) = (Handle::current(), Results::new(node.records.clone()));
+    let mut results = Results::new(node.records.clone());
     let attempt = results.last(facts.task)?;
-    if let Some(origin) = attempt.as_ref().and_then(|attempt| attempt.origin()) {
-        return Ok(vec![format!("hit: {} of {} has computed its result", origin.attempt.task, origin.job)]);
+    let result = attempt.as_ref().and_then(Attempt::result);
+    if let Some((origin, result)) = attempt.as_ref().and_then(Attempt::origin).zip(result) {
+        let hit = format!("hit: {} of {} has computed its result", origin.attempt.task, origin.job);
+        let is_confirmed = result.has_undeclared_reads() && facts.spec.is_watched();
+        let reads = match result.added.reads {
+            None if !facts.spec.needs().isolation.is_full() => {
+                Some("Grey did not watch what that run read".to_owned())
+            }
+            _ => is_confirmed.then(|| {
+                format!("a worker has found the paths of `grey task reads {}` unchanged", facts.task)
+            }),
+        };
+        return Ok([hit].into_iter().chain(reads).collect());
     }
     if attempt.is_none() && facts.live_state().is_none() {
         return Ok(Vec::new());
     }
+    let mut lines = of_miss(node, facts, &mut results)?;
+    let not_cached = result.and_then(|result| result.added.reads.as_ref()?.not_cached.as_ref());
+    lines.extend(not_cached.map(|reason| format!("not cached: {reason}")));
+    Ok(lines)
+}
+
+fn of_miss(node: &Node, facts: &TaskFacts, results: &mut Results) -> Result<Vec<String>, Problem> {
+    if facts.spec.policy().cache == CacheUse::Refresh {
+        return Ok(vec!["miss: it has `cache = \"refresh\"`".to_owned()]);
+    }
+    let runtime = Handle::current();
     let mut groups = runtime.block_on(JobGroups::of(node, facts.job))?;
-    let Some((job, task)) = last_run(node, facts, &groups)? else {
+    let Some((job, task)) = last_run(node, facts, &mut groups)? else {
         return Ok(vec![
             "miss: no recent job of this name has a cached task with this name and index".to_owned(),
         ]);
@@ -61,51 +82,24 @@ fn explain(node: &Node, facts: &TaskFacts) -> Result<Vec<String>, Problem> {
     let mut earlier = runtime.block_on(JobGroups::of(node, job))?;
     let (now, then) = (groups.group(facts.task)?, earlier.group(task)?);
     let mut found = of_program(&now.definition.program, &then.definition.program);
-    let inputs = now.of(node, facts.task, &mut results).ok().zip(then.of(node, task, &mut results).ok());
+    let inputs = now.of(node, facts.task, results).ok().zip(then.of(node, task, results).ok());
     found.extend(of_inputs(node, now, then, inputs.as_ref()));
     found.extend(
         Selection::of(&now.spec).differences(&Selection::of(&then.spec)).into_iter().map(str::to_owned),
     );
     if found.is_empty() {
-        found.push(without_difference(node, facts, task, &mut results)?.to_owned());
+        found = match inputs.filter(|(now, then)| now.index != then.index) {
+            Some((now, then)) => {
+                vec![format!("{ONLY_INDEX_DIFFERS}: it is {}, and was {}", now.index, then.index)]
+            }
+            None => without_difference(node, facts, task, results)?,
+        };
     }
     let more = found.len().saturating_sub(MAX_DIFFERENCES);
     found.truncate(MAX_DIFFERENCES);
     found.extend((more > 0).then(|| format!("and {more} more")));
     found.insert(0, format!("miss: compared with its last run, {task} of {job}:"));
     Ok(found)
-}
-
-/// The latest task of an ended job that has the names and the index of this one.
-fn last_run(node: &Node, facts: &TaskFacts, own: &JobGroups) -> Result<Option<(JobId, TaskId)>, Problem> {
-    let is_alike = |spec: &TaskSpec| spec.name == facts.spec.name && spec.options.cache.is_some();
-    let index = facts.index.unwrap_or(0);
-    let with_index = |tasks: TaskRange, spec: &TaskSpec| {
-        let found = match &spec.options.array_part {
-            None => (index < tasks.count).then(|| TaskId(tasks.first.0 + u64::from(index))),
-            Some(_) => tasks.tasks().find(|task| spec.index_of(tasks.first, *task) == index),
-        };
-        found.filter(|_| is_alike(spec))
-    };
-    // Tasks with equal names are told apart by their order.
-    let alike = own.groups.iter().filter_map(|(tasks, spec)| with_index(*tasks, spec));
-    let (order, mut before) = (alike.take_while(|task| *task < facts.task).count(), facts.job);
-    for _ in 0..MAX_JOBS_SEARCHED / JOBS_READ {
-        let jobs = node.records.jobs_before(before, JOBS_READ).map_err(|error| unreadable(&error))?;
-        let Some((oldest, _)) = jobs.last() else { break };
-        before = *oldest;
-        for (job, record) in
-            jobs.iter().filter(|(_, record)| record.ended_at_ms > node.records.horizons().history_ms)
-        {
-            let found = record.groups.iter().filter_map(|(tasks, spec)| with_index(*tasks, spec)).nth(order);
-            if let Some(task) = found
-                .filter(|_| record.info.tenant == facts.info.tenant && record.info.name == facts.info.name)
-            {
-                return Ok(Some((*job, task)));
-            }
-        }
-    }
-    Ok(None)
 }
 
 fn shown(text: &str) -> String {
@@ -189,16 +183,22 @@ fn of_inputs(
     item.into_iter().chain(differences.into_iter().map(said)).collect()
 }
 
-/// The reason for a miss although the task `last` looks equal.
+/// The reasons for a miss although the task `last` looks equal.
 fn without_difference(
     node: &Node,
     facts: &TaskFacts,
     last: TaskId,
     results: &mut Results,
-) -> Result<&'static str, Problem> {
-    let Some(attempt) = results.success(last)? else { return Ok("that run did not succeed") };
+) -> Result<Vec<String>, Problem> {
+    let one = |reason: &str| Ok(vec![reason.to_owned()]);
+    let Some(attempt) = results.success(last)? else { return one("that run did not succeed") };
+    if attempt.resumed().is_some() {
+        return one(
+            "that run went on from a checkpoint, so its proof is about other inputs than this task has",
+        );
+    }
     if attempt.manifest().is_none() {
-        return Ok("the worker of that run was too old to sign its inputs");
+        return one("the worker of that run was too old to sign its inputs");
     }
     let mut lookup = Lookup::new(node);
     let unusable = match lookup.hit(facts.task, Digest::ZERO, last, &attempt) {
@@ -208,18 +208,49 @@ fn without_difference(
             lookup.unusable(vec![(facts.task, stored, facts.spec.constraints.tier)])?.remove(&facts.task)
         }
     };
-    Ok(match unusable {
+    let changes = if unusable.is_none() {
+        of_reads(node, facts, &attempt, results.last(facts.task)?.as_ref())
+    } else {
+        None
+    };
+    if let Some(changes) = changes {
+        return Ok(changes);
+    }
+    one(match unusable {
         Some(Unusable::Deleted) => "the content of that run was deleted",
         Some(Unusable::Expired) => "the result of that run has expired",
         Some(Unusable::Contradicted) => "a re-execution has contradicted that result",
         Some(Unusable::BlockedWorker) => "the worker of that run is blocked",
         Some(Unusable::Tier) => "the certificate of that run's worker is gone, or has too low a tier",
-        None if facts.spec.options.secrets.is_some() => {
-            "a secret has changed, or the architectures of the workers have"
-        }
+        None if facts.spec.options.secrets.is_some() => "a secret has changed",
         None => {
-            "the architectures of the workers have changed, an upgrade has added one of its options to the key, or the \
-             index of the cache was being rebuilt"
+            "an equal task has replaced that result, an upgrade has added one of its options to the key, or the index of \
+             the cache was being rebuilt"
+        }
+    })
+}
+
+/// The reasons for a miss that lie in the reads of the last run. The task's own attempt shows the paths as they were at
+/// that time. Without it, a worker says how they are now.
+fn of_reads(node: &Node, facts: &TaskFacts, last: &Attempt, own: Option<&Attempt>) -> Option<Vec<String>> {
+    let reads = match reads_to_confirm(&facts.spec, last.result()?) {
+        Ok(reads) => reads?,
+        Err(reason) => return Some(vec![reason]),
+    };
+    let runtime = Handle::current();
+    let list = |attempt: &Attempt| {
+        runtime
+            .block_on(with_read_list(&node.blobs, &attempt.result()?.added.reads.as_ref()?.list, |list| list))
+            .ok()
+    };
+    let changes = own.and_then(|own| Some(list(last)?.changes_in(&list(own)?).collect::<Vec<_>>()));
+    changes.filter(|changes| !changes.is_empty()).or_else(|| {
+        let (tenant, spec) = (facts.info.tenant, facts.spec.clone());
+        let question = Question { tenant, spec, origin: last.report.node, reads: reads.clone() };
+        if let Answer::Miss(reason) = runtime.block_on(question.ask(node)) {
+            Some(vec![reason])
+        } else {
+            None
         }
     })
 }

@@ -5,23 +5,26 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 use grey_api::Problem;
 use grey_core::{
-    AttemptId, CacheUse, Epoch, Hit, JobId, Origin, ResolveTasks, ReusedReport, RunContext, Signer, Stage,
-    State, StoredResult, TaskId, TaskSpec, Tier, Unusable,
+    AttemptId, CacheUse, Definition, Epoch, Hit, JobId, Origin, Reads, ResolveTasks, ReusedReport,
+    RunContext, Signer, Stage, State, StoredResult, TaskId, TaskSpec, TenantId, Tier, Unusable,
 };
 use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
 use tokio::runtime::Handle;
 
+use super::confirmation::reads_to_confirm;
 use crate::clock::wall_ms;
+use crate::confirmations::{Answer, Asker, Question, Questions};
 use crate::history::cache_index::Index;
 use crate::history::reports::{Attempt, Results};
 use crate::node::Node;
 use crate::proofs::prover::{certified, leaves_of};
-use crate::provenance::GroupInputs;
+use crate::provenance::{GroupInputs, TaskInputs};
 use crate::retention::Class;
 use crate::views;
 
@@ -31,26 +34,62 @@ const ENTRY_BYTES: usize = 1 << 20;
 /// The most contradicted results that are traced to the attempts that computed them.
 const MAX_CONTRADICTED: usize = 10_000;
 
+/// The part of a group's keys that the state decides.
+pub(crate) struct Selections {
+    tenant: TenantId,
+    own: Digest,
+    /// Results of release 0.3.0 have one of these instead.
+    released: Vec<Digest>,
+}
+
+impl Selections {
+    pub(crate) fn of(state: &State, tenant: TenantId, spec: &TaskSpec) -> Selections {
+        let (own, released) =
+            (state.selection_digest(tenant, spec), state.released_selection_digests(tenant, spec));
+        Selections { tenant, own, released }
+    }
+}
+
 /// Tasks of a group whose lookup is due.
 pub(crate) struct DueGroup {
     pub(crate) first: TaskId,
     pub(crate) spec: Arc<TaskSpec>,
     pub(crate) stage: Option<Arc<Stage>>,
-    /// [`State::selection_digest`].
-    pub(crate) selection: Digest,
+    pub(crate) selections: Selections,
     pub(crate) tasks: Vec<TaskId>,
+}
+
+/// The things that the lookups of a group's tasks share.
+struct KeyedGroup {
+    spec: Arc<TaskSpec>,
+    definition: Definition,
+    selections: Selections,
 }
 
 /// A task with its key.
 struct Keyed {
     task: TaskId,
     key: Digest,
+    index: u32,
     manifest: ManifestDigests,
-    tier: Tier,
-    /// Whether it takes no earlier result.
-    must_run: bool,
-    /// Its timeout, if it is warned of it.
-    warned_timeout_ms: Option<u64>,
+    group: Rc<KeyedGroup>,
+}
+
+impl Keyed {
+    fn new(task: TaskId, group: &Rc<KeyedGroup>, inputs: &TaskInputs) -> Keyed {
+        let key = group.definition.cache_key(&group.selections.own, inputs.index, &inputs.manifest);
+        Keyed { task, key, index: inputs.index, manifest: inputs.manifest, group: group.clone() }
+    }
+
+    fn question(&self, attempt: &Attempt, reads: &Reads) -> Question {
+        let KeyedGroup { spec, selections, .. } = &*self.group;
+        Question {
+            tenant: selections.tenant,
+            spec: spec.clone(),
+            origin: attempt.report.node,
+            reads: reads.clone(),
+        }
+    }
 }
 
 /// The index of this server, with all keys that its history has.
@@ -80,11 +119,19 @@ pub(crate) struct Lookup<'a> {
     signers: BTreeMap<Digest, Option<Signer>>,
     /// The end of each job that holds a result; unset while it lives.
     ends: BTreeMap<JobId, Option<u64>>,
+    /// Its tasks wait until these are asked and answered.
+    pub(crate) questions: Questions,
 }
 
 impl<'a> Lookup<'a> {
     pub(crate) fn new(node: &'a Node) -> Lookup<'a> {
-        Lookup { node, claimed: BTreeSet::new(), signers: BTreeMap::new(), ends: BTreeMap::new() }
+        Lookup {
+            node,
+            claimed: BTreeSet::new(),
+            signers: BTreeMap::new(),
+            ends: BTreeMap::new(),
+            questions: Questions::default(),
+        }
     }
 
     /// Reads the state, and waits until history has caught up with it.
@@ -107,62 +154,99 @@ impl<'a> Lookup<'a> {
         Ok(index.find(keys, applied))
     }
 
-    /// The task and the attempt whose result a single task would take. `selection` is its [`State::selection_digest`].
+    /// The latest task that is equal to each of these.
+    fn equal_tasks(&self, tasks: &[Keyed]) -> Result<Vec<Option<TaskId>>, Problem> {
+        let mut holders = self.holders(&tasks.iter().map(|one| one.key).collect::<Vec<_>>())?;
+        let new = tasks.iter().zip(&holders).enumerate().filter(|(_, (_, holder))| holder.is_none());
+        let (positions, released): (Vec<usize>, Vec<Digest>) = new
+            .flat_map(|(position, (Keyed { index, manifest, group, .. }, _))| {
+                let key =
+                    move |selection| (position, group.definition.cache_key(selection, *index, manifest));
+                group.selections.released.iter().map(key)
+            })
+            .unzip();
+        if !released.is_empty() {
+            for (position, found) in positions.into_iter().zip(self.holders(&released)?) {
+                holders.get_mut(position).into_iter().for_each(|holder| *holder = found.max(*holder));
+            }
+        }
+        Ok(holders)
+    }
+
+    /// The hit of a task on the result of an equal one, before the state and a worker have confirmed it.
+    fn candidate(&mut self, one: &Keyed, holder: TaskId, results: &mut Results) -> Option<(Hit, Attempt)> {
+        let attempt = results.success(holder).ok()??;
+        (attempt.manifest() == Some(one.manifest) && self.has_kept_timeout(holder, &one.group.spec))
+            .then_some(())?;
+        Some((self.hit(one.task, one.key, holder, &attempt).ok()?, attempt))
+    }
+
+    /// The task and the attempt whose result a single task would take now.
     pub(crate) fn single(
         &mut self,
         spec: TaskSpec,
-        selection: &Digest,
+        selections: Selections,
     ) -> Result<Option<(TaskId, Attempt)>, Problem> {
-        let (task, tier, mut results) =
-            (TaskId(0), spec.constraints.tier, Results::new(self.node.records.clone()));
-        let mut group = GroupInputs::new(task, Arc::new(spec), None);
-        let inputs = group.of(self.node, task, &mut results)?;
-        let key = group.definition.cache_key(selection, inputs.index, &inputs.manifest);
-        let Some(holder) = self.holders(&[key])?.pop().flatten() else { return Ok(None) };
-        let success = results.success(holder).ok().flatten();
-        let Some(attempt) = success.filter(|attempt| attempt.manifest() == Some(inputs.manifest)) else {
+        let (task, spec, mut results) = (TaskId(0), Arc::new(spec), Results::new(self.node.records.clone()));
+        let mut inputs = GroupInputs::new(task, spec.clone(), None);
+        let group = Rc::new(KeyedGroup { spec, definition: inputs.definition.clone(), selections });
+        let one = Keyed::new(task, &group, &inputs.of(self.node, task, &mut results)?);
+        let holder = self.equal_tasks(core::slice::from_ref(&one))?.pop().flatten();
+        let Some((hit, attempt)) = holder.and_then(|holder| self.candidate(&one, holder, &mut results))
+        else {
             return Ok(None);
         };
-        let Ok(hit) = self.hit(task, key, holder, &attempt) else { return Ok(None) };
+        let is_unchanged = |reads| {
+            Handle::current().block_on(one.question(&attempt, reads).ask(self.node)) == Answer::Unchanged
+        };
         let stored = hit.stored(attempt.report.node, attempt.report.certificate);
-        Ok(self.unusable(vec![(task, stored, tier)])?.is_empty().then_some((holder, attempt)))
+        let is_hit = self.unusable(vec![(task, stored, group.spec.constraints.tier)])?.is_empty()
+            && reads_to_confirm(&group.spec, &hit.result).is_ok_and(|reads| reads.is_none_or(is_unchanged));
+        Ok(is_hit.then_some((hit.holder, attempt)))
     }
 
     /// Whether the holder of a task's key still had the timeout in that key when it ended. A user may have changed it.
-    fn has_kept_timeout(&self, holder: TaskId, task: &Keyed) -> bool {
-        task.warned_timeout_ms.is_none_or(|timeout_ms| {
-            let facts = Handle::current().block_on(views::facts(self.node, holder));
-            facts.is_ok_and(|facts| facts.spec.policy().timeout_ms == timeout_ms)
-        })
+    fn has_kept_timeout(&self, holder: TaskId, spec: &TaskSpec) -> bool {
+        spec.needs().warning.is_none()
+            || Handle::current()
+                .block_on(views::facts(self.node, holder))
+                .is_ok_and(|facts| facts.spec.timeout_ms == spec.timeout_ms)
     }
 
-    /// The findings for tasks of a job. A task that waits for an equal one is in neither list. History must have the
-    /// entries of the tasks.
+    /// Whether the reads of a result allow a task to take it; `None` until a worker has answered.
+    fn is_confirmed(&mut self, job: JobId, one: &Keyed, (hit, attempt): &(Hit, Attempt)) -> Option<bool> {
+        let reads = match reads_to_confirm(&one.group.spec, &hit.result) {
+            Ok(Some(reads)) => reads,
+            decided => return Some(decided.is_ok()),
+        };
+        let (task, selection) = (reads.are_undeclared.then_some(one.task), one.group.selections.own);
+        let asker = Asker { job, task, selection, list: reads.list.digest() };
+        self.node
+            .confirmations
+            .is_confirmed((asker, one.task), &mut self.questions, || one.question(attempt, reads))
+    }
+
+    /// The findings for tasks of a job. A task that waits for an equal one or for a worker is in neither list. History
+    /// must have the entries of the tasks.
     pub(crate) fn resolve(&mut self, job: JobId, groups: Vec<DueGroup>) -> Result<ResolveTasks, Problem> {
         let mut found = ResolveTasks { job, misses: Vec::new(), hits: Vec::new(), wall_ms: wall_ms() };
         let (mut keyed, mut results) = (Vec::new(), Results::new(self.node.records.clone()));
-        for DueGroup { first, spec, stage, selection, tasks } in groups {
-            let cache = spec.policy().cache;
-            if let CacheUse::Unproved(key) = cache {
+        for DueGroup { first, spec, stage, selections, tasks } in groups {
+            if let CacheUse::Unproved(key) = spec.policy().cache {
                 found.misses.extend(tasks.into_iter().map(|task| (task, Some(key))));
                 continue;
             }
-            let must_run = cache == CacheUse::Refresh;
-            let warned_timeout_ms = spec.needs().warning.map(|_| spec.policy().timeout_ms);
-            let (tier, mut group) = (spec.constraints.tier, GroupInputs::new(first, spec, stage));
+            let mut inputs = GroupInputs::new(first, spec.clone(), stage);
+            let group = Rc::new(KeyedGroup { spec, definition: inputs.definition.clone(), selections });
             for task in tasks {
-                match group.of(self.node, task, &mut results) {
-                    Ok(inputs) => {
-                        let key = group.definition.cache_key(&selection, inputs.index, &inputs.manifest);
-                        let manifest = inputs.manifest;
-                        keyed.push(Keyed { task, key, manifest, tier, must_run, warned_timeout_ms });
-                    }
+                match inputs.of(self.node, task, &mut results) {
+                    Ok(inputs) => keyed.push(Keyed::new(task, &group, &inputs)),
                     // Its attempt names the problem.
                     Err(_) => found.misses.push((task, None)),
                 }
             }
         }
-        let holders = self.holders(&keyed.iter().map(|one| one.key).collect::<Vec<_>>())?;
+        let holders = self.equal_tasks(&keyed)?;
         let known: Vec<TaskId> = holders.iter().flatten().copied().collect();
         let in_flight: BTreeSet<TaskId> =
             self.read(move |state| known.into_iter().filter(|task| is_in_flight(state, *task)).collect())?;
@@ -172,16 +256,17 @@ impl<'a> Lookup<'a> {
             if size_bytes >= ENTRY_BYTES {
                 break;
             }
-            let holder = holder.filter(|_| !one.must_run);
+            let holder = holder.filter(|_| one.group.spec.policy().cache != CacheUse::Refresh);
             if holder.is_some_and(|holder| in_flight.contains(&holder)) {
                 continue;
             }
-            let holder = holder.filter(|holder| self.has_kept_timeout(*holder, one));
-            let success = holder.and_then(|holder| Some((holder, results.success(holder).ok()??)));
-            let success = success.filter(|(_, attempt)| attempt.manifest() == Some(one.manifest));
-            let hit = success.and_then(|(holder, attempt)| {
-                Some((self.hit(one.task, one.key, holder, &attempt).ok()?, attempt))
-            });
+            let candidate = holder.and_then(|holder| self.candidate(one, holder, &mut results));
+            let Some(is_hit) =
+                candidate.as_ref().map_or(Some(false), |found| self.is_confirmed(job, one, found))
+            else {
+                continue;
+            };
+            let hit = candidate.filter(|_| is_hit);
             let report = hit.as_ref().and_then(|(_, attempt)| match reports.entry(attempt.report.position) {
                 Entry::Occupied(known) => Some(known.into_mut()),
                 Entry::Vacant(place) => {
@@ -193,7 +278,11 @@ impl<'a> Lookup<'a> {
             match hit.zip(report) {
                 Some(((hit, _), report)) => {
                     size_bytes += postcard::experimental::serialized_size(&hit).unwrap_or(ENTRY_BYTES);
-                    checks.push((one.task, hit.stored(report.node, report.certificate), one.tier));
+                    checks.push((
+                        one.task,
+                        hit.stored(report.node, report.certificate),
+                        one.group.spec.constraints.tier,
+                    ));
                     report.hits.push(hit);
                 }
                 None => misses.push((one.task, one.key)),

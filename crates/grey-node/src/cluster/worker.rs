@@ -156,10 +156,15 @@ fn start_blob_cache(
 }
 
 /// The parts of the worker that the leader's requests reach.
-fn here(process: &Arc<ProcessExecutor>, worker: Sender<WorkerMessage>, doubt: RemovalCheck) -> Here {
+fn here(
+    process: &Arc<ProcessExecutor>,
+    blobs: Arc<Blobs>,
+    worker: Sender<WorkerMessage>,
+    doubt: RemovalCheck,
+) -> Here {
     let tails = Arc::new(LocalLogs::new(process.clone()));
     spawn_task("tails", LocalLogs::sweep(Arc::downgrade(&tails)));
-    Here { worker, tails, programs: process.clone(), doubt }
+    Here { worker, tails, programs: process.clone(), blobs, doubt }
 }
 
 /// The renewal that a worker with evidence of its hardware needs at its start. The machine may have booted another
@@ -226,6 +231,7 @@ async fn work(
     let (has_registered, ended) = (Arc::new(AtomicBool::new(false)), Arc::new(Notify::new()));
     let first = first_renewal(config, &signer, &has_registered);
     let (leader, said) = unbounded_channel();
+    let blobs = start_blob_cache(config, &link, worker.clone())?;
     let options = WorkerOptions {
         data_dir,
         name: config.name.clone(),
@@ -237,7 +243,7 @@ async fn work(
         cdi_dirs: &config.cdi_dirs,
         trees_bytes: config.trees_bytes,
         disk: Arc::new(disk),
-        blobs: start_blob_cache(config, &link, worker.clone())?,
+        blobs: blobs.clone(),
         items: Arc::default(),
         traces: traces.clone(),
         ended: ended.clone(),
@@ -254,7 +260,7 @@ async fn work(
     let (servers, doubt, seed) = (Arc::new(link.servers()), RemovalCheck::default(), crate::random::seed()?);
     let configured = config.servers.iter().map(ToString::to_string).collect();
     spawn_task("find-servers", find_servers(configured, link.dialler.clone(), found.clone(), has_registered));
-    let here = here(&process, worker.clone(), doubt.clone());
+    let here = here(&process, blobs, worker.clone(), doubt.clone());
     spawn_task("link", link_to_leader(servers.clone(), signer.cluster, found, said, here, seed));
     let ((calls, call), told) = (watch::channel(RenewalCall::default()), worker.clone());
     spawn_task("follow-renewal-calls", follow_renewal_calls(servers, calls));

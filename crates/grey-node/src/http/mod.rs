@@ -80,6 +80,7 @@ fn task_routes(router: Routes) -> Routes {
         .route("/v1/tasks/{id}/usage", get(tasks::usage::series))
         .route("/v1/tasks/busiest", get(tasks::usage::busiest))
         .route("/v1/tasks/{id}/exec-key", get(tasks::exec_key))
+        .route("/v1/tasks/{id}/reads", get(tasks::reads::list))
         .route("/v1/tasks/{id}/provenance", get(tasks::provenance::show))
         .route("/v1/tasks/{id}/bundle", get(tasks::provenance::bundle))
         .route("/v1/tasks/{id}/slsa", get(tasks::provenance::slsa))

@@ -11,7 +11,7 @@ use grey_core::{Command, Gate, JobId, Stage, State, TaskId, TaskRange, TaskSpec,
 use tokio::task::JoinSet;
 
 use super::expansion;
-use crate::cache::{DueGroup, Lookup, current_index};
+use crate::cache::{DueGroup, Lookup, Selections, current_index};
 use crate::node::Node;
 use crate::provenance::on_thread;
 
@@ -84,7 +84,7 @@ fn due_tasks(state: &State, job: JobId, gate: &Gate, from: TaskId) -> (Vec<DueGr
             first,
             spec: spec.clone(),
             stage,
-            selection: state.selection_digest(info.tenant, spec),
+            selections: Selections::of(state, info.tenant, spec),
             tasks,
         });
     }
@@ -141,7 +141,11 @@ impl Gates {
                 self.expanding.remove(&stage);
             }
         }
-        let cursors = core::mem::take(&mut self.cursors);
+        let mut cursors = core::mem::take(&mut self.cursors);
+        // An answer would expire before the lookups of a large array come round to its task again.
+        for (job, first) in node.confirmations.take_answered() {
+            cursors.tasks.entry(job).and_modify(|next| *next = first.min(*next)).or_insert(first);
+        }
         let due = match node.leads() {
             true => node.control.read_local(move |replica| due(replica.state(), cursors)).await?,
             false => Due::default(),
@@ -167,13 +171,13 @@ impl Gates {
             // Followers and idle leaders keep up, too.
             drop(current_index(node));
             let mut lookup = Lookup::new(node);
-            lookups
-                .into_iter()
-                .map(|(job, groups)| lookup.resolve(job, groups))
-                .collect::<Result<Vec<_>, _>>()
+            let findings = lookups.into_iter().map(|(job, groups)| lookup.resolve(job, groups));
+            Ok((findings.collect::<Result<Vec<_>, _>>()?, lookup.questions))
         });
+        let (findings, questions) = findings.await?;
+        questions.ask(node);
         let findings =
-            findings.await?.into_iter().filter(|found| !found.hits.is_empty() || !found.misses.is_empty());
+            findings.into_iter().filter(|found| !found.hits.is_empty() || !found.misses.is_empty());
         let answers =
             join_all(findings.map(|found| node.control.propose(Command::ResolveTasks(found)))).await;
         Ok(match answers.iter().any(Result::is_ok) {

@@ -136,7 +136,7 @@ async fn abandon(node: &Node, task: TaskId, problem: &Problem) {
 async fn submission(node: &Node, facts: &views::TaskFacts, submitter: String) -> Result<Submit, Problem> {
     let flow = views::flow(node, facts.job).await?;
     let mut spec = rerun_spec::for_single_rerun(node, facts, flow.as_ref()).await?;
-    (spec.options.cache, spec.options.refresh) = (None, None);
+    (spec.options.cache, spec.options.refresh, spec.options.read_check) = (None, None, None);
     let (task, mut groups) = (facts.task, vec![GroupSubmission { spec, count: 1 }]);
     let again = |flow: Flow| {
         flow::again(&flow, &[TaskRange::single(task)], (&[task], &mut groups), flow::Form::Alone)

@@ -11,15 +11,15 @@ use grey_core::{AttemptId, Epoch, NodeRole, NodeRow, NodeStanding, State, TaskId
 use grey_proof::{Digest, VerifyingKey};
 use grey_replica::{OutgoingMessage, Peer, PeerMessage};
 use grey_wire::{
-    AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CosignReply, CosignRequest, ExecPiece,
-    FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage, KeepAuthorityReply,
-    KeepAuthorityRequest, NamedSecretsKeyRequest, NodePlane, PartAddress, ReadPartRequest, ReplicateReply,
-    ReplicateRequest, STREAMS_VERSION, SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply,
-    SecretsRequest, ServerAddress, ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply,
-    StandingRequest, StateHash, StateHashesReply, StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest,
-    WorkerAddressesReply, WorkerAddressesRequest, WritePartRequest, check_hello, decode_digest,
-    decode_from_worker, decode_report_v2, decode_stage, decode_version, encode_to_worker, replicate_request,
-    work_request,
+    AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CheckRequest, CosignReply, CosignRequest,
+    ExecPiece, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage,
+    KeepAuthorityReply, KeepAuthorityRequest, NamedSecretsKeyRequest, NodePlane, PartAddress,
+    ReadPartRequest, ReplicateReply, ReplicateRequest, STREAMS_VERSION, SecretValue, SecretsKeyReply,
+    SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress, ServersReply, ServersRequest,
+    SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash, StateHashesReply,
+    StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest, WorkerAddressesReply, WorkerAddressesRequest,
+    WritePartRequest, check_hello, decode_digest, decode_from_worker, decode_report_v2, decode_stage,
+    decode_version, encode_to_worker, replicate_request, work_request,
 };
 use tokio::sync::mpsc::{Sender as Channel, UnboundedReceiver, channel, unbounded_channel};
 use tokio::sync::{Semaphore, watch};
@@ -178,58 +178,62 @@ impl Plane {
         loop {
             let has_room = unanswered.has_room();
             tokio::select! {
-                status = refused.as_mut() => return status,
-                () = tokio::time::sleep(ROOM_RETRY_INTERVAL), if !has_room => {}
-                parcel = written.recv() => {
-                    let Some(OutgoingMessage { number, message, .. }) = parcel else {
-                        return Status::aborted("the server closed the connection");
-                    };
-                    if let PeerMessage::Worker(message) = message
-                        && let Err(reason) = say(out, Ok(encode_to_worker(&message))).await
-                    {
-                        return not_taken(reason);
-                    }
-                    drop(self.control.send(Message::Peer(PeerEvent::Written { peer, connection, number })));
-                }
-                question = next(&mut asked), if has_room => {
-                    let reply = match question {
-                        Asked::Stream(question) => {
-                            let stream_request = Some(unanswered.ask(question));
-                            WorkReply { stream_request, ..WorkReply::default() }
-                        }
-                        Asked::Exec(request) => {
-                            WorkReply { exec_request: Some(request), ..WorkReply::default() }
-                        }
-                    };
-                    if let Err(reason) = say(out, Ok(reply)).await {
-                        return not_taken(reason);
-                    }
-                }
-                message = stream.message() => {
-                    let decoded = match message {
-                        Ok(Some(WorkRequest {
-                            message: Some(work_request::Message::FromWorker(bytes)),
-                            task_options,
-                        })) => decode_from_worker(&bytes, &task_options),
-                        Ok(Some(WorkRequest {
-                            message: Some(work_request::Message::ReportV2(bytes)), ..
-                        })) => decode_report_v2(&bytes),
-                        Ok(Some(WorkRequest {
-                            message: Some(work_request::Message::StreamPiece(piece)), ..
-                        })) => {
-                            unanswered.answer(piece);
-                            continue;
-                        }
-                        Ok(Some(_)) => return Status::invalid_argument("a message of a worker is expected"),
-                        Ok(None) => return Status::cancelled("the worker closed the connection"),
-                        Err(status) => return status,
-                    };
-                    match decoded {
-                        Ok(message) => drop(self.control.send(Message::FromNode(key, connection, message))),
-                        Err(error) => return Status::invalid_argument(error.to_string()),
-                    }
-                }
+                            status = refused.as_mut() => return status,
+                            () = tokio::time::sleep(ROOM_RETRY_INTERVAL), if !has_room => {}
+                            parcel = written.recv() => {
+                                let Some(OutgoingMessage { number, message, .. }) = parcel else {
+                                    return Status::aborted("the server closed the connection");
+                                };
+                                if let PeerMessage::Worker(message) = message
+                                    && let Err(reason) = say(out, Ok(encode_to_worker(&message))).await
+                                {
+                                    return not_taken(reason);
+                                }
+                                drop(self.control.send(Message::Peer(PeerEvent::Written { peer, connection, number })));
+                            }
+                            question = next(&mut asked), if has_room => {
+                                let reply = match question {
+                                    Asked::Stream(question) => {
+                                        let stream_request = Some(unanswered.ask(question));
+                                        WorkReply { stream_request, ..WorkReply::default() }
+                                    }
+            Asked::Check(list, reply) => {
+            let check_request = Some(CheckRequest { number: unanswered.number(reply), list });
+            WorkReply { check_request, ..WorkReply::default() }
             }
+                                    Asked::Exec(request) => {
+                                        WorkReply { exec_request: Some(request), ..WorkReply::default() }
+                                    }
+                                };
+                                if let Err(reason) = say(out, Ok(reply)).await {
+                                    return not_taken(reason);
+                                }
+                            }
+                            message = stream.message() => {
+                                let decoded = match message {
+                                    Ok(Some(WorkRequest {
+                                        message: Some(work_request::Message::FromWorker(bytes)),
+                                        task_options,
+                                    })) => decode_from_worker(&bytes, &task_options),
+                                    Ok(Some(WorkRequest {
+                                        message: Some(work_request::Message::ReportV2(bytes)), ..
+                                    })) => decode_report_v2(&bytes),
+                                    Ok(Some(WorkRequest {
+                                        message: Some(work_request::Message::StreamPiece(piece)), ..
+                                    })) => {
+                                        unanswered.answer(piece);
+                                        continue;
+                                    }
+                                    Ok(Some(_)) => return Status::invalid_argument("a message of a worker is expected"),
+                                    Ok(None) => return Status::cancelled("the worker closed the connection"),
+                                    Err(status) => return status,
+                                };
+                                match decoded {
+                                    Ok(message) => drop(self.control.send(Message::FromNode(key, connection, message))),
+                                    Err(error) => return Status::invalid_argument(error.to_string()),
+                                }
+                            }
+                        }
         }
     }
 

@@ -92,6 +92,11 @@ impl GroupInputs {
         Ok(TaskInputs { index, item: item.cloned(), gathered, manifest })
     }
 
+    /// The item of a task, while its list is stored.
+    pub(crate) fn item_text(&mut self, node: &Node, task: TaskId) -> Option<String> {
+        Some(self.item(node, self.spec.index_of(self.first, task)).ok()??.text)
+    }
+
     fn item(&mut self, node: &Node, index: u32) -> Result<Option<ListedItem>, Problem> {
         let items = self.stage.as_ref().and_then(|stage| stage.items);
         let list = match (items, items.and_then(Items::list)) {

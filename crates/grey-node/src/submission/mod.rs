@@ -13,7 +13,7 @@ pub(crate) mod webhook;
 use axum::http::HeaderMap;
 use checks::validate_and_measure;
 use grey_api::{ErrorCode, JobCreated, Problem};
-use grey_core::{Answer, Command, IdempotencyKey, JobId, Submit, TaskRange, limits};
+use grey_core::{Answer, Command, IdempotencyKey, JobId, ReadCheck, Submit, TaskRange, limits};
 use grey_health::Level;
 use grey_replica::Replica;
 use grey_request::{JobFields, TaskGroup, TenantSettings, placed, rejected, submission};
@@ -82,12 +82,16 @@ pub(crate) async fn prepared(
     let mut submission = submission(submitter.id, &settings, key, fields, groups, wall_ms())?;
     variable_set::seal(&node.keyring, node.signing.cluster, &sets, &mut submission).await?;
     submission.submitter = submitter.name.clone();
-    if node.membership.borrow().feature_level < grey_core::USAGE_LEVEL {
-        // Hints are no reason to refuse a task during an upgrade.
-        for options in submission.groups.iter_mut().map(|group| &mut group.spec.options) {
-            if options.sized_pools.or(options.large_outputs).is_some() {
-                (options.sized_pools, options.large_outputs) = (None, None);
-            }
+    // Hints are no reason to refuse a task during an upgrade.
+    let level = node.membership.borrow().feature_level;
+    for options in submission.groups.iter_mut().map(|group| &mut group.spec.options) {
+        if level < grey_core::USAGE_LEVEL && options.sized_pools.or(options.large_outputs).is_some() {
+            (options.sized_pools, options.large_outputs) = (None, None);
+        }
+        if level < grey_core::WATCH_LEVEL
+            && matches!(options.read_check, Some(ReadCheck::Off | ReadCheck::On))
+        {
+            options.read_check = None;
         }
     }
     check_source_tasks(node, submitter.scope, &submission, &of_jobs).await?;

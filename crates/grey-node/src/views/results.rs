@@ -1,7 +1,7 @@
 //! The status of a task, and the results of its attempts.
 
 use grey_api::{ContentStatus, ErrorCode, FileStatus, OutputDirectory, Problem, TaskResult, TaskStatus};
-use grey_core::{AttemptId, Content, Epoch, JobId, TaskId, Usage};
+use grey_core::{Architecture, AttemptId, Content, Epoch, JobId, TaskId, Usage};
 
 use super::jobs::no_such;
 use super::task_end::{End, end_of, ended_reason};
@@ -209,5 +209,8 @@ pub(crate) fn task_result(node: &Node, task: TaskId, job: JobId, attempt: &Attem
             size_bytes: directory.size_bytes,
         }),
         cached_from: attempt.origin().map(|origin| origin.attempt.task.to_string()),
+        undeclared_reads: result.added.reads.as_ref().map(|reads| reads.are_undeclared),
+        not_cached: result.added.reads.as_ref().and_then(|reads| reads.not_cached.clone()),
+        architecture: result.added.architecture.and_then(Architecture::name).map(str::to_owned),
     })
 }

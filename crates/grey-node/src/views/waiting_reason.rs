@@ -28,7 +28,10 @@ pub(crate) fn secrets_reason(state: &State, spec: &TaskSpec) -> Option<String> {
 fn gate_reason(state: &State, task: TaskId, spec: &TaskSpec, job: JobId) -> Option<String> {
     let gate = state.gates().get(&job)?;
     if gate.unresolved.contains(task) {
-        return Some("it waits for its lookup in the cache, or for an equal task that runs".to_owned());
+        return Some(match state.workers_for(state.jobs().get(&job)?.info.tenant, spec).next() {
+            Some(_) => "it waits for its lookup in the cache, or for an equal task that runs".to_owned(),
+            None => "it waits for its lookup in the cache, which needs a worker that could run it".to_owned(),
+        });
     }
     let (_, stage) = state.flow(job).filter(|_| gate.waiting.contains(task))?.stage_of(task)?;
     let mut sources = stage

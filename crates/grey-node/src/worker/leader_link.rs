@@ -13,8 +13,8 @@ use grey_exec::ProcessExecutor;
 use grey_health::{Backoff, BackoffOptions, Chance};
 use grey_proof::Digest;
 use grey_wire::{
-    ExecPiece, ExecRequest, StreamRequest, WorkReply, WorkRequest, decode_to_worker, encode_from_worker,
-    hello, work_request,
+    CheckRequest, ExecPiece, ExecRequest, StreamRequest, WorkReply, WorkRequest, decode_to_worker,
+    encode_from_worker, hello, work_request,
 };
 use tokio::sync::mpsc::{Receiver, UnboundedReceiver, channel};
 use tokio::sync::watch;
@@ -22,8 +22,10 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::local_logs::LocalLogs;
 use super::programs::attend;
+use super::read_check;
 use super::server_list::{follow_servers, learn_servers};
 use super::silence::Silence;
+use crate::blobs::Blobs;
 use crate::membership::{RenewalCall, ServerPlace};
 use crate::messages::WorkerMessage;
 use crate::node_client::{NotTaken, RemovalCheck, Servers, say};
@@ -99,6 +101,7 @@ pub(crate) struct Here {
     pub(crate) tails: Arc<LocalLogs>,
     /// Starts programs inside of its attempts.
     pub(crate) programs: Arc<ProcessExecutor>,
+    pub(crate) blobs: Arc<Blobs>,
     /// Requests a check whether the worker was removed.
     pub(crate) doubt: RemovalCheck,
 }
@@ -258,6 +261,10 @@ async fn converse(
                         answer_about_stream(here.tails.clone(), pieces.clone(), ask);
                         continue;
                     }
+                    Ok(Some(WorkReply { check_request: Some(ask), .. })) => {
+                        answer_about_reads(here, pieces.clone(), ask);
+                        continue;
+                    }
                     Ok(Some(WorkReply { exec_request: Some(ask), .. })) => {
                         tokio::spawn(run_program(servers.clone(), place.clone(), here.programs.clone(), ask));
                         continue;
@@ -312,6 +319,15 @@ fn answer_about_stream(
         let answer = request(work_request::Message::StreamPiece(tails.answer(&ask)));
         // A connection that has ended needs no answer.
         drop(answers.blocking_send(answer));
+    });
+}
+
+fn answer_about_reads(here: &Here, answers: tokio::sync::mpsc::Sender<WorkRequest>, ask: CheckRequest) {
+    let (executor, blobs) = (here.programs.clone(), here.blobs.clone());
+    tokio::spawn(async move {
+        let answer = read_check::answer(executor, &blobs, ask).await;
+        // The leader asks again after a new connection.
+        drop(answers.send(request(work_request::Message::StreamPiece(answer))).await);
     });
 }
 

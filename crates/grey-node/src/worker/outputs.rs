@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use grey_agent::{Captured, CapturedFile, Executed};
 use grey_blob::{BlobError, Hold};
-use grey_core::{AttemptResult, BlobReference, Content, Outcome, OutputFile, TaskId, limits};
+use grey_core::{AttemptResult, BlobReference, Content, Outcome, OutputFile, ResultFields, TaskId, limits};
 use grey_proof::Digest;
 
 use super::contact::Contact;
@@ -28,7 +28,11 @@ pub(super) fn inline(executed: Executed) -> Result<AttemptResult, Box<Executed>>
     };
     let files: Option<usize> = executed.files.iter().map(|file| small(&file.content)).sum();
     let streams = small(&executed.stdout).is_some() && small(&executed.stderr).is_some();
-    if !streams || files.is_none_or(|bytes| bytes > INLINE_FILES_BYTES) {
+    let reads = executed.added.reads.as_ref().map_or(0, |reads| reads.list.size_bytes());
+    if !streams
+        || reads > limits::INLINE_OUTPUT_BYTES as u64
+        || files.is_none_or(|bytes| bytes > INLINE_FILES_BYTES)
+    {
         return Err(Box::new(executed));
     }
     let content = |captured| match captured {
@@ -48,6 +52,7 @@ pub(super) fn inline(executed: Executed) -> Result<AttemptResult, Box<Executed>>
         stderr: content(executed.stderr),
         files: executed.files.into_iter().map(file).collect(),
         message: executed.message,
+        added: executed.added,
     })
 }
 
@@ -137,6 +142,7 @@ fn lost(result: &AttemptResult, message: &str) -> AttemptResult {
             .get(..message.floor_char_boundary(limits::MESSAGE_BYTES))
             .unwrap_or_default()
             .to_owned(),
+        added: ResultFields::default(),
     }
 }
 
@@ -144,11 +150,8 @@ fn lost(result: &AttemptResult, message: &str) -> AttemptResult {
 /// changed the files or printed more than the disk can store: that must not count against the worker.
 async fn store(hold: &mut Hold, executed: Executed, is_cancelled: &AtomicBool) -> AttemptResult {
     let (outcome, sandbox, usage_source) = (executed.outcome, executed.sandbox, executed.usage_source);
-    let message = executed.message.clone();
     match store_contents(hold, executed, is_cancelled).await {
-        Ok((stdout, stderr, files)) => {
-            AttemptResult { outcome, sandbox, usage_source, stdout, stderr, files, message }
-        }
+        Ok(result) => result,
         Err(error) => {
             let is_changed = matches!(error, BlobError::Unavailable { .. } | BlobError::Mismatch { .. });
             let (outcome, mut message) = if is_changed && outcome != Outcome::Infrastructure {
@@ -168,6 +171,7 @@ async fn store(hold: &mut Hold, executed: Executed, is_cancelled: &AtomicBool) -
                 stderr: Content::EMPTY,
                 files: Vec::new(),
                 message,
+                added: ResultFields::default(),
             }
         }
     }
@@ -177,7 +181,7 @@ async fn store_contents(
     hold: &mut Hold,
     executed: Executed,
     is_cancelled: &AtomicBool,
-) -> Result<(Content, Content, Vec<OutputFile>), grey_blob::BlobError> {
+) -> Result<AttemptResult, BlobError> {
     let stdout = store_one(hold, executed.stdout, Part::Stream, is_cancelled).await?;
     let stderr = store_one(hold, executed.stderr, Part::Stream, is_cancelled).await?;
     let mut files = Vec::with_capacity(executed.files.len());
@@ -189,7 +193,14 @@ async fn store_contents(
         }
         files.push(OutputFile { path: file.path, executable: file.executable, content });
     }
-    Ok((stdout, stderr, files))
+    let Executed { outcome, sandbox, usage_source, message, mut added, .. } = executed;
+    if let Some(reads) = &mut added.reads
+        && let Content::Inline(list) = &mut reads.list
+    {
+        reads.list =
+            store_one(hold, Captured::Inline(core::mem::take(list)), Part::Stream, is_cancelled).await?;
+    }
+    Ok(AttemptResult { outcome, sandbox, usage_source, stdout, stderr, files, message, added })
 }
 
 /// Waits for disk space, longer each time. Returns the error if it has another cause, or if the disk can never hold the

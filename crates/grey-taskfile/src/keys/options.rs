@@ -202,8 +202,9 @@ pub static OPTIONS: &[Field] = &[
     .flag(flag("verify", "POLICY", RESULTS)),
     field(
         "cache",
-        "Take an earlier result with the same command and inputs instead of running. A task with secrets, mounts or a \
-         network needs `always`. `refresh` runs it, and replaces the earlier result.",
+        "Take an earlier result instead of running, while the command and everything that it read are unchanged. `always` \
+         compares only the inputs that you send, and also caches a task with secrets, mounts or a network. `strict` takes \
+         no result of Grey 0.3.0, which did not watch reads. `refresh` runs the task, and replaces the earlier result.",
         CACHE,
     )
     .flag(flag("cache", "always", RESULTS)),
@@ -251,7 +252,7 @@ pub static OPTIONS: &[Field] = &[
     ),
 ];
 
-pub const CACHE: Shape = Shape::Switch(&["on", "off", "refresh", "always"]);
+pub const CACHE: Shape = Shape::Switch(&["on", "off", "strict", "refresh", "always"]);
 
 /// A word of a command.
 pub static WORD: Shape = Shape::Text(&ANY);

@@ -204,6 +204,7 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
         "checks": verification.checks,
         "cosigners": verification.cosigners,
         "not_checked": verification.not_checked,
+        "undeclared_reads": proof.has_undeclared_reads(),
         "statement": proof.statement_json(),
     });
     output.result(&report, || shown(&proof, &root, &verification))?;
@@ -234,6 +235,11 @@ fn shown(proof: &Proof, root: &RootFile, verification: &Verification) -> String 
         }
     }
     text.push_str("\nNot checked:\n");
+    if proof.has_undeclared_reads() {
+        text.push_str(
+            "  The task had undeclared reads: it used files of its worker that are not among its inputs.\n",
+        );
+    }
     for sentence in &verification.not_checked {
         text.push_str(&format!("  {sentence}\n"));
     }

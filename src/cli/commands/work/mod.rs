@@ -19,4 +19,5 @@ mod standard_input;
 mod stream;
 pub mod submit;
 pub mod task;
+mod task_reads;
 mod task_verify;

@@ -10,6 +10,7 @@ use grey_api::{
 use super::exec::{EXEC_EXAMPLES, ExecArguments, exec};
 use super::listing;
 use super::port::{PORT_EXAMPLES, PortArguments, port};
+use super::task_reads::{ReadsArguments, reads};
 use super::task_verify::{self, VerifyTaskArguments};
 use crate::cli::clock::wall_ms;
 use crate::cli::connection::retry::get_patiently;
@@ -105,6 +106,8 @@ pub enum TaskCommand {
         #[arg(long, requires = "provenance")]
         commands: bool,
     },
+    /// List the files that a cached task has used on its worker, and that another worker may lack
+    Reads(ReadsArguments),
     /// Show the execution key of an attempt and its secret salt, for `grey verify --exec-key`
     ExecKey {
         /// The task
@@ -393,6 +396,9 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 let key = client.call(calls::get_task_exec_key(segment(task)?).attempt(*attempt)).await?;
                 output.result(&key, || exec_key_text(&key))?;
                 Ok(0)
+            }
+            TaskCommand::Reads(arguments) => {
+                reads(&client, segment(&arguments.task)?, arguments, output).await
             }
             TaskCommand::Exec(arguments) => exec(&client, segment(&arguments.task)?, arguments, output).await,
             TaskCommand::Port(arguments) => port(&client, segment(&arguments.task)?, arguments, output).await,

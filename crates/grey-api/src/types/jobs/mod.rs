@@ -294,8 +294,9 @@ pub struct TaskRequest {
     /// succeeded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after_any: Vec<String>,
-    /// `on` takes an earlier result with the same key instead of running the task, unless it has secrets, mounts or a
-    /// granted network. `always` does so even then. `refresh` runs the task, and its result replaces an earlier one.
+    /// `on` takes an earlier result with the same key while all that it read is unchanged, unless the task has secrets,
+    /// mounts or a granted network. `strict` also refuses results of Grey 0.3.0, which did not watch reads. `always` needs
+    /// only the same key. `refresh` runs the task, and its result replaces an earlier one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<CachePolicy>)]
     pub cache: Option<String>,
@@ -734,6 +735,16 @@ pub struct TaskResult {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(pattern = "^t(0|[1-9][0-9]*)$")]
     pub cached_from: Option<String>,
+    /// For a task with `cache`: whether it has used files of its worker beside those of the distribution. It is absent if
+    /// the attempt was not watched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undeclared_reads: Option<bool>,
+    /// For a task with `cache`: the reason why this result is not used again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_cached: Option<String>,
+    /// For a task with `cache`: the CPU architecture of its worker, such as `x86_64`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub architecture: Option<String>,
 }
 
 /// The result of a cancellation.

@@ -75,6 +75,7 @@ abilities! {
     OutputPaths = 50,
     SizedPools = 256,
     LargeOutputs = 257,
+    ReadCheck = 258,
 
     /// It signs statements of version 2.
     SignVersion2 = 0xf101,
@@ -125,15 +126,21 @@ abilities! {
 }
 
 /// The architecture of a worker's CPU.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Architecture(u8);
 
 impl Architecture {
+    /// A position never changes, because it is announced.
+    const NAMES: [&str; 8] =
+        ["x86_64", "aarch64", "riscv64", "powerpc64", "s390x", "loongarch64", "x86", "arm"];
+
     /// The architecture that Rust calls by this name.
     pub fn named(name: &str) -> Architecture {
-        // A position never changes, because it is announced.
-        let known = ["x86_64", "aarch64", "riscv64", "powerpc64", "s390x", "loongarch64", "x86", "arm"];
-        Architecture((1..).zip(known).find(|(_, known)| *known == name).map_or(0, |(number, _)| number))
+        Architecture((1..).zip(Self::NAMES).find(|(_, known)| *known == name).map_or(0, |(number, _)| number))
+    }
+
+    pub fn name(self) -> Option<&'static str> {
+        Self::NAMES.get(usize::from(self.0).checked_sub(1)?).copied()
     }
 }
 

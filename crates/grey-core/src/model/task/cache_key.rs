@@ -47,7 +47,8 @@ pub struct Selection {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Circumstances {
     pub tenant: TenantId,
-    /// The architectures of the workers that could run it, by their numbers as abilities.
+    /// Empty, except in the keys of release 0.3.0. Those have the architectures of the workers that could run the task, by
+    /// their numbers as abilities.
     pub architectures: BTreeSet<u16>,
     /// The version of each of its secrets, and the time of that version.
     pub secrets: Vec<Option<(u64, u64)>>,

@@ -18,6 +18,7 @@ use super::gpu::CardPart;
 use super::job_options::{AfterJob, JobWebhook};
 use super::links::{Placeholders, StageLinks};
 use super::mounts::TaskMounts;
+use super::read_check::ReadCheck;
 use super::sandbox::TaskLimits;
 use super::secrets::{SealedVariables, TaskSecrets};
 use super::spec::{BlobReference, TaskSpec};
@@ -28,7 +29,7 @@ use crate::model::level::{
     ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, BUILD_LEVEL, DIRECTORY_LEVEL, FULL_ISOLATION_LEVEL,
     INPUTS_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL, OPTIONS_LEVEL, PIPELINE_LEVEL,
     SECRETS_LEVEL, SHARING_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, USAGE_LEVEL,
-    VERIFICATION_LEVEL,
+    VERIFICATION_LEVEL, WATCH_LEVEL,
 };
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
@@ -156,6 +157,8 @@ task_options! {
         sized_pools: () = SizedPools, since USAGE_LEVEL;
         /// The cluster takes a directory in place of more output files than a result lists.
         large_outputs: () = LargeOutputs, since DIRECTORY_LEVEL;
+        /// The result of a cached task says what it has read, and on which architecture.
+        read_check: ReadCheck = ReadCheck, since WATCH_LEVEL;
     }
     cluster: {
         /// Nodes on which the task must not run, ascending. The tasks of a job that have this option also avoid one

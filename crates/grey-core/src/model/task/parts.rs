@@ -19,6 +19,7 @@ use super::links::{Placeholders, StageLinks};
 use super::mounts::TaskMounts;
 use super::network::TaskNetwork;
 use super::options::TaskOptions;
+use super::read_check::ReadCheck;
 use super::sandbox::Isolation;
 use super::secrets::{SealedVariables, TaskSecrets};
 use super::spec::{BlobReference, ExecutorKind, InputFile, Resources, Retries, TaskSpec};
@@ -96,6 +97,8 @@ pub struct Policy {
     pub requeues: bool,
     pub resumes: bool,
     pub cache: CacheUse,
+    /// Unset without the cache, and for a task that was submitted before its cluster could watch.
+    pub read_check: Option<ReadCheck>,
 }
 
 /// The way in which a task uses the result cache.
@@ -212,6 +215,7 @@ impl TaskSpec {
             retries: self.retries,
             requeues: options.requeue.is_some(),
             resumes: options.resume.is_some(),
+            read_check: options.read_check,
             cache: match (options.cache, options.unproved_key, options.refresh) {
                 (None, ..) => CacheUse::Off,
                 (Some(()), Some(key), _) => CacheUse::Unproved(key),
@@ -334,6 +338,7 @@ impl Task<'_> {
             requeue: flag(policy.requeues),
             resume: flag(policy.resumes),
             cache: flag(policy.cache != CacheUse::Off),
+            read_check: policy.read_check,
             refresh: flag(policy.cache == CacheUse::Refresh),
             unproved_key: if let CacheUse::Unproved(key) = policy.cache { Some(key) } else { None },
 

@@ -225,6 +225,7 @@ impl Tour {
     fn run_build_actions(&mut self) {
         let action = task(|options| {
             (options.cache, options.refresh, options.host_network) = (Some(()), Some(()), Some(()));
+            options.read_check = Some(grey_core::ReadCheck::On);
             options.output_paths = Some(vec!["bin/app".to_owned(), "lib".to_owned()]);
             options.workdir = Some("src".to_owned());
         });

@@ -14,9 +14,24 @@ use crate::node::Node;
 use crate::server::machine_pools::MAX_POOLS;
 use crate::views::shapes::shape_of_request;
 
+/// The tasks that wait for a worker. Any number of cache hits of one kind need 1 worker that confirms them.
+async fn all_demand(node: &Node) -> Result<Vec<Demand>, Problem> {
+    let hits = node.confirmations.without_worker();
+    let read = node.control.read_linearizable(move |replica| {
+        let state = replica.state();
+        let of_hit = |task| {
+            let (first, group) = state.group_of(task)?;
+            state.gates().get(&group.job).filter(|gate| gate.unresolved.contains(task))?;
+            Some(Demand { applicant: state.applicant(first)?, spec: state.spec(first)?.clone(), tasks: 1 })
+        };
+        demand(state).into_iter().chain(hits.into_iter().filter_map(of_hit)).collect()
+    });
+    read.await
+}
+
 /// `GET /v1/cluster/demand`.
 pub(crate) async fn list(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    let kinds = node.control.read_linearizable(|replica| demand(replica.state())).await?;
+    let kinds = all_demand(&node).await?;
     let shown = |Demand { applicant, spec, tasks }| DemandKind {
         tenant: node.tenant_name(applicant.tenant),
         tasks,
@@ -54,7 +69,7 @@ pub(crate) async fn report_pools(
     let shapes =
         pools.iter().map(|pool| Ok((shape_of_request(&node.membership(), &pool.shape)?, pool.available)));
     let shapes = shapes.collect::<Result<Vec<_>, Problem>>()?;
-    let kinds = node.control.read_linearizable(|replica| demand(replica.state())).await?;
+    let kinds = all_demand(&node).await?;
     for (pool, (shape, _)) in pools.iter().zip(&shapes) {
         node.machine_pools.report(&pool.name, (pool.starting > 0).then_some(shape));
     }

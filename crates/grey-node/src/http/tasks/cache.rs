@@ -17,7 +17,7 @@ use grey_proof::{Digest, DigestBuilder};
 use grey_request::{listed, refuse, rejected};
 
 use crate::auth::{self, Principal, Submitter};
-use crate::cache::Lookup;
+use crate::cache::{Lookup, Selections};
 use crate::http::query::Parameters;
 use crate::http::reply::{Refusal, json, parse, value, whole};
 use crate::node::Node;
@@ -66,11 +66,11 @@ pub(crate) async fn lookup(
         .spec;
     let read = node.control.read_with_history(move |state| {
         state.admit(user.id, user.least_isolation, &mut spec);
-        (state.selection_digest(user.id, &spec), spec)
+        (Selections::of(state, user.id, &spec), spec)
     });
-    let (selection, spec) = read.await?;
+    let (selections, spec) = read.await?;
     let (task, attempt) =
-        on_thread(&node, move |node| Lookup::new(node).single(spec, &selection)).await?.ok_or_else(miss)?;
+        on_thread(&node, move |node| Lookup::new(node).single(spec, selections)).await?.ok_or_else(miss)?;
     let job = attempt.run().and_then(|(run, _)| Some(run.context.as_ref()?.job));
     json(&job.and_then(|job| views::task_result(&node, task, job, &attempt)).ok_or_else(miss)?)
 }

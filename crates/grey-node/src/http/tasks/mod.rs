@@ -7,6 +7,7 @@ pub(crate) mod logs;
 pub(crate) mod output_blobs;
 pub(crate) mod outputs;
 pub(crate) mod provenance;
+pub(crate) mod reads;
 pub(crate) mod usage;
 pub(crate) mod verification;
 

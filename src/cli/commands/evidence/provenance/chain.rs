@@ -28,6 +28,7 @@ pub(super) struct Task {
     pub(super) worker: Option<(Digest, String)>,
     /// Whether its proof is that of another task.
     pub(super) is_cached: bool,
+    pub(super) has_undeclared_reads: bool,
     pub(super) program: Option<Arc<Program>>,
     pub(super) inputs: Option<DisclosedInputs>,
     sealed_inputs: Option<Digest>,
@@ -257,6 +258,7 @@ fn checked(
         result: task.proof.as_ref().map(|proof| proof.result().clone()),
         worker: claims.map(|claims| (claims.worker_id, claims.tier.to_owned())),
         is_cached: claims.is_some_and(|claims| claims.task_id != id),
+        has_undeclared_reads: task.proof.as_ref().is_some_and(|proof| proof.has_undeclared_reads()),
         name: task.name,
         program: task.program.map(|(_, program)| program),
         inputs: task.inputs,

@@ -21,6 +21,7 @@ pub(super) struct Step {
     tasks: u64,
     succeeded: u64,
     cached: u64,
+    undeclared_reads: u64,
     commands: BTreeSet<String>,
     inputs: BTreeSet<String>,
     /// The steps whose files it got.
@@ -47,6 +48,7 @@ pub(super) fn steps(chain: &Chain) -> Vec<Step> {
         step.tasks += 1;
         step.succeeded += u64::from(task.success().is_some());
         step.cached += u64::from(task.is_cached);
+        step.undeclared_reads += u64::from(task.has_undeclared_reads);
         step.workers.extend(task.worker.iter().map(|(id, tier)| format!("{:.12} ({tier})", id.to_string())));
         step.outputs.extend(
             task.success()
@@ -92,7 +94,11 @@ pub(super) fn text(chain: &Chain, steps: &[Step]) -> String {
     for step in steps.iter().take(MAX_STEPS) {
         let of_job =
             if step.job == format!("j{}", chain.job) { String::new() } else { format!(" of {}", step.job) };
-        let counts = [(step.cached, "from the cache"), (step.tasks - step.succeeded, "without success")];
+        let counts = [
+            (step.cached, "from the cache"),
+            (step.undeclared_reads, "with undeclared reads"),
+            (step.tasks - step.succeeded, "without success"),
+        ];
         let counts: String = counts
             .iter()
             .filter(|(count, _)| *count > 0)

@@ -1,0 +1,24 @@
+//! The check of the files that a cached task reads outside of its inputs.
+
+use serde::{Deserialize, Serialize};
+
+use super::spec::TaskSpec;
+
+/// The stored results that a cached task accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReadCheck {
+    /// Any result with its key. The task is not watched.
+    Off,
+    /// A result whose reads are unchanged, or one of a release that watches nothing.
+    On,
+    /// Only a result whose reads are unchanged.
+    Strict,
+}
+
+impl TaskSpec {
+    /// Whether its worker records the paths that it uses. At the isolation level `full`, it sees no files of users.
+    pub fn is_watched(&self) -> bool {
+        matches!(self.options.read_check, Some(ReadCheck::On | ReadCheck::Strict))
+            && self.options.full_isolation.is_none()
+    }
+}

@@ -1,0 +1,111 @@
+//! Tracing of processes that a seccomp filter stops at some system calls.
+#![allow(unsafe_code, reason = "rustix has no ptrace")]
+
+use std::io;
+
+use libc::c_long;
+use rustix::process::Pid;
+
+// The types of these constants differ between C libraries.
+const CONT: c_long = 7;
+const SEIZE: c_long = 0x4206;
+const LISTEN: c_long = 0x4208;
+const GET_SYSCALL_INFO: c_long = 0x420e;
+const EVENT_STOP: libc::c_int = 128;
+
+/// Text is read in pieces that end at a multiple of this, so that none reaches into a page that may not exist.
+const PIECE_BYTES: usize = 512;
+const MAX_PATH_BYTES: usize = 4_096;
+
+/// The kernel's `struct ptrace_syscall_info` at a stop by a filter.
+#[repr(C)]
+#[derive(Debug, Default)]
+pub(crate) struct Call {
+    kind: [u8; 4],
+    pub(crate) architecture: u32,
+    pointers: [u64; 2],
+    pub(crate) number: u64,
+    pub(crate) arguments: [u64; 6],
+}
+
+fn checked(result: c_long) -> io::Result<()> {
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+fn request(request: c_long, process: Pid, data: libc::c_int) -> io::Result<()> {
+    let (process, data) = (c_long::from(process.as_raw_nonzero().get()), c_long::from(data));
+    // SAFETY: the requests of this module's callers take a number, and touch no memory.
+    checked(unsafe { libc::syscall(libc::SYS_ptrace, request, process, 0usize, data) })
+}
+
+/// Traces a process and all that it starts. They are killed when this process ends.
+pub(crate) fn seize(process: Pid) -> io::Result<()> {
+    let descendants = libc::PTRACE_O_TRACEFORK | libc::PTRACE_O_TRACEVFORK | libc::PTRACE_O_TRACECLONE;
+    request(SEIZE, process, descendants | libc::PTRACE_O_TRACESECCOMP | libc::PTRACE_O_EXITKILL)
+}
+
+/// Waits until a filter stops a process, and lets signals have their usual effect meanwhile. `None` when no process is
+/// left.
+pub(crate) fn next_call() -> Option<Pid> {
+    loop {
+        let mut status = 0;
+        // SAFETY: the status lives through the call.
+        let process = match unsafe { libc::waitpid(-1, &raw mut status, libc::__WALL) } {
+            ..0 if io::Error::last_os_error().kind() == io::ErrorKind::Interrupted => continue,
+            number => Pid::from_raw(number.max(0))?,
+        };
+        // A request fails only if the process was killed meanwhile.
+        let _ = match (status >> 16, libc::WSTOPSIG(status)) {
+            _ if !libc::WIFSTOPPED(status) => continue,
+            (libc::PTRACE_EVENT_SECCOMP, _) => return Some(process),
+            (EVENT_STOP, libc::SIGSTOP | libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU) => {
+                request(LISTEN, process, 0)
+            }
+            (0, signal) => request(CONT, process, signal),
+            _ => request(CONT, process, 0),
+        };
+    }
+}
+
+/// Lets a process make its call, unless it was killed meanwhile.
+pub(crate) fn resume(process: Pid) {
+    let _ = request(CONT, process, 0);
+}
+
+pub(crate) fn call(process: Pid) -> io::Result<Call> {
+    let (mut call, process) = (Call::default(), c_long::from(process.as_raw_nonzero().get()));
+    // SAFETY: the kernel writes at most the given size, and all bytes are valid for a `Call`.
+    checked(unsafe {
+        libc::syscall(libc::SYS_ptrace, GET_SYSCALL_INFO, process, size_of::<Call>(), &raw mut call)
+    })?;
+    Ok(call)
+}
+
+/// Fills a buffer from the memory of a process.
+pub(crate) fn read(process: Pid, address: u64, buffer: &mut [u8]) -> io::Result<()> {
+    let here = libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
+    let there =
+        libc::iovec { iov_base: std::ptr::without_provenance_mut(address as usize), iov_len: buffer.len() };
+    // SAFETY: the kernel writes only to the buffer, and checks the address in the other process.
+    let count = unsafe { libc::process_vm_readv(process.as_raw_nonzero().get(), &here, 1, &there, 1, 0) };
+    match usize::try_from(count) {
+        Ok(count) if count == buffer.len() => Ok(()),
+        Ok(_) => Err(io::Error::from_raw_os_error(libc::EFAULT)),
+        Err(_) => Err(io::Error::last_os_error()),
+    }
+}
+
+/// A path in the memory of a process. Fails with `EFAULT` where the kernel would not take it either.
+pub(crate) fn read_text(process: Pid, address: u64) -> io::Result<Vec<u8>> {
+    let (mut text, mut buffer) = (Vec::new(), [0; PIECE_BYTES]);
+    while text.len() < MAX_PATH_BYTES {
+        let next = address.wrapping_add(text.len() as u64);
+        let (_, piece) = buffer.split_at_mut(next as usize % PIECE_BYTES);
+        read(process, next, piece)?;
+        match std::ffi::CStr::from_bytes_until_nul(piece) {
+            Ok(end) => return Ok([&text, end.to_bytes()].concat()),
+            Err(_) => text.extend_from_slice(piece),
+        }
+    }
+    Err(io::Error::from_raw_os_error(libc::EFAULT))
+}

@@ -1,0 +1,167 @@
+//! Compares paths with this machine: after an attempt with its notes, and before a cache hit with its list.
+//!
+//! Below the isolation level `full`, tasks have the user and the mounts of their worker, so both see the same.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use grey_core::{Content, Reads};
+use grey_files::{Stamp, read_stamped};
+use grey_proof::Digest;
+
+use super::list::{Data, Entry, ReadList};
+use super::notes::{self, Note};
+use super::state::{Access, State, as_path, short};
+use super::{MAX_PATHS, shown};
+use crate::directory::AttemptDirectory;
+use crate::guard::program::SEARCH_PATH;
+use crate::reading::digest_of;
+
+/// The largest file that is hashed if the task has opened it, and if it has not. Larger ones count by their stamps.
+const MAX_OPENED_BYTES: u64 = 64 << 20;
+const MAX_UNOPENED_BYTES: u64 = 1 << 20;
+/// The most bytes that are hashed for one list.
+const MAX_HASHED_BYTES: u64 = 1 << 30;
+
+fn without_device(mut stamp: Stamp) -> u64 {
+    stamp.device = 0;
+    short(stamp)
+}
+
+/// Whether a path is only a place where the search for one of the distribution's programs has passed.
+fn is_passed_by_search(path: &[u8], entry: &Entry) -> bool {
+    let (path, directories) = (as_path(path), SEARCH_PATH.split(':').map(Path::new));
+    let is_searched = |directory| directories.clone().any(|searched| Some(searched) == directory);
+    let is_found = |name| directories.clone().any(|directory| directory.join(name).exists());
+    match entry.state {
+        State::Missing if is_searched(path.parent()) => path.file_name().is_some_and(is_found),
+        State::Missing | State::Link(_) => is_searched(Some(path)),
+        _ => false,
+    }
+}
+
+/// The uses of a path by an attempt.
+struct Used {
+    access: Access,
+    state: State,
+    stamp: Option<Stamp>,
+    /// Whether its first use has created it under a new name.
+    is_temporary: bool,
+    has_changed: bool,
+}
+
+/// Remembers digests by the stamps of their files, so that a library is hashed once for all tasks that import it.
+#[derive(Default)]
+pub(crate) struct Inspector(Mutex<HashMap<Vec<u8>, Digest>>);
+
+impl Inspector {
+    fn digests(&self) -> MutexGuard<'_, HashMap<Vec<u8>, Digest>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The digest of a file while it has this stamp, and whether the stamp is reliable.
+    fn digest(&self, path: &[u8], stamp: Stamp) -> Option<(Digest, bool)> {
+        if let Some(digest) = self.digests().get(&stamp.to_bytes()) {
+            return Some((*digest, true));
+        }
+        let read = read_stamped(as_path(path), |file, _| {
+            let blob = digest_of(file.take(stamp.size_bytes + 1), io::sink())?;
+            Ok((blob.size_bytes == stamp.size_bytes && Stamp::of(&file.metadata()?) == stamp)
+                .then_some(blob.digest))
+        });
+        let (digest, reliable) = read.ok()?;
+        if reliable.is_some() {
+            let mut digests = self.digests();
+            if digests.len() >= MAX_PATHS {
+                digests.clear();
+            }
+            digests.insert(stamp.to_bytes(), digest?);
+        }
+        Some((digest?, reliable.is_some()))
+    }
+
+    /// `None` if a later change of the file could go unnoticed.
+    fn data(&self, path: &[u8], used: &Used, stamp: Stamp, left_bytes: &mut u64) -> Option<Data> {
+        let max_bytes = if used.access.has(Access::READ) { MAX_OPENED_BYTES } else { MAX_UNOPENED_BYTES };
+        let is_reliable =
+            || read_stamped(as_path(path), |_, _| Ok(())).is_ok_and(|((), now)| now == Some(stamp));
+        if matches!(used.state, State::File { is_readable: false, .. })
+            || (stamp.size_bytes > max_bytes.min(*left_bytes) && is_reliable())
+        {
+            return Some(Data::Stamped(without_device(stamp)));
+        }
+        *left_bytes = left_bytes.checked_sub(stamp.size_bytes)?;
+        let (digest, is_reliable) = self.digest(path, stamp)?;
+        Some(Data::Hashed { digest, stamp: is_reliable.then(|| short(stamp)) })
+    }
+
+    /// The reads of a watched attempt whose processes are gone.
+    pub(crate) fn reads_of(&self, directory: &AttemptDirectory) -> Reads {
+        let unread = |_| vec![Note::Incomplete("its worker could not watch what it read".to_owned())];
+        let (paths, mut not_cached) = uses(notes::read(directory).unwrap_or_else(unread));
+        let written = paths.iter().find(|(_, used)| used.has_changed && used.access.has(Access::WRITE));
+        not_cached = not_cached.or(written.map(|(path, used)| {
+            let done = if used.state == State::Missing { "removed" } else { "wrote" };
+            format!("it {done} {}, which a cache hit would not do", shown(path))
+        }));
+        let (mut list, mut left_bytes) = (ReadList::default(), MAX_HASHED_BYTES);
+        for (path, used) in paths.into_iter().filter(|(_, used)| !used.is_temporary) {
+            let stamp = used.stamp.filter(|_| used.access != Access::EXISTS);
+            let data = stamp
+                .and_then(|stamp| Some((stamp.size_bytes, self.data(&path, &used, stamp, &mut left_bytes)?)));
+            let trouble = if used.has_changed {
+                Some("changed while the task ran")
+            } else if used.state == State::Stream && used.access.has(Access::READ) {
+                Some("is a pipe or a disk, whose data Grey cannot compare")
+            } else {
+                (stamp.is_some() && data.is_none())
+                    .then_some("is still being written, or could change unnoticed")
+            };
+            not_cached = not_cached.or_else(|| trouble.map(|trouble| format!("{} {trouble}", shown(&path))));
+            list.0.insert(path, Entry { access: used.access, state: used.state, data });
+        }
+        let are_undeclared = !list.0.iter().all(|(path, entry)| is_passed_by_search(path, entry));
+        let bytes = list.encode().unwrap_or_else(|error| {
+            not_cached = Some(format!("the list of its reads cannot be stored: {error}"));
+            Vec::new()
+        });
+        Reads { list: Content::Inline(bytes), are_undeclared, not_cached }
+    }
+
+    /// A sentence about the first path of a list that has another state on this machine.
+    pub(crate) fn first_change(&self, list: &ReadList) -> Option<String> {
+        list.0.iter().find_map(|(path, entry)| {
+            let (state, now) = State::of(path, entry.access);
+            let has_data = |(size_bytes, data)| {
+                now.filter(|now| now.size_bytes == size_bytes).is_some_and(|now| match data {
+                    Data::Stamped(stamp) => stamp == without_device(now),
+                    Data::Hashed { stamp: Some(stamp), .. } if stamp == short(now) => true,
+                    Data::Hashed { digest, .. } => {
+                        self.digest(path, now).is_some_and(|(now, _)| now == digest)
+                    }
+                })
+            };
+            (state != entry.state || !entry.data.is_none_or(has_data)).then(|| entry.change(path, &state))
+        })
+    }
+}
+
+/// The present state of each noted path, and the reason why some are missing.
+fn uses(notes: Vec<Note>) -> (BTreeMap<Vec<u8>, Used>, Option<String>) {
+    let mut paths = BTreeMap::<_, Used>::new();
+    for note in notes {
+        let (path, access, then) = match note {
+            Note::Path { path, access, state, stamp } => (path, access, (state, stamp)),
+            Note::Incomplete(reason) => return (paths, Some(reason)),
+        };
+        let ((state, stamp), earlier) = (State::of(&path, access), paths.get(&path));
+        let has_changed = state != then.0
+            || (access != Access::EXISTS && stamp.map(short) != then.1)
+            || earlier.is_some_and(|earlier| earlier.has_changed);
+        let is_temporary = earlier.is_none() && then.0 == State::Missing && access.has(Access::CREATE);
+        paths.insert(path, Used { access, state, stamp, is_temporary, has_changed });
+    }
+    (paths, None)
+}

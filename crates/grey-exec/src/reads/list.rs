@@ -1,0 +1,133 @@
+//! The paths outside of its inputs on which a result depends.
+
+use std::collections::BTreeMap;
+
+use grey_proof::Digest;
+use serde::{Deserialize, Serialize};
+
+use super::state::{Access, State};
+use super::{MAX_PATHS, shown};
+
+/// The most bytes of an encoded list, and of the paths in it.
+pub const MAX_LIST_BYTES: u64 = 96 << 20;
+
+/// The means by which the data of a file is recognised.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Data {
+    /// While the file has this stamp, it need not be hashed.
+    Hashed { digest: Digest, stamp: Option<u64> },
+    /// The stamp lacks the device, whose number differs between the clients of a file server.
+    Stamped(u64),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) access: Access,
+    pub(super) state: State,
+    /// The size and the data of a file, unless the task has only checked that it exists.
+    pub(super) data: Option<(u64, Data)>,
+}
+
+impl Entry {
+    fn differs_from(&self, other: &Entry) -> bool {
+        let data = |entry: &Entry| match entry.data? {
+            (_, Data::Hashed { digest, .. }) => Some(Data::Hashed { digest, stamp: None }),
+            (_, stamped) => Some(stamped),
+        };
+        if self.access == other.access {
+            return self.state != other.state || data(self) != data(other);
+        }
+        core::mem::discriminant(&self.state) != core::mem::discriminant(&other.state)
+            || data(self).zip(data(other)).is_some_and(|(own, other)| own != other)
+    }
+
+    /// A sentence about a change of its path.
+    pub(super) fn change(&self, path: &[u8], now: &State) -> String {
+        let used = if self.state == State::Missing { "looked for" } else { "read" };
+        format!("{}, which it {used} on the worker, {}", shown(path), self.state.change_to(now))
+    }
+}
+
+/// The paths that an attempt has used outside of its inputs, with their states.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ReadList(pub(super) BTreeMap<Vec<u8>, Entry>);
+
+impl ReadList {
+    /// The entries one after another. Each path has only the bytes after those that it shares with the previous one.
+    pub(super) fn encode(&self) -> postcard::Result<Vec<u8>> {
+        let mut previous: &[u8] = &[];
+        self.0.iter().try_fold(Vec::new(), |bytes, (path, entry)| {
+            let shared = previous.iter().zip(path).take_while(|(one, other)| one == other).count();
+            previous = path;
+            postcard::to_extend(&(shared, path.split_at(shared).1, entry), bytes)
+        })
+    }
+
+    /// `None` if the bytes are no list.
+    pub fn decode(mut bytes: &[u8]) -> Option<ReadList> {
+        let (mut entries, mut path, mut left_bytes) = (Vec::new(), Vec::new(), MAX_LIST_BYTES);
+        while !bytes.is_empty() && entries.len() <= 2 * MAX_PATHS {
+            let ((shared, end, entry), rest) =
+                postcard::take_from_bytes::<(usize, &[u8], Entry)>(bytes).ok()?;
+            path = [path.get(..shared)?, end].concat();
+            left_bytes = left_bytes.checked_sub(path.len() as u64)?;
+            entries.push((path.clone(), entry));
+            bytes = rest;
+        }
+        bytes.is_empty().then(|| ReadList(entries.into_iter().collect()))
+    }
+
+    /// Each path in order, with its kind and the size of a file that was read.
+    pub fn paths(&self) -> impl Iterator<Item = (&[u8], &'static str, Option<u64>)> {
+        self.0.iter().map(|(path, entry)| {
+            let kind = match entry.state {
+                State::Missing | State::Unreachable(_) => "missing",
+                State::Link(_) => "symlink",
+                State::Directory { .. } => "directory",
+                State::File { .. } => "file",
+                State::Stream | State::Other => "other",
+            };
+            (path.as_slice(), kind, entry.data.map(|(size_bytes, _)| size_bytes))
+        })
+    }
+
+    /// A sentence for each path that a later attempt has found in another state.
+    pub fn changes_in<'a>(&'a self, later: &'a ReadList) -> impl Iterator<Item = String> {
+        self.0.iter().filter_map(|(path, entry)| match later.0.get(path) {
+            Some(now) => entry.differs_from(now).then(|| entry.change(path, &now.state)),
+            // A list has no entry for a directory that was only passed.
+            None if entry.state == State::Missing => {
+                let start = [path, &b"/"[..]].concat();
+                let (below, _) = later.0.range(start.clone()..).next()?;
+                below.starts_with(&start).then(|| entry.change(path, &State::Other))
+            }
+            None => None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn list_reads_back_and_a_cut_one_is_refused(paths in vec("[ab/]{1,9}", 1..20)) {
+            let entry = Entry { access: Access::READ, state: State::Other, data: Some((1, Data::Stamped(7))) };
+            let list = ReadList(paths.into_iter().map(|path| (path.into_bytes(), entry.clone())).collect());
+            let bytes = list.encode().unwrap();
+            prop_assert_eq!(ReadList::decode(&bytes), Some(list));
+            prop_assert_eq!(ReadList::decode(&bytes[..bytes.len() - 1]), None);
+        }
+
+        #[test]
+        fn any_bytes_are_refused_or_a_list_that_reads_back(bytes in vec(0..4u8, 0..12)) {
+            if let Some(list) = ReadList::decode(&bytes) {
+                prop_assert_eq!(ReadList::decode(&list.encode().unwrap()), Some(list));
+            }
+        }
+    }
+}

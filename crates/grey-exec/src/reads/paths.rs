@@ -1,0 +1,205 @@
+//! Resolves a task's paths as the kernel does, and notes the parts of them that lie outside of its directory.
+
+use std::collections::HashMap;
+use std::os::unix::ffi::OsStringExt;
+
+use rustix::process::Pid;
+
+use super::MAX_PATHS;
+use super::notes::{Note, Notes};
+use super::state::{Access, PYTHON_CACHE, State, as_path, short};
+
+/// The kernel follows this many symlinks in one path.
+const MAX_LINKS: usize = 40;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Zone {
+    /// Nothing is noted. Symlinks may change at any time, and may lead to another zone.
+    Ignored,
+    /// Only writes are noted.
+    Distribution,
+    Watched,
+}
+
+/// The first directory that a path lies in decides.
+const ZONES: [(&str, Zone); 15] = [
+    ("/usr/local", Zone::Watched),
+    // Many container images have their application here.
+    ("/usr/src", Zone::Watched),
+    ("/dev/shm", Zone::Watched),
+    ("/usr", Zone::Distribution),
+    ("/etc", Zone::Distribution),
+    ("/bin", Zone::Distribution),
+    ("/sbin", Zone::Distribution),
+    ("/lib", Zone::Distribution),
+    ("/lib32", Zone::Distribution),
+    ("/lib64", Zone::Distribution),
+    ("/libx32", Zone::Distribution),
+    ("/run/systemd", Zone::Distribution),
+    ("/dev", Zone::Ignored),
+    ("/proc", Zone::Ignored),
+    ("/sys", Zone::Ignored),
+];
+
+fn is_within(path: &[u8], directory: &[u8]) -> bool {
+    path.strip_prefix(directory).is_some_and(|rest| rest.first().is_none_or(|byte| *byte == b'/'))
+}
+
+fn parent_length(path: &[u8]) -> usize {
+    path.iter().rposition(|byte| *byte == b'/').unwrap_or(0)
+}
+
+/// The effect of a name on the walk along a path.
+#[derive(Clone)]
+enum Step {
+    Directory,
+    Link(Vec<u8>),
+    /// A file, or nothing.
+    End,
+}
+
+impl Step {
+    fn at(path: &[u8]) -> Step {
+        match as_path(path).symlink_metadata() {
+            Ok(facts) if facts.is_dir() => Step::Directory,
+            Ok(facts) if facts.is_symlink() => {
+                as_path(path).read_link().map_or(Step::End, |to| Step::Link(to.into_os_string().into_vec()))
+            }
+            _ => Step::End,
+        }
+    }
+}
+
+/// A path outside. If it changes while the task runs, the result is not cached, so it is looked at only once.
+struct Known {
+    step: Step,
+    noted: Option<Access>,
+    /// Whether the task has created it. It must be gone in the end, so nothing below it counts.
+    is_own: bool,
+}
+
+pub(super) struct Paths {
+    /// The real path of the attempt's directory.
+    own: Vec<u8>,
+    known: HashMap<Vec<u8>, Known>,
+    pub(super) notes: Notes,
+}
+
+impl Paths {
+    pub(super) fn new(own: Vec<u8>, notes: Notes) -> Paths {
+        Paths { own, known: HashMap::new(), notes }
+    }
+
+    fn zone(&self, path: &[u8]) -> Zone {
+        if is_within(path, &self.own) || path.get(parent_length(path) + 1..) == Some(PYTHON_CACHE) {
+            return Zone::Ignored;
+        }
+        ZONES.iter().find(|(top, _)| is_within(path, top.as_bytes())).map_or(Zone::Watched, |(_, zone)| *zone)
+    }
+
+    /// The step at a path outside; `None` at one that is not watched at all.
+    fn step(&mut self, path: &[u8]) -> Option<Step> {
+        if let Some(known) = self.known.get(path) {
+            return (!known.is_own).then(|| known.step.clone());
+        }
+        if self.zone(path) == Zone::Ignored {
+            return None;
+        }
+        if self.known.len() >= MAX_PATHS || self.notes.is_full() {
+            self.notes.give_up(format!(
+                "it used more than {MAX_PATHS} paths outside of its inputs, or very long ones"
+            ));
+        }
+        let step = Step::at(path);
+        self.known.insert(path.to_vec(), Known { step: step.clone(), noted: None, is_own: false });
+        Some(step)
+    }
+
+    /// Notes a use of a path that has had its [`Paths::step`].
+    fn note(&mut self, path: &[u8], access: Access) {
+        let is_noted = |known: &Known| known.is_own || known.noted.is_some_and(|noted| noted.has(access));
+        if self.known.get(path).is_none_or(is_noted) {
+            return;
+        }
+        // These directories exist for every attempt on every worker.
+        let is_given = is_within(&self.own, path)
+            || [&b"/"[..], b"/tmp", b"/var/tmp", b"/dev/shm", b"/usr/local"].contains(&path);
+        let counts = match self.zone(path) {
+            Zone::Watched => !is_given || access.has(Access::LIST),
+            Zone::Distribution | Zone::Ignored => access.has(Access::WRITE),
+        };
+        let Some(known) = self.known.get_mut(path).filter(|_| counts) else { return };
+        let access = *known.noted.insert(known.noted.map_or(access, |noted| noted.and(access)));
+        let (state, stamp) = State::of(path, access);
+        // A further write within the same tick would leave the stamp as it is.
+        stamp.into_iter().for_each(|stamp| std::thread::sleep(stamp.rest_of_tick()));
+        known.is_own = state == State::Missing && access.has(Access::WRITE);
+        self.notes.add(&Note::Path { path: path.to_vec(), access, state, stamp: stamp.map(short) });
+    }
+
+    /// Notes the use of an absolute path by a process, with the symlinks on its way. `follows` says whether a symlink at
+    /// its end is followed. Returns the real path, unless the walk ends before it.
+    pub(super) fn visit(
+        &mut self,
+        process: Pid,
+        mut path: Vec<u8>,
+        access: Access,
+        follows: bool,
+    ) -> Option<Vec<u8>> {
+        'links: for _ in 0..=MAX_LINKS {
+            // `ignored_from` is the length of the directory below which nothing is watched.
+            let (mut real, mut rest, mut ignored_from) =
+                (Vec::with_capacity(path.len()), Some(&path[..]), None);
+            while let Some(names) = rest {
+                let mut parts = names.splitn(2, |byte| *byte == b'/');
+                let name = parts.next().unwrap_or_default();
+                rest = parts.next();
+                match name {
+                    b"" | b"." => continue,
+                    b".." => {
+                        // The way back depends on this being no symlink.
+                        self.note(&real, Access::EXISTS);
+                        real.truncate(parent_length(&real));
+                        ignored_from = ignored_from.filter(|length| *length <= real.len());
+                        continue;
+                    }
+                    b"self" | b"thread-self" if real == b"/proc" => {
+                        real.extend_from_slice(format!("/{}", process.as_raw_nonzero()).as_bytes());
+                    }
+                    _ => {
+                        real.push(b'/');
+                        real.extend_from_slice(name);
+                    }
+                }
+                let outside = if ignored_from.is_none() { self.step(&real) } else { None };
+                // `/dev/shm` is watched again.
+                if outside.is_none() && real != b"/dev" {
+                    ignored_from.get_or_insert(real.len());
+                }
+                match outside.unwrap_or_else(|| Step::at(&real)) {
+                    // A descriptor stands for a file that is open already, such as standard input.
+                    Step::Link(_) if rest.is_none() && (!follows || is_within(&real, b"/proc")) => {}
+                    Step::Link(target) => {
+                        self.note(&real, Access::EXISTS);
+                        real.truncate(if target.starts_with(b"/") { 0 } else { parent_length(&real) });
+                        let parts: Vec<&[u8]> = [&real[..], &target].into_iter().chain(rest).collect();
+                        path = parts.join(&b'/');
+                        continue 'links;
+                    }
+                    Step::End if rest.is_some_and(|rest| rest.iter().any(|byte| *byte != b'/')) => {
+                        self.note(&real, Access::EXISTS);
+                        return None;
+                    }
+                    Step::End | Step::Directory => {}
+                }
+            }
+            if real.is_empty() {
+                real.push(b'/');
+                self.step(&real);
+            }
+            self.note(&real, access);
+            return Some(real);
+        }
+        None
+    }
+}

@@ -1,0 +1,176 @@
+//! The process that traces a task. It is not the guard, because a look at a path can block for as long as a file server
+//! is away.
+
+use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+
+use rustix::process::{PTracer, Pid};
+
+use super::calls::{self, Action, Follows, Operand};
+use super::interpreter;
+use super::notes::Notes;
+use super::paths::Paths;
+use super::state::Access;
+use crate::os::ptrace::{self, Call};
+use crate::os::system::{self, Forked, SingleThread};
+use crate::sandbox::seccomp::{ARCHITECTURE, X32_CALLS};
+
+/// A script can name another script as its interpreter, 4 times.
+const MAX_INTERPRETERS: usize = 6;
+/// The flag of `openat2` that makes an absolute path start at the descriptor.
+const RESOLVE_IN_ROOT: u64 = 0x10;
+
+/// A tracer that waits for the first process of its task.
+pub(crate) struct Tracer {
+    pid: Pid,
+    socket: UnixStream,
+}
+
+impl Tracer {
+    /// Forks the tracer for the attempt in this directory. It exits after the last process of the task.
+    pub(crate) fn start(thread: &SingleThread, directory: &Path) -> io::Result<Tracer> {
+        let (socket, theirs) = UnixStream::pair()?;
+        if let Forked::Parent(pid) = system::fork(thread)? {
+            return Ok(Tracer { pid, socket });
+        }
+        if system::close_all_but(thread, &[theirs.as_fd()]).is_ok() {
+            trace(theirs, directory);
+        }
+        system::exit_now(0)
+    }
+
+    /// Has this process and its descendants traced. If that fails, they run untraced, and the notes say so.
+    pub(crate) fn join(&self) -> io::Result<()> {
+        let mut socket = &self.socket;
+        // Yama lets only ancestors trace by default. Without Yama, this fails and is not needed.
+        let _ = rustix::process::set_ptracer(PTracer::ProcessID(self.pid));
+        socket.write_all(&rustix::process::getpid().as_raw_nonzero().get().to_le_bytes())?;
+        socket.read_exact(&mut [0])?;
+        system::filter_calls(&calls::filter().ok_or(io::ErrorKind::Unsupported)?)
+    }
+}
+
+/// Attaches to the task's first process. Returns the real path of its directory.
+fn attach(mut socket: UnixStream, directory: &Path) -> io::Result<Vec<u8>> {
+    let mut number = [0; 4];
+    socket.read_exact(&mut number)?;
+    if std::fs::read_link("/proc/self")? != Path::new(&std::process::id().to_string()) {
+        return Err(io::Error::other("its tasks have no /proc of their own"));
+    }
+    let own = directory.canonicalize()?.into_os_string().into_vec();
+    let first = Pid::from_raw(i32::from_le_bytes(number)).ok_or(io::ErrorKind::InvalidData)?;
+    ptrace::seize(first).map_err(|error| io::Error::other(format!("ptrace fails with: {error}")))?;
+    socket.write_all(&[0]).map(|()| own)
+}
+
+fn trace(socket: UnixStream, directory: &Path) {
+    let own = match attach(socket, directory) {
+        Ok(own) => own,
+        Err(error) => {
+            return Notes::create(directory)
+                .give_up(format!("its worker cannot watch tasks, because {error}"));
+        }
+    };
+    let mut paths = None;
+    while let Some(process) = ptrace::next_call() {
+        // Only a first call shows that the filter works.
+        let paths = paths.get_or_insert_with(|| Paths::new(own.clone(), Notes::create(directory)));
+        if paths.notes.is_open()
+            && let Err(error) = ptrace::call(process).and_then(|call| Stopped { process, call }.note(paths))
+            // After these, the call fails, too, or its process was killed.
+            && !matches!(error.raw_os_error(), Some(libc::EFAULT | libc::ENOENT | libc::ESRCH))
+        {
+            paths.notes.give_up(format!("one of its processes cannot be watched: {error}"));
+        }
+        ptrace::resume(process);
+    }
+}
+
+/// A process that waits at the start of a system call.
+struct Stopped {
+    process: Pid,
+    call: Call,
+}
+
+impl Stopped {
+    fn argument(&self, position: usize) -> u64 {
+        self.call.arguments.get(position).copied().unwrap_or(0)
+    }
+
+    /// The path of the descriptor at a position, or of the working directory.
+    fn directory(&self, position: Option<usize>) -> io::Result<Vec<u8>> {
+        let process = self.process.as_raw_nonzero();
+        let link = match position.map(|position| self.argument(position) as libc::c_int) {
+            None | Some(libc::AT_FDCWD) => format!("/proc/{process}/cwd"),
+            Some(descriptor) => format!("/proc/{process}/fd/{descriptor}"),
+        };
+        Ok(std::fs::read_link(link)?.into_os_string().into_vec())
+    }
+
+    fn absolute(&self, descriptor: Option<usize>, path: Vec<u8>) -> io::Result<Vec<u8>> {
+        Ok(if path.starts_with(b"/") { path } else { [self.directory(descriptor)?, path].join(&b'/') })
+    }
+
+    fn note(&self, paths: &mut Paths) -> io::Result<()> {
+        if Some(self.call.architecture) != ARCHITECTURE || self.call.number >= X32_CALLS.into() {
+            paths.notes.give_up("it ran a 32-bit program, which Grey cannot watch");
+            return Ok(());
+        }
+        for operand in calls::operands(self.call.number) {
+            match *operand {
+                Operand::Path(position, action) => self.note_path(paths, None, position, action)?,
+                Operand::PathAt(position, action) => {
+                    self.note_path(paths, Some(position - 1), position, action)?
+                }
+                Operand::Listing => {
+                    drop(paths.visit(self.process, self.directory(Some(0))?, Access::LIST, true))
+                }
+                Operand::Opaque(reason) => paths.notes.give_up(reason),
+            }
+        }
+        Ok(())
+    }
+
+    fn note_path(
+        &self,
+        paths: &mut Paths,
+        descriptor: Option<usize>,
+        position: usize,
+        action: Action,
+    ) -> io::Result<()> {
+        let mut path = ptrace::read_text(self.process, self.argument(position))?;
+        // The call is about a file that is open already.
+        if path.is_empty() && !matches!(action, Action::Executes) {
+            return Ok(());
+        }
+        let (access, follows) = match action {
+            Action::Uses(access, Follows::Always) => (access, true),
+            Action::Uses(access, Follows::Never) => (access, false),
+            Action::Uses(access, Follows::ByFlags(flags)) => {
+                (access, self.argument(flags) & u64::from(libc::AT_SYMLINK_NOFOLLOW.unsigned_abs()) == 0)
+            }
+            Action::Opens => calls::of_open(self.argument(position + 1)),
+            Action::OpensHow => {
+                let mut how = [[0; 8]; 3];
+                ptrace::read(self.process, self.argument(position + 1), how.as_flattened_mut())?;
+                let [flags, _, resolve] = how.map(u64::from_ne_bytes);
+                if resolve & RESOLVE_IN_ROOT != 0 {
+                    path.splice(..0, *b"./");
+                }
+                calls::of_open(flags)
+            }
+            Action::Executes => (Access::READ, true),
+        };
+        let mut real = paths.visit(self.process, self.absolute(descriptor, path)?, access, follows);
+        if matches!(action, Action::Executes) {
+            for _ in 0..MAX_INTERPRETERS {
+                let Some(next) = real.as_deref().and_then(interpreter::of) else { break };
+                real = paths.visit(self.process, self.absolute(None, next)?, access, follows);
+            }
+        }
+        Ok(())
+    }
+}

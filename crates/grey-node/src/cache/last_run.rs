@@ -1,0 +1,67 @@
+//! Finds the earlier task with which a cache miss is compared. It blocks the thread.
+
+use grey_api::Problem;
+use grey_core::{JobId, TaskId, TaskRange, TaskSpec};
+use tokio::runtime::Handle;
+
+use crate::node::Node;
+use crate::problems::unreadable;
+use crate::provenance::JobGroups;
+use crate::views::TaskFacts;
+
+/// The most ended jobs that are searched, and how many are read at once.
+const MAX_JOBS_SEARCHED: usize = 2_000;
+const JOBS_READ: usize = 20;
+/// The most items of an earlier array that are searched.
+const MAX_ITEMS_SEARCHED: usize = 100_000;
+
+/// The latest cached task of an ended job that has the names of this one, and its item or else its index. Work without
+/// names is recognised by its command, if that has run before.
+pub(super) fn last_run(
+    node: &Node,
+    facts: &TaskFacts,
+    own: &mut JobGroups,
+) -> Result<Option<(JobId, TaskId)>, Problem> {
+    let (index, item) = (facts.index.unwrap_or(0), own.group(facts.task)?.item_text(node, facts.task));
+    let is_alike = |spec: &TaskSpec| spec.name == facts.spec.name && spec.options.cache.is_some();
+    // Groups with equal names are told apart by their order.
+    let order = own.groups.iter().filter(|(tasks, spec)| tasks.end() <= facts.task && is_alike(spec)).count();
+    let task_of = |job, (tasks, spec): &(TaskRange, TaskSpec)| {
+        let with_item = item.as_ref().and_then(|_| {
+            let mut groups = Handle::current().block_on(JobGroups::of(node, job)).ok()?;
+            let group = groups.group(tasks.first).ok()?;
+            let same_place = tasks.tasks().nth(index as usize).into_iter();
+            same_place
+                .chain(tasks.tasks().take(MAX_ITEMS_SEARCHED))
+                .find(|task| group.item_text(node, *task) == item)
+        });
+        let task =
+            with_item.or_else(|| tasks.tasks().find(|task| spec.index_of(tasks.first, *task) == index));
+        task.map(|task| (job, task))
+    };
+    let has_name = !facts.spec.name.is_empty() || !facts.info.name.is_empty();
+    let (mut before, mut with_other_command) = (facts.job, None);
+    for _ in 0..MAX_JOBS_SEARCHED / JOBS_READ {
+        let jobs = node.records.jobs_before(before, JOBS_READ).map_err(|error| unreadable(&error))?;
+        let Some((oldest, _)) = jobs.last() else { break };
+        before = *oldest;
+        for (job, record) in &jobs {
+            let counts = record.ended_at_ms > node.records.horizons().history_ms
+                && (record.info.tenant, &record.info.name) == (facts.info.tenant, &facts.info.name);
+            match record.groups.iter().filter(|(_, spec)| counts && is_alike(spec)).nth(order) {
+                // A rerun has only some tasks of its array.
+                Some(group) if has_name || group.1.command == facts.spec.command => {
+                    match task_of(*job, group) {
+                        None if group.1.options.array_part.is_some() || group.0.count == 1 => {}
+                        found => return Ok(found),
+                    }
+                }
+                Some(group) if with_other_command.is_none() => {
+                    with_other_command = Some(task_of(*job, group))
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(with_other_command.flatten())
+}

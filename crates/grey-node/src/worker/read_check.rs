@@ -1,0 +1,49 @@
+//! Compares the reads of a stored result with this machine, before the leader takes it as a cache hit.
+
+use std::sync::Arc;
+
+use grey_core::Content;
+use grey_exec::{MAX_LIST_BYTES, ProcessExecutor, ReadList};
+use grey_wire::{CheckRequest, StreamPiece};
+
+use crate::blobs::{Blobs, directories};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReadListError {
+    #[error("the list of its reads is not available: {0}")]
+    Unavailable(#[from] directories::ReadError),
+    #[error("the list of its reads is damaged")]
+    Damaged,
+}
+
+/// Loads a list, and hands it to a function that may block.
+pub(crate) async fn with_read_list<T: Send + 'static>(
+    blobs: &Blobs,
+    list: &Content,
+    work: impl FnOnce(ReadList) -> T + Send + 'static,
+) -> Result<T, ReadListError> {
+    let bytes = match list {
+        Content::Inline(bytes) => bytes.clone().into(),
+        stored => directories::read(blobs, &stored.digest(), MAX_LIST_BYTES).await?,
+    };
+    let done = tokio::task::spawn_blocking(move || ReadList::decode(&bytes).map(work)).await;
+    done.ok().flatten().ok_or(ReadListError::Damaged)
+}
+
+/// The reason why a result with these reads is no hit on this machine, if there is one.
+pub(crate) async fn first_change(
+    executor: Arc<ProcessExecutor>,
+    blobs: &Blobs,
+    list: &Content,
+) -> Option<String> {
+    let compared = with_read_list(blobs, list, move |list| executor.first_change(&list)).await;
+    compared.unwrap_or_else(|error| Some(error.to_string()))
+}
+
+pub(super) async fn answer(executor: Arc<ProcessExecutor>, blobs: &Blobs, ask: CheckRequest) -> StreamPiece {
+    let change = match postcard::from_bytes(&ask.list) {
+        Ok(list) => first_change(executor, blobs, &list).await,
+        Err(_) => Some(ReadListError::Damaged.to_string()),
+    };
+    StreamPiece { number: ask.number, error: change.unwrap_or_default(), ..StreamPiece::default() }
+}

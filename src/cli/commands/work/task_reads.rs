@@ -1,0 +1,42 @@
+//! `grey task reads`: the files that a cached task has used on its worker.
+
+use grey_api::{Client, ReadPath, calls};
+
+use crate::cli::error::CliError;
+use crate::cli::output::{Output, harmless, table};
+use crate::cli::units::shown_size;
+
+#[derive(clap::Args)]
+pub struct ReadsArguments {
+    /// The task
+    pub task: String,
+    /// Also list directories, symlinks, and the paths that it looked for in vain
+    #[arg(long)]
+    all: bool,
+}
+
+fn row(read: &ReadPath) -> Vec<String> {
+    vec![read.size_bytes.map_or_else(|| read.kind.clone(), shown_size), harmless(&read.path)]
+}
+
+pub async fn reads(
+    client: &Client,
+    task: &str,
+    arguments: &ReadsArguments,
+    output: &Output,
+) -> Result<u8, CliError> {
+    output.must_not_be_names()?;
+    let mut reads = client.call(calls::get_task_reads(task)).await?;
+    let others = reads.paths.extract_if(.., |read| !arguments.all && read.kind != "file").count();
+    output.results(&reads.paths, || table(&[], &reads.paths.iter().map(row).collect::<Vec<_>>()))?;
+    if !arguments.all {
+        output.note(&format!(
+            "{task} used {} file(s) of its worker beside those of the distribution; --all adds {others} other path(s)",
+            reads.paths.len()
+        ));
+    }
+    if let Some(reason) = &reads.not_cached {
+        output.line_on_stderr(&format!("not cached: {}", harmless(reason)));
+    }
+    Ok(0)
+}
