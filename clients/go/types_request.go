@@ -105,8 +105,9 @@ type TaskRequest struct {
 	// Names of tasks of the same job that must end first, with any result. The task gets the files of those that
 	// succeeded.
 	AfterAny []string `json:"after_any,omitempty"`
-	// `on` takes an earlier result with the same key instead of running the task, unless it has secrets, mounts or a
-	// granted network. `always` does so even then. `refresh` runs the task, and its result replaces an earlier one.
+	// `on` takes an earlier result with the same key while all that it read is unchanged, unless the task has secrets,
+	// mounts or a granted network. `strict` also refuses results of Grey 0.3.0, which did not watch reads. `always`
+	// needs only the same key. `refresh` runs the task, and its result replaces an earlier one.
 	Cache string `json:"cache,omitempty"`
 	// Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
 	// `{name}` in the command.

@@ -521,6 +521,8 @@ type TaskResult struct {
 	Stderr Content `json:"stderr"`
 	// Output files, sorted by path. More than 1,024 are in `directory` instead.
 	Files []File `json:"files"`
+	// For a task with `cache`: the CPU architecture of its worker, such as `x86_64`.
+	Architecture string `json:"architecture"`
 	// For a cache hit: the task that computed the result. Times, usage and the proof are those of its attempt.
 	CachedFrom string `json:"cached_from"`
 	// The output files, if they are too many to list. `GET /v1/tasks/{id}/outputs` has them as an archive.
@@ -529,6 +531,11 @@ type TaskResult struct {
 	Message string `json:"message"`
 	// The name of that node, while it belongs to the cluster.
 	Node string `json:"node"`
+	// For a task with `cache`: the reason why this result is not used again.
+	NotCached string `json:"not_cached"`
+	// For a task with `cache`: whether it has used files of its worker beside those of the distribution. It is absent
+	// if the attempt was not watched.
+	UndeclaredReads *bool `json:"undeclared_reads"`
 }
 
 // UsageSample is the use of resources at one moment of an attempt. Workers do not sign it.

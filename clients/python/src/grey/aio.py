@@ -77,6 +77,7 @@ if TYPE_CHECKING:
         TaskExplanation,
         TaskList,
         TaskProvenance,
+        TaskReads,
         TaskRequest,
         TaskResult,
         TaskStatus,
@@ -770,6 +771,10 @@ class AsyncClient:
     async def get_task_provenance(self, task: str) -> TaskProvenance:
         """Get the inputs that a task's last attempt got, and their sources."""
         return await self._run(self.client.get_task_provenance, task)
+
+    async def get_task_reads(self, task: str) -> TaskReads:
+        """List the paths that a cached task's last attempt has used outside of its inputs."""
+        return await self._run(self.client.get_task_reads, task)
 
     async def requeue_task(self, task: str) -> TaskStatus:
         """Stop a running task, and return it to the queue."""

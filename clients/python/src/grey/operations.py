@@ -57,6 +57,7 @@ if TYPE_CHECKING:
         ServiceHalfLife,
         TaskList,
         TaskProvenance,
+        TaskReads,
         TaskStatus,
         TaskUsage,
         TenantRequest,
@@ -490,6 +491,10 @@ class Operations:
     def get_task_provenance(self, task: str) -> TaskProvenance:
         """Get the inputs that a task's last attempt got, and their sources."""
         return cast("TaskProvenance", self.request("GET", f"/v1/tasks/{quote(task, safe='')}/provenance"))
+
+    def get_task_reads(self, task: str) -> TaskReads:
+        """List the paths that a cached task's last attempt has used outside of its inputs."""
+        return cast("TaskReads", self.request("GET", f"/v1/tasks/{quote(task, safe='')}/reads"))
 
     def requeue_task(self, task: str) -> TaskStatus:
         """Stop a running task, and return it to the queue."""

@@ -71,6 +71,10 @@ NodeRoleName: TypeAlias = str
 OverlapRule: TypeAlias = str
 
 
+# The kind of a path that a task has used.
+PathKind: TypeAlias = str
+
+
 # Whether a worker can be reached.
 PresenceName: TypeAlias = str
 
@@ -1432,6 +1436,20 @@ class QuotaRequest(TypedDict, total=False):
     weight_milli: int | None
 
 
+class _ReadPath(TypedDict):
+    # `file`, `directory`, `symlink`, `other`, or `missing` if the task has looked for it in vain.
+    kind: PathKind
+    # The absolute path.
+    path: str
+
+
+class ReadPath(_ReadPath, total=False):
+    """A path on a task's worker."""
+
+    # The size of a file, unless the task has only checked that it exists.
+    size_bytes: int | None
+
+
 class _ReplicationStatus(TypedDict):
     # Number of committed entries that it lacks. If it has not answered the current leader, only entries since the
     # election count.
@@ -1833,6 +1851,18 @@ class TaskProvenance(TypedDict):
     sources: list[ProvenanceSource]
 
 
+class _TaskReads(TypedDict):
+    # The paths, sorted.
+    paths: list[ReadPath]
+
+
+class TaskReads(_TaskReads, total=False):
+    """The paths that a cached task has used outside of its inputs and of the distribution's directories."""
+
+    # The reason why the result is not used again. The list may be incomplete then.
+    not_cached: str | None
+
+
 class TaskRequest(TypedDict, total=False):
     """A task to run. Omitted fields get the tenant's defaults."""
 
@@ -2008,6 +2038,8 @@ class _TaskResult(TypedDict):
 class TaskResult(_TaskResult, total=False):
     """The result of an attempt."""
 
+    # For a task with `cache`: the CPU architecture of its worker, such as `x86_64`.
+    architecture: str | None
     # For a cache hit: the task that computed the result. Times, usage and the proof are those of its attempt.
     cached_from: str | None
     directory: OutputDirectory | None
@@ -2015,6 +2047,11 @@ class TaskResult(_TaskResult, total=False):
     message: str
     # The name of that node, while it belongs to the cluster.
     node: str | None
+    # For a task with `cache`: the reason why this result is not used again.
+    not_cached: str | None
+    # For a task with `cache`: whether it has used files of its worker beside those of the distribution. It is absent
+    # if the attempt was not watched.
+    undeclared_reads: bool | None
 
 
 class _TaskStatus(TypedDict):
