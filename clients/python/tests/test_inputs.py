@@ -177,7 +177,8 @@ def test_input_that_is_gone_is_named_by_submit(client, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("keep_links", "cache", "expected"), [(None, True, "new"), (True, True, "new"), (True, "always", "old")]
+    ("keep_links", "cache", "expected"),
+    [(None, True, "new"), (True, True, "new"), (True, "strict", "new"), (True, "always", "old")],
 )
 def test_symlink_to_data_gives_no_stale_hit_and_one_warning(client, tmp_path, keep_links, cache, expected):
     write(tmp_path, {"top/a": str(tmp_path), "store/d": "old"})
@@ -188,7 +189,7 @@ def test_symlink_to_data_gives_no_stale_hit_and_one_warning(client, tmp_path, ke
         assert executor.submit(read, "data/d").result(60) == "old"
         write(tmp_path, {"store/d": "new"})
         assert executor.submit(read, "data/d").result(60) == expected
-    said = ["stays a symlink", "is not cached"][: 1 + (cache is True)] if keep_links else ["gets a copy of 1 file"]
+    said = ["stays a symlink", "is not cached"][: 1 + (cache != "always")] if keep_links else ["gets a copy of 1 file"]
     assert all(part in str(one.message) and one.filename == __file__ for part, one in zip(said, caught, strict=True))
 
 

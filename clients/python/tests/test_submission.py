@@ -54,6 +54,7 @@ def test_calls_run_under_a_quota_that_is_smaller_than_their_job(own, tenant, quo
 
 def test_runtime_of_a_job_counts_less_than_700_kb_against_the_storage():
     assert len(bundle.launcher({}, {})) + len(bundle.archive({}, {})) < 700_000
+    assert len(bundle.launcher({}, {}, is_stable=True)) + len(bundle.archive({}, {}, is_stable=True)) < 700_000
 
 
 def test_refusal_by_a_storage_quota_names_the_option_of_the_output_limit(own):

@@ -35,7 +35,7 @@ from .scheduling.tasks import TaskBuilder
 from .shipping import pickling
 from .shipping.bundle import MODULES, Bundle
 from .shipping.packed import Handle, Packed
-from .shipping.packer import Packer
+from .shipping.packer import Packer, StablePacker, dump_shared
 from .worker.formats import NO_NESTED_CALLS
 
 if TYPE_CHECKING:
@@ -107,6 +107,8 @@ class Executor(futures.Executor):
         self._packer = Packer(initializer, initargs)
         self._limit = max_workers
         self._options = options or Options()
+        if self._options.cache:
+            self._packer.stable_initializer(keeps_place=False)
         self._name = name
         self._python, self._modules = os.fspath(python) if python else None, tuple(modules)
         # A task runs one call at a time.
@@ -116,7 +118,7 @@ class Executor(futures.Executor):
     def _begin_in_process(self, state: State) -> None:
         """Start without calls and threads. A child of `fork` has none of its parent's threads."""
         self.callbacks = Callbacks()
-        builder = TaskBuilder(self.client, self._python, Bundle(self._modules), self._packer.initializer)
+        builder = TaskBuilder(self.client, self._python, Bundle(self._modules))
         self._scheduler = Scheduler(self, state, builder)
 
     @property
@@ -126,19 +128,20 @@ class Executor(futures.Executor):
 
     def put(self, value: T) -> Handle[T]:
         """Pickle a value once, as it is now. The handle stands for it in calls, which saves comparing it each time."""
-        return Handle(pickling.dump_value(value, f"the `{type(value).__qualname__}`"), type(value).__qualname__)
+        dump = dump_shared if self._options.cache else pickling.dump_value
+        return Handle(dump(value, f"the `{type(value).__qualname__}`"), type(value).__qualname__)
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Run a call. Futures and handles among the arguments stand for their values."""
         function = self._function(fn)
-        arguments = pickling.dump_arguments(function.name, args, kwargs, Future, self._packer.finish)
+        arguments = pickling.dump_arguments(function.name, args, kwargs, Future, function.finish)
         call = Call(Future(self, function.name), self._scheduler.with_files(function), arguments)
         self._scheduler.accept([call])
         return cast("Future[T]", call.future)
 
     def _submit(self, function: Function, args: Sequence[Any]) -> Future[Any]:
         """Run a call of a function that has its files already."""
-        arguments = pickling.dump_arguments(function.name, args, {}, Future, self._packer.finish)
+        arguments = pickling.dump_arguments(function.name, args, {}, Future, function.finish)
         self._scheduler.accept([Call(future := Future[Any](self, function.name), function, arguments)])
         return future
 
@@ -196,7 +199,7 @@ class Executor(futures.Executor):
         # Each item is pickled before the next one is made, because a generator can reuse its object. It can also run
         # for long, and leave garbage.
         is_listed = all(type(one) in (list, tuple, range, itertools.repeat) for one in iterables)
-        pickled = self._pickled(function.name, zip(*iterables), is_listed=is_listed)  # noqa: B905 - as `map` does
+        pickled = self._pickled(function, zip(*iterables), is_listed=is_listed)  # noqa: B905 - as `map` does
         accepted: list[F] = []
         size, chunk = max(1, FIRST_BLOCK // chunksize) * chunksize, 0
         try:
@@ -219,7 +222,9 @@ class Executor(futures.Executor):
             self.cancel(accepted)
             raise
 
-    def _pickled(self, name: str, items: Iterable[tuple[Any, ...]], *, is_listed: bool) -> Iterator[bytes | Packed]:
+    def _pickled(
+        self, function: Function, items: Iterable[tuple[Any, ...]], *, is_listed: bool
+    ) -> Iterator[bytes | Packed]:
         """The arguments of each call. No code of the program runs between the items of lists, so none can change."""
         large: Sequence[Any] = ()
         handles: dict[int, Handle[Any]] = {}
@@ -230,8 +235,9 @@ class Executor(futures.Executor):
                 repeated = {key: one for key, one in repeated.items() if is_self_contained(one)}
                 handles = {key: handles.get(key) or self.put(one) for key, one in repeated.items()}
                 given = [handles.get(id(one), one) for one in item]
-            arguments = pickling.dump_arguments(name, given, {}, Future, self._packer.finish)
-            if is_listed and isinstance(arguments, Packed):
+            arguments = pickling.dump_arguments(function.name, given, {}, Future, function.finish)
+            # A handle would make the cache key of a call depend on the item before it.
+            if is_listed and isinstance(arguments, Packed) and not function.options.cache:
                 large = item if handles or arguments.buffers or len(arguments.parts) > 1 else ()
             yield arguments
 
@@ -243,7 +249,9 @@ class Executor(futures.Executor):
         if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
             raise PickleError(f"`{name}` yields, and a generator cannot travel", "return a list of its values")
         options = own if isinstance(own, Options) else self._options
-        return Function(name, *pickling.dump_function(fn, name, self._packer.finish), options)
+        packer = StablePacker(self._packer) if options.cache else self._packer
+        packed, key = pickling.dump_function(fn, name, packer.finish, is_cached=bool(options.cache))
+        return Function(name, packed, key, options, packer.finish, packer.initializer)
 
     def cancel(self, calls: Iterable[futures.Future[Any] | MappedCall]) -> int:
         """Cancel calls of this executor, also while they run. Returns how many had not ended."""

@@ -96,8 +96,11 @@ class Options:
     """Files or directories in the call's working directory, such as `["model.onnx"]` or `{"in/a.csv": "a.csv"}`."""
     outputs: Sequence[str] = ()
     """Patterns of the files to keep, for `Future.save_files`."""
-    cache: bool | Literal["always"] = False
-    """Whether a call takes the result of an equal earlier one instead of running."""
+    cache: bool | Literal["always", "strict"] = False
+    """Whether a call takes the result of an equal earlier one instead of running.
+
+    `"strict"` takes no result whose reads were not watched, and `"always"` takes one whatever it has read.
+    """
     gpu: float | str | None = None
     """Graphics cards, such as `2`, or a part of 1 card, such as `0.25`."""
     gpu_model: str | None = None
@@ -139,7 +142,7 @@ class Options:
         if self.environment and self.image:
             raise ConfigurationError("`environment` and `image` both bring a Python", "leave one out")
         if self.cache not in CACHE_POLICIES:
-            raise ConfigurationError(f'`cache` is {self.cache!r}; write True, False or "always"')
+            raise ConfigurationError(f'`cache` is {self.cache!r}; write True, False, "strict" or "always"')
         for what in ("keep_links", "rehash"):
             if (value := getattr(self, what)) not in (None, False, True):
                 raise ConfigurationError(f"`{what}` is {value!r}; write True or False")
@@ -184,6 +187,11 @@ class Options:
     def needs_own_task(self) -> bool:
         """Whether a call needs what the cluster does only for a whole task."""
         return bool(self.retries or self.outputs or self.cache)
+
+    @property
+    def caches_if_safe(self) -> bool:
+        """Whether a call uses the cache only while Grey knows all that its result depends on."""
+        return self.cache in (True, "strict")
 
     def archives(self) -> dict[str, Path]:
         """The archives to upload, by the paths at which the call sees them."""
@@ -282,7 +290,7 @@ SHORT_FORMS: dict[str, Callable[[Any], object]] = {
     "mounts": lambda mounts: [{"name": one} if isinstance(one, str) else one for one in mounts],
     "retries": lambda retries: {"failure": retries},
 }
-CACHE_POLICIES = {False: "off", True: "on", "always": "always"}
+CACHE_POLICIES = {False: "off", True: "on", "always": "always", "strict": "strict"}
 # `TaskBuilder` sets their members, which also name uploaded content and the files of the executor.
 UPLOADED = ("image", "trees", "inputs", "outputs", "project")
 # The member of each option that has one of its own.

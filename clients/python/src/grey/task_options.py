@@ -99,7 +99,7 @@ if TYPE_CHECKING:
         project: str | PathLike[str] | None
         inputs: Sequence[str | PathLike[str]] | Mapping[str, str | PathLike[str]] | None
         outputs: Sequence[str] | None
-        cache: bool | Literal["always"] | None
+        cache: bool | Literal["always", "strict"] | None
         gpu: float | str | None
         gpu_model: str | None
         gpu_memory: int | str | None

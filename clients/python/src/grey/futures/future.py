@@ -11,14 +11,16 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 
 from grey.errors import GreyError, RefusedError
 
+from .hints import with_places
 from .results import ALL_OUTPUT, NO_OUTPUT, Outcome, Output, Place, Stored, load_outcome
 from .saving import save_files
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Mapping
     from os import PathLike
 
     from grey.client import Client, Stream
+    from grey.shipping.places import Source
     from grey.shipping.values import Value
     from grey.types import ExecutionProof
 
@@ -48,6 +50,9 @@ class Owner(Protocol):
 
 class Future(futures.Future[T]):
     """A call on a cluster: a `concurrent.futures.Future` with output and a proof."""
+
+    sources: Mapping[str, Source] | None = None
+    """The places that the code of a cached call lacks."""
 
     def __init__(self, executor: Owner, name: str) -> None:
         super().__init__()
@@ -108,7 +113,7 @@ class Future(futures.Future[T]):
 
     def logs(self, stream: Stream = "stdout") -> str:
         """Return the output of the call so far. It is empty until the call writes something."""
-        return self._output(stream, 0).decode(errors="replace")
+        return with_places(self._output(stream, 0).decode(errors="replace"), self.sources)
 
     def _output(self, stream: Stream, offset: int) -> bytes:
         """The output of the call from an offset on, also if its task has not started."""

@@ -6,6 +6,12 @@ import linecache
 import os
 import re
 from pathlib import Path
+from typing import TYPE_CHECKING
+
+from grey.shipping.places import Source, located
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
 
 # A frame without its line of source.
 BARE_FRAME = re.compile(r'^  File "(.+)", line ([0-9]+), in .*\n(?!    )', re.MULTILINE)
@@ -21,6 +27,11 @@ def with_sources(traceback: str) -> str:
     return BARE_FRAME.sub(completed, traceback)
 
 
+def with_places(text: str, sources: Mapping[str, Source] | None) -> str:
+    """The output of a call as it would be without the cache."""
+    return text if (found := located(text, sources)) == text else with_sources(found)
+
+
 def hint_for(error: BaseException, traceback: str) -> str | None:
     """How a call gets the file or the variable that it has missed, if this program has it."""
     if isinstance(error, FileNotFoundError) and isinstance(error.filename, (str, os.PathLike)):
@@ -29,6 +40,8 @@ def hint_for(error: BaseException, traceback: str) -> str | None:
             inputs = [str(path)] if path.is_absolute() or len(path.parts) == 1 else {str(path): str(path)}
             way = f", and open `{path.name}`" if path.is_absolute() else ', or the whole directory with project="."'
             return f"a call has a directory of its own; send the file with grey.Options(inputs={inputs}){way}"
+    if isinstance(error, OSError) and re.search("get source|source code not available", str(error)):
+        return "a cached or remote call lacks the source of your script; move the function into a module"
     name = error.args[0] if type(error) is KeyError and error.args else None
     if isinstance(name, str) and name in os.environ and re.search(r'environ|<frozen os>|/os\.py"', traceback):
         return f"a call has none of your variables; pass this one: grey.Options(env={{{name!r}: os.environ[{name!r}]}})"

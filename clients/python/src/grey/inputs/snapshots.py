@@ -133,7 +133,7 @@ class Snapshots:
             self._latest[sources] = snapshot, watch
             if len(self._latest) > MAX_LATEST:
                 del self._latest[next(iter(self._latest))]
-            is_uncached = snapshot.leads_outside and options.members.get("cache") == "on"
+            is_uncached = snapshot.leads_outside and options.caches_if_safe
             for text in snapshot.remarks + [remarks.NOT_CACHED] * is_uncached:
                 if text not in self._warned:
                     warnings.warn(text, stacklevel=level_of_caller())

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from grey.shipping.packed import Packed
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from grey.client import Client
     from grey.futures.callbacks import Callbacks
@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from grey.inputs.snapshots import Snapshot
     from grey.options import Options
     from grey.shipping.bundle import BundleFile
+    from grey.shipping.pickling import Finish
+    from grey.shipping.places import Source
     from grey.shipping.values import Value
 
 
@@ -56,6 +58,9 @@ class Function(NamedTuple):
     packed: Packed
     key: bytes
     options: Options
+    finish: Finish | None = None
+    """Completes the pickles of its arguments."""
+    initializer: Packed | None = None
     chunksize: int = 1
     files: Snapshot | None = None
     submitted_ns: int = 0
@@ -76,12 +81,21 @@ class Call:
     arguments: bytes | Packed
     chunk: int = 0
     """Calls with the same number, other than 0, share a copy of their function."""
+    sources: Mapping[str, Source] | None = None
+    """The places that the code in its task lacks."""
 
     @property
     def dependencies(self) -> list[Any]:
         """The futures among its arguments."""
         references = () if isinstance(self.arguments, bytes) else self.arguments.references
         return [one for one in references if not isinstance(one, Packed)]
+
+    @property
+    def pickles(self) -> list[Packed]:
+        """Its parts that can have code."""
+        return [
+            one for one in (self.function.initializer, self.function.packed, self.arguments) if isinstance(one, Packed)
+        ]
 
     def values(self) -> Iterator[Value]:
         """The large values of its function and its arguments."""

@@ -263,7 +263,7 @@ class Pool:
     def _submit(self, queue: Queue, count: int) -> int:
         with self.state.changed:
             function = queue.calls[0].function if queue.calls else queue.function
-            initializer, submissions = self.builder.initializer, self.state.submissions
+            initializer, submissions = queue.function.initializer, self.state.submissions
             values = queue.shared_values(initializer.values() if initializer else ())
         timeout_ms, starts = self._room.timeout_ms(function.options), list[Start]()
 

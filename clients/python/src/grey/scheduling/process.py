@@ -317,8 +317,8 @@ class Process:
             needed[value.number] = value
             return value.number
 
-        options = self.queue.function.options
-        settings = self._pool.builder.settings(options, number_of, is_single=False) if self._batch == 1 else None
+        function = self.queue.function
+        settings = self._pool.builder.settings(function, number_of, is_single=False) if self._batch == 1 else None
         if settings:
             settings["copied_up"] = list(self._pool.copied_up)
         functions, calls = batch_of(self.calls, number_of)

@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING, Any
 
 from grey.client import downloaded, small_content
 from grey.errors import CallError, GreyError
+from grey.futures.hints import with_places
 from grey.futures.results import Outcome, Output, Place, Stored
 from grey.futures.saving import path_of
 from grey.output_archive import output_entries
 from grey.shipping.blobs import Reference
+from grey.shipping.places import LINE, Source, located
 from grey.shipping.values import InCluster, InFile, Value
 from grey.worker.formats import (
     BROKEN,
@@ -31,7 +33,7 @@ from grey.worker.formats import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
     from grey.client import Client
     from grey.types import EndedTask, FileStatus
@@ -57,7 +59,8 @@ def loaded(body: bytes | Value) -> Any:
 class RecordReader:
     """Takes the bytes of a result file in pieces of any size. Large bodies go to files."""
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: State, sources: Mapping[str, Source] | None = None) -> None:
+        self._sources = sources
         self._state = state
         self.offset = 0
         """The bytes so far."""
@@ -105,7 +108,7 @@ class RecordReader:
 
     def _note(self, kind: bytes, data: Any) -> None:
         if kind == TRACEBACK:
-            self._traceback = data
+            self._traceback = located(data, self._sources)
         elif kind == LOG:
             logger = logging.getLogger(data["name"])
             if logger.isEnabledFor(data["levelno"]):
@@ -119,7 +122,7 @@ class RecordReader:
             advice = "write files that calls share in an `initializer`, and others in a tempfile.TemporaryDirectory()"
             LOGGER.warning("`%s` %s, so the next call needs a new process; %s", *data[:2], advice)
         elif kind == BROKEN:
-            self._state.broken = data
+            self._state.broken = with_places(data, self._sources)
             self._state.fail_all(self._state.broken_error())
 
 
@@ -211,6 +214,23 @@ class EndedTaskReader:
         if is_lacking or (self._message and state.is_first_warning("outputs", function.name)):
             LOGGER.warning("`%s`, task %s: %s", function.name, self.task, self._message.replace("`--out` or ", ""))
 
+    def warn_of_cache(self, state: State, function: Function, body: bytes | Value) -> None:
+        """Say once for each function that the cache has not kept its result, or cannot vouch for it."""
+        if not (result := self._entry.get("result")):
+            return
+        is_unwatched_hit = result.get("cached_from") and result.get("undeclared_reads") is None
+        notes = {}
+        if reason := result.get("not_cached"):
+            notes["not cached"] = f"is not cached: {reason}"
+        if is_unwatched_hit and function.options.caches_if_safe:
+            notes["unwatched"] = 'is from a run whose reads were not watched; cache="strict" runs the call again'
+        if isinstance(body, bytes) and (found := re.search(LINE.encode(), body)):
+            place = found[1].decode(errors="replace")
+            notes["place"] = f"names `{place}` instead of your file; `import inspect` in the function keeps its place"
+        for subject, text in notes.items():
+            if state.is_first_warning(subject, function.name):
+                LOGGER.warning("`%s`, task %s: the result %s", function.name, self.task, text)
+
     def error_of_files(self, function: Function) -> CallError | None:
         """The error of a call that has returned, if its task could not keep all of its files."""
         if not function.options.outputs or self.outcome not in ("output_limit", "output_refused"):
@@ -218,7 +238,7 @@ class EndedTaskReader:
         text = f"`{function.name}` has returned, but its files are incomplete: {self._message}"
         return CallError(text, self.task, self.outcome, self.exit_code)
 
-    def error(self, function: Function, python: str) -> CallError:
+    def error(self, function: Function, python: str, sources: Mapping[str, Source] | None = None) -> CallError:
         """The error of a call that has no record."""
         reason = self._entry.get("reason") or self.outcome or self._entry["state"]
         if (self.outcome, self.exit_code) == ("exited", 0):
@@ -227,7 +247,8 @@ class EndedTaskReader:
             reason = re.sub(r'`memory = ("[^"]*")` or `--memory [^`]*`', r"`grey.Options(memory=\1)`", reason)
         if self.outcome in NO_PYTHON:
             reason += f"; {self._builder.advice(function.options, python)}"
-        return CallError(without_result(function, reason, self._last_errors()), self.task, self.outcome, self.exit_code)
+        text = located(without_result(function, reason, self._last_errors()), sources)
+        return CallError(text, self.task, self.outcome, self.exit_code)
 
     def _last_errors(self) -> bytes:
         """The end of the task's stderr."""

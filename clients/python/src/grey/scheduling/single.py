@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from grey.errors import GreyError
 from grey.files.originals import Originals
 from grey.futures.future import Future
+from grey.futures.hints import with_places
 from grey.futures.results import ALL_OUTPUT, Place
 from grey.worker.formats import KEPT
 
@@ -151,6 +152,8 @@ class SingleCalls:
                 self._tasks[number] = Task(call, created["job"], time.monotonic())
                 call.future.accepted(f"t{number}")
                 call.future.output = ALL_OUTPUT
+                if isinstance(call.future, Future):
+                    call.future.sources = call.sources
             self._state.changed.notify_all()
         if any(call.future.done() for call in calls):
             with contextlib.suppress(GreyError):
@@ -233,8 +236,9 @@ class SingleCalls:
                 return
             for stream in ("stdout", "stderr") if self._executor.echo else ():
                 with contextlib.suppress(GreyError):
-                    getattr(sys, stream).write(self._client.logs(ended.task, stream).decode(errors="replace"))
-            function, reader = call.function, RecordReader(self._state)
+                    text = self._client.logs(ended.task, stream).decode(errors="replace")
+                    getattr(sys, stream).write(with_places(text, call.sources))
+            function, reader = call.function, RecordReader(self._state, call.sources)
             sent, outputs = function.files.sent if function.files else {}, list(function.options.outputs)
             originals = Originals(sent, function.submitted_ns, names_outputs=outputs != ["**"])
             place = Place(ended.task, ended.own_files, ended.directory, originals)
@@ -247,13 +251,15 @@ class SingleCalls:
                 if not traceback and (incomplete := ended.error_of_files(function)):
                     call.future.end(error=incomplete)
                     return
+                if function.options.cache and not traceback:
+                    ended.warn_of_cache(self._state, function, body)
                 if outputs:
                     ended.warn_of_files(self._state, function)
                 if (result := ended.kept() if kind == KEPT else body) is not None:
                     settle(call, result, traceback, ALL_OUTPUT, place)
             if not call.future.done():
                 python = self._builder.surroundings(call.function.options).python
-                call.future.end(error=ended.error(call.function, python))
+                call.future.end(error=ended.error(call.function, python, call.sources))
         except Exception as error:  # noqa: BLE001 - the callers get all of them
             call.future.end(error=error)
 

@@ -12,6 +12,7 @@ import threading
 import time
 import warnings
 import weakref
+from collections import ChainMap
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, cast
 
@@ -21,10 +22,11 @@ from grey.files.switches import REHASH, switch
 from grey.shipping import environment
 from grey.shipping.archives import read_archive
 from grey.shipping.blobs import UPLOAD_SECONDS, Reference, Uploads
-from grey.shipping.bundle import LAUNCHER, PACKAGES, PROJECT, Bundle
+from grey.shipping.bundle import LAUNCHER, PACKAGES, PROJECT, STARTUP, Bundle
 from grey.shipping.reading import Reading
 from grey.shipping.values import InCluster, Value
 from grey.worker.formats import BATCH_FILE, BATCH_VARIABLE, PROTOCOL, RESULT, SERVE, SINGLE, VALUE_FILE
+from grey.worker.search_path import SEARCH_VARIABLE
 
 from .calls import Call, Function, Surroundings, Workplace, batch_of
 
@@ -33,7 +35,6 @@ if TYPE_CHECKING:
 
     from grey.inputs.snapshots import Snapshot
     from grey.options import Options
-    from grey.shipping.packed import Packed
     from grey.types import TaskRequest
 
 # The default interpreter of workers on other machines.
@@ -64,7 +65,6 @@ class TaskBuilder:
     python: str | None
     """The interpreter on the workers, if the caller has named it."""
     bundle: Bundle
-    initializer: Packed | None = None
     _uploaded: dict[str, float] = field(default_factory=dict)
     _values: weakref.WeakKeyDictionary[Value, Reference] = field(default_factory=weakref.WeakKeyDictionary)
     _lock: threading.RLock = field(default_factory=threading.RLock)
@@ -94,7 +94,7 @@ class TaskBuilder:
         if files:
             self.uploads.ensure(files.parts)
             members |= files.members
-            if files.leads_outside and options.members.get("cache") == "on":
+            if files.leads_outside and options.caches_if_safe:
                 members["cache"] = "off"
         with self._lock:
             return self._surroundings(options, members)
@@ -193,10 +193,11 @@ class TaskBuilder:
             self._values[value], self._uploaded[known.digest] = known, time.monotonic()
             return known
 
-    def settings(self, options: Options, number_of: Callable[[Value], int], *, is_single: bool) -> dict[str, Any]:
+    def settings(self, function: Function, number_of: Callable[[Value], int], *, is_single: bool) -> dict[str, Any]:
         """What a runner needs before its first call."""
+        options = function.options
         return {
-            "initializer": self.initializer and self.initializer.sent(number_of),
+            "initializer": function.initializer and function.initializer.sent(number_of),
             # They would make equal calls differ for the cache.
             "log_levels": {} if options.cache else log_levels(),
             "keeps_files": bool(options.outputs),
@@ -238,7 +239,13 @@ class TaskBuilder:
 
     def single_calls(self, calls: Sequence[Call]) -> list[TaskRequest]:
         """A task for each of these calls, which have the same options and files."""
-        place = self.workplace(calls[0].function)
+        function = calls[0].function
+        if function.options.cache:
+            # The files depend on the call.
+            self.bundle.refresh()
+            place = Workplace([], self.surroundings(function.options, function.files))
+        else:
+            place = self.workplace(function)
         return [self._single_call(call, place) for call in calls]
 
     def _single_call(self, call: Call, place: Workplace) -> TaskRequest:
@@ -249,13 +256,28 @@ class TaskBuilder:
             return numbers.setdefault(value, len(numbers))
 
         function = call.function
-        settings = self.settings(function.options, number_of, is_single=True)
+        settings = self.settings(function, number_of, is_single=True)
         functions, [(key, _, arguments)] = batch_of([call], number_of)
         batch = pickle.dumps((settings, [], {0: functions[key]}, [(0, 0, arguments)]), PROTOCOL)
         inputs = [entry(VALUE_FILE.format(number), self._store(value)) for value, number in numbers.items()]
         if len(batch) > INLINE_BYTES:
             inputs.append(entry(BATCH_FILE, self._upload(batch, digest_of(batch))))
-        request = self._request(function.options, place, [SINGLE, function.name], inputs)
+        options = function.options
+        if options.cache:
+            is_movable = all(one.sources is not None for one in call.pickles)
+            files, modules = self.bundle.stable_files(is_movable=is_movable)
+            place = place._replace(files=files)
+            call.sources = ChainMap(*(one.sources or {} for one in call.pickles), modules)
+        request = self._request(options, place, [SINGLE, function.name], inputs)
+        # Another interpreter can be a script or an image that sets the variable itself.
+        if (
+            options.cache
+            and place.surroundings.python == sys.executable
+            and not (options.is_isolated or options.environment)
+        ):
+            if "PYTHONPATH" in request["env"]:
+                request["env"][SEARCH_VARIABLE] = request["env"]["PYTHONPATH"]
+            request["env"]["PYTHONPATH"] = STARTUP
         if len(batch) <= INLINE_BYTES:
             request["env"][BATCH_VARIABLE] = base64.b64encode(batch).decode()
         return cast("TaskRequest", request)

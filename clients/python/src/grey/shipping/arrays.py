@@ -28,9 +28,7 @@ def memory_map_of(array: Any) -> Any:
 
 
 def writes_to_file(value: Any) -> bool:
-    """Whether a value is an array whose changes go to a file."""
-    if (numpy := sys.modules.get("numpy")) is None or not isinstance(value, numpy.ndarray):
-        return False
+    """Whether the changes to an array go to a file."""
     return (whole := memory_map_of(value)) is not None and whole.mode != "c" and bool(value.flags.writeable)
 
 

@@ -9,7 +9,6 @@ import contextlib
 import functools
 import importlib
 import io
-import marshal
 import operator
 import os
 import site
@@ -32,7 +31,9 @@ from grey.files.evidence import Evidence, hashed
 from grey.files.switches import REHASH, switch
 from grey.worker.formats import CANNOT_START, DIRECTORY
 
+from .bytecode import marshalled
 from .edits import has_changed
+from .places import IN_ARCHIVE, Source
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -42,6 +43,8 @@ PACKAGE = Path(__file__).parents[1]
 ONLY_FOR_CALLERS = PACKAGE / "inputs"
 LAUNCHER = f"{DIRECTORY}/calls.py"
 MODULES = "calls.zip"
+# The directory with the `sitecustomize` of cached calls.
+STARTUP = f"{DIRECTORY}/startup"
 # The variable with the directory of the caller's packages, if the task has them.
 PACKAGES = "CALLS_PACKAGES"
 # The variable that is set if the working directory is a project.
@@ -181,11 +184,38 @@ class Bundle:
         self._state: Evidence | None = None
         self._specs: list[object] = []
         self._files: list[BundleFile] = []
+        self._sources: dict[str, Path] = {}
+        self._stable: dict[bool, tuple[list[BundleFile], dict[str, Source]]] = {}
         self.partial: dict[str, dict[str, bytes]] = {}
         """The result of `partial_packages` for the present files."""
 
     def files(self) -> list[BundleFile]:
         """The launcher and the archive."""
+        self.refresh()
+        with self._lock:
+            self._files = self._files or self._built(is_stable=False, is_movable=False)
+            return self._files
+
+    def stable_files(self, *, is_movable: bool) -> tuple[list[BundleFile], dict[str, Source]]:
+        """The files of cached calls as of the latest `refresh`, and the places that movable modules lack."""
+        with self._lock:
+            if is_movable not in self._stable:
+                places = {IN_ARCHIVE + name: Source(str(file)) for name, file in self._sources.items()}
+                self._stable[is_movable] = self._built(is_stable=True, is_movable=is_movable), places
+            return self._stable[is_movable]
+
+    def _built(self, *, is_stable: bool, is_movable: bool) -> list[BundleFile]:
+        contents = {
+            LAUNCHER: launcher(self._found, self.partial, is_stable=is_stable),
+            f"{DIRECTORY}/{MODULES}": archive(self._sources, self._zipped, is_stable=is_stable, is_movable=is_movable),
+        }
+        if is_stable:
+            source = (PACKAGE / "worker/search_path.py").read_bytes()
+            contents[f"{STARTUP}/sitecustomize.pyc"] = compiled_file(source, "<grey>", is_stable=True) or b""
+        return [BundleFile(path, content, digest_of(content)) for path, content in contents.items()]
+
+    def refresh(self) -> None:
+        """Forget the files if the modules have changed."""
         with self._lock:
             for name in self._names:
                 if name not in sys.modules:
@@ -206,15 +236,9 @@ class Bundle:
                 # The evidence comes first, so that a later change of anything that is read here shows.
                 self._state, state = None, evidence_of(self._found)
                 note_imported(self._found)
-                sources = project_sources(self._found)
+                self._sources = project_sources(self._found)
                 self.partial = partial_packages(self._found)
-                contents = {
-                    LAUNCHER: launcher(self._found, self.partial),
-                    f"{DIRECTORY}/{MODULES}": archive(sources, self._zipped),
-                }
-                self._files = [BundleFile(path, content, digest_of(content)) for path, content in contents.items()]
-                self._state = state
-            return self._files
+                self._files, self._stable, self._state = [], {}, state
 
 
 def evidence_of(modules: dict[str, Path]) -> Evidence:
@@ -311,14 +335,14 @@ def worker_code(name: str, compiled: dict[str, CodeType]) -> None:
 
 
 @functools.cache
-def embedded(name: str) -> str:
+def embedded(name: str, *, is_stable: bool) -> str:
     """The bytecode of a module of `grey.worker` and of those that it imports, compressed for the launcher."""
     compiled: dict[str, CodeType] = {}
     worker_code(name, compiled)
-    return base64.b64encode(zlib.compress(marshal.dumps(tuple(compiled.values())))).decode()
+    return base64.b64encode(zlib.compress(marshalled(tuple(compiled.values()), is_stable=is_stable))).decode()
 
 
-def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> bytes:
+def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]], *, is_stable: bool = False) -> bytes:
     """The program that a task runs."""
     major, minor = sys.version_info[:2]
     # A module of the project can have the name of one of Python's.
@@ -332,8 +356,8 @@ def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> 
         project=PROJECT,
         is_first=is_first,
         partial=partial,
-        code=embedded("main"),
-        finder=embedded("complete_packages") if partial else "",
+        code=embedded("main", is_stable=is_stable),
+        finder=embedded("complete_packages", is_stable=is_stable) if partial else "",
     ).encode()
 
 
@@ -350,8 +374,10 @@ def project_sources(modules: dict[str, Path]) -> dict[str, Path]:
     return files
 
 
-def archive(sources: dict[str, Path], zipped: dict[str, bytes]) -> bytes:
-    """An archive with these files, and with the packages that every call needs."""
+def archive(
+    sources: dict[str, Path], zipped: dict[str, bytes], *, is_stable: bool = False, is_movable: bool = False
+) -> bytes:
+    """An archive with these files, and with the packages that every call needs. A movable one lacks their paths."""
     own = (file for file in PACKAGE.rglob("*.py") if file.parent != ONLY_FOR_CALLERS)
     files = sources | {f"grey/{file.relative_to(PACKAGE).as_posix()}": file for file in own}
     files |= {f"cloudpickle/{file.name}": file for file in Path(cloudpickle.__file__).parent.glob("*.py")}
@@ -367,19 +393,27 @@ def archive(sources: dict[str, Path], zipped: dict[str, bytes]) -> bytes:
             is_own, is_types = name.startswith("grey/"), name == "grey/types.py"
             if is_types or not is_own:
                 add(writer, name, source)
-            if name.endswith(".py") and not is_types and (code := compiled_file(source, str(files.get(name, name)))):
+            path = IN_ARCHIVE + name if is_movable and name in sources else str(files.get(name, name))
+            if name.endswith(".py") and not is_types and (code := compiled_file(source, path, is_stable=is_stable)):
                 add(writer, f"{name}c", code)
     return buffer.getvalue()
 
 
 @functools.lru_cache(maxsize=MAX_COMPILED)
-def compiled_file(source: bytes, path: str) -> bytes | None:
+def compiled_file(source: bytes, path: str, *, is_stable: bool) -> bytes | None:
     """The `.pyc` file of a source; None if it cannot be imported here either."""
     try:
-        code = compile(source, path, "exec", dont_inherit=True)
+        # Without the docstrings of this package, the stable form takes no more storage than the other.
+        optimize = 2 if is_stable and Path(path).is_relative_to(PACKAGE) else -1
+        code = compile(source, path, "exec", dont_inherit=True, optimize=optimize)
     except (SyntaxError, ValueError):
         return None
-    return MAGIC_NUMBER + UNCHECKED_HASH.to_bytes(4, "little") + source_hash(source) + marshal.dumps(code)
+    return (
+        MAGIC_NUMBER
+        + UNCHECKED_HASH.to_bytes(4, "little")
+        + source_hash(source)
+        + marshalled(code, is_stable=is_stable)
+    )
 
 
 def add(writer: zipfile.ZipFile, name: str, content: bytes) -> None:

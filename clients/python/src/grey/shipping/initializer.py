@@ -114,6 +114,7 @@ class Initializer:
     def __init__(self, call: tuple[Callable[..., object], tuple[object, ...]], plain: Pickler) -> None:
         """`plain` has pickled the function with its arguments."""
         self.call = call
+        self.key = plain.packed.key()
         self._cells = SharedCells([function for function, _ in plain.functions])
         assigned = {(module_of(one), name) for one, _ in plain.functions for name in assigned_by(one, "STORE_GLOBAL")}
         self._assigned = sorted(assigned)
@@ -133,7 +134,7 @@ class Initializer:
 
     def shared_with(self, plain: Pickler) -> frozenset[int]:
         """The ids of its objects that a pickle with functions or classes has, too."""
-        if not (plain.functions or plain.has_classes):
+        if not (plain.functions or plain.classes):
             return frozenset()
         return frozenset(filter(self.pickled.numbers.__contains__, plain.memo.copy()))
 

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
     from grey.worker import formats
 
+    from .places import Source
+
 T = TypeVar("T")
 
 
@@ -35,6 +37,8 @@ class Packed:
     parts: list[bytes | Value]
     buffers: list[Value]
     references: list[Packed | Result]
+    sources: dict[str, Source] | None = None
+    """The places that its code lacks, by the file names that it has instead. None if it has to keep them."""
 
     def targets(self) -> Iterator[Any]:
         """What its references stand for. Their calls must have ended."""

@@ -38,7 +38,8 @@ if TYPE_CHECKING:
 
 # `functools` has no public names for the type of functions with a cache, and for what they say about it.
 CACHED: Any = type(functools.cache(len))
-CACHE_INFO: Any = type(functools.cache(len).cache_info())
+# The worker finds its own class. By value, it would have another id in each program, and cached calls would miss.
+CACHE_INFO = Reduced((type, (Reduced((operator.methodcaller("cache_info"), (Reduced((functools.cache, (len,))),))),)))
 # All functions that `functools.singledispatch` returns share this code.
 DISPATCHING: CodeType = functools.singledispatch(len).__code__  # type: ignore[attr-defined]
 FUTURE_HINT = "pass the future as an argument, for example `executor.map(function, itertools.repeat(future), items)`"
@@ -133,7 +134,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         self.functions: list[tuple[FunctionType, dict[str, object]]] = []
         """Those that travel by value, with their global variables."""
         self.annotations: list[object] = []
-        self.has_classes = False
+        self.classes: list[type] = []
+        self._array_class = getattr(sys.modules.get("numpy"), "ndarray", ())
         self._maps: list[object] = []
         self.packed = Packed(0, [], buffers, [])
         self.has_generator = False
@@ -195,7 +197,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return operator.itemgetter(0), ((value.calls,),)
         if self._joblib and (array := self._joblib.reduced_array(value)) is not NotImplemented:
             return array
-        if hasattr(type(value), "__array_interface__") and writes_to_file(value):
+        if isinstance(value, self._array_class) and writes_to_file(value):
             self._maps.append(value)
         if isinstance(value, (BuiltinFunctionType, MethodType)) and (module := random_module(value)):
             return getattr, (module, value.__name__)
@@ -248,7 +250,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             self.functions.append((value, reduced[2][1]["__globals__"]))
             self.annotations.append(reduced[2][1].get("__annotations__"))
         else:
-            self.has_classes = True
+            self.classes.append(value)
             _sent_classes.add(value)
             if isinstance(value, enum.EnumMeta):
                 reduced = with_whole_members(value, reduced)
@@ -312,9 +314,9 @@ class PickledFunction(NamedTuple):
 _pickled: weakref.WeakKeyDictionary[object, tuple[PickledFunction, Uses]] = weakref.WeakKeyDictionary()
 
 
-def dump_function(function: object, name: str, finish: Finish) -> PickledFunction:
+def dump_function(function: object, name: str, finish: Finish, *, is_cached: bool) -> PickledFunction:
     """Pickle a function, unless it was pickled before and uses only what cannot change."""
-    is_kept = isinstance(function, FunctionType) and not cloudpickle.list_registry_pickle_by_value()
+    is_kept = isinstance(function, FunctionType) and not is_cached and not cloudpickle.list_registry_pickle_by_value()
     if is_kept and (known := _pickled.get(function)) and known[1].is_current():
         return known[0]
     pickler = Pickler()
