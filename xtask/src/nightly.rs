@@ -30,7 +30,7 @@ const NEW_SEEDS: Step = Step {
     words: &["test", "--test", "sim", "seeds::", "--", "--nocapture"],
 };
 
-pub const PARTS: [Part; 17] = [
+pub const PARTS: [Part; 18] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
     Part {
         name: "chaos",
@@ -91,6 +91,16 @@ pub const PARTS: [Part; 17] = [
     Part { name: "simulation", steps: &[step(&["xtask", "verify", "--extended", "simulation"])] },
     Part { name: "install", steps: &[step(&[".ci/install"])] },
     Part { name: "git-oracle", steps: &[step(&[".ci/git-oracle"])] },
+    Part {
+        name: "cache-model",
+        steps: &[
+            step(&[".ci/cache-model"]),
+            Step {
+                environment: &[("GREY_TEST_CASES", "500")],
+                words: &["test", "--test", "e2e", "pipelines::cache_model::"],
+            },
+        ],
+    },
     Part { name: "interop", steps: &[step(&["xtask", "interop"])] },
     Part { name: "fuzz", steps: &[step(&["xtask", "fuzz"])] },
     Part {
