@@ -13,5 +13,5 @@ pub use array::{Array, ranges_text};
 pub use error::OptionError;
 pub use getopt::{Given, Operands, Parsed, parse};
 pub use job_options::{Condition, Gpus, JobOptions, Memory, SBATCH_OPTIONS, SRUN_OPTIONS, Warning};
-pub use script::directives;
+pub use script::{directives, ignored_directive};
 pub use shape::Shape;

@@ -25,9 +25,30 @@ fn words(line: &str) -> Option<Vec<String>> {
     open.is_none().then_some(words)
 }
 
+fn is_no_command(line: &str) -> bool {
+    line.trim().is_empty() || line.trim_start().starts_with('#')
+}
+
+/// A note for the first `#SBATCH` line that does not count, as in Slurm.
+pub fn ignored_directive(script: &str) -> Option<String> {
+    let command = script.lines().take_while(|line| is_no_command(line)).count() + 1;
+    // A here-document may be the script of another job.
+    let own = script.lines().take_while(|line| is_no_command(line) || !line.contains("<<"));
+    own.zip(1..).filter(|(line, _)| line.trim_start().starts_with("#SBATCH")).find_map(
+        |(line, number): (&str, usize)| {
+            let remedy = match number > command {
+                true => format!("move it above the first command, which is in line {command}"),
+                false if line.starts_with('#') => return None,
+                false => "remove the space before it".to_owned(),
+            };
+            Some(format!("the #SBATCH in line {number} is ignored, as in Slurm; {remedy}"))
+        },
+    )
+}
+
 /// The options of each `#SBATCH` line, with its number. They end before the first command.
 pub fn directives(script: &str) -> impl Iterator<Item = (usize, Parsed)> {
-    let head = script.lines().take_while(|line| line.trim().is_empty() || line.trim_start().starts_with('#'));
+    let head = script.lines().take_while(|line| is_no_command(line));
     head.zip(1..).filter_map(|(line, number)| {
         let words = words(line.strip_prefix("#SBATCH")?);
         let mut parsed = parse(SBATCH_OPTIONS, words.as_deref().unwrap_or_default(), Operands::Anywhere);
@@ -52,6 +73,14 @@ mod tests {
         let found: Vec<_> = directives(script).collect();
         let [(4, parsed)] = found.as_slice() else { panic!("{found:?}") };
         assert_eq!((parsed.value("job-name"), parsed.value("cpus-per-task")), (Some("a b"), Some("2")));
+    }
+
+    #[test]
+    fn ignored_directive_is_named_with_its_line() {
+        let note = |rest: &str| ignored_directive(&format!("#!/bin/sh\n#SBATCH -c2\n{rest}#SBATCH -a1-2\n"));
+        assert!(note("set -e\n").is_some_and(|note| note.contains("line 4 is") && note.ends_with("line 3")));
+        assert!(note("  ").is_some_and(|note| note.contains("line 3 is") && note.contains("space")));
+        assert_eq!(["", "true\n#", "sbatch <<E\n"].map(note), [None, None, None]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use grey_sbatch::{Given, JobOptions, Parsed, directives};
+use grey_sbatch::{Given, JobOptions, Parsed, directives, ignored_directive};
 
 use crate::cluster::Connect;
 use crate::error::{Result, io, refuse, without};
@@ -100,6 +100,9 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
         }
     };
     let options = options(&script, given)?;
+    if let Some(ignored) = ignored_directive(&String::from_utf8_lossy(&script)) {
+        note(&format!("sbatch: note: {ignored}"));
+    }
     let [input, output, error] =
         ["input", "output", "error"].map(|name| options.text(name).map(str::to_owned));
     let usual = if options.array.is_some() { "slurm-%A_%a.out" } else { "slurm-%j.out" };
