@@ -151,6 +151,44 @@ impl<'a> Section<'a> {
         items.map(|(steps, item)| self.inner(&steps, Some(item), "a table")).filter(Section::exists).collect()
     }
 
+    /// The items of a list, for which a single value may stand.
+    fn one_or_more(&mut self, name: &'a str) -> Vec<(Vec<Step>, &'a Node<'a>)> {
+        match self.table.and_then(|table| table.get(&[name])) {
+            Some(node) if !matches!(node.value, Value::List(_)) => {
+                self.known.push(name);
+                vec![(vec![name.into()], node)]
+            }
+            _ => self.items(name, "a list").into_iter().map(|(steps, item)| (steps.into(), item)).collect(),
+        }
+    }
+
+    /// The tables of `[[name]]`, or the one of `[name]`.
+    pub fn one_or_more_tables(&mut self, name: &'a str) -> Vec<Section<'a>> {
+        let items = self.one_or_more(name).into_iter();
+        items.map(|(steps, item)| self.inner(&steps, Some(item), "a table")).filter(Section::exists).collect()
+    }
+
+    /// A list of texts, or a single one without spaces. Numbers keep their spelling.
+    pub fn words(&mut self, name: &'a str) -> Vec<String> {
+        if let Some(line) =
+            self.table.and_then(|table| text(table.get(&[name])?)).filter(|line| line.contains(' '))
+        {
+            let words: Vec<String> = line.split_whitespace().take(20).map(shown).collect();
+            self.wrong(name, format!("a list is expected, such as {name} = {words:?}"));
+        }
+        let items = self.one_or_more(name).into_iter();
+        items
+            .filter_map(|(steps, item)| {
+                self.typed(&steps, item, "a text", |item| scalar(item).map(str::to_owned))
+            })
+            .collect()
+    }
+
+    /// A table of the user's own keys with texts. Numbers keep their spelling.
+    pub fn spellings(&mut self, name: &'a str) -> BTreeMap<String, String> {
+        self.map(name, "a text", |node| scalar(node).map(str::to_owned))
+    }
+
     pub fn flag(&mut self, name: &'a str) -> Option<bool> {
         self.value(name, "true or false", |node| match node.value {
             Value::Bare(text) => text.parse().ok(),

@@ -106,6 +106,10 @@ pub fn parse(format: Format, text: &str) -> Result<Node<'_>, Vec<Problem>> {
         if text.trim_start().starts_with("```") {
             return vec![Problem::at(0, "the file begins with a Markdown fence; remove the lines with ```")];
         }
+        let line_start = |problem: &Problem| Some(text.get(..problem.at)?.rfind('\n')? + 1);
+        if let Some(at) = problems.iter().filter_map(line_start).find(|at| text[*at..].starts_with("```")) {
+            return vec![Problem::at(at, "this is a Markdown fence; remove the lines with ```")];
+        }
         problems.into_iter().map(|problem| with_cause(text, problem)).collect()
     };
     parsed.map_err(with_causes).map_err(|mut problems| {

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use grey_api::WorkerShape;
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer};
+use grey_taskfile::document::{Section, Settings};
 
 use crate::cli::error::CliError;
 use crate::cli::files::reading::read_text;
@@ -19,74 +18,78 @@ const RETURN_MS: u64 = MINUTE_MS;
 /// The label that names the pool of a worker.
 const POOL_LABEL: &str = "pool";
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Debug)]
 pub struct Config {
     /// The directory of the autoscaler's own files.
-    #[serde(default)]
     pub state: PathBuf,
     /// The addresses at which workers join. Empty for those that the servers advertise.
-    #[serde(default)]
     pub servers: Vec<String>,
     /// Earlier pools get the tasks first.
-    #[serde(rename = "pool")]
     pub pools: Vec<Pool>,
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Debug)]
 pub struct Pool {
     pub name: String,
     pub cpus: u32,
-    #[serde(rename = "memory", deserialize_with = "size")]
     pub memory_bytes: u64,
-    #[serde(default)]
     pub devices: BTreeMap<String, u32>,
-    #[serde(default)]
     labels: BTreeMap<String, String>,
-    #[serde(default)]
     tenants: Vec<String>,
     /// The machines that stay although they are idle.
-    #[serde(default)]
     pub min: u32,
     pub max: u32,
-    #[serde(default = "default_max_starting")]
     pub max_starting: u32,
-    #[serde(default, rename = "idle", deserialize_with = "time")]
     idle_ms: Option<u64>,
     /// The time for which a machine exists.
-    #[serde(default, rename = "time", deserialize_with = "time")]
     pub time_ms: Option<u64>,
-    #[serde(default, rename = "start_timeout", deserialize_with = "time")]
     start_timeout_ms: Option<u64>,
     /// The command of a worker, without the options that follow from the pool.
-    #[serde(default = "default_worker")]
     pub worker: Vec<String>,
     /// Further options of `sbatch`, if the machines are allocations of Slurm.
     pub slurm: Option<Vec<String>>,
-    #[serde(default)]
     pub start: Vec<String>,
-    #[serde(default)]
     pub stop: Vec<String>,
 }
 
-fn default_max_starting() -> u32 {
-    16
-}
-
-fn default_worker() -> Vec<String> {
-    ["grey", "worker"].map(str::to_owned).into()
-}
-
-fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
-    units::size_bytes(&String::deserialize(deserializer)?).map_err(D::Error::custom)
-}
-
-fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    units::duration_ms(&String::deserialize(deserializer)?).map(Some).map_err(D::Error::custom)
+fn count(text: &str) -> Result<u32, String> {
+    text.trim().parse().map_err(|_| format!("a whole number from 0 to {} is expected", u32::MAX))
 }
 
 impl Pool {
+    /// A wrong value is recorded in `table`, and has a stand-in here.
+    fn read(mut table: Section<'_>) -> Pool {
+        for (key, example) in [("cpus", "8"), ("memory", "\"32GiB\""), ("max", "10")] {
+            if !table.has(key) {
+                table.wrong(key, format!("it is required, such as {key} = {example}"));
+            }
+        }
+        let mut kinds = table.section("devices");
+        let devices =
+            kinds.keys().into_iter().filter_map(|kind| Some((kind.to_owned(), kinds.decimal(kind, count)?)));
+        let (worker, slurm) = (table.words("worker"), table.words("slurm"));
+        let pool = Pool {
+            name: table.required("name", "\"small\"", |name| Ok(name.to_owned())).unwrap_or_default(),
+            cpus: table.decimal("cpus", count).unwrap_or(0),
+            memory_bytes: table.decimal("memory", units::size_bytes).unwrap_or(0),
+            devices: devices.collect(),
+            labels: table.spellings("labels"),
+            tenants: table.words("tenants"),
+            min: table.decimal("min", count).unwrap_or(0),
+            max: table.decimal("max", count).unwrap_or(0),
+            max_starting: table.decimal("max_starting", count).unwrap_or(16),
+            idle_ms: table.decimal("idle", units::duration_ms),
+            time_ms: table.decimal("time", units::duration_ms),
+            start_timeout_ms: table.decimal("start_timeout", units::duration_ms),
+            worker: if table.has("worker") { worker } else { ["grey", "worker"].map(str::to_owned).into() },
+            slurm: table.has("slurm").then_some(slurm),
+            start: table.words("start"),
+            stop: table.words("stop"),
+        };
+        table.end();
+        pool
+    }
+
     pub fn idle_ms(&self) -> u64 {
         self.idle_ms.unwrap_or(5 * MINUTE_MS)
     }
@@ -160,7 +163,20 @@ impl Config {
     }
 
     pub(super) fn parse(text: &str) -> Result<Config, String> {
-        let config: Config = toml::from_str(text).map_err(|error| error.to_string())?;
+        let read = |mut file: Section<'_>| {
+            if !file.has("pool") {
+                file.wrong("pool", "it is required; begin each pool with [[pool]]");
+            }
+            let config = Config {
+                state: file.parsed("state", |path| Ok(PathBuf::from(path))).unwrap_or_default(),
+                servers: file.words("servers"),
+                pools: file.one_or_more_tables("pool").into_iter().map(Pool::read).collect(),
+            };
+            file.end();
+            Some(config)
+        };
+        let config =
+            text.parse::<Settings>().and_then(|file| file.read(read)).map_err(|error| error.to_string())?;
         for (place, pool) in config.pools.iter().enumerate() {
             let is_repeated = config.pools.iter().take(place).any(|earlier| earlier.name == pool.name);
             if let Some(problem) =
@@ -178,6 +194,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn file_is_as_lenient_as_a_task_file() {
+        let text = "[pool]\nname = 'a'\ncpus = '4'\nmemory = '8GiB'\nmax = 2\nlabels = { gen = 3.10 }\nstart = ['up', 1]";
+        let pool = Config::parse(text).unwrap().pools.remove(0);
+        assert_eq!((pool.cpus, pool.labels["gen"].as_str(), pool.start[1].as_str()), (4, "3.10", "1"));
+    }
+
+    #[test]
     fn wrong_pool_is_refused_with_its_name_and_the_rule() {
         let pool = "[[pool]]\nname = 'a'\ncpus = 4\nmemory = '8GiB'\nmax = 2\n";
         for (rest, problem) in [
@@ -185,7 +208,11 @@ mod tests {
             ("slurm = []", "`slurm` needs the `time`"),
             ("slurm = []\ntime = '1h'\nstart = ['x']", "but not both"),
             ("start = ['x']\nmin = 3", "`min` must not exceed"),
-            ("start = ['x']\nidel = '1m'", "unknown field `idel`"),
+            ("start = ['x']\nidel = '1m'", "did you mean `idle`?"),
+            ("idle = 300", "; write 300s"),
+            ("start = 'up -n 1'", "[\"up\", \"-n\", \"1\"]"),
+            ("min =\u{a0}1", "no-break space"),
+            ("```", "fence"),
             ("start = ['x']\nidle = 'soon'", "line 7"),
             (&format!("start = ['x']\n{pool}start = ['x']"), "same name"),
         ] {
