@@ -33,6 +33,7 @@ use crate::os::clock::{in_ns, monotonic_ns, timespec};
 use crate::os::fence::Fence;
 use crate::output::capture::{Brought, Capture, Taken};
 use crate::output::collect::{Collected, Refusal, collect};
+use crate::output::state::left_behind;
 use crate::output::watch::OutputWatch;
 use crate::protocol::message::{Clock, End, Halted, ToShim};
 use crate::protocol::plan::{Plan, Report};
@@ -676,6 +677,12 @@ impl<'a> Running<'a> {
     ) -> Executed {
         let (sandbox, usage_source) = (self.level, self.usage_source);
         let added = self.facts_for_cache(outcome);
+        let resumes = self.execution.spec.options.resume.filter(|()| !outcome.is_success());
+        let message = match resumes.and_then(|()| left_behind(self.directory)) {
+            Some(note) if message.is_empty() => format!("exit code {}; {note}", outcome.exit_code()),
+            Some(note) => format!("{message}; {note}"),
+            None => message,
+        };
         let [stdout, stderr] = self.streams.map(|stream| stream.capture.finish(self.directory));
         let executed = |stdout, stderr, files, outcome, message: &str| Executed {
             attempt: self.execution.attempt,

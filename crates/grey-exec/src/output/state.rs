@@ -75,6 +75,16 @@ pub(crate) fn remove_taken(work: &WorkDirectory, attempt: AttemptId) -> io::Resu
         .try_for_each(|name| work.remove_from(&directory, &CString::new(name)?))
 }
 
+/// The note for a file in `$GREY_STATE` that no further attempt gets.
+pub(crate) fn left_behind(directory: &AttemptDirectory) -> Option<String> {
+    let is_left = |name: &CStr| name != LAST && !name.to_bytes().ends_with(DONE);
+    let name = names_in(&folder(directory, STATE).ok()?, is_left).ok()?.into_iter().min()?;
+    let name: String = name.to_string_lossy().chars().take(64).collect();
+    Some(format!(
+        "`$GREY_STATE/{name}` was not saved as a checkpoint: rename it to NAME.done when it is complete"
+    ))
+}
+
 /// Moves the newest complete state, and removes the others. Returns the time at which the task has completed it.
 fn move_newest(work: &WorkDirectory, directory: &AttemptDirectory) -> io::Result<Option<Duration>> {
     // The task has not begun, or has removed its directory.

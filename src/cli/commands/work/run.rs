@@ -39,6 +39,8 @@ const PROGRESS_MS: u64 = 1_000;
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a cancel may still take after a second signal. Both signals can come at once.
 const LAST_CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most earlier attempts of a task with `resume` whose messages are printed.
+const MAX_EARLIER_ATTEMPTS: u32 = 5;
 
 pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     let flags = &arguments.task.0;
@@ -322,6 +324,21 @@ fn without_result(arguments: &RunArguments, status: &TaskStatus, output: &Output
     if status.state == "cancelled" { INTERRUPTED } else { RUN_FAILED }
 }
 
+/// Prints the messages of earlier attempts, which say so if a checkpoint was not handed on.
+async fn note_earlier_attempts(client: &Client, last: &TaskResult, output: &Output) {
+    let mut said = vec![String::new(), last.message.clone()];
+    for attempt in last.attempt.saturating_sub(MAX_EARLIER_ATTEMPTS).max(1)..last.attempt {
+        // A lost attempt has no result.
+        let Ok(earlier) = client.call(calls::get_task_result(&last.task).attempt(attempt)).await else {
+            continue;
+        };
+        if !said.contains(&earlier.message) {
+            output.note(&format!("attempt {attempt}: {}", harmless(&earlier.message)));
+            said.push(earlier.message);
+        }
+    }
+}
+
 async fn finish(
     arguments: &RunArguments,
     results: Option<&Destination>,
@@ -340,6 +357,9 @@ async fn finish(
         let fetching = output.during("fetching the output files", save_outputs(client, result, results));
         saved = fetching.await.map(|()| output.note(&format!("{count} output file(s) in {results}")));
         saved = results.finish(saved, output);
+    }
+    if asked.resume {
+        note_earlier_attempts(client, result, output).await;
     }
     summarise(result, output);
     if let Some(advice) =
