@@ -153,7 +153,9 @@ fn task_ended_without_worker_is_reported_by_restarted_worker() {
     let script =
         format!("echo begun; sleep 0.7; echo left >$GREY_OUT/f; touch '{}'; echo over", over.display());
     let file = cluster.path("ends.json");
-    let task = serde_json::json!({ "name": "ends", "command": ["sh", "-c", script], "outputs": ["*"] });
+    // The next worker has to know the item to find the output.
+    let each = serde_json::json!({ "items": ["f"], "placeholders": "everywhere" });
+    let task = serde_json::json!({ "each": each, "command": ["sh", "-c", script], "outputs": ["{}"] });
     std::fs::write(&file, serde_json::json!({ "version": 1, "name": "ends", "task": [task] }).to_string())
         .unwrap();
     let submitted = cluster.json(&["submit", file.to_str().unwrap()]).unwrap();

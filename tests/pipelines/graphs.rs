@@ -82,6 +82,7 @@ fn task_after_any_result_gets_the_files_of_those_that_succeeded() {
     home.fails("grey submit job.toml --wait");
     assert_eq!(home.runs("grey task logs t4"), "1\n3\n");
     home.runs("grey job proof j1 --bundle b --commands; grey verify b --task-file job.toml");
+    assert_has(&home.runs("grey job rerun j1 2>&1"), &["t4 does not run again"]);
 }
 
 #[test]

@@ -85,3 +85,14 @@ fn placeholder_without_a_column_gets_a_note() {
         assert_has(&home.runs("grey submit job.toml --check 2>&1"), &["`{rate}` is no column", advice]);
     }
 }
+
+#[test]
+fn map_gives_no_file_as_an_option_and_warns_of_foreign_placeholders() {
+    let home = Home::new();
+    home.writes("-r", "b\na\n");
+    assert_eq!(home.runs("echo ./-r | grey map -- sh -c 'sort $1 $GREY_ITEM' sh {}"), "a\na\nb\nb\n");
+    assert_has(
+        &home.runs("echo a | grey map -q -- true 'out-{#}' 2>&1"),
+        &["`{#}` in `command` is not replaced"],
+    );
+}

@@ -1,9 +1,21 @@
 //! The items of arrays, as the lines of their lists have them.
 
-use grey_api::InputRequest;
+use grey_api::{InputRequest, TaskRequest};
 use grey_core::{BlobReference, InputFile, limits, validate};
 use grey_proof::provenance::Item;
 use serde::Deserialize;
+
+/// The variable with the position of a task in its array.
+pub const INDEX_VARIABLE: &str = "GREY_INDEX";
+
+/// Whether the command or a variable of a task names its index.
+pub fn names_index(task: &TaskRequest) -> bool {
+    task.command
+        .iter()
+        .chain(task.env.keys())
+        .chain(task.env.values())
+        .any(|text| text.contains(INDEX_VARIABLE))
+}
 
 /// One line of a list.
 #[derive(Deserialize)]

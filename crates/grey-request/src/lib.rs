@@ -8,6 +8,7 @@ mod items;
 mod parse;
 mod placeholders;
 mod rejection;
+mod scripts;
 mod stages;
 mod submission;
 mod surroundings;
@@ -22,9 +23,9 @@ pub use grey_core::{
     StageSubmission, Submit, TaskSpec, amount, input_differences, input_role, is_place, limits,
     program_differences,
 };
-pub use items::{ListedItem, parse_item};
+pub use items::{INDEX_VARIABLE, ListedItem, names_index, parse_item};
 pub use parse::{named, ranges, refuse, value};
-pub use placeholders::{PlaceholderError, fill_in, has_placeholder, variable_of_column};
+pub use placeholders::{PATH_PLACEHOLDERS, PlaceholderError, fill_in, has_placeholder, variable_of_column};
 pub use rejection::{placed, rejected};
 pub use stages::earlier_job;
 pub use submission::{JobFields, TaskGroup, check_job, checked, listed, push, submission};

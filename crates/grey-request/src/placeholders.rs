@@ -1,24 +1,18 @@
-//! Placeholders for a task's item in the words of its command. A value stays within its word, and is never code.
+//! Placeholders for a task's item in its command, variables and outputs. A value stays within its word, and is never code.
 
 use std::collections::BTreeMap;
 
-use grey_core::{Placeholders, TaskSpec};
-use serde_json::{Map, Value};
+use grey_core::{Placeholders, TaskSpec, validate};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use crate::scripts::scripts;
 
 /// The placeholders for parts of a path, as GNU parallel names them.
-const OF_PATHS: [&str; 5] = ["", ".", "/", "//", "/."];
+pub const PATH_PLACEHOLDERS: [&str; 5] = ["", ".", "/", "//", "/."];
 
 /// The most bytes of a command after its placeholders are replaced. Linux refuses a longer one.
 const MAX_COMMAND_BYTES: usize = 2 << 20;
-
-/// Programs that take code as an argument, with the letters of the options that announce it. Versions may follow a name.
-const INTERPRETERS: [(&[&str], &str); 5] = [
-    (&["sh", "bash", "dash", "ash", "zsh", "ksh", "mksh", "csh", "tcsh", "fish", "su", "flock"], "c"),
-    (&["python", "pypy"], "c"),
-    (&["perl"], "eE"),
-    (&["ruby", "node", "julia", "lua", "R", "Rscript"], "e"),
-    (&["php"], "r"),
-];
 
 /// The reason why a task's item cannot replace its placeholders.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -29,6 +23,8 @@ pub enum PlaceholderError {
     Nul(String),
     #[error("its command has more than {MAX_COMMAND_BYTES} bytes with the values of its item")]
     TooLong,
+    #[error("its item makes an output `{0}`, which is no relative path of up to 1,024 bytes without `..`")]
+    Output(String),
 }
 
 /// The variable with the value of a column.
@@ -36,6 +32,14 @@ pub fn variable_of_column(column: &str) -> String {
     let letter =
         |letter: char| if letter.is_ascii_alphanumeric() { letter.to_ascii_uppercase() } else { '_' };
     format!("GREY_ITEM_{}", column.chars().map(letter).collect::<String>())
+}
+
+/// The variables of columns. A name that is not ASCII has none if another column has the same.
+fn variables(columns: &[String]) -> impl Iterator<Item = (&str, String)> {
+    let mut counts = BTreeMap::<String, usize>::new();
+    columns.iter().for_each(|column| *counts.entry(variable_of_column(column)).or_default() += 1);
+    let all = columns.iter().map(|column| (column.as_str(), variable_of_column(column)));
+    all.filter(move |(column, variable)| column.is_ascii() || counts.get(variable) == Some(&1))
 }
 
 /// A part of a word.
@@ -50,7 +54,7 @@ enum Piece<'a> {
 fn pieces<'a>(word: &'a str, placeholders: &Placeholders) -> Vec<Piece<'a>> {
     let is_known = |name: &str| {
         placeholders.columns.iter().any(|column| column == name)
-            || (placeholders.paths && OF_PATHS.contains(&name))
+            || (placeholders.paths && PATH_PLACEHOLDERS.contains(&name))
     };
     let (mut pieces, mut done, mut open) = (Vec::new(), 0, None);
     for (at, brace) in word.match_indices(['{', '}']) {
@@ -102,90 +106,127 @@ fn of_path<'a>(name: &str, path: &'a str) -> &'a str {
     }
 }
 
-/// Gives a task its item: replaces the placeholders of its command, and sets the variables of its columns.
+/// The kind of text that has placeholders.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Word,
+    Path,
+    Pattern,
+}
+
+/// The values of one task.
+struct Filling<'a> {
+    placeholders: &'a Placeholders,
+    item: &'a str,
+    /// Whether the item is a file whose path programs would take for an option.
+    is_like_option: bool,
+    columns: BTreeMap<&'a str, String>,
+    room_bytes: usize,
+}
+
+impl Filling<'_> {
+    fn text(&mut self, text: &str, place: Place) -> Result<String, PlaceholderError> {
+        let mut filled = String::new();
+        for piece in pieces(text, self.placeholders) {
+            let part = match piece {
+                Piece::Text(text) => text,
+                Piece::Value(name) => {
+                    self.columns.get(name).map_or_else(|| of_path(name, self.item), String::as_str)
+                }
+            };
+            self.room_bytes = self.room_bytes.checked_sub(part.len()).ok_or(PlaceholderError::TooLong)?;
+            match (piece, place) {
+                (Piece::Value(_), Place::Pattern) => {
+                    filled.push_str(&part.replace('[', "[[]").replace('*', "[*]").replace('?', "[?]"));
+                }
+                (Piece::Value("" | "." | "//"), Place::Word)
+                    if self.is_like_option && filled.is_empty() && part.starts_with('-') =>
+                {
+                    filled = format!("./{part}");
+                }
+                _ => filled.push_str(part),
+            }
+        }
+        Ok(filled)
+    }
+
+    fn output(&mut self, output: &mut String, place: Place) -> Result<(), PlaceholderError> {
+        let filled = self.text(output, place)?;
+        if filled != *output {
+            *output =
+                filled.split('/').filter(|part| !["", "."].contains(part)).collect::<Vec<_>>().join("/");
+            if filled.starts_with('/') || validate::input_path(output).is_err() {
+                return Err(PlaceholderError::Output(filled.chars().take(64).collect()));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The values of an item's columns. With `keeps_spelling`, the number `3.10` does not become `3.1`.
+fn values<'a>(
+    item: &str,
+    columns: &'a [String],
+    keeps_spelling: bool,
+) -> Result<BTreeMap<&'a str, String>, PlaceholderError> {
+    let members: BTreeMap<String, &RawValue> = serde_json::from_str(item).unwrap_or_default();
+    let value = |column: &'a String| {
+        let written = members.get(column).ok_or_else(|| PlaceholderError::NoColumn(column.clone()))?.get();
+        let value = match serde_json::from_str(written) {
+            Ok(Value::String(text)) => text,
+            Ok(other) if !keeps_spelling => other.to_string(),
+            _ => written.to_owned(),
+        };
+        if value.contains('\0') {
+            Err(PlaceholderError::Nul(column.clone()))
+        } else {
+            Ok((column.as_str(), value))
+        }
+    };
+    columns.iter().map(value).collect()
+}
+
+/// Gives a task its item: replaces its placeholders, and sets the variables of its columns. A file such as `-r` becomes
+/// `./-r`, also in `GREY_ITEM`.
 ///
 /// # Errors
 /// [`PlaceholderError`].
 pub fn fill_in(spec: &mut TaskSpec) -> Result<(), PlaceholderError> {
-    let Some(placeholders) = spec.options.placeholders.clone() else { return Ok(()) };
+    let placeholders = &spec.options.placeholders.clone().unwrap_or_default();
+    let is_everywhere = spec.options.placeholders_everywhere.is_some();
     let item = spec.environment.iter().rfind(|(name, _)| name == "GREY_ITEM").map(|(_, item)| item.clone());
-    let item = item.unwrap_or_default();
-    let members: Map<String, Value> = serde_json::from_str(&item).unwrap_or_default();
-    let mut values = BTreeMap::new();
-    for column in &placeholders.columns {
-        let value = members.get(column).ok_or_else(|| PlaceholderError::NoColumn(column.clone()))?;
-        let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        if value.contains('\0') {
-            return Err(PlaceholderError::Nul(column.clone()));
-        }
-        spec.environment.push((variable_of_column(column), value.clone()));
-        values.insert(column.as_str(), value);
-    }
-    let mut room = MAX_COMMAND_BYTES;
+    let item = &item.unwrap_or_default();
+    let is_like_option = item.starts_with('-') && spec.inputs.iter().any(|file| file.path == *item);
+    let columns = values(item, &placeholders.columns, is_everywhere)?;
+    let mut filling = Filling { placeholders, item, is_like_option, columns, room_bytes: MAX_COMMAND_BYTES };
     for word in &mut spec.command {
-        let mut filled = String::new();
-        for piece in pieces(word, &placeholders) {
-            let text = match piece {
-                Piece::Text(text) => text,
-                Piece::Value(name) => values.get(name).map_or_else(|| of_path(name, &item), String::as_str),
-            };
-            room = room.checked_sub(text.len()).ok_or(PlaceholderError::TooLong)?;
-            filled.push_str(text);
-        }
-        *word = filled;
+        *word = filling.text(word, Place::Word)?;
     }
+    if is_everywhere {
+        for (_, value) in spec.environment.iter_mut().filter(|(name, _)| name != "GREY_ITEM") {
+            *value = filling.text(value, Place::Word)?;
+        }
+        for pattern in spec.outputs.iter_mut().chain(spec.options.optional_outputs.iter_mut().flatten()) {
+            filling.output(pattern, Place::Pattern)?;
+        }
+        if let Some(paths) = &mut spec.options.output_paths {
+            paths.iter_mut().try_for_each(|path| filling.output(path, Place::Path))?;
+            paths.sort_unstable();
+            paths.dedup();
+        }
+    }
+    let of_columns = variables(&placeholders.columns)
+        .filter_map(|(column, variable)| Some((variable, filling.columns.remove(column)?)));
+    spec.environment.extend(of_columns);
+    spec.environment.extend(is_like_option.then(|| ("GREY_ITEM".to_owned(), format!("./{item}"))));
     Ok(())
-}
-
-/// The words that the program at the begin of `words` runs as code.
-fn scripts(words: &[String]) -> Vec<&String> {
-    let Some((program, arguments)) = words.split_first() else { return Vec::new() };
-    let name = program.rsplit('/').next().unwrap_or(program);
-    let name = name.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
-    let is_option = |word: &str| word.len() > 1 && word.starts_with(['-', '+']);
-    if ["awk", "gawk", "mawk"].contains(&name) {
-        let takes_value = |word: &String| ["-v", "-F"].contains(&word.as_str());
-        let earlier = core::iter::once(program).chain(arguments);
-        let mut own = arguments.iter().zip(earlier).take_while(|(word, _)| !word.starts_with("-f"));
-        return own
-            .find(|(word, earlier)| !is_option(word) && !takes_value(earlier))
-            .map(|(word, _)| word)
-            .into_iter()
-            .collect();
-    }
-    let Some((_, letters)) = INTERPRETERS.iter().find(|(names, _)| names.contains(&name)) else {
-        return Vec::new();
-    };
-    let announces = |word: &str| {
-        let options =
-            word.strip_prefix('-').filter(|options| options.bytes().all(|byte| byte.is_ascii_alphabetic()));
-        ["--eval", "--command"].contains(&word)
-            || options.is_some_and(|options| options.contains(|one| letters.contains(one)))
-    };
-    let (mut scripts, mut is_announced, mut follows_option) = (Vec::new(), false, false);
-    for word in arguments {
-        let takes_value = word.ends_with(['o', 'O']) && *letters == "c";
-        match (is_option(word), is_announced) {
-            (true, _) => is_announced |= announces(word),
-            (false, true) => {
-                scripts.push(word);
-                is_announced = false;
-            }
-            // The options end with the name of a script's file, or with the first argument of the code.
-            (false, false) if !follows_option && !["su", "flock"].contains(&name) => break,
-            (false, false) => {}
-        }
-        follows_option =
-            is_option(word) && (takes_value || ["-W", "-X", "-I", "-r"].contains(&word.as_str()));
-    }
-    scripts
 }
 
 /// The problem of a command in which an item would become code.
 pub(crate) fn as_code(command: &[String], placeholders: &Placeholders) -> Option<String> {
-    let variable = |name: &str| match placeholders.columns.iter().any(|column| column == name) {
-        true => variable_of_column(name),
-        false => "GREY_ITEM".to_owned(),
+    let variable = |name: &str| {
+        let own = variables(&placeholders.columns).find(|(column, _)| *column == name);
+        own.map_or_else(|| "GREY_ITEM".to_owned(), |(_, variable)| variable)
     };
     if let Some(name) = command.first().and_then(|program| first_in(program, placeholders)) {
         let variable = variable(name);
@@ -193,9 +234,7 @@ pub(crate) fn as_code(command: &[String], placeholders: &Placeholders) -> Option
             "has `{{{name}}}` as its program, so an item would choose the code; a script can read ${variable}"
         ));
     }
-    // A shell may follow `env`, `timeout` or `xargs`.
-    let mut all = (0..command.len()).flat_map(|first| scripts(&command[first..]));
-    let name = all.find_map(|script| first_in(script, placeholders))?;
+    let name = scripts(command).find_map(|script| first_in(script, placeholders))?;
     Some(format!(
         "has `{{{name}}}` in a script, where a value would become code; use the variable, as in \"${}\", or write \
          `{{{{{name}}}}}` for the braces themselves",
@@ -247,6 +286,24 @@ mod tests {
     }
 
     #[test]
+    fn columns_in_other_alphabets_need_no_variable() {
+        let spec = filled(&["x", "{α}", "{β}"], &["α", "β", "aß"], r#"{"α":"1","β":"2","aß":"3"}"#).unwrap();
+        assert_eq!(spec.command, ["x", "1", "2"]);
+        assert_eq!(spec.environment[1..], [("GREY_ITEM_A_".to_owned(), "3".to_owned())]);
+    }
+
+    #[test]
+    fn value_in_an_output_is_no_wildcard_and_stays_in_the_directory() {
+        let output = |item: &str| {
+            let mut spec = filled(&["x"], &[], item).unwrap();
+            (spec.outputs, spec.options.placeholders_everywhere) = (words(&["{//}/{/.}*"]), Some(()));
+            fill_in(&mut spec).map(|()| spec.outputs.remove(0))
+        };
+        assert_eq!(output("a[1]*.txt").unwrap(), "a[[]1][*]*");
+        assert!(output("../a").is_err() && output("/etc/a").is_err());
+    }
+
+    #[test]
     fn placeholder_is_refused_in_code_and_accepted_in_its_arguments() {
         let placeholders = Placeholders { columns: words(&["lr"]), paths: true };
         let problem = |command: &[&str]| as_code(&words(command), &placeholders);
@@ -259,6 +316,16 @@ mod tests {
             &["perl", "-ne", "1", "-e", "print {lr}"],
             &["awk", "-v", "a=1", "BEGIN { print {lr} }"],
             &["./{lr}"],
+            &["node", "-p", "{lr}"],
+            &["nodejs", "-pe", "{lr}"],
+            &["node", "--eval=console.log({lr})"],
+            &["python3", "-uW", "error", "-cprint({lr})"],
+            &["perl", "-0777", "-i.old", "-lpeprint {lr}"],
+            &["nawk", "BEGIN{print {lr}}"],
+            &["gawk", "-e", "1", "--source={lr}"],
+            &["bash", "--rcfile", "/dev/null", "-c", "echo $(({lr}))"],
+            &["env", "-i", "R", "-e", "{lr}"],
+            &["flock", "lock", "-c", "echo {lr}"],
         ] {
             assert!(problem(command).is_some_and(|text| text.contains("GREY_ITEM_LR")), "{command:?}");
         }
@@ -268,6 +335,11 @@ mod tests {
             &["sh", "run.sh", "-c", "{}"],
             &["awk", "-v", "lr={lr}", "{ print lr }", "{}"],
             &["gzip", "-c", "{}"],
+            &["prog", "--lang", "R", "-e", "{lr}"],
+            &["node", "--inspect", "app.js", "-p", "{lr}"],
+            &["python3", "-m", "pytest", "-c", "{}"],
+            &["perl", "-Mfeature=say", "run.pl", "{}"],
+            &["awk", "-f", "sum.awk", "{}"],
         ] {
             assert_eq!(problem(command), None, "{command:?}");
         }

@@ -36,6 +36,20 @@ pub(crate) fn has_items(request: &TaskRequest) -> bool {
         || !request.items_after.is_empty()
 }
 
+/// The tasks whose failures do not stop an array over their files. Any other dependency on them decides instead.
+pub(crate) fn continued_source(request: &TaskRequest) -> Option<&String> {
+    let source =
+        request.items_from.as_ref().filter(|_| request.keep_going && request.items_after.is_empty())?;
+    let gathered = request.inputs_from.iter().map(|input| &input.task);
+    request
+        .after
+        .iter()
+        .chain(&request.after_any)
+        .chain(gathered)
+        .all(|other| other != source)
+        .then_some(source)
+}
+
 fn items(group: &TaskGroup) -> Result<Option<Items>, Problem> {
     let field = |name: &str| format!("tasks[{}].{name}", group.position);
     match (group.request.first_item, &group.request.items) {
@@ -178,7 +192,10 @@ fn links(
         let numbers = names.iter().map(|name| find(field, name)).collect::<Result<Vec<_>, Problem>>()?;
         Ok::<BTreeSet<u32>, Problem>(numbers.into_iter().flatten().collect())
     };
-    let (must_succeed, after_any) = (all("after", &request.after)?, all("after_any", &request.after_any)?);
+    let (must_succeed, mut after_any) =
+        (all("after", &request.after)?, all("after_any", &request.after_any)?);
+    after_any
+        .extend(continued_source(request).and_then(|name| named.get(name.as_str())).into_iter().flatten());
     let by_item = all("items_after", &request.items_after)?;
     let mut after: BTreeSet<u32> =
         [&must_succeed, &after_any, &by_item].into_iter().flatten().copied().collect();

@@ -9,6 +9,7 @@ use grey_core::{
 };
 
 use crate::following::inherit_items;
+use crate::items::names_index;
 use crate::parse::{refuse, value};
 use crate::placeholders::{as_code, variable_of_column};
 use crate::rejection::{placed, rejected};
@@ -110,6 +111,7 @@ pub fn submission(
 ) -> Result<Submit, Problem> {
     inherit_items(&mut groups)?;
     groups.iter().try_for_each(check_placeholders)?;
+    groups.iter().try_for_each(check_index)?;
     let (flow, links) = flow(&groups, fields.parallel, fields.max_failures)?;
     let (after, after_failure) = (after_jobs(&fields)?, failing_jobs(&fields)?);
     let mut groups = specs(groups, settings)?;
@@ -229,6 +231,19 @@ pub fn checked(request: JobRequest) -> Result<Submit, Problem> {
     Ok(submission)
 }
 
+fn check_index(TaskGroup { request, position, .. }: &TaskGroup) -> Result<(), Problem> {
+    if !request.no_index || !names_index(request) {
+        return Ok(());
+    }
+    let field = format!("tasks[{position}].no_index");
+    Err(refuse(
+        &field,
+        format!(
+            "`{field}` gives the task no index, but its command or `env` names GREY_INDEX; remove one of them"
+        ),
+    ))
+}
+
 fn check_placeholders(TaskGroup { request, position, .. }: &TaskGroup) -> Result<(), Problem> {
     let Some(placeholders) = placeholders(request) else { return Ok(()) };
     let wrong = |name: &str, problem: String| {
@@ -247,7 +262,9 @@ fn check_placeholders(TaskGroup { request, position, .. }: &TaskGroup) -> Result
     let mut variables = BTreeMap::new();
     for column in &request.columns {
         let variable = variable_of_column(column);
-        if let Some(other) = variables.insert(variable.clone(), column) {
+        // Names in other alphabets share a variable by accident, and go without it.
+        let key = if column.is_ascii() { variable.clone() } else { column.clone() };
+        if let Some(other) = variables.insert(key, column) {
             return wrong(
                 "columns",
                 format!("has the columns `{other}` and `{column}`, which are both {variable}; rename one"),

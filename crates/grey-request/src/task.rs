@@ -13,6 +13,7 @@ use grey_proof::Digest;
 
 use crate::devices::devices;
 use crate::parse::{named, refuse, value};
+use crate::stages::continued_source;
 use crate::surroundings;
 
 /// A tenant's settings for its tasks.
@@ -193,6 +194,21 @@ fn process_options(
     })
 }
 
+/// Sets the options of an array.
+fn array_options(request: &TaskRequest, options: TaskOptions) -> TaskOptions {
+    // Tasks without items differ only in their index.
+    let has_item = request.first_item.is_some() || request.items.is_some() || request.items_from.is_some();
+    let placeholders = placeholders(request);
+    TaskOptions {
+        placeholders_everywhere: (request.placeholders_everywhere && placeholders.is_some()).then_some(()),
+        placeholders,
+        no_index: (request.no_index && has_item).then_some(()),
+        allow_empty: (request.allow_empty && request.items_from.is_some()).then_some(()),
+        keep_going: continued_source(request).map(drop),
+        ..options
+    }
+}
+
 pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec, Problem> {
     let defaults = settings.defaults;
     let executor = match request.executor.as_deref() {
@@ -200,8 +216,7 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
         Some("noop") => ExecutorKind::Noop,
         Some(other) => return Err(unknown("executor", other, "an executor; use `process` or `noop`")),
     };
-    let (secret_env, warning, placeholders) =
-        (secret_env(&request)?, warning(&request)?, placeholders(&request));
+    let (secret_env, warning) = (secret_env(&request)?, warning(&request)?);
     let own_binary = request.command.first().filter(|program| *program == TaskRequest::OWN_BINARY).map(drop);
     let (devices, card_part) = devices(&request)?;
     let mut constraints = constraints(request.constraints.take())?;
@@ -211,6 +226,7 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
         ExecutorKind::Process => (of_process, defaults.resources),
         ExecutorKind::Noop => (TaskOptions::default(), Resources::default()),
     };
+    let others = array_options(&request, of_executor);
     // The options state what the levels `limits` and `full` add.
     constraints.sandbox = constraints.sandbox.min(SandboxLevel::PidNamespace);
     let reexecutions = match request.verify.as_deref() {
@@ -231,7 +247,6 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
         large_outputs: has_outputs.then_some(()),
         secrets: secrets(request.secrets, request.secret_files),
         reexecutions,
-        placeholders,
         output_paths: (!output_paths.is_empty()).then(|| output_paths.into_iter().collect()),
         gang: request.gang,
         non_preemptible: (request.preemptible == Some(false)).then_some(()),
@@ -244,7 +259,7 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
         requeue: request.requeue.then_some(()),
         secret_env,
         own_binary,
-        ..of_executor
+        ..others
     };
     let mut spec = TaskSpec {
         name: request.name.unwrap_or_default(),

@@ -14,8 +14,8 @@ pub mod words;
 pub use document::Format;
 pub use error::{Error, Fault};
 pub use job::{
-    FlaggedTask, MAX_FILE_BYTES, PipedFile, Prepared, ScheduleSettings, check_line, map_lines,
-    of_other_system, read, read_piped, translated,
+    FlaggedTask, MAX_FILE_BYTES, PipedFile, Prepared, ScheduleSettings, check_line, map_by_item, map_lines,
+    map_warning, of_other_system, read, read_piped, translated,
 };
 pub use keys::flags::{TaskFlag, task_flags};
 pub use keys::options::{FILES as FILES_SUBJECT, JOB as JOB_SUBJECT, RESULTS as RESULTS_SUBJECT};

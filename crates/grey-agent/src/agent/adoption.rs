@@ -47,6 +47,8 @@ struct Recovered {
     stage: Option<Stage>,
     #[serde(skip)]
     manifest: Option<ManifestDigests>,
+    #[serde(skip)]
+    item: Option<String>,
 }
 
 /// Encodes the record of an attempt for the next worker.
@@ -77,6 +79,11 @@ pub(crate) fn record(
     bytes
 }
 
+/// Adds its item to the record of an attempt with a manifest. The next worker needs it for the placeholders of outputs.
+pub(crate) fn add_item(record: &mut Vec<u8>, item: &str) {
+    record.extend(postcard::to_allocvec(item).unwrap_or_default());
+}
+
 /// Reads a record; `None` if it has another version, or if its execution does not match its digest.
 fn recover(attempt: AttemptId, bytes: &[u8]) -> Option<Recovered> {
     // The version is the first byte, so that another version may change all others.
@@ -85,7 +92,9 @@ fn recover(attempt: AttemptId, bytes: &[u8]) -> Option<Recovered> {
     if !options.is_empty() {
         let manifest;
         (recovered.spec.options, manifest) = postcard::take_from_bytes(options).ok()?;
-        recovered.manifest = postcard::from_bytes(manifest).ok();
+        if let Ok((manifest, item)) = postcard::take_from_bytes(manifest) {
+            (recovered.manifest, recovered.item) = (Some(manifest), postcard::from_bytes(item).ok());
+        }
     }
     let is_whole = recovered.version == RECORD_VERSION
         && recovered.group <= attempt.task
@@ -129,12 +138,16 @@ impl Agent {
         self.running = self.running.checked_add(&context.spec.resources).unwrap_or(self.running);
         self.running_count += 1;
         self.free_devices.take_these(&context.spec, &recovered.devices);
+        let mut spec = context.spec.clone();
+        if let Some(item) = recovered.item {
+            Arc::make_mut(&mut spec).environment.push(("GREY_ITEM".to_owned(), item));
+        }
         self.outputs.push_back(Output::Adopt(Start {
             attempt,
             tenant: context.tenant.clone(),
             job: context.job.to_string(),
             index: context.spec.index_of(context.group, attempt.task),
-            spec: context.spec.clone(),
+            spec,
             stage: context.stage.clone(),
             timeout_ms,
             devices: recovered.devices.clone(),

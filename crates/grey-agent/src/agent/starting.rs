@@ -47,7 +47,13 @@ impl Agent {
     ) -> Option<Vec<u8>> {
         let held = self.held.get_mut(&attempt).filter(|held| held.context.stage.is_some())?;
         held.note_inputs(attempt, item, gathered);
-        Some(held.record(self.lease.is_some()))
+        let mut record = held.record(self.lease.is_some());
+        if let Some(item) =
+            item.filter(|_| held.context.spec.options.placeholders_everywhere.is_some() && !record.is_empty())
+        {
+            adoption::add_item(&mut record, &item.text);
+        }
+        Some(record)
     }
 
     /// Starts attempts in the order of their assignment. An attempt that waits for resources can only be overtaken by

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::transitions::PENDING;
 use crate::model::{
-    Answer, BlobReference, Broken, Flow, InputRole, Items, JobId, NoItems, RateRefusal, Rejection, Stage,
-    TaskRange, limits,
+    Answer, BlobReference, Broken, Flow, InputRole, Items, JobId, NoItems, OutputsOf, RateRefusal, Rejection,
+    Stage, TaskRange, limits,
 };
 use crate::state::{State, Stop, Transaction, too_many};
 
@@ -18,7 +18,7 @@ pub struct ExpandStage {
     pub job: JobId,
     /// The number of the stage.
     pub stage: u32,
-    /// The list and the number of its lines. Without one, the stage is cancelled.
+    /// The list and the number of its lines. Without one, the stage is cancelled, unless it may be empty.
     pub items: Result<(BlobReference, u32), NoItems>,
     /// Wall clock of the leader, milliseconds since 1970.
     pub wall_ms: u64,
@@ -55,16 +55,94 @@ impl Transaction<'_> {
             }
             items => items,
         };
+        let spec = self
+            .rows
+            .specs
+            .get(&stage.tasks.first)
+            .ok_or(Stop::Bug("a stage without a specification"))?
+            .shared();
+        let lacking = spec
+            .options
+            .keep_going
+            .and_then(|()| self.broken_source(&flow, stage.inputs_as(&spec, InputRole::Items)));
         match items {
-            Ok(items) => self.grow(job, &flow, &growing, items)?,
+            Ok(items) => {
+                self.grow(job, &flow, &growing, items)?;
+                if let Some(source) = lacking {
+                    for stage in flow.stages.iter().filter(|stage| growing.contains(&stage.tasks)) {
+                        self.progress_mut(stage)?.broken = Some(Broken::Partial(source));
+                    }
+                }
+            }
+            Err(NoItems::Empty) if spec.options.allow_empty.is_some() && lacking.is_none() => {
+                self.empty_inputs(job, &flow, &growing);
+                self.end_empty(job, stage)?;
+            }
             Err(reason) => {
                 let cancelled = self.cancel_at_gate(job, stage.tasks)?;
-                self.progress_mut(stage)?.broken = Some(Broken::NoItems(reason));
+                let cause = lacking.filter(|_| reason == NoItems::Empty);
+                self.progress_mut(stage)?.broken = Some(cause.map_or(Broken::NoItems(reason), Broken::After));
                 self.event_cancelled(job, cancelled);
             }
         }
         self.end_job_if_done(job, body.wall_ms)?;
         Ok(Answer::Done)
+    }
+
+    /// The first stage behind these inputs that cannot be completed.
+    fn broken_source<'a>(&self, flow: &Flow, inputs: impl Iterator<Item = &'a OutputsOf>) -> Option<u32> {
+        inputs.flat_map(|input| &input.tasks).find_map(|tasks| {
+            let (number, source) = flow.stage_of(tasks.first)?;
+            self.rows.progress.get(&source.tasks.first)?.broken.map(|_| number)
+        })
+    }
+
+    /// Takes the tasks that stand for empty arrays out of all inputs, because they never have a result.
+    fn empty_inputs(&mut self, job: JobId, flow: &Flow, empty: &[TaskRange]) {
+        let mut flow = flow.clone();
+        let inputs = flow.stages.iter_mut().flat_map(|stage| &mut Arc::make_mut(stage).inputs);
+        for tasks in inputs.flat_map(|input| &mut input.tasks).filter(|tasks| empty.contains(tasks)) {
+            tasks.count = 0;
+        }
+        self.rows.flows.insert(job, Arc::new(flow));
+    }
+
+    fn end_empty(&mut self, job: JobId, stage: &Stage) -> Result<(), Stop> {
+        self.take_from_gate(job, stage.tasks);
+        let spec = self.rows.specs.get_mut(&stage.tasks.first);
+        Arc::make_mut(spec.ok_or(Stop::Bug("a stage without a specification"))?).options.was_empty = Some(());
+        self.complete_unassigned(job, stage.tasks.first)
+    }
+
+    /// Ends the stages that follow an empty array item by item, once they wait for nothing else, so that the stages behind
+    /// them keep their order. Returns whether it has ended one.
+    pub(crate) fn settle_empty(&mut self, job: JobId, flow: &Flow) -> Result<bool, Stop> {
+        let mut has_ended = false;
+        for stage in flow.stages.iter().filter(|stage| stage.items == Some(Items::Outputs(None))) {
+            let first = stage.tasks.first;
+            let is_due = self.rows.gates.get(&job).is_some_and(|gate| gate.waiting.contains(first))
+                && self.rows.progress.get(&first).is_some_and(|progress| !progress.waiting);
+            let Some(spec) = self.rows.specs.get(&first).filter(|_| is_due).map(|spec| spec.shared()) else {
+                continue;
+            };
+            let followed = || stage.inputs_as(&spec, InputRole::SameItem);
+            let sources = || followed().flat_map(|input| &input.tasks);
+            if sources().all(|tasks| tasks.count > 0) {
+                continue;
+            }
+            if let Some(source) = self.broken_source(flow, followed()) {
+                let cancelled = self.cancel_at_gate(job, stage.tasks)?;
+                self.progress_mut(stage)?.broken = Some(Broken::After(source));
+                self.event_cancelled(job, cancelled);
+                has_ended = true;
+            } else if sources().all(|tasks| {
+                self.rows.progress.get(&tasks.first).is_some_and(|source| source.unfinished == 0)
+            }) {
+                self.end_empty(job, stage)?;
+                has_ended = true;
+            }
+        }
+        Ok(has_ended)
     }
 
     /// The task that stands for a stage, and those of the stages that follow it item by item.

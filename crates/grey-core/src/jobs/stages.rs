@@ -44,6 +44,8 @@ impl StageProgress {
             Some(links) if links.after_any.contains(&number) => {
                 self.unfinished.saturating_sub(self.added.unsuccessful.unwrap_or(0))
             }
+            // The missing items never come.
+            _ if matches!(self.broken, Some(Broken::Partial(_))) => self.unfinished.max(1),
             _ => self.unfinished,
         }
     }
@@ -176,7 +178,7 @@ impl Transaction<'_> {
         loop {
             self.settle_items(job, &flow, &mut candidates)?;
             self.settle_stages(job, &flow)?;
-            if !self.ended_items.contains_key(&job) {
+            if !self.settle_empty(job, &flow)? && !self.ended_items.contains_key(&job) {
                 return self.release_items(job, &flow, candidates);
             }
         }

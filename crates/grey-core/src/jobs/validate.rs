@@ -234,7 +234,7 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     if spec.options.cached_tasks.is_some() {
         return refuse("cache", "has a result, which only the cluster notes", 0);
     }
-    if spec.is_of_one_attempt() || spec.options.gang_end.is_some() {
+    if spec.is_of_one_attempt() || spec.options.gang_end.is_some() || spec.options.was_empty.is_some() {
         return refuse("options", "have a value that only the cluster sets", 0);
     }
     spec.check_secrets()?;

@@ -153,3 +153,6 @@ pub const BUILD_LEVEL: u16 = 35;
 
 /// Introduces the watching of what cached tasks read.
 pub const WATCH_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces arrays without an index, placeholders outside of commands, and empty and partial arrays over output files.
+pub const ITEM_LEVEL: u16 = OPEN_LEVEL;

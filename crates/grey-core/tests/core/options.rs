@@ -61,6 +61,12 @@ const OPTIONS: TaskOptions = TaskOptions {
     after_failure: None,
     refresh: None,
     unproved_key: None,
+    read_check: None,
+    no_index: None,
+    placeholders_everywhere: None,
+    allow_empty: None,
+    keep_going: None,
+    was_empty: None,
 };
 
 fn patient(name: &str) -> TaskSpec {
@@ -287,7 +293,7 @@ fn published_options_keep_their_form() {
         Abilities::for_all_options().numbers(),
         [
             1, 2, 5, 6, 8, 9, 13, 14, 20, 22, 23, 24, 27, 28, 31, 32, 33, 34, 35, 36, 42, 43, 44, 45, 46, 47,
-            50, 256, 257
+            50, 53, 54, 256, 257, 258
         ]
     );
     assert_eq!(OPTIONS.required().iter().collect::<Vec<_>>(), [("stop_grace_ms", Ability::StopGrace)]);

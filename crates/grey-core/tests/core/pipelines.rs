@@ -338,3 +338,37 @@ proptest! {
         }
     }
 }
+
+/// An array of 2, one over its files that may be empty or partial, a follower of that, and a stage that sums it up.
+pub fn lenient_job() -> Command {
+    let steps = [
+        Step::default(),
+        Step { whole: vec![0], grows: true, takes_any: true, ..Step::default() },
+        Step { by_item: vec![1], ..Step::default() },
+        Step { whole: vec![2], ..Step::default() },
+    ];
+    let Command::Submit(mut body) = job(&steps, 2) else { unreachable!() };
+    let options = &mut body.groups[1].spec.options;
+    (options.allow_empty, options.keep_going) = (Some(()), Some(()));
+    Command::Submit(body)
+}
+
+#[test]
+fn last_stage_runs_after_an_empty_array_and_never_after_a_partial_one() {
+    for (succeeds, items, expected) in [(true, 0, 2), (true, 1, 4), (false, 1, 2), (false, 0, 0)] {
+        let mut state = cluster();
+        applied(&mut state, lenient_job()).answer.unwrap();
+        let [first, second] = place(&mut state)[..] else { panic!() };
+        finish(&mut state, first, true);
+        finish(&mut state, second, succeeds);
+        applied(&mut state, expand(1, items)).answer.unwrap();
+        let mut ran = 0;
+        while state.jobs().contains_key(&JOB) {
+            let tasks = place(&mut state);
+            assert!(!tasks.is_empty(), "{succeeds} {items}");
+            ran += tasks.len();
+            tasks.into_iter().for_each(|task| finish(&mut state, task, true));
+        }
+        assert_eq!(ran, expected, "{succeeds} {items}");
+    }
+}

@@ -109,6 +109,8 @@ fn cases() -> Vec<Case> {
         output_paths = Some(vec![text()]) => Miss, Keeps;
         array_part = Some(part) => Miss, Keeps;
         placeholders = Some(Placeholders { columns: Vec::new(), paths: true }) => Miss, Keeps;
+        placeholders_everywhere = set => Miss, Keeps;
+        no_index = set => Miss, Keeps;
         // These change only together with the command, the image, the outputs, or the files from other tasks.
         own_binary = set => Hit, Keeps;
         image_layers = Some(vec![blob(1, 1)]) => Hit, Keeps;
@@ -132,6 +134,8 @@ fn cases() -> Vec<Case> {
         disconnect_ms = Some(1) => Hit, Keeps;
         requeue = set => Hit, Keeps;
         resume = set => Hit, Keeps;
+        allow_empty = set => Hit, Keeps;
+        keep_going = set => Hit, Keeps;
         read_check = Some(grey_core::ReadCheck::Strict) => Hit, Keeps;
         cache = None => Hit, Keeps;
         refresh = set => Hit, Keeps;
@@ -147,6 +151,7 @@ fn cases() -> Vec<Case> {
         gang_end = Some(GangEnd::Completed) => Hit, Drops;
         output_bytes = Some((1, 2)) => Hit, Drops;
         cached_tasks = Some(1) => Hit, Drops;
+        was_empty = set => Hit, Drops;
         // An attempt. One that began with a saved state had another input.
         saved_state = Some(directory) => Miss, Drops;
         rendezvous = Some(Rendezvous { hosts: vec![text()], port: 1 }) => Hit, Drops;

@@ -109,6 +109,9 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     for (name, value) in &execution.spec.environment {
         variables.insert(name, value.clone().into_bytes());
     }
+    if execution.spec.options.no_index.is_some() {
+        variables.remove("GREY_INDEX");
+    }
     for (name, value) in &execution.secrets.variables {
         variables.insert(name, value.clone());
     }

@@ -100,7 +100,8 @@ impl<'a> Rerun<'a> {
     }
 
     fn whole(&self, range: &TaskRange) -> Vec<Source> {
-        let inside = self.flow.stage_of(range.first).filter(|(_, stage)| stage.tasks == *range);
+        let inside =
+            self.flow.stage_of(range.first).filter(|(_, stage)| stage.tasks == *range || range.count == 0);
         let Some((number, _)) = inside else { return vec![Source::Tasks(*range)] };
         let mut sources: Vec<Source> =
             without(*range, self.again).take(self.left.get()).map(Source::Tasks).collect();
@@ -161,7 +162,7 @@ fn waits_for(flow: &Flow, after: &[u32], numbers: &BTreeMap<usize, u32>) -> Vec<
 pub(crate) fn as_submitted(flow: &Flow, groups: &[TaskRange]) -> FlowSubmission {
     let source = |range: &TaskRange| match flow.stage_of(range.first) {
         None => Source::Tasks(*range),
-        Some((number, stage)) if stage.tasks == *range => Source::Stage(number),
+        Some((number, stage)) if stage.tasks == *range || range.count == 0 => Source::Stage(number),
         Some((number, stage)) => {
             let offset = u32::try_from(range.first.0 - stage.tasks.first.0).unwrap_or(u32::MAX);
             Source::Part { stage: number, offset, count: range.count }
@@ -188,7 +189,7 @@ pub(crate) fn as_submitted(flow: &Flow, groups: &[TaskRange]) -> FlowSubmission 
 }
 
 /// The parts of a range that remain without `tasks`, which are ascending.
-pub(super) fn without(range: TaskRange, tasks: &[TaskRange]) -> impl Iterator<Item = TaskRange> {
+pub(crate) fn without(range: TaskRange, tasks: &[TaskRange]) -> impl Iterator<Item = TaskRange> {
     let later = tasks.iter().skip(tasks.partition_point(|taken| taken.end() <= range.first));
     let within = later.copied().take_while(move |taken| taken.first < range.end());
     let mut next = range.first;

@@ -159,6 +159,7 @@ fn job_created(job: JobId, (ids, spare_ids): (TaskRange, u32), duplicate: bool) 
         first_task: ids.first.to_string(),
         tasks: ids.count.saturating_sub(spare_ids),
         duplicate,
+        notes: Vec::new(),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::{ErrorCode, Problem};
-use grey_core::{Content, JobId, Source, Submit, TaskId, TaskRange, TenantId};
+use grey_core::{Broken, Content, JobId, Source, Submit, TaskId, TaskRange, TenantId};
 use grey_request::{TaskGroup, earlier_job};
 
 use super::flow::without;
@@ -163,7 +163,13 @@ async fn succeeded_tasks(
     }
     let (_, groups) = views::groups(node, job).await?;
     let named = groups.iter().filter(|(_, spec)| name.is_none_or(|name| spec.name == name));
-    let ranges = task_ranges::disjoint(named.map(|(tasks, _)| *tasks));
+    let with_results = named.clone().filter(|(_, spec)| !spec.job_facts().was_empty);
+    let ranges = task_ranges::disjoint(with_results.map(|(tasks, _)| *tasks));
+    if ranges.is_empty() && named.count() > 0 {
+        let detail =
+            format!("`{}` of job {job} had no items, so it has no output files", name.unwrap_or_default());
+        return Err(Problem::new(ErrorCode::Conflict, detail));
+    }
     if ranges.is_empty() {
         let names: BTreeSet<&str> = groups.iter().map(|(_, spec)| spec.name.as_str()).take(20).collect();
         let detail = format!("job {job} has no task with the name `{}`", name.unwrap_or_default());
@@ -172,6 +178,18 @@ async fn succeeded_tasks(
     }
     if status.counts.completed == u64::from(status.tasks) {
         return Ok(ranges);
+    }
+    let record = node.records.flow(job).map_err(|error| unreadable(&error))?;
+    for (stage, broken) in record.iter().flat_map(|record| record.flow.stages.iter().zip(&record.broken)) {
+        if matches!(broken, Some(Broken::Partial(_)))
+            && ranges.iter().any(|range| range.contains(stage.tasks.first))
+        {
+            let detail = format!(
+                "these tasks of job {job} lack the items of failed ones, so their output files are incomplete"
+            );
+            return Err(Problem::new(ErrorCode::Conflict, detail)
+                .hint(format!("`grey job rerun {job}` completes them")));
+        }
     }
     let mut results = Results::new(node.records.clone());
     let check = tokio::task::spawn_blocking(move || {

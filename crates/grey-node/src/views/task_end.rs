@@ -44,6 +44,9 @@ pub(crate) fn end_of(
     attempts: &[FoundAttempt],
     reports: &mut LastReport,
 ) -> Result<End, Problem> {
+    if facts.spec.job_facts().was_empty {
+        return Ok(End::Completed);
+    }
     if facts.spec.options.gang.is_some() {
         return end_of_member(node, facts, attempts);
     }
@@ -102,6 +105,9 @@ pub(crate) fn ended_reason(facts: &TaskFacts, end: End, result: Option<&TaskResu
     let earlier = result.filter(|result| result.outcome != "interrupted").zip(message.as_ref());
     let earlier = earlier.map(|(result, text)| format!("; attempt {} had failed: {text}", result.attempt));
     match end {
+        End::Completed if facts.spec.job_facts().was_empty => {
+            Some("its array has no items, so nothing ran".to_owned())
+        }
         End::Completed | End::Failed => message.or_else(|| match facts.spec.job_facts().gang_end? {
             GangEnd::Failed(member) => Some(format!("member {member} of its gang did not succeed")),
             GangEnd::Completed => None,

@@ -76,7 +76,7 @@ fn cancelled_because(
     let (number, _) = flow.stage_of(task)?;
     let name = |other: u32| flow.stages.get(other as usize).map(|stage| name_of(stage.tasks.first));
     Some(match broken(number)? {
-        Broken::Own => return None,
+        Broken::Own | Broken::Partial(_) => return None,
         Broken::After(other) => format!("it waited for `{}`: not every task succeeded", name(other)?),
         Broken::AfterItem(other) => format!("the task with its item in `{}` did not succeed", name(other)?),
         Broken::NoItems(NoItems::Empty) => {

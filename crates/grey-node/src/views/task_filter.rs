@@ -52,6 +52,7 @@ pub(crate) async fn page(
         for facts in task_facts::facts_of_tasks(node, job, wanted).await? {
             let is_wanted = match facts.live_state() {
                 Some(live) => live == state,
+                None if facts.spec.job_facts().was_empty => state == "completed",
                 None => is_sure || results::task_status(node, &facts, &mut reports)?.state == state,
             };
             if !is_wanted {

@@ -370,7 +370,7 @@ impl Worker {
         Contact::new(matches!(self.wiring.leader, Leader::Elsewhere(_)).then(|| self.renewals.subscribe()))
     }
 
-    fn save_states(&mut self, Start { attempt, spec, .. }: &Start) {
+    fn save_states(&mut self, Execution { attempt, spec, .. }: &Execution) {
         if spec.options.resume.is_some() {
             let WorkerWiring { process, inputs, itself, runtime, .. } = &self.wiring;
             let (executor, blobs) = (process.clone(), inputs.blobs.clone());
@@ -451,8 +451,13 @@ impl Worker {
             },
             Output::Execute(start) => self.execute(start),
             Output::Adopt(start) => {
-                self.save_states(&start);
                 let mut execution = execution(start);
+                if execution.spec.options.placeholders_everywhere.is_some()
+                    && let Err(error) = fill_in(Arc::make_mut(&mut execution.spec))
+                {
+                    tracing::warn!(task = %execution.attempt.task, %error, "the outputs of an adopted task keep their placeholders");
+                }
+                self.save_states(&execution);
                 self.wiring.inputs.trees.hold(&mut execution);
                 self.wiring.process.adopt(execution);
             }
@@ -480,7 +485,6 @@ impl Worker {
     }
 
     fn execute(&mut self, start: Start) {
-        self.save_states(&start);
         let (stage, assigned_index) = (start.stage.clone(), start.assigned_index);
         let is_full = start.spec.options.full_isolation.is_some();
         let devices = if is_full { start.devices.clone() } else { Vec::new() };
@@ -494,6 +498,7 @@ impl Worker {
             ExecutorKind::Process
                 if stage.is_none() && devices.is_empty() && !needs_preparation(&execution.spec) =>
             {
+                self.save_states(&execution);
                 return self.wiring.process.start(execution);
             }
             ExecutorKind::Process => {}
@@ -544,6 +549,7 @@ impl Worker {
                 if let Some(record) = self.agent.received(execution.attempt, item.as_ref(), &gathered) {
                     execution.record = record;
                 }
+                self.save_states(&execution);
                 return self.wiring.process.start(execution);
             }
             (Some(reason), _) => stopped_before_start(reason, wall_ms()),
@@ -634,7 +640,9 @@ async fn prepare(
             spec.environment.push(("GREY_ITEM".to_owned(), item.text));
         }
     }
-    if execution.spec.options.placeholders.is_some() {
+    if execution.spec.options.placeholders.is_some()
+        || execution.spec.environment.iter().any(|(name, _)| name == "GREY_ITEM")
+    {
         fill_in(Arc::make_mut(&mut execution.spec))
             .map_err(|error| GatherError::Refused(error.to_string()))?;
     }

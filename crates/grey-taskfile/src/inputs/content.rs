@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use grey_api::{BlobRequest, DirectoryRequest, InputRequest, TaskRequest};
-use grey_directory::{Blob, LARGE_FILE_BYTES, Summary};
+use grey_directory::{Blob, Index, LARGE_FILE_BYTES, Summary};
 use grey_files::{Purpose, Remark};
 use grey_proof::provenance::ListedEntry;
 use grey_proof::{DIRECTORY_MARK, Digest};
@@ -64,6 +64,12 @@ pub(crate) struct Image {
     pub(crate) archive: BlobRequest,
     /// The layers that the archive lacks.
     pub(crate) layers: Vec<BlobRequest>,
+}
+
+/// A file of this machine that a task gets.
+pub(crate) struct SentFile<'a> {
+    pub(crate) path: &'a Path,
+    pub(crate) executable: bool,
 }
 
 enum Source {
@@ -188,6 +194,28 @@ impl Inputs {
     pub fn lead_outside(&self, task: &TaskRequest) -> bool {
         let is_got = |one: &Directory| task.directories.iter().any(|got| got.digest == one.request.digest);
         self.scanned.borrow().values().any(|one| one.leads_outside && is_got(one))
+    }
+
+    /// A file of this machine that has this digest.
+    pub(crate) fn local_path(&self, digest: &str) -> Option<&Path> {
+        if let (Source::Path(path), _) = self.sources.get(digest)? { Some(path) } else { None }
+    }
+
+    /// The input files of a task, and those of its directories.
+    pub(crate) fn sent_files(&self, task: &TaskRequest) -> Vec<SentFile<'_>> {
+        let single = |file: &InputRequest| {
+            Some(SentFile { path: self.local_path(&file.digest)?, executable: file.executable })
+        };
+        let mut files: Vec<SentFile<'_>> = task.inputs.iter().filter_map(single).collect();
+        for directory in &task.directories {
+            let Some((Source::Bytes(index), _)) = self.sources.get(&directory.index_digest) else { continue };
+            for pack in Index::decode(index).unwrap_or_default().packs {
+                if let Some((Source::Pack(plan), _)) = self.sources.get(&pack.digest.to_string()) {
+                    files.extend(plan.files().map(|(path, executable)| SentFile { path, executable }));
+                }
+            }
+        }
+        files
     }
 
     /// Compares the local directory that has this digest with the entries that a task got.

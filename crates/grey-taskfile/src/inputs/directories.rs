@@ -61,6 +61,16 @@ pub(super) struct PackPlan(Vec<(Vec<u8>, PathBuf, Planned)>);
 type ReadSmall<'a> = &'a mut dyn FnMut(&Path, Blob, &mut Vec<u8>) -> Result<(), Error>;
 
 impl PackPlan {
+    /// The local path of each file, and whether it is executable.
+    pub(super) fn files(&self) -> impl Iterator<Item = (&Path, bool)> {
+        self.0.iter().filter_map(|(_, path, planned)| match planned {
+            Planned::Small { executable, .. } | Planned::Large { executable, .. } => {
+                Some((path.as_path(), *executable))
+            }
+            Planned::Directory | Planned::Link(_) => None,
+        })
+    }
+
     fn pack(&self, read: ReadSmall<'_>) -> Result<Vec<u8>, Error> {
         let (mut pack, mut bytes) = (Pack::default(), Vec::new());
         for (path, file, planned) in &self.0 {

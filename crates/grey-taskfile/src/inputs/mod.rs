@@ -12,7 +12,7 @@ pub(crate) mod platform;
 pub(crate) mod reading;
 
 pub use comparison::Comparison;
-pub(crate) use content::Image;
+pub(crate) use content::{Image, SentFile};
 pub use content::{Inputs, Upload};
 pub use directories::summary_of_results;
 pub use images::{DEFAULT_REGISTRY, ImageName, Registries, ResolvedImage};

@@ -180,7 +180,7 @@ const BAD_JOBS: [(&str, &str); 18] = [
     (r#"{"version":1,"notify":"ci.example/hook","task":[{"command":["x"]}]}"#, "https://"),
     (r#"{"version":1,"notify":"https://a b","task":[{"command":["x"]}]}"#, "no spaces"),
     (r#"{"task":[{"command":["x"]}]}"#, "`version` is missing"),
-    (r#"{"version":2,"task":[{"command":["x"]}]}"#, "it is 2"),
+    (r#"{"version":3,"task":[{"command":["x"]}]}"#, "it is 3"),
     (r#"{"version":1}"#, "`task` is missing"),
     (r#"{"version":1,"task":[]}"#, "empty"),
     (r#"{"version":1,"task":[null]}"#, "not nothing"),

@@ -8,12 +8,14 @@ use grey_api::{
     closest_match,
 };
 use grey_proof::DIRECTORY_MARK;
-use grey_request::{Calendar, amount, check_job, earlier_job};
+use grey_request::{Calendar, amount, check_job, earlier_job, names_index};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::braces::Array;
 use super::empty::EmptyTasks;
 use super::gather;
+use super::index::IndexSearch;
 use super::items::{self, Each, Items};
 use crate::document::problems::{Problems, Step, shown};
 use crate::document::spelling::written;
@@ -31,6 +33,8 @@ const SMALLER_JOB: &str = "each task has its own copy of `defaults` and of the n
 /// A job as the reader returns it.
 #[derive(Deserialize)]
 pub struct Job {
+    version: Option<u64>,
+    results_by_stage: Option<bool>,
     #[serde(default)]
     name: String,
     tenant: Option<String>,
@@ -95,6 +99,7 @@ struct Input {
 }
 
 /// A job that is ready for submission, with its inputs.
+#[derive(Default)]
 pub struct Prepared {
     /// The job. It has no tasks if the file allows that.
     pub request: JobRequest,
@@ -102,6 +107,10 @@ pub struct Prepared {
     /// Facts about the file that its author may not expect.
     pub notes: Vec<String>,
     pub schedule: Option<ScheduleSettings>,
+    /// Whether results arrive under the names of stages.
+    pub results_by_stage: bool,
+    /// Whether the cache is `strict` where it is only switched on.
+    pub strict_cache: bool,
 }
 
 /// An error's message with its hint.
@@ -153,6 +162,10 @@ struct Builder<'a> {
     empty: EmptyTasks,
     /// The size of the request's tasks as JSON.
     tasks_bytes: usize,
+    is_version_2: bool,
+    index_search: IndexSearch,
+    /// By the position of each array in the file: the keys of its listed tables, and whether it has `placeholders = false`.
+    arrays: BTreeMap<usize, (Vec<String>, bool)>,
 }
 
 /// The path of a key of a task.
@@ -162,12 +175,27 @@ fn at(position: usize, inner: &[Step]) -> Vec<Step> {
 
 impl<'a> Builder<'a> {
     fn new(format: Format, directory: &'a Path, problems: Problems<'a>, inputs: Inputs) -> Builder<'a> {
-        let prepared = Prepared { request: JobRequest::default(), inputs, notes: Vec::new(), schedule: None };
-        let (positions, archives, empty) = Default::default();
-        Builder { format, directory, problems, prepared, positions, archives, empty, tasks_bytes: 0 }
+        let prepared = Prepared { inputs, ..Prepared::default() };
+        let (positions, archives, empty, index_search, arrays) = Default::default();
+        Builder {
+            format,
+            directory,
+            problems,
+            prepared,
+            positions,
+            archives,
+            empty,
+            tasks_bytes: 0,
+            is_version_2: false,
+            index_search,
+            arrays,
+        }
     }
 
     fn add(&mut self, mut job: Job) {
+        self.is_version_2 = job.version >= Some(2);
+        self.prepared.strict_cache = self.is_version_2;
+        self.prepared.results_by_stage = job.results_by_stage.unwrap_or(self.is_version_2);
         if let Some(cache) = job.cache {
             job.defaults.entry("cache").or_insert(cache);
         }
@@ -197,6 +225,7 @@ impl<'a> Builder<'a> {
         }
         if self.problems.are_none() {
             self.check_request();
+            self.note_braces();
             self.prepared.notes.extend(gather::remarks(self.format, &self.prepared.request.tasks));
         }
     }
@@ -312,6 +341,9 @@ impl<'a> Builder<'a> {
             ..with_options
         };
         notes.extend(items::variable_in_itself(&task.env).filter(|note| !notes.contains(note)));
+        if self.prepared.strict_cache && task.cache.as_deref() == Some("on") {
+            task.cache = Some("strict".to_owned());
+        }
         self.prepared.inputs.absorb(&mut inputs);
         if let Some(each) = entry.each
             && !self.add_items(position, each, &mut task)
@@ -352,9 +384,12 @@ impl<'a> Builder<'a> {
 
     /// Makes an array of a task. Returns whether the job gets it: an array that may be empty and is stays out.
     fn add_items(&mut self, position: usize, each: Each, task: &mut TaskRequest) -> bool {
-        let (key, allow_empty) = (each.key(), each.allow_empty);
+        let (key, index, allow_empty) =
+            (each.key(), each.index, each.allow_empty.unwrap_or(self.is_version_2));
         (task.items_from, task.items_after) = (each.from.clone(), each.after.clone());
-        task.placeholders = each.placeholders.unwrap_or(each.from.is_some() || !each.after.is_empty());
+        task.allow_empty = each.from.is_some() && allow_empty;
+        task.keep_going = each.from.is_some() && each.keep_going.unwrap_or(self.is_version_2);
+        self.set_placeholders(position, &each, task);
         let follows_empty = each.from.iter().chain(&each.after).any(|name| self.empty.has(name));
         let Prepared { inputs, notes, .. } = &mut self.prepared;
         let earlier_notes = notes.len();
@@ -362,10 +397,7 @@ impl<'a> Builder<'a> {
             Ok(Items::Numbers { first, count }) => {
                 (task.first_item, task.count) = (Some(first), Some(count));
             }
-            Ok(Items::OfOtherTasks) if !follows_empty => {
-                let note = "`allow_empty` has no effect with `from`: without files, the task is cancelled";
-                notes.extend((allow_empty && task.items_from.is_some()).then(|| note.to_owned()));
-            }
+            Ok(Items::OfOtherTasks) if !follows_empty => {}
             Ok(Items::List { count: 0, .. }) if !allow_empty => {
                 let allow = written(self.format, "allow_empty", &true.into());
                 // A refusal shows no notes, and these may have the cause.
@@ -381,13 +413,73 @@ impl<'a> Builder<'a> {
                 return false;
             }
             Ok(Items::List { lines, count, columns }) => {
-                notes.extend(items::misspelt_column(&task.command, &columns));
-                task.columns = columns;
+                task.columns.extend(columns);
                 (task.items, task.count) = (Some(inputs.add_bytes(lines)), Some(count));
             }
             Err(message) => self.problems.note(&at(position, &["each".into(), key.into()]), message),
         }
+        self.set_index(index, task);
         true
+    }
+
+    fn set_placeholders(&mut self, position: usize, each: &Each, task: &mut TaskRequest) {
+        let (setting, keys) = (each.placeholders.as_deref(), each.common_keys());
+        let by_default = self.is_version_2 || each.from.is_some() || !each.after.is_empty();
+        task.placeholders = setting.map_or(by_default, |setting| setting != "off");
+        task.placeholders_everywhere = self.is_version_2 || setting == Some("everywhere");
+        if task.placeholders && task.placeholders_everywhere {
+            task.columns.clone_from(&keys);
+        }
+        self.arrays.insert(position, (keys, setting == Some("off")));
+    }
+
+    /// Decides whether the tasks of an array get their index. `setting` is the value of the key.
+    fn set_index(&mut self, setting: Option<bool>, task: &mut TaskRequest) {
+        task.no_index = setting == Some(false);
+        if setting.unwrap_or(!self.is_version_2) || names_index(task) {
+            return;
+        }
+        let name =
+            task.name.as_ref().map_or_else(|| "the array".to_owned(), |name| format!("`{}`", shown(name)));
+        let key = written(self.format, "index", &false.into());
+        let (search, Prepared { inputs, notes, .. }) = (&mut self.index_search, &mut self.prepared);
+        if task.no_index {
+            notes.extend(
+                search
+                    .in_scripts(task, inputs)
+                    .map(|need| format!("{need}, which {name} does not get: it has {key}")),
+            );
+            return;
+        }
+        let need = search.need(task, inputs);
+        task.no_index = need.is_none();
+        notes.extend(need.filter(|_| task.cache.as_ref().is_some_and(|cache| cache != "off")).map(|need| {
+            format!("{need}, so {name} gets its index, and an item that moves runs again; {key} in `each` prevents that")
+        }));
+    }
+
+    /// Notes the braces of each array that may not do what their author expects.
+    fn note_braces(&mut self) {
+        let remedy = |value: Value| {
+            format!(
+                "add {} to `each`, or write {}",
+                written(self.format, "placeholders", &value),
+                written(self.format, "version", &2.into())
+            )
+        };
+        let mut notes = BTreeSet::new();
+        for ((task, root), position) in items::roots(&self.prepared.request.tasks).zip(&self.positions) {
+            let Some((table_keys, declines_paths)) = self.arrays.get(position) else { continue };
+            let array = Array {
+                task,
+                columns: &root.columns,
+                table_keys,
+                declines_paths: *declines_paths,
+                remedy: &remedy,
+            };
+            notes.extend(array.unreplaced().into_iter().chain(array.taken_from_program()));
+        }
+        self.prepared.notes.extend(notes);
     }
 
     /// Notes the first program that lies beside the task file and is no input. A generated file can have 100,000.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grey_api::{InputRequest, TaskRequest};
 use grey_proof::DIRECTORY_MARK;
 
+use super::items::roots;
 use crate::inputs::Inputs;
 
 /// The most dependencies that are followed for one file. It is far above the number that a job may have.
@@ -33,11 +34,13 @@ impl EmptyTasks {
     }
 
     /// Replaces each dependency on an empty task by the dependencies of that task, and its output files by an empty
-    /// directory.
+    /// directory. An array that may turn out to be empty gets its directory, too.
     pub(super) fn bypass(&self, tasks: &mut [TaskRequest], inputs: &mut Inputs) -> Result<(), String> {
         let present: BTreeSet<String> = tasks.iter().filter_map(|task| task.name.clone()).collect();
         // Several tasks may have one name, and only some of them may be empty.
         let is_absent = |name: &String| self.0.contains_key(name) && !present.contains(name);
+        let unsure = roots(tasks).filter(|(_, root)| root.allow_empty);
+        let unsure: BTreeSet<String> = unsure.filter_map(|(task, _)| task.name.clone()).collect();
         let mut room = MAX_FOLLOWED;
         for task in tasks {
             let inherited = self.inherited(task, &mut room).ok_or_else(|| {
@@ -47,8 +50,16 @@ impl EmptyTasks {
             task.after.retain(|name| !is_absent(name));
             task.after_any.retain(|name| !is_absent(name));
             let absent = task.inputs_from.extract_if(.., |input| is_absent(&input.task));
+            let mut places: Vec<String> = absent.map(|input| input.path).collect();
+            let is_unsure = |name: &String| unsure.contains(name) && !task.items_after.contains(name);
+            places.extend(
+                task.inputs_from
+                    .iter()
+                    .filter(|input| is_unsure(&input.task))
+                    .map(|input| input.path.clone()),
+            );
             let marks: BTreeSet<String> =
-                absent.map(|input| format!("{}/{DIRECTORY_MARK}", input.path)).collect();
+                places.iter().map(|path| format!("{path}/{DIRECTORY_MARK}")).collect();
             task.inputs.retain(|input| !marks.contains(&input.path));
             task.inputs.extend(marks.into_iter().map(|path| {
                 let empty = inputs.add_bytes(Vec::new());

@@ -21,8 +21,9 @@ struct Sources<'a> {
 }
 
 /// Whether a pattern names one file. A name without an extension may be a directory, and directories merge.
-fn is_name(pattern: &str) -> bool {
-    !pattern.contains(['*', '?', '[']) && std::path::Path::new(pattern).extension().is_some()
+fn is_name(task: &TaskRequest, pattern: &str) -> bool {
+    let has_item = task.placeholders_everywhere && pattern.contains('{');
+    !has_item && !pattern.contains(['*', '?', '[']) && std::path::Path::new(pattern).extension().is_some()
 }
 
 /// The problems of a job's gathered inputs, each with the position of the task that gets the files.
@@ -38,7 +39,7 @@ pub fn problems(format: Format, tasks: &[TaskRequest]) -> Vec<(usize, String)> {
             .and_then(|name| tasks.iter().find(|other| other.name.as_ref() == Some(name)));
         let (source, count) = (sources.entry(name).or_default(), u64::from(followed.unwrap_or(task).tasks()));
         let names: BTreeSet<&str> =
-            task.outputs.iter().map(String::as_str).filter(|pattern| is_name(pattern)).collect();
+            task.outputs.iter().map(String::as_str).filter(|pattern| is_name(task, pattern)).collect();
         source.files += count * (names.len() as u64).max(u64::from(!task.outputs.is_empty()));
         for name in names {
             *source.named.entry(name).or_default() += count;
@@ -99,7 +100,7 @@ pub fn remarks(format: Format, tasks: &[TaskRequest]) -> Vec<String> {
 fn shared_names(tasks: &[TaskRequest]) -> BTreeSet<String> {
     let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for task in tasks {
-        let files = task.outputs.iter().map(String::as_str).filter(|pattern| is_name(pattern));
+        let files = task.outputs.iter().map(String::as_str).filter(|pattern| is_name(task, pattern));
         names.entry(task.name.as_deref().unwrap_or_default()).or_default().extend(files);
     }
     let mut remarks = BTreeSet::new();

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use grey_api::{InputRequest, closest_match};
+use grey_api::{InputRequest, TaskRequest};
 use grey_request::{limits, text};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::file_search::files;
 use super::places::Places;
@@ -32,9 +33,10 @@ pub struct Each {
     pub from: Option<String>,
     #[serde(default)]
     pub after: Vec<String>,
-    pub placeholders: Option<bool>,
-    #[serde(default)]
-    pub allow_empty: bool,
+    pub placeholders: Option<String>,
+    pub index: Option<bool>,
+    pub allow_empty: Option<bool>,
+    pub keep_going: Option<bool>,
 }
 
 /// The items of an array.
@@ -73,6 +75,17 @@ impl Each {
             Each { items: None, .. } => "after",
             _ => "items",
         }
+    }
+
+    /// The keys that all listed items have, if these are tables.
+    pub fn common_keys(&self) -> Vec<String> {
+        let keys =
+            |item: &String| serde_json::from_str::<BTreeMap<String, IgnoredAny>>(item).unwrap_or_default();
+        let common = self.items.iter().flatten().map(keys).reduce(|mut common, own| {
+            common.retain(|key, _| own.contains_key(key));
+            common
+        });
+        common.into_iter().flat_map(BTreeMap::into_keys).filter(|key| !key.is_empty()).collect()
     }
 
     /// The items of a range, if there is one.
@@ -153,6 +166,16 @@ impl Each {
     }
 }
 
+/// Each task, and the one whose items it has: itself, unless it follows another one item by item.
+pub fn roots(tasks: &[TaskRequest]) -> impl Iterator<Item = (&TaskRequest, &TaskRequest)> {
+    let named: BTreeMap<&String, &TaskRequest> =
+        tasks.iter().filter_map(|task| Some((task.name.as_ref()?, task))).collect();
+    tasks.iter().map(move |task| {
+        let chain = core::iter::successors(Some(task), |task| named.get(task.items_after.first()?).copied());
+        (task, chain.take(limits::STAGES).last().unwrap_or(task))
+    })
+}
+
 /// Refuses an item that cannot be the value of a variable.
 fn check<'a>(items: impl Iterator<Item = &'a str>, named: impl Fn(u64) -> String) -> Result<(), String> {
     for (number, item) in (1..).zip(items).filter(|(_, item)| !item.trim().is_empty()) {
@@ -225,30 +248,4 @@ pub fn variable_in_output(pattern: &str) -> Option<String> {
     }
     let repaired = (repaired != pattern).then(|| shown(&repaired))?;
     Some(format!("variables are not replaced in patterns, which start at $GREY_OUT; write \"{repaired}\""))
-}
-
-/// The note for braces around a name that is no column. A table may begin with a title, or have lost a column.
-pub fn misspelt_column(command: &[String], columns: &[String]) -> Option<String> {
-    let is_name = |name: &str| {
-        name.starts_with(char::is_alphabetic)
-            && name.chars().all(|one| one.is_alphanumeric() || " _-".contains(one))
-    };
-    let braced = command.iter().flat_map(|word| word.split('{').zip(word.split('{').skip(1)));
-    let mut names = braced
-        .filter(|(before, _)| !before.ends_with('$'))
-        .filter_map(|(_, rest)| Some(rest.split_once('}')?.0));
-    let first = columns.first()?;
-    names.find_map(|name| {
-        let known = || columns.iter().map(String::as_str);
-        if name.is_empty() || known().any(|column| column == name) {
-            return None;
-        }
-        let meant = known().find(|column| column.eq_ignore_ascii_case(name.trim()));
-        let advice = match meant.or_else(|| closest_match(name, known())) {
-            Some(column) => format!("did you mean `{{{}}}`?", shown(column)),
-            None if is_name(name) => format!("the columns begin with `{}`", shown(first)),
-            None => return None,
-        };
-        Some(format!("`{{{}}}` is no column, so it stays as it is; {advice}", shown(name)))
-    })
 }

@@ -113,6 +113,9 @@ fn range(reader: &mut Reader, node: &Node, field: &'static Field) -> Option<[(St
     let each = reader.read_key("each", node, &field.shape)?;
     let each = serde_json::from_value::<Each>(each).ok()?;
     let message = match each.numbers() {
+        _ if each.index == Some(false) || each.placeholders.as_deref() == Some("everywhere") => {
+            "a line has `no_index` and `placeholders_everywhere` beside `each`".to_owned()
+        }
         Some(Ok(Items::Numbers { first, count })) => {
             return Some([("first_item".to_owned(), json!(first)), ("count".to_owned(), json!(count))]);
         }

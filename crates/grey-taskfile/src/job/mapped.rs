@@ -6,6 +6,8 @@ use std::path::Path;
 use grey_api::TaskRequest;
 use grey_request::{has_placeholder, limits, text};
 
+use super::braces::Array;
+use super::index::IndexSearch;
 use crate::document::problems::shown;
 use crate::error::Error;
 use crate::inputs::Inputs;
@@ -84,4 +86,18 @@ pub fn map_lines(
         _ => None,
     };
     Ok(note.into_iter().collect())
+}
+
+/// The warning for a word of the array's task that looks like a placeholder, and that stays as it is.
+pub fn map_warning(task: &TaskRequest) -> Option<String> {
+    let remedy = "use $GREY_ITEM in a script, or a wildcard in a pattern".to_owned();
+    Array { task, columns: &[], table_keys: &[], declines_paths: false, remedy: &|_| remedy.clone() }
+        .unreplaced()
+}
+
+/// Takes the index from the tasks of an array, so that the cache follows their items. Returns a note if they need it.
+pub fn map_by_item(task: &mut TaskRequest, inputs: &Inputs) -> Option<String> {
+    let need = IndexSearch::default().need(task, inputs);
+    task.no_index = need.is_none();
+    need.map(|need| format!("{need}, so the tasks keep their index, and --by-item has no effect"))
 }

@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod agreement;
+mod braces;
 mod builder;
 #[cfg(test)]
 mod check_tests;
@@ -10,16 +11,20 @@ mod file;
 mod file_search;
 mod flagged;
 mod gather;
+mod index;
 mod items;
 mod line;
 mod mapped;
 mod places;
 mod sweep;
+mod table_faults;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod version_tests;
 
 pub use builder::{Prepared, ScheduleSettings};
 pub use file::{MAX_FILE_BYTES, PipedFile, of_other_system, read, read_piped};
 pub use flagged::FlaggedTask;
 pub use line::{check_line, translated};
-pub use mapped::map_lines;
+pub use mapped::{map_by_item, map_lines, map_warning};

@@ -1,9 +1,12 @@
 //! Items with columns: the rows of a table, and the combinations of a grid. Each is a JSON object of texts.
 
+use std::collections::BTreeSet;
+
 use grey_request::text::{self, TextError};
 use grey_request::{amount, limits};
 use serde::Deserialize;
 
+use super::table_faults::{SAMPLE_ROWS, checked_quotes, doubts, header_below_title, is_padded, oddity};
 use crate::document::problems::shown;
 use crate::keys::rules::ends;
 use crate::keys::tables::MAX_ITEMS;
@@ -13,6 +16,10 @@ const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}
 
 /// A row after the last one. It is missing at the end if a quote stays open.
 const END: &str = "\0";
+
+const SEPARATORS: [u8; 4] = *b"|,;\t";
+/// The separator of a single column, whose values may have all others.
+const NO_SEPARATOR: u8 = 0x1f;
 
 /// Rows as the lines of a list of items.
 #[derive(Debug, Default)]
@@ -83,19 +90,60 @@ fn is_blank(row: &csv::StringRecord) -> bool {
         .all(|value| value.trim_matches(|letter: char| letter.is_whitespace() || letter == '\x1a').is_empty())
 }
 
+/// The first rows that are not blank.
+fn sample(text: &str, separator: u8) -> Vec<csv::StringRecord> {
+    reader(text, separator).filter(|row| !is_blank(row) && &row[0] != END).take(SAMPLE_ROWS).collect()
+}
+
 /// The separator that splits the header, and under which the first rows have as many values. Commas come last, because
 /// they also stand in numbers and names.
 fn separator(text: &str) -> u8 {
-    let lengths = |separator| {
-        reader(text, separator).filter(|row| !is_blank(row) && &row[0] != END).take(100).map(|row| row.len())
-    };
     let rank = |separator: &u8| {
-        let header = lengths(*separator).next().unwrap_or(0);
-        (header > 1, header > 1 && lengths(*separator).all(|length| length == header), header)
+        let rows = sample(text, *separator);
+        let header = rows.first().map_or(0, csv::StringRecord::len);
+        (header > 1, header > 1 && rows.iter().all(|row| row.len() == header), header)
     };
-    let best = [b'|', b',', b';', b'\t'].into_iter().max_by_key(rank).filter(|best| rank(best).0);
-    // A single column has no separator, and its values may have any.
-    best.unwrap_or(0x1f)
+    let best = SEPARATORS.into_iter().max_by_key(rank).filter(|best| rank(best).0);
+    // R's `write.table` puts spaces between quoted names.
+    best.unwrap_or(if text.starts_with('"') && rank(&b' ').0 { b' ' } else { NO_SEPARATOR })
+}
+
+fn line_of(text: &str, row: &csv::StringRecord) -> u64 {
+    let begin = row
+        .position()
+        .and_then(|position| text.get(usize::try_from(position.byte()).ok()?..))
+        .unwrap_or_default();
+    row.position().map_or(0, csv::Position::line)
+        + begin.bytes().take_while(|byte| *byte == b'\n').count() as u64
+}
+
+/// The text of a table that begins with its header, and its separator.
+fn regular(text: &str) -> Result<(String, u8), String> {
+    let text = text.replace("\r\n", "\n") + "\n" + END;
+    let first = text.lines().next().unwrap_or_default();
+    let named = first
+        .trim_matches('"')
+        .to_lowercase()
+        .strip_prefix("sep=")
+        .and_then(|name| <[u8; 1]>::try_from(name.as_bytes()).ok());
+    let (text, separator) =
+        named.map_or_else(|| (&text[..], separator(&text)), |[named]| (&text[first.len()..], named));
+    let is_open = named.is_none() && (separator == NO_SEPARATOR || text.starts_with('#'));
+    for candidate in SEPARATORS.into_iter().filter(|candidate| *candidate == separator || is_open) {
+        let rows = sample(text, candidate);
+        let fits_comment = candidate != separator
+            && separator != NO_SEPARATOR
+            && sample(text, separator).iter().all(|row| row.len() > 1);
+        if let Some(header) = header_below_title(&rows).filter(|_| !fits_comment) {
+            return Err(format!(
+                "the header seems to be in line {}, below a title or a comment; remove the lines above it, or put the values \
+                 of a single column into quotes",
+                line_of(text, header)
+            ));
+        }
+    }
+    let trims = sample(text, separator).first().is_some_and(is_padded);
+    Ok((checked_quotes(text, separator.into(), trims)?, separator))
 }
 
 /// The rows of a table, with their values as they are written.
@@ -103,23 +151,15 @@ fn separator(text: &str) -> u8 {
 /// # Errors
 /// The first problem of the table.
 pub fn table(bytes: Vec<u8>, notes: &mut Vec<String>) -> Result<Rows, String> {
-    let mut text = decoded(bytes, notes)?;
+    let text = decoded(bytes, notes)?;
     if text.contains('\0') {
         return Err("it contains a NUL byte, so it is no table; save the sheet as `CSV UTF-8`".to_owned());
     }
-    text = text.replace("\r\n", "\n") + "\n" + END;
-    let named = text.lines().next().map(|line| line.trim_matches('"').to_lowercase());
-    let named = named.and_then(|line| <[u8; 1]>::try_from(line.strip_prefix("sep=")?.as_bytes()).ok());
-    let separator = named.map_or_else(|| separator(&text), |[separator]| separator);
-    let records = || reader(&text, separator).skip(named.is_some().into());
-    let line = |row: &csv::StringRecord| {
-        let begin = row
-            .position()
-            .and_then(|position| text.get(usize::try_from(position.byte()).ok()?..))
-            .unwrap_or_default();
-        row.position().map_or(0, csv::Position::line)
-            + begin.bytes().take_while(|byte| *byte == b'\n').count() as u64
-    };
+    if text.trim_start().starts_with("```") {
+        return Err("it begins with a Markdown fence; remove the lines with ```".to_owned());
+    }
+    let (text, separator) = regular(&text)?;
+    let (records, line) = (|| reader(&text, separator), |row: &csv::StringRecord| line_of(&text, row));
     if let Some(last) = records().last().filter(|last| !last.iter().eq([END])) {
         return Err(format!(
             "a quote in the row of line {} is not closed; write a quote within a value as \"\"",
@@ -153,21 +193,34 @@ pub fn table(bytes: Vec<u8>, notes: &mut Vec<String>) -> Result<Rows, String> {
             shown(&header[0])
         ));
     }
-    let mut short = (0, 0);
+    notes.extend(doubts(&sample(&text, separator), line));
+    let (mut short, mut oddities) = ((0, 0), BTreeSet::new());
     for row in rows().skip(1) {
         let is_cut =
             row.len() < header.len() && is_used.get(row.len()..).is_some_and(|rest| rest.contains(&true));
         if row.iter().skip(header.len()).any(|value| !value.is_empty())
             || (is_cut && row.as_slice().contains('\n'))
         {
+            let cause = match rows().skip(1).take(SAMPLE_ROWS).all(|row| row.len() == header.len() + 1) {
+                true => {
+                    "if the rows begin with row names, name that column too, or save with `row.names = FALSE`; else "
+                }
+                false if found.count == 0 => "remove a title above the header, or ",
+                false => "",
+            };
             return Err(format!(
-                "the row of line {} has {} value(s), and the header {}; put a value with `{}` into quotes",
+                "the row of line {} has {} value(s), and the header {}; {cause}put a value with `{}` into quotes",
                 line(&row),
                 row.len(),
                 header.len(),
                 char::from(separator).escape_default()
             ));
         }
+        notes.extend(
+            oddity(&row, &header)
+                .filter(|odd| oddities.insert(*odd))
+                .map(|odd| format!("line {} {odd}", line(&row))),
+        );
         short = if is_cut { (short.0 + 1, if short.0 == 0 { line(&row) } else { short.1 }) } else { short };
         let values = row.iter().chain(core::iter::repeat("")).zip(&is_used).filter(|(_, is_used)| **is_used);
         found
@@ -299,9 +352,44 @@ mod tests {
             ("a,b\n1,2\n\n3,\"4\n5,6\n", "line 4 is not closed"),
             ("a,b\n1,2\n0,5,3\n", "line 3 has 3 value(s), and the header 2"),
             ("0.1,5\n0.2,6\n", "only numbers"),
+            ("```csv\na,b\n1,2\n```\n", "Markdown fence"),
+            ("Plate 7;\nsample;dose\ns1;5\n", "line 2, below a title"),
+            ("Plate 7\n\nsample\tdose\ns1\t5\n", "line 3, below a title"),
+            ("# made by plan.py\nsample,file\ns1,a\n", "line 2, below a title"),
+            ("# by me, today\nsample;file\ns1;a\n", "line 2, below a title"),
+            ("\"note\"\n\"say \\\"hi\\\"\"\n", "line 2 goes on after its closing quote"),
+            ("\"a\"\t\"b\"\n\"1\"\t\"x\"\t5\n", "row names"),
             ("PK\x03\x04", "workbook"),
         ] {
             assert!(read(text.as_bytes()).unwrap_err().contains(said), "{:?}", read(text.as_bytes()));
+        }
+    }
+
+    #[test]
+    fn spaces_between_quoted_names_and_after_separators_are_no_part_of_values() {
+        for text in ["\"id\" \"dose\"\n\"a, b\" 5\n", "id , dose\n \"a, b\" , 5\n"] {
+            assert_eq!(read(text.as_bytes()).unwrap(), [r#"{"id":"a, b","dose":"5"}"#]);
+        }
+    }
+
+    #[test]
+    fn doubtful_table_gets_a_note_and_a_plain_one_gets_none() {
+        for (text, said) in [
+            ("sample dose\ns1 5\n", "spaces separate no columns"),
+            ("Plan\nsample,file\ns1,a\n", "remove a title"),
+            ("Plan,\nsample,file\ns1,a\n", "no name for column 2"),
+            ("sample,dose\n,mg\ns1,5\n", "line 2 has text above numbers"),
+            ("a,b\n1,2\na,b\n", "line 3 repeats the header"),
+            ("a,b\n1, 2\n", "line 2 has white space"),
+            ("#id\ttags\ns1\ta,b\ns2\tc,d\n", ""),
+            (",dose\ns0,NA\ns1,5\n", ""),
+        ] {
+            let mut notes = Vec::new();
+            table(text.into(), &mut notes).unwrap();
+            assert!(
+                notes.concat().contains(said) && notes.is_empty() == said.is_empty(),
+                "{text}: {notes:?}"
+            );
         }
     }
 

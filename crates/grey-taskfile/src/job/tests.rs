@@ -373,11 +373,11 @@ fn task_file_is_read_as_editors_save_it() {
 #[test]
 fn all_problems_are_reported_with_line_field_and_replacement() {
     let directory = tempfile::tempdir().unwrap();
-    let text = "version: 2\ntask:\n- name: build\n  command: make all\n  memory: 512M\n  retires: 3\n- command: [x]\n  after: biuld\n  env:\n  - MODE=fast\n  timeout: 10\n  each: {items: [a, {b: 1, b: 2}]}\n";
+    let text = "version: 3\ntask:\n- name: build\n  command: make all\n  memory: 512M\n  retires: 3\n- command: [x]\n  after: biuld\n  env:\n  - MODE=fast\n  timeout: 10\n  each: {items: [a, {b: 1, b: 2}]}\n";
     let message = prepared(directory.path(), "job.yaml", text).err().unwrap().message;
     let lines: Vec<&str> = message.lines().skip(1).map(str::trim).collect();
     for (line, said) in lines.iter().zip([
-        "line 1, `version`: it is 2; 1 is expected; write version: 1",
+        "line 1, `version`: it is 3; a whole number from 1 to 2 is expected; write version: 2",
         "line 4, task 1 `build`, `command`: a list of the program and its arguments is expected; write command: [\"make\", \"all\"], or",
         "line 5, task 1 `build`, `memory`: it is `512M`; ",
         "line 6, task 1 `build`, `retires`: the key is unknown; did you mean `retries`?",

@@ -7,8 +7,9 @@ use super::options::{self, FILES, LABEL_VALUE, OPTIONS, RESULTS};
 use super::rules::{ANY, CRON, JOB_ID, LABEL, NAME, PLACE, RANGE, RELATIVE, SECRET, WEBHOOK};
 use super::shape::{Form, Shape, Table, field, flag};
 
-/// The version that this program reads.
+/// The version whose defaults are those of flags and of the HTTP API.
 pub const VERSION: u64 = 1;
+const NEWEST_VERSION: u64 = 2;
 /// The most tasks that `each` may make; they are one array.
 pub const MAX_ITEMS: u64 = limits::ARRAY_TASKS as u64;
 
@@ -23,7 +24,11 @@ pub static JOB: Table = Table {
     name: "Job",
     about: "A job for `grey submit`, in TOML, YAML or JSON.",
     fields: &[&[
-        field("version", "Always 1.", Shape::Whole(VERSION, VERSION)),
+        field(
+            "version",
+            "1 or 2. Both have the same keys, and version 2 has better defaults for arrays, the cache and results.",
+            Shape::Whole(VERSION, NEWEST_VERSION),
+        ),
         field("name", "The job's name.", Shape::Text(&NAME)),
         field(
             "tenant",
@@ -67,7 +72,16 @@ pub static JOB: Table = Table {
             "Secret of the tenant that signs this request; when left out, `WEBHOOK_SECRET` if the tenant has it.",
             Shape::Text(&SECRET),
         ),
-        field("cache", "The setting of `cache` for all tasks that have none.", options::CACHE),
+        field(
+            "cache",
+            "The setting of `cache` for all tasks that have none. In version 2, `true` means `strict`.",
+            options::CACHE,
+        ),
+        field(
+            "results_by_stage",
+            "Whether `--results` writes a directory for each stage, and not for each task. The default in version 2.",
+            Shape::Flag,
+        ),
         field("defaults", "Defaults for all tasks.", Shape::Table(&DEFAULTS)),
         field("task", "The tasks.", Shape::List(&TASK_SHAPE, 1, limits::BATCH_TASKS)),
     ]],
@@ -92,7 +106,15 @@ pub static JOB: Table = Table {
         let image =
             json!({ "required": ["image"], "properties": { "image": { "not": { "type": "null" } } } });
         let needs_none = json!({ "anyOf": [executor("noop"), image] });
+        let allows = |allowed: bool| json!({ "type": "object", "properties": { "allow_empty": { "const": allowed } }, "required": ["allow_empty"] });
+        let filled = json!({ "minItems": 1, "properties": { "items": { "minItems": 1 } } });
+        let each = |rule: serde_json::Value| tasks(json!({ "properties": { "each": rule } }));
         json!({
+            "allOf": [{
+                "if": { "properties": { "version": { "enum": [2, "2"] } } },
+                "then": each(json!({ "if": allows(false), "then": filled })),
+                "else": each(json!({ "if": allows(true), "else": filled })),
+            }],
             "patternProperties": { "^x-": { "description": "Ignored: a place for YAML anchors." } },
             "if": defaults(executor("noop")),
             "then": tasks(json!({ "if": { "allOf": [executor("process"), { "not": image }] }, "then": command })),
@@ -274,10 +296,24 @@ static EACH: Table = Table {
         ),
         field(
             "placeholders",
-            "Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command. When left out, only with `from` and `after`.",
+            "Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command. With `everywhere`, it and its columns also do in `env` and outputs, as they do in version 2. In version 1, the default is `true` only with `from` and `after`.",
+            Shape::Switch(&["on", "off", "everywhere"]),
+        ),
+        field(
+            "index",
+            "Whether tasks get `GREY_INDEX`. Without it, the cache follows the item. In version 2, they get it only if the command, `env` or a script that is sent names it.",
             Shape::Flag,
         ),
-        field("allow_empty", "Accept that there are no items, and so no tasks.", Shape::Flag),
+        field(
+            "allow_empty",
+            "Accept that there are no items, and so no tasks. The default in version 2.",
+            Shape::Flag,
+        ),
+        field(
+            "keep_going",
+            "With `from`: run on the files of the successful tasks if others fail. Tasks that need the whole array are still cancelled. The default in version 2.",
+            Shape::Flag,
+        ),
     ]],
     required: &[],
     one_of: &["files", "range", "lines", "items", "csv", "grid", "from", "after"],
@@ -285,12 +321,7 @@ static EACH: Table = Table {
     short_for: Some("items"),
     may_be_null: true,
     is_useful_in_part: false,
-    schema: Some(|| {
-        let allowed =
-            json!({ "properties": { "allow_empty": { "const": true } }, "required": ["allow_empty"] });
-        let filled = json!({ "properties": { "items": { "minItems": 1 } } });
-        json!({ "minItems": 1, "anyOf": [{ "type": "null" }, { "type": "array" }, allowed, filled] })
-    }),
+    schema: None,
 };
 
 /// A pattern as the API takes it: shells complete `dist/`, and `./dist` is a habit.
@@ -300,7 +331,11 @@ fn output_pattern(pattern: &str) -> Result<serde_json::Value, String> {
 }
 
 /// Fields of the API's task that a key fills beside its own, with that key.
-const FURTHER_FIELDS: [(&str, &str); 7] = [
+const FURTHER_FIELDS: [(&str, &str); 11] = [
+    ("placeholders_everywhere", "each"),
+    ("no_index", "each"),
+    ("allow_empty", "each"),
+    ("keep_going", "each"),
     ("items_from", "each"),
     ("items_after", "each"),
     ("columns", "each"),

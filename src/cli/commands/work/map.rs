@@ -1,13 +1,13 @@
 //! `grey map`: a task for each line of standard input, as GNU parallel and `xargs` run commands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Read};
 use std::path::PathBuf;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::{Client, JobRequest, TaskResult, calls};
-use grey_request::{check_job, limits};
-use grey_taskfile::{JOB_SUBJECT, RESULTS_SUBJECT, map_lines};
+use grey_api::{Client, JobRequest, ONLY_INDEX_DIFFERS, TaskResult, calls};
+use grey_request::{check_job, limits, names_index};
+use grey_taskfile::{JOB_SUBJECT, RESULTS_SUBJECT, map_by_item, map_lines, map_warning};
 
 use super::job::causes;
 use super::run_arguments::{TaskArguments, with_options};
@@ -19,7 +19,7 @@ use crate::cli::files::file_times::warn_of_file_times;
 use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::files::upload;
 use crate::cli::output::{Output, harmless};
-use crate::cli::results::cache::{hits, restrict_cache};
+use crate::cli::results::cache::{report_cache, restrict_cache};
 use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::logs;
 use crate::cli::results::logs::Route;
@@ -53,6 +53,9 @@ pub struct MapArguments {
     /// Directory or s3:// prefix for the files of all tasks
     #[arg(long, value_name = "DIR", help_heading = RESULTS_SUBJECT)]
     results: Option<PathBuf>,
+    /// Give the tasks no $GREY_INDEX, so that --cache finds the result of a line at any position
+    #[arg(long, help_heading = RESULTS_SUBJECT)]
+    by_item: bool,
     /// Items end with a NUL byte, as `find -print0` writes them
     #[arg(long, short = '0', help_heading = JOB_SUBJECT)]
     null: bool,
@@ -100,6 +103,11 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         output.note("there are no lines, so no job was submitted");
         return Ok(0);
     }
+    map_warning(&task).inspect(|warning| output.line_on_stderr(warning));
+    if arguments.by_item {
+        map_by_item(&mut task, &inputs).inspect(|note| output.note(note));
+    }
+    let could_follow_items = !arguments.by_item && task.cache.is_some() && !names_index(&task);
     keep_changes(&mut task);
     results.iter().for_each(|results| results.note_inputs(&inputs, keeps_changes(&task)));
     let name = task.name.clone().unwrap_or_default();
@@ -136,10 +144,13 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
                 return Ok(stops.exit_status);
             }
         };
-        hits(&status).inspect(|hits| output.note(hits));
-        tokio::select! {
+        report_cache(&client, &status, output).await;
+        let ran = tokio::select! {
             saved = save(&client, job, results.as_ref(), output) => saved.map_err(|error| with_way_to_results(error, job))?,
             () = stops.recv() => return Ok(stops.exit_status),
+        };
+        if could_follow_items && has_only_moved(&client, &ran).await {
+            output.note("tasks ran again only because their lines have moved; with --by-item, the cache follows the line");
         }
         if status.counts.failed > 0 {
             causes(&client, job, status.counts.failed, output).await?;
@@ -148,12 +159,33 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
     })
 }
 
+/// Whether the cache has missed one of these tasks only because of its index. A new line moves those behind it, so a
+/// sample is enough.
+async fn has_only_moved(client: &Client, ran: &[String]) -> bool {
+    let positions = BTreeSet::from([0, ran.len() / 2, ran.len().saturating_sub(1)]);
+    for task in positions.into_iter().rev().filter_map(|position| ran.get(position)) {
+        let explanation = client.call(calls::explain_task(task)).await;
+        if explanation.is_ok_and(|found| found.cache.iter().any(|line| line.starts_with(ONLY_INDEX_DIFFERS)))
+        {
+            return true;
+        }
+    }
+    false
+}
+
 /// Fetches the files of all tasks into one directory. A task gets a subdirectory if one of its files would replace that of
-/// another task, or an original.
-async fn save(client: &Client, job: &str, to: Option<&Destination>, output: &Output) -> Result<(), CliError> {
+/// another task, or an original. Returns the tasks that were no cache hits.
+async fn save(
+    client: &Client,
+    job: &str,
+    to: Option<&Destination>,
+    output: &Output,
+) -> Result<Vec<String>, CliError> {
+    let mut ran = Vec::new();
     let (mut taken, mut results) = (BTreeMap::<String, String>::new(), Vec::<(TaskResult, bool)>::new());
     let (mut files, mut first_apart, messages) = (0, None, Messages::default());
     every_task(client, job, None, async |task| {
+        ran.extend(task.result.iter().filter(|result| result.cached_from.is_none()).map(|_| task.id.clone()));
         task.result.iter().filter(|_| to.is_some()).for_each(|result| messages.add(result, output));
         let Some(result) =
             task.result.filter(|result| !result.files.is_empty() || result.directory.is_some())
@@ -182,7 +214,7 @@ async fn save(client: &Client, job: &str, to: Option<&Destination>, output: &Out
                 "the tasks wrote {files} file(s); `grey job result {job} --results DIR` fetches them"
             ));
         }
-        return Ok(());
+        return Ok(ran);
     };
     let saving = stream::iter(&results).map(async |(result, is_apart)| match is_apart {
         true => save_outputs(client, result, &to.below(&result.task)).await,
@@ -200,5 +232,5 @@ async fn save(client: &Client, job: &str, to: Option<&Destination>, output: &Out
             harmless(&path)
         ));
     }
-    to.finish(saved, output)
+    to.finish(saved, output).map(|()| ran)
 }

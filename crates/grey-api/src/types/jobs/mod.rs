@@ -290,6 +290,19 @@ pub struct TaskRequest {
     /// Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command, as in GNU parallel.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub placeholders: bool,
+    /// Whether `columns` and `placeholders` also apply to the values of `env` and to outputs.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub placeholders_everywhere: bool,
+    /// Whether a task with an item goes without `GREY_INDEX`, so that the cache finds its result at any position.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub no_index: bool,
+    /// Whether the array of `items_from` succeeds without files. It is then 1 completed task without a result.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub allow_empty: bool,
+    /// Whether the array of `items_from` runs on the files of the successful tasks if others fail. Tasks that need the
+    /// whole array are then cancelled.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub keep_going: bool,
     /// Names of tasks of the same job that must end first, with any result. The task gets the files of those that
     /// succeeded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -399,6 +412,9 @@ pub struct JobCreated {
     pub tasks: u32,
     /// Whether an earlier submission under the same idempotency key made it.
     pub duplicate: bool,
+    /// For a rerun: the ways in which it may differ from what its user expects.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// A job made of tasks of a stream: one line of the answer.

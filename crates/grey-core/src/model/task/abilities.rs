@@ -73,6 +73,8 @@ abilities! {
     SecretEnv = 46,
     OwnBinary = 47,
     OutputPaths = 50,
+    NoIndex = 53,
+    PlaceholdersEverywhere = 54,
     SizedPools = 256,
     LargeOutputs = 257,
     ReadCheck = 258,

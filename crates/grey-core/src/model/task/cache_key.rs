@@ -178,6 +178,8 @@ impl Work<'_> {
             large_outputs: _,
             array_part: _,
             placeholders: _,
+            placeholders_everywhere: _,
+            no_index: _,
             links: _,
         } = self;
         if secrets.is_some() || secret_env.is_some() {

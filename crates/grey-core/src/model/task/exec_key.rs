@@ -11,6 +11,8 @@ use super::trees::TaskTree;
 const SECRET_ENV: &str = "GREY_SECRET_ENV";
 const OUTPUT_PATHS: &str = "GREY_OUTPUT_PATHS";
 const WORKDIR: &str = "GREY_WORKDIR";
+const NO_INDEX: &str = "GREY_NO_INDEX";
+const PLACEHOLDERS: &str = "GREY_PLACEHOLDERS";
 
 /// The options that execution keys and manifests both state as variables, under names that no task can set. Secret
 /// variables count only by their presence.
@@ -18,19 +20,29 @@ pub(super) fn as_variables(
     secret_env: Option<Digest>,
     output_paths: Option<&[String]>,
     workdir: Option<&str>,
+    no_index: bool,
+    placeholders_everywhere: bool,
 ) -> impl Iterator<Item = (String, String)> {
     let variables = [
         secret_env.map(|_| (SECRET_ENV, String::new())),
         // No path has an empty part.
         output_paths.map(|paths| (OUTPUT_PATHS, paths.join("//"))),
         workdir.map(|path| (WORKDIR, path.to_owned())),
+        no_index.then(|| (NO_INDEX, String::new())),
+        placeholders_everywhere.then(|| (PLACEHOLDERS, "everywhere".to_owned())),
     ];
     variables.into_iter().flatten().map(|(name, value)| (name.to_owned(), value))
 }
 
 /// The option that a manifest states as the variable of this name.
 pub fn option_as_variable(name: &str) -> Option<&'static str> {
-    let options = [(SECRET_ENV, "secret_env"), (OUTPUT_PATHS, "output_paths"), (WORKDIR, "workdir")];
+    let options = [
+        (SECRET_ENV, "secret_env"),
+        (OUTPUT_PATHS, "output_paths"),
+        (WORKDIR, "workdir"),
+        (NO_INDEX, "index = false"),
+        (PLACEHOLDERS, "placeholders = everywhere"),
+    ];
     options.into_iter().find_map(|(variable, option)| (variable == name).then_some(option))
 }
 
@@ -56,6 +68,8 @@ impl TaskSpec {
             optional_outputs,
             output_paths,
             placeholders,
+            placeholders_everywhere,
+            no_index,
             links,
             // These follow from the command, the image and the outputs.
             own_binary: _,
@@ -81,7 +95,7 @@ impl TaskSpec {
         for mount in mounts.iter().flat_map(|mounts| &mounts.mounts) {
             parts.push(part("MOUNT", &mount.name, &mount.mode_and_place()));
         }
-        parts.extend(as_variables(secret_env, output_paths, workdir));
+        parts.extend(as_variables(secret_env, output_paths, workdir, no_index, placeholders_everywhere));
         parts.extend(
             trees.iter().map(|TaskTree { place, blob }| part("TREE", place, &blob.digest.to_string())),
         );

@@ -45,7 +45,7 @@ pub struct Stage {
 pub struct OutputsOf {
     /// The directory, relative to the working directory.
     pub path: String,
-    /// The tasks, in order.
+    /// The tasks, in order. An array that turned out to be empty is a range without tasks.
     pub tasks: Vec<TaskRange>,
 }
 
@@ -72,6 +72,8 @@ pub enum Broken {
     AfterItem(u32),
     /// The output files of other tasks gave the stage no items.
     NoItems(NoItems),
+    /// The stage lacks the items of those tasks of this one that did not succeed. Its own tasks run.
+    Partial(u32),
 }
 
 /// The reason why output files cannot be the items of a stage.

@@ -32,6 +32,7 @@ pub struct Definition {
     pub program: Program,
     pub given: GivenInputs,
     /// The index and the item of a task that a rerun has taken from its array. It has them as variables.
+    /// A task that does not see its index has 0 here, and its program says so.
     index: Option<u32>,
     item: Option<Item>,
     program_digest: Digest,
@@ -57,6 +58,8 @@ impl Definition {
             optional_outputs,
             output_paths,
             placeholders,
+            placeholders_everywhere,
+            no_index,
             // Only processes have a manifest.
             executor: _,
             // These follow from the command, the image and the outputs.
@@ -78,7 +81,9 @@ impl Definition {
         let is_taken =
             |name: &str| (name == "GREY_INDEX" && index.is_some()) || (name == "GREY_ITEM" && item.is_some());
         let own = environment.iter().filter(|(name, _)| !is_taken(name)).cloned();
-        let mut environment: Vec<_> = own.chain(as_variables(secret_env, output_paths, workdir)).collect();
+        let mut environment: Vec<_> = own
+            .chain(as_variables(secret_env, output_paths, workdir, no_index, placeholders_everywhere))
+            .collect();
         environment.sort();
         let (secrets, placeholders) =
             (secrets.cloned().unwrap_or_default(), placeholders.cloned().unwrap_or_default());
@@ -106,7 +111,7 @@ impl Definition {
             given_digest: given.digest(),
             program,
             given,
-            index,
+            index: if no_index { Some(0) } else { index },
             item,
         }
     }

@@ -27,7 +27,7 @@ use super::warning::TimeoutWarning;
 use crate::model::ids::{AttemptId, JobId};
 use crate::model::level::{
     ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, BUILD_LEVEL, DIRECTORY_LEVEL, FULL_ISOLATION_LEVEL,
-    INPUTS_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL, OPTIONS_LEVEL, PIPELINE_LEVEL,
+    INPUTS_LEVEL, ITEM_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL, OPTIONS_LEVEL, PIPELINE_LEVEL,
     SECRETS_LEVEL, SHARING_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, USAGE_LEVEL,
     VERIFICATION_LEVEL, WATCH_LEVEL,
 };
@@ -151,6 +151,10 @@ task_options! {
         own_binary: () = OwnBinary, since BATCH_LEVEL;
         /// The exact paths of the outputs in the working directory, ascending, instead of patterns. `.` is all of it.
         output_paths: Vec<String> = OutputPaths, since BUILD_LEVEL;
+        /// The task does not see its position in its array, so its manifest and its cache key follow its item.
+        no_index: () = NoIndex, since ITEM_LEVEL;
+        /// The item also replaces placeholders in variables and in outputs.
+        placeholders_everywhere: () = PlaceholdersEverywhere, since ITEM_LEVEL;
     }
     hints: {
         /// The task names its processors, so the thread pools of its programs get that size.
@@ -203,6 +207,13 @@ task_options! {
         refresh: () = 51, since BUILD_LEVEL;
         /// The task holds a client's own result as its standard input, and has this key in the cache.
         unproved_key: Digest = 52, since BUILD_LEVEL;
+        /// An array over output files succeeds if there are none.
+        allow_empty: () = 55, since ITEM_LEVEL;
+        /// An array over output files does not count as complete if a task before it did not succeed. Its links let it
+        /// run on the files of the others.
+        keep_going: () = 56, since ITEM_LEVEL;
+        /// The array had no items, so the task that stands for it has succeeded without an attempt. The state sets it.
+        was_empty: () = 57, since ITEM_LEVEL;
     }
 }
 

@@ -61,6 +61,9 @@ pub struct Work<'a> {
     pub large_outputs: bool,
     pub array_part: Option<&'a ArrayPart>,
     pub placeholders: Option<&'a Placeholders>,
+    pub placeholders_everywhere: bool,
+    /// Whether the task goes without `GREY_INDEX`.
+    pub no_index: bool,
     pub links: Option<&'a StageLinks>,
 }
 
@@ -96,6 +99,8 @@ pub struct Policy {
     pub retries: Retries,
     pub requeues: bool,
     pub resumes: bool,
+    pub allows_empty: bool,
+    pub keeps_going: bool,
     pub cache: CacheUse,
     /// Unset without the cache, and for a task that was submitted before its cluster could watch.
     pub read_check: Option<ReadCheck>,
@@ -132,6 +137,7 @@ pub struct JobFacts<'a> {
     pub gang_end: Option<GangEnd>,
     pub output_bytes: Option<(u64, u64)>,
     pub cached_tasks: Option<u64>,
+    pub was_empty: bool,
 }
 
 /// The facts that the assignment of one attempt has, and the others of its group do not share.
@@ -172,6 +178,8 @@ impl TaskSpec {
             large_outputs: options.large_outputs.is_some(),
             array_part: options.array_part.as_ref(),
             placeholders: options.placeholders.as_ref(),
+            placeholders_everywhere: options.placeholders_everywhere.is_some(),
+            no_index: options.no_index.is_some(),
             links: options.links.as_ref(),
         }
     }
@@ -215,6 +223,8 @@ impl TaskSpec {
             retries: self.retries,
             requeues: options.requeue.is_some(),
             resumes: options.resume.is_some(),
+            allows_empty: options.allow_empty.is_some(),
+            keeps_going: options.keep_going.is_some(),
             read_check: options.read_check,
             cache: match (options.cache, options.unproved_key, options.refresh) {
                 (None, ..) => CacheUse::Off,
@@ -244,6 +254,7 @@ impl TaskSpec {
             gang_end: options.gang_end,
             output_bytes: options.output_bytes,
             cached_tasks: options.cached_tasks,
+            was_empty: options.was_empty.is_some(),
         }
     }
 
@@ -318,6 +329,8 @@ impl Task<'_> {
             large_outputs: flag(work.large_outputs),
             array_part: work.array_part.cloned(),
             placeholders: work.placeholders.cloned(),
+            placeholders_everywhere: flag(work.placeholders_everywhere),
+            no_index: flag(work.no_index),
             links: work.links.cloned(),
 
             sized_pools: flag(needs.sized_pools),
@@ -337,6 +350,8 @@ impl Task<'_> {
             disconnect_ms: policy.disconnect_ms,
             requeue: flag(policy.requeues),
             resume: flag(policy.resumes),
+            allow_empty: flag(policy.allows_empty),
+            keep_going: flag(policy.keeps_going),
             cache: flag(policy.cache != CacheUse::Off),
             read_check: policy.read_check,
             refresh: flag(policy.cache == CacheUse::Refresh),
@@ -353,6 +368,7 @@ impl Task<'_> {
             gang_end: facts.gang_end,
             output_bytes: facts.output_bytes,
             cached_tasks: facts.cached_tasks,
+            was_empty: flag(facts.was_empty),
 
             rendezvous: attempt.rendezvous.cloned(),
             saved_state: attempt.saved_state.copied(),

@@ -156,6 +156,11 @@ impl Tour {
         }
         self.accept(pipelines::expand(2, 3));
         self.run_to_the_end();
+        let Answer::Submitted { job, .. } = self.accept(pipelines::lenient_job()) else { panic!() };
+        self.run();
+        let Command::ExpandStage(empty) = pipelines::expand(1, 0) else { unreachable!() };
+        self.accept(Command::ExpandStage(grey_core::ExpandStage { job, ..empty }));
+        self.run_to_the_end();
     }
 
     fn change_settings(&mut self) {
@@ -189,6 +194,7 @@ impl Tour {
             options.listed_blobs = Some([listed].into());
             options.optional_outputs = Some(vec!["*.log".to_owned()]);
             options.placeholders = Some(Placeholders { columns: vec!["seed".to_owned()], paths: true });
+            (options.no_index, options.placeholders_everywhere) = (Some(()), Some(()));
             (options.large_outputs, options.sized_pools, options.internet) = (Some(()), Some(()), Some(()));
             let (url, secret) = ("https://hooks.example".to_owned(), JobWebhook::DEFAULT_SECRET.to_owned());
             options.webhook = Some(JobWebhook { url, secret });

@@ -1,10 +1,12 @@
 //! Jobs.
 
+pub(crate) mod cache;
 pub(crate) mod content;
 pub(crate) mod events;
 mod filter;
 pub(crate) mod rerun;
 mod rerun_selection;
+mod rerun_stages;
 pub(crate) mod stages;
 pub(crate) mod submit;
 pub(crate) mod task_stream;

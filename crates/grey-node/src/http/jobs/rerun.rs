@@ -14,11 +14,13 @@ use grey_core::{
 use grey_proof::Digest;
 
 use super::rerun_selection::{PAGE_TASKS, Which, count, select};
+use super::rerun_stages::Earlier;
 use super::submit::{created, given_key, key, keyed_submitter};
 use crate::auth::{Principal, Scope};
 use crate::clock::wall_ms;
 use crate::http::reply::{Refusal, value};
 use crate::node::Node;
+use crate::problems::unreadable;
 use crate::submission::flow::{self, Form};
 use crate::submission::propose;
 use crate::submission::rerun_spec::for_single_rerun;
@@ -87,7 +89,9 @@ pub(crate) async fn rerun(
         _ => Refusal(problem),
     }
     };
-    created(&node, &headers, proposed.map_err(advised)?)
+    let (mut new, level) = proposed.map_err(advised)?;
+    new.notes = selected.map(|selected| selected.notes).unwrap_or_default();
+    created(&node, &headers, (new, level))
 }
 
 type Again = (Arc<JobInfo>, Vec<GroupSubmission>, FlowSubmission);
@@ -123,11 +127,12 @@ struct Selected {
     tasks: Vec<TaskRange>,
     /// Whether the tasks stay parts of their arrays, because links between stages need their positions.
     keeps_arrays: bool,
+    notes: Vec<String>,
 }
 
 impl Selected {
     async fn of(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<Selected, Refusal> {
-        let flow = views::flow(node, id).await?;
+        let mut flow = views::flow(node, id).await?;
         // `flow::again` takes the stages that do not run again for finished.
         let has_dependencies = flow.iter().flat_map(|flow| &flow.stages).any(|stage| !stage.after.is_empty());
         if has_dependencies && !job.ended {
@@ -137,9 +142,18 @@ impl Selected {
             );
             return Err(Refusal(problem.hint(format!("`grey job wait {id}` waits for it"))));
         }
-        let keeps_arrays =
-            views::groups(node, id).await?.1.iter().any(|(_, spec)| spec.options.links.is_some());
-        Ok(Selected { id, flow, keeps_arrays, tasks: select(node, id, job, which).await? })
+        let (_, groups) = views::groups(node, id).await?;
+        let keeps_arrays = groups.iter().any(|(_, spec)| spec.options.links.is_some());
+        let selected = select(node, id, job, which).await?;
+        let record = node.records.flow(id).map_err(|error| unreadable(&error))?;
+        let earlier = Earlier { id, groups: &groups, record: record.as_ref(), selected: &selected };
+        let takes_partial = matches!(which, Which::Failed);
+        if !takes_partial {
+            earlier.check_named()?;
+        }
+        let notes = earlier.notes(takes_partial);
+        let tasks = flow.as_mut().map(|flow| earlier.reopen(flow, takes_partial));
+        Ok(Selected { id, flow, keeps_arrays, notes, tasks: tasks.unwrap_or(selected) })
     }
 
     async fn again(&self, node: &Node, form: Form) -> Result<Again, Refusal> {
@@ -191,7 +205,9 @@ impl Selected {
                     count += 1;
                 }
                 let mut spec = spec.for_rerun(&JobSettings::default());
-                if array.count > 1 {
+                let stage = self.flow.as_ref().and_then(|flow| flow.stage_of(first));
+                if array.count > 1 && stage.is_none_or(|(_, stage)| stage.items != Some(Items::Outputs(None)))
+                {
                     spec.options.array_part = Some(part);
                 }
                 groups.add(first, GroupSubmission { spec, count })?;

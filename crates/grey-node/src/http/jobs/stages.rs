@@ -28,7 +28,7 @@ fn status(stage: &Stage, name: String, state: &str, completed: Option<u64>) -> S
 /// The state of a stage that cannot be completed.
 fn broken_state(broken: Broken) -> &'static str {
     match broken {
-        Broken::Own | Broken::AfterItem(_) => "failed",
+        Broken::Own | Broken::AfterItem(_) | Broken::Partial(_) => "failed",
         Broken::After(_) | Broken::NoItems(_) => "cancelled",
     }
 }

@@ -259,7 +259,7 @@ pub(crate) async fn submit(
     match node.control.propose(Command::StartScheduledRun(fire)).await? {
         Answer::Submitted { job, tasks, duplicate } => {
             let (job, first_task, tasks) = (job.to_string(), tasks.first.to_string(), tasks.count);
-            let created = JobCreated { job, first_task, tasks, duplicate };
+            let created = JobCreated { job, first_task, tasks, duplicate, notes: Vec::new() };
             trace_job(&node, Some(&headers), &created);
             json(&created)
         }

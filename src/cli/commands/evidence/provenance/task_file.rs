@@ -29,6 +29,8 @@ struct Step<'a> {
     stage: Option<(u32, &'a StageSubmission)>,
     count: usize,
     tasks: Vec<Option<u64>>,
+    /// The position of each task in its array, if `tasks` has another order.
+    positions: Option<BTreeMap<u64, usize>>,
 }
 
 impl Step<'_> {
@@ -68,7 +70,7 @@ fn steps<'a>(chain: &Chain, submission: &'a Submit) -> Vec<Step<'a>> {
             _ => group.count as usize,
         };
         *counts.entry(name).or_default() += count;
-        steps.push(Step { spec: &group.spec, stage, count, tasks: Vec::new() });
+        steps.push(Step { spec: &group.spec, stage, count, tasks: Vec::new(), positions: None });
     }
     let in_order = counts
         .iter()
@@ -86,6 +88,40 @@ fn steps<'a>(chain: &Chain, submission: &'a Submit) -> Vec<Step<'a>> {
         };
     }
     steps
+}
+
+/// Finds the tasks of arrays without an index by their items, if a rerun has spread them over several jobs.
+fn match_by_item(steps: &mut [Step<'_>], own: &Own<'_>) {
+    let chain = own.chain;
+    let is_grown = |step: &Step<'_>| matches!(step.items(), Some(Items::Outputs(_)));
+    let is_spread = |step: &Step<'_>| {
+        step.spec.options.no_index.is_some()
+            && chain.tasks.values().any(|task| task.job != chain.job && task.name == step.spec.name)
+    };
+    let sorts_grown = steps.iter().any(|step| is_grown(step) && is_spread(step));
+    for step in steps {
+        let is_open = step.spec.options.no_index.is_some() && step.tasks.contains(&None);
+        if !(if is_grown(step) { sorts_grown } else { is_open }) {
+            continue;
+        }
+        let mut by_item: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+        let counts =
+            |task: &Task| task.name == step.spec.name && (task.job == chain.job || task.success().is_some());
+        for (id, task) in chain.tasks.iter().filter(|(_, task)| counts(task)) {
+            if let Some(item) = task.inputs.as_ref().and_then(|inputs| inputs.item.as_ref()) {
+                by_item.entry(&item.text).or_default().push(*id);
+            }
+        }
+        if let Some(items) = own.items(step) {
+            step.tasks = items.iter().map(|item| by_item.get_mut(item.text.as_str())?.pop()).collect();
+        } else if !by_item.is_empty() {
+            // Arrays that follow one another need the same order. One with an index keeps its own positions beside it.
+            let sorted = by_item.into_values().flatten().map(Some).collect();
+            let earlier = core::mem::replace(&mut step.tasks, sorted);
+            step.positions =
+                Some(earlier.into_iter().zip(0..).filter_map(|(task, at)| Some((task?, at))).collect());
+        }
+    }
 }
 
 /// The reader's files.
@@ -376,7 +412,10 @@ fn compare_step(
                 .into_iter()
                 .for_each(|found| findings.refuse("inputs", found))
         });
-        let (index, item) = definition.place(u32::try_from(position).unwrap_or(u32::MAX), item);
+        let in_array =
+            step.positions.as_ref().map_or(Some(position), |positions| positions.get(&(*id)?).copied());
+        let (index, item) =
+            definition.place(in_array.and_then(|at| u32::try_from(at).ok()).unwrap_or(u32::MAX), item);
         let mut found = of_item(step, item, inputs.item.as_ref()).filter(|_| !is_grown);
         found = found.or((index != inputs.index)
             .then(|| format!("{name} had the index {} in place of {index}", inputs.index)));
@@ -404,8 +443,9 @@ pub(super) fn compare(
     let prepared = grey_taskfile::read(path, for_verification(results))?;
     let submission = checked(prepared.request)
         .map_err(|problem| CliError::usage(format!("{}: {}", path.display(), problem.detail)))?;
-    let (steps, own) =
+    let (mut steps, own) =
         (steps(chain, &submission), Own { inputs: &prepared.inputs, chain, compared: RefCell::default() });
+    match_by_item(&mut steps, &own);
     let mut links = Links {
         chain,
         stages: BTreeMap::new(),

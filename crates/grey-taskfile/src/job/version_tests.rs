@@ -1,0 +1,83 @@
+//! Tests of the defaults of version 2, and of the notes about braces.
+
+use super::builder::Prepared;
+use super::file::read;
+use crate::inputs::Inputs;
+
+/// Reads a task file beside a project `p` whose script names the index.
+fn prepared(text: &str) -> Prepared {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::create_dir(directory.path().join("p")).unwrap();
+    for (name, text) in [("job.yaml", text), ("p/lib.sh", "echo $GREY_INDEX"), ("notes.md", "GREY_INDEX")] {
+        std::fs::write(directory.path().join(name), text).unwrap();
+    }
+    read(&directory.path().join("job.yaml"), Inputs::default()).unwrap()
+}
+
+#[test]
+fn version_2_is_version_1_with_keys() {
+    let job = |top: &str, each: &str| {
+        let found = prepared(&format!(
+            "{top}\ntask:\n- {{name: a, command: [x]}}\n- {{command: [x], each: {{from: a{each}}}}}"
+        ));
+        (found.request, found.results_by_stage)
+    };
+    let keys = ", placeholders: everywhere, index: false, allow_empty: true, keep_going: true";
+    assert_eq!(
+        job("version: 2\ncache: true", ""),
+        job("version: 1\ncache: strict\nresults_by_stage: true", keys)
+    );
+    let (request, results_by_stage) = job("version: 1", "");
+    let task = &request.tasks[1];
+    assert!(
+        !(results_by_stage
+            || task.no_index
+            || task.allow_empty
+            || task.keep_going
+            || task.placeholders_everywhere)
+    );
+}
+
+#[test]
+fn task_of_version_2_gets_its_index_only_if_it_asks() {
+    for (task, asks) in [
+        ("each: [a], command: [x], inputs: [notes.md]", false),
+        ("each: {items: [a], index: false}, command: [x], project: p", false),
+        ("each: {items: [a], index: true}, command: [x]", true),
+        ("each: [a], command: [printenv, GREY_INDEX]", true),
+        ("each: [a], command: [x], env: {SEED: GREY_INDEX}", true),
+        ("each: [a], command: [x, notes.md], inputs: [notes.md]", true),
+        ("each: [a], command: [x], project: p", true),
+        ("each: {files: 'p/*'}, command: [sh, '{}']", true),
+        ("each: [a, a], command: [x]", true),
+        ("count: 2, command: [x]", true),
+    ] {
+        assert_eq!(
+            prepared(&format!("version: 2\ntask: [{{{task}}}]")).request.tasks[0].no_index,
+            !asks,
+            "{task}"
+        );
+    }
+}
+
+#[test]
+fn braces_that_may_surprise_get_a_note() {
+    for (version, task, said) in [
+        (1, "each: {grid: {s: 1}}, command: [x], env: {N: 'run-{s}'}", "`{s}` in `env`"),
+        (1, "each: {grid: {s: 1}}, command: [x], optional_outputs: ['{s}.txt']", "everywhere"),
+        (1, "each: {files: 'p/*'}, command: [cat, '{}']", "placeholders: true"),
+        (1, "each: [{lr: 1}], command: [x, '{lr}']", "everywhere"),
+        (1, "each: {grid: {id: 1}}, command: [jq, -c, '{id}']", "write `{{id}}`"),
+        (2, "each: [a], command: [x, 'out-{#}']", "$GREY_INDEX"),
+        (2, "each: [a], command: [x, '{1}']", "whole item"),
+        (2, "each: [a], command: [x], workdir: '{}'", "in `workdir`"),
+        (2, "each: [a], command: [find, -exec, cat, '{}', +]", "write `{{}}`"),
+        (1, "each: [a], command: [find, -exec, cat, '{}', +]", ""),
+        (1, "each: {items: [a], placeholders: false}, command: [x, '{}']", ""),
+        (1, "each: {grid: {id: 1}}, command: [jq, --arg, id, '{id}', '{{id}}']", ""),
+        (2, "each: [{s: 1}], command: [grep, '[0-9]{3}', '${1}', '{}'], outputs: ['{s}']", ""),
+    ] {
+        let notes = prepared(&format!("version: {version}\ntask: [{{{task}}}]")).notes.concat();
+        assert!(notes.contains(said) && notes.is_empty() == said.is_empty(), "{task}: {notes}");
+    }
+}

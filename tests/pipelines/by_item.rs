@@ -1,0 +1,121 @@
+//! The arrays of version 2: a cache by item, placeholders everywhere, and empty and partial arrays.
+
+use grey_testkit::Home;
+
+use super::{User, assert_has};
+
+/// `clean` copies each sample that is not empty, `count` and `label` handle each copy, and `sum` lists their files. A task
+/// fails while a file `STAGE-SAMPLE` exists.
+fn writes_samples(home: &Home) {
+    let job = r#"version = 2
+        [defaults]
+        env = { NAME = "{/.}", FAULTS = "HOME" }
+        [[task]]
+        name = "clean"
+        each = { files = "samples/*" }
+        command = ["sh", "-ec", '[ ! -e $FAULTS/clean-$NAME ]; [ ! -s $GREY_ITEM ] || cp $GREY_ITEM $GREY_OUT']
+        optional_outputs = ["{/}"]
+        [[task]]
+        name = "count"
+        each = { from = "clean" }
+        command = ["sh", "-ec", '[ ! -e $FAULTS/count-$NAME ]; env | grep -c ^GREY_IND > $NAME.n || true']
+        outputs = ["{.}.n"]
+        [[task]]
+        name = "label"
+        each = { after = "count" }
+        inputs = [{ from = "count" }]
+        command = ["cp", "count/{.}.n", "{.}.out"]
+        outputs = ["{.}.out"]
+        [[task]]
+        name = "sum"
+        inputs = [{ from = "label" }]
+        command = ["sh", "-ec", 'cd label; echo sum $(grep -r . | sort)']"#;
+    home.writes("job.toml", job.replace("HOME", home.path("faults").to_str().unwrap()));
+    home.runs("mkdir samples faults; echo 1 > samples/b.txt; echo 2 > samples/c.txt");
+}
+
+fn verifies(home: &Home, job: &str) {
+    home.runs(&format!(
+        "grey job proof {job} --bundle {job}.b --commands; grey verify {job}.b --task-file job.toml"
+    ));
+}
+
+#[test]
+fn new_first_item_leaves_the_others_cached_and_no_task_sees_an_index() {
+    let home = Home::new();
+    writes_samples(&home);
+    home.submits("--cache");
+    home.writes("samples/a.txt", "3");
+    assert_eq!(home.submits("--cache")["cached"], 6);
+    assert_eq!(home.runs("grey job logs j2"), "sum a.out:0 b.out:0 c.out:0\n");
+    verifies(&home, "j2");
+    home.writes("samples/b.txt", "4");
+    assert_has(&home.fails("grey verify j2.b --task-file job.toml"), &["`samples/b.txt` differs"]);
+}
+
+#[test]
+fn failed_item_stops_only_the_sum_and_reruns_complete_it() {
+    let home = Home::new();
+    writes_samples(&home);
+    home.fails("touch faults/clean-b faults/count-b; grey submit job.toml --wait");
+    let tasks = home.tasks("j1");
+    let states: Vec<_> = tasks.iter().map(|task| task["state"].as_str().unwrap()).collect();
+    assert_eq!(states, ["failed", "completed", "completed", "completed", "cancelled"]);
+    assert_has(
+        &home.fails(&format!("grey job rerun j1 --task {}", tasks[4]["id"])),
+        &["a part of its inputs"],
+    );
+    home.writes("later.toml", "version = 1\n[[task]]\ninputs = [{ from = 'j1/label' }]\ncommand = ['true']");
+    assert_has(&home.fails("grey submit later.toml"), &["incomplete"]);
+    assert_has(&home.fails("rm faults/clean-b; grey job rerun j1 --wait"), &["`count` gets its items anew"]);
+    home.runs("rm faults/count-b; grey job rerun j2 --wait");
+    assert_eq!(home.runs("grey job logs j3"), "sum b.out:0 c.out:0\n");
+    verifies(&home, "j3");
+}
+
+#[test]
+fn last_stage_runs_on_no_files_after_an_empty_array() {
+    let home = Home::new();
+    writes_samples(&home);
+    home.runs("truncate -s 0 samples/*");
+    home.submits("--results out");
+    assert!(home.tasks("j1").iter().all(|task| task["state"] == "completed"));
+    verifies(&home, "j1");
+    home.runs("grey job rerun j1 --all --wait; rm samples/*; grey submit job.toml --wait");
+    assert_eq!(home.runs("for job in j1 j2 j3; do grey job logs $job; done"), "sum\n".repeat(3));
+}
+
+#[test]
+fn map_suggests_by_item_and_then_hits_at_any_position() {
+    let home = Home::new();
+    let twice = |flags: &str| {
+        home.runs(&format!("for first in 2 1; do seq $first 3 | grey map {flags} -- echo 2>&1; done"))
+    };
+    assert_eq!(twice("--cache").matches("with --by-item").count(), 1);
+    assert_has(&twice("--cache --by-item"), &["2 of 3 task(s) were cache hits"]);
+}
+
+#[test]
+fn checkpoint_carries_an_output_that_a_placeholder_names() {
+    let home = Home::new();
+    home.writes_job(
+        r#"[[task]]
+        each = { items = [{ python = 3.10 }], placeholders = "everywhere" }
+        resume = true
+        retries = 1
+        outputs = ["{python}.log"]
+        command = ["sh", "-c", 'echo x >> $GREY_OUT/3.10.log; cd $GREY_STATE; touch 1.done; [ -e last ]']"#,
+    );
+    home.submits("--results out");
+    assert_eq!(home.runs("cat out/t1/out/3.10.log"), "x\nx\n");
+}
+
+#[test]
+fn dropped_checkpoint_is_named() {
+    let home = Home::new();
+    let script =
+        "cd $GREY_STATE; case $GREY_ATTEMPT in 1) touch ckpt.pt; false;; 2) ln -s /etc 1.done; false;; esac";
+    let said = home.runs(&format!("grey run --resume --retries 2 -- sh -c '{script}' 2>&1"));
+    assert_has(&said, &["`$GREY_STATE/ckpt.pt` was not saved", "attempt 2: its state cannot be saved"]);
+    assert_has(&home.runs("grey job rerun j1 --task t1 2>&1"), &["start from nothing"]);
+}
