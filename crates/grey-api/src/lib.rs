@@ -64,7 +64,8 @@ pub use types::directories::{DirectoryRequest, OutputBlobs, OutputDirectory, Out
 pub use types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 pub use types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
 pub use types::jobs::cache::{
-    CacheSettings, ONLY_INDEX_DIFFERS, ReadPath, TaskReads, UnprovedRequest, UnprovedResult,
+    CacheSettings, DryRun, DryRunRequest, DryRunStage, JobCache, ONLY_INDEX_DIFFERS, ReadPath, TaskReads,
+    UnprovedRequest, UnprovedResult,
 };
 pub use types::jobs::resources::TaskResources;
 pub use types::jobs::{

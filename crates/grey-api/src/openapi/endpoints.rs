@@ -138,6 +138,8 @@ endpoints! {
         "List the stages of a job, and which of them wait for others";
     get_job_usage(id: &str) = get "/v1/jobs/{id}/usage", ReadWork, gives JobUsage,
         "Compare the resources that a job has requested with those that it has used";
+    get_job_cache(id: &str) = get "/v1/jobs/{id}/cache", ReadWork, gives JobCache,
+        "Find the results of a job that were not cached, and hits that were never watched";
     get_job_progress(id: &str) = get "/v1/jobs/{id}/progress", ReadWork, gives JobProgress,
         "Get the progress of a job over time, its rate and its remaining time";
     list_job_tasks(id: &str) = get "/v1/jobs/{id}/tasks", ReadWork, query Tasks, gives TaskList,
@@ -232,6 +234,8 @@ endpoints! {
     look_up_task() = post "/v1/cache/lookup",
         ChangeWork, query Tenant, takes TaskRequest, gives TaskResult, repeat Always,
         "Find the cached result of a task, without submitting it";
+    dry_run_job() = post "/v1/cache/dry-run", ChangeWork, takes DryRunRequest, gives DryRun, repeat Always,
+        "Find out which tasks of a job would run, and why, without submitting it";
     get_unproved_result(digest: &str) = get "/v1/cache/unproved/{digest}",
         ChangeWork, query Tenant, gives UnprovedResult,
         "Find the result that a client has stored under a key";

@@ -26,7 +26,9 @@ use crate::types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
 use crate::types::directories::OutputBlobs;
 use crate::types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 use crate::types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
-use crate::types::jobs::cache::{CacheSettings, TaskReads, UnprovedRequest, UnprovedResult};
+use crate::types::jobs::cache::{
+    CacheSettings, DryRun, DryRunRequest, JobCache, TaskReads, UnprovedRequest, UnprovedResult,
+};
 use crate::types::jobs::resources::TaskResources;
 use crate::types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
@@ -115,6 +117,9 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     Capacity,
     CacheSettings,
     TaskReads,
+    JobCache,
+    DryRunRequest,
+    DryRun,
     UnprovedRequest,
     UnprovedResult,
     Producer,

@@ -12,7 +12,7 @@ use grey_proof::provenance::{GivenInputs, Input, ListedEntry, Program};
 use tokio::runtime::Handle;
 
 use super::confirmation::reads_to_confirm;
-use super::last_run::last_run;
+use super::last_run::{Miss, last_run};
 use super::lookup::Lookup;
 use crate::blobs::directories;
 use crate::confirmations::{Answer, Question};
@@ -74,15 +74,50 @@ fn of_miss(node: &Node, facts: &TaskFacts, results: &mut Results) -> Result<Vec<
     }
     let runtime = Handle::current();
     let mut groups = runtime.block_on(JobGroups::of(node, facts.job))?;
-    let Some((job, task)) = last_run(node, facts, &mut groups)? else {
+    let miss = Miss::of(node, facts, &mut groups)?;
+    let Some((job, task)) = last_run(node, &miss)? else {
         return Ok(vec![
             "miss: no recent job of this name has a cached task with this name and index".to_owned(),
         ]);
     };
     let mut earlier = runtime.block_on(JobGroups::of(node, job))?;
     let (now, then) = (groups.group(facts.task)?, earlier.group(task)?);
+    let own = now.of(node, facts.task, results).ok();
+    let mut found = differences(node, &miss, (now, own), (then, task), results)?;
+    found.insert(0, format!("miss: compared with its last run, {task} of {job}:"));
+    Ok(found)
+}
+
+/// The reason why a task of a dry run would miss.
+pub(super) fn of_forecast(
+    node: &Node,
+    miss: &Miss<'_>,
+    (now, own): (&GroupInputs, TaskInputs),
+    results: &mut Results,
+) -> Result<String, Problem> {
+    const NEW: &str = "it is new";
+    let Some((job, task)) = last_run(node, miss)? else { return Ok(NEW.to_owned()) };
+    let mut earlier = Handle::current().block_on(JobGroups::of(node, job))?;
+    let then = earlier.group(task)?;
+    if then.item_text(node, task).is_some_and(|item| Some(item) != miss.item) {
+        return Ok(NEW.to_owned());
+    }
+    Ok(format!(
+        "compared with {job}, {}",
+        differences(node, miss, (now, Some(own)), (then, task), results)?.join(", ")
+    ))
+}
+
+/// The ways in which a task differs from its last run, `task`.
+fn differences(
+    node: &Node,
+    miss: &Miss<'_>,
+    (now, own): (&GroupInputs, Option<TaskInputs>),
+    (then, task): (&mut GroupInputs, TaskId),
+    results: &mut Results,
+) -> Result<Vec<String>, Problem> {
     let mut found = of_program(&now.definition.program, &then.definition.program);
-    let inputs = now.of(node, facts.task, results).ok().zip(then.of(node, task, results).ok());
+    let inputs = own.zip(then.of(node, task, results).ok());
     found.extend(of_inputs(node, now, then, inputs.as_ref()));
     found.extend(
         Selection::of(&now.spec).differences(&Selection::of(&then.spec)).into_iter().map(str::to_owned),
@@ -92,17 +127,16 @@ fn of_miss(node: &Node, facts: &TaskFacts, results: &mut Results) -> Result<Vec<
             Some((now, then)) => {
                 vec![format!("{ONLY_INDEX_DIFFERS}: it is {}, and was {}", now.index, then.index)]
             }
-            None => without_difference(node, facts, task, results)?,
+            None => without_difference(node, miss, task, results)?,
         };
     }
     let more = found.len().saturating_sub(MAX_DIFFERENCES);
     found.truncate(MAX_DIFFERENCES);
     found.extend((more > 0).then(|| format!("and {more} more")));
-    found.insert(0, format!("miss: compared with its last run, {task} of {job}:"));
     Ok(found)
 }
 
-fn shown(text: &str) -> String {
+pub(super) fn shown(text: &str) -> String {
     let cut: String = text.chars().take(MAX_SHOWN_CHARS).collect();
     format!("`{cut}{}`", if cut.len() < text.len() { "…" } else { "" })
 }
@@ -186,7 +220,7 @@ fn of_inputs(
 /// The reasons for a miss although the task `last` looks equal.
 fn without_difference(
     node: &Node,
-    facts: &TaskFacts,
+    miss: &Miss<'_>,
     last: TaskId,
     results: &mut Results,
 ) -> Result<Vec<String>, Problem> {
@@ -201,15 +235,16 @@ fn without_difference(
         return one("the worker of that run was too old to sign its inputs");
     }
     let mut lookup = Lookup::new(node);
-    let unusable = match lookup.hit(facts.task, Digest::ZERO, last, &attempt) {
+    let unusable = match lookup.hit(last, Digest::ZERO, last, &attempt) {
         Err(unusable) => Some(unusable),
         Ok(hit) => {
             let stored = hit.stored(attempt.report.node, attempt.report.certificate);
-            lookup.unusable(vec![(facts.task, stored, facts.spec.constraints.tier)])?.remove(&facts.task)
+            lookup.unusable(vec![(last, stored, miss.spec.constraints.tier)])?.remove(&last)
         }
     };
     let changes = if unusable.is_none() {
-        of_reads(node, facts, &attempt, results.last(facts.task)?.as_ref())
+        let own = miss.id.map(|(_, task)| results.last(task)).transpose()?.flatten();
+        of_reads(node, miss, &attempt, own.as_ref())
     } else {
         None
     };
@@ -222,7 +257,7 @@ fn without_difference(
         Some(Unusable::Contradicted) => "a re-execution has contradicted that result",
         Some(Unusable::BlockedWorker) => "the worker of that run is blocked",
         Some(Unusable::Tier) => "the certificate of that run's worker is gone, or has too low a tier",
-        None if facts.spec.options.secrets.is_some() => "a secret has changed",
+        None if miss.spec.options.secrets.is_some() => "a secret has changed",
         None => {
             "an equal task has replaced that result, an upgrade has added one of its options to the key, or the index of \
              the cache was being rebuilt"
@@ -232,8 +267,8 @@ fn without_difference(
 
 /// The reasons for a miss that lie in the reads of the last run. The task's own attempt shows the paths as they were at
 /// that time. Without it, a worker says how they are now.
-fn of_reads(node: &Node, facts: &TaskFacts, last: &Attempt, own: Option<&Attempt>) -> Option<Vec<String>> {
-    let reads = match reads_to_confirm(&facts.spec, last.result()?) {
+fn of_reads(node: &Node, miss: &Miss<'_>, last: &Attempt, own: Option<&Attempt>) -> Option<Vec<String>> {
+    let reads = match reads_to_confirm(miss.spec, last.result()?) {
         Ok(reads) => reads?,
         Err(reason) => return Some(vec![reason]),
     };
@@ -245,7 +280,7 @@ fn of_reads(node: &Node, facts: &TaskFacts, last: &Attempt, own: Option<&Attempt
     };
     let changes = own.and_then(|own| Some(list(last)?.changes_in(&list(own)?).collect::<Vec<_>>()));
     changes.filter(|changes| !changes.is_empty()).or_else(|| {
-        let (tenant, spec) = (facts.info.tenant, facts.spec.clone());
+        let (tenant, spec) = (miss.tenant, miss.spec.clone());
         let question = Question { tenant, spec, origin: last.report.node, reads: reads.clone() };
         if let Answer::Miss(reason) = runtime.block_on(question.ask(node)) {
             Some(vec![reason])

@@ -1,7 +1,9 @@
 //! Finds the earlier task with which a cache miss is compared. It blocks the thread.
 
+use std::sync::Arc;
+
 use grey_api::Problem;
-use grey_core::{JobId, TaskId, TaskRange, TaskSpec};
+use grey_core::{JobId, TaskId, TaskRange, TaskSpec, TenantId};
 use tokio::runtime::Handle;
 
 use crate::node::Node;
@@ -15,17 +17,42 @@ const JOBS_READ: usize = 20;
 /// The most items of an earlier array that are searched.
 const MAX_ITEMS_SEARCHED: usize = 100_000;
 
+/// A task that the cache has no result for.
+pub(super) struct Miss<'a> {
+    /// Unset in a dry run.
+    pub(super) id: Option<(JobId, TaskId)>,
+    pub(super) tenant: TenantId,
+    pub(super) job_name: &'a str,
+    pub(super) spec: &'a Arc<TaskSpec>,
+    /// The number of groups before its own that are alike. Nothing else tells them apart.
+    pub(super) order: usize,
+    pub(super) index: u32,
+    pub(super) item: Option<String>,
+}
+
+pub(super) fn is_alike(other: &TaskSpec, own: &TaskSpec) -> bool {
+    other.name == own.name && other.options.cache.is_some()
+}
+
+impl<'a> Miss<'a> {
+    pub(super) fn of(node: &Node, facts: &'a TaskFacts, own: &mut JobGroups) -> Result<Miss<'a>, Problem> {
+        let before = own.groups.iter().filter(|(tasks, _)| tasks.end() <= facts.task);
+        Ok(Miss {
+            id: Some((facts.job, facts.task)),
+            tenant: facts.info.tenant,
+            job_name: &facts.info.name,
+            spec: &facts.spec,
+            order: before.filter(|(_, spec)| is_alike(spec, &facts.spec)).count(),
+            index: facts.index.unwrap_or(0),
+            item: own.group(facts.task)?.item_text(node, facts.task),
+        })
+    }
+}
+
 /// The latest cached task of an ended job that has the names of this one, and its item or else its index. Work without
 /// names is recognised by its command, if that has run before.
-pub(super) fn last_run(
-    node: &Node,
-    facts: &TaskFacts,
-    own: &mut JobGroups,
-) -> Result<Option<(JobId, TaskId)>, Problem> {
-    let (index, item) = (facts.index.unwrap_or(0), own.group(facts.task)?.item_text(node, facts.task));
-    let is_alike = |spec: &TaskSpec| spec.name == facts.spec.name && spec.options.cache.is_some();
-    // Groups with equal names are told apart by their order.
-    let order = own.groups.iter().filter(|(tasks, spec)| tasks.end() <= facts.task && is_alike(spec)).count();
+pub(super) fn last_run(node: &Node, miss: &Miss<'_>) -> Result<Option<(JobId, TaskId)>, Problem> {
+    let (index, item, order) = (miss.index, miss.item.clone(), miss.order);
     let task_of = |job, (tasks, spec): &(TaskRange, TaskSpec)| {
         let with_item = item.as_ref().and_then(|_| {
             let mut groups = Handle::current().block_on(JobGroups::of(node, job)).ok()?;
@@ -39,18 +66,18 @@ pub(super) fn last_run(
             with_item.or_else(|| tasks.tasks().find(|task| spec.index_of(tasks.first, *task) == index));
         task.map(|task| (job, task))
     };
-    let has_name = !facts.spec.name.is_empty() || !facts.info.name.is_empty();
-    let (mut before, mut with_other_command) = (facts.job, None);
+    let has_name = !miss.spec.name.is_empty() || !miss.job_name.is_empty();
+    let (mut before, mut with_other_command) = (miss.id.map_or(JobId(u64::MAX), |(job, _)| job), None);
     for _ in 0..MAX_JOBS_SEARCHED / JOBS_READ {
         let jobs = node.records.jobs_before(before, JOBS_READ).map_err(|error| unreadable(&error))?;
         let Some((oldest, _)) = jobs.last() else { break };
         before = *oldest;
         for (job, record) in &jobs {
             let counts = record.ended_at_ms > node.records.horizons().history_ms
-                && (record.info.tenant, &record.info.name) == (facts.info.tenant, &facts.info.name);
-            match record.groups.iter().filter(|(_, spec)| counts && is_alike(spec)).nth(order) {
+                && (record.info.tenant, record.info.name.as_str()) == (miss.tenant, miss.job_name);
+            match record.groups.iter().filter(|(_, spec)| counts && is_alike(spec, miss.spec)).nth(order) {
                 // A rerun has only some tasks of its array.
-                Some(group) if has_name || group.1.command == facts.spec.command => {
+                Some(group) if has_name || group.1.command == miss.spec.command => {
                     match task_of(*job, group) {
                         None if group.1.options.array_part.is_some() || group.0.count == 1 => {}
                         found => return Ok(found),

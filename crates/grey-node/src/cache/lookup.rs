@@ -7,6 +7,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use grey_api::Problem;
 use grey_core::{
@@ -35,6 +36,7 @@ const ENTRY_BYTES: usize = 1 << 20;
 const MAX_CONTRADICTED: usize = 10_000;
 
 /// The part of a group's keys that the state decides.
+#[derive(Clone)]
 pub(crate) struct Selections {
     tenant: TenantId,
     own: Digest,
@@ -109,6 +111,16 @@ fn is_in_flight(state: &State, task: TaskId) -> bool {
     };
     state.is_unfinished(task)
         && (state.live().contains_key(&task) || state.group_of(task).is_some_and(is_queued))
+}
+
+/// The outcome that a lookup would have.
+pub(super) enum Forecast {
+    /// The task would take the result of this one.
+    Hit(TaskId),
+    /// It has a reason if the reads of an equal task are the cause.
+    Miss(Option<String>),
+    /// No worker has checked the reads of an equal task.
+    Unconfirmed,
 }
 
 /// The lookups of one turn of the leader.
@@ -203,6 +215,49 @@ impl<'a> Lookup<'a> {
         let is_hit = self.unusable(vec![(task, stored, group.spec.constraints.tier)])?.is_empty()
             && reads_to_confirm(&group.spec, &hit.result).is_ok_and(|reads| reads.is_none_or(is_unchanged));
         Ok(is_hit.then_some((hit.holder, attempt)))
+    }
+
+    /// The outcomes for tasks of a group that is not submitted. Workers have until `deadline` for their answers.
+    pub(super) fn forecast(
+        &mut self,
+        (inputs, selections): (&GroupInputs, &Selections),
+        tasks: &[TaskInputs],
+        deadline: Instant,
+    ) -> Result<Vec<Forecast>, Problem> {
+        let (spec, definition) = (inputs.spec.clone(), inputs.definition.clone());
+        let group = Rc::new(KeyedGroup { spec, definition, selections: selections.clone() });
+        let keyed =
+            Vec::from_iter((0..).zip(tasks).map(|(number, own)| Keyed::new(TaskId(number), &group, own)));
+        let (mut found, mut checks, mut answers) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
+        let (node, mut results) = (self.node, Results::new(self.node.records.clone()));
+        for (one, holder) in keyed.iter().zip(self.equal_tasks(&keyed)?) {
+            let Some((hit, attempt)) = holder.and_then(|holder| self.candidate(one, holder, &mut results))
+            else {
+                continue;
+            };
+            let ask = |reads| {
+                let question = one.question(&attempt, reads);
+                let left = deadline.checked_duration_since(Instant::now())?;
+                Handle::current()
+                    .block_on(async { tokio::time::timeout(left, question.ask(node)).await.ok() })
+            };
+            let answer = match reads_to_confirm(&group.spec, &hit.result) {
+                Ok(Some(reads)) => answers.entry(reads.list.digest()).or_insert_with(|| ask(reads)).clone(),
+                Ok(None) => Some(Answer::Unchanged),
+                Err(reason) => Some(Answer::Miss(reason)),
+            };
+            let stored = hit.stored(attempt.report.node, attempt.report.certificate);
+            checks.push((one.task, stored, group.spec.constraints.tier));
+            let forecast = match answer {
+                Some(Answer::Unchanged) => Forecast::Hit(hit.holder),
+                Some(Answer::Miss(reason)) => Forecast::Miss(Some(reason)),
+                Some(Answer::NoWorker) | None => Forecast::Unconfirmed,
+            };
+            found.insert(one.task, forecast);
+        }
+        let unusable = self.unusable(checks)?;
+        found.retain(|task, _| !unusable.contains_key(task));
+        Ok(keyed.iter().map(|one| found.remove(&one.task).unwrap_or(Forecast::Miss(None))).collect())
     }
 
     /// Whether the holder of a task's key still had the timeout in that key when it ended. A user may have changed it.

@@ -48,6 +48,8 @@ fn job_routes(router: Routes) -> Routes {
         .route("/v1/jobs/{id}/tasks", get(jobs::tasks))
         .route("/v1/jobs/{id}/waiting", get(jobs::waiting))
         .route("/v1/jobs/{id}/stages", get(stages::list))
+        .route("/v1/jobs/{id}/cache", get(jobs::cache::summary))
+        .route(jobs::cache::DRY_RUN_PATH, post(jobs::cache::dry_run))
         .route("/v1/jobs/{id}/usage", get(jobs::usage::usage))
         .route("/v1/jobs/{id}/progress", get(jobs::usage::progress))
         .route("/v1/jobs/{id}/events", get(events::of_job))

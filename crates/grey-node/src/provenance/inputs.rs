@@ -80,6 +80,17 @@ impl GroupInputs {
         let index = self.spec.index_of(self.first, task);
         let item = self.item(node, index)?.map(|item| item.for_task(&self.spec).manifest_entry());
         let wanted = self.stage.as_ref().map(|stage| stage.sources_of(&self.spec, task)).unwrap_or_default();
+        self.with(index, item, wanted, results)
+    }
+
+    /// The inputs of a task that has this place in the array, and gets the files of the `wanted` tasks.
+    pub(crate) fn with(
+        &mut self,
+        index: u32,
+        item: Option<Item>,
+        wanted: Vec<OutputsOf>,
+        results: &mut Results,
+    ) -> Result<TaskInputs, Problem> {
         let gathered = match self.last.as_ref().filter(|(last, _)| *last == wanted) {
             Some((_, gathered)) => gathered.clone(),
             None => {

@@ -1,9 +1,11 @@
-//! The result cache: the reads of cached tasks, and results that clients put there themselves.
+//! The result cache: the reads of cached tasks, dry runs, and results that clients put there themselves.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::BlobRequest;
+use super::{BlobRequest, JobRequest};
 use crate::types::words::PathKind;
 
 /// The start of the explanation of a miss whose item has only moved within its array.
@@ -30,6 +32,53 @@ pub struct ReadPath {
     /// The size of a file, unless the task has only checked that it exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<u64>,
+}
+
+/// The results of a job for which the cache has not worked as usual.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct JobCache {
+    /// The number of successful tasks whose results are not used again.
+    pub not_cached: u64,
+    /// The first of them for up to 3 different reasons, each with its reason.
+    pub reasons: BTreeMap<String, String>,
+    /// A cache hit whose reads were never watched. If all tasks were hits, up to 1,000 of each array are checked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unwatched_hit: Option<String>,
+    /// Whether the job has more tasks than the server could read in time.
+    pub is_partial: bool,
+}
+
+/// A job to look up in the cache. Its files need not be uploaded.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DryRunRequest {
+    /// The job.
+    pub job: JobRequest,
+    /// The text of each list that its tasks name in `items`, by its digest.
+    #[serde(default)]
+    pub lists: BTreeMap<String, String>,
+}
+
+/// The tasks of a job that would run now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DryRun {
+    /// The stages, in the order of the request.
+    pub stages: Vec<DryRunStage>,
+}
+
+/// A stage in a dry run. A task whose output files are unknown counts as 1 item of an array over them.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct DryRunStage {
+    /// The name of its tasks; may be empty.
+    pub name: String,
+    /// The number of tasks that would be cache hits.
+    pub cached: u64,
+    /// The number of tasks that would run.
+    pub run: u64,
+    /// The number of the other tasks, such as those that get files from a task that runs.
+    pub unknown: u64,
+    /// The reasons for the first tasks that are no hits.
+    pub reasons: Vec<String>,
 }
 
 /// The settings of a tenant's result cache.

@@ -162,8 +162,14 @@ async fn handle_request(state: &MiddlewareState, request: Request, next: Next) -
 /// Whether a request changes nothing. Some questions are too long for a URL, and use `POST`.
 pub(super) fn is_read(request: &Request) -> bool {
     request.method().is_safe()
-        || [simulation::PATH, ended::PATH, blobs::MISSING_PATH, crate::http::tasks::cache::LOOKUP_PATH]
-            .contains(&request.uri().path())
+        || [
+            simulation::PATH,
+            ended::PATH,
+            blobs::MISSING_PATH,
+            crate::http::tasks::cache::LOOKUP_PATH,
+            crate::http::jobs::cache::DRY_RUN_PATH,
+        ]
+        .contains(&request.uri().path())
 }
 
 /// The forwarder, if the leader has to answer the request instead of this server.
