@@ -482,12 +482,19 @@ pub fn harmless(text: &str) -> String {
     text.chars().map(|character| if character.is_control() { '\u{fffd}' } else { character }).collect()
 }
 
+/// Whether a text is only a number, with a decimal point or comma, separators of thousands, or a percent sign.
+fn is_number(text: &str) -> bool {
+    let text = text.trim_matches(' ');
+    let text = text.strip_suffix('%').unwrap_or(text).trim_end_matches(' ');
+    let is_digits = |text: &str| text.starts_with(|first: char| first.is_ascii_digit());
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text).replace([',', '.'], "");
+    text.parse::<f64>().is_ok() || (is_digits(&unsigned) && unsigned.parse::<f64>().is_ok())
+}
+
 /// A cell of a CSV file. Spreadsheets take text that begins like a formula as text after an apostrophe.
 pub fn csv_cell(text: &str) -> String {
     let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
-    let is_number =
-        text.starts_with('-') && !text.contains(['i', 'I', 'n', 'N']) && text.parse::<f64>().is_ok();
-    let text = if is_formula && !is_number { format!("'{text}") } else { text.to_owned() };
+    let text = if is_formula && !is_number(text) { format!("'{text}") } else { text.to_owned() };
     if text.contains(['"', ',', '\n', '\r', ';']) {
         format!("\"{}\"", text.replace('"', "\"\""))
     } else {
@@ -498,6 +505,18 @@ pub fn csv_cell(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn csv_cell_marks_formulas_and_no_numbers() {
+        for number in [
+            "-0,5", "+3", "-5%", "-5 %", "-inf", "+Inf", "-nan", "-1e-3", "-1,5E+3", "-1.234,5", "-.5", " -2",
+        ] {
+            assert_eq!(csv_cell(number).trim_matches('"'), number);
+        }
+        for formula in ["-1+2", "=1", "+A1", "-E1", "--1", "-", "@1", "\t1", "-1%+A1", "-info()"] {
+            assert_eq!(csv_cell(formula), format!("'{formula}"));
+        }
+    }
 
     #[test]
     fn later_part_of_a_table_keeps_the_columns_of_its_header() {
