@@ -38,7 +38,8 @@ fn dry_run_lists_sizes_and_rules_without_a_cluster() {
         rows
     );
     home.writes_job("[[task]]\nproject = 'p'\ninputs = ['extra']\ncommand = ['true']");
-    assert_eq!(home.runs("grey submit job.toml --dry-run"), listed);
+    let stages = "STAGE  CACHED  RUN  UNKNOWN  BECAUSE\n-      0       1    0        the cache is empty\n";
+    assert_eq!(home.runs("grey submit job.toml --dry-run --cache"), format!("{listed}\n{stages}"));
     assert!(!home.data().exists());
 }
 

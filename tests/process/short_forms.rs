@@ -23,14 +23,14 @@ fn short_form_acts_like_its_long_form() {
     let socket = format!("unix:{}", home.data().join("grey.sock").display());
     assert_eq!(home.grey(&["context", "add", "logs", &socket]).status, 0);
     assert_eq!(home.grey(&["--context", "logs", "logs", "t1"]).text, "hi\n");
-    for (word, said) in [("logs", "grey logs t1"), ("stop", "grey down"), ("list", "grey job list")] {
+    for (word, said) in [("cancel", "grey cancel t1"), ("stop", "grey down"), ("list", "grey job list")] {
         let unknown = home.grey(&[word]);
         assert!(unknown.status == 2 && unknown.errors.contains(said), "{word}: {}", unknown.errors);
         assert!(!unknown.errors.contains("similar"), "{word}: {}", unknown.errors);
     }
     let other = home.grey(&["task", "status", "j1"]);
     assert!(other.status == 3 && other.errors.contains("`j1` is a job"), "{}", other.errors);
-    let unknown = home.grey(&["logs"]);
+    let unknown = home.grey(&["cancel"]);
     assert!(unknown.status == 2 && unknown.errors.contains("unrecognized subcommand"), "{}", unknown.errors);
 }
 

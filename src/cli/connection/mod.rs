@@ -3,6 +3,7 @@
 pub mod choice;
 pub mod contexts;
 pub mod global;
+pub mod names;
 #[cfg(any(test, not(feature = "hosting")))]
 #[cfg_attr(feature = "hosting", allow(dead_code, reason = "only its tests use it"))]
 pub mod no_start;

@@ -1,9 +1,11 @@
 //! Submits a job.
 
+use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, JobCreated, JobRequest, calls};
 
+use super::names::{Names, Purpose, kind_of_id};
 use super::retry::{again, has_ended};
 use super::session::Target;
 use crate::cli::error::CliError;
@@ -12,6 +14,19 @@ use crate::cli::random::fresh_key;
 
 /// How long a submission is refused, such as by a cluster without a majority, until the command gives up.
 const REFUSED_FOR: Duration = Duration::from_secs(45);
+
+/// A request with the ids of the jobs that it waits for, instead of their names.
+async fn with_ids<'a>(request: &'a JobRequest, names: Names<'_>) -> Result<Cow<'a, JobRequest>, CliError> {
+    let awaited = [&request.after, &request.after_any, &request.after_failure];
+    if awaited.into_iter().flatten().all(|job| kind_of_id(job).is_some()) {
+        return Ok(Cow::Borrowed(request));
+    }
+    let mut request = request.clone();
+    for jobs in [&mut request.after, &mut request.after_any, &mut request.after_failure] {
+        *jobs = names.jobs(jobs, Purpose::Continue).await?;
+    }
+    Ok(Cow::Owned(request))
+}
 
 /// Submits a job under a key, a random one unless one is given. Retries until the cluster accepts or refuses
 /// it. Restarts a local cluster that has ended meanwhile.
@@ -23,6 +38,7 @@ pub async fn submit_job(
     output: &Output,
 ) -> Result<JobCreated, CliError> {
     let key = key.map_or_else(fresh_key, |key| Ok(key.to_owned()))?;
+    let request = &*with_ids(request, Names { client, target, output }).await?;
     let (mut tries, begun) = (0, Instant::now());
     loop {
         match client.call(calls::submit_job(request, Some(&key))).await {

@@ -31,13 +31,17 @@ fn real(results: Option<&Path>) -> Option<std::path::PathBuf> {
 }
 
 impl ReadingArguments {
+    pub fn rehashes(&self) -> bool {
+        self.rehash || is_set("GREY_REHASH")
+    }
+
     /// Empty inputs for a command that fetches its results to this directory.
     pub fn inputs(&self, results: Option<&Path>) -> Inputs {
         let keeps_links = self.keep_links || is_set("GREY_KEEP_LINKS");
         remote_inputs().reading(LocalSettings {
             walk: Walk { results: real(results), keeps_links, skips_private_rules: false },
             memory: cache_directory().map(|cache| cache.join("digests")),
-            rehashes: self.rehash || is_set("GREY_REHASH"),
+            rehashes: self.rehashes(),
         })
     }
 }

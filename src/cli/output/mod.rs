@@ -1,6 +1,7 @@
 //! Everything that commands print: results, notes, and texts that several of them share.
 
 pub mod finding;
+pub mod items;
 pub mod outcome;
 mod streams;
 

@@ -1,6 +1,6 @@
 //! Notes about the result cache.
 
-use grey_api::{JobStatus, TaskRequest};
+use grey_api::{Client, JobStatus, TaskRequest, calls};
 use grey_request::uncovered_input;
 use grey_taskfile::inputs::Inputs;
 
@@ -34,4 +34,26 @@ pub fn restrict_cache(tasks: &mut [TaskRequest], inputs: &Inputs, output: &Outpu
 /// The cache hits of a job, as a sentence.
 pub fn hits(job: &JobStatus) -> Option<String> {
     job.cached.map(|cached| format!("{cached} of {} task(s) were cache hits", job.tasks))
+}
+
+/// Notes the hits of an ended job. Says, also with `--quiet`, which of its results the next run cannot take.
+pub async fn report_cache(client: &Client, job: &JobStatus, output: &Output) {
+    hits(job).inspect(|hits| output.note(hits));
+    // Servers that lack this request watch no task.
+    let Ok(found) = client.call(calls::get_job_cache(&job.id)).await else { return };
+    if let Some(task) = &found.unwatched_hit {
+        output.note(&format!(
+            "Grey did not watch what some hits read, such as {task}; `cache = \"strict\"` runs them again"
+        ));
+    }
+    for (task, reason) in &found.reasons {
+        output.line_on_stderr(&format!("{task}: not cached: {}", harmless(reason)));
+    }
+    if found.not_cached > 0 {
+        let least = if found.is_partial { "at least " } else { "" };
+        output.line_on_stderr(&format!(
+            "{least}{} task(s) will run again next time; `cache = \"always\"` or --cache=always caches without watching",
+            found.not_cached
+        ));
+    }
 }

@@ -7,8 +7,10 @@ use std::path::Path;
 use grey_api::{Client, ClientError, ErrorCode, StreamName, TaskStatus, calls};
 
 use super::task_results::every_task;
+use crate::cli::connection::names::Selection;
 use crate::cli::error::CliError;
 use crate::cli::files::atomic_file::write_whole;
+use crate::cli::output::items::label;
 use crate::cli::output::outcome::failure;
 
 /// The most characters of a command that names a task.
@@ -19,10 +21,14 @@ const END_BYTES: u64 = 4_096;
 const MAX_WITH_OUTPUT: usize = 1_000;
 
 /// Fetches the results of a job's tasks, and writes the report.
-pub async fn write(client: &Client, job: &str, path: &Path) -> Result<(), CliError> {
+pub async fn write(client: &Client, selection: &Selection, path: &Path) -> Result<(), CliError> {
+    let job = &selection.job;
     let status = client.call(calls::get_job(job)).await?;
     let (mut cases, mut with_output) = (Vec::new(), 0);
     every_task(client, job, None, async |task| {
+        if !selection.has(&task) {
+            return Ok(());
+        }
         let (mut stdout, mut stderr) = (String::new(), String::new());
         if task.state == "failed" && with_output < MAX_WITH_OUTPUT {
             with_output += 1;
@@ -39,7 +45,11 @@ pub async fn write(client: &Client, job: &str, path: &Path) -> Result<(), CliErr
 }
 
 /// The last lines that a task wrote to a stream, or a message that they have expired or were deleted.
-async fn end_of(client: &Client, task: &TaskStatus, stream: StreamName) -> Result<String, CliError> {
+pub(super) async fn end_of(
+    client: &Client,
+    task: &TaskStatus,
+    stream: StreamName,
+) -> Result<String, CliError> {
     let Some(result) = task.last_result() else { return Ok(String::new()) };
     let size_bytes =
         if stream == StreamName::Stdout { result.stdout.size_bytes } else { result.stderr.size_bytes };
@@ -81,12 +91,15 @@ struct Alike {
     named: usize,
 }
 
-/// A name for each task that is the same in every run: its own, with its index in its array. Tasks that their indexes
-/// do not tell apart get their position.
+/// A name for each task that is the same in every run: its own, with its item or else its index. Tasks that these do not
+/// tell apart get their position.
 fn names(cases: &[Case]) -> Vec<String> {
-    let plain = |case: &Case| match case.task.name.as_str() {
-        "" => case.task.command.join(" ").chars().take(MAX_COMMAND).collect(),
-        name => name.to_owned(),
+    let plain = |Case { task, .. }: &Case| {
+        let name = match task.name.as_str() {
+            "" => task.command.join(" ").chars().take(MAX_COMMAND).collect(),
+            name => name.to_owned(),
+        };
+        name + &task.item.as_deref().map(|item| format!(" [{}]", label(item))).unwrap_or_default()
     };
     let mut alike: HashMap<String, Alike> = HashMap::new();
     for case in cases {
@@ -96,7 +109,7 @@ fn names(cases: &[Case]) -> Vec<String> {
     }
     let named = cases.iter().map(|case| {
         let name = plain(case);
-        match (alike.get_mut(&name), case.task.index) {
+        match (alike.get_mut(&name), case.task.index.filter(|_| case.task.item.is_none())) {
             (Some(alike), Some(index)) if alike.indexes.len() == alike.tasks => format!("{name} [{index}]"),
             (Some(Alike { tasks: 2.., named, .. }), _) => {
                 *named += 1;

@@ -6,6 +6,7 @@ use grey_api::{Client, ClientError, Patience, StreamName, TaskStatus, calls};
 
 use super::expired::Expired;
 use super::task_results::task_page;
+use crate::cli::connection::names::Selection;
 use crate::cli::connection::retry::{BROKEN_RETRIES, has_ended};
 use crate::cli::connection::stop_signals::interrupts_while_printing;
 use crate::cli::error::{CliError, INTERRUPTED};
@@ -279,16 +280,31 @@ pub async fn follow_job(
     routes: &[Route],
     output: &Output,
 ) -> Result<u8, CliError> {
-    until_stopped(follow_tasks(client, job, routes, output), output).await
+    follow_selection(client, &Selection::whole(job), routes, output).await
 }
 
-async fn follow_tasks(client: &Client, job: &str, routes: &[Route], output: &Output) -> Result<(), CliError> {
+/// Like [`follow_job`], for some of its tasks.
+pub async fn follow_selection(
+    client: &Client,
+    selection: &Selection,
+    routes: &[Route],
+    output: &Output,
+) -> Result<u8, CliError> {
+    until_stopped(follow_tasks(client, selection, routes, output), output).await
+}
+
+async fn follow_tasks(
+    client: &Client,
+    selection: &Selection,
+    routes: &[Route],
+    output: &Output,
+) -> Result<(), CliError> {
     let (mut from, expired) = (None, Expired::default());
     loop {
         let listed = Instant::now();
-        let list = client.call(task_page(job, None, from.as_deref())).await?;
+        let list = client.call(task_page(&selection.job, None, from.as_deref())).await?;
         let (mut tasks, mut next) = (list.tasks.into_iter(), list.next);
-        while let Some(task) = tasks.next() {
+        while let Some(task) = tasks.find(|task| selection.has(task)) {
             if has_all_output(&task) {
                 print_one_of_many(client, &task, routes, &expired, output).await?;
                 continue;

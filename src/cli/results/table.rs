@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use grey_api::{Client, EndedTasksRequest, SmallContent, TaskStatus, calls};
-use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer};
 
+use crate::cli::connection::names::Selection;
 use crate::cli::error::CliError;
+use crate::cli::output::items::columns_of;
 use crate::cli::output::{Output, csv_cell};
 
 /// The most columns for items, and for output files.
@@ -18,37 +18,6 @@ const MAX_LINES: usize = 20;
 
 const OF_TASK: [&str; 3] = ["task", "name", "index"];
 const OF_RESULT: [&str; 6] = ["state", "outcome", "exit_code", "duration_s", "cached_from", "stdout"];
-
-/// The members of a JSON object, in their order.
-struct Members(Vec<(String, serde_json::Value)>);
-
-impl<'de> Visitor<'de> for Members {
-    type Value = Members;
-
-    fn expecting(&self, formatter: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        formatter.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<Members, A::Error> {
-        while let Some(member) = members.next_entry()? {
-            self.0.push(member);
-        }
-        Ok(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for Members {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Members, D::Error> {
-        deserializer.deserialize_map(Members(Vec::new()))
-    }
-}
-
-/// The columns of an item that is a row of a table.
-pub fn columns_of(item: &str) -> Option<Vec<(String, String)>> {
-    let Members(members) = serde_json::from_str(item).ok()?;
-    let text = |value: serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    Some(members.into_iter().map(|(name, value)| (name, text(value))).collect())
-}
 
 /// Columns whose names come with the rows.
 #[derive(Default)]
@@ -90,6 +59,9 @@ struct Table {
     files: Columns,
     /// The cells of each task: its own, and those of its item, its result and its files.
     rows: Vec<[Vec<String>; 4]>,
+    /// The name and the text of the only file of a task, by its row. Their column depends on all other tasks.
+    single_files: BTreeMap<usize, (String, String)>,
+    has_several_files: bool,
     left_out: u64,
 }
 
@@ -98,11 +70,12 @@ impl Table {
         let result = task.last_result();
         let stdout = content.stdout.as_deref().and_then(text);
         let count = result.map_or(0, |result| result.files.len());
-        let name = |path: &String| if count == 1 { "output".to_owned() } else { path.clone() };
-        let files: Vec<_> =
-            content.files.iter().filter_map(|(path, content)| Some((name(path), text(content)?))).collect();
+        let mut files: Vec<_> =
+            content.files.iter().filter_map(|(path, content)| Some((path.clone(), text(content)?))).collect();
         let lacks_stdout = stdout.is_none() && result.is_some_and(|result| result.stdout.size_bytes > 0);
         self.left_out += (count.saturating_sub(files.len()) + usize::from(lacks_stdout)) as u64;
+        self.has_several_files |= count > 1;
+        self.single_files.extend(files.pop_if(|_| count == 1).map(|file| (self.rows.len(), file)));
         let of_result = [
             Some(task.state.clone()),
             result.map(|result| result.outcome.clone()),
@@ -119,7 +92,11 @@ impl Table {
         self.rows.push([own, self.items.cells(item.unwrap_or_default()), of_result, self.files.cells(files)]);
     }
 
-    fn print(self, output: &Output) -> Result<(), CliError> {
+    fn print(mut self, output: &Output) -> Result<(), CliError> {
+        for (row, (name, text)) in core::mem::take(&mut self.single_files) {
+            let name = if self.has_several_files { name } else { "output".to_owned() };
+            self.rows[row][3] = self.files.cells(vec![(name, text)]);
+        }
         let is_taken = |name: &str| OF_TASK.contains(&name) || OF_RESULT.contains(&name);
         let distinct =
             |prefix: &str, name: &String, others: &[String]| match is_taken(name) || others.contains(name) {
@@ -159,14 +136,16 @@ impl Table {
 /// Prints the table. It has only the tasks in `state`, if that is given.
 pub async fn print_csv(
     client: &Client,
-    job: &str,
+    selection: &Selection,
     state: Option<&str>,
     output: &Output,
 ) -> Result<(), CliError> {
     let (mut table, mut from) = (Table::default(), None);
     loop {
-        let list =
-            client.call(calls::list_job_tasks(job).limit(1_000).state(state).from(from.as_deref())).await?;
+        let mut list = client
+            .call(calls::list_job_tasks(&selection.job).limit(1_000).state(state).from(from.as_deref()))
+            .await?;
+        list.tasks.retain(|task| selection.has(task));
         let mut wanted: Vec<String> =
             list.tasks.iter().filter(|task| task.ended()).map(|task| task.id.clone()).collect();
         let mut contents = BTreeMap::new();

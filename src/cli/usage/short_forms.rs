@@ -4,22 +4,45 @@ use std::ffi::{OsStr, OsString};
 
 use clap::Command;
 
-use super::command_line::subcommand_place;
+use super::command_line::{option_before_value, subcommand_place};
+use crate::cli::connection::names::kind_of_id;
 
 /// Short forms that a task or a job follows.
 pub const VERBS: [&str; 11] =
     ["logs", "status", "result", "proof", "wait", "cancel", "timeout", "explain", "rerun", "stop", "kill"];
 
-/// The noun of an identifier: `task` for t12, `job` for j3.
-fn noun(argument: &OsStr) -> Option<&'static str> {
-    let text = argument.to_str()?;
-    let (kind, number) = text.split_at_checked(1)?;
-    let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
-    match kind {
-        "t" if is_number => Some("task"),
-        "j" if is_number => Some("job"),
-        _ => None,
+/// The first of the words after a verb that is neither an option nor the value of one.
+fn subject<'a>(root: &Command, verb: &str, words: &'a [OsString]) -> Option<&'a OsStr> {
+    let long = ["job", "task"].map(|noun| root.find_subcommand(noun)?.find_subcommand(verb));
+    let mut words = words.iter();
+    loop {
+        let word = words.next()?;
+        if !word.as_encoded_bytes().starts_with(b"-") {
+            return Some(word);
+        }
+        if long
+            .into_iter()
+            .flatten()
+            .chain([root])
+            .any(|command| option_before_value(command, word).is_some())
+        {
+            words.next();
+        }
     }
+}
+
+/// Whether a verb is about a `task` or a `job`.
+fn noun(verb: &str, subject: Option<&OsStr>) -> Option<&'static str> {
+    let name = match subject {
+        Some(name) => name.to_str().filter(|name| name.parse::<u64>().is_err())?,
+        None if ["logs", "status", "result", "proof", "wait", "explain"].contains(&verb) => "",
+        None => return None,
+    };
+    kind_of_id(name).or(Some(match (verb, name.matches('/').count()) {
+        ("explain", _) => "task",
+        ("rerun", _) | (_, 0) | ("logs" | "status" | "result", 1) => "job",
+        _ => "task",
+    }))
 }
 
 /// The long form of a command line of `command` whose subcommand `unknown` does not exist; `None` if it is no short form.
@@ -28,7 +51,7 @@ pub fn expanded(command: &Command, arguments: &[OsString], unknown: &str) -> Opt
     // The unknown word may be below a subcommand that exists.
     arguments.get(place).filter(|word| *word == unknown)?;
     let (before, rest) = (arguments.get(..place)?, arguments.get(place + 1..)?);
-    let noun = rest.iter().find_map(|argument| noun(argument));
+    let noun = noun(unknown, subject(command, unknown, rest));
     let long = match (unknown, noun) {
         ("ps", _) => ["task", "list"],
         ("version", _) if rest.is_empty() => {
@@ -150,8 +173,12 @@ mod tests {
             ("stop t4", Some("task cancel t4")),
             ("rerun j1", Some("job rerun j1")),
             ("explain j1", None),
-            ("logs", None),
-            ("logs task", None),
+            ("logs", Some("job logs")),
+            ("logs -o json samples/clean", Some("job logs -o json samples/clean")),
+            ("logs --attempt 1 samples/clean/a", Some("task logs --attempt 1 samples/clean/a")),
+            ("stop samples/clean", Some("task cancel samples/clean")),
+            ("status 12", None),
+            ("rerun", None),
             ("job explain t1", None),
             ("stop", None),
             ("--context logs logs t1", Some("--context logs task logs t1")),

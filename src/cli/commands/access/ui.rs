@@ -5,6 +5,7 @@ use std::io::IsTerminal;
 use grey_api::{Address, Client, calls};
 
 use super::browser;
+use crate::cli::connection::names::{Names, Purpose, kind_of_id};
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
@@ -21,7 +22,7 @@ Examples:
 The link has your token behind `#`. Browsers do not send that part to servers, and the page removes it from the address.
 Do not pass the link on.")]
 pub struct UiArguments {
-    /// A job or a task to show, such as j17 or t42
+    /// A job or a task to show, such as j17, t42 or a name
     id: Option<String>,
     /// Print the link, and open no browser
     #[arg(long)]
@@ -30,14 +31,9 @@ pub struct UiArguments {
 
 /// The page of a job or a task.
 fn page(id: &str) -> Result<String, CliError> {
-    let digits = id.get(1..).unwrap_or_default();
-    let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-    match id.chars().next() {
-        Some('j') if is_number => Ok(format!("/ui/jobs/{id}")),
-        Some('t') if is_number => Ok(format!("/ui/tasks/{id}")),
-        _ => Err(CliError::usage(format!("`{id}` is neither a job nor a task"))
-            .hint("name one such as j17 or t42, or leave it out to see all jobs")),
-    }
+    let kind =
+        kind_of_id(id).ok_or_else(|| CliError::failed(format!("`{id}` is neither a job nor a task")))?;
+    Ok(format!("/ui/{kind}s/{id}"))
 }
 
 /// The link to a page, with the token behind `#` if there is one.
@@ -61,11 +57,17 @@ async fn place(client: &Client, target: &Target) -> Result<(String, Option<Strin
 
 /// Prints the link to the web page, and opens it if a person is there to see it.
 pub fn ui(arguments: &UiArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
-    let page = arguments.id.as_deref().map(page).transpose()?;
-    let (address, token) = block_on(async {
+    let (id, (address, token)) = block_on(async {
         let client = connect(target, output).await?;
-        place(&client, target).await
+        let names = Names { client: &client, target, output };
+        let id = match arguments.id.as_deref() {
+            Some(name) if name.contains('/') => Some(names.task(Some(name), Purpose::Read).await?),
+            Some(name) => Some(names.job(Some(name), Purpose::Read).await?),
+            None => None,
+        };
+        Ok((id, place(&client, target).await?))
     })?;
+    let page = id.as_deref().map(page).transpose()?;
     let link = link(&address, page.as_deref(), token.as_deref());
     let shown = serde_json::json!({ "address": address, "link": link });
     output.result(&shown, || format!("{link}\n"))?;

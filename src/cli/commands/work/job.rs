@@ -4,27 +4,31 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use grey_api::{Call, Client, ClientError, JobList, JobStatus, calls, queries};
+use grey_api::{Call, Client, ClientError, JobList, JobStatus, TaskStatus, calls, queries};
 
 use super::events;
 use super::listing::{self, TaskPrinter};
 use super::task::{cancel, change_timeout};
+use crate::cli::connection::names::{Names, Purpose, Selection, kind_of_id};
 use crate::cli::connection::retry::await_cluster;
 use crate::cli::connection::routes::segment;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::StopSignals;
 use crate::cli::connection::submission::note_duplicate;
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
+use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::output::outcome::outcome;
 use crate::cli::output::{Output, harmless, table};
 use crate::cli::random::fresh_key;
 use crate::cli::results::bundle::{save_bundle, tasks_of_job};
-use crate::cli::results::cache::hits;
+use crate::cli::results::cache::{hits, report_cache};
 use crate::cli::results::destination::Destination;
 use crate::cli::results::expired::Expired;
+use crate::cli::results::failures::{MAX_ERRORS, print_error};
 use crate::cli::results::job_results::{save_proofs, save_results};
 use crate::cli::results::junit;
 use crate::cli::results::logs::{self, Route};
+use crate::cli::results::stages::{Pipeline, save_stages};
 use crate::cli::results::table::print_csv;
 use crate::cli::results::task_results::{every_task, task_page};
 use crate::cli::system::{block_on, interrupts};
@@ -36,15 +40,15 @@ pub enum JobCommand {
     /// Show a job and the state of its tasks
     #[command(alias = "show")]
     Status {
-        /// The job, such as j17
-        job: String,
+        /// The job, such as j17 or its name, or some of its tasks as JOB/STAGE [default: your latest job]
+        job: Option<String>,
     },
     /// List jobs, newest first
     List(ListArguments),
     /// Print what the tasks of a job wrote to stdout and stderr, one task after another
     Logs {
-        /// The job
-        job: String,
+        /// The job, such as j17 or its name, or some of its tasks as JOB/STAGE [default: your latest job]
+        job: Option<String>,
         /// Print only their stderr, on stdout
         #[arg(long)]
         stderr: bool,
@@ -56,18 +60,18 @@ pub enum JobCommand {
     Result(ResultArguments),
     /// Compare the resources that a job has requested with those that it has used, and suggest a request
     Usage {
-        /// The job
-        job: String,
+        /// The job [default: your latest job]
+        job: Option<String>,
     },
     /// Print the events of a job's tasks until it ends
     Events {
-        /// The job
-        job: String,
+        /// The job [default: your latest job]
+        job: Option<String>,
     },
     /// Write the signed proofs of a job's tasks
     Proof {
-        /// The job
-        job: String,
+        /// The job [default: your latest job]
+        job: Option<String>,
         /// Directory or s3:// prefix for the proofs, one file per task
         #[arg(long, value_name = "DIR", required_unless_present = "bundle", conflicts_with = "bundle")]
         out: Option<PathBuf>,
@@ -80,8 +84,8 @@ pub enum JobCommand {
     },
     /// Wait until a job has ended; exits with 0 when all of its tasks succeeded
     Wait {
-        /// The job
-        job: String,
+        /// The job [default: your latest job]
+        job: Option<String>,
     },
     /// Run failed and cancelled tasks again, as a new job with the same inputs
     Rerun {
@@ -93,7 +97,7 @@ pub enum JobCommand {
         /// All tasks
         #[arg(long, conflicts_with = "tasks")]
         all: bool,
-        /// Only these tasks, such as t7,t9..t12
+        /// Only these tasks, such as t7,t9..t12, STAGE or STAGE/ITEM
         #[arg(long = "task", value_delimiter = ',', value_name = "TASKS")]
         tasks: Vec<String>,
         /// Idempotency key: repeating the command with the same key returns the same job
@@ -129,10 +133,10 @@ pub enum JobCommand {
 }
 
 /// Arguments of `grey job result`.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub struct ResultArguments {
-    /// The job
-    job: String,
+    /// The job, such as j17 or its name, or some of its tasks as JOB/STAGE [default: your latest job]
+    job: Option<String>,
     /// Show only tasks in this state
     #[arg(long, value_parser = units::state)]
     state: Option<String>,
@@ -142,6 +146,9 @@ pub struct ResultArguments {
     /// Directory or s3:// prefix for output, output files and proofs of these tasks
     #[arg(long, value_name = "DIR")]
     results: Option<PathBuf>,
+    /// Write only output files, as DIR/STAGE/FILE, and fetch only what has changed. JOB/STAGE implies this
+    #[arg(long, requires = "results")]
+    by_stage: bool,
     /// Print one table in CSV, with each task's item, outcome and short output
     #[arg(long, conflicts_with = "results")]
     csv: bool,
@@ -303,12 +310,39 @@ fn webhook(status: &JobStatus) -> String {
     format!("webhook to {}: {state}{failures}\n", harmless(&webhook.host))
 }
 
+/// The job that a subcommand is about; it has no id if the subcommand is about several.
+async fn subject(command: &JobCommand, names: Names<'_>) -> Result<Selection, CliError> {
+    let (name, purpose) = match command {
+        JobCommand::List(_) | JobCommand::Delete { .. } | JobCommand::Cancel { .. } => {
+            return Ok(Selection::whole(""));
+        }
+        JobCommand::Status { job }
+        | JobCommand::Logs { job, .. }
+        | JobCommand::Result(ResultArguments { job, .. }) => {
+            return names.selection(job.as_deref(), Purpose::Read).await;
+        }
+        JobCommand::Usage { job }
+        | JobCommand::Events { job }
+        | JobCommand::Proof { job, .. }
+        | JobCommand::Wait { job } => (job.as_ref(), Purpose::Read),
+        JobCommand::Rerun { job, .. } => (Some(job), Purpose::Continue),
+        JobCommand::Timeout { job, .. } => (Some(job), Purpose::Change),
+    };
+    Ok(Selection::whole(&names.job(name.map(String::as_str), purpose).await?))
+}
+
 /// Runs a subcommand of `grey job`.
 pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
     block_on(async {
         let client = connect(target, output).await?;
+        let names = Names { client: &client, target, output };
+        let selection = &subject(command, names).await?;
+        let job = selection.job.as_str();
         match command {
-            JobCommand::Status { job } => show(&client, segment(job)?, output).await,
+            JobCommand::Status { .. } if !selection.is_whole() => {
+                result(&client, selection, &ResultArguments::default(), output).await
+            }
+            JobCommand::Status { .. } => show(&client, job, output).await,
             JobCommand::List(arguments) => {
                 arguments.before.as_deref().map(segment).transpose()?;
                 let next = listing::print(&client, arguments.jobs(), arguments.limit, output).await?;
@@ -317,14 +351,15 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 }
                 Ok(0)
             }
-            JobCommand::Logs { job, stderr, follow } => {
+            JobCommand::Logs { stderr, follow, .. } => {
                 let routes = Route::of(*stderr);
                 if *follow {
-                    return logs::follow_job(&client, segment(job)?, routes, output).await;
+                    return logs::follow_selection(&client, selection, routes, output).await;
                 }
                 let expired = Expired::default();
-                let printing = every_task(&client, segment(job)?, None, async |task| {
-                    logs::print_one_of_many(&client, &task, routes, &expired, output).await
+                let printing = every_task(&client, job, None, async |task| match selection.has(&task) {
+                    true => logs::print_one_of_many(&client, &task, routes, &expired, output).await,
+                    false => Ok(()),
                 });
                 tokio::select! {
                     printed = printing => printed?,
@@ -332,30 +367,34 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 }
                 expired.finish().map(|()| 0)
             }
-            JobCommand::Usage { job } => super::job_usage::usage(&client, segment(job)?, output).await,
-            JobCommand::Events { job } => events::of_job(&client, segment(job)?, output).await,
-            JobCommand::Result(arguments) => result(&client, arguments, output).await,
-            JobCommand::Proof { job, bundle: Some(path), commands, .. } => {
-                let tasks = tasks_of_job(&client, segment(job)?).await?;
+            JobCommand::Usage { .. } => super::job_usage::usage(&client, job, output).await,
+            JobCommand::Events { .. } => events::of_job(&client, job, output).await,
+            JobCommand::Result(arguments) => result(&client, selection, arguments, output).await,
+            JobCommand::Proof { bundle: Some(path), commands, .. } => {
+                let tasks = tasks_of_job(&client, job).await?;
                 save_bundle(&client, tasks, (path, *commands), output).await.map(|()| 0)
             }
-            JobCommand::Proof { job, out, .. } => {
-                proofs(&client, segment(job)?, &out.clone().unwrap_or_default(), output).await
+            JobCommand::Proof { out, .. } => {
+                proofs(&client, job, &out.clone().unwrap_or_default(), output).await
             }
-            JobCommand::Wait { job } => {
-                let job = segment(job)?;
+            JobCommand::Wait { .. } => {
                 // `wait` retries, which would hide a wrong address. The local cluster has answered `connect`.
                 if matches!(target, Target::Remote(_)) {
                     client.call(calls::get_job(job)).await?;
                 }
                 Ok(wait(&client, job, output).await?.unwrap_or(INTERRUPTED))
             }
-            JobCommand::Rerun { job, failed: _, all, tasks, key, wait: waits } => {
-                let tasks = if tasks.is_empty() { None } else { Some(ranges(tasks)?) };
+            JobCommand::Rerun { all, tasks, key, wait: waits, .. } => {
+                let tasks = if tasks.is_empty() {
+                    None
+                } else {
+                    Some(ranges(&with_ids(&client, job, tasks).await?)?)
+                };
                 let key = key.clone().map_or_else(fresh_key, Ok)?;
-                let rerun = calls::rerun_job(segment(job)?, Some(&key)).which(all.then_some("all"));
+                let rerun = calls::rerun_job(job, Some(&key)).which(all.then_some("all"));
                 let created = client.call(rerun.tasks(tasks.as_deref())).await?;
                 note_duplicate(&created, output);
+                created.notes.iter().for_each(|note| output.note(&harmless(note)));
                 if *waits {
                     output.note(&format!("job {} with {} task(s)", created.job, created.tasks));
                     return Ok(wait(&client, &created.job, output).await?.unwrap_or(INTERRUPTED));
@@ -365,8 +404,8 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 Ok(0)
             }
             JobCommand::Delete { jobs } => {
-                for job in jobs {
-                    let deleted = client.call(calls::delete_job_content(segment(job)?)).await?;
+                for job in &names.jobs(jobs, Purpose::Delete).await? {
+                    let deleted = client.call(calls::delete_job_content(job)).await?;
                     output.item(&deleted, || {
                         let size = units::shown_size(deleted.deleted_bytes);
                         format!("deleted the content of {} (charged: {size})\n", deleted.job)
@@ -374,8 +413,10 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 }
                 Ok(0)
             }
-            JobCommand::Cancel { jobs } => cancel(&client, calls::cancel_job, jobs, output).await,
-            JobCommand::Timeout { job, time } => {
+            JobCommand::Cancel { jobs } => {
+                cancel(&client, calls::cancel_job, &names.jobs(jobs, Purpose::Change).await?, output).await
+            }
+            JobCommand::Timeout { time, .. } => {
                 change_timeout(&client, calls::set_job_timeout, job, *time, output).await
             }
         }
@@ -401,9 +442,14 @@ async fn show(client: &Client, job: &str, output: &Output) -> Result<u8, CliErro
     Ok(0)
 }
 
-async fn result(client: &Client, arguments: &ResultArguments, output: &Output) -> Result<u8, CliError> {
-    let ResultArguments { job, state, junit, results, csv } = arguments;
-    let job = segment(job)?;
+async fn result(
+    client: &Client,
+    selection: &Selection,
+    arguments: &ResultArguments,
+    output: &Output,
+) -> Result<u8, CliError> {
+    let ResultArguments { job: _, state, junit, results, by_stage, csv } = arguments;
+    let job = selection.job.as_str();
     let results = results.as_deref().map(Destination::of).transpose()?;
     if let Some(results) = &results {
         results.check().await?;
@@ -415,11 +461,11 @@ async fn result(client: &Client, arguments: &ResultArguments, output: &Output) -
             std::fs::create_dir_all(directory)
                 .map_err(|error| CliError::io("write", directory.display(), &error))?;
         }
-        junit::write(client, job, path).await?;
+        junit::write(client, selection, path).await?;
     }
     let state = state.as_ref().map(|state| segment(state)).transpose()?;
     if *csv {
-        return print_csv(client, job, state, output).await.map(|()| 0);
+        return print_csv(client, selection, state, output).await.map(|()| 0);
     }
     let (mut tasks, expired) = (TaskPrinter::new(output), Expired::default());
     if let Some(results) = &results {
@@ -427,7 +473,20 @@ async fn result(client: &Client, arguments: &ResultArguments, output: &Output) -
         results.note_earlier_job(client, job).await;
         // The default action of a signal would leave a part of a file.
         let mut stops = StopSignals::watch_for_cleanup()?;
-        let saving = save_results(client, job, state, results, output, |page| tasks.add(page));
+        let saving = async {
+            if !by_stage && selection.is_whole() {
+                return save_results(client, job, state, results, output, |page| tasks.add(page)).await;
+            }
+            let (name, rehashes) =
+                (&client.call(calls::get_job(job)).await?.name, ReadingArguments::default().rehashes());
+            let pipeline = Pipeline { name, task_file: None, has_all_tasks: false, rehashes };
+            let is_wanted = |task: &TaskStatus| {
+                let is_wanted = selection.has(task) && state.is_none_or(|state| task.state == state);
+                tasks.add(is_wanted.then(|| task.clone()));
+                is_wanted
+            };
+            save_stages(client, (job, pipeline), results, output, is_wanted).await
+        };
         tokio::select! {
             saved = saving => expired.tolerate(results.finish(saved, output))?,
             () = stops.recv() => return Ok(stops.exit_status),
@@ -437,7 +496,7 @@ async fn result(client: &Client, arguments: &ResultArguments, output: &Output) -
         }
     } else {
         let listing = every_task(client, job, state, async |task| {
-            tasks.add([task]);
+            tasks.add(selection.has(&task).then_some(task));
             Ok(())
         });
         expired.tolerate(listing.await)?;
@@ -448,6 +507,28 @@ async fn result(client: &Client, arguments: &ResultArguments, output: &Output) -
         tasks.finish()?;
     }
     finished.map(|()| 0)
+}
+
+/// Replaces the stages and items among the tasks of a job by their ids.
+async fn with_ids(client: &Client, job: &str, tasks: &[String]) -> Result<Vec<String>, CliError> {
+    let mut ids = Vec::new();
+    for task in tasks {
+        if task.is_empty()
+            || task.parse::<u64>().is_ok()
+            || task.split("..").any(|end| kind_of_id(end).is_some())
+        {
+            ids.push(task.clone());
+        } else {
+            ids.extend(
+                Selection::part_of(job, task)
+                    .tasks(client, usize::MAX)
+                    .await?
+                    .into_iter()
+                    .map(|task| task.id),
+            );
+        }
+    }
+    Ok(ids)
 }
 
 /// Checks tasks and ranges of tasks, and joins them to a query parameter. Neighbours become 1 range.
@@ -508,15 +589,23 @@ async fn proofs(
     Ok(if written == 0 { ANSWER_IS_NO } else { 0 })
 }
 
-/// Prints the causes of failed tasks, the most frequent first.
-pub async fn causes(client: &Client, job: &str, failed: u64, output: &Output) -> Result<(), CliError> {
+/// Prints the causes of failed tasks, the most frequent first. Returns a few of the tasks, of different causes if possible.
+pub async fn causes(
+    client: &Client,
+    job: &str,
+    failed: u64,
+    output: &Output,
+) -> Result<Vec<TaskStatus>, CliError> {
+    let mut examples = Vec::new();
     let mut causes: BTreeMap<String, (u64, String)> = BTreeMap::new();
     let (mut from, mut read) = (None, 0);
     while read < MAX_FAILURES {
         let list = client.call(task_page(job, Some("failed"), from.as_deref())).await?;
         for task in list.tasks {
             let cause = task.last_result().map_or_else(|| "lost its worker too often".to_owned(), outcome);
-            causes.entry(cause).or_insert((0, task.id)).0 += 1;
+            let (count, _) = causes.entry(cause).or_insert((0, task.id.clone()));
+            *count += 1;
+            examples.extend((*count <= MAX_ERRORS as u64).then_some((*count, task)));
             read += 1;
         }
         match list.next {
@@ -536,7 +625,8 @@ pub async fn causes(client: &Client, job: &str, failed: u64, output: &Output) ->
     } else if others > 0 {
         output.note(&format!("{others} more failed; `grey job result {job} --state failed` lists all"));
     }
-    Ok(())
+    examples.sort_by_key(|(rank, _)| *rank);
+    Ok(examples.into_iter().take(MAX_ERRORS).map(|(_, task)| task).collect())
 }
 
 /// The note for results that are saved before their job has ended.
@@ -641,9 +731,11 @@ async fn wait_and_show(
     };
     output.progress("");
     show(&status)?;
-    hits(&status).inspect(|hits| output.note(hits));
+    report_cache(client, &status, output).await;
     if status.counts.failed > 0 {
-        causes(client, job, status.counts.failed, output).await?;
+        for task in causes(client, job, status.counts.failed, output).await? {
+            print_error(client, &task, output).await;
+        }
     } else if status.counts.cancelled > 0 {
         let cancelled = calls::list_job_tasks(job).limit(1).state("cancelled");
         let first = client.call(cancelled).await?.tasks.into_iter().next();

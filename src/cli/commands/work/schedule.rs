@@ -8,7 +8,6 @@ use grey_api::{
 use grey_proof::utc;
 use grey_request::Calendar;
 use grey_taskfile::Prepared;
-use grey_taskfile::inputs::Inputs;
 
 use super::run_advice::unsent_program;
 use crate::cli::clock::{time_ms, wall_ms};
@@ -188,7 +187,7 @@ fn prepared(arguments: &CreateArguments, output: &Output) -> Result<Prepared, Cl
     let task = TaskRequest { command: arguments.command.clone(), ..TaskRequest::default() };
     let request = JobRequest { tasks: vec![task], ..JobRequest::default() };
     let notes = unsent_program(&arguments.command).into_iter().collect();
-    Ok(Prepared { request, inputs: Inputs::default(), notes, schedule: None })
+    Ok(Prepared { request, notes, ..Prepared::default() })
 }
 
 /// The note for a step such as `*/90`. It starts again with each hour or day, so it is no interval.

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use grey_api::{Client, calls};
+use grey_api::Client;
 use grey_taskfile::{FILES_SUBJECT, PipedFile, Prepared};
 use serde::Serialize;
 
@@ -11,6 +11,7 @@ use super::dry_run;
 use super::job::{wait, wait_for_one_of_many};
 use super::standard_input::StandardInput;
 use super::stream;
+use crate::cli::connection::names::Selection;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::submission::{note_duplicate, submit_job};
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
@@ -21,8 +22,10 @@ use crate::cli::files::upload;
 use crate::cli::output::Output;
 use crate::cli::results::cache::restrict_cache;
 use crate::cli::results::destination::{Destination, with_way_to_results};
+use crate::cli::results::failures::next_step;
 use crate::cli::results::job_results::save_results;
 use crate::cli::results::junit;
+use crate::cli::results::stages::{Pipeline, save_no_stages, save_stages};
 use crate::cli::results::task_results::keep_changes_of_project;
 use crate::cli::system::{block_on, interrupts};
 use crate::cli::units;
@@ -33,21 +36,23 @@ use crate::cli::units;
 Examples:
   grey submit job.toml                            submit and go on
   grey submit job.toml --check                    print all problems of the file, and submit nothing
-  grey submit job.toml --wait --results results   wait, and fetch everything that its tasks left
+  grey submit job.toml --wait --results results   wait, and fetch the results
+  grey submit job.toml --dry-run                  say which stages would run, and why
   grey job rerun j7                               run those again that failed
   envsubst '$DATE' <job.yaml | grey submit -      a task file from a pipe
   produce | grey submit -                         any number of tasks, one a line: {\"command\": [\"true\"]}
 
 A task file:
-  version = 1
+  version = 2
   name = \"compress\"
   [defaults]
   cpu = \"500m\"
   timeout = \"10m\"
   [[task]]
   each = { files = \"photos/*\" }                   or range = \"1..100\", lines = \"names\", items = [...]
-  command = [\"sh\", \"-c\", 'gzip -c \"$GREY_ITEM\" >\"$GREY_OUT/$GREY_INDEX.gz\"']
-  outputs = [\"*.gz\"]")]
+  command = [\"gzip\", \"{}\"]
+  outputs = [\"{}.gz\"]")]
+#[command(group = clap::ArgGroup::new("with_results").args(["wait", "dry_run"]).multiple(true))]
 pub struct SubmitArguments {
     /// Task file in TOML, YAML or JSON; or one task per line in a file named .ndjson or .jsonl. `-` reads either from
     /// standard input
@@ -80,16 +85,19 @@ pub struct SubmitArguments {
     check: bool,
     #[command(flatten)]
     reading: ReadingArguments,
-    /// Submit nothing, and list the files that would be sent, and the rule for each path that is left out
+    /// Submit nothing. List the files that would be sent or left out, and say which stages would run, and why
     #[arg(long, conflicts_with = "check", help_heading = FILES_SUBJECT)]
     dry_run: bool,
     /// Wait until the job has ended; exits with 0 when all of its tasks succeeded
     #[arg(long, help_heading = "Results")]
     pub wait: bool,
-    /// Directory or s3:// prefix for the results: a directory per task with stdout, stderr, output files, result and
-    /// proof
-    #[arg(long, value_name = "DIR", requires = "wait", help_heading = "Results")]
+    /// Directory or s3:// prefix for the results: a directory per stage with its output files, or in version 1 a directory
+    /// per task with stdout, stderr, output files, result and proof
+    #[arg(long, value_name = "DIR", requires = "with_results", help_heading = "Results")]
     results: Option<PathBuf>,
+    /// Write results as in version 2: as DIR/STAGE/FILE, fetching only what has changed, and removing outdated files
+    #[arg(long, requires = "results", help_heading = "Results")]
+    by_stage: bool,
     /// Write a JUnit report of the tasks to this file
     #[arg(long, value_name = "FILE", requires = "wait", help_heading = "Results")]
     junit: Option<PathBuf>,
@@ -174,6 +182,11 @@ fn check_stream_options(arguments: &SubmitArguments) -> Result<(), CliError> {
         return Err(CliError::usage("--dry-run needs a task file")
             .hint("--check reads a stream without submitting it"));
     }
+    if arguments.by_stage {
+        return Err(
+            CliError::usage("--by-stage needs a task file").hint("leave it out for a directory per task")
+        );
+    }
     if arguments.cache.is_some() {
         return Err(CliError::usage("--cache needs a task file").hint("add \"cache\": true to each line"));
     }
@@ -189,18 +202,40 @@ fn check_stream_options(arguments: &SubmitArguments) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Reads a task file and the files that it names.
-fn read(arguments: &SubmitArguments, source: &Source, output: &Output) -> Result<Prepared, CliError> {
+/// Reads a task file and the files that it names, and applies the options on which cache keys depend. A preview has no
+/// digests.
+fn read(
+    arguments: &SubmitArguments,
+    (source, is_preview): (&Source, bool),
+    target: &Target,
+    output: &Output,
+) -> Result<Prepared, CliError> {
     let inputs = arguments.reading.inputs(arguments.results.as_deref());
-    let inputs = if arguments.dry_run { inputs.previewing() } else { inputs };
+    let inputs = if is_preview { inputs.previewing() } else { inputs };
     let read = output.during_blocking("reading the inputs", || match source {
         Source::PipedFile(piped) => grey_taskfile::read_piped(piped, inputs),
         _ => grey_taskfile::read(&arguments.file, inputs),
     });
-    read.map_err(CliError::from).map_err(|error| match source {
+    let mut prepared = read.map_err(CliError::from).map_err(|error| match source {
         Source::File if !arguments.file.exists() => no_file(error, arguments),
         _ => error,
-    })
+    })?;
+    let cache = arguments
+        .cache
+        .as_deref()
+        .map(|cache| if cache == "on" && prepared.strict_cache { "strict" } else { cache });
+    for task in prepared.request.tasks.iter_mut().filter(|task| task.cache.is_none()) {
+        task.cache = cache.map(str::to_owned);
+    }
+    if !is_preview {
+        restrict_cache(&mut prepared.request.tasks, &prepared.inputs, output);
+    }
+    if arguments.results.is_some() {
+        prepared.request.tasks.iter_mut().for_each(keep_changes_of_project);
+    }
+    let tenant = &mut prepared.request.tenant;
+    *tenant = arguments.tenant.clone().or(tenant.take()).or_else(|| target.tenant());
+    Ok(prepared)
 }
 
 /// Submits a task file.
@@ -215,9 +250,12 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         return stream(lines, arguments, target, output);
     }
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
-    let mut prepared = read(arguments, &source, output)?;
+    let mut prepared = read(arguments, (&source, arguments.dry_run), target, output)?;
+    prepared.notes.iter().for_each(|note| output.note(note));
     if arguments.dry_run {
-        return dry_run::print(&prepared.inputs, output);
+        let with_digests = || read(arguments, (&source, false), target, output);
+        let stages = dry_run::stages(&prepared.request, with_digests, target, output)?;
+        return dry_run::print_with_stages(&prepared.inputs, &stages, output);
     }
     prepared.request.within_quota |= arguments.within_quota;
     prepared.request.after.extend_from_slice(&arguments.after);
@@ -228,21 +266,21 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
             "the job runs once; `grey schedule create NAME FILE` runs it as the file's `schedule` says",
         );
     }
-    for task in prepared.request.tasks.iter_mut().filter(|task| task.cache.is_none()) {
-        task.cache.clone_from(&arguments.cache);
-    }
-    prepared.notes.iter().for_each(|note| output.note(note));
     warn_of_file_times(&prepared.request.tasks, output);
-    restrict_cache(&mut prepared.request.tasks, &prepared.inputs, output);
+    results.iter().for_each(|results| results.note_inputs(&prepared.inputs, false));
+    let pipeline = (prepared.results_by_stage || arguments.by_stage).then(|| Pipeline {
+        name: &prepared.request.name,
+        task_file: matches!(source, Source::File).then_some(&arguments.file),
+        has_all_tasks: true,
+        rehashes: arguments.reading.rehashes(),
+    });
     if prepared.request.tasks.is_empty() {
+        pipeline
+            .zip(results.as_ref())
+            .map(|(pipeline, to)| save_no_stages(pipeline, to, output))
+            .transpose()?;
         return nothing(arguments, output);
     }
-    if let Some(results) = &results {
-        results.note_inputs(&prepared.inputs, false);
-        prepared.request.tasks.iter_mut().for_each(keep_changes_of_project);
-    }
-    let tenant = &mut prepared.request.tenant;
-    *tenant = arguments.tenant.clone().or(tenant.take()).or_else(|| target.tenant());
     block_on(async {
         check_results(results.as_ref()).await?;
         let client = connect(target, output).await?;
@@ -267,31 +305,31 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         // The results of a job that continues would be those of a part.
         let Some(status) = wait(&client, &created.job, output).await? else {
             if let Some(results) = &results {
-                let job = &created.job;
-                output
-                    .note(&format!("`grey job result {job} --results {results}` fetches its results later"));
+                let (job, layout) = (&created.job, if pipeline.is_some() { " --by-stage" } else { "" });
+                output.note(&format!(
+                    "`grey job result {job} --results {results}{layout}` fetches its results later"
+                ));
             }
             return Ok(INTERRUPTED);
         };
-        if save(&client, &created.job, arguments.junit.as_deref(), results.as_ref(), output).await?.is_none()
+        if save(&client, (&created.job, pipeline), arguments.junit.as_deref(), results.as_ref(), output)
+            .await?
+            .is_none()
         {
             return Ok(INTERRUPTED);
         }
         finish(results.as_ref(), output)?;
         if status != 0 {
-            let job = &created.job;
-            let counts = client.call(calls::get_job(job)).await?.counts;
-            let state = if counts.failed > 0 { "failed" } else { "cancelled" };
-            output.note(&format!("next: grey task list --job {job} --state {state}; grey job rerun {job}"));
+            output.note(&format!("next: {}", next_step(&client, &created.job).await?));
         }
         Ok(status)
     })
 }
 
-/// Writes the report and the results of an ended job. `None` after an interrupt.
+/// Writes the report and the results of an ended job, by stage if it has a `pipeline`. `None` after an interrupt.
 async fn save(
     client: &Client,
-    job: &str,
+    (job, pipeline): (&str, Option<Pipeline<'_>>),
     report: Option<&Path>,
     results: Option<&Destination>,
     output: &Output,
@@ -299,11 +337,17 @@ async fn save(
     let saving = async {
         // The report comes first, so that CI has it even if object storage fails.
         if let Some(path) = report {
-            output.during("writing the JUnit report", junit::write(client, job, path)).await?;
+            output
+                .during("writing the JUnit report", junit::write(client, &Selection::whole(job), path))
+                .await?;
         }
         let Some(results) = results else { return Ok(()) };
-        let fetching =
-            output.during("fetching the results", save_results(client, job, None, results, output, drop));
+        let fetching = output.during("fetching the results", async {
+            match pipeline {
+                Some(pipeline) => save_stages(client, (job, pipeline), results, output, |_| true).await,
+                None => save_results(client, job, None, results, output, drop).await,
+            }
+        });
         fetching.await.or_else(|error| results.finish(Err(with_way_to_results(error, job)), output))
     };
     // The wait has replaced the default action of the signal for good.
@@ -360,7 +404,7 @@ fn stream(
                 return Ok(INTERRUPTED);
             };
             worst = worst.max(status);
-            if save(&client, job, None, results.as_ref(), output).await?.is_none() {
+            if save(&client, (job, None), None, results.as_ref(), output).await?.is_none() {
                 return Ok(INTERRUPTED);
             }
         }

@@ -13,6 +13,7 @@ use super::port::{PORT_EXAMPLES, PortArguments, port};
 use super::task_reads::{ReadsArguments, reads};
 use super::task_verify::{self, VerifyTaskArguments};
 use crate::cli::clock::wall_ms;
+use crate::cli::connection::names::{Names, Purpose};
 use crate::cli::connection::retry::get_patiently;
 use crate::cli::connection::routes::segment;
 use crate::cli::connection::session::{Target, connect};
@@ -21,12 +22,12 @@ use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use crate::cli::files::atomic_file::write_whole;
 use crate::cli::files::reading::digest_of;
 use crate::cli::keys::SHOWN_DIGITS;
+use crate::cli::output::items::columns_of;
 use crate::cli::output::outcome::{failure, summarise};
 use crate::cli::output::{About, Output, harmless};
 use crate::cli::results::bundle::{number_of, save_bundle};
 use crate::cli::results::destination::Destination;
 use crate::cli::results::logs::{self, Route};
-use crate::cli::results::table::columns_of;
 use crate::cli::results::task_results::{proof, save_outputs, save_proof};
 use crate::cli::system::{block_on, interrupts};
 use crate::cli::units;
@@ -37,13 +38,13 @@ pub enum TaskCommand {
     /// Show a task's state and its reason
     #[command(alias = "show")]
     Status {
-        /// The task, such as t42
-        task: String,
+        /// The task, such as t42 or JOB/STAGE/ITEM [default: the only task of your latest job]
+        task: Option<String>,
     },
     /// Explain why a task waits, how many tasks are ahead of it, and the expected wait
     Explain {
-        /// The task
-        task: String,
+        /// The task, such as t42 or JOB/STAGE/ITEM [default: the only task of your latest job]
+        task: Option<String>,
     },
     /// List unfinished tasks, or all tasks of one job
     List {
@@ -59,8 +60,8 @@ pub enum TaskCommand {
     },
     /// Print what a task wrote to stdout and stderr, each on the same stream
     Logs {
-        /// The task
-        task: String,
+        /// The task, such as t42 or JOB/STAGE/ITEM [default: the only task of your latest job]
+        task: Option<String>,
         /// Print only the task's stderr, on stdout
         #[arg(long)]
         stderr: bool,
@@ -73,8 +74,8 @@ pub enum TaskCommand {
     },
     /// Show the result of an attempt
     Result {
-        /// The task
-        task: String,
+        /// The task, such as t42 or JOB/STAGE/ITEM [default: the only task of your latest job]
+        task: Option<String>,
         /// Number of the attempt [default: the latest]
         #[arg(long)]
         attempt: Option<u32>,
@@ -126,8 +127,8 @@ pub enum TaskCommand {
     Verify(VerifyTaskArguments),
     /// Wait until a task has ended; exits with the task's status
     Wait {
-        /// The task
-        task: String,
+        /// The task, such as t42 or JOB/STAGE/ITEM [default: the only task of your latest job]
+        task: Option<String>,
     },
     /// Cancel tasks
     Cancel {
@@ -327,33 +328,58 @@ fn explanation_text(explanation: &TaskExplanation) -> String {
     text
 }
 
+/// The id of the task that a subcommand is about; empty if it is about several.
+async fn subject(command: &TaskCommand, names: Names<'_>) -> Result<String, CliError> {
+    let (name, purpose) = match command {
+        TaskCommand::List { .. } | TaskCommand::Cancel { .. } => return Ok(String::new()),
+        TaskCommand::Proof { of: Some(file), .. } => return producer(names.client, file, names.output).await,
+        TaskCommand::Status { task }
+        | TaskCommand::Explain { task }
+        | TaskCommand::Logs { task, .. }
+        | TaskCommand::Result { task, .. }
+        | TaskCommand::Proof { task, .. }
+        | TaskCommand::Reads(ReadsArguments { task, .. })
+        | TaskCommand::Wait { task } => (task.as_ref(), Purpose::Read),
+        TaskCommand::ExecKey { task, .. } | TaskCommand::Verify(VerifyTaskArguments { task, .. }) => {
+            (Some(task), Purpose::Continue)
+        }
+        TaskCommand::Exec(ExecArguments { task, .. })
+        | TaskCommand::Port(PortArguments { task, .. })
+        | TaskCommand::Requeue { task }
+        | TaskCommand::Timeout { task, .. } => (Some(task), Purpose::Change),
+    };
+    names.task(name.map(String::as_str), purpose).await
+}
+
 /// Runs a subcommand of `grey task`.
 pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
     block_on(async {
         let client = connect(target, output).await?;
+        let names = Names { client: &client, target, output };
+        let task = &*subject(command, names).await?;
         match command {
-            TaskCommand::Status { task } => {
-                let status = client.call(calls::get_task(segment(task)?)).await?;
+            TaskCommand::Status { .. } => {
+                let status = client.call(calls::get_task(task)).await?;
                 output.result(&status, || status_text(&status))?;
                 Ok(0)
             }
-            TaskCommand::Explain { task } => {
-                let explanation = client.call(calls::explain_task(segment(task)?)).await?;
+            TaskCommand::Explain { .. } => {
+                let explanation = client.call(calls::explain_task(task)).await?;
                 output.result(&explanation, || explanation_text(&explanation))?;
                 Ok(0)
             }
             TaskCommand::List { job, state, limit } => {
-                list(&client, job.as_deref(), state.as_deref(), *limit, output).await
+                list(names, job.as_deref(), state.as_deref(), *limit, output).await
             }
-            TaskCommand::Logs { task, stderr, follow: true, .. } => {
-                logs::follow(&client, segment(task)?, Route::of(*stderr), output).await
+            TaskCommand::Logs { stderr, follow: true, .. } => {
+                logs::follow(&client, task, Route::of(*stderr), output).await
             }
-            TaskCommand::Logs { task, stderr, attempt, follow: false } => {
-                logs::print(&client, segment(task)?, Route::of(*stderr), *attempt, output).await?;
+            TaskCommand::Logs { stderr, attempt, follow: false, .. } => {
+                logs::print(&client, task, Route::of(*stderr), *attempt, output).await?;
                 Ok(0)
             }
-            TaskCommand::Result { task, attempt, results } => {
-                let result = client.call(calls::get_task_result(segment(task)?).attempt(*attempt)).await?;
+            TaskCommand::Result { attempt, results, .. } => {
+                let result = client.call(calls::get_task_result(task).attempt(*attempt)).await?;
                 if let Some(directory) = results {
                     // The default action of a signal would leave a part of a file.
                     let (destination, mut stops) =
@@ -367,22 +393,18 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 output.result(&result, || result_text(&result))?;
                 Ok(0)
             }
-            TaskCommand::Proof { task, of, bundle: Some(path), commands, .. } => {
-                let task = &proved_task(&client, task, of, output).await?;
+            TaskCommand::Proof { bundle: Some(path), commands, .. } => {
                 save_bundle(&client, vec![(number_of(task)?, 1)], (path, *commands), output).await.map(|()| 0)
             }
-            TaskCommand::Proof { task, of, out, slsa: true, commands, .. } => {
-                let task = &proved_task(&client, task, of, output).await?;
-                let envelope = client.call(calls::get_task_slsa(segment(task)?).commands(*commands)).await?;
+            TaskCommand::Proof { out, slsa: true, commands, .. } => {
+                let envelope = client.call(calls::get_task_slsa(task).commands(*commands)).await?;
                 match out.as_deref().filter(|path| *path != Path::new("-")) {
                     Some(path) => write_whole(path, &envelope)?,
                     None => output.bytes(&envelope)?,
                 }
                 Ok(0)
             }
-            TaskCommand::Proof { task, of, attempt, out, .. } => {
-                let task = &proved_task(&client, task, of, output).await?;
-                let task = segment(task)?;
+            TaskCommand::Proof { attempt, out, .. } => {
                 match out.as_deref().filter(|path| *path != Path::new("-")) {
                     Some(path) => {
                         let root = save_proof(&client, task, *attempt, path).await?;
@@ -392,25 +414,25 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 }
                 Ok(0)
             }
-            TaskCommand::ExecKey { task, attempt } => {
-                let key = client.call(calls::get_task_exec_key(segment(task)?).attempt(*attempt)).await?;
+            TaskCommand::ExecKey { attempt, .. } => {
+                let key = client.call(calls::get_task_exec_key(task).attempt(*attempt)).await?;
                 output.result(&key, || exec_key_text(&key))?;
                 Ok(0)
             }
-            TaskCommand::Reads(arguments) => {
-                reads(&client, segment(&arguments.task)?, arguments, output).await
+            TaskCommand::Reads(arguments) => reads(&client, task, arguments, output).await,
+            TaskCommand::Exec(arguments) => exec(&client, task, arguments, output).await,
+            TaskCommand::Port(arguments) => port(&client, task, arguments, output).await,
+            TaskCommand::Verify(arguments) => task_verify::verify(&client, task, arguments, output).await,
+            TaskCommand::Wait { .. } => wait_for(&client, task, output).await,
+            TaskCommand::Cancel { tasks } => {
+                cancel(&client, calls::cancel_task, &names.tasks(tasks, Purpose::Change).await?, output).await
             }
-            TaskCommand::Exec(arguments) => exec(&client, segment(&arguments.task)?, arguments, output).await,
-            TaskCommand::Port(arguments) => port(&client, segment(&arguments.task)?, arguments, output).await,
-            TaskCommand::Verify(arguments) => task_verify::verify(&client, arguments, output).await,
-            TaskCommand::Wait { task } => wait_for(&client, segment(task)?, output).await,
-            TaskCommand::Cancel { tasks } => cancel(&client, calls::cancel_task, tasks, output).await,
-            TaskCommand::Requeue { task } => {
-                let status = client.call(calls::requeue_task(segment(task)?)).await?;
+            TaskCommand::Requeue { .. } => {
+                let status = client.call(calls::requeue_task(task)).await?;
                 output.result(&status, || format!("task {task} stops, and returns to the queue\n"))?;
                 Ok(0)
             }
-            TaskCommand::Timeout { task, time } => {
+            TaskCommand::Timeout { time, .. } => {
                 change_timeout(&client, calls::set_task_timeout, task, *time, output).await
             }
         }
@@ -418,7 +440,7 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
 }
 
 async fn list(
-    client: &Client,
+    names: Names<'_>,
     job: Option<&str>,
     state: Option<&str>,
     limit: u64,
@@ -426,7 +448,7 @@ async fn list(
 ) -> Result<u8, CliError> {
     let state = state.map(segment).transpose()?;
     let tasks = match job {
-        Some(job) => calls::list_job_tasks(segment(job)?),
+        Some(job) => calls::list_job_tasks(&names.job(Some(job), Purpose::Read).await?),
         None => calls::list_tasks(),
     };
     if job.is_none()
@@ -437,20 +459,14 @@ async fn list(
              `grey task list --job JOB` their tasks"
         ));
     }
-    if listing::print(client, tasks.state(state), limit, output).await?.is_some() {
+    if listing::print(names.client, tasks.state(state), limit, output).await?.is_some() {
         output.note("there are more: --limit 0 shows all");
     }
     Ok(0)
 }
 
-/// The task that is named, or the one that has produced a file.
-async fn proved_task(
-    client: &Client,
-    task: &Option<String>,
-    file: &Option<PathBuf>,
-    output: &Output,
-) -> Result<String, CliError> {
-    let Some(file) = file else { return Ok(task.clone().unwrap_or_default()) };
+/// The task that has produced a file.
+async fn producer(client: &Client, file: &Path, output: &Output) -> Result<String, CliError> {
     let ((_, digest), mut next) =
         (output.during_blocking("reading the file", || digest_of(file))?, Some(u64::MAX));
     while let Some(before) = next {
@@ -473,7 +489,7 @@ pub async fn change_timeout(
     timeout_ms: u64,
     output: &Output,
 ) -> Result<u8, CliError> {
-    let changed = client.call(change(segment(id)?, &TimeoutRequest { timeout_ms })).await?;
+    let changed = client.call(change(id, &TimeoutRequest { timeout_ms })).await?;
     output.result(&About::new(id, &changed), || {
         format!(
             "{} task(s) may run for {} from their start\n",
@@ -491,7 +507,6 @@ pub async fn cancel(
     ids: &[String],
     output: &Output,
 ) -> Result<u8, CliError> {
-    ids.iter().try_for_each(|id| segment(id).map(drop))?;
     let (mut has_cancelled, mut failure) = (false, None::<CliError>);
     for (place, id) in ids.iter().enumerate() {
         let mut others = ids.get(place..).filter(|_| ids.len() > 1);

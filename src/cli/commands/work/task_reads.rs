@@ -8,8 +8,8 @@ use crate::cli::units::shown_size;
 
 #[derive(clap::Args)]
 pub struct ReadsArguments {
-    /// The task
-    pub task: String,
+    /// The task, such as t42 or JOB/STAGE/ITEM [default: the only task of your latest job]
+    pub task: Option<String>,
     /// Also list directories, symlinks, and the paths that it looked for in vain
     #[arg(long)]
     all: bool,

@@ -5,7 +5,6 @@ use std::io::{self, IsTerminal};
 use grey_api::{Client, TaskVerification, VerifyRequest, calls};
 
 use crate::cli::connection::retry::get_patiently;
-use crate::cli::connection::routes::segment;
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED, REFUSED};
 use crate::cli::output::{Output, harmless, table};
 use crate::cli::system::interrupts;
@@ -14,7 +13,7 @@ use crate::cli::system::interrupts;
 #[derive(clap::Args)]
 pub struct VerifyTaskArguments {
     /// The task, which must have ended
-    task: String,
+    pub task: String,
     /// Number of re-executions, each on another worker
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=8), value_name = "COUNT")]
     workers: u32,
@@ -79,10 +78,10 @@ fn advise(verification: &TaskVerification, output: &Output) {
 /// Requests a verification, and waits for its verdict if that is asked for.
 pub async fn verify(
     client: &Client,
+    task: &str,
     arguments: &VerifyTaskArguments,
     output: &Output,
 ) -> Result<u8, CliError> {
-    let task = segment(&arguments.task)?;
     let request = VerifyRequest { workers: arguments.workers };
     let requested = client.call(calls::verify_task(task, &request)).await;
     // `ANSWER_IS_NO` means different results here, so a missing task must not have that status.

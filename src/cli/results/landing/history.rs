@@ -56,6 +56,8 @@ impl History {
             drop(std::fs::write(&path, entries.get(older..).unwrap_or_default().as_flattened()));
         }
         let file = File::options().append(true).create(true).open(&path).ok();
+        // A fetch without a change adds nothing, and its files must not be forgotten.
+        file.iter().for_each(|file| drop(file.set_modified(std::time::SystemTime::now())));
         History { file, path, known: HashSet::new(), read_bytes: 0 }
     }
 

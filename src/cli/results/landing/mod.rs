@@ -5,6 +5,7 @@
 
 mod history;
 mod report;
+mod update;
 mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,14 +19,14 @@ use grey_files::{GIT_IGNORE, REBUILDABLE_MARKS, Stamp, portable};
 use grey_proof::Digest;
 use grey_taskfile::inputs::{Originals, PathContent};
 use history::History;
-pub use report::CONFLICT;
+pub use report::{CONFLICT, listed};
 use verdict::{Verdict, Versions, content_of};
 
 use super::local_files::{Part, directory_of, write_link};
 use crate::cli::error::CliError;
 
 /// The directory among the results for the versions that cannot have their own path. Each fetch has a number in it.
-const KEPT: &str = "grey-kept";
+pub const KEPT: &str = "grey-kept";
 /// Below that: the task's version of a conflict, and the user's version of a file that was replaced.
 const FROM_TASK: &str = "from-task";
 const REPLACED: &str = "replaced";
@@ -66,6 +67,8 @@ struct State {
     conflicts: BTreeSet<PathBuf>,
     displaced: BTreeSet<PathBuf>,
     spared: BTreeSet<PathBuf>,
+    /// The entries that have arrived, if the fetch updates an earlier one.
+    arrived: Option<BTreeMap<PathBuf, PathContent>>,
 }
 
 fn failed<'a>(action: &'a str, path: &'a Path) -> impl Fn(io::Error) -> CliError + 'a {
@@ -118,7 +121,9 @@ impl Landing {
 
     /// Creates a directory with those above it.
     pub fn create_directory(&self, path: &Path) -> Result<(), CliError> {
-        self.way(&mut self.state(), path).map(drop)
+        let mut state = self.state();
+        state.note_arrival(path, &PathContent::Directory);
+        self.way(&mut state, path).map(drop)
     }
 
     /// Begins a file.
@@ -169,6 +174,7 @@ impl Landing {
         write: impl FnOnce(&Path, Option<&Metadata>) -> io::Result<()>,
     ) -> Result<(), CliError> {
         let (state, local) = (&mut *self.state(), self.top.join(path));
+        state.note_arrival(path, incoming);
         let (verdict, replaced) = match self.way(state, directory_of(path))? {
             Way::Open => self.judge(state, path, incoming)?,
             Way::Blocked => (Verdict::Conflict, None),

@@ -17,7 +17,7 @@ const NAMED: usize = 3;
 /// The search for other files ends after this many of them.
 const MAX_OTHERS: usize = 1_000;
 
-fn listed<'a>(paths: impl IntoIterator<Item = &'a PathBuf, IntoIter: ExactSizeIterator>) -> String {
+pub fn listed<'a>(paths: impl IntoIterator<Item = &'a PathBuf, IntoIter: ExactSizeIterator>) -> String {
     let paths = paths.into_iter();
     let more =
         paths.len().checked_sub(NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
@@ -47,7 +47,7 @@ impl Landing {
                 "your own caches and environments stay as they are unless you name them: {names}"
             ));
         }
-        if fetched.is_ok() && !state.originals.has_project {
+        if fetched.is_ok() && !state.originals.has_project && state.arrived.is_none() {
             self.note_other_files(&state.originals, output);
         }
         if state.conflicts.is_empty() {
@@ -86,40 +86,65 @@ impl Landing {
         )))
     }
 
+    /// Notes the files in these directories that are neither results nor inputs.
+    pub fn note_foreign_files(
+        &self,
+        directories: Vec<PathBuf>,
+        is_known: impl Fn(&Path) -> bool,
+        output: &Output,
+    ) {
+        self.note_files(
+            &older_files((&self.top, directories), self.begun, &self.state().originals, is_known),
+            output,
+        );
+    }
+
     /// In the directory in which the user works, other files are no surprise.
     fn note_other_files(&self, originals: &Originals, output: &Output) {
         let real = self.top.canonicalize().unwrap_or_default();
         if std::env::current_dir().and_then(|own| own.canonicalize()).is_ok_and(|own| own.starts_with(real)) {
             return;
         }
-        let others = older_files(&self.top, self.begun, originals);
+        self.note_files(
+            &older_files((&self.top, vec![PathBuf::new()]), self.begun, originals, |_| false),
+            output,
+        );
+    }
+
+    fn note_files(&self, others: &BTreeSet<PathBuf>, output: &Output) {
         if !others.is_empty() {
             let least = if others.len() < MAX_OTHERS { "" } else { "at least " };
             output.note(&format!(
                 "{} also has {least}{} file(s) of an earlier run or from elsewhere: {}",
                 self.top.display(),
                 others.len(),
-                listed(&others)
+                listed(others)
             ));
         }
     }
 }
 
-/// The files below a directory that were last written before a time, and are no inputs.
-fn older_files(top: &Path, time: SystemTime, originals: &Originals) -> BTreeSet<PathBuf> {
+/// The files below directories of `top` that were last written before a time, and are neither known nor inputs.
+fn older_files(
+    (top, mut waiting): (&Path, Vec<PathBuf>),
+    time: SystemTime,
+    originals: &Originals,
+    is_known: impl Fn(&Path) -> bool,
+) -> BTreeSet<PathBuf> {
     let is_older = |written: SystemTime| {
         // Some file systems round times down to 2 s.
         let is_coarse =
             written.duration_since(SystemTime::UNIX_EPOCH).is_ok_and(|time| time.subsec_nanos() == 0);
         written + Duration::from_secs(if is_coarse { 2 } else { 0 }) < time
     };
-    let (mut found, mut waiting) = (BTreeSet::new(), vec![PathBuf::new()]);
+    let mut found = BTreeSet::new();
     while let Some(directory) = waiting.pop() {
         for entry in std::fs::read_dir(top.join(&directory)).into_iter().flatten().flatten() {
             let path = directory.join(entry.file_name());
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 waiting.extend(Some(path).filter(|path| path != Path::new(KEPT)));
-            } else if entry.metadata().and_then(|facts| facts.modified()).is_ok_and(is_older)
+            } else if !is_known(&path)
+                && entry.metadata().and_then(|facts| facts.modified()).is_ok_and(is_older)
                 && !originals.sent.contains_key(&path)
                 && !originals.sent_elsewhere.contains_key(&path)
             {

@@ -3,6 +3,7 @@
 mod chain;
 mod findings;
 mod results;
+mod stages;
 mod summary;
 mod task_file;
 
@@ -71,7 +72,10 @@ pub fn verify(
     }
     match given.results {
         Some(path) => {
-            output.during_blocking("hashing the results", || results::compare(&chain, path, &mut findings))?
+            output.during_blocking("hashing the results", || match stages::is_layout_of(&chain, path) {
+                true => stages::compare(&chain, path, &mut findings),
+                false => results::compare(&chain, path, &mut findings),
+            })?
         }
         None => findings.not_checked("Results were not compared: give their directory with --results DIR."),
     }

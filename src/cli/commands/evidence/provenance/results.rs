@@ -12,7 +12,7 @@ use crate::cli::error::CliError;
 use crate::cli::files::reading::{digest_of, unreadable};
 use crate::cli::results::saved_files::files_below;
 
-const CHECK: &str = "results";
+pub(super) const CHECK: &str = "results";
 
 /// The way in which a file differs from a signed one.
 fn difference(own: &EvidenceFile, signed: &ResultFile) -> Option<&'static str> {
@@ -28,7 +28,7 @@ fn shown(directory: &Path, path: &[u8]) -> String {
 }
 
 /// The differences between a directory and all output files of a task.
-fn differences(directory: &Path, signed: &[ResultFile]) -> Result<Vec<String>, CliError> {
+pub(super) fn differences(directory: &Path, signed: &[ResultFile]) -> Result<Vec<String>, CliError> {
     let paths: BTreeSet<&[u8]> = signed.iter().map(|file| file.path.as_slice()).collect();
     let own = if directory.is_dir() { files_below(directory, &paths)? } else { Vec::new() };
     let mut own: BTreeMap<&[u8], &EvidenceFile> =
@@ -43,6 +43,21 @@ fn differences(directory: &Path, signed: &[ResultFile]) -> Result<Vec<String>, C
         own.into_keys().map(|path| format!("`{}` is not part of the signed result", shown(directory, path))),
     );
     Ok(found)
+}
+
+/// Like [`differences`]. It names single files also if the result has them as one directory.
+pub(super) fn differences_of_task(
+    chain: &Chain,
+    task: u64,
+    directory: &Path,
+    signed: &[ResultFile],
+) -> Result<Vec<String>, CliError> {
+    let found = differences(directory, signed)?;
+    if found.is_empty() || signed.iter().all(|file| file.path != WHOLE_RESULT) {
+        return Ok(found);
+    }
+    let named = chain.files_of(task).map(|files| differences(directory, &files)).transpose()?;
+    Ok(named.filter(|named| !named.is_empty()).unwrap_or(found))
 }
 
 /// A directory for each task, as `grey submit --results` writes them.
@@ -62,11 +77,7 @@ fn compare_tasks(
             }
             continue;
         };
-        let mut found = differences(&out, &result.files)?;
-        if !found.is_empty() && result.files.iter().any(|file| file.path == WHOLE_RESULT) {
-            let named = chain.files_of(*id).map(|files| differences(&out, &files)).transpose()?;
-            found = named.filter(|named| !named.is_empty()).unwrap_or(found);
-        }
+        let mut found = differences_of_task(chain, *id, &out, &result.files)?;
         match stdout.is_file().then(|| digest_of(&stdout)).transpose()? {
             None => found.push(format!("`{}` is missing", stdout.display())),
             Some(own) if own == (result.stdout_size_bytes, result.stdout_digest) => {}

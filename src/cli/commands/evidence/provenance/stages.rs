@@ -1,0 +1,135 @@
+//! Compares results that lie under the names of their stages with the signed ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use grey_directory::WHOLE_RESULT;
+use grey_proof::ResultFile;
+
+use super::chain::{Chain, Task};
+use super::findings::Findings;
+use super::results::{CHECK, differences, differences_of_task};
+use crate::cli::error::CliError;
+use crate::cli::files::reading::unreadable;
+use crate::cli::results::stages::layout::{clashes, item_directories, stage_directory, task_keys};
+
+/// The tasks of the job with their numbers, by the directories of their stages.
+fn stages(chain: &Chain) -> BTreeMap<String, Vec<(u64, &Task)>> {
+    let mut stages = BTreeMap::<_, Vec<_>>::new();
+    for (id, task) in chain.tasks.iter().filter(|(_, task)| task.job == chain.job) {
+        stages.entry(stage_directory(&task.name)).or_default().push((*id, task));
+    }
+    stages
+}
+
+fn signed_files(task: &Task) -> &[ResultFile] {
+    task.success().map_or(&[], |result| &result.files)
+}
+
+/// Whether a directory has a stage, and nothing that the other layouts would compare.
+pub(super) fn is_layout_of(chain: &Chain, top: &Path) -> bool {
+    let stages = stages(chain);
+    let is_elsewhere = |(id, _): &(u64, &Task)| {
+        let is_flat = |file: &ResultFile| top.join(&*String::from_utf8_lossy(&file.path)).is_file();
+        top.join(format!("t{id}/stdout")).exists() || chain.files_of(*id).iter().flatten().any(is_flat)
+    };
+    stages.keys().any(|stage| top.join(stage).is_dir()) && !stages.values().flatten().any(is_elsewhere)
+}
+
+/// The names in a directory, apart from the expected directories.
+fn other_names(directory: &Path, is_expected: impl Fn(&str) -> bool) -> Result<BTreeSet<String>, CliError> {
+    let mut names = BTreeSet::new();
+    for entry in std::fs::read_dir(directory).map_err(|error| unreadable(directory, &error))? {
+        let entry = entry.map_err(|error| unreadable(directory, &error))?;
+        if !(entry.file_name().to_str().is_some_and(&is_expected) && entry.path().is_dir()) {
+            names.insert(entry.path().display().to_string());
+        }
+    }
+    Ok(names)
+}
+
+fn differences_of_stage(
+    chain: &Chain,
+    directory: &Path,
+    tasks: &[(u64, &Task)],
+) -> Result<Vec<String>, CliError> {
+    let keys = task_keys(tasks.iter().map(|(_, task)| match &task.inputs {
+        Some(inputs) => (inputs.item.as_ref().map(|item| item.text.as_str()), inputs.index),
+        None => (None, 0),
+    }));
+    let keyed = || keys.iter().map(String::as_str).zip(tasks);
+    let apart = || {
+        let names = item_directories(&keyed().map(|(key, _)| key).collect());
+        let expected: BTreeSet<&str> = names.values().map(String::as_str).collect();
+        let others = other_names(directory, |name| expected.contains(name))?;
+        let mut found =
+            Vec::from_iter(others.iter().map(|path| format!("`{path}` is not part of the signed result")));
+        for (name, (id, task)) in keyed().filter_map(|(key, task)| Some((names.get(key)?, task))) {
+            found.extend(differences_of_task(chain, *id, &directory.join(name), signed_files(task))?);
+        }
+        Ok::<_, CliError>(found)
+    };
+    let files =
+        || keyed().flat_map(|(key, (_, task))| signed_files(task).iter().map(move |file| (key, file)));
+    let paths = files().map(|(key, file)| (key, String::from_utf8_lossy(&file.path).into_owned()));
+    let found = match tasks {
+        [(id, task)] => differences_of_task(chain, *id, directory, signed_files(task))?,
+        _ if files().any(|(_, file)| file.path == WHOLE_RESULT) || clashes(paths) => return apart(),
+        _ => {
+            // Tasks may have the same empty directory.
+            let distinct: BTreeMap<_, _> =
+                files().map(|(_, file)| ((&file.path, file.digest), file.clone())).collect();
+            differences(directory, &Vec::from_iter(distinct.into_values()))?
+        }
+    };
+    // A stage keeps the directories of its items while some tasks of the job have no result.
+    let is_incomplete = || chain.tasks.values().any(|task| task.success().is_none());
+    Ok(if !found.is_empty() && is_incomplete() {
+        core::cmp::min_by_key(found, apart()?, Vec::len)
+    } else {
+        found
+    })
+}
+
+/// The directory of a stage must have exactly the files of its successful tasks.
+pub(super) fn compare(chain: &Chain, top: &Path, findings: &mut Findings) -> Result<(), CliError> {
+    let (stages, mut compared, mut files, mut absent) = (stages(chain), 0, 0, Vec::new());
+    for (stage, tasks) in &stages {
+        let count = |(id, task): &(u64, &Task)| {
+            chain.files_of(*id).map_or(signed_files(task).len(), |files| files.len())
+        };
+        let count: usize = tasks.iter().map(count).sum();
+        if top.join(stage).is_dir() {
+            let found = differences_of_stage(chain, &top.join(stage), tasks)?;
+            found.into_iter().for_each(|problem| findings.refuse(CHECK, problem));
+            (compared, files) = (compared + 1, files + count);
+        } else if count > 0 {
+            absent.push(stage);
+        }
+    }
+    if files == 0 {
+        findings.refuse(CHECK, format!("`{}` has no files of the job", top.display()));
+    }
+    findings.end(
+        CHECK,
+        files,
+        format!("the {files} output file(s) of {compared} stage(s) are the signed ones"),
+    );
+    if let Some(first) = absent.first() {
+        findings.not_checked(format!(
+            "The results of {} stage(s), such as `{first}`, were not compared: they have no directory there.",
+            absent.len()
+        ));
+    }
+    let others = other_names(top, |name| stages.contains_key(name))?;
+    if let Some(first) = others.first() {
+        findings.not_checked(format!(
+            "{} path(s) beside the stages, such as `{first}`, were not compared.",
+            others.len()
+        ));
+    }
+    findings.not_checked(
+        "No signature covers the names of the stages; --task-file compares them with their work.",
+    );
+    Ok(())
+}
