@@ -14,4 +14,4 @@ BEGIN {
     error = sum * width - atan2(0, -1)
     if (error < 0) error = -error
     printf "%.3e\t%s\t%d\t%.12f\n", error, rule, steps, sum * width
-}' >"$GREY_OUT/$GREY_INDEX.tsv"
+}' >"$GREY_OUT/$1-$2.tsv"

@@ -33,7 +33,7 @@ fn guide_examples_work_as_described() {
     }
     // When each command of the guide is run, then each succeeds.
     let commands = examples();
-    assert_eq!(commands.len(), 6, "{commands:?}");
+    assert_eq!(commands.len(), 7, "{commands:?}");
     let mut texts = Vec::new();
     for command in &commands {
         let line = command.replacen("grey ", &format!("'{}' ", env!("CARGO_BIN_EXE_grey")), 1);
@@ -53,13 +53,13 @@ fn guide_examples_work_as_described() {
     names.sort();
     let manifest: Vec<(&str, &str)> = texts[2].lines().map(|line| line.split_once("  ").unwrap()).collect();
     assert_eq!(manifest.iter().map(|(_, name)| *name).collect::<Vec<_>>(), names);
-    for (number, (digest, name)) in manifest.iter().enumerate() {
-        let path = home.path(&format!("try/results/t{}/out/{name}", number + 1));
+    for (digest, name) in &manifest {
+        let path = home.path(&format!("try/results/gzip/{name}"));
         let bytes = std::fs::read(&path).unwrap();
         assert_eq!(grey_proof::Digest::of(&bytes).to_string(), *digest);
     }
     // The ranking has every point of the sweep, the best first.
-    let ranking: Vec<&str> = texts[5].lines().collect();
+    let ranking: Vec<&str> = texts[6].lines().collect();
     assert_eq!(ranking.len(), 6);
     assert!(ranking[0].contains("midpoint\t1000\t3.1415927"), "{}", ranking[0]);
     assert!(ranking[5].contains("left\t10\t"), "{}", ranking[5]);
