@@ -15,7 +15,6 @@ use crate::model::{
     TaskRange, TaskSecrets, TaskSpec, TenantId, Tier, Usage, Verdict, certified_tier, limits,
 };
 use crate::state::{State, Stop, Transaction};
-use crate::workers::Worker;
 
 /// The findings of lookups in the result cache. Those that the state does not confirm are skipped, and their tasks stay at
 /// the gate.
@@ -124,18 +123,6 @@ impl State {
             |name: &String| self.secret(tenant, name).map(|secret| (secret.version, secret.changed_wall_ms));
         let secrets = names.map(version).collect();
         Selection::of(spec).digest(&Circumstances { tenant, architectures, secrets })
-    }
-
-    /// The workers that take tasks now and could run this one, however busy they are.
-    pub fn workers_for<'a>(
-        &'a self,
-        tenant: TenantId,
-        spec: &'a TaskSpec,
-    ) -> impl Iterator<Item = &'a Worker> {
-        let serves = move |id| self.restriction(id).is_none_or(|restriction| restriction.serves(tenant));
-        let usable =
-            self.workers.iter().filter(move |(id, worker)| worker.usable_slots() > 0 && serves(**id));
-        usable.map(|(_, worker)| worker).filter(|worker| worker.suits(spec) && !self.is_blocked(&worker.node))
     }
 
     /// The tasks whose result a re-execution has contradicted.

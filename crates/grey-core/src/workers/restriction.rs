@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::register::RegisterWorker;
-use crate::model::{ELASTIC_LEVEL, TaskId, TenantId, WorkerId, limits};
+use super::rows::Worker;
+use crate::model::{ELASTIC_LEVEL, TaskId, TaskSpec, TenantId, WorkerId, limits};
 use crate::state::{State, Transaction};
 
 /// The label in which a worker announces the milliseconds until its deadline. A span needs no common clock. The state
@@ -52,6 +53,18 @@ impl Restriction {
 impl State {
     pub fn restriction(&self, worker: WorkerId) -> Option<&Restriction> {
         self.restrictions.get(&worker)
+    }
+
+    /// The workers that take tasks now and could run this one, however busy they are.
+    pub fn workers_for<'a>(
+        &'a self,
+        tenant: TenantId,
+        spec: &'a TaskSpec,
+    ) -> impl Iterator<Item = &'a Worker> {
+        let serves = move |id| self.restriction(id).is_none_or(|restriction| restriction.serves(tenant));
+        let usable =
+            self.workers.iter().filter(move |(id, worker)| worker.usable_slots() > 0 && serves(**id));
+        usable.map(|(_, worker)| worker).filter(|worker| worker.suits(spec) && !self.is_blocked(&worker.node))
     }
 
     /// A task is expected to need the mean time of its job's attempts. Until one has ended, only a timeout of its own

@@ -3,6 +3,7 @@
 //! The shim ends the attempt: at its timeout, at the end of the lease, or on request. This thread stores its output and
 //! collects its files. Another worker can take over at any moment.
 
+mod cache_facts;
 pub(crate) mod limits;
 mod outcome;
 mod prepare;
@@ -16,10 +17,7 @@ use std::time::Duration;
 
 use grey_agent::{Captured, CapturedFile, Executed, Execution, StopReason};
 use grey_core::limits::MESSAGE_BYTES;
-use grey_core::{
-    Architecture, AttemptId, AttemptResult, Outcome, ReadCheck, Reads, ResultFields, SandboxLevel, Usage,
-    UsageSource, amount,
-};
+use grey_core::{AttemptId, AttemptResult, Outcome, ResultFields, SandboxLevel, Usage, UsageSource, amount};
 use limits::{Capped, Limits};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
@@ -644,27 +642,6 @@ impl<'a> Running<'a> {
         if self.trouble.is_none() {
             self.trouble = Some((outcome, message));
             self.ground.shim_client.say(ToShim::Halt(self.execution.attempt, why, false));
-        }
-    }
-
-    /// The facts that decide whether the result of a cached task can be used again.
-    fn facts_for_cache(&self, outcome: Outcome) -> ResultFields {
-        let spec = &self.execution.spec;
-        let reads = match spec
-            .options
-            .read_check
-            .filter(|_| matches!(outcome, Outcome::Exited(_) | Outcome::Signaled(_)))
-        {
-            None => return ResultFields::default(),
-            Some(ReadCheck::Off) => None,
-            Some(_) if spec.is_watched() => Some(self.ground.inspector.reads_of(self.directory)),
-            Some(_) => Some(Reads::NONE),
-        };
-        let fit =
-            |reads: Reads| Box::new(Reads { not_cached: reads.not_cached.as_deref().map(bounded), ..reads });
-        ResultFields {
-            architecture: Some(Architecture::named(std::env::consts::ARCH)),
-            reads: reads.map(fit),
         }
     }
 

@@ -8,10 +8,9 @@ use grey_agent::Execution;
 use grey_core::{Rendezvous, TaskSpec};
 
 use crate::directory::{AttemptDirectory, OUT, REQUEUE, SECRETS, STATE, TEMPORARY, WORK};
-use crate::guard::program::SEARCH_PATH;
 use crate::os::fence::Fence;
 use crate::output::places::has_project;
-use crate::protocol::plan::{Plan, PlannedSecret};
+use crate::protocol::plan::{Plan, PlannedSecret, SEARCH_PATH};
 
 /// Variables that size the thread pools of OpenMP, joblib, Go and Rayon.
 const POOL_SIZES: [&str; 4] = [OPENMP_THREADS, "LOKY_MAX_CPU_COUNT", "GOMAXPROCS", "RAYON_NUM_THREADS"];

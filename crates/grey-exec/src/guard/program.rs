@@ -13,13 +13,11 @@ use rustix::process::{Resource, Rlimit, Signal};
 
 use super::{Opened, enter_sandbox};
 use crate::os::system::{self, SingleThread};
-use crate::protocol::plan::{NotStarted, Plan, ResourceCaps, Stage};
+use crate::protocol::plan::{NotStarted, Plan, ResourceCaps, SEARCH_PATH, Stage};
 use crate::reads::tracer::Tracer;
 use crate::sandbox::privileges::NotGivenUp;
 use crate::sandbox::spec::Entry;
 
-/// The search path for programs, unless the task sets its own.
-pub(crate) const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The interpreter of scripts that name none.
 const SHELL: &CStr = c"/bin/sh";
 /// How many bytes of a file show whether it is text.

@@ -19,6 +19,8 @@ use crate::sandbox::spec::Confinement;
 pub(crate) const LAUNCH_ARGUMENT: &str = "__grey-launch";
 /// The environment variable with the soft descriptor limit of tasks, if the worker has raised its own.
 pub(crate) const DESCRIPTORS_VARIABLE: &str = "GREY_TASK_DESCRIPTORS";
+/// The search path for programs, unless the task sets its own.
+pub(crate) const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The most bytes of an encoded plan: command, environment and the paths of every input fit several times.
 pub(crate) const PLAN_BYTES: usize = 16 * 1024 * 1024;
 /// The length of a plan's length, in bytes.

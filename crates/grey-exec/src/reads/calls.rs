@@ -46,7 +46,7 @@ use Operand::{Listing, Opaque, Path, PathAt};
 
 const REPLACES: Action = Uses(Access::WRITE, Never);
 const CHANGES: Action = Uses(Access::WRITE, Always);
-const CREATES: Action = Uses(Access::CREATE, Never);
+const MOVES: Action = Uses(Access::MOVE, Never);
 const MOUNTS: &[Operand] = &[Opaque("it changed its own view of the file system, as a container does")];
 const TRACES: &[Operand] = &[Opaque(
     "it tried to trace a process, as debuggers and leak checkers do, which fails while Grey watches it",
@@ -64,12 +64,12 @@ const CALLS: &[(c_long, &[Operand])] = &[
     (libc::SYS_chdir, &[Path(0, Uses(Access::EXISTS, Always))]),
     (libc::SYS_execve, &[Path(0, Executes)]),
     (libc::SYS_execveat, &[PathAt(1, Executes)]),
-    (libc::SYS_mkdirat, &[PathAt(1, CREATES)]),
-    (libc::SYS_mknodat, &[PathAt(1, CREATES)]),
-    (libc::SYS_symlinkat, &[PathAt(2, CREATES)]),
-    (libc::SYS_linkat, &[PathAt(1, Uses(Access::READ, Always)), PathAt(3, CREATES)]),
+    (libc::SYS_mkdirat, &[PathAt(1, REPLACES)]),
+    (libc::SYS_mknodat, &[PathAt(1, REPLACES)]),
+    (libc::SYS_symlinkat, &[PathAt(2, REPLACES)]),
+    (libc::SYS_linkat, &[PathAt(1, Uses(Access::READ, Always)), PathAt(3, REPLACES)]),
     (libc::SYS_unlinkat, &[PathAt(1, REPLACES)]),
-    (libc::SYS_renameat2, &[PathAt(1, REPLACES), PathAt(3, REPLACES)]),
+    (libc::SYS_renameat2, &[PathAt(1, MOVES), PathAt(3, REPLACES)]),
     (libc::SYS_truncate, &[Path(0, CHANGES)]),
     (libc::SYS_fchmodat, &[PathAt(1, CHANGES)]),
     (SYS_FCHMODAT2, &[PathAt(1, Uses(Access::WRITE, ByFlags(3)))]),
@@ -95,14 +95,14 @@ const OLDER_CALLS: &[(c_long, &[Operand])] = &[
     (libc::SYS_getdents, &[Listing]),
     (libc::SYS_access, &[Path(0, Uses(Access::EXISTS, Always))]),
     (libc::SYS_readlink, &[Path(0, Uses(Access::EXISTS, Never))]),
-    (libc::SYS_mkdir, &[Path(0, CREATES)]),
-    (libc::SYS_mknod, &[Path(0, CREATES)]),
-    (libc::SYS_symlink, &[Path(1, CREATES)]),
-    (libc::SYS_link, &[Path(0, Uses(Access::READ, Always)), Path(1, CREATES)]),
+    (libc::SYS_mkdir, &[Path(0, REPLACES)]),
+    (libc::SYS_mknod, &[Path(0, REPLACES)]),
+    (libc::SYS_symlink, &[Path(1, REPLACES)]),
+    (libc::SYS_link, &[Path(0, Uses(Access::READ, Always)), Path(1, REPLACES)]),
     (libc::SYS_unlink, &[Path(0, REPLACES)]),
     (libc::SYS_rmdir, &[Path(0, REPLACES)]),
-    (libc::SYS_rename, &[Path(0, REPLACES), Path(1, REPLACES)]),
-    (libc::SYS_renameat, &[PathAt(1, REPLACES), PathAt(3, REPLACES)]),
+    (libc::SYS_rename, &[Path(0, MOVES), Path(1, REPLACES)]),
+    (libc::SYS_renameat, &[PathAt(1, MOVES), PathAt(3, REPLACES)]),
     (libc::SYS_chmod, &[Path(0, CHANGES)]),
     (libc::SYS_chown, &[Path(0, CHANGES)]),
     (libc::SYS_lchown, &[Path(0, REPLACES)]),
@@ -112,7 +112,7 @@ const OLDER_CALLS: &[(c_long, &[Operand])] = &[
 ];
 /// `renameat` on 64-bit Arm, the only other architecture with a filter.
 #[cfg(not(target_arch = "x86_64"))]
-const OLDER_CALLS: &[(c_long, &[Operand])] = &[(38, &[PathAt(1, REPLACES), PathAt(3, REPLACES)])];
+const OLDER_CALLS: &[(c_long, &[Operand])] = &[(38, &[PathAt(1, MOVES), PathAt(3, REPLACES)])];
 
 pub(super) fn operands(number: u64) -> &'static [Operand] {
     let found = CALLS.iter().chain(OLDER_CALLS).find(|(call, _)| u64::try_from(*call) == Ok(number));
@@ -125,7 +125,7 @@ pub(super) fn of_open(flags: u64) -> (Access, bool) {
     let access = if has(libc::O_PATH) || has(libc::O_TMPFILE) {
         Access::STAT
     } else if has(libc::O_CREAT | libc::O_EXCL) {
-        return (Access::CREATE, false);
+        return (Access::WRITE, false);
     } else if [libc::O_WRONLY, libc::O_RDWR, libc::O_CREAT, libc::O_TRUNC].into_iter().any(has) {
         Access::READ.and(Access::WRITE)
     } else {

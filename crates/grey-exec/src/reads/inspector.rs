@@ -2,7 +2,8 @@
 //!
 //! Below the isolation level `full`, tasks have the user and the mounts of their worker, so both see the same.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ffi::OsStr;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,7 +17,7 @@ use super::notes::{self, Note};
 use super::state::{Access, State, as_path, short};
 use super::{MAX_PATHS, shown};
 use crate::directory::AttemptDirectory;
-use crate::guard::program::SEARCH_PATH;
+use crate::protocol::plan::SEARCH_PATH;
 use crate::reading::digest_of;
 
 /// The largest file that is hashed if the task has opened it, and if it has not. Larger ones count by their stamps.
@@ -47,8 +48,6 @@ struct Used {
     access: Access,
     state: State,
     stamp: Option<Stamp>,
-    /// Whether its first use has created it under a new name.
-    is_temporary: bool,
     has_changed: bool,
 }
 
@@ -107,7 +106,7 @@ impl Inspector {
             format!("it {done} {}, which a cache hit would not do", shown(path))
         }));
         let (mut list, mut left_bytes) = (ReadList::default(), MAX_HASHED_BYTES);
-        for (path, used) in paths.into_iter().filter(|(_, used)| !used.is_temporary) {
+        for (path, used) in paths {
             let stamp = used.stamp.filter(|_| used.access != Access::EXISTS);
             let data = stamp
                 .and_then(|stamp| Some((stamp.size_bytes, self.data(&path, &used, stamp, &mut left_bytes)?)));
@@ -150,18 +149,31 @@ impl Inspector {
 
 /// The present state of each noted path, and the reason why some are missing.
 fn uses(notes: Vec<Note>) -> (BTreeMap<Vec<u8>, Used>, Option<String>) {
+    let noted = notes.iter().filter_map(|note| match note {
+        Note::Path { path, access, .. } => {
+            Some(as_path(path).ancestors().skip(usize::from(!access.has(Access::LIST))))
+        }
+        Note::Incomplete(_) => None,
+    });
+    let entered: HashSet<&OsStr> = noted.flatten().map(Path::as_os_str).collect();
     let mut paths = BTreeMap::<_, Used>::new();
-    for note in notes {
-        let (path, access, then) = match note {
-            Note::Path { path, access, state, stamp } => (path, access, (state, stamp)),
-            Note::Incomplete(reason) => return (paths, Some(reason)),
+    for note in &notes {
+        let (path, mut access, mut then, then_stamp) = match note {
+            Note::Path { path, access, state, stamp } => (path, *access, state.clone(), *stamp),
+            Note::Incomplete(reason) => return (paths, Some(reason.clone())),
         };
-        let ((state, stamp), earlier) = (State::of(&path, access), paths.get(&path));
-        let has_changed = state != then.0
-            || (access != Access::EXISTS && stamp.map(short) != then.1)
-            || earlier.is_some_and(|earlier| earlier.has_changed);
-        let is_temporary = earlier.is_none() && then.0 == State::Missing && access.has(Access::CREATE);
-        paths.insert(path, Used { access, state, stamp, is_temporary, has_changed });
+        // Programs call `stat` on the directories that they use, whose times change with any file in them. The times of
+        // other ones count, as in the search for the newest directory.
+        if let State::Directory { modified, .. } = &mut then
+            && entered.contains(as_path(path).as_os_str())
+        {
+            (*modified, access) = (None, access.without(Access::STAT));
+        }
+        let (state, stamp) = State::of(path, access);
+        let has_changed = state != then
+            || (access != Access::EXISTS && stamp.map(short) != then_stamp)
+            || paths.get(path).is_some_and(|earlier| earlier.has_changed);
+        paths.insert(path.clone(), Used { access, state, stamp, has_changed });
     }
     (paths, None)
 }

@@ -5,9 +5,9 @@ use std::os::unix::ffi::OsStringExt;
 
 use rustix::process::Pid;
 
-use super::MAX_PATHS;
 use super::notes::{Note, Notes};
 use super::state::{Access, PYTHON_CACHE, State, as_path, short};
+use super::{MAX_PATHS, shown};
 
 /// The kernel follows this many symlinks in one path.
 const MAX_LINKS: usize = 40;
@@ -134,6 +134,10 @@ impl Paths {
         // A further write within the same tick would leave the stamp as it is.
         stamp.into_iter().for_each(|stamp| std::thread::sleep(stamp.rest_of_tick()));
         known.is_own = state == State::Missing && access.has(Access::WRITE);
+        if access.has(Access::MOVE) && matches!(state, State::Directory { .. }) {
+            self.notes
+                .give_up(format!("it moved the directory {}, whose files Grey cannot follow", shown(path)));
+        }
         self.notes.add(&Note::Path { path: path.to_vec(), access, state, stamp: stamp.map(short) });
     }
 

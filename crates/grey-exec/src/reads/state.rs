@@ -1,7 +1,7 @@
 //! The state of a path, as far as a task has seen it.
 
 use std::ffi::OsStr;
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
@@ -24,17 +24,23 @@ impl Access {
     pub(super) const READ: Access = Access(2);
     pub(super) const LIST: Access = Access(4);
     pub(super) const WRITE: Access = Access(8);
-    /// A write that fails if the path exists, with which programs make temporary files.
-    pub(super) const CREATE: Access = Access(8 | 16);
+    pub(super) const MOVE: Access = Access(8 | 16);
 
     pub(super) fn has(self, other: Access) -> bool {
         self.0 & other.0 == other.0
+    }
+
+    pub(super) fn without(self, other: Access) -> Access {
+        Access(self.0 & !other.0)
     }
 
     pub(super) fn and(self, other: Access) -> Access {
         Access(self.0 | other.0)
     }
 }
+
+/// A time of modification in seconds and nanoseconds. A state has it if the task has asked for it.
+type Modified = (i64, i64);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum State {
@@ -46,12 +52,12 @@ pub(super) enum State {
     Directory {
         mode: u32,
         names: Option<Digest>,
+        modified: Option<Modified>,
     },
-    /// `modified` is set if the task has asked for it, in seconds and nanoseconds.
     File {
         mode: u32,
         is_readable: bool,
-        modified: Option<(i64, i64)>,
+        modified: Option<Modified>,
     },
     /// A pipe or a disk, whose data cannot be compared.
     Stream,
@@ -104,6 +110,8 @@ impl State {
     fn read(bytes: &[u8], access: Access) -> io::Result<(State, Option<Stamp>)> {
         let path = as_path(bytes);
         let facts = path.symlink_metadata()?;
+        let modified =
+            |facts: &Metadata| access.has(Access::STAT).then(|| (facts.mtime(), facts.mtime_nsec()));
         let state = match facts.file_type() {
             kind if kind.is_file() => {
                 // NFS answers from its cache until the file is opened.
@@ -111,7 +119,7 @@ impl State {
                     Ok(file) => (true, file.metadata()?),
                     Err(_) => (false, facts),
                 };
-                let modified = access.has(Access::STAT).then(|| (facts.mtime(), facts.mtime_nsec()));
+                let modified = modified(&facts);
                 return Ok((
                     State::File { mode: facts.mode(), is_readable, modified },
                     Some(Stamp::of(&facts)),
@@ -120,6 +128,7 @@ impl State {
             kind if kind.is_dir() => State::Directory {
                 mode: facts.mode(),
                 names: access.has(Access::LIST).then(|| names(path)).transpose()?,
+                modified: modified(&facts),
             },
             kind if kind.is_symlink() => State::Link(path.read_link()?.into_os_string().into_vec()),
             kind if kind.is_fifo() || kind.is_block_device() => State::Stream,

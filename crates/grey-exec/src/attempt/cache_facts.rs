@@ -1,0 +1,28 @@
+//! The part of a result that only cached tasks have.
+
+use grey_core::{Architecture, Outcome, ReadCheck, Reads, ResultFields};
+
+use super::{Running, bounded};
+
+impl Running<'_> {
+    /// The facts that decide whether the result of a cached task can be used again.
+    pub(super) fn facts_for_cache(&self, outcome: Outcome) -> ResultFields {
+        let spec = &self.execution.spec;
+        let reads = match spec
+            .options
+            .read_check
+            .filter(|_| matches!(outcome, Outcome::Exited(_) | Outcome::Signaled(_)))
+        {
+            None => return ResultFields::default(),
+            Some(ReadCheck::Off) => None,
+            Some(_) if spec.is_watched() => Some(self.ground.inspector.reads_of(self.directory)),
+            Some(_) => Some(Reads::NONE),
+        };
+        let fit =
+            |reads: Reads| Box::new(Reads { not_cached: reads.not_cached.as_deref().map(bounded), ..reads });
+        ResultFields {
+            architecture: Some(Architecture::named(std::env::consts::ARCH)),
+            reads: reads.map(fit),
+        }
+    }
+}
