@@ -119,3 +119,27 @@ fn dropped_checkpoint_is_named() {
     assert_has(&said, &["`$GREY_STATE/ckpt.pt` was not saved", "attempt 2: its state cannot be saved"]);
     assert_has(&home.runs("grey job rerun j1 --task t1 2>&1"), &["start from nothing"]);
 }
+
+#[test]
+fn missing_directory_and_missing_value_are_refused() {
+    let home = Home::new();
+    for (each, said) in
+        [("{files: 'typo/*'}", "there is no directory `typo`"), ("[{a: 1}, {b: 2}]", "only some items")]
+    {
+        home.writes("job.yaml", format!("version: 2\ntask: [{{each: {each}, command: [echo, '{{a}}']}}]"));
+        assert_has(&home.fails("grey submit job.yaml"), &[said]);
+    }
+}
+
+#[test]
+fn results_of_one_run_are_no_items_of_the_next() {
+    let home = Home::new();
+    home.writes("p/a.csv", "1");
+    home.writes(
+        "p/job.yaml",
+        "version: 2\ntask: [{each: {files: '**/*.csv'}, command: [cp, '{}', b.csv], outputs: [b.csv]}]",
+    );
+    for _ in 0..2 {
+        assert_eq!(home.reads("cd p; grey submit job.yaml --wait --json --results r")["tasks"], 1);
+    }
+}

@@ -157,6 +157,11 @@ impl Inputs {
         Inputs { registries: Some(Rc::new(RefCell::new(registries))), ..self }
     }
 
+    /// The real path of the directory to which the command fetches its results, if it exists.
+    pub(crate) fn results_directory(&self) -> Option<&Path> {
+        self.local.walk.results.as_deref()
+    }
+
     /// Reads local files with these settings.
     #[must_use]
     pub fn reading(self, settings: LocalSettings) -> Inputs {

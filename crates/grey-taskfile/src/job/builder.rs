@@ -384,8 +384,11 @@ impl<'a> Builder<'a> {
 
     /// Makes an array of a task. Returns whether the job gets it: an array that may be empty and is stays out.
     fn add_items(&mut self, position: usize, each: Each, task: &mut TaskRequest) -> bool {
-        let (key, index, allow_empty) =
-            (each.key(), each.index, each.allow_empty.unwrap_or(self.is_version_2));
+        let (key, index, allow_empty) = (
+            each.key(),
+            each.index,
+            each.allow_empty.unwrap_or(self.is_version_2 && !each.lacks_directory(self.directory)),
+        );
         (task.items_from, task.items_after) = (each.from.clone(), each.after.clone());
         task.allow_empty = each.from.is_some() && allow_empty;
         task.keep_going = each.from.is_some() && each.keep_going.unwrap_or(self.is_version_2);
@@ -429,6 +432,13 @@ impl<'a> Builder<'a> {
         task.placeholders_everywhere = self.is_version_2 || setting == Some("everywhere");
         if task.placeholders && task.placeholders_everywhere {
             task.columns.clone_from(&keys);
+            if let Some(key) = each.partial_key(&keys, task) {
+                let message = format!(
+                    "only some items have a value for `{{{}}}`; give every item this key",
+                    shown(&key)
+                );
+                self.problems.note(&at(position, &["each".into()]), message);
+            }
         }
         self.arrays.insert(position, (keys, setting == Some("off")));
     }
@@ -442,7 +452,7 @@ impl<'a> Builder<'a> {
         let name =
             task.name.as_ref().map_or_else(|| "the array".to_owned(), |name| format!("`{}`", shown(name)));
         let key = written(self.format, "index", &false.into());
-        let (search, Prepared { inputs, notes, .. }) = (&mut self.index_search, &mut self.prepared);
+        let (search, Prepared { inputs, notes, request, .. }) = (&mut self.index_search, &mut self.prepared);
         if task.no_index {
             notes.extend(
                 search
@@ -451,7 +461,7 @@ impl<'a> Builder<'a> {
             );
             return;
         }
-        let need = search.need(task, inputs);
+        let need = search.need(task, &request.tasks, inputs);
         task.no_index = need.is_none();
         notes.extend(need.filter(|_| task.cache.as_ref().is_some_and(|cache| cache != "off")).map(|need| {
             format!("{need}, so {name} gets its index, and an item that moves runs again; {key} in `each` prevents that")

@@ -109,6 +109,12 @@ fn parts(pattern: &str) -> Result<Vec<Part>, String> {
     Ok(parts)
 }
 
+/// The directory in which the search for a pattern starts.
+pub fn start_of(pattern: &str) -> &str {
+    let plain = pattern.split(['*', '?', '[', '{']).next().unwrap_or(pattern);
+    plain.rsplit_once('/').map_or("", |(folder, _)| folder)
+}
+
 /// Files below the directory that match, in the order of their names.
 pub fn files(pattern: &str, directory: &Path, notes: &mut Vec<String>) -> Result<Vec<String>, String> {
     let (parts, mut search) = (parts(pattern)?, Search::default());
@@ -132,11 +138,8 @@ pub fn files(pattern: &str, directory: &Path, notes: &mut Vec<String>) -> Result
             first.display()
         ));
     }
-    let plain_end = pattern.find(['*', '?', '[', '{']).unwrap_or(pattern.len());
-    if let Some((folder, _)) = pattern.get(..plain_end).and_then(|plain| plain.rsplit_once('/'))
-        && search.files.is_empty()
-        && !directory.join(folder).exists()
-    {
+    let folder = start_of(pattern);
+    if search.files.is_empty() && !folder.is_empty() && !directory.join(folder).exists() {
         notes.push(format!("there is no directory `{}`", shown(folder)));
     }
     if search.files.is_empty() && pattern.contains('{') {

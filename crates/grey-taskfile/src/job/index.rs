@@ -41,13 +41,24 @@ fn is_source(name: &str) -> bool {
 }
 
 impl IndexSearch {
-    /// The reason why the tasks need their index, as a clause.
-    pub(super) fn need(&mut self, task: &TaskRequest, inputs: &Inputs) -> Option<String> {
+    /// The reason why the tasks need their index, as a clause. They may have the items of one of `earlier`.
+    pub(super) fn need(
+        &mut self,
+        task: &TaskRequest,
+        earlier: &[TaskRequest],
+        inputs: &Inputs,
+    ) -> Option<String> {
         if names_index(task) {
             return Some(format!("the command names {INDEX_VARIABLE}"));
         }
         // Replicates would get one result from the cache.
-        let (list, mut seen) = (list_of(task, inputs), HashSet::new());
+        let followed = |task: &&TaskRequest| {
+            let name = task.items_after.first()?;
+            earlier.iter().find(|other| other.name.as_ref() == Some(name))
+        };
+        let root =
+            core::iter::successors(Some(task), followed).take(earlier.len() + 1).last().unwrap_or(task);
+        let (list, mut seen) = (list_of(root, inputs), HashSet::new());
         if let Some(position) = list.lines().position(|line| !seen.insert(line)) {
             return Some(format!("item {} repeats an earlier one", position + 1));
         }

@@ -8,7 +8,7 @@ use grey_request::{limits, text};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::file_search::files;
+use super::file_search::{files, start_of};
 use super::places::Places;
 use super::sweep::{self, Axis, Rows};
 use crate::document::problems::shown;
@@ -88,6 +88,33 @@ impl Each {
         common.into_iter().flat_map(BTreeMap::into_keys).filter(|key| !key.is_empty()).collect()
     }
 
+    /// Whether it searches a directory that does not exist, as after a typo or with a share that is not mounted.
+    pub fn lacks_directory(&self, directory: &Path) -> bool {
+        self.files
+            .as_ref()
+            .is_some_and(|pattern| !Path::new(".").join(directory).join(start_of(pattern)).exists())
+    }
+
+    /// A key that some listed items have beside the `common` ones, and that a task uses as a placeholder.
+    pub fn partial_key(&self, common: &[String], task: &TaskRequest) -> Option<String> {
+        let tables = self
+            .items
+            .iter()
+            .flatten()
+            .flat_map(|item| serde_json::from_str::<BTreeMap<String, IgnoredAny>>(item));
+        tables.flat_map(BTreeMap::into_keys).filter(|key| !key.is_empty() && !common.contains(key)).find(
+            |key| {
+                let mut words = task
+                    .command
+                    .iter()
+                    .chain(task.env.values())
+                    .chain(&task.outputs)
+                    .chain(&task.optional_outputs);
+                words.any(|word| word.replace(&format!("${{{key}}}"), "").contains(&format!("{{{key}}}")))
+            },
+        )
+    }
+
     /// The items of a range, if there is one.
     pub fn numbers(&self) -> Option<Result<Items, String>> {
         self.range.as_deref().map(numbers)
@@ -130,7 +157,19 @@ impl Each {
             return numbers;
         } else if let Some(pattern) = &self.files {
             let (places, mut clash) = (Places::of(given), None);
-            for name in files(pattern, directory, notes)? {
+            let mut names = files(pattern, directory, notes)?;
+            // Otherwise the results of one run are samples of the next, unless the pattern asks for them.
+            let real =
+                |name: &str| Path::new(".").join(directory).join(name).canonicalize().unwrap_or_default();
+            if let Some(results) =
+                inputs.results_directory().filter(|top| !real(start_of(pattern)).starts_with(top))
+            {
+                let count = names.extract_if(.., |name| real(name).starts_with(results)).count();
+                notes.extend(
+                    (count > 0).then(|| format!("skipped {count} file(s) in the directory of --results")),
+                );
+            }
+            for name in names {
                 let file = inputs.add_item(&directory.join(&name), &name).map_err(|error| error.message)?;
                 clash = clash.or_else(|| places.clash(&file, inputs));
                 add(serde_json::to_vec(&file))?;

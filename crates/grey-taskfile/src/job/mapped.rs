@@ -97,7 +97,7 @@ pub fn map_warning(task: &TaskRequest) -> Option<String> {
 
 /// Takes the index from the tasks of an array, so that the cache follows their items. Returns a note if they need it.
 pub fn map_by_item(task: &mut TaskRequest, inputs: &Inputs) -> Option<String> {
-    let need = IndexSearch::default().need(task, inputs);
+    let need = IndexSearch::default().need(task, &[], inputs);
     task.no_index = need.is_none();
     need.map(|need| format!("{need}, so the tasks keep their index, and --by-item has no effect"))
 }

@@ -81,3 +81,9 @@ fn braces_that_may_surprise_get_a_note() {
         assert!(notes.contains(said) && notes.is_empty() == said.is_empty(), "{task}: {notes}");
     }
 }
+
+#[test]
+fn stage_that_follows_replicates_gets_its_index() {
+    let text = "version: 2\ntask: [{name: a, each: [x, x], command: [x]}, {each: {after: a}, command: [x]}]";
+    assert!(!prepared(text).request.tasks[1].no_index);
+}
