@@ -148,15 +148,15 @@ fn names_find_the_latest_job_and_an_ambiguous_one_changes_nothing() {
 
     home.writes_job("name = 'ci/slow'\n[[task]]\nname = 's'\ncount = 2\ncommand = ['sleep', '600']");
     home.runs("grey submit job.toml; grey submit job.toml");
-    for refused in [
-        "job cancel ci/slow",
-        "job cancel ci",
-        "job cancel ''",
-        "job cancel j3/",
-        "job cancel j3/s",
-        "cancel j3/s",
+    for (refused, status) in [
+        ("job cancel ci/slow", 2),
+        ("job cancel ci", 3),
+        ("job cancel ''", 3),
+        ("job cancel j3/", 3),
+        ("job cancel j3/s", 2),
+        ("cancel j3/s", 2),
     ] {
-        assert_eq!(home.tries(&format!("grey {refused}")).status, 2, "{refused}");
+        assert_eq!(home.tries(&format!("grey {refused}")).status, status, "{refused}");
     }
     let cancelled = home.runs("grey cancel j4; grey cancel ci/slow/s/1; grey job cancel ci/slow");
     assert_eq!(

@@ -154,7 +154,7 @@ fn rerun_selects_failed_all_or_named_tasks() {
     for (wrong, status) in [
         (&["--task", "t4"][..], 3),
         (&["--task", "t3..t1"], 3),
-        (&["--task", "x"], 2),
+        (&["--task", "x"], 3),
         (&["--task", "t1/../.."], 2),
         (&["--all", "--failed"], 2),
         (&["--all", "--task", "t1"], 2),

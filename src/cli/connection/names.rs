@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use grey_api::{Client, JobStatus, TaskStatus, calls};
 
 use super::session::Target;
-use crate::cli::error::CliError;
+use crate::cli::error::{CliError, REFUSED};
 use crate::cli::output::items::{columns_of, label, shown_task};
 use crate::cli::output::{Output, harmless};
 
@@ -113,9 +113,14 @@ impl Selection {
         } else {
             format!("its stages are {}; ", some(stages.into_iter()))
         };
-        Err(CliError::usage(format!("{} has no task `{}`", self.job, harmless(&self.part)))
+        Err(unknown(format!("{} has no task `{}`", self.job, harmless(&self.part)))
             .hint(format!("{stages}`grey task list --job {}` shows its items", self.job)))
     }
+}
+
+/// A name that fits nothing has the exit status of an id that the server refuses.
+fn unknown(message: String) -> CliError {
+    CliError { exit_status: REFUSED, ..CliError::failed(message) }
 }
 
 fn some(names: impl ExactSizeIterator<Item = String>) -> String {
@@ -202,7 +207,7 @@ impl Names<'_> {
                 (Some(name), Purpose::Change) => format!("`{name}` names no active job of yours"),
                 (Some(name), _) => format!("`{name}` names no recent job of yours"),
             };
-            CliError::usage(message).hint(
+            unknown(message).hint(
                 "write JOB, JOB/STAGE or JOB/STAGE/ITEM, or an id such as t42 or j17; `grey job list` shows the jobs",
             )
         })?;
