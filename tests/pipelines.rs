@@ -1,8 +1,12 @@
 //! Sweeps, graphs, the result cache and provenance, as users type them.
 
+mod by_item;
 mod cache;
+mod cache_model;
 mod graphs;
+mod project;
 mod provenance;
+mod reads;
 mod sweeps;
 
 use std::path::{Path, PathBuf};

@@ -113,7 +113,6 @@ fn record_cached_results_and_waiting_jobs() {
     wait_until("the workers are gone", || cluster.workers() == 0);
     shell(&cluster, "submit_waiting");
     let facts = json!({
-        "architecture": std::env::consts::ARCH,
         "server": cluster.join(),
         "gpu_output": gpu_output,
         "cached_operation": cached_operation,

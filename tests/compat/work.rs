@@ -71,19 +71,14 @@ impl Work {
     }
 
     /// Whether a command with a GPU, whose output differs at every run, has the recorded output.
-    fn gpu_task_hits(&self) -> bool {
-        let mut run = self.machine.command(&[
-            "run",
-            "--cache",
-            "--gpu",
-            "1",
-            "--",
-            "cat",
-            "/proc/sys/kernel/random/uuid",
-        ]);
+    fn gpu_task_hits(&self, cache: &str) -> bool {
+        let mut run =
+            self.machine.command(&["run", cache, "--gpu", "1", "--", "cat", "/proc/sys/kernel/random/uuid"]);
         let ran = finish(run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
         assert_eq!(ran.status, 0, "{}", ran.errors);
-        ran.text == self.fact("gpu_output")
+        let is_hit = ran.text == self.fact("gpu_output");
+        assert_eq!(ran.errors.contains("did not watch"), is_hit, "{}", ran.errors);
+        is_hit
     }
 
     async fn channel(&self) -> Channel {
@@ -131,7 +126,7 @@ fn assert_output(result: &ActionResult, content: &str) {
 #[test]
 fn cached_results_of_a_release_hit() {
     for release in releases_with_work() {
-        // Given: no worker runs. So the keys have the recorded worker's architecture on every machine.
+        // Given: no worker runs.
         let mut work = Work::unpack(&release, "work");
         work.start_server();
         let job = work.machine.json(&["submit", "cached.yaml"])["job"].as_str().unwrap().to_owned();
@@ -147,7 +142,7 @@ fn cached_results_of_a_release_hit() {
         });
         let [recorded, again] = ["j1", &job].map(|job| work.machine.json(&["job", "status", job]));
         assert_eq!((&again["state"], &again["counts"]), (&recorded["state"], &recorded["counts"]));
-        assert!(work.gpu_task_hits());
+        assert!(work.gpu_task_hits("--cache"));
         assert_output(&runtime().block_on(work.cached_action()), "cached\ninput\n");
     }
 }
@@ -159,8 +154,11 @@ fn waiting_jobs_of_a_release_run_with_their_directories_also_those_of_slurm_and_
         work.machine.take_own_network();
         work.start_server_at(work.fact("server").to_owned());
         work.run_waiting_tasks();
-        // Then: the worker of this version changes a key only by another architecture.
-        assert_eq!(work.gpu_task_hits(), work.fact("architecture") == std::env::consts::ARCH);
+        // Then: neither a worker of this version nor the upgrade changes a key, but the result was never watched.
+        wait_until("the cluster is upgraded", || {
+            work.machine.command(&["cluster", "upgrade"]).output().unwrap().status.success()
+        });
+        assert!(work.gpu_task_hits("--cache") && !work.gpu_task_hits("--cache=strict"));
         // Then: Bazel gets its result under the operation's name.
         let task = work.fact("waiting_operation").split('/').nth(1).unwrap();
         work.machine.assert_completes(task, "");

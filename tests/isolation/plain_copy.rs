@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use grey_proof::Digest;
+use grey_proof::{Digest, DigestBuilder};
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Home, Ran, finish, require, wait_until};
 
@@ -51,10 +51,10 @@ const OPERATIONS: [&str; 24] = [
     "ln X Y",
 ];
 
-struct Random(u64);
+pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    fn below(&mut self, bound: usize) -> usize {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.0 = u64::from_le_bytes(*Digest::of(&self.0.to_le_bytes()).0.first_chunk().unwrap());
         (self.0 % bound as u64) as usize
     }
@@ -84,9 +84,14 @@ enum Entry {
     File(Digest, bool),
 }
 
+static ZEROS: [u8; 16_384] = [0; 16_384];
+
 fn file_at(path: &Path) -> Option<Entry> {
     let facts = path.metadata().ok().filter(|facts| facts.is_file())?;
-    Some(Entry::File(Digest::of(&std::fs::read(path).unwrap()), facts.permissions().mode() & 0o100 != 0))
+    // Large files are nearly all zeros, and hashing those would take most of the test's time.
+    let (bytes, mut hash) = (std::fs::read(path).unwrap(), DigestBuilder::domain("file"));
+    bytes.chunks(ZEROS.len()).for_each(|block| hash.field(if block == ZEROS { &[] } else { block }));
+    Some(Entry::File(hash.finish(), facts.permissions().mode() & 0o100 != 0))
 }
 
 fn entries(top: &Path) -> BTreeMap<PathBuf, Entry> {
@@ -179,7 +184,7 @@ impl Case {
     }
 }
 
-fn seeds(usual: u64) -> std::ops::Range<u64> {
+pub(crate) fn seeds(usual: u64) -> std::ops::Range<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let first = number("GREY_TEST_SEED").unwrap_or(0);
     first..first + number("GREY_TEST_CASES").unwrap_or(usual)

@@ -108,7 +108,7 @@ fn result_of_a_warned_task_whose_timeout_was_changed_is_no_hit() {
     let (started_shown, go_shown) = (started.display(), go.display());
     home.writes_job(&format!(
         r#"[[task]]
-        cache = true
+        cache = "always"
         timeout = "1h"
         warn_before = "59m"
         command = ["sh", "-c", """trap 'echo partial; exit 0' USR1; touch {started_shown}
@@ -163,7 +163,7 @@ fn equal_tasks_that_wait_together_run_once_and_cancel_frees_the_others() {
     let home = Home::new();
     let (gate, runs) = (home.path("gate"), home.path("runs"));
     let script = format!("echo >> {}; until [ -e {} ]; do sleep 0.05; done", runs.display(), gate.display());
-    home.writes_job(&format!("cache = true\n[[task]]\ncpu = '100m'\ncommand = ['sh', '-c', '{script}']"));
+    home.writes_job(&format!("cache = 'always'\n[[task]]\ncpu = '100m'\ncommand = ['sh', '-c', '{script}']"));
     let count = || std::fs::read(&runs).unwrap_or_default().len();
     home.runs("for job in 1 2 3 4; do grey submit job.toml; done");
     wait_until("the first task runs", || count() == 1);

@@ -153,6 +153,8 @@ class World:
         return json.loads(ran.stdout)
 
 
+# Each round starts two programs, and CI runs other suites beside this one.
+@pytest.mark.timeout(240)
 @pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + CASES))
 def test_cache_changes_no_result_and_runs_only_calls_with_new_inputs(client, tmp_path, seed):
     client.cluster()
