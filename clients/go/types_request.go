@@ -105,6 +105,8 @@ type TaskRequest struct {
 	// Names of tasks of the same job that must end first, with any result. The task gets the files of those that
 	// succeeded.
 	AfterAny []string `json:"after_any,omitempty"`
+	// Whether the array of `items_from` succeeds without files. It is then 1 completed task without a result.
+	AllowEmpty bool `json:"allow_empty,omitempty"`
 	// `on` takes an earlier result with the same key while all that it read is unchanged, unless the task has secrets,
 	// mounts or a granted network. `strict` also refuses results of Grey 0.3.0, which did not watch reads. `always`
 	// needs only the same key. `refresh` runs the task, and its result replaces an earlier one.
@@ -134,6 +136,11 @@ type TaskRequest struct {
 	// The name of tasks whose output files are the items: each becomes a task that gets this file. Until they have
 	// ended, 1 task stands for the array.
 	ItemsFrom string `json:"items_from,omitempty"`
+	// Whether the array of `items_from` runs on the files of the successful tasks if others fail. Tasks that need the
+	// whole array are then cancelled.
+	KeepGoing bool `json:"keep_going,omitempty"`
+	// Whether a task with an item goes without `GREY_INDEX`, so that the cache finds its result at any position.
+	NoIndex bool `json:"no_index,omitempty"`
 	// Patterns of files to keep that need no match.
 	OptionalOutputs []string `json:"optional_outputs,omitempty"`
 	// Exact paths of files, links and directories of the working directory to keep, instead of patterns. They need not
@@ -141,6 +148,8 @@ type TaskRequest struct {
 	OutputPaths []string `json:"output_paths,omitempty"`
 	// Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command, as in GNU parallel.
 	Placeholders bool `json:"placeholders,omitempty"`
+	// Whether `columns` and `placeholders` also apply to the values of `env` and to outputs.
+	PlaceholdersEverywhere bool `json:"placeholders_everywhere,omitempty"`
 	// Whether it may preempt tasks of its own tenant that have a lower priority.
 	Preempt bool `json:"preempt,omitempty"`
 	// Whether other tasks may preempt it; true when left out. False needs a guarantee or an allowance of the tenant.

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
         ContentDeleted,
         DemandList,
         DisconnectSetting,
+        DryRun,
+        DryRunRequest,
         EndedTasks,
         EventMessage,
         ExecutionKey,
@@ -38,6 +40,7 @@ if TYPE_CHECKING:
         IssuingKeyAsked,
         IssuingKeyCertified,
         IssuingKeyStatus,
+        JobCache,
         JobCreated,
         JobProgress,
         JobStages,
@@ -474,6 +477,10 @@ class AsyncClient:
         """Change the settings of a tenant's result cache."""
         return await self._run(self.client.set_cache_settings, body, tenant=tenant)
 
+    async def dry_run_job(self, body: DryRunRequest) -> DryRun:
+        """Find out which tasks of a job would run, and why, without submitting it."""
+        return await self._run(self.client.dry_run_job, body)
+
     async def get_unproved_result(self, digest: str, *, tenant: str | None = None) -> UnprovedResult:
         """Find the result that a client has stored under a key."""
         return await self._run(self.client.get_unproved_result, digest, tenant=tenant)
@@ -596,6 +603,10 @@ class AsyncClient:
     async def get_identity(self) -> Identity:
         """Get the name, role and tenant of the request's token."""
         return await self._run(self.client.get_identity)
+
+    async def get_job_cache(self, job: str) -> JobCache:
+        """Find the results of a job that were not cached, and hits that were never watched."""
+        return await self._run(self.client.get_job_cache, job)
 
     async def get_job_progress(self, job: str) -> JobProgress:
         """Get the progress of a job over time, its rate and its remaining time."""

@@ -15,12 +15,15 @@ if TYPE_CHECKING:
         ClusterLoad,
         DemandList,
         DisconnectSetting,
+        DryRun,
+        DryRunRequest,
         ExecutionKey,
         FeatureLevelRaised,
         Identity,
         IssuingKeyAsked,
         IssuingKeyCertified,
         IssuingKeyStatus,
+        JobCache,
         JobCreated,
         JobProgress,
         JobStages,
@@ -140,6 +143,10 @@ class Operations:
         return cast(
             "CacheSettings", self.request("POST", "/v1/cache", query={"tenant": tenant}, json=body, repeatable=True)
         )
+
+    def dry_run_job(self, body: DryRunRequest) -> DryRun:
+        """Find out which tasks of a job would run, and why, without submitting it."""
+        return cast("DryRun", self.request("POST", "/v1/cache/dry-run", json=body))
 
     def get_unproved_result(self, digest: str, *, tenant: str | None = None) -> UnprovedResult:
         """Find the result that a client has stored under a key."""
@@ -273,6 +280,10 @@ class Operations:
     def get_identity(self) -> Identity:
         """Get the name, role and tenant of the request's token."""
         return cast("Identity", self.request("GET", "/v1/identity"))
+
+    def get_job_cache(self, job: str) -> JobCache:
+        """Find the results of a job that were not cached, and hits that were never watched."""
+        return cast("JobCache", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/cache"))
 
     def get_job_progress(self, job: str) -> JobProgress:
         """Get the progress of a job over time, its rate and its remaining time."""

@@ -471,6 +471,40 @@ class DisconnectedAttempt(TypedDict):
     since_ms: int
 
 
+class DryRun(TypedDict):
+    """The tasks of a job that would run now."""
+
+    # The stages, in the order of the request.
+    stages: list[DryRunStage]
+
+
+class _DryRunRequest(TypedDict):
+    # The job.
+    job: JobRequest
+
+
+class DryRunRequest(_DryRunRequest, total=False):
+    """A job to look up in the cache. Its files need not be uploaded."""
+
+    # The text of each list that its tasks name in `items`, by its digest.
+    lists: dict[str, str]
+
+
+class DryRunStage(TypedDict):
+    """A stage in a dry run. A task whose output files are unknown counts as 1 item of an array over them."""
+
+    # The number of tasks that would be cache hits.
+    cached: int
+    # The name of its tasks; may be empty.
+    name: str
+    # The reasons for the first tasks that are no hits.
+    reasons: list[str]
+    # The number of tasks that would run.
+    run: int
+    # The number of the other tasks, such as those that get files from a task that runs.
+    unknown: int
+
+
 class DueTime(TypedDict):
     """A due time."""
 
@@ -782,6 +816,22 @@ class IssuingKeyStatus(_IssuingKeyStatus, total=False):
     warning: str | None
 
 
+class _JobCache(TypedDict):
+    # Whether the job has more tasks than the server could read in time.
+    is_partial: bool
+    # The number of successful tasks whose results are not used again.
+    not_cached: int
+    # The first of them for up to 3 different reasons, each with its reason.
+    reasons: dict[str, str]
+
+
+class JobCache(_JobCache, total=False):
+    """The results of a job for which the cache has not worked as usual."""
+
+    # A cache hit whose reads were never watched. If all tasks were hits, up to 1,000 of each array are checked.
+    unwatched_hit: str | None
+
+
 class JobCounts(TypedDict):
     """Number of tasks of a job in each state."""
 
@@ -799,9 +849,7 @@ class JobCounts(TypedDict):
     running: int
 
 
-class JobCreated(TypedDict):
-    """An accepted job. It is on the disks of a quorum."""
-
+class _JobCreated(TypedDict):
     # Whether an earlier submission under the same idempotency key made it.
     duplicate: bool
     # Its first task. The others follow without a gap, except behind an array with `items_from`.
@@ -810,6 +858,13 @@ class JobCreated(TypedDict):
     job: str
     # How many tasks.
     tasks: int
+
+
+class JobCreated(_JobCreated, total=False):
+    """An accepted job. It is on the disks of a quorum."""
+
+    # For a rerun: the ways in which it may differ from what its user expects.
+    notes: list[str]
 
 
 class _JobList(TypedDict):
@@ -1871,6 +1926,8 @@ class TaskRequest(TypedDict, total=False):
     # Names of tasks of the same job that must end first, with any result. The task gets the files of those that
     # succeeded.
     after_any: list[str]
+    # Whether the array of `items_from` succeeds without files. It is then 1 completed task without a result.
+    allow_empty: bool
     cache: CachePolicy | None
     # Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
     # `{name}` in the command.
@@ -1919,6 +1976,9 @@ class TaskRequest(TypedDict, total=False):
     # The name of tasks whose output files are the items: each becomes a task that gets this file. Until they have
     # ended, 1 task stands for the array.
     items_from: str | None
+    # Whether the array of `items_from` runs on the files of the successful tasks if others fail. Tasks that need the
+    # whole array are then cancelled.
+    keep_going: bool
     # Memory in bytes.
     memory_bytes: int | None
     # Directories of the worker that the task sees. They demand the sandbox level `full`.
@@ -1926,6 +1986,8 @@ class TaskRequest(TypedDict, total=False):
     # A name within the job.
     name: str | None
     network: NetworkName | None
+    # Whether a task with an item goes without `GREY_INDEX`, so that the cache finds its result at any position.
+    no_index: bool
     # The most open files of each process. It demands the sandbox level `limits`.
     open_files: int | None
     # Patterns of files to keep that need no match.
@@ -1939,6 +2001,8 @@ class TaskRequest(TypedDict, total=False):
     outputs: list[str]
     # Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command, as in GNU parallel.
     placeholders: bool
+    # Whether `columns` and `placeholders` also apply to the values of `env` and to outputs.
+    placeholders_everywhere: bool
     # Whether it may preempt tasks of its own tenant that have a lower priority.
     preempt: bool
     # Whether other tasks may preempt it; true when left out. False needs a guarantee or an allowance of the tenant.
