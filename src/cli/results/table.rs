@@ -1,6 +1,6 @@
 //! The results of a job as one table in CSV: items, outcomes and short outputs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use grey_api::{Client, EndedTasksRequest, SmallContent, TaskStatus, calls};
@@ -59,9 +59,10 @@ struct Table {
     files: Columns,
     /// The cells of each task: its own, and those of its item, its result and its files.
     rows: Vec<[Vec<String>; 4]>,
-    /// The name and the text of the only file of a task, by its row. Their column depends on all other tasks.
+    /// The name and the text of the only file of a task, by its row. Their column depends on the rest of its stage.
     single_files: BTreeMap<usize, (String, String)>,
-    has_several_files: bool,
+    /// The stages in which a task has several files.
+    with_several_files: BTreeSet<String>,
     left_out: u64,
 }
 
@@ -74,7 +75,7 @@ impl Table {
             content.files.iter().filter_map(|(path, content)| Some((path.clone(), text(content)?))).collect();
         let lacks_stdout = stdout.is_none() && result.is_some_and(|result| result.stdout.size_bytes > 0);
         self.left_out += (count.saturating_sub(files.len()) + usize::from(lacks_stdout)) as u64;
-        self.has_several_files |= count > 1;
+        self.with_several_files.extend((count > 1).then(|| task.name.clone()));
         self.single_files.extend(files.pop_if(|_| count == 1).map(|file| (self.rows.len(), file)));
         let of_result = [
             Some(task.state.clone()),
@@ -94,7 +95,8 @@ impl Table {
 
     fn print(mut self, output: &Output) -> Result<(), CliError> {
         for (row, (name, text)) in core::mem::take(&mut self.single_files) {
-            let name = if self.has_several_files { name } else { "output".to_owned() };
+            let stage = &self.rows[row][0][1];
+            let name = if self.with_several_files.contains(stage) { name } else { "output".to_owned() };
             self.rows[row][3] = self.files.cells(vec![(name, text)]);
         }
         let is_taken = |name: &str| OF_TASK.contains(&name) || OF_RESULT.contains(&name);
