@@ -18,7 +18,7 @@ defaults = { env = { OUTSIDE = "PLACE" } }
 
 [[task]]
 name = "clean"
-each = { files = "data/*" }
+each = { files = "samples/*" }
 inputs = ["clean.sh"]
 command = ["sh", "clean.sh", "{}", "{/}.out"]
 outputs = ["{/}.out"]
@@ -37,16 +37,16 @@ command = ["sh", "-c", '(grep "" in/*; cd $OUTSIDE/set; echo *) > $GREY_OUT/sum.
 outputs = ["sum.out"]
 "#;
 
-const START: &str = r#"mkdir -p data outside/set outside/0 outside/1 outside/2
-    for name in data/b data/z outside/0/table outside/1/table outside/2/table; do echo 0 > $name; done
+const START: &str = r#"mkdir -p samples outside/set outside/0 outside/1 outside/2
+    for name in samples/b samples/z outside/0/table outside/1/table outside/2/table; do echo 0 > $name; done
     ln -s 0 outside/current; printf '#!/bin/sh\nhead -n 2 $1\n' > outside/tool; chmod +x outside/tool
     echo 'cat $1 $OUTSIDE/current/table $OUTSIDE/optional > "$GREY_OUT/$2" || true' > clean.sh"#;
 
 /// `X` is a name, and `N` and `M` are digits. There are so few that an edit often changes nothing, or undoes another.
 const EDITS: [&str; 15] = [
-    "echo N > data/X",
-    "rm -f data/X",
-    "touch data/* clean.sh outside/N/table",
+    "echo N > samples/X",
+    "rm -f samples/X",
+    "touch samples/* clean.sh outside/N/table",
     "sed -i '2,$d' clean.sh; echo '# N' >> clean.sh",
     "echo N > outside/M/table",
     "echo N > outside/current/table; touch -d 2020-01-01 outside/current/table",
@@ -63,10 +63,10 @@ const EDITS: [&str; 15] = [
 
 /// Prints a line for each task in order: its inputs, a tab, and what it reads outside. `plain` has the right results.
 const VIEWS: &str = r#"export LC_ALL=C; view() { printf '%s\t%s\n' "$(echo "$1" | cksum)" "$(echo "$2" | cksum)"; }
-    for item in data/*; do
+    for item in samples/*; do
         view "clean $item $(cat $item clean.sh)" "$(cd outside; readlink current; cat current/table optional || true)"
     done
-    for item in data/*; do view "score $item $(cat plain/clean/${item#*/}.out)" "$(cat outside/tool)"; done
+    for item in samples/*; do view "score $item $(cat plain/clean/${item#*/}.out)" "$(cat outside/tool)"; done
     view "sum $(cksum plain/score/*.out)" "$(ls outside/set)""#;
 
 #[test]

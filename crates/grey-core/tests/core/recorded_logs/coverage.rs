@@ -39,6 +39,16 @@ pub fn used_by(command: &Command, applied: &Applied) -> Names {
     names
 }
 
+/// The highest level among the options of the jobs that an entry has ended. Only their records show the options that the
+/// state has set.
+pub fn level_of_ended_jobs(applied: &Applied) -> u16 {
+    let groups = applied.effects.iter().flat_map(|effect| match effect {
+        Effect::History(HistoryRecord::Job(_, job)) => job.groups.as_slice(),
+        _ => &[],
+    });
+    groups.map(|(_, spec)| spec.options.feature_level()).max().unwrap_or(0)
+}
+
 fn name_of(command: &Command) -> String {
     format!("{command:?}").chars().take_while(char::is_ascii_alphanumeric).collect()
 }
