@@ -151,8 +151,8 @@ fn names_find_the_latest_job_and_an_ambiguous_one_changes_nothing() {
     for (refused, status) in [
         ("job cancel ci/slow", 2),
         ("job cancel ci", 3),
-        ("job cancel ''", 3),
-        ("job cancel j3/", 3),
+        ("job cancel ''", 2),
+        ("job cancel j3/", 2),
         ("job cancel j3/s", 2),
         ("cancel j3/s", 2),
     ] {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use grey_api::{Client, JobStatus, TaskStatus, calls};
 
 use super::session::Target;
-use crate::cli::error::{CliError, REFUSED};
+use crate::cli::error::{CliError, REFUSED, USAGE};
 use crate::cli::output::items::{columns_of, label, shown_task};
 use crate::cli::output::{Output, harmless};
 
@@ -113,14 +113,15 @@ impl Selection {
         } else {
             format!("its stages are {}; ", some(stages.into_iter()))
         };
-        Err(unknown(format!("{} has no task `{}`", self.job, harmless(&self.part)))
+        Err(unknown(&self.part, format!("{} has no task `{}`", self.job, harmless(&self.part)))
             .hint(format!("{stages}`grey task list --job {}` shows its items", self.job)))
     }
 }
 
-/// A name that fits nothing has the exit status of an id that the server refuses.
-fn unknown(message: String) -> CliError {
-    CliError { exit_status: REFUSED, ..CliError::failed(message) }
+/// A name that fits nothing has the exit status of a wrong id: a plain word is refused, and any other text is wrong usage.
+fn unknown(name: &str, message: String) -> CliError {
+    let is_word = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    CliError { exit_status: if is_word { REFUSED } else { USAGE }, ..CliError::failed(message) }
 }
 
 fn some(names: impl ExactSizeIterator<Item = String>) -> String {
@@ -207,7 +208,7 @@ impl Names<'_> {
                 (Some(name), Purpose::Change) => format!("`{name}` names no active job of yours"),
                 (Some(name), _) => format!("`{name}` names no recent job of yours"),
             };
-            unknown(message).hint(
+            unknown(path, message).hint(
                 "write JOB, JOB/STAGE or JOB/STAGE/ITEM, or an id such as t42 or j17; `grey job list` shows the jobs",
             )
         })?;
