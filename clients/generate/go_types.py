@@ -48,8 +48,8 @@ TYPES = {
     "TaskStatus.running_ms": "uint64",
 }
 ALWAYS_SENT = {"Retries.failure"}
-# With a slice, programs could not compare this type by `==`.
-LEFT_OUT = {"Verification.results"}
+# With a slice, programs could not compare these types by `==`.
+LEFT_OUT = {"JobCreated.notes", "Verification.results"}
 # The released order of fields, so that the same request has the same bytes. Other members follow: the required ones,
 # and then the rest by name.
 ORDERS = {

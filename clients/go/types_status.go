@@ -12,8 +12,6 @@ type JobCreated struct {
 	Tasks uint32 `json:"tasks"`
 	// Whether an earlier submission under the same idempotency key made it.
 	Duplicate bool `json:"duplicate"`
-	// For a rerun: the ways in which it may differ from what its user expects.
-	Notes []string `json:"notes"`
 }
 
 // JobPage is a page of jobs, newest first.
