@@ -38,7 +38,7 @@ EXCLUDED = {
 }
 
 PROGRAM = """
-import site, sys, unittest
+import os, site, sys, tempfile, time, unittest
 # The suite counts as installed. As a package of the project, all its files would travel.
 site.USER_SITE = {directory!r}
 sys.path.insert(0, site.USER_SITE)
@@ -51,9 +51,26 @@ class Executor(grey.Executor):
         options = grey.Options(cpu="100m", env={{"PYTHONPATH": sys.path[0]}})
         super().__init__(max_workers=max_workers, options=options, **given)
 
+def meet(directory, count):
+    from test import test_concurrent_futures
+    tempfile.mkdtemp(dir=directory)
+    while len(os.listdir(directory)) < count:
+        time.sleep(0.01)
+
 class Mixin:
     executor_type = Executor
     def get_context(self): return None
+
+    def setUp(self):
+        is_race = self._testMethodName.startswith("test_first_")
+        self.worker_count = 3 if is_race else self.worker_count
+        super().setUp()
+        # These tests race calls of the suite against `time.sleep`. A forked pool has the suite from the start, while a
+        # new process can take longer to import it than the other call sleeps.
+        if is_race:
+            directory, count = tempfile.mkdtemp(dir=site.USER_SITE), self.worker_count
+            for call in [self.executor.submit(meet, directory, count) for _ in range(count)]:
+                call.result()
 
 tests = unittest.TestSuite()
 for name in {names!r}:
