@@ -53,7 +53,9 @@ class Case:
         if places and "renamed case" not in tree.features and tree.chance(0.25, "subdirectory"):
             chosen = tree.top + b"/" + tree.random.choice(places)
             top = top_of(chosen, self.variables) or chosen
-            if not grey_verdicts(top, self.variables, base).get(chosen[len(top) + 1 :]):
+            # An inner repository can ignore all of a directory in which the outer one shows files.
+            is_shown = shown_by_git(chosen, self.variables, base)
+            if is_shown and not grey_verdicts(top, self.variables, base).get(chosen[len(top) + 1 :]):
                 self.project = chosen
 
     def _is_directory(self, path):
