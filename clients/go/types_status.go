@@ -155,6 +155,8 @@ type JobStatus struct {
 	ContentDeleted bool `json:"content_deleted"`
 	// When its last task ended, by the worker's clock.
 	EndedAtMS *int64 `json:"ended_at_ms"`
+	// The job of which it repeats only some tasks, if it is such a rerun.
+	PartialRerunOf string `json:"partial_rerun_of"`
 	// Its state. Older servers do not send it.
 	State State `json:"state"`
 	// The size of its logs and output files that are stored, without small ones. Its inputs count for its tenant.

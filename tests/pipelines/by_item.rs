@@ -71,6 +71,13 @@ fn failed_item_stops_only_the_sum_and_reruns_complete_it() {
     home.runs("rm faults/count-b; grey job rerun j2 --wait");
     assert_eq!(home.runs("grey job logs j3"), "sum b.out:0 c.out:0\n");
     verifies(&home, "j3");
+    let uses =
+        |source: &str| format!("sed s,j1/label,{source}, later.toml >next.toml; grey submit next.toml");
+    for source in ["j2/clean", "j3/count", "j3"] {
+        assert_has(&home.fails(&uses(source)), &["repeats only some of these tasks of j1"]);
+    }
+    home.runs(&uses("j3/sum"));
+    assert_has(&home.runs("grey job result j3 --csv --quiet 2>&1"), &["not all results"]);
 }
 
 #[test]

@@ -964,6 +964,8 @@ class JobStatus(_JobStatus, total=False):
     content_deleted: bool
     # When its last task ended, by the worker's clock.
     ended_at_ms: int | None
+    # The job of which it repeats only some tasks, if it is such a rerun.
+    partial_rerun_of: str | None
     # Its state. Older servers do not send it.
     state: JobState
     # The size of its logs and output files that are stored, without small ones. Its inputs count for its tenant.

@@ -154,5 +154,6 @@ pub const BUILD_LEVEL: u16 = 35;
 /// Introduces the watching of what cached tasks read.
 pub const WATCH_LEVEL: u16 = OPEN_LEVEL;
 
-/// Introduces arrays without an index, placeholders outside of commands, and empty and partial arrays over output files.
+/// Introduces arrays without an index, placeholders outside of commands, empty and partial arrays over output files,
+/// and the mark of a partial rerun.
 pub const ITEM_LEVEL: u16 = OPEN_LEVEL;

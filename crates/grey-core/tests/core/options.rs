@@ -67,6 +67,7 @@ const OPTIONS: TaskOptions = TaskOptions {
     allow_empty: None,
     keep_going: None,
     was_empty: None,
+    partial_rerun: None,
 };
 
 fn patient(name: &str) -> TaskSpec {

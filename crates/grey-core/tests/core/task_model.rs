@@ -152,6 +152,7 @@ fn cases() -> Vec<Case> {
         output_bytes = Some((1, 2)) => Hit, Drops;
         cached_tasks = Some(1) => Hit, Drops;
         was_empty = set => Hit, Drops;
+        partial_rerun = Some(grey_core::PartialRerun { of: JobId(1), lacks_tasks: true }) => Hit, Drops;
         // An attempt. One that began with a saved state had another input.
         saved_state = Some(directory) => Miss, Drops;
         rendezvous = Some(Rendezvous { hosts: vec![text()], port: 1 }) => Hit, Drops;

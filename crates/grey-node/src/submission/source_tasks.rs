@@ -136,14 +136,18 @@ pub(super) async fn name_tasks_of_earlier_jobs(
                 let found = succeeded_tasks(node, tenant, job, stage)
                     .await
                     .map_err(|problem| problem.field("inputs_from"))?;
-                let text = |range: &TaskRange| format!("{}..t{}", range.first, range.end().0 - 1);
-                known.insert(name.clone(), found.iter().map(text).collect::<Vec<_>>().join(","));
+                known.insert(name.clone(), text_of(&found));
                 all.extend(found);
             }
             *name = known.get(name.as_str()).cloned().unwrap_or_default();
         }
     }
     Ok(task_ranges::disjoint(all))
+}
+
+fn text_of(ranges: &[TaskRange]) -> String {
+    let text = |range: &TaskRange| format!("{}..t{}", range.first, range.end().0 - 1);
+    ranges.iter().map(text).collect::<Vec<_>>().join(",")
 }
 
 /// The tasks of an ended job that have this name, or all of them. Each must have succeeded.
@@ -163,6 +167,8 @@ async fn succeeded_tasks(
     }
     let (_, groups) = views::groups(node, job).await?;
     let named = groups.iter().filter(|(_, spec)| name.is_none_or(|name| spec.name == name));
+    let mut reruns = named.clone().filter_map(|(_, spec)| spec.options.partial_rerun);
+    let whole_job = reruns.find(|rerun| rerun.lacks_tasks || name.is_none()).map(|rerun| rerun.of);
     let with_results = named.clone().filter(|(_, spec)| !spec.job_facts().was_empty);
     let ranges = task_ranges::disjoint(with_results.map(|(tasks, _)| *tasks));
     if ranges.is_empty() && named.count() > 0 {
@@ -175,6 +181,15 @@ async fn succeeded_tasks(
         let detail = format!("job {job} has no task with the name `{}`", name.unwrap_or_default());
         let problem = Problem::new(ErrorCode::InvalidRequest, detail);
         return Err(problem.hint(format!("its names are {}", Vec::from_iter(names).join(", "))));
+    }
+    if let Some(whole_job) = whole_job {
+        let detail = format!(
+            "job {job} repeats only some of these tasks of {whole_job}, so their output files are incomplete"
+        );
+        return Err(Problem::new(ErrorCode::Conflict, detail).hint(format!(
+            "`grey job rerun {whole_job} --all` runs all of them; for only the repeated ones, write `{}`",
+            text_of(&ranges)
+        )));
     }
     if status.counts.completed == u64::from(status.tasks) {
         return Ok(ranges);

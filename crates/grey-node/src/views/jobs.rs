@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use grey_api::{ErrorCode, JobCounts, JobStatus, Problem};
-use grey_core::{Counts, Flow, JobId, JobInfo, JobRecord, State, TaskId, TaskRange, TaskSpec, TenantId};
+use grey_core::{
+    Counts, Flow, JobId, JobInfo, JobRecord, PartialRerun, State, TaskId, TaskRange, TaskSpec, TenantId,
+};
 
 use crate::node::Node;
 use crate::problems::unreadable;
@@ -28,19 +30,27 @@ pub(crate) struct Produced {
     output_bytes: (u64, u64),
     cached: u64,
     awaited_jobs: Option<u64>,
+    partial_rerun: Option<PartialRerun>,
 }
 
 impl Produced {
     pub(crate) fn by_live(state: &State, job: JobId) -> Produced {
+        let first = state.jobs().get(&job).and_then(|job| state.spec(job.info.tasks.first));
         Produced {
             output_bytes: state.output_bytes(job),
             cached: state.gates().get(&job).map_or(0, |gate| gate.cached),
             awaited_jobs: state.job_wait(job).map(|wait| wait.after.len() as u64),
+            partial_rerun: first.and_then(|spec| spec.options.partial_rerun),
         }
     }
 
     pub(crate) fn by_ended(record: &JobRecord) -> Produced {
-        Produced { output_bytes: record.output_bytes(), cached: record.cached_tasks(), awaited_jobs: None }
+        Produced {
+            output_bytes: record.output_bytes(),
+            cached: record.cached_tasks(),
+            awaited_jobs: None,
+            partial_rerun: record.groups.first().and_then(|(_, spec)| spec.options.partial_rerun),
+        }
     }
 }
 
@@ -50,7 +60,7 @@ pub(crate) fn job_status(
     info: &JobInfo,
     total: &Counts,
     ended_at_ms: Option<u64>,
-    Produced { output_bytes: (log_bytes, file_bytes), cached, awaited_jobs }: Produced,
+    Produced { output_bytes: (log_bytes, file_bytes), cached, awaited_jobs, partial_rerun }: Produced,
 ) -> JobStatus {
     let content_deleted = ended_at_ms.is_some() && node.retention.applied.is_deleted(id);
     let kept = |bytes: u64, class| {
@@ -76,6 +86,7 @@ pub(crate) fn job_status(
         stored_bytes: Some(stored_bytes).filter(|bytes| *bytes > 0),
         cached: Some(cached).filter(|cached| *cached > 0),
         awaited_jobs,
+        partial_rerun_of: partial_rerun.map(|rerun| rerun.of.to_string()),
         verification: None,
         webhook: None,
     }

@@ -454,6 +454,13 @@ async fn result(
     if let Some(results) = &results {
         results.check().await?;
     }
+    // The request for the tasks gets the same error.
+    let status = client.call(calls::get_job(job)).await.ok();
+    if let Some(whole) = status.as_ref().and_then(|status| status.partial_rerun_of.as_ref()) {
+        output.line_on_stderr(&format!(
+            "{job} repeats only some tasks of {whole}, so these are not all results; {whole} and its other reruns have the rest"
+        ));
+    }
     if let Some(path) = junit {
         // The report may lie among the results.
         if let Some(directory) = &results.as_ref().and_then(Destination::directory) {
@@ -469,7 +476,7 @@ async fn result(
     }
     let (mut tasks, expired) = (TaskPrinter::new(output), Expired::default());
     if let Some(results) = &results {
-        let unfinished = unfinished(client, job).await;
+        let unfinished = status.as_ref().and_then(unfinished);
         results.note_earlier_job(client, job).await;
         // The default action of a signal would leave a part of a file.
         let mut stops = StopSignals::watch_for_cleanup()?;
@@ -630,10 +637,9 @@ pub async fn causes(
 }
 
 /// The note for results that are saved before their job has ended.
-async fn unfinished(client: &Client, job: &str) -> Option<String> {
-    // The request for the tasks gets the same error.
-    let status = client.call(calls::get_job(job)).await.ok().filter(|status| !status.ended)?;
-    let why = if is_stopping(&status) { STOPPING } else { "tasks still wait or run" };
+fn unfinished(status: &JobStatus) -> Option<String> {
+    let job = Some(&status.id).filter(|_| !status.ended)?;
+    let why = if is_stopping(status) { STOPPING } else { "tasks still wait or run" };
     Some(format!("the results of {job} are incomplete: {why}; repeat this after `grey job wait {job}`"))
 }
 

@@ -514,6 +514,9 @@ pub struct JobStatus {
     /// The number of earlier jobs that it still waits for, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub awaited_jobs: Option<u64>,
+    /// The job of which it repeats only some tasks, if it is such a rerun.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partial_rerun_of: Option<String>,
     /// Its verified tasks by verdict, if there are any. Lists of jobs do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<VerdictCounts>,

@@ -1,4 +1,4 @@
-//! Options of a whole job, which its first group of tasks carries: the jobs that it waits for, and its webhook.
+//! Options of a whole job, which its groups of tasks carry: the jobs that it waits for or repeats, and its webhook.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,15 @@ pub struct AfterJob {
     /// For a job that has ended before the submission: whether all of its tasks succeeded. The proposer takes this from
     /// the job's record, because the state has live jobs only.
     pub ended: Option<bool>,
+}
+
+/// The mark of each group in a job that repeats only a part of another job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartialRerun {
+    /// The job that has all tasks. Several reruns may lie between the two.
+    pub of: JobId,
+    /// Whether some tasks with the name of this group are missing.
+    pub lacks_tasks: bool,
 }
 
 /// The webhook of a job. It is an option of the job's first group of tasks.

@@ -15,7 +15,7 @@ use super::array_part::ArrayPart;
 use super::directories::{DirectoryReference, InputDirectory};
 use super::gang::{GangEnd, Rendezvous};
 use super::gpu::CardPart;
-use super::job_options::{AfterJob, JobWebhook};
+use super::job_options::{AfterJob, JobWebhook, PartialRerun};
 use super::links::{Placeholders, StageLinks};
 use super::mounts::TaskMounts;
 use super::read_check::ReadCheck;
@@ -214,6 +214,8 @@ task_options! {
         keep_going: () = 56, since ITEM_LEVEL;
         /// The array had no items, so the task that stands for it has succeeded without an attempt. The state sets it.
         was_empty: () = 57, since ITEM_LEVEL;
+        /// The job repeats only a part of another one. The proposer sets it.
+        partial_rerun: PartialRerun = 58, since ITEM_LEVEL;
     }
 }
 

@@ -14,7 +14,7 @@ use super::constraint::{Constraints, Devices};
 use super::directories::{DirectoryReference, InputDirectory};
 use super::gang::{GangEnd, Rendezvous};
 use super::gpu::GpuNeeds;
-use super::job_options::{AfterJob, JobWebhook};
+use super::job_options::{AfterJob, JobWebhook, PartialRerun};
 use super::links::{Placeholders, StageLinks};
 use super::mounts::TaskMounts;
 use super::network::TaskNetwork;
@@ -138,6 +138,7 @@ pub struct JobFacts<'a> {
     pub output_bytes: Option<(u64, u64)>,
     pub cached_tasks: Option<u64>,
     pub was_empty: bool,
+    pub partial_rerun: Option<PartialRerun>,
 }
 
 /// The facts that the assignment of one attempt has, and the others of its group do not share.
@@ -255,6 +256,7 @@ impl TaskSpec {
             output_bytes: options.output_bytes,
             cached_tasks: options.cached_tasks,
             was_empty: options.was_empty.is_some(),
+            partial_rerun: options.partial_rerun,
         }
     }
 
@@ -369,6 +371,7 @@ impl Task<'_> {
             output_bytes: facts.output_bytes,
             cached_tasks: facts.cached_tasks,
             was_empty: flag(facts.was_empty),
+            partial_rerun: facts.partial_rerun,
 
             rendezvous: attempt.rendezvous.cloned(),
             saved_state: attempt.saved_state.copied(),

@@ -239,6 +239,8 @@ impl Tour {
         let Command::ResolveTasks(miss) = pipelines::miss(tasks.first) else { unreachable!() };
         self.accept(Command::ResolveTasks(grey_core::ResolveTasks { job, ..miss }));
         self.submit(task(|options| options.unproved_key = Some(Digest([25; 32]))), 1);
+        let rerun = grey_core::PartialRerun { of: job, lacks_tasks: true };
+        self.submit(task(|options| options.partial_rerun = Some(rerun)), 1);
         self.run_to_the_end();
     }
 

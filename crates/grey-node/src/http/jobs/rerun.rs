@@ -8,13 +8,13 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use grey_api::{ErrorCode, JobStatus, Problem};
 use grey_core::{
-    ARRAY_PART_LEVEL, ArrayPart, Flow, FlowSubmission, GroupSubmission, Items, JobId, JobInfo, JobSettings,
-    Submit, TaskId, TaskRange, TaskSpec, limits,
+    ARRAY_PART_LEVEL, ArrayPart, Flow, FlowSubmission, GroupSubmission, ITEM_LEVEL, Items, JobId, JobInfo,
+    JobSettings, Submit, TaskId, TaskRange, TaskSpec, limits,
 };
 use grey_proof::Digest;
 
 use super::rerun_selection::{PAGE_TASKS, Which, count, select};
-use super::rerun_stages::Earlier;
+use super::rerun_stages::{Earlier, Omitted};
 use super::submit::{created, given_key, key, keyed_submitter};
 use crate::auth::{Principal, Scope};
 use crate::clock::wall_ms;
@@ -105,11 +105,13 @@ async fn whole(node: &Node, id: JobId) -> Result<Again, Refusal> {
         let stage = flow.as_ref().and_then(|flow| flow.stage_of(task));
         stage.is_some_and(|(_, stage)| matches!(stage.items, Some(Items::Outputs(_))))
     };
-    let group = |(tasks, spec): (TaskRange, TaskSpec)| GroupSubmission {
+    let group = |(tasks, spec): &(TaskRange, TaskSpec)| GroupSubmission {
         spec: spec.for_rerun(&spec.job_settings().for_rerun()),
         count: if grows(tasks.first) { 1 } else { tasks.count },
     };
-    let groups = groups.into_iter().map(group).collect();
+    let omitted = Earlier { id, groups: &groups, record: None, selected: &ranges }.omitted(false);
+    let mut groups: Vec<_> = groups.iter().map(group).collect();
+    omitted.mark(&mut groups);
     Ok((info, groups, flow.map_or_else(FlowSubmission::default, |flow| flow::as_submitted(&flow, &ranges))))
 }
 
@@ -128,6 +130,7 @@ struct Selected {
     /// Whether the tasks stay parts of their arrays, because links between stages need their positions.
     keeps_arrays: bool,
     notes: Vec<String>,
+    omitted: Omitted,
 }
 
 impl Selected {
@@ -151,9 +154,9 @@ impl Selected {
         if !takes_partial {
             earlier.check_named()?;
         }
-        let notes = earlier.notes(takes_partial);
+        let (notes, omitted) = (earlier.notes(takes_partial), earlier.omitted(takes_partial));
         let tasks = flow.as_mut().map(|flow| earlier.reopen(flow, takes_partial));
-        Ok(Selected { id, flow, keeps_arrays, notes, tasks: tasks.unwrap_or(selected) })
+        Ok(Selected { id, flow, keeps_arrays, notes, omitted, tasks: tasks.unwrap_or(selected) })
     }
 
     async fn again(&self, node: &Node, form: Form) -> Result<Again, Refusal> {
@@ -170,6 +173,9 @@ impl Selected {
             .flow
             .as_ref()
             .map(|flow| flow::again(flow, &self.tasks, (&groups.firsts, &mut groups.submitted), form));
+        if node.control.feature_level().await? >= ITEM_LEVEL {
+            self.omitted.mark(&mut groups.submitted);
+        }
         Ok((head.info, groups.submitted, flow.unwrap_or_default()))
     }
 

@@ -1,9 +1,13 @@
 //! The consequences of a partial rerun for whole stages: arrays that need new items, and work that it does not repeat.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use grey_api::{ErrorCode, Problem};
-use grey_core::{Broken, Flow, FlowRecord, InputRole, Items, JobId, Stage, TaskRange, TaskSpec};
+use grey_core::{
+    Broken, Flow, FlowRecord, GroupSubmission, InputRole, Items, JobId, PartialRerun, Stage, TaskRange,
+    TaskSpec,
+};
 
 use crate::submission::flow::without;
 use crate::submission::task_ranges::disjoint;
@@ -19,6 +23,24 @@ pub(super) struct Earlier<'a> {
     pub(super) record: Option<&'a FlowRecord>,
     /// Ascending.
     pub(super) selected: &'a [TaskRange],
+}
+
+/// The tasks that a rerun lacks, compared with the job that has all.
+pub(super) struct Omitted {
+    /// That job, unless nothing is missing.
+    of: Option<JobId>,
+    names: BTreeSet<String>,
+}
+
+impl Omitted {
+    /// Marks the groups of the rerun, so that nobody takes its results for all results.
+    pub(super) fn mark(&self, groups: &mut [GroupSubmission]) {
+        let Some(of) = self.of else { return };
+        for GroupSubmission { spec, .. } in groups {
+            spec.options.partial_rerun =
+                Some(PartialRerun { of, lacks_tasks: self.names.contains(&spec.name) });
+        }
+    }
 }
 
 impl Earlier<'_> {
@@ -102,6 +124,20 @@ impl Earlier<'_> {
         let reopened =
             partial.iter().chain(empty.map(|(tasks, _)| tasks)).map(|tasks| TaskRange::single(tasks.first));
         disjoint(self.selected.iter().flat_map(|range| without(*range, &partial)).chain(reopened))
+    }
+
+    /// An array that gets its items anew is whole again, unless it lacked tasks for another reason.
+    pub(super) fn omitted(&self, takes_partial: bool) -> Omitted {
+        let renewed = if takes_partial { self.partial() } else { Vec::new() };
+        let lacks_tasks = |(tasks, spec): &&(TaskRange, TaskSpec)| {
+            spec.options.partial_rerun.is_some_and(|earlier| earlier.lacks_tasks)
+                || (!renewed.contains(tasks) && without(*tasks, self.selected).next().is_some())
+        };
+        let names: BTreeSet<String> =
+            self.groups.iter().filter(lacks_tasks).map(|(_, spec)| spec.name.clone()).collect();
+        let first =
+            self.groups.first().and_then(|(_, spec)| spec.options.partial_rerun).map(|earlier| earlier.of);
+        Omitted { of: first.or((!names.is_empty()).then_some(self.id)), names }
     }
 
     /// The ways in which the rerun may differ from what its user expects.
