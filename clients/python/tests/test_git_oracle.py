@@ -53,8 +53,10 @@ class Case:
         if places and "renamed case" not in tree.features and tree.chance(0.25, "subdirectory"):
             chosen = tree.top + b"/" + tree.random.choice(places)
             top = top_of(chosen, self.variables) or chosen
-            # An inner repository can ignore all of a directory in which the outer one shows files.
-            is_shown = shown_by_git(chosen, self.variables, base)
+            # Other rules may apply from there, as in an inner repository, and ignore the places after all.
+            inner = {chosen + b"/" + path for path in shown_by_git(chosen, self.variables, base)}
+            below = {path for place in places if (path := tree.top + b"/" + place).startswith(chosen + b"/")}
+            is_shown = inner and below <= inner
             if is_shown and not grey_verdicts(top, self.variables, base).get(chosen[len(top) + 1 :]):
                 self.project = chosen
 
