@@ -17,3 +17,4 @@ mod restart;
 mod sim;
 mod slurm;
 mod systemd;
+mod verdict;

@@ -1,7 +1,8 @@
 //! Proofs of real clusters before 2 verifiers: `grey verify`, and `proofs/verifier.py`, which was written from the page
 //! `docs/reference/proof-format.md` alone. The page is sufficient as long as both say the same.
 
-mod alterations;
+pub(crate) mod alterations;
+mod verdicts;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -111,6 +111,9 @@ type TaskRequest struct {
 	// mounts or a granted network. `strict` also refuses results of Grey 0.3.0, which did not watch reads. `always`
 	// needs only the same key. `refresh` runs the task, and its result replaces an earlier one.
 	Cache string `json:"cache,omitempty"`
+	// Whether its standard input is a socket that brings the connections of clients. Its proof says so, and it is
+	// never cached. Before an upgrade of cluster and worker, the task runs without one.
+	Channel bool `json:"channel,omitempty"`
 	// Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
 	// `{name}` in the command.
 	Columns []string `json:"columns,omitempty"`
@@ -119,6 +122,8 @@ type TaskRequest struct {
 	// Time for which an attempt goes on after its worker has lost contact with the cluster, in milliseconds. When left
 	// out, the operator's default, or else the time that the attempt has run, up to 10 minutes.
 	DisconnectMS *uint64 `json:"disconnect_ms,omitempty"`
+	// Whether users may start programs in it and connect to its ports; true when left out.
+	Enter *bool `json:"enter,omitempty"`
 	// Number of equal tasks that start together or not at all, and stop together. It excludes `count` and items.
 	Gang *uint32 `json:"gang,omitempty"`
 	// The least memory of each card in bytes. Without a number of cards, the task gets 1.

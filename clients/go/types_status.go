@@ -85,6 +85,8 @@ type ClusterStatus struct {
 	Disconnect *DisconnectSetting `json:"disconnect"`
 	// The feature level in force, which limits the formats that servers write.
 	FeatureLevel uint32 `json:"feature_level"`
+	// Whether its own setting forbids entering running tasks.
+	ForbidsEntering bool `json:"forbids_entering"`
 	// The reason why the cluster cannot keep the guarantees of its tenants, if there is one.
 	GuaranteeWarning string `json:"guarantee_warning"`
 	// The key that issues certificates; absent in a local cluster, which has none.
@@ -529,6 +531,9 @@ type TaskResult struct {
 	CachedFrom string `json:"cached_from"`
 	// The output files, if they are too many to list. `GET /v1/tasks/{id}/outputs` has them as an archive.
 	Directory *OutputDirectory `json:"directory"`
+	// Whether somebody started a program in the attempt or connected to a port of it. The same in its gang counts, and
+	// before its checkpoint. It is absent if that is unknown, and for `noop`.
+	Entered *bool `json:"entered"`
 	// A description of the outcome for users.
 	Message string `json:"message"`
 	// The name of that node, while it belongs to the cluster.

@@ -25,8 +25,9 @@ fn port_carries_connections_leaves_audit_records_and_ends_with_the_task() {
     });
     let busy = cluster.grey(&["task", "port", "t1", &port]);
     assert!(busy.status != 0 && busy.errors.contains("chooses a free local port"), "{busy:?}");
-    assert_eq!(cluster.grey(&["task", "cancel", "t1"]).status, 0);
+    assert_eq!(cluster.grey(&["task", "timeout", "t1", "1ms"]).status, 0);
     assert_eq!(finish(forwarding).status, 0);
+    assert!(cluster.grey(&["task", "proof", "t1"]).text.contains("process+entered"));
     let late = cluster.grey(&["task", "port", "t1", "0:80"]);
     assert!(late.status != 0 && late.errors.contains("has ended"), "{late:?}");
 }

@@ -199,6 +199,7 @@ fn kept_bundles_and_bills_verify_offline_under_their_roots() {
             let (root, bundle, bill) = (path("root.json"), path("cached.bundle"), path("bill.json"));
             let verified = machine.text(&["verify", "--root", &root, &bundle, "--task-file", "cached.toml"]);
             assert!(verified.contains("The compared parts hold"), "{verified}");
+            assert!(verified.contains("it is unknown whether somebody entered"), "{verified}");
             let verified = machine.text(&["verify", "--root", &root, &bill]);
             assert!(verified.contains("All proofs hold"), "{verified}");
         }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tar::Builder;
 
 use super::images::{add, programs};
+use crate::pipelines::{User, assert_has};
 
 fn layer(files: impl IntoIterator<Item = (String, Vec<u8>)>) -> Vec<u8> {
     let mut layer = Builder::new(Vec::new());
@@ -84,6 +85,45 @@ echo '{"Username": "puller", "Secret": "pass:word"}'"#,
     std::fs::write(cluster.path(&name), layer(programs())).unwrap();
     let ran = cluster.grey(&["run", "--image", &name, "--", "/bin/ls", "/"]);
     assert!(ran.text.contains("bin") && !ran.text.contains("note"), "{ran:?}");
+}
+
+#[test]
+fn image_that_is_named_by_its_digest_verifies_without_its_registry() {
+    let Some(registry) = TestRegistry::start() else { return };
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    if !cluster.isolates_fully() {
+        return;
+    }
+    let host = format!("127.0.0.1:{}", registry.port);
+    registry.push("app", "1", &json!({ "Env": ["WORD=private"] }), &[&layer(programs())]);
+    configure(&cluster.path("docker"), &json!({ "auths": { &host: { "auth": STANDARD.encode(LOGIN) } } }));
+    let names = |image: &str| {
+        cluster.writes_job(&format!("[[task]]\ncommand = ['/bin/ls']\nimage = '{host}/app{image}'"))
+    };
+    names(":1");
+    let said =
+        cluster.runs("grey submit job.toml --wait --results results 2>&1; grey cluster root > own-root.json");
+    let digest = said.split("app:1 is ").nth(1).unwrap().lines().next().unwrap();
+    let verify = "grey verify --strict --root own-root.json --task-file job.toml --results results";
+    assert!(!cluster.runs("grey job proof j1 --bundle sealed; zcat sealed").contains("private"));
+    cluster.runs("grey job proof j1 --bundle whole --commands");
+    assert_has(&cluster.fails(&format!("{verify} whole")), &["a tag can move"]);
+    cluster.runs(&format!("{verify} whole --resolve-images"));
+
+    names(&format!("@{digest}"));
+    let elsewhere =
+        |command: &str| cluster.runs(&format!("XDG_CACHE_HOME=$PWD/elsewhere grey {command} 2>&1"));
+    assert_has(&elsewhere("job proof j1 --bundle other --commands"), &["grey image upload"]);
+    assert_has(&cluster.fails(&format!("{verify} other")), &["the bundle lacks its documents"]);
+    elsewhere(&format!("image upload {host}/app@{digest}"));
+    drop(registry);
+    elsewhere("job proof j1 --bundle other --commands");
+    cluster.runs(&format!("{verify} other; DOCKER_DEFAULT_PLATFORM=linux/s390x {verify} whole"));
+    let edited =
+        |script: &str| cluster.fails(&format!("zcat whole | sed '{script}' > edited; {verify} edited"));
+    assert_has(&edited("s/WORD=private/WORD=other/"), &["has another digest"]);
+    edited("s/\"path\":\"sha256:/\"path\":\"other:/");
 }
 
 /// Public registries want tokens, for which the real one needs a login server of its own.

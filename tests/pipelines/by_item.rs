@@ -35,9 +35,12 @@ fn writes_samples(home: &Home) {
 }
 
 fn verifies(home: &Home, job: &str) {
-    home.runs(&format!(
-        "grey job proof {job} --bundle {job}.b --commands; grey verify {job}.b --task-file job.toml"
+    let verdict = home.reads(&format!(
+        "grey job proof {job} --bundle {job}.b --commands
+         grey verify {job}.b --task-file job.toml --allow-partial --json"
     ));
+    let gaps = verdict["gaps"].as_array().unwrap();
+    assert!(gaps.iter().all(|gap| gap["kind"] == "results"), "{verdict}");
 }
 
 #[test]
@@ -48,6 +51,9 @@ fn new_first_item_leaves_the_others_cached_and_no_task_sees_an_index() {
     home.writes("samples/a.txt", "3");
     assert_eq!(home.submits("--cache")["cached"], 6);
     assert_eq!(home.runs("grey job logs j2"), "sum a.out:0 b.out:0 c.out:0\n");
+    let unasked = home.fails("grey job proof j2 --bundle b; grey verify b --task-file job.toml");
+    assert_has(&unasked, &["asks for no cache"]);
+    home.runs("sed -i '1a cache = true' job.toml");
     verifies(&home, "j2");
     home.writes("samples/b.txt", "4");
     assert_has(&home.fails("grey verify j2.b --task-file job.toml"), &["`samples/b.txt` differs"]);
@@ -149,4 +155,17 @@ fn results_of_one_run_are_no_items_of_the_next() {
     for _ in 0..2 {
         assert_eq!(home.reads("cd p; grey submit job.yaml --wait --json --results r")["tasks"], 1);
     }
+}
+
+#[test]
+fn rerun_of_a_job_without_a_name_replaces_no_file_of_another_item() {
+    let home = Home::new();
+    let script = format!("[ $GREY_ITEM = 1 -o -e {} ] && echo $GREY_ITEM > o", home.path("mended").display());
+    home.writes_job(&format!(
+        "[[task]]\nname = 'a'\neach = [1, 2]\noutputs = ['o']\ncommand = ['sh', '-c', '{script}']"
+    ));
+    home.fails("grey submit job.toml --wait --by-stage --results r");
+    home.runs("touch mended; grey job rerun j1 --wait; grey job result --by-stage --results r");
+    assert_eq!(home.runs("cat $(find r -name o) | sort"), "1\n2\n");
+    assert_has(&home.runs("grey job proof --bundle b 2>&1"), &["grey job rerun j1 --all"]);
 }

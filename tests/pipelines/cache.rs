@@ -111,13 +111,17 @@ fn result_of_a_warned_task_whose_timeout_was_changed_is_no_hit() {
         cache = "always"
         timeout = "1h"
         warn_before = "59m"
-        command = ["sh", "-c", """trap 'echo partial; exit 0' USR1; touch {started_shown}
-            until [ -e {go_shown} ]; do sleep 0.1; done; echo full"""]"#
+        command = ["sh", "-c", """trap 'did=partial; rm {started_shown}' USR1; did=full; touch {started_shown}
+            until [ -e {go_shown} ]; do sleep 0.1; done; echo $did"""]"#
     ));
     home.runs("grey submit job.toml");
     wait_until("the task runs", || started.exists());
-    home.runs("grey task timeout t1 3541s; grey job wait j1");
+    home.runs("grey task timeout t1 3541s");
+    wait_until("the task is warned", || !started.exists());
+    // The first timeout does not undo the warning.
+    home.runs("grey task timeout t1 1h");
     std::fs::write(go, "").unwrap();
+    home.runs("grey job wait j1");
     home.runs("grey submit job.toml --wait");
     assert_eq!(
         ["t1", "t2"].map(|task| home.runs(&format!("grey task logs {task}"))),

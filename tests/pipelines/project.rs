@@ -120,7 +120,7 @@ fn results_by_stage_follow_archives_and_directories_that_become_files() {
 #[test]
 fn verify_names_every_change_of_results_by_stage() {
     let home = project();
-    home.runs(&format!("{SUBMIT}; grey job proof samples --bundle job.bundle; cp -r r good"));
+    home.runs(&format!("{SUBMIT}; grey job proof samples --bundle job.bundle --commands; cp -r r good"));
     assert_has(&home.runs(&format!("{VERIFY} --task-file job.toml")), &["7 output file(s) of 3 stage(s)"]);
     for (change, refusal) in [
         ("cp r/clean/a r/clean/b", "`r/clean/b` differs"),

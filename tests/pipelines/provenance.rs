@@ -1,6 +1,6 @@
-//! Bundles, `grey verify --task-file`, and exports for `cosign`.
+//! Bundles, and `grey verify --task-file`.
 
-use grey_testkit::{Home, conda_program};
+use grey_testkit::Home;
 
 use super::{User, assert_has};
 
@@ -100,28 +100,6 @@ fn chain_holds_for_more_files_than_a_result_or_a_manifest_lists() {
         &home.fails(&format!("echo >> results/t14/out/0/aaab; {VERIFY}")),
         &["`results/t14/out/0/aaab` differs"],
     );
-}
-
-#[test]
-fn cosign_verifies_slsa_provenance_offline_and_refuses_changed_file() {
-    let Some(cosign) = conda_program("cosign", "3.0.4", "cosign") else { return };
-    let home = Home::new();
-    home.writes_pipeline();
-    home.submits("");
-    home.submits("--results results");
-    let task = home.tasks("j2").pop().unwrap()["id"].as_str().unwrap().to_owned();
-    home.runs(&format!(
-        "grey task proof {task} --slsa > total.intoto.json; grey cluster export-key > grey.pub"
-    ));
-    home.runs(&format!("cp results/{task}/out/total .; grey down"));
-    let example = grey_testkit::manual::code("docs/guides/provenance.md", "bash").concat();
-    // A proxy on a closed port keeps cosign from the network.
-    let verify = format!(
-        "export HOME=$PWD HTTPS_PROXY=http://127.0.0.1:9; {}",
-        example.replace("cosign ", &format!("{cosign} "))
-    );
-    assert_has(&home.runs(&format!("exec 2>&1; {verify}")), &["Verified OK"]);
-    home.fails(&format!("echo 6 > total; {verify}"));
 }
 
 #[test]

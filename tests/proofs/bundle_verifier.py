@@ -2,6 +2,7 @@
 
     python3 bundle_verifier.py --root root.json [--quorum N] BUNDLE...
 
+It checks the proofs, the manifests and the chain. The Go verifier also has the page's other rules, and its gaps.
 It prints a line of JSON for each file. Exit status: 0 every file holds, 1 one does not.
 """
 
@@ -67,7 +68,7 @@ def pair(first: Reader, second: Reader) -> Reader:
 
 
 def input_of(value: object) -> Input:
-    kind = one_of("archive", "directory", "executable", "file", "stdin")
+    kind = one_of("archive", "directory", "executable", "file", "state", "stdin")
     found = members({"path": text, "kind": kind, "digest": digest})(value)
     return found["path"].encode(), found["kind"].encode(), found["digest"]
 

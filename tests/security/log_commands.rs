@@ -123,6 +123,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
             Endpoint("post /v1/tasks/{id}/blobs"),
         ],
     ),
+    ("SetEntering", &[Endpoint("post /v1/cluster/entering"), Endpoint("post /v1/tenants/{name}/entering")]),
     ("AllowUnprovedResults", &[Endpoint("post /v1/cache")]),
     ("ParkAttempt", &[Call("Work")]),
     ("SetPrices", &[Endpoint("post /v1/prices"), Server]),

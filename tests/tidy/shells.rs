@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{files, is_test, root, sources};
 
 /// The only production files that start a process.
-const START_PROCESSES: [&str; 9] = [
+const START_PROCESSES: [&str; 10] = [
     // This binary.
     "crates/grey-exec/src/shim_client/mod.rs",
     // The tools that list graphics cards.
@@ -16,6 +16,8 @@ const START_PROCESSES: [&str; 9] = [
     // The script and the steps of a job, inside of its task.
     "crates/grey-slurm/src/inside/node.rs",
     "crates/grey-slurm/src/inside/runner.rs",
+    // `git cat-file`, with fixed arguments.
+    "crates/grey-taskfile/src/inputs/commit/objects.rs",
     // The operator's commands for machines.
     "src/cli/commands/operate/autoscale/provider.rs",
     // This binary.

@@ -30,7 +30,7 @@ const NEW_SEEDS: Step = Step {
     words: &["test", "--test", "sim", "seeds::", "--", "--nocapture"],
 };
 
-pub const PARTS: [Part; 18] = [
+pub const PARTS: [Part; 19] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
     Part {
         name: "chaos",
@@ -100,6 +100,13 @@ pub const PARTS: [Part; 18] = [
                 words: &["test", "--test", "e2e", "pipelines::cache_model::"],
             },
         ],
+    },
+    Part {
+        name: "verdict",
+        steps: &[Step {
+            environment: &[("GREY_TEST_EXHAUSTIVE", "1")],
+            words: &["test", "--test", "e2e", "verdict::mutations::"],
+        }],
     },
     Part { name: "interop", steps: &[step(&["xtask", "interop"])] },
     Part { name: "fuzz", steps: &[step(&["xtask", "fuzz"])] },

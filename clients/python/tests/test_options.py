@@ -20,6 +20,7 @@ WITHOUT_OPTION = {
     "after",
     "after_any",
     "allow_empty",
+    "channel",
     "columns",
     "command",
     "count",

@@ -28,6 +28,7 @@ use crate::prefetch::Prefetch;
 mod adoption;
 mod contact;
 mod drain;
+mod influences;
 mod interface;
 mod labels;
 mod parking;
@@ -566,7 +567,8 @@ impl Agent {
         }
     }
 
-    fn note_ended(&mut self, attempt: AttemptId, held: Held, result: AttemptResult, usage: Usage) {
+    fn note_ended(&mut self, attempt: AttemptId, mut held: Held, mut result: AttemptResult, usage: Usage) {
+        held.note_influences(&mut result);
         if self.ended.is_empty() {
             self.ended_since_us = self.now_us;
         }

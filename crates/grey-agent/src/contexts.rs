@@ -46,7 +46,9 @@ impl Default for Contexts {
 impl Contexts {
     /// The context that an attempt with this specification can share.
     pub(crate) fn shared(&self, group: TaskId, spec: &TaskSpec) -> Option<Arc<GroupContext>> {
-        self.get(group).filter(|_| !spec.is_of_one_attempt())
+        // During an upgrade, only the later assignments of a group have the options behind the flags.
+        let flags = |spec: &TaskSpec| (spec.options.entered, spec.options.channel);
+        self.get(group).filter(|context| !spec.is_of_one_attempt() && flags(&context.spec) == flags(spec))
     }
 
     fn get(&self, group: TaskId) -> Option<Arc<GroupContext>> {

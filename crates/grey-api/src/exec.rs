@@ -50,6 +50,9 @@ pub enum ExecFrame {
     /// The first frame of a client that connects to this port of the task instead. An empty [`ExecFrame::Stdout`] says
     /// that the task has accepted, and the connection's bytes are input and standard output.
     Connect(u16),
+    /// The first frame of a client that connects to the task's channel instead. The connection's bytes are input and
+    /// standard output.
+    Channel,
     /// Standard input.
     Input(Bytes),
     /// The end of standard input.
@@ -79,6 +82,7 @@ impl ExecFrame {
         let (kind, content) = match self {
             ExecFrame::Request(request) => (b'r', document(serde_json::to_vec(request))),
             ExecFrame::Connect(port) => (b'c', document(serde_json::to_vec(port))),
+            ExecFrame::Channel => (b'h', Bytes::new()),
             ExecFrame::Input(data) => (b'i', data.clone()),
             ExecFrame::EndOfInput => (b'z', Bytes::new()),
             ExecFrame::Resize(size) => (b's', document(serde_json::to_vec(size))),
@@ -97,6 +101,7 @@ impl ExecFrame {
         Some(match kind {
             b'r' => ExecFrame::Request(serde_json::from_slice(&content).ok()?),
             b'c' => ExecFrame::Connect(serde_json::from_slice(&content).ok()?),
+            b'h' => ExecFrame::Channel,
             b'i' => ExecFrame::Input(content),
             b'z' => ExecFrame::EndOfInput,
             b's' => ExecFrame::Resize(serde_json::from_slice(&content).ok()?),
@@ -157,6 +162,7 @@ mod tests {
             }),
             ExecFrame::Input("typed".into()),
             ExecFrame::Resize(terminal),
+            ExecFrame::Channel,
             ExecFrame::EndOfInput,
             ExecFrame::Stdout("out".into()),
             ExecFrame::Stderr(Bytes::new()),

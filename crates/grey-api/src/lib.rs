@@ -63,6 +63,7 @@ pub use types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
 pub use types::directories::{DirectoryRequest, OutputBlobs, OutputDirectory, OutputEntry};
 pub use types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 pub use types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
+pub use types::entering::EnteringSetting;
 pub use types::jobs::cache::{
     CacheSettings, DryRun, DryRunRequest, DryRunStage, JobCache, ONLY_INDEX_DIFFERS, ReadPath, TaskReads,
     UnprovedRequest, UnprovedResult,

@@ -48,6 +48,7 @@ pub fn examples() -> Vec<Vec<u8>> {
         PlannedInput { source: PathBuf::from("/blobs/b"), path: PathBuf::from("in/a"), executable: true };
     let plan = Plan {
         is_watched: false,
+        has_channel: false,
         workdir: None,
         fence: Fence::UserNamespaces,
         probe: false,

@@ -192,6 +192,7 @@ pub(crate) fn probe_internet(
 fn plan(fence: Fence, directory: &Path) -> Plan {
     Plan {
         is_watched: false,
+        has_channel: false,
         workdir: None,
         fence,
         probe: true,

@@ -1,5 +1,7 @@
 //! Native processes, a bounded number at a time.
 
+mod entering;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -12,8 +14,8 @@ use grey_agent::{
 };
 use grey_core::limits::WORKER_SLOTS;
 use grey_core::{
-    Abilities, Ability, Architecture, AttemptId, LimitsObstacle, Outcome, Resources, SandboxLevel,
-    TaskLimits, TaskSpec, Tolerance,
+    Abilities, Ability, Architecture, AttemptId, Influences, LimitsObstacle, Outcome, Resources,
+    SandboxLevel, TaskLimits, TaskSpec, Tolerance,
 };
 
 use crate::attempt::limits::Limits;
@@ -22,15 +24,12 @@ use crate::attempt::{self, Ground, Ran, never_ran, stopped};
 use crate::cgroup::{Groups, Mounted, Unenforceable};
 use crate::directory::WorkDirectory;
 use crate::error::ExecError;
-use crate::exec::{self, ExecStreams};
 use crate::inputs::Inputs;
 use crate::os::clock::monotonic_ns;
 use crate::os::fence::Fence;
 use crate::output::capture::Brought;
 use crate::output::state;
-use crate::port::SocketReports;
 use crate::probe::{Unconnectable, probe, probe_full, probe_internet, without_earlier_probe};
-use crate::protocol::exec_order::ExecOrder;
 use crate::reads::{Inspector, ReadList};
 use crate::sandbox::image_root;
 use crate::sandbox::network::spec::NetworkOptions;
@@ -127,6 +126,8 @@ struct State {
     /// Attempts that are queued or run.
     accepted: BTreeSet<AttemptId>,
     running: BTreeMap<AttemptId, Handle>,
+    /// Attempts that were entered, until their release.
+    entered: BTreeSet<AttemptId>,
     threads: usize,
     /// Threads that wait for an attempt.
     idle: usize,
@@ -207,8 +208,9 @@ impl ProcessExecutor {
             notes,
         };
         let found = held.into_iter().map(|found| (found.attempt, found)).collect();
+        let entered = going_on.into_iter().filter(|attempt| work.is_entered(*attempt)).collect();
         // One thread always stays, so that queued attempts run even if no other thread can be started.
-        let state = Mutex::new(State { found, threads: 1, ..State::default() });
+        let state = Mutex::new(State { found, entered, threads: 1, ..State::default() });
         let shared = Shared {
             options,
             work,
@@ -237,36 +239,6 @@ impl ProcessExecutor {
     /// A sentence about the first path of a list that a task would find changed on this machine. It blocks the thread.
     pub fn first_change(&self, list: &ReadList) -> Option<String> {
         self.shared.inspector.first_change(list)
-    }
-
-    /// Starts a program inside of a running attempt, with its user, limits and filters. The returned streams report
-    /// whether that succeeded. The program ends with the attempt, and when the streams are dropped.
-    ///
-    /// # Errors
-    /// When the attempt does not run here, began under an earlier version, or the machine lacks a resource.
-    pub fn exec(&self, attempt: AttemptId, order: &ExecOrder) -> std::io::Result<ExecStreams> {
-        self.must_run(attempt, self.shared.shim_client.takes_programs())?;
-        exec::start(&self.shared.shim_client, attempt, order)
-    }
-
-    /// Asks for sockets in the network of a running attempt. The returned reports bring them.
-    ///
-    /// # Errors
-    /// As [`ProcessExecutor::exec`].
-    pub fn sockets(&self, attempt: AttemptId) -> std::io::Result<SocketReports> {
-        self.must_run(attempt, self.shared.shim_client.takes_sockets())?;
-        SocketReports::ask(&self.shared.shim_client, attempt)
-    }
-
-    /// Refuses a request about an attempt that does not run, or whose guard does not understand it.
-    fn must_run(&self, attempt: AttemptId, is_understood: bool) -> std::io::Result<()> {
-        if !self.shared.state().running.contains_key(&attempt) {
-            return Err(std::io::Error::other("the task has not started yet, or its program has ended"));
-        }
-        if !is_understood {
-            return Err(std::io::Error::other("the attempt began under an earlier version of Grey"));
-        }
-        Ok(())
     }
 
     /// Kills all attempts, so that none is left to the next executor.
@@ -380,13 +352,13 @@ impl Executor for ProcessExecutor {
     /// Takes time in proportion to the number of files. An unfinished attempt keeps its directory. An attempt that was
     /// not adopted is killed.
     fn release(&self, attempt: AttemptId) {
-        let found = {
+        let (found, is_entered) = {
             let mut state = self.shared.state();
             if state.accepted.contains(&attempt) {
                 tracing::warn!(task = %attempt.task, epoch = %attempt.epoch, "a running attempt was released");
                 return;
             }
-            state.found.remove(&attempt)
+            (state.found.remove(&attempt), state.entered.remove(&attempt))
         };
         self.shared.shim_client.release(attempt);
         let ended = found.map_or(Ok(()), |found| {
@@ -407,6 +379,9 @@ impl Executor for ProcessExecutor {
         });
         if let Err(error) = ended.and_then(|()| self.shared.work.remove(attempt)) {
             tracing::warn!(task = %attempt.task, epoch = %attempt.epoch, %error, "the work directory of an attempt was not removed");
+        } else if is_entered {
+            // Without its directory, no later worker can report a result of the attempt.
+            self.shared.work.remove_mark(attempt);
         }
         match self.shared.shim_client.replace_older() {
             Ok(false) => {}
@@ -521,6 +496,7 @@ fn abilities(
         .with(no_internet.map(|why| Ability::NoInternet(why.obstacle)))
         .with(shim_client.takes_programs().then_some(Ability::Exec))
         .with(shim_client.takes_sockets().then_some(Ability::Port))
+        .with(shim_client.takes_grace().then_some(Ability::TrackEntering))
         .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Tolerance))
         .with(shim_client.takes_grace().then_some(Ability::Interruption))
         .with([Ability::Samples, Ability::Architecture(Architecture::named(std::env::consts::ARCH))])
@@ -607,7 +583,10 @@ impl Shared {
         }
     }
 
-    fn finished(&self, executed: Executed) {
+    /// Reports an attempt that has left `accepted`, so nobody can enter it any more.
+    fn finished(&self, mut executed: Executed) {
+        executed.added.influences =
+            self.state().entered.contains(&executed.attempt).then_some(Influences::ENTERED);
         (self.sink)(ExecutorEvent::Finished(Box::new(executed)));
     }
 

@@ -4,6 +4,7 @@
 //! `clients/python/tests/test_git_oracle.py` compares both with Git.
 
 mod error;
+mod exclusions;
 mod git;
 mod ignore;
 mod links;
@@ -14,6 +15,8 @@ mod stamp;
 mod walk;
 
 pub use error::FilesError;
+pub use exclusions::Exclusions;
+pub use git::is_work_tree;
 pub use ignore::{MAX_RULES_BYTES, Rule, text_of_rules};
 pub use paths::{local as local_path, portable};
 pub use remark::Remark;

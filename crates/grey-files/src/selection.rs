@@ -47,7 +47,7 @@ impl core::fmt::Display for Reason {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Scope {
     git: Layers,
-    grey: Layers,
+    pub(crate) grey: Layers,
     /// `None` outside of a repository.
     tracked: Option<Rc<Tracked>>,
     ignores_case: bool,

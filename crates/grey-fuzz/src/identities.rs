@@ -11,10 +11,11 @@ use grey_core::{
     RaiseFeatureLevel, RateLimit, RecordExec, RecordRefusals, RecordUpload, RecordWebhooks, Recover,
     RecoverySource, ReencryptSecrets, ReencryptedSecret, Refusals, ReleaseStorage, RemoveSecret, RenewNode,
     ReplaceSecretsKey, Requester, Retained, RevokeJoinToken, RevokeToken, SandboxLevel, SealedSecret,
-    SetDisconnect, SetIsolation, SetIssuingAuthority, SetNetwork, SetNodeAddress, SetNodeStanding,
-    SetNodeVersion, SetPrices, SetQuotaCaps, SetResourceQuota, SetRetention, SetSecret, SetServiceHalfLife,
-    SetSpare, SetTenantQuota, SetTenantSuspended, SetTrustPolicy, State, StoredBytes, TaskDefaults, TaskId,
-    TaskNetwork, TaskRange, TenantId, Tier, TokenRole, TokenRow, WebhookOutcome, WebhookResult,
+    SetDisconnect, SetEntering, SetIsolation, SetIssuingAuthority, SetNetwork, SetNodeAddress,
+    SetNodeStanding, SetNodeVersion, SetPrices, SetQuotaCaps, SetResourceQuota, SetRetention, SetSecret,
+    SetServiceHalfLife, SetSpare, SetTenantQuota, SetTenantSuspended, SetTrustPolicy, State, StoredBytes,
+    TaskDefaults, TaskId, TaskNetwork, TaskRange, TenantId, Tier, TokenRole, TokenRow, WebhookOutcome,
+    WebhookResult,
 };
 use grey_proof::{Digest, PriceList, SigningKey};
 use grey_trust::join::{Challenge, Evidence, Hello, JoinMessage, Reject, RejectCode, software_evidence};
@@ -346,6 +347,10 @@ fn tenant_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
         32 => Command::SetNetwork(SetNetwork {
             tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),
             widest: bytes.pick(&TaskNetwork::ALL).filter(|_| bytes.chance(2)),
+        }),
+        38 if seed.is_multiple_of(2) => Command::SetEntering(SetEntering {
+            tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),
+            is_allowed: bytes.chance(2),
         }),
         38 => Command::SetDisconnect(SetDisconnect {
             tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),

@@ -554,6 +554,8 @@ mod tests {
                 "post /v1/cluster/disconnect",
                 "post /v1/cluster/preemption",
                 "post /v1/tenants/{name}/disconnect",
+                "post /v1/cluster/entering",
+                "post /v1/tenants/{name}/entering",
                 "post /v1/nodes/{id}/declare-off",
                 "post /v1/cluster/retention",
                 "post /v1/cluster/trust-policy",

@@ -16,6 +16,7 @@ mod checkpoint;
 mod digest;
 mod envelope;
 mod error;
+mod flags;
 mod json;
 mod keys;
 mod lanes;
@@ -54,6 +55,7 @@ pub use checkpoint::SignedCheckpoint;
 pub use digest::{Digest, DigestBuilder, StreamDigest};
 pub use envelope::{Envelope, EnvelopeSignature, pre_authentication_encoding};
 pub use error::ProofError;
+pub use flags::Flag;
 pub use keys::{SigningKey, VerifyingKey, derive_seed};
 pub use leaves_v2::AttemptLeaves;
 pub use log_tree::{LogTree, log_inclusion_path, log_root, stored_hash_count, stored_hash_index};
@@ -61,7 +63,7 @@ pub use merkle::{
     MerkleTree, StatementLeaves, inclusion_path, leaf_hash, leaf_salt, merkle_root, node_hash,
     statement_leaf, verify_inclusion,
 };
-pub use proof::{Proof, UNDECLARED_READS};
+pub use proof::Proof;
 pub use report::{LogEntry, REPORT_PAYLOAD_TYPE, ReportHeader, report_digest};
 pub use result::{DIRECTORY_MARK, ExecInputs, ResultFile, ResultManifest, exec_key};
 pub use root::{ROOT_TYPE, RootClass, RootFile, RootKey};

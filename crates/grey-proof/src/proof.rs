@@ -4,14 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::bundle::{BUNDLE_TYPE_V2, ProofBundle, ProofBundleV2};
 use crate::error::ProofError;
+use crate::flags::Flag;
 use crate::result::ResultManifest;
 use crate::root::{RootFile, pretty};
 use crate::signed_claims::{Claims, Statement};
 use crate::verify::{Evidence, Subject, Verification, Verifier, verify_as};
-
-/// Follows the name of the executor in the statement of an attempt that was seen to use files of its worker, beside those
-/// of the distribution. Released verifiers refuse further members, and accept any name.
-pub const UNDECLARED_READS: &str = "+undeclared-reads";
 
 /// A proof of either version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -60,10 +57,34 @@ impl Proof {
         }
     }
 
-    /// Whether the statement has the flag [`UNDECLARED_READS`]. Only cached tasks are watched, so its absence says nothing
-    /// about other ones.
-    pub fn has_undeclared_reads(&self) -> bool {
-        matches!(self, Proof::V2(proof) if proof.statement.context.executor.contains(UNDECLARED_READS))
+    fn executor_and_flags(&self) -> impl Iterator<Item = &str> {
+        match self {
+            Proof::V1(proof) => proof.statement.executor.split('+'),
+            Proof::V2(proof) => proof.statement.context.executor.split('+'),
+        }
+    }
+
+    /// The name of the executor, without flags.
+    pub fn executor(&self) -> &str {
+        self.executor_and_flags().next().unwrap_or_default()
+    }
+
+    /// The names of the statement's flags, also of those that this version does not know.
+    pub fn flags(&self) -> impl Iterator<Item = &str> {
+        self.executor_and_flags().skip(1)
+    }
+
+    /// Whether the statement has a flag.
+    pub fn has(&self, flag: Flag) -> bool {
+        self.flags().any(|name| name == flag.name())
+    }
+
+    /// The isolation level that the worker enforced.
+    pub fn isolation(&self) -> &str {
+        match self {
+            Proof::V1(proof) => &proof.statement.sandbox_level,
+            Proof::V2(proof) => &proof.statement.context.sandbox_level,
+        }
     }
 
     /// The statement as it stands in the proof.

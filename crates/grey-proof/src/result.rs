@@ -98,6 +98,11 @@ pub struct ResultManifest {
 }
 
 impl ResultManifest {
+    /// Whether the attempt has exited with 0.
+    pub fn is_success(&self) -> bool {
+        self.outcome_class == "exited" && self.exit_code == Some(0)
+    }
+
     /// The digest of the result: length-prefixed fields in a domain of their own, files by raw path.
     pub fn result_hash(&self) -> Result<Digest, ProofError> {
         let mut files: Vec<&ResultFile> = self.files.iter().collect();

@@ -12,6 +12,8 @@ use crate::result::ResultManifest;
 
 /// The most bytes of certificates in a file: those of more than 100,000 workers.
 const MAX_CERTIFICATE_BYTES: usize = 256 << 20;
+/// The most bytes of one. Each proof gets a copy of all that it names.
+const MAX_CERTIFICATE_LINE_BYTES: usize = 64 << 10;
 /// The most certificates that a line names.
 const MAX_NAMED_CERTIFICATES: usize = 64;
 
@@ -110,12 +112,26 @@ pub(crate) struct SharedReader {
 
 impl SharedReader {
     pub(crate) fn add_certificate(&mut self, certificate: Envelope, line_bytes: usize) -> Result<(), String> {
+        if line_bytes > MAX_CERTIFICATE_LINE_BYTES {
+            return Err("the certificate has more than 64 KiB".to_owned());
+        }
         let is_new = self.certificates.insert(Digest::of(&certificate.payload), certificate).is_none();
         self.certificate_bytes += if is_new { line_bytes } else { 0 };
         if self.certificate_bytes > MAX_CERTIFICATE_BYTES {
             return Err("the file has more than 256 MiB of certificates".to_owned());
         }
         Ok(())
+    }
+
+    /// Whether the latest checkpoint or report names a certificate.
+    pub(crate) fn names(&self, id: &Digest) -> bool {
+        let of_report =
+            self.report.iter().flat_map(|report| [&report.certificate].into_iter().chain(&report.issuers));
+        let servers = self.checkpoint.iter().flat_map(|checkpoint| &checkpoint.servers);
+        of_report
+            .take(MAX_NAMED_CERTIFICATES + 1)
+            .chain(servers.take(MAX_NAMED_CERTIFICATES))
+            .any(|named| named == id)
     }
 
     fn certificate(&self, id: &Digest) -> Result<Envelope, String> {

@@ -19,9 +19,9 @@ pub mod units;
 pub use calendar::Calendar;
 pub use devices::devices;
 pub use grey_core::{
-    Change, Definition, InputDifference, InputRole, Items, NEWEST_FEATURE_LEVEL, ProgramDifference, Source,
-    StageSubmission, Submit, TaskSpec, amount, input_differences, input_role, is_place, limits,
-    program_differences,
+    Change, Definition, InputDifference, InputRole, Items, NEWEST_FEATURE_LEVEL, ProgramDifference,
+    SandboxLevel, Source, StageSubmission, Submit, TaskSpec, Tier, amount, input_differences, input_role,
+    is_place, limits, program_differences,
 };
 pub use items::{INDEX_VARIABLE, ListedItem, names_index, parse_item};
 pub use parse::{named, ranges, refuse, value};

@@ -69,7 +69,7 @@ fn use_cache(spec: &mut TaskSpec, policy: Option<&str>) -> Result<(), Problem> {
             ));
         }
     };
-    if is_cached && spec.executor == ExecutorKind::Process {
+    if is_cached && spec.executor == ExecutorKind::Process && spec.options.channel.is_none() {
         spec.options.cache = Some(());
         spec.options.refresh = (policy == Some("refresh")).then_some(());
         spec.options.read_check = Some(match policy {
@@ -190,6 +190,8 @@ fn process_options(
         host_network: (network == Some(TaskNetwork::Host)).then_some(()),
         sized_pools: limits.cpu_millicores.map(drop),
         resume: request.resume.then_some(()),
+        no_entering: (request.enter == Some(false)).then_some(()),
+        channel: request.channel.then_some(()),
         ..TaskOptions::default()
     })
 }

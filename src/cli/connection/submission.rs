@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, JobCreated, JobRequest, calls};
+use grey_api::{Client, ClientError, ErrorCode, JobCreated, JobRequest, calls};
+use grey_taskfile::inputs::COMMIT_LABELS;
 
 use super::names::{Names, Purpose, kind_of_id};
 use super::retry::{again, has_ended};
@@ -28,6 +29,24 @@ async fn with_ids<'a>(request: &'a JobRequest, names: Names<'_>) -> Result<Cow<'
     Ok(Cow::Owned(request))
 }
 
+/// The request with the commit of the job that has its key, if that is another one. A new commit with the same files
+/// does not make another submission.
+async fn with_earlier_commit(
+    client: &Client,
+    request: &JobRequest,
+    error: &ClientError,
+) -> Option<JobRequest> {
+    let conflict = error.problem().filter(|problem| problem.code == ErrorCode::IdempotencyConflict)?;
+    let job = conflict.detail.split(' ').find(|word| kind_of_id(word).is_some())?;
+    let (mut earlier, mut labels) =
+        (client.call(calls::get_job(job)).await.ok()?.labels, request.labels.clone());
+    for label in COMMIT_LABELS {
+        labels.remove(label);
+        labels.extend(earlier.remove_entry(label));
+    }
+    (labels != request.labels).then(|| JobRequest { labels, ..request.clone() })
+}
+
 /// Submits a job under a key, a random one unless one is given. Retries until the cluster accepts or refuses
 /// it. Restarts a local cluster that has ended meanwhile.
 pub async fn submit_job(
@@ -38,12 +57,16 @@ pub async fn submit_job(
     output: &Output,
 ) -> Result<JobCreated, CliError> {
     let key = key.map_or_else(fresh_key, |key| Ok(key.to_owned()))?;
-    let request = &*with_ids(request, Names { client, target, output }).await?;
+    let mut request = with_ids(request, Names { client, target, output }).await?;
     let (mut tries, begun) = (0, Instant::now());
     loop {
-        match client.call(calls::submit_job(request, Some(&key))).await {
+        match client.call(calls::submit_job(&request, Some(&key))).await {
             Ok(created) => return Ok(created),
             Err(error) => {
+                if let Some(repeated) = with_earlier_commit(client, &request, &error).await {
+                    request = Cow::Owned(repeated);
+                    continue;
+                }
                 // The client has already retried a refused request for this long.
                 if error.problem().is_some() && begun.elapsed() >= REFUSED_FOR {
                     return Err(error.into());

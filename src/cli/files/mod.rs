@@ -3,10 +3,11 @@
 pub mod atomic_file;
 mod blocking;
 pub mod cluster_bucket;
+pub mod commit;
 pub mod file_times;
 pub mod local_inputs;
 pub mod object_storage;
 pub mod reading;
-mod registry;
+pub mod registry;
 pub mod root;
 pub mod upload;

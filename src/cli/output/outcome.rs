@@ -45,7 +45,10 @@ pub fn summarise(result: &TaskResult, output: &Output) {
         units::shown_size(result.peak_memory_bytes),
         result.sandbox,
     ));
-    if let Some(reason) = &result.not_cached {
+    if result.entered == Some(true) {
+        let start = if result.not_cached.is_some() { "not cached: " } else { "" };
+        output.line_on_stderr(&format!("{start}{}", TaskResult::ENTERED));
+    } else if let Some(reason) = &result.not_cached {
         output.line_on_stderr(&format!(
             "not cached: {}; --cache=always caches without watching",
             harmless(reason)
@@ -56,6 +59,15 @@ pub fn summarise(result: &TaskResult, output: &Output) {
         true => print_message("", result, output),
         false => say(&harmless(&result.message)),
     }
+}
+
+/// The lines of a result which say that it was entered, and why it is not cached.
+pub fn influence_lines(result: &TaskResult) -> String {
+    let entered = (result.entered == Some(true))
+        .then(|| "entered   yes, so it does not verify against a task file\n".to_owned());
+    let not_cached =
+        result.not_cached.as_ref().map(|reason| format!("cache     not cached: {}\n", harmless(reason)));
+    entered.into_iter().chain(not_cached).collect()
 }
 
 /// Whether a result lacks changes that its task has made and asked for.

@@ -1,14 +1,18 @@
-//! Fetches the bundle of a job or a task, with the earlier tasks from which they got files.
+//! Fetches the bundle of a job or a task, with the earlier tasks from which they got files, and those that
+//! have reproduced their results.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::Write;
 use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use grey_api::{Client, ErrorCode, calls};
-use grey_proof::provenance::{BundleEntry, BundleReader};
+use grey_proof::provenance::{BundleEntry, BundleHeader, BundleReader, InputKind};
+use grey_proof::{Digest, Flag};
 
+use super::attachments;
+use super::reexecutions::reexecutions;
 use crate::cli::error::CliError;
 use crate::cli::files::atomic_file::AtomicFile;
 use crate::cli::output::Output;
@@ -23,11 +27,17 @@ pub fn number_of(task: &str) -> Result<u64, CliError> {
 }
 
 /// The tasks of a job that has ended.
-pub async fn tasks_of_job(client: &Client, job: &str) -> Result<Vec<Tasks>, CliError> {
+pub async fn tasks_of_job(client: &Client, job: &str, output: &Output) -> Result<Vec<Tasks>, CliError> {
     let status = client.call(calls::get_job(job)).await?;
     if !status.ended {
         return Err(CliError::failed(format!("{job} has not ended"))
             .hint(format!("`grey job wait {job}` waits for it")));
+    }
+    if let Some(whole) = &status.partial_rerun_of {
+        output.note(&format!(
+            "{job} repeats only some tasks of {whole}, so its bundle has only those and the ones whose files they got; if \
+             the task file has more, export a `grey job rerun {whole} --all`"
+        ));
     }
     let mut runs: Vec<Tasks> = Vec::new();
     for stage in client.call(calls::list_job_stages(job)).await?.stages {
@@ -40,6 +50,104 @@ pub async fn tasks_of_job(client: &Client, job: &str) -> Result<Vec<Tasks>, CliE
     Ok(if runs.is_empty() { vec![(number_of(&status.first_task)?, status.tasks.into())] } else { runs })
 }
 
+fn invalid(error: impl core::fmt::Display) -> CliError {
+    CliError::failed(format!("the cluster sent an invalid bundle: {error}"))
+}
+
+/// The tasks of a bundle that is being written.
+#[derive(Default)]
+struct Contents {
+    /// The job of the first header.
+    job: Option<u64>,
+    /// The runs that were asked for, and those that are still missing.
+    named: BTreeSet<Tasks>,
+    open: VecDeque<Tasks>,
+    written: BTreeSet<u64>,
+    /// The number of proofs without their inputs.
+    sealed: u64,
+    first_entered: Option<u64>,
+    /// The tasks that the proofs name, by their jobs.
+    computed: BTreeMap<u64, BTreeSet<u64>>,
+    /// The archives of images.
+    images: BTreeSet<Digest>,
+}
+
+impl Contents {
+    fn ask_for(&mut self, run: Tasks) {
+        if !(run.1 == 1 && self.written.contains(&run.0)) && self.named.insert(run) {
+            self.open.push_back(run);
+        }
+    }
+
+    fn read(&mut self, page: &[u8]) -> Result<(), CliError> {
+        let (mut reader, mut sources, mut given) = (BundleReader::default(), None, None);
+        for line in page.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+            self.job = self.job.or_else(|| Some(BundleHeader::decode(line)?.job_id));
+            let Some(BundleEntry::Task(task)) = reader.read(line).map_err(invalid)? else { continue };
+            self.written.insert(task.id);
+            if let Some(proof) = &task.proof {
+                let claims = proof.claims();
+                self.computed.entry(claims.job_id).or_default().insert(claims.task_id);
+                self.sealed += u64::from(task.inputs.is_none());
+                self.first_entered = self.first_entered.or(proof.has(Flag::Entered).then_some(task.id));
+            }
+            let Some(inputs) = task.inputs else { continue };
+            if given.as_ref() != Some(&inputs.given) {
+                let images = inputs
+                    .given
+                    .files
+                    .iter()
+                    .filter(|file| file.kind == InputKind::Archive && file.path == "/");
+                self.images.extend(images.map(|image| image.digest));
+                given = Some(inputs.given);
+            }
+            if sources.as_ref() != Some(&inputs.sources) {
+                for (first, count) in inputs.sources.iter().flat_map(|source| &source.tasks) {
+                    self.ask_for((*first, u64::from(*count)));
+                }
+                sources = Some(inputs.sources);
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes on the pages with the missing tasks, and with all from which they got files.
+    async fn fetch(
+        &mut self,
+        client: &Client,
+        has_commands: bool,
+        write: &mut impl FnMut(&[u8]) -> Result<(), CliError>,
+        output: &Output,
+    ) -> Result<(), CliError> {
+        while let Some((first, count)) = self.open.pop_front() {
+            let Some(next) = (first..first + count).find(|task| !self.written.contains(task)) else {
+                continue;
+            };
+            let last =
+                self.written.range(next..first + count).next().map_or(first + count, |known| *known) - 1;
+            let bundle = calls::get_bundle(&format!("t{next}")).last(format!("t{last}").as_str());
+            let page = match client.call(bundle.commands(has_commands)).await {
+                Err(error)
+                    if !self.written.is_empty()
+                        && error.problem().is_some_and(|problem| problem.code == ErrorCode::NotRetained) =>
+                {
+                    output.note(&format!("t{next} has expired, so the chain ends before it"));
+                    continue;
+                }
+                page => page?,
+            };
+            self.read(&page)?;
+            if !self.written.contains(&next) {
+                return Err(invalid(format!("it lacks t{next}")));
+            }
+            self.open.push_front((next, first + count - next));
+            write(&page)?;
+            output.progress(&format!("{} task(s)", self.written.len()));
+        }
+        Ok(())
+    }
+}
+
 /// Writes the bundle of some tasks.
 pub async fn save_bundle(
     client: &Client,
@@ -47,55 +155,29 @@ pub async fn save_bundle(
     (path, has_commands): (&Path, bool),
     output: &Output,
 ) -> Result<(), CliError> {
-    let invalid = |error: String| CliError::failed(format!("the cluster sent an invalid bundle: {error}"));
     let unwritable = |error: std::io::Error| CliError::io("write", path.display(), &error);
     let (mut file, mut packed) =
         (AtomicFile::named(path)?, GzEncoder::new(Vec::new(), Compression::default()));
-    let (mut named, mut open): (BTreeSet<Tasks>, VecDeque<Tasks>) =
-        (tasks.iter().copied().collect(), tasks.into());
-    let (mut written, mut sealed) = (BTreeSet::new(), 0_u64);
-    while let Some((first, count)) = open.pop_front() {
-        let Some(next) = (first..first + count).find(|task| !written.contains(task)) else { continue };
-        let last = written.range(next..first + count).next().map_or(first + count, |known| *known) - 1;
-        let bundle = calls::get_bundle(&format!("t{next}")).last(format!("t{last}").as_str());
-        let page = match client.call(bundle.commands(has_commands)).await {
-            Err(error)
-                if !written.is_empty()
-                    && error.problem().is_some_and(|problem| problem.code == ErrorCode::NotRetained) =>
-            {
-                output.note(&format!("t{next} has expired, so the chain ends before it"));
-                continue;
-            }
-            page => page?,
-        };
-        let (mut reader, mut sources) = (BundleReader::default(), None);
-        for line in page.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-            let Some(BundleEntry::Task(task)) =
-                reader.read(line).map_err(|error| invalid(error.to_string()))?
-            else {
-                continue;
-            };
-            written.insert(task.id);
-            sealed += u64::from(task.proof.is_some() && task.inputs.is_none());
-            if let Some(inputs) = task.inputs.filter(|inputs| sources.as_ref() != Some(&inputs.sources)) {
-                let runs = inputs
-                    .sources
-                    .iter()
-                    .flat_map(|source| &source.tasks)
-                    .map(|(first, count)| (*first, u64::from(*count)));
-                open.extend(
-                    runs.filter(|run| !(run.1 == 1 && written.contains(&run.0)) && named.insert(*run)),
-                );
-                sources = Some(inputs.sources);
-            }
-        }
-        if !written.contains(&next) {
-            return Err(invalid(format!("it lacks t{next}")));
-        }
-        open.push_front((next, first + count - next));
-        packed.write_all(&page).map_err(unwritable)?;
-        file.write(&core::mem::take(packed.get_mut()))?;
-        output.progress(&format!("{} task(s)", written.len()));
+    let mut write = |lines: &[u8]| {
+        packed.write_all(lines).map_err(unwritable)?;
+        file.write(&core::mem::take(packed.get_mut()))
+    };
+    let mut contents = Contents::default();
+    tasks.into_iter().for_each(|run| contents.ask_for(run));
+    contents.fetch(client, has_commands, &mut write, output).await?;
+    for task in
+        output.during("finding re-executions", reexecutions(client, &contents.computed, output)).await?
+    {
+        contents.ask_for((number_of(&task)?, 1));
+    }
+    contents.fetch(client, has_commands, &mut write, output).await?;
+    let Contents { job, written, sealed, first_entered, images, .. } = contents;
+    if let Some(job) = job {
+        write(&attachments::of_commit(client, job, output).await?)?;
+    }
+    // The configuration of an image has variables and commands, too.
+    if has_commands {
+        write(&attachments::of_images(client, &images, output).await?)?;
     }
     file.write(&packed.finish().map_err(unwritable)?)?;
     file.finish()?;
@@ -106,6 +188,9 @@ pub async fn save_bundle(
         "without their commands; --commands adds them"
     };
     output.note(&format!("{} has {} task(s), {commands}", path.display(), written.len()));
+    if let Some(task) = first_entered {
+        output.line_on_stderr(&format!("warning: somebody entered t{task} while it ran, so the bundle will not verify against a task file"));
+    }
     if sealed > 0 {
         output.note(&format!("it lacks the inputs of {sealed} task(s): they ran no program or before an upgrade, or are deleted"));
     }

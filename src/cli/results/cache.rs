@@ -51,8 +51,12 @@ pub async fn report_cache(client: &Client, job: &JobStatus, output: &Output) {
     }
     if found.not_cached > 0 {
         let least = if found.is_partial { "at least " } else { "" };
+        let advice = match found.reasons.values().all(|reason| reason == grey_api::TaskResult::ENTERED) {
+            true => "`enter = false` or --enter=false keeps everybody out",
+            false => "`cache = \"always\"` or --cache=always caches without watching",
+        };
         output.line_on_stderr(&format!(
-            "{least}{} task(s) will run again next time; `cache = \"always\"` or --cache=always caches without watching",
+            "{least}{} task(s) will run again next time; {advice}",
             found.not_cached
         ));
     }

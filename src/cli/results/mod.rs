@@ -1,5 +1,6 @@
 //! The output and the results of tasks: following, printing and saving them.
 
+mod attachments;
 pub mod bundle;
 pub mod cache;
 pub mod destination;
@@ -13,7 +14,10 @@ mod local_files;
 pub mod logs;
 pub mod messages;
 mod output_directory;
+pub mod producer;
+mod reexecutions;
 pub mod saved_files;
+pub mod slsa;
 pub mod stages;
 pub mod table;
 pub mod task_results;

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
         DryRun,
         DryRunRequest,
         EndedTasks,
+        EnteringSetting,
         EventMessage,
         ExecutionKey,
         ExecutionProof,
@@ -522,6 +523,10 @@ class AsyncClient:
         """Set the default and the cap of all tasks' tolerance for lost contact."""
         return await self._run(self.client.set_disconnect, body)
 
+    async def set_entering(self, body: EnteringSetting) -> EnteringSetting:
+        """Allow or forbid programs and port connections in all running tasks."""
+        return await self._run(self.client.set_entering, body)
+
     async def set_service_half_life(self, body: ServiceHalfLife) -> ServiceHalfLife:
         """Set the half-life of tenants' past service in their fair shares."""
         return await self._run(self.client.set_service_half_life, body)
@@ -806,6 +811,10 @@ class AsyncClient:
     async def set_tenant_disconnect(self, tenant: str, body: DisconnectSetting) -> TenantStatus:
         """Set the default and the cap of a tenant's tolerance for lost contact."""
         return await self._run(self.client.set_tenant_disconnect, tenant, body)
+
+    async def set_tenant_entering(self, tenant: str, body: EnteringSetting) -> TenantStatus:
+        """Allow or forbid programs and port connections in a tenant's running tasks."""
+        return await self._run(self.client.set_tenant_entering, tenant, body)
 
     async def set_tenant_isolation(self, tenant: str, body: LeastIsolation) -> TenantStatus:
         """Set the least sandbox level of a tenant's tasks."""

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
         DisconnectSetting,
         DryRun,
         DryRunRequest,
+        EnteringSetting,
         ExecutionKey,
         FeatureLevelRaised,
         Identity,
@@ -198,6 +199,10 @@ class Operations:
     def set_disconnect(self, body: DisconnectSetting) -> DisconnectSetting:
         """Set the default and the cap of all tasks' tolerance for lost contact."""
         return cast("DisconnectSetting", self.request("POST", "/v1/cluster/disconnect", json=body, repeatable=True))
+
+    def set_entering(self, body: EnteringSetting) -> EnteringSetting:
+        """Allow or forbid programs and port connections in all running tasks."""
+        return cast("EnteringSetting", self.request("POST", "/v1/cluster/entering", json=body, repeatable=True))
 
     def set_service_half_life(self, body: ServiceHalfLife) -> ServiceHalfLife:
         """Set the half-life of tenants' past service in their fair shares."""
@@ -530,6 +535,13 @@ class Operations:
         return cast(
             "TenantStatus",
             self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/disconnect", json=body, repeatable=True),
+        )
+
+    def set_tenant_entering(self, tenant: str, body: EnteringSetting) -> TenantStatus:
+        """Allow or forbid programs and port connections in a tenant's running tasks."""
+        return cast(
+            "TenantStatus",
+            self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/entering", json=body, repeatable=True),
         )
 
     def set_tenant_isolation(self, tenant: str, body: LeastIsolation) -> TenantStatus:

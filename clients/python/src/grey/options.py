@@ -117,6 +117,8 @@ class Options:
     """Whether a symlink to a directory elsewhere stays a symlink. The default is `GREY_KEEP_LINKS`."""
     rehash: bool | None = None
     """Whether each submission reads all files, also unchanged ones. The default is `GREY_REHASH`."""
+    enter: bool | None = None
+    """With False, nobody can enter the task of the call by `grey task exec` or `grey task port`."""
 
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written."""

@@ -35,9 +35,10 @@ def exit_code(content: bytes, task: str) -> int:
     return int(end["exit_code"])
 
 
-def start(transport: Transport, task: str, command: Sequence[str]) -> Program:
-    """Start a program inside of a running task, for input and output in turn."""
-    return Program(transport.exchange(f"/v1/tasks/{task}/exec", request_frame(command)), task)
+def start(transport: Transport, task: str, command: Sequence[str] | None) -> Program:
+    """Start a program inside of a running task, for input and output in turn. None connects to its channel instead."""
+    first = frame(b"h") if command is None else request_frame(command)
+    return Program(transport.exchange(f"/v1/tasks/{task}/exec", first), task)
 
 
 class Program:

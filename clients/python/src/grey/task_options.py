@@ -10,6 +10,7 @@ TASK_MEMBERS: dict[str, type] = {
     "after_any": list,
     "allow_empty": bool,
     "cache": str,
+    "channel": bool,
     "columns": list,
     "command": list,
     "constraints": dict,
@@ -19,6 +20,7 @@ TASK_MEMBERS: dict[str, type] = {
     "directories": list,
     "disconnect_ms": int,
     "disk_bytes": int,
+    "enter": bool,
     "env": dict,
     "executor": str,
     "first_item": int,
@@ -112,3 +114,4 @@ if TYPE_CHECKING:
         secret_env: Mapping[str, str] | None
         keep_links: bool | None
         rehash: bool | None
+        enter: bool | None

@@ -322,6 +322,8 @@ class ClusterStatus(_ClusterStatus, total=False):
     disconnect: DisconnectSetting | None
     # The feature level in force, which limits the formats that servers write.
     feature_level: int
+    # Whether its own setting forbids entering running tasks.
+    forbids_entering: bool
     # The reason why the cluster cannot keep the guarantees of its tenants, if there is one.
     guarantee_warning: str | None
     issuing_key: IssuingKeyStatus | None
@@ -539,6 +541,13 @@ class EndedTasks(TypedDict):
     ended: list[EndedTask]
     # Number of the request's other tasks. Some of them may have ended, too.
     others: int
+
+
+class EnteringSetting(TypedDict):
+    """The permission to enter running tasks, as an operator sets it for a tenant or for the cluster."""
+
+    # Whether users may start programs in them and connect to their ports. Task, tenant and cluster must all allow it.
+    allowed: bool
 
 
 class EqualWorkers(TypedDict):
@@ -1931,6 +1940,9 @@ class TaskRequest(TypedDict, total=False):
     # Whether the array of `items_from` succeeds without files. It is then 1 completed task without a result.
     allow_empty: bool
     cache: CachePolicy | None
+    # Whether its standard input is a socket that brings the connections of clients. Its proof says so, and it is
+    # never cached. Before an upgrade of cluster and worker, the task runs without one.
+    channel: bool
     # Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
     # `{name}` in the command.
     columns: list[str]
@@ -1950,6 +1962,8 @@ class TaskRequest(TypedDict, total=False):
     disconnect_ms: int | None
     # Scratch disk in bytes.
     disk_bytes: int | None
+    # Whether users may start programs in it and connect to its ports; true when left out.
+    enter: bool | None
     # Environment variables.
     env: dict[str, str]
     executor: ExecutorName | None
@@ -2109,6 +2123,9 @@ class TaskResult(_TaskResult, total=False):
     # For a cache hit: the task that computed the result. Times, usage and the proof are those of its attempt.
     cached_from: str | None
     directory: OutputDirectory | None
+    # Whether somebody started a program in the attempt or connected to a port of it. The same in its gang counts, and
+    # before its checkpoint. It is absent if that is unknown, and for `noop`.
+    entered: bool | None
     # A description of the outcome for users.
     message: str
     # The name of that node, while it belongs to the cluster.
@@ -2326,6 +2343,8 @@ class TenantStatus(_TenantStatus, total=False):
     """A tenant."""
 
     disconnect: DisconnectSetting | None
+    # Whether its own setting forbids entering running tasks.
+    forbids_entering: bool
     least_isolation: SandboxName | None
     # The tenant's quota.
     quota: TenantQuota

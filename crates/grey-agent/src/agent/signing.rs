@@ -17,8 +17,10 @@ impl Agent {
         let salt =
             derive_seed(&self.options.salt_seed, &format!("salt/{}/{sequence}", self.options.incarnation));
         // A new session offers its versions only after the first reports may have left.
-        let has_manifests = runs.iter().any(|run| !run.finished.manifests.is_empty());
-        let version = if has_manifests { StatementVersion::V2 } else { self.statements };
+        let needs_version_2 = runs
+            .iter()
+            .any(|run| !run.finished.manifests.is_empty() || run.finished.result.added.influences.is_some());
+        let version = if needs_version_2 { StatementVersion::V2 } else { self.statements };
         let root = report_root(signer, version, &salt, runs)?;
         let leaf_count = runs.iter().map(|run| run.finished.tasks.count).fold(0u32, u32::saturating_add);
         let header = ReportHeader {

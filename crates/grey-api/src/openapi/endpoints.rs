@@ -276,6 +276,9 @@ endpoints! {
     set_tenant_disconnect(name: &str) = post "/v1/tenants/{name}/disconnect",
         ChangeTenants, takes DisconnectSetting, gives TenantStatus, repeat Always,
         "Set the default and the cap of a tenant's tolerance for lost contact";
+    set_tenant_entering(name: &str) = post "/v1/tenants/{name}/entering",
+        ChangeTenants, takes EnteringSetting, gives TenantStatus, repeat Always,
+        "Allow or forbid programs and port connections in a tenant's running tasks";
     resume_tenant(name: &str) = post "/v1/tenants/{name}/resume",
         ChangeTenants, gives TenantStatus, repeat Always,
         "Resume a suspended tenant";
@@ -375,8 +378,8 @@ endpoints! {
         "Get the cluster's status as the leader sees it";
     get_cluster_root() = get "/v1/cluster/root", BeKnown, gives "RootFile",
         "Get the root file for verifiers";
-    get_export_key() = get "/v1/cluster/export-key", BeKnown, gives "application/x-pem-file",
-        "Get the public key that verifies SLSA provenance";
+    get_export_key() = get "/v1/cluster/export-key", BeKnown, query Tenant, gives "application/x-pem-file",
+        "Get the public key that verifies a tenant's SLSA provenance";
     download_cluster_snapshot() = get "/v1/cluster/snapshot", ChangeNodes, gives "application/octet-stream",
         "Download a backup of the whole cluster";
     transfer_leadership() = post "/v1/cluster/transfer",
@@ -396,6 +399,9 @@ endpoints! {
     set_disconnect() = post "/v1/cluster/disconnect",
         ChangeNodes, takes DisconnectSetting, gives DisconnectSetting, repeat Always,
         "Set the default and the cap of all tasks' tolerance for lost contact";
+    set_entering() = post "/v1/cluster/entering",
+        ChangeNodes, takes EnteringSetting, gives EnteringSetting, repeat Always,
+        "Allow or forbid programs and port connections in all running tasks";
     set_preemption() = post "/v1/cluster/preemption",
         ChangeNodes, takes Preemption, gives Preemption, repeat Always,
         "Turn preemption on or off. Omitted times stay";

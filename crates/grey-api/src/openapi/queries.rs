@@ -103,6 +103,7 @@ queries! {
     }
     /// The content of SLSA provenance.
     Slsa {
+        digest: str = "only the output files with this digest are subjects",
         commands: bool = "true: disclose commands and variables, too",
     }
     /// A wait for a verdict.

@@ -26,6 +26,7 @@ use crate::types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
 use crate::types::directories::OutputBlobs;
 use crate::types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 use crate::types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
+use crate::types::entering::EnteringSetting;
 use crate::types::jobs::cache::{
     CacheSettings, DryRun, DryRunRequest, JobCache, TaskReads, UnprovedRequest, UnprovedResult,
 };
@@ -145,6 +146,7 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     WidestNetwork,
     QuotaLimits,
     DisconnectSetting,
+    EnteringSetting,
     DisconnectedAttempt,
     ClusterLoad,
     GroupUsage,

@@ -145,6 +145,9 @@ pub struct TenantStatus {
     /// The default and the cap of the tolerance for lost contact, if one of them is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disconnect: Option<DisconnectSetting>,
+    /// Whether its own setting forbids entering running tasks.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub forbids_entering: bool,
     /// The room on the workers, and who waits for it. Only the request for one tenant has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room: Option<TenantRoom>,

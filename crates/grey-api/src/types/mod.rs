@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 pub(crate) mod directories;
 pub(crate) mod disconnect;
 pub(crate) mod ended;
+pub(crate) mod entering;
 pub(crate) mod jobs;
 pub(crate) mod login;
 pub(crate) mod page;

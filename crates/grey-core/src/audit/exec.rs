@@ -1,13 +1,14 @@
-//! Audit records of programs that users start inside of running attempts.
+//! Audit records of programs that users start inside of running attempts, and of connections to channels.
 
 use serde::{Deserialize, Serialize};
 
 use super::description::{Audited, Description};
 use super::rows::audit_text;
-use crate::model::{Answer, AttemptId, TenantId};
+use crate::model::{Answer, AttemptId, ENTERING_LEVEL, EXEC_LEVEL, TenantId};
 use crate::state::{Stop, Transaction};
 
-/// Records that a program was started inside of a running attempt, or has ended. It changes nothing else.
+/// Records that a program was started inside of a running attempt, or has ended. A start marks the attempt as
+/// entered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordExec {
     /// The tenant of the task.
@@ -18,18 +19,29 @@ pub struct RecordExec {
     pub event: ExecEvent,
 }
 
+impl RecordExec {
+    pub(crate) fn feature_level(&self) -> u16 {
+        match self.event {
+            ExecEvent::Begun | ExecEvent::Ended(_) => EXEC_LEVEL,
+            ExecEvent::ChannelOpened | ExecEvent::ChannelClosed => ENTERING_LEVEL,
+        }
+    }
+}
+
 impl Audited for RecordExec {
     fn describe(&self, transaction: &Transaction<'_>) -> Description {
         let AttemptId { task, epoch } = self.attempt;
-        let described = |action| {
+        let of_attempt = |action| {
             Description::new(action, format!("task {task}, attempt {epoch}"))
                 .in_tenant(transaction.tenant_name(self.tenant))
-                .with("program", audit_text(&self.program))
         };
+        let described = |action| of_attempt(action).with("program", audit_text(&self.program));
         match self.event {
             ExecEvent::Begun => described("task.exec"),
             ExecEvent::Ended(Some(exit_code)) => described("task.exec-end").with("exit_code", exit_code),
             ExecEvent::Ended(None) => described("task.exec-end").with("exit_code", "none"),
+            ExecEvent::ChannelOpened => of_attempt("task.channel"),
+            ExecEvent::ChannelClosed => of_attempt("task.channel-end"),
         }
     }
 }
@@ -40,11 +52,16 @@ pub enum ExecEvent {
     Begun,
     /// It has ended, with this exit code unless it was ended from outside.
     Ended(Option<u8>),
+    /// A connection to the channel of the task is about to open. It has no program.
+    ChannelOpened,
+    ChannelClosed,
 }
 
 impl Transaction<'_> {
-    /// Its audit record is all that remains of the command.
-    pub(crate) fn record_exec(&mut self, _: RecordExec) -> Result<Answer, Stop> {
+    pub(crate) fn record_exec(&mut self, body: RecordExec) -> Result<Answer, Stop> {
+        if body.event == ExecEvent::Begun {
+            self.enter(body.attempt)?;
+        }
         Ok(Answer::Done)
     }
 }

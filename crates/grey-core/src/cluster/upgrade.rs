@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::node_rows::{NodeRole, NodeRow, NodeStanding};
 use crate::audit::{Audited, Description};
 use crate::model::{
-    Answer, BILLING_LEVEL, DRAFT_LEVEL, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, Rejection, draft_of,
-    limits, tagged_fields, tail,
+    Answer, BILLING_LEVEL, DRAFT_LEVEL, ENTERING_LEVEL, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL,
+    Rejection, draft_of, limits, tagged_fields, tail,
 };
 use crate::quotas::SetQuotaCaps;
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
@@ -183,6 +183,9 @@ impl Transaction<'_> {
         // A cluster that has had jobs may have tasks that rely on more than they reserve, so its operator decides.
         if body.level == BILLING_LEVEL && self.rows.meta.jobs_submitted == 0 {
             self.set_quota_caps(SetQuotaCaps { is_on: true })?;
+        }
+        if body.level == ENTERING_LEVEL {
+            self.mark_untracked_work();
         }
         Ok(Answer::Identity)
     }

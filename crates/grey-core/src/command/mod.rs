@@ -44,7 +44,7 @@ declare_commands! {
         SetSecret(Box) = 51, since SECRETS_LEVEL => set_secret;
         RemoveSecret = 52, since SECRETS_LEVEL => remove_secret;
         SetNetwork = 58, since NETWORK_LEVEL => set_network;
-        RecordExec = 59, since EXEC_LEVEL => record_exec;
+        RecordExec = 59, since RecordExec::feature_level => record_exec;
         SetSchedule(Box) = 61, since SetSchedule::feature_level => set_schedule;
         RemoveSchedule = 62, since AUTOMATION_LEVEL => remove_schedule;
         PauseSchedule = 63, since AUTOMATION_LEVEL => pause_schedule;
@@ -60,6 +60,7 @@ declare_commands! {
         RemoveWorkersOfToken = 101, since ELASTIC_LEVEL => remove_workers_of_token;
         ExpireWorker = 102, since ELASTIC_LEVEL => expire_worker;
         AllowUnprovedResults = 104, since BUILD_LEVEL => allow_unproved_results;
+        SetEntering = 105, since ENTERING_LEVEL => set_entering;
     }
     unaudited {
         Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;

@@ -2,6 +2,7 @@
 
 mod after_jobs;
 mod cancel;
+mod entering;
 mod expansion;
 mod gang;
 mod gate;

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::content::Retained;
 use crate::model::{
-    Ability, Answer, Architecture, AttemptPointer, AttemptResult, CacheKeys, Circumstances, Effect, Epoch,
-    Event, EventKind, Finished, HistoryRecord, JobId, ListedManifests, Origin, Rejection, ReportFields,
-    ReportRecord, ReportedRun, Reused, RunContext, Selection, SignedRoot, StatementVersion, TaskId,
-    TaskRange, TaskSecrets, TaskSpec, TenantId, Tier, Usage, Verdict, certified_tier, limits,
+    Ability, Answer, Architecture, AttemptPointer, AttemptResult, CacheKeys, Circumstances, Effect, Entered,
+    Epoch, Event, EventKind, Finished, HistoryRecord, JobId, ListedManifests, Origin, Rejection,
+    ReportFields, ReportRecord, ReportedRun, Reused, RunContext, Selection, SignedRoot, StatementVersion,
+    TaskId, TaskRange, TaskSecrets, TaskSpec, TenantId, Tier, Usage, Verdict, certified_tier, limits,
 };
 use crate::state::{State, Stop, Transaction};
 
@@ -203,6 +203,7 @@ impl Transaction<'_> {
         let tenant = self.rows.tenants.get(&self.rows.jobs.get(&job)?.info.tenant)?;
         let stored = hit.stored(report.node, report.certificate);
         let is_valid = hit.result.outcome.is_success()
+            && hit.result.entered() != Entered::Yes
             && hit.context.tenant == tenant.name
             && hit.context.assigned.len() == 1
             && report.position < self.rows.meta.log.size()
@@ -254,6 +255,7 @@ impl Transaction<'_> {
             manifests: Some(ListedManifests::of(runs.iter().map(|run| &run.finished))),
             interrupted: None,
             resumed: None,
+            entered: None,
             reused: Some(Reused { leaves: report.leaves, origins }),
         };
         let signed = SignedRoot { version: StatementVersion::V2, ..report.signed };

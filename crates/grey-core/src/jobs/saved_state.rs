@@ -100,13 +100,17 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Lets the attempt that is being assigned begin with the last state of its task.
+    /// Lets the attempt that is being assigned begin with the last state of its task. Without one, it takes nothing
+    /// from attempts that were entered.
     pub(crate) fn resume_from_last_state(&mut self, task: TaskId, job: JobId) -> Result<(), Stop> {
         match self.rows.saved_states.get(&task).copied() {
             Some(state) => {
                 self.set_saved_state(task, job, Some(SavedState { began_with: Some(state.content), ..state }))
             }
-            None => Ok(()),
+            None => {
+                self.drop_mark(task);
+                Ok(())
+            }
         }
     }
 

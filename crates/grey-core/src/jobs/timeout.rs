@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::cancel::Target;
 use super::rows::{Phase, RunClock};
 use crate::model::{
-    Answer, AttemptId, Effect, Rejection, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits,
+    Answer, AttemptId, ENTERING_LEVEL, Effect, Rejection, TaskId, TaskRange, TaskSpec, TenantId, WorkerId,
+    limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -73,7 +74,29 @@ impl Transaction<'_> {
                 Target::Task(task) => Rejection::UnknownTask(task).into(),
             });
         }
+        match body.target {
+            Target::Job(_) => {
+                for first in self.group_ids(&row) {
+                    self.note_retimed(first);
+                }
+            }
+            Target::Task(task) => {
+                self.group_id_of(task).into_iter().for_each(|first| self.note_retimed(first))
+            }
+        }
         Ok(Answer::TimeoutChanged { tasks: held + waiting })
+    }
+
+    /// Keeps the results of a warned group out of the cache. A shorter timeout sends the warning at a time of the user's
+    /// choice, and a second change would hide that.
+    fn note_retimed(&mut self, first: TaskId) {
+        let spec = self.rows.specs.get(&first);
+        if self.rows.meta.feature_level >= ENTERING_LEVEL
+            && spec.is_some_and(|spec| spec.options.warning.is_some() && spec.options.cache.is_some())
+            && let Some(spec) = self.rows.specs.get_mut(&first)
+        {
+            Arc::make_mut(spec).options.retimed = Some(());
+        }
     }
 
     /// The number of tasks of a job that were never assigned.

@@ -252,6 +252,7 @@ impl Transaction<'_> {
         self.rows.live.remove(&task);
         self.drop_claim(task);
         self.drop_restarts(task);
+        self.drop_mark(task);
         self.drop_interruption(task);
         self.drop_saved_state(task, job)
     }

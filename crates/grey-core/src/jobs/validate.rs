@@ -234,8 +234,13 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     if spec.options.cached_tasks.is_some() {
         return refuse("cache", "has a result, which only the cluster notes", 0);
     }
-    if spec.is_of_one_attempt() || spec.options.gang_end.is_some() || spec.options.was_empty.is_some() {
+    let has_note =
+        spec.options.was_empty.or(spec.options.retimed).is_some() || spec.options.entered.is_some();
+    if spec.is_of_one_attempt() || spec.options.gang_end.is_some() || has_note {
         return refuse("options", "have a value that only the cluster sets", 0);
+    }
+    if spec.options.channel.is_some() && (spec.stdin.is_some() || spec.options.cache.is_some()) {
+        return refuse("channel", "cannot be combined with `stdin` or the cache; leave one out", 0);
     }
     spec.check_secrets()?;
     start_and_stop(&spec.options)?;

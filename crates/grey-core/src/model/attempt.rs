@@ -1,11 +1,12 @@
 //! Results of attempts.
 
 use grey_proof::provenance::ManifestDigests;
-use grey_proof::{Digest, ResultFile, ResultManifest};
+use grey_proof::{Digest, Flag, ResultFile, ResultManifest};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::entering::{Entered, Influences};
 use super::ids::{Epoch, TaskRange};
-use super::level::WATCH_LEVEL;
+use super::level::{ENTERING_LEVEL, WATCH_LEVEL};
 use super::tagged::tagged_fields;
 use super::tagged::tail::Tail;
 use super::task::{Architecture, BlobReference, DirectoryReference, SandboxLevel};
@@ -197,6 +198,8 @@ tagged_fields! {
         architecture: Architecture = 1, since WATCH_LEVEL;
         /// Its reads, unless that check is off.
         reads: Box<Reads> = 2, since WATCH_LEVEL;
+        /// Set if its assignment had the option `entered`.
+        influences: Influences = 3, since ENTERING_LEVEL;
     }
 }
 
@@ -269,6 +272,24 @@ impl AttemptResult {
 
     pub fn has_undeclared_reads(&self) -> bool {
         self.added.reads.as_ref().is_some_and(|reads| reads.are_undeclared)
+    }
+
+    /// Whether it was entered, by the word of its worker.
+    pub fn entered(&self) -> Entered {
+        self.added.influences.map_or(Entered::Unknown, |influences| influences.entered)
+    }
+
+    /// The flags of its statement, in order.
+    pub fn flags(&self) -> impl Iterator<Item = Flag> + use<> {
+        let influences = self.added.influences;
+        let flags = [
+            (Flag::Entered, self.entered() == Entered::Yes),
+            (Flag::NotEntered, self.entered() == Entered::No),
+            (Flag::Channel, influences.is_some_and(|influences| influences.has_channel)),
+            (Flag::Warning, influences.is_some_and(|influences| influences.has_warning)),
+            (Flag::UndeclaredReads, self.has_undeclared_reads()),
+        ];
+        flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag))
     }
 
     /// The blobs among its streams, its files and its reads, streams first; `true` for a stream. Of a directory, it has

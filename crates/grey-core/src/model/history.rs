@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::attempt::{Finished, ListedManifests};
 use super::ids::{AttemptId, Epoch, JobId, TaskId, TaskRange, TenantId};
 use super::interruption::Interrupted;
-use super::level::{BILLING_LEVEL, PIPELINE_LEVEL, SHARING_LEVEL};
+use super::level::{BILLING_LEVEL, ENTERING_LEVEL, PIPELINE_LEVEL, SHARING_LEVEL};
 use super::series::Series;
 use super::statement::StatementVersion;
 use super::tagged::tagged_fields;
@@ -135,6 +135,9 @@ tagged_fields! {
         interrupted: Vec<(u32, Interrupted)> = 4, since SHARING_LEVEL;
         /// The leaves whose attempts began with a saved state, ascending, each with the digest of that state.
         resumed: Vec<(u32, Digest)> = 5, since SHARING_LEVEL;
+        /// The leaves whose attempts were entered, ascending, also if their worker is too old to sign that. Each says
+        /// whether its task has asked for the cache.
+        entered: Vec<(u32, bool)> = 6, since ENTERING_LEVEL;
     }
 }
 
@@ -187,6 +190,11 @@ impl ReportRecord {
     /// The digest of the saved state with which the attempt of a leaf began.
     pub fn resumed(&self, leaf: u32) -> Option<Digest> {
         of_leaf(self.added.resumed.as_deref()?, leaf)
+    }
+
+    /// If the attempt of a leaf was entered: whether its task has asked for the cache.
+    pub fn entered(&self, leaf: u32) -> Option<bool> {
+        of_leaf(self.added.entered.as_deref()?, leaf)
     }
 
     /// The attempt behind a leaf of a record of cache hits.

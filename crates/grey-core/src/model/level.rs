@@ -27,7 +27,7 @@ pub const NEWEST_FEATURE_LEVEL: u16 = OPEN_LEVEL;
 pub const fn draft_of(level: u16) -> Option<u32> {
     match level {
         35 => Some(4),
-        36 => Some(1),
+        36 => Some(2),
         _ => None,
     }
 }
@@ -157,3 +157,6 @@ pub const WATCH_LEVEL: u16 = OPEN_LEVEL;
 /// Introduces arrays without an index, placeholders outside of commands, empty and partial arrays over output files,
 /// and the mark of a partial rerun.
 pub const ITEM_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces the flags of statements, the records and the prohibition of entering attempts, and channels.
+pub const ENTERING_LEVEL: u16 = OPEN_LEVEL;

@@ -4,6 +4,7 @@
 pub mod amount;
 mod attempt;
 mod effect;
+mod entering;
 mod history;
 mod ids;
 mod interruption;
@@ -20,6 +21,7 @@ mod tolerance;
 
 pub use attempt::*;
 pub use effect::*;
+pub use entering::*;
 pub use history::*;
 pub use ids::*;
 pub use interruption::*;

@@ -5,7 +5,7 @@ use grey_proof::provenance::ManifestSalts;
 use grey_proof::{
     AttemptLeaves, AttemptStatement, Certificate, Digest, DigestBuilder, ExecutionContext,
     ExecutionStatement, ExecutionStatementV2, LeafSalts, ProofError, ReportHeader, StatementEncoder,
-    StatementLeaves, UNDECLARED_READS, merkle_root, seal_exec_key,
+    StatementLeaves, merkle_root, seal_exec_key,
 };
 
 use super::attempt::{AttemptResult, Finished};
@@ -254,11 +254,10 @@ impl Signer {
         ExecutionContext {
             certificate: self.certificate,
             cluster: self.cluster,
-            executor: [
-                context.executor.name(),
-                if run.result.has_undeclared_reads() { UNDECLARED_READS } else { "" },
-            ]
-            .concat(),
+            executor: run
+                .result
+                .flags()
+                .fold(context.executor.name().to_owned(), |text, flag| text + "+" + flag.name()),
             sandbox_level: run.result.sandbox.name().to_owned(),
             tenant: context.tenant.as_ref().to_owned(),
             tier: self.tier.to_owned(),
@@ -306,6 +305,7 @@ impl<'a> Contexts<'a> {
             (known.executor, of.result.sandbox, of.result.usage_source)
                 == (context.executor, run.result.sandbox, run.result.usage_source)
                 && of.result.has_undeclared_reads() == run.result.has_undeclared_reads()
+                && of.result.added.influences == run.result.added.influences
                 && known.tenant == context.tenant
         });
         if let Some((.., digest)) = found {
@@ -383,7 +383,10 @@ mod tests {
                 stderr: Content::EMPTY,
                 files: Vec::new(),
                 message: String::new(),
-                added: Default::default(),
+                added: crate::ResultFields {
+                    influences: (job == 1).then_some(crate::Influences::ENTERED),
+                    ..Default::default()
+                },
             };
             let context = RunContext {
                 job: JobId(job),

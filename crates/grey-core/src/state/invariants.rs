@@ -29,6 +29,7 @@ impl State {
         self.check_secrets()?;
         self.check_secret_envs()?;
         self.check_restarts()?;
+        self.check_entered()?;
         self.check_job_waits()?;
         self.check_schedules()?;
         self.check_webhooks()?;

@@ -31,7 +31,7 @@ use crate::jobs::{
     StageProgress,
 };
 use crate::model::{
-    Flow, Interruption, JobId, KeyId, TaskId, TaskSpec, TenantId, Tolerance, WorkerId, decode_whole,
+    Entered, Flow, Interruption, JobId, KeyId, TaskId, TaskSpec, TenantId, Tolerance, WorkerId, decode_whole,
 };
 use crate::preemption::{Claim, PreemptionSetting};
 use crate::quotas::{HeldAmounts, QuotaRow, ResourceQuota};
@@ -121,6 +121,10 @@ declare::declare_state! {
         restarts: Table<TaskId, u32> = 74;
         /// The tenants whose clients may put their own results into the cache.
         unproved_results: Table<TenantId, bool> = 75;
+        /// The tenants whose tasks nobody may enter. Number 0 is the cluster.
+        forbids_entering: Table<TenantId, bool> = 76;
+        /// The live tasks whose work was entered, or may have been.
+        entered: Table<TaskId, Entered> = 77;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

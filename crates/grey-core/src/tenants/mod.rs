@@ -2,6 +2,7 @@
 
 mod apply;
 mod disconnect;
+mod entering;
 mod isolation;
 mod network;
 mod rows;
@@ -9,6 +10,7 @@ mod unproved;
 
 pub use apply::*;
 pub use disconnect::*;
+pub use entering::*;
 pub use isolation::*;
 pub use network::*;
 pub use rows::*;

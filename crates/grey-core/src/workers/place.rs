@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::jobs::{ASSIGNED, LiveTask, PENDING, Phase, take};
 use crate::model::{
-    Abilities, Answer, Assignment, AttemptId, Effect, Epoch, JobId, Placement, Stage, TaskId, TaskRange,
-    TaskSpec, TenantId, WorkerId, limits, multiplied,
+    Abilities, Ability, Answer, Assignment, AttemptId, ENTERING_LEVEL, Effect, Epoch, ExecutorKind, JobId,
+    Placement, Stage, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits, multiplied,
 };
 use crate::state::{Stop, Transaction};
 
@@ -209,7 +209,14 @@ impl Transaction<'_> {
         worker: WorkerId,
     ) -> Arc<TaskSpec> {
         let none = Abilities::default();
-        let mut spec = spec.for_worker(self.rows.workers.get(&worker).map_or(&none, |row| &row.abilities));
+        let abilities = self.rows.workers.get(&worker).map_or(&none, |row| &row.abilities);
+        let mut spec = spec.for_worker(abilities);
+        if spec.executor == ExecutorKind::Process
+            && self.rows.meta.feature_level >= ENTERING_LEVEL
+            && abilities.has(Ability::TrackEntering)
+        {
+            Arc::make_mut(&mut spec).options.entered = Some(self.mark_of(task, group));
+        }
         if spec.options.gang.is_some() || spec.options.resume.is_some() || spec.options.card_part.is_some() {
             let options = &mut Arc::make_mut(&mut spec).options;
             options.rendezvous = self.rows.gangs.get(&group).map(|generation| generation.rendezvous.clone());

@@ -89,6 +89,7 @@ struct Tally {
     cancelled: Vec<u32>,
     interrupted: Vec<(u32, Interrupted)>,
     resumed: Vec<(u32, Digest)>,
+    entered: Vec<(u32, bool)>,
     pointers: Vec<(TaskRange, u32, u32)>,
     jobs: BTreeSet<JobId>,
     latest_wall_ms: u64,
@@ -245,6 +246,8 @@ impl Transaction<'_> {
                 .interrupted
                 .extend(interrupted.map(|interrupted| (leaf.saturating_add(offset), interrupted)));
             tally.resumed.extend(began_with.map(|state| (leaf.saturating_add(offset), state.digest)));
+            let entered = self.entered_result(task, live.group, &run.result);
+            tally.entered.extend(entered.map(|is_cached| (leaf.saturating_add(offset), is_cached)));
             let job = self.finish_one((worker, attempt), &live, (&run.result, duration_us), interrupted)?;
             self.compare_result(worker, attempt, (job, live.group), &run.result)?;
             tally.jobs.insert(job);
@@ -384,6 +387,7 @@ impl Transaction<'_> {
             added: ReportFields {
                 cancelled: Some(core::mem::take(&mut tally.cancelled)).filter(|leaves| !leaves.is_empty()),
                 manifests: Some(manifests).filter(|manifests| !manifests.is_empty()),
+                entered: Some(core::mem::take(&mut tally.entered)).filter(|leaves| !leaves.is_empty()),
                 reused: None,
                 interrupted: Some(core::mem::take(&mut tally.interrupted))
                     .filter(|leaves| !leaves.is_empty()),

@@ -1,6 +1,7 @@
 //! Long tasks of several tenants: preemption, guarantees, gangs, parts of cards and saved states.
 
 mod cards;
+mod entering;
 mod gangs;
 mod preemption;
 mod requeues;
@@ -55,7 +56,8 @@ impl Cluster {
         for (node, (cores, cards)) in (1..).zip(workers) {
             let Command::RegisterWorker(mut body) = register(node, 1, 64, Vec::new()) else { panic!() };
             (body.capacity.cpu_millicores, body.devices) = (1_000 * cores, gpus(*cards));
-            body.abilities = Abilities::for_all_options().with([Ability::Interruption]);
+            body.abilities =
+                Abilities::for_all_options().with([Ability::Interruption, Ability::TrackEntering]);
             cluster.apply(Command::RegisterWorker(body)).unwrap();
         }
         cluster

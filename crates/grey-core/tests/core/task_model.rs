@@ -116,6 +116,8 @@ fn cases() -> Vec<Case> {
         image_layers = Some(vec![blob(1, 1)]) => Hit, Keeps;
         large_outputs = set => Hit, Keeps;
         links = Some(StageLinks { roles: vec![InputRole::SameItem], ..StageLinks::default() }) => Hit, Keeps;
+        // Such a task has no key.
+        channel = set => Hit, Keeps;
         // Needs.
         sized_pools = set => Miss, Keeps;
         card_part = Some(CardPart { tenant: TENANT, milli: 250 }) => Miss, Keeps;
@@ -136,6 +138,7 @@ fn cases() -> Vec<Case> {
         resume = set => Hit, Keeps;
         allow_empty = set => Hit, Keeps;
         keep_going = set => Hit, Keeps;
+        no_entering = set => Hit, Keeps;
         read_check = Some(grey_core::ReadCheck::Strict) => Hit, Keeps;
         cache = None => Hit, Keeps;
         refresh = set => Hit, Keeps;
@@ -152,12 +155,14 @@ fn cases() -> Vec<Case> {
         output_bytes = Some((1, 2)) => Hit, Drops;
         cached_tasks = Some(1) => Hit, Drops;
         was_empty = set => Hit, Drops;
+        retimed = set => Hit, Drops;
         partial_rerun = Some(grey_core::PartialRerun { of: JobId(1), lacks_tasks: true }) => Hit, Drops;
         // An attempt. One that began with a saved state had another input.
         saved_state = Some(directory) => Miss, Drops;
         rendezvous = Some(Rendezvous { hosts: vec![text()], port: 1 }) => Hit, Drops;
         shared_card = Some(AttemptId { task: TaskId(1), epoch: Epoch(1) }) => Hit, Drops;
         restarts = Some(1) => Hit, Drops;
+        entered = Some(grey_core::Entered::Yes) => Hit, Drops;
     }
 }
 

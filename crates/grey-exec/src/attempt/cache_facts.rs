@@ -23,6 +23,7 @@ impl Running<'_> {
         ResultFields {
             architecture: Some(Architecture::named(std::env::consts::ARCH)),
             reads: reads.map(fit),
+            influences: None,
         }
     }
 }

@@ -208,6 +208,7 @@ fn start_and_run(
     let mut plan = prepare::plan(ground.fence, execution, &directory)
         .map_err(|message| NotStarted::Ended(Outcome::Infrastructure, message))?;
     plan.is_watched = execution.spec.is_watched() && ground.shim_client.takes_watches();
+    plan.has_channel = execution.spec.options.channel.is_some() && ground.shim_client.takes_channels();
     let capped = cap(ground, execution, &mut plan)?;
     let confined = confine(ground, execution, capped.as_ref(), &mut plan)?;
     let placement = Placement {

@@ -36,6 +36,7 @@ pub(crate) fn plan(
         command: spec.command.iter().map(|word| word.clone().into_bytes()).collect(),
         environment: environment(execution, &directory.path),
         is_watched: false,
+        has_channel: false,
         workdir: spec.options.workdir.as_ref().map(Into::into),
         secrets: secrets(execution)?,
         resource_caps: None,

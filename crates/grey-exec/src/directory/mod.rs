@@ -53,6 +53,9 @@ pub(crate) const STATE_PACKS: &str = "state-packs";
 pub(crate) const LACKS_OUTPUTS: &str = "lacks-outputs";
 /// After the name of an attempt's directory: the directory with the other layers of its overlay.
 pub(crate) const LAYERS_SUFFIX: &str = ".layers";
+/// After the name of an attempt's directory: the file which says that it was entered. It lies beside the directory, where
+/// no task at the level `full` sees it.
+const ENTERED_SUFFIX: &str = ".entered";
 /// The mode of an attempt's directory whose task has a user of its own. The task owns only the directories below.
 pub(crate) const HANDED_OVER: u32 = 0o711;
 /// The name prefix of directories that are being removed or wait for reuse. A sweep removes both.
@@ -87,6 +90,7 @@ fn is_ours(name: &[u8]) -> bool {
         return true;
     }
     name.trim_end_matches(LAYERS_SUFFIX)
+        .trim_end_matches(ENTERED_SUFFIX)
         .split_once('-')
         .is_some_and(|(task, epoch)| task.parse::<TaskId>().is_ok() && epoch.parse::<Epoch>().is_ok())
 }
@@ -115,7 +119,9 @@ impl WorkDirectory {
     pub(crate) fn sweep(&self, going_on: &[AttemptId]) -> Result<(), ExecError> {
         let kept: BTreeSet<Vec<u8>> = going_on
             .iter()
-            .flat_map(|attempt| ["", LAYERS_SUFFIX].map(|end| (name_of(*attempt) + end).into_bytes()))
+            .flat_map(|attempt| {
+                ["", LAYERS_SUFFIX, ENTERED_SUFFIX].map(|end| (name_of(*attempt) + end).into_bytes())
+            })
             .collect();
         let unusable = |source: io::Error| ExecError::WorkDirectory { path: self.path.clone(), source };
         self.remove_all_but(&kept).map_err(unusable)
@@ -154,6 +160,30 @@ impl WorkDirectory {
         let name = name_of(attempt);
         let descriptor = rustix::fs::openat(&self.descriptor, &name, OPEN_DIRECTORY, Mode::empty())?;
         Ok(AttemptDirectory { path: self.path.join(name), descriptor })
+    }
+
+    /// Tells the next worker that an attempt was entered. It needs no sync, because no attempt outlives the machine.
+    pub(crate) fn mark_entered(&self, attempt: AttemptId) -> io::Result<()> {
+        let flags = OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        match rustix::fs::openat(&self.descriptor, name_of(attempt) + ENTERED_SUFFIX, flags, Mode::RUSR) {
+            Ok(_) | Err(Errno::EXIST) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Whether an attempt has that mark. One that cannot be read counts as present.
+    pub(crate) fn is_entered(&self, attempt: AttemptId) -> bool {
+        let found = rustix::fs::statat(
+            &self.descriptor,
+            name_of(attempt) + ENTERED_SUFFIX,
+            AtFlags::SYMLINK_NOFOLLOW,
+        );
+        !matches!(found, Err(Errno::NOENT))
+    }
+
+    pub(crate) fn remove_mark(&self, attempt: AttemptId) {
+        // Otherwise the next sweep removes it.
+        let _ = rustix::fs::unlinkat(&self.descriptor, name_of(attempt) + ENTERED_SUFFIX, AtFlags::empty());
     }
 
     /// Waits for the end of an attempt's guard after its shim has ended. The guard locks the attempt's directory while

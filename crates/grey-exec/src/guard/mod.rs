@@ -7,6 +7,7 @@ pub(crate) mod lease;
 pub(crate) mod program;
 pub(crate) mod secret_files;
 mod supervise;
+mod task_channel;
 mod terminal;
 
 use std::fs::{File, OpenOptions};
@@ -29,6 +30,7 @@ use crate::os::fence::Fence;
 use crate::os::system::{self, SingleThread};
 use crate::protocol::plan::{LENGTH_BYTES, PLAN_BYTES, Plan, PlannedInput, Report, Stage};
 use lease::{Lease, LeaseWatch, Slot};
+use task_channel::TaskChannel;
 
 /// The exit status of a guard that could not do its work; its report is what counts.
 const FAILED: i32 = 125;
@@ -153,7 +155,7 @@ fn guard(
     }
     let paths = plan.resource_caps.as_ref().map_or(&[][..], |resource_caps| &resource_caps.cgroup_files);
     let cgroups = CgroupHandles::open(paths).map_err(Failure::at(Stage::Process))?;
-    let (stdin, gateway) = match &plan.confinement {
+    let (mut stdin, gateway) = match &plan.confinement {
         None => {
             let stdin = open_stdin(&plan).map_err(Failure::at(Stage::Stdin))?;
             let refused = raise_fence(thread, fence).map_err(Failure::at(Stage::Fence))?;
@@ -177,6 +179,11 @@ fn guard(
             |source, target| copy(channel, source, target),
         )?,
     };
+    let task_channel = plan
+        .has_channel
+        .then(|| TaskChannel::replace(&mut stdin))
+        .transpose()
+        .map_err(Failure::at(Stage::Stdin))?;
     // The files exist as long as this guard holds them.
     let _secrets = secret_files::place(fence, &plan)?;
     // Do not start an attempt that was stopped, or that has lost its shim or its lease.
@@ -192,7 +199,7 @@ fn guard(
         LeaseWatch::new(lease, slot).map_err(Failure::at(Stage::Process))?,
         &plan,
         &Opened { stdin, stdout, stderr, cgroups, is_terminal: false },
-        gateway,
+        (gateway, task_channel),
         channel,
     )
 }

@@ -13,11 +13,12 @@ use rustix::process::{Pid, Signal, WaitOptions};
 use super::exec::{self, Programs};
 use super::lease::{Due, LeaseWatch};
 use super::program::{self, StartError};
+use super::task_channel::TaskChannel;
 use super::{Failure, Opened, send};
 use crate::os::fence::Fence;
 use crate::os::system::{self, Forked, SingleThread};
 use crate::protocol::plan::{
-    CONTROL_EXEC, CONTROL_SIGNAL, CONTROL_SOCKETS, CONTROL_TERMINATE, Plan, Report, Stage,
+    CONTROL_CONNECTION, CONTROL_EXEC, CONTROL_SIGNAL, CONTROL_SOCKETS, CONTROL_TERMINATE, Plan, Report, Stage,
 };
 use crate::reads::tracer::Tracer;
 use crate::sandbox::network::gateway::Started;
@@ -33,7 +34,7 @@ pub(crate) fn supervise(
     lease: LeaseWatch<'_>,
     plan: &Plan,
     opened: &Opened,
-    gateway: Option<Started>,
+    (gateway, task_channel): (Option<Started>, Option<TaskChannel>),
     channel: &OwnedFd,
 ) -> Result<(), Failure> {
     let process = || Failure::at(Stage::Process);
@@ -55,7 +56,16 @@ pub(crate) fn supervise(
     };
     drop((answer, tracer));
     let programs = Programs::new(thread, plan, opened);
-    let watched = Watched { main, isolated, verdict: Some(verdict), status: None, lease, programs, gateway };
+    let watched = Watched {
+        main,
+        isolated,
+        verdict: Some(verdict),
+        status: None,
+        lease,
+        programs,
+        gateway,
+        task_channel,
+    };
     watched.watch(&signals, channel)
 }
 
@@ -70,6 +80,7 @@ struct Watched<'a> {
     programs: Programs<'a>,
     /// The gateway of the task's network, until it ends.
     gateway: Option<Started>,
+    task_channel: Option<TaskChannel>,
 }
 
 impl Watched<'_> {
@@ -96,6 +107,7 @@ impl Watched<'_> {
                     (order @ CONTROL_SIGNAL.., _) => self.signal(order - CONTROL_SIGNAL),
                     (CONTROL_EXEC, descriptors) => self.programs.start(descriptors),
                     (CONTROL_SOCKETS, descriptors) => self.programs.send_sockets(&descriptors),
+                    (CONTROL_CONNECTION, pipes) => self.task_channel.iter().for_each(|own| own.pass(&pipes)),
                     _ => break,
                 }
             }
@@ -339,7 +351,8 @@ impl Watched<'_> {
 
 /// Whether an order of the shim ends the attempt at once.
 fn kills(order: u8) -> bool {
-    order < CONTROL_SIGNAL && ![CONTROL_TERMINATE, CONTROL_EXEC, CONTROL_SOCKETS].contains(&order)
+    order < CONTROL_SIGNAL
+        && ![CONTROL_TERMINATE, CONTROL_EXEC, CONTROL_SOCKETS, CONTROL_CONNECTION].contains(&order)
 }
 
 #[derive(Default)]

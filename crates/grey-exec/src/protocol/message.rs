@@ -119,6 +119,8 @@ pub(crate) enum ToShim {
     /// Send sockets of an attempt's network over the socket that comes along. Only for a shim that lists
     /// [`SOCKETS_TAG`].
     Sockets(AttemptId),
+    /// Pass the 2 pipes that come along to an attempt's channel. Only for a shim that lists [`CONNECTION_TAG`].
+    Connection(AttemptId),
     /// Remove the worker's control groups when you exit without a worker. A file with their directories comes along,
     /// each ended by a NUL byte. Only for a shim that lists [`GROUPS_TAG`].
     Groups,
@@ -154,6 +156,8 @@ pub(crate) const GRACE_TAG: u8 = b'G';
 pub(crate) const EXEC_TAG: u8 = b'N';
 /// The tag of [`ToShim::Sockets`].
 pub(crate) const SOCKETS_TAG: u8 = b'C';
+/// The tag of [`ToShim::Connection`].
+pub(crate) const CONNECTION_TAG: u8 = b'J';
 /// The tag of [`ToShim::Groups`].
 pub(crate) const GROUPS_TAG: u8 = b'W';
 /// The tag of [`ToShim::Tolerate`].
@@ -204,6 +208,7 @@ pub(crate) const ADDED_TAGS: &[u8] = &[
     WARN_TAG,
     WORKDIR_TAG,
     WATCH_TAG,
+    CONNECTION_TAG,
 ];
 
 struct Writer(Vec<u8>);
@@ -302,6 +307,7 @@ impl ToShim {
             }
             ToShim::Exec(attempt) => Writer::new(EXEC_TAG).attempt(attempt),
             ToShim::Sockets(attempt) => Writer::new(SOCKETS_TAG).attempt(attempt),
+            ToShim::Connection(attempt) => Writer::new(CONNECTION_TAG).attempt(attempt),
             ToShim::Grace(attempt, grace_ms) => Writer::new(GRACE_TAG).attempt(attempt).u64(grace_ms),
             ToShim::Tolerate(
                 attempt,
@@ -334,6 +340,7 @@ impl ToShim {
             ),
             EXEC_TAG => ToShim::Exec(reader.attempt()?),
             SOCKETS_TAG => ToShim::Sockets(reader.attempt()?),
+            CONNECTION_TAG => ToShim::Connection(reader.attempt()?),
             GRACE_TAG => ToShim::Grace(reader.attempt()?, reader.u64()?),
             TOLERATE_TAG => ToShim::Tolerate(reader.attempt()?, reader.tolerance()?, reader.u64()?),
             _ => return None,

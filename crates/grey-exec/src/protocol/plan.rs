@@ -35,6 +35,8 @@ const SECRETS_MARK: [u8; 4] = [0xff; 4];
 const WORKDIR_MARK: [u8; 4] = [0xfe; 4];
 /// Stands before the working directory of a plan whose task is watched.
 const WATCH_MARK: [u8; 4] = [0xfd; 4];
+/// Stands before [`WATCH_MARK`] in a plan whose task has a channel.
+const CHANNEL_MARK: [u8; 4] = [0xfc; 4];
 /// With the number of a signal added, asks a guard whose task runs to send it to the main process.
 pub(crate) const CONTROL_SIGNAL: u8 = 0x80;
 /// Asks a guard whose task runs for another program inside of the attempt, with its descriptors. Only for a shim that
@@ -43,6 +45,8 @@ pub(crate) const CONTROL_EXEC: u8 = b'X';
 /// Asks a guard whose task runs for sockets of its network. Only for a shim that lists
 /// [`crate::protocol::message::SOCKETS_TAG`].
 pub(crate) const CONTROL_SOCKETS: u8 = b'C';
+/// Asks a guard whose task runs to pass a connection on to the task's channel.
+pub(crate) const CONTROL_CONNECTION: u8 = b'J';
 
 const _: () =
     assert!(PLAN_BYTES > 4 * (grey_core::limits::COMMAND_BYTES * 2 + grey_core::limits::INPUT_FILES * 2_048));
@@ -134,6 +138,9 @@ pub(crate) struct Plan {
     /// Whether a tracer notes the paths that the task uses. Shims that do not list
     /// [`crate::protocol::message::WATCH_TAG`] refuse it.
     pub(crate) is_watched: bool,
+    /// Whether standard input is the task's channel. Shims that do not list
+    /// [`crate::protocol::message::CONNECTION_TAG`] refuse it.
+    pub(crate) has_channel: bool,
     /// The directory in which the program starts, relative to [`Plan::work`]. Shims that do not list
     /// [`crate::protocol::message::WORKDIR_TAG`] refuse it.
     pub(crate) workdir: Option<PathBuf>,
@@ -164,6 +171,9 @@ impl Plan {
         for list in [&self.command, &self.environment] {
             put_length(&mut bytes, list.len());
             list.iter().for_each(|item| put(&mut bytes, item));
+        }
+        if self.has_channel {
+            bytes.extend_from_slice(&CHANNEL_MARK);
         }
         if self.is_watched {
             bytes.extend_from_slice(&WATCH_MARK);
@@ -210,6 +220,8 @@ impl Plan {
         })?;
         let command = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
         let environment = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
+        let has_channel = rest.starts_with(&CHANNEL_MARK);
+        rest = rest.strip_prefix(&CHANNEL_MARK).unwrap_or(rest);
         let is_watched = rest.starts_with(&WATCH_MARK);
         rest = rest.strip_prefix(&WATCH_MARK).unwrap_or(rest);
         let workdir = match rest.strip_prefix(&WORKDIR_MARK) {
@@ -242,6 +254,7 @@ impl Plan {
             command,
             environment,
             is_watched,
+            has_channel,
             workdir,
             secrets,
             resource_caps,
@@ -406,6 +419,7 @@ mod tests {
     fn plan() -> Plan {
         Plan {
             is_watched: false,
+            has_channel: false,
             workdir: None,
             fence: Fence::UserNamespaces,
             probe: false,
@@ -485,6 +499,7 @@ mod tests {
         let limited = Plan {
             resource_caps: Some(ResourceCaps::default()),
             is_watched: true,
+            has_channel: true,
             workdir: Some("/data".into()),
             ..with
         };

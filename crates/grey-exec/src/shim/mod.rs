@@ -36,8 +36,8 @@ use crate::protocol::message::{
     START_DESCRIPTORS, ToShim,
 };
 use crate::protocol::plan::{
-    CONTROL_EXEC, CONTROL_KILL, CONTROL_SIGNAL, CONTROL_SOCKETS, CONTROL_TERMINATE, DESCRIPTORS_VARIABLE,
-    Report, Stage,
+    CONTROL_CONNECTION, CONTROL_EXEC, CONTROL_KILL, CONTROL_SIGNAL, CONTROL_SOCKETS, CONTROL_TERMINATE,
+    DESCRIPTORS_VARIABLE, Report, Stage,
 };
 use crate::protocol::record;
 
@@ -391,8 +391,11 @@ impl<'a> Shim<'a> {
             ToShim::Sockets(attempt) if descriptors.len() == 1 => {
                 self.pass_on(attempt, CONTROL_SOCKETS, &descriptors)
             }
+            ToShim::Connection(attempt) if descriptors.len() == 2 => {
+                self.pass_on(attempt, CONTROL_CONNECTION, &descriptors)
+            }
             // The kernel drops descriptors beyond this process's limit.
-            ToShim::Exec(_) | ToShim::Sockets(_) => {}
+            ToShim::Exec(_) | ToShim::Sockets(_) | ToShim::Connection(_) => {}
             ToShim::Groups => self.groups = descriptors.into_iter().flat_map(ownership::read_list).collect(),
             ToShim::Release(attempt) => self.release(attempt),
             ToShim::Lease(until_ns) => {

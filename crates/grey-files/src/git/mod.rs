@@ -38,6 +38,11 @@ fn line_of(path: &Path) -> Option<Vec<u8>> {
     Some(read_optional(path, MAX_LINE_BYTES).ok()??.trim_ascii_end().to_vec())
 }
 
+/// Whether the working tree of a repository begins at this directory.
+pub fn is_work_tree(directory: &Path) -> bool {
+    Repository::at(directory).is_some()
+}
+
 impl Repository {
     /// The repository whose working tree begins at this directory.
     pub(crate) fn at(directory: &Path) -> Option<Repository> {

@@ -63,7 +63,7 @@ fn explain(node: &Node, facts: &TaskFacts) -> Result<Vec<String>, Problem> {
         return Ok(Vec::new());
     }
     let mut lines = of_miss(node, facts, &mut results)?;
-    let not_cached = result.and_then(|result| result.added.reads.as_ref()?.not_cached.as_ref());
+    let not_cached = attempt.as_ref().and_then(Attempt::not_cached);
     lines.extend(not_cached.map(|reason| format!("not cached: {reason}")));
     Ok(lines)
 }
@@ -226,15 +226,23 @@ fn without_difference(
 ) -> Result<Vec<String>, Problem> {
     let one = |reason: &str| Ok(vec![reason.to_owned()]);
     let Some(attempt) = results.success(last)? else { return one("that run did not succeed") };
+    if attempt.entered() == Some(true) {
+        return one("somebody entered that run");
+    }
     if attempt.resumed().is_some() {
         return one(
             "that run went on from a checkpoint, so its proof is about other inputs than this task has",
         );
     }
     if attempt.manifest().is_none() {
-        return one("the worker of that run was too old to sign its inputs");
+        return one(
+            "the worker of that run was too old to sign its inputs, or somebody entered it during an upgrade",
+        );
     }
     let mut lookup = Lookup::new(node);
+    if !lookup.has_kept_timeout(last, miss.spec) {
+        return one("the timeout of that run was changed, and with it the time of its warning");
+    }
     let unusable = match lookup.hit(last, Digest::ZERO, last, &attempt) {
         Err(unusable) => Some(unusable),
         Ok(hit) => {

@@ -187,7 +187,7 @@ impl<'a> Lookup<'a> {
 
     /// The hit of a task on the result of an equal one, before the state and a worker have confirmed it.
     fn candidate(&mut self, one: &Keyed, holder: TaskId, results: &mut Results) -> Option<(Hit, Attempt)> {
-        let attempt = results.success(holder).ok()??;
+        let attempt = results.success(holder).ok()?.filter(|attempt| attempt.entered() != Some(true))?;
         (attempt.manifest() == Some(one.manifest) && self.has_kept_timeout(holder, &one.group.spec))
             .then_some(())?;
         Some((self.hit(one.task, one.key, holder, &attempt).ok()?, attempt))
@@ -260,12 +260,12 @@ impl<'a> Lookup<'a> {
         Ok(keyed.iter().map(|one| found.remove(&one.task).unwrap_or(Forecast::Miss(None))).collect())
     }
 
-    /// Whether the holder of a task's key still had the timeout in that key when it ended. A user may have changed it.
-    fn has_kept_timeout(&self, holder: TaskId, spec: &TaskSpec) -> bool {
+    /// Whether the holder of a task's key always had the timeout in that key. A user may have changed it.
+    pub(super) fn has_kept_timeout(&self, holder: TaskId, spec: &TaskSpec) -> bool {
         spec.needs().warning.is_none()
-            || Handle::current()
-                .block_on(views::facts(self.node, holder))
-                .is_ok_and(|facts| facts.spec.timeout_ms == spec.timeout_ms)
+            || Handle::current().block_on(views::facts(self.node, holder)).is_ok_and(|facts| {
+                facts.spec.timeout_ms == spec.timeout_ms && facts.spec.options.retimed.is_none()
+            })
     }
 
     /// Whether the reads of a result allow a task to take it; `None` until a worker has answered.

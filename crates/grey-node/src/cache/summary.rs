@@ -22,23 +22,28 @@ pub(crate) async fn summary(node: &Arc<Node>, job: JobId) -> Result<JobCache, Pr
     on_thread(node, move |node| {
         let (mut found, mut results, begun) =
             (JobCache::default(), Results::new(node.records.clone()), Instant::now());
-        let watched = groups.iter().filter(|(_, spec)| spec.is_watched());
-        for task in watched.flat_map(|(tasks, _)| tasks.tasks().take(most)) {
+        let cached = groups.iter().filter(|(_, spec)| spec.options.cache.is_some());
+        for (task, spec) in
+            cached.flat_map(|(tasks, spec)| tasks.tasks().take(most).map(move |task| (task, spec)))
+        {
             if begun.elapsed() > SEARCH_TIMEOUT {
                 return Ok(JobCache { is_partial: true, ..found });
             }
             let Some(attempt) = results.success(task)? else { continue };
             let Some(result) = attempt.result() else { continue };
-            match result.added.reads.as_ref().map(|reads| &reads.not_cached) {
-                Some(Some(reason)) => {
+            let is_unwatched =
+                spec.is_watched() && result.added.reads.is_none() && result.sandbox != SandboxLevel::Full;
+            // A task that is not watched takes a result whatever it has read.
+            match attempt.not_cached().filter(|_| spec.is_watched() || attempt.entered() == Some(true)) {
+                Some(reason) => {
                     found.not_cached += 1;
                     if found.reasons.len() < MAX_REASONS
                         && found.reasons.values().all(|known| known != reason)
                     {
-                        found.reasons.insert(task.to_string(), reason.clone());
+                        found.reasons.insert(task.to_string(), reason.to_owned());
                     }
                 }
-                None if attempt.origin().is_some() && result.sandbox != SandboxLevel::Full => {
+                None if attempt.origin().is_some() && is_unwatched => {
                     found.unwatched_hit.get_or_insert_with(|| task.to_string());
                 }
                 _ => {}

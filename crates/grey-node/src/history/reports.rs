@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use grey_api::{ErrorCode, Problem};
-use grey_core::{AttemptResult, Interrupted, Origin, Outcome, ReportRecord, ReportedRun, TaskId};
+use grey_api::{ErrorCode, Problem, TaskResult};
+use grey_core::{AttemptResult, Entered, Interrupted, Origin, Outcome, ReportRecord, ReportedRun, TaskId};
 use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
 
@@ -92,6 +92,22 @@ impl Attempt {
     /// The digest of the saved state with which it began.
     pub(crate) fn resumed(&self) -> Option<Digest> {
         self.report.resumed(self.found.pointer.leaf)
+    }
+
+    /// Whether it was entered, by its worker's word or by the log. `None` if that is unknown.
+    pub(crate) fn entered(&self) -> Option<bool> {
+        match self.result()?.entered() {
+            Entered::Unknown => self.report.entered(self.found.pointer.leaf).map(|_| true),
+            signed => Some(signed == Entered::Yes),
+        }
+    }
+
+    /// The reason why the cache does not have its result, although its task has asked for that.
+    pub(crate) fn not_cached(&self) -> Option<&str> {
+        if self.report.entered(self.found.pointer.leaf) == Some(true) {
+            return Some(TaskResult::ENTERED);
+        }
+        self.result()?.added.reads.as_ref()?.not_cached.as_deref()
     }
 
     /// The attempt's leaf in the report that its worker has signed.

@@ -23,7 +23,7 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{delete, get, post};
 use cluster::{audit, authority, join_tokens, nodes, retention, snapshot, transfer, trust, upgrade};
-use grey_api::{DisconnectSetting, ErrorCode, LeastIsolation, Problem, WidestNetwork};
+use grey_api::{DisconnectSetting, EnteringSetting, ErrorCode, LeastIsolation, Problem, WidestNetwork};
 pub(crate) use jobs::submit::submissions;
 pub(crate) use jobs::task_stream::batches;
 use jobs::{content, events, rerun, stages, submit, task_stream};
@@ -129,6 +129,7 @@ fn tenant_routes(router: Routes) -> Routes {
         .route("/v1/tenants/{name}/isolation", post(task_bounds::of_tenant::<LeastIsolation>))
         .route("/v1/tenants/{name}/network", post(task_bounds::of_tenant::<WidestNetwork>))
         .route("/v1/tenants/{name}/disconnect", post(task_bounds::of_tenant::<DisconnectSetting>))
+        .route("/v1/tenants/{name}/entering", post(task_bounds::of_tenant::<EnteringSetting>))
 }
 
 /// Logins, tokens and the audit log.
@@ -172,6 +173,7 @@ fn cluster_routes(router: Routes) -> Routes {
         .route("/v1/cluster/network", post(task_bounds::of_cluster::<WidestNetwork>))
         .route("/v1/cluster/preemption", post(cluster::set_preemption))
         .route("/v1/cluster/disconnect", post(task_bounds::of_cluster::<DisconnectSetting>))
+        .route("/v1/cluster/entering", post(task_bounds::of_cluster::<EnteringSetting>))
         .route("/v1/cluster/demand", get(cluster::demand::list).post(cluster::demand::report_pools))
         .route("/v1/cluster/load", get(cluster::load))
         .route("/v1/cluster/trust-policy", get(trust::show).post(trust::change))

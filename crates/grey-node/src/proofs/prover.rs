@@ -33,8 +33,12 @@ pub(crate) struct Prover {
 }
 
 impl Prover {
-    /// The key that signs provenance for other tools.
-    pub(crate) fn export_key(&self) -> Result<SigningKey, Problem> {
+    /// The key that signs a tenant's provenance for other tools. They check only the key, so no tenants share one.
+    pub(crate) fn export_key(&self, tenant: &str) -> Result<SigningKey, Problem> {
+        Ok(SigningKey::from_seed(self.export_secret()?.derive_seed(&format!("tenant/{tenant}"))))
+    }
+
+    fn export_secret(&self) -> Result<SigningKey, Problem> {
         let Some(issuing) = &self.issuing else {
             return Ok(SigningKey::from_seed(self.signing.server_key.derive_seed("export")));
         };

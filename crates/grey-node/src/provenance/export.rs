@@ -3,7 +3,7 @@
 use grey_api::{ErrorCode, Problem, ProvenanceInput, ProvenanceSource, TaskProvenance};
 use grey_core::{Definition, TaskId};
 use grey_proof::provenance::{ListedKind, Provenance};
-use grey_proof::{DIRECTORY_MARK, Digest, Envelope, Evidence};
+use grey_proof::{DIRECTORY_MARK, Digest, Envelope, Evidence, Flag};
 use tokio::runtime::Handle;
 
 use super::inputs::{JobGroups, TaskInputs};
@@ -95,8 +95,13 @@ fn subjects(node: &Node, attempt: &Attempt) -> Result<Vec<(String, Digest)>, Pro
     Ok(subjects)
 }
 
-/// SLSA provenance, which the server signs only after it has verified the attempt's proof.
-pub(crate) fn slsa(node: &Node, task: TaskId, has_commands: bool) -> Result<Envelope, Problem> {
+/// SLSA provenance, which the server signs only after it has verified the attempt's proof. `only` selects subjects.
+pub(crate) fn slsa(
+    node: &Node,
+    task: TaskId,
+    has_commands: bool,
+    only: Option<Digest>,
+) -> Result<Envelope, Problem> {
     let (attempt, definition, inputs) = signed_inputs(node, task)?;
     if !attempt.outcome().is_some_and(grey_core::Outcome::is_success) {
         return Err(Problem::new(
@@ -113,14 +118,28 @@ pub(crate) fn slsa(node: &Node, task: TaskId, has_commands: bool) -> Result<Enve
             format!("the proof of task {task} does not hold: {refusal}"),
         ));
     }
+    if proof.has(Flag::Entered) || attempt.entered() == Some(true) {
+        let detail =
+            format!("somebody entered task {task} while it ran, so its command may not have built its files");
+        return Err(Problem::new(ErrorCode::Conflict, detail)
+            .hint("run it again without `grey task exec` or `grey task port`"));
+    }
+    let mut subjects = subjects(node, &attempt)?;
+    if let Some(only) = only {
+        subjects.retain(|(_, digest)| *digest == only);
+        if subjects.is_empty() {
+            let detail = format!("task {task} has no output file with the digest {only}");
+            return Err(Problem::new(ErrorCode::NotFound, detail).field("digest"));
+        }
+    }
     let provenance = Provenance {
         claims: proof.claims(),
-        subjects: &subjects(node, &attempt)?,
+        subjects: &subjects,
         program: has_commands.then_some(&definition.program),
         given: &definition.given,
         index: inputs.index,
         item: inputs.item.as_ref(),
         gathered: &inputs.gathered.files,
     };
-    Ok(provenance.sign(&node.prover.export_key()?))
+    Ok(provenance.sign_for_tenant(&proof, &node.prover.export_key(proof.claims().tenant)?))
 }

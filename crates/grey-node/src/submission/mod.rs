@@ -88,6 +88,9 @@ pub(crate) async fn prepared(
         if level < grey_core::USAGE_LEVEL && options.sized_pools.or(options.large_outputs).is_some() {
             (options.sized_pools, options.large_outputs) = (None, None);
         }
+        if level < grey_core::ENTERING_LEVEL && options.channel.is_some() {
+            options.channel = None;
+        }
         if level < grey_core::WATCH_LEVEL
             && matches!(options.read_check, Some(ReadCheck::Off | ReadCheck::On))
         {

@@ -210,7 +210,8 @@ pub(crate) fn task_result(node: &Node, task: TaskId, job: JobId, attempt: &Attem
         }),
         cached_from: attempt.origin().map(|origin| origin.attempt.task.to_string()),
         undeclared_reads: result.added.reads.as_ref().map(|reads| reads.are_undeclared),
-        not_cached: result.added.reads.as_ref().and_then(|reads| reads.not_cached.clone()),
+        not_cached: attempt.not_cached().map(str::to_owned),
+        entered: attempt.entered(),
         architecture: result.added.architecture.and_then(Architecture::name).map(str::to_owned),
     })
 }

@@ -29,7 +29,7 @@ pub(crate) use gather::Gatherer;
 pub(crate) use items::{ItemLists, List};
 pub(crate) use leader_link::{Here, follow_renewal_calls, link_to_leader};
 pub(crate) use local_logs::LocalLogs;
-pub(crate) use programs::attend;
+pub(crate) use programs::{MARK_PORT, NOT_MARKED, attend};
 pub(crate) use read_check::{first_change, with_read_list};
 pub(crate) use room_wait::is_waiting_for_room;
 pub(crate) use server_list::{find_servers, own_address};

@@ -1,4 +1,4 @@
-//! Programs that users start inside of running attempts, and their connections to the attempts' ports.
+//! Programs that users start inside of running attempts, and their connections to the attempts' ports and channels.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -25,6 +25,10 @@ const LAST_OUTPUT_SILENCE: Duration = Duration::from_millis(250);
 /// The character by which a terminal ends its input.
 const END_OF_TRANSMISSION: u8 = 4;
 const USER_GONE: &str = "the user has disconnected";
+/// A first frame with this port only marks the attempt as entered. Servers take it from no client.
+pub(crate) const MARK_PORT: u16 = 0;
+/// The exit code of that request if the executor does not have the attempt.
+pub(crate) const NOT_MARKED: u8 = 1;
 
 fn failed(problem: impl ToString) -> ExecEnd {
     ExecEnd { exit_code: 125, problem: Some(problem.to_string()) }
@@ -55,6 +59,17 @@ async fn run(
     let request = loop {
         match frames.next_frame().map_err(io::Error::other)? {
             Some(ExecFrame::Request(request)) => break request,
+            Some(ExecFrame::Connect(MARK_PORT)) => {
+                let exit_code = if executor.mark_entered(attempt)? { 0 } else { NOT_MARKED };
+                return Ok(ExecEnd { exit_code, problem: None });
+            }
+            Some(ExecFrame::Channel) => {
+                return tokio::select! {
+                    end = carry_channel(executor, attempt, (frames, input), output) => end,
+                    () = output.closed() => Ok(failed(USER_GONE)),
+                    () = disconnected => Ok(failed(USER_GONE)),
+                };
+            }
             Some(ExecFrame::Connect(port)) => {
                 return tokio::select! {
                     end = forward(executor, attempt, port, (frames, input), output) => end,
@@ -165,6 +180,23 @@ async fn forward(
     tokio::select! {
         carried = carry(socket.try_clone()?, ExecFrame::Stdout, output, &moved) => carried?,
         fed = fed => fed?,
+    }
+    Ok(ExecEnd::default())
+}
+
+/// Carries a connection to the channel of the task, until the task closes it.
+async fn carry_channel(
+    executor: &ProcessExecutor,
+    attempt: AttemptId,
+    (frames, input): (ExecFrames, Receiver<Bytes>),
+    output: &Sender<Bytes>,
+) -> io::Result<ExecEnd> {
+    let ((to_task, from_task), moved) = (executor.connect_to_channel(attempt)?, Moved::default());
+    let mut carried = pin!(carry(from_task, ExecFrame::Stdout, output, &moved));
+    tokio::select! {
+        ended = &mut carried => ended?,
+        // The task may answer although it has not read everything.
+        _ = feed(to_task, false, frames, input) => carried.await?,
     }
     Ok(ExecEnd::default())
 }

@@ -355,9 +355,12 @@ impl Worker {
                     }
                     let mut hold = blobs.local.hold();
                     let park = || drop(itself.send(WorkerMessage::Park(attempt)));
+                    // A result whose outputs cannot be stored is replaced, and still has to say that it was entered.
+                    let influences = executed.added.influences;
                     let retention = keep((&blobs, contact), &mut hold, *executed, (&is_cancelled, park));
                     let span = tracing::info_span!("attempt", task = %attempt.task, epoch = %attempt.epoch);
-                    let result = retention.instrument(span).await;
+                    let mut result = retention.instrument(span).await;
+                    result.added.influences = influences;
                     drop(itself.send(WorkerMessage::Stored(attempt, Box::new(result), usage)));
                     // From here on, the agent lists these blobs as in use.
                     drop(hold);

@@ -2,6 +2,7 @@
 //!
 //! A line relies only on earlier ones, and bundles that follow one another are a bundle, too.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -85,6 +86,17 @@ pub struct Listing {
     pub offset: usize,
     /// The entries, each directory before its content.
     pub entries: Vec<ListedEntry>,
+}
+
+impl Listing {
+    /// The name and the text, if the line is an attachment: an unsigned text that a reader can check by other means. It
+    /// has the form of a directory, because released verifiers refuse other lines and skip a directory that nothing names.
+    pub fn attachment(&self) -> Option<(&str, &str)> {
+        match (self.digest == Digest::ZERO, self.offset, self.entries.as_slice()) {
+            (true, 0, [ListedEntry { path, kind: ListedKind::Link(text) }]) => Some((path, text)),
+            _ => None,
+        }
+    }
 }
 
 /// The inputs of an attempt, with the salt under which its statement has them.
@@ -204,6 +216,12 @@ impl BundleWriter {
         }
     }
 
+    /// Appends an [attachment](Listing::attachment).
+    pub fn attachment(name: &str, text: &str, out: &mut Vec<u8>) {
+        let entry = ListedEntry { path: name.to_owned(), kind: ListedKind::Link(text.to_owned()) };
+        BundleWriter::directory(Digest::ZERO, &[entry], out);
+    }
+
     /// Appends a task, after those of its shared parts that are not written yet.
     pub fn task(&mut self, task: BundledTask, out: &mut Vec<u8>) {
         let attempt = task.proof.map(|proof| match (proof, task.manifest) {
@@ -247,11 +265,39 @@ fn unreadable(reason: impl ToString) -> ProofError {
     ProofError::Unreadable { expected: "a line of a bundle", reason: reason.to_string() }
 }
 
+/// A line that tasks share.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Shared {
+    Certificate(Digest),
+    Checkpoint,
+    Report,
+    Program,
+    Given,
+    Sources,
+}
+
+impl Line {
+    fn shared(&self) -> Option<Shared> {
+        match self {
+            Line::Certificate(certificate) => Some(Shared::Certificate(Digest::of(&certificate.payload))),
+            Line::Checkpoint(_) => Some(Shared::Checkpoint),
+            Line::Report(_) => Some(Shared::Report),
+            Line::Program(_) => Some(Shared::Program),
+            Line::Given(_) => Some(Shared::Given),
+            Line::Sources(_) => Some(Shared::Sources),
+            Line::Directory(_) | Line::Task(_) => None,
+        }
+    }
+}
+
 /// Reads the lines of a bundle without verifying them.
 #[derive(Debug, Default)]
 pub struct BundleReader {
     shared: SharedReader,
     latest: Latest,
+    /// The shared lines since the last task.
+    fresh: BTreeSet<Shared>,
+    unused_lines: u64,
 }
 
 impl BundleHeader {
@@ -267,7 +313,12 @@ impl BundleReader {
     /// # Errors
     /// When the line is malformed, or relies on a line that did not precede it.
     pub fn read(&mut self, line: &[u8]) -> Result<Option<BundleEntry>, ProofError> {
-        match from_json(line) {
+        let parsed: Result<Line, _> = from_json(line);
+        if let Some(shared) = parsed.as_ref().ok().and_then(Line::shared) {
+            self.fresh.insert(shared);
+            self.unused_lines += 1;
+        }
+        match parsed {
             Ok(Line::Certificate(certificate)) => {
                 self.shared.add_certificate(certificate, line.len()).map_err(unreadable)?;
             }
@@ -278,6 +329,7 @@ impl BundleReader {
             Ok(Line::Sources(sources)) => self.latest.sources = Some(Arc::new(sources)),
             Ok(Line::Directory(listing)) => return Ok(Some(BundleEntry::Directory(listing))),
             Ok(Line::Task(task)) => {
+                self.count_used_lines(&task);
                 return Ok(Some(BundleEntry::Task(Box::new(self.task(*task).map_err(unreadable)?))));
             }
             Err(error) => {
@@ -286,6 +338,22 @@ impl BundleReader {
             }
         }
         Ok(None)
+    }
+
+    /// The number of shared lines so far that the next task has not used. [`BundleWriter`] writes none.
+    pub fn unused_lines(&self) -> u64 {
+        self.unused_lines
+    }
+
+    fn count_used_lines(&mut self, task: &TaskJson) {
+        for line in core::mem::take(&mut self.fresh) {
+            self.unused_lines -= u64::from(match line {
+                Shared::Certificate(id) => task.attempt.is_some() && self.shared.names(&id),
+                Shared::Checkpoint | Shared::Report => task.attempt.is_some(),
+                Shared::Program => task.program_salt.is_some(),
+                Shared::Given | Shared::Sources => task.inputs.is_some(),
+            });
+        }
     }
 
     fn task(&self, task: TaskJson) -> Result<BundledTask, String> {

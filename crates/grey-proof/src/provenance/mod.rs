@@ -14,5 +14,5 @@ pub use manifest::{
     GivenInputs, Input, InputKind, Item, MAX_LISTED_INPUTS, ManifestDigests, Program, attempt_inputs_digest,
     inputs_digest,
 };
-pub use slsa::{Provenance, export_key_pem};
+pub use slsa::{MAX_SIGSTORE_SUBJECTS, Provenance, export_key_pem, sigstore_bundle};
 pub use statement::{ExecutionStatementV3, ManifestSalts, PREDICATE_TYPE_V3, SealedManifest};

@@ -9,6 +9,7 @@ use crate::canonical::utc;
 use crate::digest::Digest;
 use crate::envelope::Envelope;
 use crate::keys::{SigningKey, VerifyingKey};
+use crate::proof::Proof;
 use crate::signed_claims::Claims;
 use crate::statement::STATEMENT_TYPE;
 
@@ -19,6 +20,19 @@ const KEY_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x
 pub fn export_key_pem(key: &VerifyingKey) -> String {
     let der = STANDARD.encode([KEY_PREFIX.as_slice(), &key.to_bytes()].concat());
     format!("-----BEGIN PUBLIC KEY-----\n{der}\n-----END PUBLIC KEY-----\n")
+}
+
+/// The most subjects of a statement that Sigstore's verifiers accept in a bundle.
+pub const MAX_SIGSTORE_SUBJECTS: usize = 1_024;
+
+/// An export as a Sigstore bundle of version 0.3. The reader brings the key, and no log has an entry for it.
+pub fn sigstore_bundle(envelope: &Envelope) -> String {
+    let bundle = json!({
+        "mediaType": "application/vnd.dev.sigstore.bundle.v0.3+json",
+        "verificationMaterial": { "publicKey": { "hint": "" } },
+        "dsseEnvelope": envelope,
+    });
+    bundle.to_string()
 }
 
 /// The facts of an export. The signer has checked them against the attempt's proof.
@@ -52,9 +66,26 @@ fn dependency(input: &Input) -> Value {
 }
 
 impl Provenance<'_> {
-    /// Signs the statement.
+    /// Signs a statement whose builder is the whole cluster.
     pub fn sign(&self, key: &SigningKey) -> Envelope {
+        self.signed(None, key)
+    }
+
+    /// Signs a statement whose builder is the tenant, and that names the flags and the isolation of the attempt's proof.
+    pub fn sign_for_tenant(&self, proof: &Proof, key: &SigningKey) -> Envelope {
+        self.signed(Some(proof), key)
+    }
+
+    fn signed(&self, proof: Option<&Proof>, key: &SigningKey) -> Envelope {
         let claims = &self.claims;
+        let mut builder = format!("urn:grey:cluster:{}", claims.cluster);
+        let mut internal =
+            json!({ "tenant": claims.tenant, "worker_id": claims.worker_id, "tier": claims.tier });
+        if let Some((proof, internal)) = proof.zip(internal.as_object_mut()) {
+            builder.extend([":tenant:", claims.tenant]);
+            internal.insert("flags".to_owned(), proof.flags().collect());
+            internal.insert("isolation".to_owned(), proof.isolation().into());
+        }
         let subjects = self
             .subjects
             .iter()
@@ -75,11 +106,11 @@ impl Provenance<'_> {
                 "buildDefinition": {
                     "buildType": "urn:grey:build-type:task:v1",
                     "externalParameters": parameters,
-                    "internalParameters": { "tenant": claims.tenant, "worker_id": claims.worker_id, "tier": claims.tier },
+                    "internalParameters": internal,
                     "resolvedDependencies": inputs.map(dependency).collect::<Vec<_>>(),
                 },
                 "runDetails": {
-                    "builder": { "id": format!("urn:grey:cluster:{}", claims.cluster) },
+                    "builder": { "id": builder },
                     "metadata": {
                         "invocationId": format!("j{}/t{}/{}", claims.job_id, claims.task_id, claims.attempt_epoch),
                         "startedOn": utc(claims.started_at_ms),

@@ -2,7 +2,7 @@
 //!
 //! The submitter's private ignore rules are unknown, and the reader's must not matter. So every entry that the task got
 //! must be here, whatever any rule says about it. An entry that it did not get is a difference only if every clone and
-//! every release would have sent it.
+//! every release would have sent it. Each other way in which a submission from here would differ is listed, too.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,12 +21,16 @@ use crate::error::Error;
 /// The result of a comparison, by paths from the top of the directory.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Comparison {
+    /// The local directory.
+    pub top: PathBuf,
     /// The changes from the task's entries to the local ones.
     pub differences: Vec<(String, Change)>,
     /// Local entries that the task did not get, and that the submitter may have had reason to leave out.
     pub not_sent: Vec<String>,
     /// Directories that only the task had. A clone lacks the directories in which Git tracks nothing.
     pub not_cloned: Vec<String>,
+    /// Entries that the task got, and that a submission from here would leave out or send as another kind.
+    pub not_own: Vec<String>,
 }
 
 pub(super) fn compare(
@@ -35,20 +39,26 @@ pub(super) fn compare(
     local: &Local,
     got: &[ListedEntry],
 ) -> Result<Comparison, Error> {
-    let (mut own, mut found) = (BTreeMap::new(), Comparison::default());
+    local.note_got(top, purpose, got);
+    let (mut own, mut found) = (BTreeMap::new(), Comparison { top: top.to_owned(), ..Comparison::default() });
     let report = local.walk.run(top, purpose, &mut |entry| {
         own.insert(String::from_utf8_lossy(&entry.path).into_owned(), entry);
         Ok::<(), Error>(())
     })?;
     for ListedEntry { path, kind } in got {
         let (entry, file) = (own.remove(path), top.join(path));
+        let is_own = match (kind, entry.map(|entry| entry.found)) {
+            (ListedKind::Directory, Some(Found::Directory))
+            | (ListedKind::File { .. }, Some(Found::File(_))) => true,
+            (ListedKind::Link(target), Some(Found::Link(sent))) => sent == target.as_bytes(),
+            _ => false,
+        };
         let is_same = match kind {
             ListedKind::Directory => file.is_dir(),
             ListedKind::Link(target) => {
                 // The files behind the link were not sent, although a walk may bring them.
                 own.extract_if(format!("{path}/")..format!("{path}0"), |_, _| true).for_each(drop);
-                matches!(entry, Some(Entry { found: Found::Link(sent), .. }) if sent == target.as_bytes())
-                    || file.read_link().is_ok_and(|written| portable(&written) == target.as_bytes())
+                is_own || file.read_link().is_ok_and(|written| portable(&written) == target.as_bytes())
             }
             ListedKind::File { executable, size_bytes, digest } => match file.metadata() {
                 Ok(facts)
@@ -61,7 +71,7 @@ pub(super) fn compare(
             },
         };
         match (is_same, file.symlink_metadata().is_ok()) {
-            (true, _) => {}
+            (true, _) => found.not_own.extend((!is_own).then(|| path.clone())),
             (false, true) => found.differences.push((path.clone(), Change::Changed)),
             (false, false) if *kind == ListedKind::Directory && report.is_in_repository => {
                 found.not_cloned.push(path.clone());
@@ -70,6 +80,14 @@ pub(super) fn compare(
         }
     }
     let mut patterns = (purpose == Purpose::Project).then(|| ReleasedPatterns::new(top));
+    // Results that were committed after the run are compared as results.
+    let results =
+        local.walk.results.as_ref().and_then(|results| results.strip_prefix(top.canonicalize().ok()?).ok());
+    if let Some(results) =
+        results.filter(|below| purpose == Purpose::Project && !below.as_os_str().is_empty())
+    {
+        own.retain(|path, _| !Path::new(path).starts_with(results));
+    }
     for (path, Entry { found: kind, is_untracked, .. }) in own {
         let is_directory = matches!(kind, Found::Directory);
         // Such a file could hide any other one.

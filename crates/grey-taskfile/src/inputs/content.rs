@@ -15,6 +15,7 @@ use grey_proof::provenance::ListedEntry;
 use grey_proof::{DIRECTORY_MARK, Digest};
 
 use super::archives;
+use super::commit::{self, CommitComparison, CommitError};
 use super::comparison::{Comparison, compare};
 use super::directories::{PackPlan, Part, Scanned, blob_of, scan};
 use super::images::{ImageName, Registries};
@@ -233,6 +234,35 @@ impl Inputs {
         found.map(|((top, purpose), _)| compare(top, *purpose, &self.local, got)).transpose()
     }
 
+    /// Notes that a task got the local directory with this digest as it is, so that no comparison was needed.
+    pub fn note_unchanged(&self, digest: &str) {
+        let scanned = self.scanned.borrow();
+        let same = scanned.iter().filter(|(_, one)| one.request.digest == digest);
+        self.local.used.borrow_mut().got_unchanged.extend(same.map(|(key, _)| key.clone()));
+    }
+
+    /// Compares the task file and the local inputs with a commit of their work tree, or with `HEAD`.
+    ///
+    /// # Errors
+    /// There is no such commit, or it cannot be read.
+    pub fn compare_with_commit(&self, commit: Option<&str>) -> Result<CommitComparison, CommitError> {
+        commit::compare(&self.local.used.borrow(), &self.local.memory, commit)
+    }
+
+    pub(crate) fn note_task_file(&self, path: &Path, bytes: &[u8]) {
+        self.local.used.borrow_mut().task_file = Some((path.to_owned(), Blob::of(bytes)));
+    }
+
+    /// Notes a file that has the items of an array.
+    pub(crate) fn note_list(&self, path: PathBuf, bytes: &[u8]) {
+        self.local.used.borrow_mut().files.insert(path, Blob::of(bytes));
+    }
+
+    /// Notes a pattern whose matches below a directory are the items of an array.
+    pub(crate) fn note_pattern(&self, directory: PathBuf, pattern: &str) {
+        self.local.used.borrow_mut().patterns.insert((directory, pattern.trim_start_matches('/').to_owned()));
+    }
+
     /// The error for content that the cluster found to differ from its digest.
     pub fn changed(&self, digest: &str) -> Error {
         let named = match self.sources.get(digest) {
@@ -429,6 +459,7 @@ impl Inputs {
             let mut entries = entries.map_err(|error| unreadable(path, &error))?;
             entries.sort_by_key(std::fs::DirEntry::file_name);
             self.local.note_named(Some(path), place, PathContent::Directory);
+            self.local.used.borrow_mut().listed.insert(path.to_owned());
             if entries.is_empty() {
                 let mark = place.join(DIRECTORY_MARK);
                 return self.add_file(&mark, None, |inputs| Ok(inputs.add_bytes(Vec::new())));
@@ -505,7 +536,11 @@ impl Inputs {
                 Blob { size_bytes: 0, ..Blob::of(path.as_os_str().as_encoded_bytes()) }
             }
             Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(new) => *new.insert(blob_of(path, &facts, &self.local.memory)?),
+            Entry::Vacant(new) => {
+                let blob = blob_of(path, &facts, &self.local.memory)?;
+                self.local.used.borrow_mut().files.insert(path.to_owned(), blob);
+                *new.insert(blob)
+            }
         };
         self.sources.insert(digest.to_string(), (Source::Path(path.to_path_buf()), size_bytes));
         Ok((size_bytes, digest.to_string()))
@@ -537,6 +572,7 @@ impl Inputs {
         }
         let mut file = unnamed(|_| Ok(()))?;
         archives::pack(path, &mut file)?;
+        self.local.used.borrow_mut().packed.insert(path.to_owned());
         let (size_bytes, digest) = file
             .rewind()
             .and_then(|()| digest_of(&mut file, |_| Ok(())))

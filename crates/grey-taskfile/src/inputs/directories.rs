@@ -12,6 +12,7 @@ use super::local::{Local, PathContent};
 use super::memory::{Memory, new_key};
 use super::platform::is_executable;
 use super::reading::{changed, digest_of, unreadable};
+use super::used::UsedEntry;
 use crate::error::Error;
 
 /// An entry whose small content is still on the disk.
@@ -38,6 +39,16 @@ impl Planned {
             Planned::Link(ref target) => Kind::Link(target),
             Planned::Small { executable, blob } | Planned::Large { executable, blob } => {
                 Kind::Named { executable, blob }
+            }
+        }
+    }
+
+    fn used(&self) -> UsedEntry {
+        match *self {
+            Planned::Directory => UsedEntry::Directory,
+            Planned::Link(_) => UsedEntry::Link,
+            Planned::Small { executable, blob } | Planned::Large { executable, blob } => {
+                UsedEntry::File { blob, executable }
             }
         }
     }
@@ -181,6 +192,7 @@ struct Scan<'a> {
     /// The key of the record of the present pack, and the stamps of its small files.
     key: DigestBuilder,
     stamps: Vec<Stamp>,
+    used: Vec<(Vec<u8>, UsedEntry)>,
 }
 
 impl Scan<'_> {
@@ -238,6 +250,9 @@ impl Scan<'_> {
                 let place = self.place.join(local_path(path));
                 self.local.note_sent(Some(file), &place, self.purpose, planned.content());
             }
+            if self.purpose != Purpose::Results {
+                self.used.push((path.clone(), planned.used()));
+            }
             let added = self.merkle.add(&Entry { path, kind: planned.kind() });
             added.map_err(|error| Error::usage(format!("{} cannot be sent: {error}", self.top.display())))?;
         }
@@ -262,11 +277,24 @@ pub(super) fn scan(
     local: &Local,
     each_part: &mut dyn FnMut(Blob, Part),
 ) -> Result<Scanned, Error> {
-    let (merkle, cutter, index, plan, stamps) = Default::default();
-    let mut scan =
-        Scan { top, place, purpose, local, each_part, merkle, cutter, index, plan, key: new_key(), stamps };
+    let (merkle, cutter, index, plan, stamps, used) = Default::default();
+    let mut scan = Scan {
+        top,
+        place,
+        purpose,
+        local,
+        each_part,
+        merkle,
+        cutter,
+        index,
+        plan,
+        key: new_key(),
+        stamps,
+        used,
+    };
     let report = local.walk.run(top, purpose, &mut |entry| scan.add(entry))?;
     scan.end_pack()?;
+    local.used.borrow_mut().directories.insert((top.to_owned(), purpose), scan.used);
     Ok(Scanned { merkle: scan.merkle, index: scan.index, leads_outside: local.note_report(report) })
 }
 

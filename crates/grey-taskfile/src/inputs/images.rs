@@ -91,7 +91,7 @@ impl ImageName {
 
 impl ResolvedImage {
     /// An OCI archive without the layers. It depends on the manifest alone, so its digest pins the image.
-    pub(super) fn archive(&self) -> std::io::Result<Vec<u8>> {
+    pub fn archive(&self) -> std::io::Result<Vec<u8>> {
         let [manifest, config] = [&self.manifest, &self.config].map(|bytes| Digest::of(bytes));
         let index = format!(
             r#"{{"schemaVersion":2,"manifests":[{{"digest":"sha256:{manifest}","size":{}}}]}}"#,

@@ -4,11 +4,14 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use grey_directory::Blob;
 use grey_files::{Entry, Found, GREY_IGNORE, Purpose, Remark, Report, Walk};
 use grey_proof::Digest;
+use grey_proof::provenance::{ListedEntry, ListedKind};
 use serde::Serialize;
 
 use super::memory::Memory;
+use super::used::{Used, UsedEntry};
 use crate::error::Error;
 
 /// The settings for local files. The default remembers nothing.
@@ -71,6 +74,7 @@ pub(super) struct Local {
     pub(super) walk: Walk,
     pub(super) memory: Memory,
     pub(super) remarks: RefCell<Vec<Remark>>,
+    pub(super) used: RefCell<Used>,
     originals: RefCell<Originals>,
     /// The paths in the working directory of the inputs that come from elsewhere, and whether each is a directory.
     foreign: RefCell<BTreeMap<PathBuf, bool>>,
@@ -87,6 +91,19 @@ impl Local {
 
     fn among_results<'a>(&self, local: &'a Path) -> Option<&'a Path> {
         local.strip_prefix(self.walk.results.as_ref()?).ok().filter(|below| !below.as_os_str().is_empty())
+    }
+
+    /// Notes the entries that a task got in place of a reader's directory.
+    pub(super) fn note_got(&self, top: &Path, purpose: Purpose, got: &[ListedEntry]) {
+        let used = |kind: &ListedKind| match *kind {
+            ListedKind::Directory => UsedEntry::Directory,
+            ListedKind::Link(_) => UsedEntry::Link,
+            ListedKind::File { executable, size_bytes, digest } => {
+                UsedEntry::File { blob: Blob { digest, size_bytes }, executable }
+            }
+        };
+        let entries = got.iter().map(|entry| (entry.path.clone().into_bytes(), used(&entry.kind)));
+        self.used.borrow_mut().got.entry((top.to_owned(), purpose)).or_default().push(entries.collect());
     }
 
     pub(super) fn note_project(&self, top: &Path) {

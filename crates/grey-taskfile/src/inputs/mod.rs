@@ -1,6 +1,7 @@
 //! The files, directories and objects that tasks get, named by their digests.
 
 mod archives;
+mod commit;
 mod comparison;
 mod content;
 mod directories;
@@ -10,7 +11,9 @@ mod memory;
 pub(crate) mod objects;
 pub(crate) mod platform;
 pub(crate) mod reading;
+mod used;
 
+pub use commit::{COMMIT_LABELS, CommitComparison, CommitError, Difference};
 pub use comparison::Comparison;
 pub(crate) use content::{Image, SentFile};
 pub use content::{Inputs, Upload};

@@ -42,6 +42,7 @@ pub fn of_other_system(text: &str) -> Option<Error> {
 /// All problems of the file.
 pub fn read(path: &Path, inputs: Inputs) -> Result<Prepared, Error> {
     let bytes = read_bounded(path, MAX_FILE_BYTES)?;
+    inputs.note_task_file(path, &bytes);
     let shown = path.display();
     let text = text::decode(bytes).map_err(|error| Error::usage(format!("{shown}: {error}")))?;
     if text.trim().is_empty() {

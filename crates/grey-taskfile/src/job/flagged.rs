@@ -168,7 +168,7 @@ mod tests {
             (_, Shape::Amount(amount)) => amount.example.to_owned(),
             (_, Shape::Whole(from, _)) => (from + 7).to_string(),
             (_, Shape::Word(words) | Shape::Switch(words)) => words[words.len() - 1].to_owned(),
-            ("preemptible", _) => "false".to_owned(),
+            ("preemptible" | "enter", _) => "false".to_owned(),
             (_, Shape::Flag) => "true".to_owned(),
             (_, Shape::Map(..)) => "gpu=2".to_owned(),
             _ => "data".to_owned(),

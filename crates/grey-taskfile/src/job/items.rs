@@ -148,6 +148,7 @@ impl Each {
             return sweep::grid(axes).map(of_rows);
         } else if let Some(path) = &self.csv {
             let bytes = read_bounded(&directory.join(path), MAX_LIST_BYTES).map_err(|error| error.message)?;
+            inputs.note_list(directory.join(path), &bytes);
             let mut own = Vec::new();
             let rows = sweep::table(bytes, &mut own).map_err(|problem| format!("{path}: {problem}"))?;
             notes.extend(own.into_iter().map(|note| format!("{path}: {note}")));
@@ -158,12 +159,12 @@ impl Each {
         } else if let Some(pattern) = &self.files {
             let (places, mut clash) = (Places::of(given), None);
             let mut names = files(pattern, directory, notes)?;
+            let start = start_of(pattern);
+            inputs.note_pattern(directory.join(start), pattern.strip_prefix(start).unwrap_or(pattern));
             // Otherwise the results of one run are samples of the next, unless the pattern asks for them.
             let real =
                 |name: &str| Path::new(".").join(directory).join(name).canonicalize().unwrap_or_default();
-            if let Some(results) =
-                inputs.results_directory().filter(|top| !real(start_of(pattern)).starts_with(top))
-            {
+            if let Some(results) = inputs.results_directory().filter(|top| !real(start).starts_with(top)) {
                 let count = names.extract_if(.., |name| real(name).starts_with(results)).count();
                 notes.extend(
                     (count > 0).then(|| format!("skipped {count} file(s) in the directory of --results")),
@@ -178,6 +179,7 @@ impl Each {
             notes.extend(clash);
         } else if let Some(path) = &self.lines {
             let bytes = read_bounded(&directory.join(path), MAX_LIST_BYTES).map_err(|error| error.message)?;
+            inputs.note_list(directory.join(path), &bytes);
             let text = text::decode(bytes).map_err(|error| format!("{path}: {error}"))?;
             // Spreadsheets for macOS end the lines of a CSV file with a carriage return alone.
             let text = if text.contains('\n') { text } else { text.replace('\r', "\n") };

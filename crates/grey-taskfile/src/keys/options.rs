@@ -158,6 +158,8 @@ pub static OPTIONS: &[Field] = &[
         Shape::Flag,
     )
     .flag(flag("preemptible", "false", TIME)),
+    field("enter", "With `false`, nobody can enter the running task by `grey task exec` or `grey task port`.", Shape::Flag)
+        .flag(flag("enter", "false", PLACEMENT)),
     field("resume", "Give the next attempt the last state that the task has completed in `$GREY_STATE`.", Shape::Flag)
         .flag(flag("resume", "false", TIME)),
     field("retries", "Maximum number of retries.", Shape::Table(&RETRIES)),

@@ -95,7 +95,11 @@ fn add(table: &'static Table, page: &mut String) {
         *page += &format!("A task adds to {}, and replaces every other value as a whole.\n", quoted(added));
         options
     } else {
-        *page += if options.is_empty() { "" } else { "It also takes every key of [Defaults](#defaults).\n" };
+        if !options.is_empty() {
+            let some = || quoted(options.iter().map(|option| option.name));
+            let keys = if options.len() == OPTIONS.len() { "every key".to_owned() } else { some() };
+            *page += &format!("It also takes {keys} of [Defaults](#defaults).\n");
+        }
         own
     };
     *page += &format!("\n{}", rows(&fields));

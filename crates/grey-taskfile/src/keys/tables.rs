@@ -377,7 +377,12 @@ mod tests {
         let nested = OPTIONS.iter().filter_map(|option| inner(&option.shape));
         for table in nested.chain([&TASK]) {
             let fields = properties(&format!("{}Request", table.name));
-            let further = FURTHER_FIELDS.iter().map(|(api, _)| *api).filter(|_| core::ptr::eq(table, &TASK));
+            // No key declares a channel: a task file says all that its tasks get.
+            let further = FURTHER_FIELDS
+                .iter()
+                .map(|(api, _)| *api)
+                .chain(["channel"])
+                .filter(|_| core::ptr::eq(table, &TASK));
             let keys: BTreeSet<&str> = table.fields().map(|field| field.api).chain(further).collect();
             assert_eq!(keys, fields.keys().map(String::as_str).collect(), "{}", table.name);
             for field in table.fields() {

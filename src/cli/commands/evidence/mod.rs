@@ -2,5 +2,7 @@
 
 pub mod audit;
 mod provenance;
+mod statements;
+mod verdict;
 pub mod verify;
 mod verify_usage;

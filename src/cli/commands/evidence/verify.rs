@@ -5,13 +5,15 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use grey_proof::{
-    Digest, Evidence, ExecutionEvidence, MAX_BUNDLE_BYTES, Proof, RootFile, Salt, Verification,
+    Digest, Evidence, ExecutionEvidence, Flag, MAX_BUNDLE_BYTES, Proof, RootFile, Salt, Verification,
 };
 
 use super::provenance::{self, Comparisons};
+use super::statements::{Circumstances, REQUIRED, Requirements, TRUST_SUBJECT};
+use super::verdict::{Findings, Gap, Verdict};
 use super::verify_usage;
 use crate::cli::connection::session::Target;
-use crate::cli::error::{ANSWER_IS_NO, CliError};
+use crate::cli::error::CliError;
 use crate::cli::files::reading::{digest_of, read_text, unreadable};
 use crate::cli::files::root;
 use crate::cli::output::{Output, harmless};
@@ -23,7 +25,6 @@ use crate::cli::units;
 /// The most bytes that are read from a pipe: about a million proofs.
 const MAX_PIPE_BYTES: u64 = 4 << 30;
 
-const TRUST_SUBJECT: &str = "Whom to trust";
 const COMPARE_SUBJECT: &str = "Comparisons";
 
 /// Arguments of `grey verify`.
@@ -34,7 +35,7 @@ Examples:
   grey verify --root root.json proof.json             anywhere, without a network
   grey verify --root root.json --stdout out.txt --results plots proof.json
   grey verify --root root.json --quorum 2 proof.json  two servers at least must have signed the log's root
-  grey verify --root root.json job.bundle --task-file job.toml --results results
+  grey verify --strict --root root.json job.bundle --task-file job.toml --results results
   grey verify --root root.json bill.jsonl             a bill of `grey tenant usage --bill`: its sums and its cost
 
 The root is never taken from the proof. Exit status: 0 every check holds, 1 one does not, 2 a file cannot be read.")]
@@ -48,12 +49,24 @@ pub struct VerifyArguments {
     /// Minimum number of servers that must have signed the log's root, such as 2 of 3
     #[arg(long, value_name = "SERVERS", value_parser = clap::value_parser!(u32).range(1..), help_heading = TRUST_SUBJECT)]
     quorum: Option<u32>,
+    #[command(flatten)]
+    requirements: Requirements,
+    /// Exit with 0 only if everything was compared, all tasks succeeded, and the results have no other file [default:
+    /// for a task file of version 2]
+    #[arg(long, help_heading = COMPARE_SUBJECT)]
+    strict: bool,
+    /// Accept a partial check, also for a task file of version 2
+    #[arg(long, conflicts_with = "strict", help_heading = COMPARE_SUBJECT)]
+    allow_partial: bool,
     /// Standard output to compare with the signed digest
     #[arg(long, value_name = "FILE", help_heading = COMPARE_SUBJECT)]
     stdout: Option<PathBuf>,
     /// Task file whose commands and files to compare with those of a bundle
     #[arg(long, value_name = "FILE", help_heading = COMPARE_SUBJECT)]
     task_file: Option<PathBuf>,
+    /// Ask registries for the images that the task file names. Nothing else contacts a registry
+    #[arg(long, requires = "task_file", help_heading = COMPARE_SUBJECT)]
+    resolve_images: bool,
     /// Directory of output files to compare with the signed digests. For a bundle, it may have a directory per task
     #[arg(long, value_name = "DIR", help_heading = COMPARE_SUBJECT)]
     results: Option<PathBuf>,
@@ -154,29 +167,52 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
             return Err(CliError::usage("--stdout and --exec-key compare a single proof")
                 .hint("use --results and --task-file"));
         }
-        let (task_file, results) = (arguments.task_file.as_deref(), arguments.results.as_deref());
-        let comparisons = Comparisons { task_file, results, quorum: arguments.quorum };
-        return provenance::verify((path, &arguments.proof), &root, comparisons, output);
+        let comparisons = Comparisons {
+            task_file: arguments.task_file.as_deref(),
+            results: arguments.results.as_deref(),
+            evidence: [Some(&arguments.proof), arguments.root.as_ref()]
+                .into_iter()
+                .filter_map(|path| path?.canonicalize().ok())
+                .collect(),
+            quorum: arguments.quorum,
+            requirements: &arguments.requirements,
+            is_strict: (arguments.strict || arguments.allow_partial).then_some(arguments.strict),
+            resolves_images: arguments.resolve_images,
+        };
+        return provenance::verify((path, &arguments.proof), &root, &comparisons, output);
     }
     if arguments.task_file.is_some() {
         let error =
             CliError::usage(format!("--task-file needs a bundle, and {} is none", arguments.proof.display()));
         return Err(error.hint("`grey job proof JOB --bundle FILE --commands` writes one"));
     }
-    let compares = arguments.stdout.is_some() || arguments.results.is_some() || arguments.exec_key.is_some();
+    let compares = arguments.stdout.is_some()
+        || arguments.results.is_some()
+        || arguments.exec_key.is_some()
+        || arguments.strict
+        || !arguments.requirements.is_empty();
     let has_several = verify_usage::has_bill_header(path)? || verify_usage::has_several_proofs(path)?;
     if has_several
         || (!compares && verify_usage::is_bill(&arguments.proof) && !verify_usage::is_indented(path)?)
     {
         if compares {
             let message = format!(
-                "{} has several proofs; --stdout, --results and --exec-key compare one",
+                "{} has several proofs; --stdout, --results and --exec-key compare one, and only --quorum applies to all",
                 arguments.proof.display()
             );
             return Err(CliError::usage(message));
         }
         return verify_usage::verify_all(path, &arguments.proof, &root, arguments.quorum, output);
     }
+    verify_proof(path, arguments, &root, output)
+}
+
+fn verify_proof(
+    path: &Path,
+    arguments: &VerifyArguments,
+    root: &RootFile,
+    output: &Output,
+) -> Result<u8, CliError> {
     let bytes = read_text(path, MAX_BUNDLE_BYTES as u64)?;
     let proof = Proof::decode(&bytes).map_err(|error| {
         let message = format!("{}: {error}", arguments.proof.display());
@@ -196,22 +232,43 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
             .exec_key
             .map(|exec_key| ExecutionEvidence { exec_key, salt: arguments.exec_salt }),
     };
-    let verification = proof.verify(&root, &evidence);
-    let report = serde_json::json!({
-        "holds": verification.holds(),
+    let verification = proof.verify(root, &evidence);
+    let verdict = findings(&proof, &verification, &arguments.requirements).finish(arguments.strict);
+    let report = verdict.added_to(serde_json::json!({
         "root_class": root.class.name(),
         "task": format!("t{}", proof.claims().task_id),
-        "checks": verification.checks,
         "cosigners": verification.cosigners,
-        "not_checked": verification.not_checked,
-        "undeclared_reads": proof.has_undeclared_reads(),
+        "undeclared_reads": proof.has(Flag::UndeclaredReads),
         "statement": proof.statement_json(),
-    });
-    output.result(&report, || shown(&proof, &root, &verification))?;
-    Ok(if verification.holds() { 0 } else { ANSWER_IS_NO })
+    }));
+    output.result(&report, || shown(&proof, root, &verification.cosigners, &verdict))?;
+    Ok(verdict.exit_status())
 }
 
-fn shown(proof: &Proof, root: &RootFile, verification: &Verification) -> String {
+fn findings(proof: &Proof, verification: &Verification, requirements: &Requirements) -> Findings {
+    let (mut findings, task, circumstances) =
+        (Findings::default(), proof.claims().task_id, Circumstances::of(proof));
+    findings.checks.clone_from(&verification.checks);
+    for sentence in &verification.not_checked {
+        match (sentence.contains("not compared"), sentence.contains("--exec-key")) {
+            (true, true) => findings.gap(Gap::TaskFile, sentence),
+            (true, false) => findings.gap(Gap::Results, sentence),
+            (false, _) => findings.not_checked(sentence),
+        }
+    }
+    findings.not_checked("Only a bundle shows whether the task had a network, a mount or a secret.");
+    if !proof.result().is_success() {
+        findings.gap_of_task(Gap::Unsuccessful, task, "did not succeed");
+    }
+    circumstances.note(task, &mut findings);
+    for unmet in requirements.unmet(&circumstances) {
+        findings.refuse(REQUIRED, format!("the task {unmet}"));
+    }
+    requirements.end(&mut findings);
+    findings
+}
+
+fn shown(proof: &Proof, root: &RootFile, cosigners: &[Digest], verdict: &Verdict) -> String {
     let statement = proof.claims();
     let mut text = format!(
         "task t{} of job j{}, tenant {}, attempt {}: {}{}\n\n",
@@ -222,28 +279,17 @@ fn shown(proof: &Proof, root: &RootFile, verification: &Verification) -> String 
         harmless(statement.outcome),
         statement.exit_code.map(|code| format!(" with {code}")).unwrap_or_default(),
     );
-    for check in &verification.checks {
-        match &check.refusal {
-            None => text.push_str(&format!("  holds    {:12} {}\n", check.name, check.meaning)),
-            Some(refusal) => text.push_str(&format!("  REFUSED  {:12} {}\n", check.name, harmless(refusal))),
-        }
-    }
-    if !verification.cosigners.is_empty() {
+    text.push_str(&verdict.shown_checks(12));
+    if !cosigners.is_empty() {
         text.push_str("\nServers that signed the log's root:\n");
-        for server in &verification.cosigners {
-            text.push_str(&format!("  {server}\n"));
-        }
+        text.extend(cosigners.iter().map(|server| format!("  {server}\n")));
     }
-    text.push_str("\nNot checked:\n");
-    if proof.has_undeclared_reads() {
-        text.push_str(
-            "  The task had undeclared reads: it used files of its worker that are not among its inputs.\n",
-        );
-    }
-    for sentence in &verification.not_checked {
-        text.push_str(&format!("  {sentence}\n"));
-    }
-    let verdict = if verification.holds() { "The proof holds" } else { "The proof does not hold" };
-    text.push_str(&format!("\n{verdict}, under a {} root.\n", root.class.name()));
-    text
+    let holds = if verdict.holds { "holds" } else { "does not hold" };
+    let caveat =
+        if verdict.holds && proof.has(Flag::Entered) { " But somebody entered the task." } else { "" };
+    text + &format!(
+        "{}\nThe proof {holds}, under a {} root.{caveat}\n",
+        verdict.shown_limits(),
+        root.class.name()
+    )
 }

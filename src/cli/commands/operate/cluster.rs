@@ -10,6 +10,7 @@ use grey_api::{
 use grey_request::NEWEST_FEATURE_LEVEL;
 
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
+use super::entering::{Permission, entering_line};
 use super::preemption::{PREEMPTION_EXAMPLES, PreemptionArguments, preemption_text};
 use super::prices::{PRICES_HELP, PriceArguments, prices};
 use super::status::{faded, status};
@@ -22,6 +23,7 @@ use crate::cli::hosting::{
     SnapshotArguments,
 };
 use crate::cli::output::{Output, harmless};
+use crate::cli::results::slsa::print_key;
 use crate::cli::system::block_on;
 use crate::cli::units;
 
@@ -245,6 +247,11 @@ pub enum ClusterCommand {
     /// Show or change the time for which attempts go on while their worker has no contact with the cluster
     #[command(after_help = DISCONNECT_EXAMPLES)]
     Disconnect(DisconnectArguments),
+    /// Allow or forbid `grey task exec` and `grey task port` for all tasks, also for running ones
+    Entering {
+        /// The setting; `allow` leaves it to tenants and tasks, which is the default
+        permission: Permission,
+    },
     /// Show or set whether waiting tasks may stop the attempts of tenants that hold more than their share
     #[command(after_help = PREEMPTION_EXAMPLES)]
     Preemption(PreemptionArguments),
@@ -280,8 +287,12 @@ pub enum ClusterCommand {
     /// Replace the issuing key by a new one. This machine certifies it with the root key
     #[command(after_help = REKEY_EXAMPLES, hide = IS_ABSENT)]
     Rekey(RekeyArguments),
-    /// Print the public key that verifies the exports of `grey task proof --slsa`
-    ExportKey,
+    /// Print the public key that verifies a tenant's exports of `grey task proof --sigstore` and `--slsa`
+    ExportKey {
+        /// The tenant [default: the context's, the token's, else `default`] [env: GREY_TENANT]
+        #[arg(long, short, value_name = "TENANT")]
+        tenant: Option<String>,
+    },
     /// Print the root file for `grey verify --root`
     Root {
         /// Minimum number of servers that must have signed each proof verified with this root [default: 1]
@@ -374,7 +385,8 @@ impl ClusterCommand {
     /// Whether its result is a setting, which has no name.
     fn prints_setting(&self) -> bool {
         use ClusterCommand::{
-            Caps, Disconnect, HalfLife, Isolation, Network, Preemption, Prices, Quota, Retention, Upgrade,
+            Caps, Disconnect, Entering, HalfLife, Isolation, Network, Preemption, Prices, Quota, Retention,
+            Upgrade,
         };
         matches!(
             self,
@@ -383,6 +395,7 @@ impl ClusterCommand {
                 | Isolation { .. }
                 | Network { .. }
                 | Disconnect(_)
+                | Entering { .. }
                 | Preemption(_)
                 | Retention(_)
                 | Quota(_)
@@ -446,6 +459,10 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                     format!("{}\n", tolerated(now, "as long as they have run, up to 10 min"))
                 })?;
             }
+            ClusterCommand::Entering { permission } => {
+                let now = client.call(calls::set_entering(&permission.setting())).await?;
+                output.result(&now, || entering_line(now.allowed).to_owned())?;
+            }
             ClusterCommand::Preemption(arguments) => {
                 let now = match arguments.request()? {
                     Some(wanted) => client.call(calls::set_preemption(&wanted)).await?,
@@ -473,7 +490,9 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                 output.result(&now, || format!("quotas {effect}\n"))?;
             }
             ClusterCommand::Prices(arguments) => prices(&client, arguments, output).await?,
-            ClusterCommand::ExportKey => output.bytes(&client.call(calls::get_export_key()).await?)?,
+            ClusterCommand::ExportKey { tenant } => {
+                print_key(&client, tenant.as_deref(), target, output).await?
+            }
             ClusterCommand::Root { quorum } => {
                 let bytes = client.call(calls::get_cluster_root()).await?;
                 output.bytes(&root::asking(&bytes, *quorum)?)?;

@@ -6,6 +6,7 @@ pub mod bench;
 pub mod cluster;
 mod disconnect;
 pub mod doctor;
+mod entering;
 pub mod node;
 mod node_selection;
 mod preemption;

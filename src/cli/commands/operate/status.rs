@@ -315,6 +315,7 @@ fn text(shown: &Shown) -> String {
     if status.least_isolation.is_some() {
         text.push_str(&format!("sandbox   {}\n", isolated(status.least_isolation.as_deref())));
     }
+    text.extend(status.forbids_entering.then(|| super::entering::entering_line(false)));
     if status.widest_network.is_some() {
         text.push_str(&format!("network   {}\n", networked(status.widest_network.as_deref())));
     }

@@ -5,6 +5,7 @@ use grey_api::{CacheSettings, SandboxName, TenantDefaults, TenantRequest, Tenant
 
 use super::cluster::{NETWORKS, isolated, least_isolation, networked, widest_network};
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
+use super::entering::{Permission, entering_line};
 use super::tenant_quota::{
     LimitArguments, QUOTA_EXAMPLES, QuotaArguments, guarantee_text, limits_text, parts_text,
 };
@@ -64,6 +65,13 @@ pub enum TenantCommand {
         name: String,
         #[command(flatten)]
         setting: DisconnectArguments,
+    },
+    /// Allow or forbid `grey task exec` and `grey task port` for a tenant's tasks, also for running ones
+    Entering {
+        /// Name of the tenant
+        name: String,
+        /// The setting; `allow` leaves it to the cluster and to each task
+        permission: Permission,
     },
     /// Show or change whether build tools may put their own results into a tenant's cache
     Cache {
@@ -143,7 +151,9 @@ fn described(tenant: &TenantStatus) -> String {
     let widest = widest.map_or(String::new(), |widest| format!("network   {}\n", networked(Some(widest))));
     let tolerance =
         tenant.disconnect.map(|setting| format!("outages   {}\n", tolerated(setting, "as the cluster says")));
-    let widest = widest + &tolerance.unwrap_or_default();
+    let widest = widest
+        + &tolerance.unwrap_or_default()
+        + if tenant.forbids_entering { entering_line(false) } else { "" };
     let stored = tenant.stored.unwrap_or_default();
     let text = format!(
         "tenant    {} ({}), weight {}\nquota     {}\nwork      {} task(s) wait, {} run, with {}m of \
@@ -229,6 +239,9 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
                     }
                     None => before,
                 }
+            }
+            TenantCommand::Entering { name, permission } => {
+                client.call(calls::set_tenant_entering(tenant_name(name)?, &permission.setting())).await?
             }
             TenantCommand::Cache { name, unproved } => {
                 let call = match *unproved {

@@ -20,7 +20,11 @@ Examples:
   tar c data | grey task exec -i t42 -- tar x
 
 The program has the task's user, limits, files and network, and ends with the task. It also ends with this command, and
-when its token is revoked or expires. Its exit status becomes that of this command. The audit log names the program.";
+when its token is revoked or expires. Its exit status becomes that of this command. The audit log names the program.
+The task counts as entered: its result is not cached, and does not verify against a task file.";
+
+/// The consequence of entering a task.
+pub const ENTERED_RESULT: &str = "its result is not cached, and does not verify against a task file";
 
 /// The most bytes of input in a frame, and the pieces that wait to be sent.
 pub const PIECE_BYTES: usize = 32 * 1024;
@@ -151,6 +155,7 @@ pub async fn exec(
     let request = ExecRequest { command: arguments.command.clone(), terminal: arguments.tty.then(terminal) };
     let mut size = request.terminal.clone();
     let (pieces, mut body) = open(client, task, &ExecFrame::Request(request), output).await?;
+    output.note(&format!("entering {task}: {ENTERED_RESULT}"));
     let raw = Raw::new(arguments.tty && arguments.interactive)?;
     // The default action of the signal would leave the terminal raw.
     let watch = |mode: InputMode| StopSignals::watch_with_last_step(move || drop(mode.restore()));

@@ -16,6 +16,7 @@ use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::StopSignals;
 use crate::cli::connection::submission::note_duplicate;
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
+use crate::cli::files::commit::commit_line;
 use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::output::outcome::outcome;
 use crate::cli::output::{Output, harmless, table};
@@ -371,7 +372,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
             JobCommand::Events { .. } => events::of_job(&client, job, output).await,
             JobCommand::Result(arguments) => result(&client, selection, arguments, output).await,
             JobCommand::Proof { bundle: Some(path), commands, .. } => {
-                let tasks = tasks_of_job(&client, job).await?;
+                let tasks = tasks_of_job(&client, job, output).await?;
                 save_bundle(&client, tasks, (path, *commands), output).await.map(|()| 0)
             }
             JobCommand::Proof { out, .. } => {
@@ -432,6 +433,7 @@ async fn show(client: &Client, job: &str, output: &Output) -> Result<u8, CliErro
         table
             + &hits(&status).map(|hits| hits + "\n").unwrap_or_default()
             + deleted
+            + &commit_line(&status.labels)
             + &verdicts(&status)
             + &webhook(&status)
     })?;
@@ -486,7 +488,9 @@ async fn result(
             }
             let (name, rehashes) =
                 (&client.call(calls::get_job(job)).await?.name, ReadingArguments::default().rehashes());
-            let pipeline = Pipeline { name, task_file: None, has_all_tasks: false, rehashes };
+            let is_part = status.as_ref().is_some_and(|status| status.partial_rerun_of.is_some());
+            let pipeline =
+                Pipeline { name, task_file: None, has_all_tasks: is_part.then_some(false), rehashes };
             let is_wanted = |task: &TaskStatus| {
                 let is_wanted = selection.has(task) && state.is_none_or(|state| task.state == state);
                 tasks.add(is_wanted.then(|| task.clone()));

@@ -15,6 +15,7 @@ use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::StopSignals;
 use crate::cli::connection::submission::submit_job;
 use crate::cli::error::{ANSWER_IS_NO, CliError};
+use crate::cli::files::commit::record_commit;
 use crate::cli::files::file_times::warn_of_file_times;
 use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::files::upload;
@@ -115,6 +116,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
     let mut request =
         JobRequest { name, tenant, parallel: arguments.parallel, tasks: vec![task], ..JobRequest::default() };
     check_job(request.clone()).map_err(|problem| with_options(CliError::usage(problem.detail)))?;
+    record_commit(&mut request, &inputs, output);
     warn_of_file_times(&request.tasks, output);
     restrict_cache(&mut request.tasks, &inputs, output);
     block_on(async {

@@ -10,7 +10,7 @@ use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::exec::{PIECE_BYTES, open};
+use super::exec::{ENTERED_RESULT, PIECE_BYTES, open};
 use crate::cli::connection::retry::get_patiently;
 use crate::cli::error::{CliError, INTERRUPTED};
 use crate::cli::output::{Output, harmless};
@@ -22,7 +22,8 @@ Examples:
   grey task port t42 16006:6006 0:8000
 
 LOCAL:PORT chooses another local port, and 0 any free one. The task must listen at localhost, or at all addresses. The
-command ends with the task, or by Ctrl-C. It needs the rights of `grey task exec`, and the audit log names each connection.";
+command ends with the task, or by Ctrl-C. It needs the rights of `grey task exec`, and the audit log names each connection.
+With the first one, the task counts as entered: its result is not cached, and does not verify against a task file.";
 
 /// A local port, and the task's port to which it leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,6 +94,7 @@ pub async fn port(
         });
         listeners.push(accepted);
     }
+    output.note(&format!("the first connection enters {task}: then {ENTERED_RESULT}"));
     if status.state != "running" {
         output.note(&format!("{task} is {}; connections fail until it runs", status.state));
     }

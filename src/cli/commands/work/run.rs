@@ -19,6 +19,7 @@ use crate::cli::connection::stop_signals::StopSignals;
 use crate::cli::connection::submission::{note_duplicate, submit_job};
 use crate::cli::error::{CliError, INTERRUPTED, RUN_FAILED};
 use crate::cli::files::atomic_file::writable;
+use crate::cli::files::commit::record_commit;
 use crate::cli::files::file_times::warn_of_file_times;
 use crate::cli::files::upload;
 use crate::cli::output::outcome::summarise;
@@ -57,6 +58,8 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     writable("--proof", arguments.proof.as_deref())?;
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
     let asked = task(arguments, results.as_ref(), &mut inputs, output)?;
+    let mut job = arguments.job();
+    record_commit(&mut job, &inputs, output);
     let runtime = runtime()?;
     let running = async {
         let client = connect(target, output).await?;
@@ -68,7 +71,6 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         }
         upload::send(&inputs, &client, output).await?;
         let key = arguments.key.as_deref();
-        let job = arguments.job();
         let (name, tenant) = (asked.name.clone().unwrap_or_default(), job.tenant.or_else(|| target.tenant()));
         let request = JobRequest { name, tenant, tasks: vec![asked.clone()], ..job };
         // Before this, a signal ends the command, and there is no task to cancel.

@@ -14,6 +14,7 @@ use crate::cli::clock::{time_ms, wall_ms};
 use crate::cli::connection::routes::{checked_name, tenant_name};
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
+use crate::cli::files::commit::record_commit;
 use crate::cli::files::file_times::warn_of_file_times;
 use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::files::upload;
@@ -233,6 +234,7 @@ async fn create(
     long_step(&cron).iter().chain(&either_day(&cron)).for_each(|note| output.note(note));
     let mut job = prepared.request;
     job.tenant = arguments.tenant.tenant.clone().or(job.tenant).or_else(|| target.tenant());
+    record_commit(&mut job, &prepared.inputs, output);
     warn_of_file_times(&job.tasks, output);
     restrict_cache(&mut job.tasks, &prepared.inputs, output);
     upload::send(&prepared.inputs, client, output).await?;

@@ -16,6 +16,7 @@ use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::submission::{note_duplicate, submit_job};
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use crate::cli::files::atomic_file::writable;
+use crate::cli::files::commit::record_commit;
 use crate::cli::files::file_times::warn_of_file_times;
 use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::files::upload;
@@ -266,12 +267,13 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
             "the job runs once; `grey schedule create NAME FILE` runs it as the file's `schedule` says",
         );
     }
+    record_commit(&mut prepared.request, &prepared.inputs, output);
     warn_of_file_times(&prepared.request.tasks, output);
     results.iter().for_each(|results| results.note_inputs(&prepared.inputs, false));
     let pipeline = (prepared.results_by_stage || arguments.by_stage).then(|| Pipeline {
         name: &prepared.request.name,
         task_file: matches!(source, Source::File).then_some(&arguments.file),
-        has_all_tasks: true,
+        has_all_tasks: Some(true),
         rehashes: arguments.reading.rehashes(),
     });
     if prepared.request.tasks.is_empty() {

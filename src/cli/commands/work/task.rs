@@ -20,7 +20,6 @@ use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::StopSignals;
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use crate::cli::files::atomic_file::write_whole;
-use crate::cli::files::reading::digest_of;
 use crate::cli::keys::SHOWN_DIGITS;
 use crate::cli::output::items::columns_of;
 use crate::cli::output::outcome::{failure, summarise};
@@ -28,6 +27,8 @@ use crate::cli::output::{About, Output, harmless};
 use crate::cli::results::bundle::{number_of, save_bundle};
 use crate::cli::results::destination::Destination;
 use crate::cli::results::logs::{self, Route};
+use crate::cli::results::producer::producer;
+use crate::cli::results::slsa::Export;
 use crate::cli::results::task_results::{proof, save_outputs, save_proof};
 use crate::cli::system::{block_on, interrupts};
 use crate::cli::units;
@@ -88,23 +89,26 @@ pub enum TaskCommand {
         /// The task
         #[arg(required_unless_present = "of")]
         task: Option<String>,
-        /// Take the latest task that has produced a file with this content
-        #[arg(long, value_name = "FILE", conflicts_with_all = ["task", "attempt"])]
+        /// Take the latest task that has produced a file with this content, and did not get it as an input
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["task", "attempt"], help_heading = "Attempt")]
         of: Option<PathBuf>,
         /// Number of the attempt [default: the latest]
-        #[arg(long)]
+        #[arg(long, help_heading = "Attempt")]
         attempt: Option<u32>,
         /// File for the proof [default: standard output]
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, value_name = "FILE", help_heading = "Form")]
         out: Option<PathBuf>,
-        /// Export SLSA provenance in a DSSE envelope instead, for `cosign` and the key of `grey cluster export-key`
-        #[arg(long, group = "provenance", conflicts_with = "attempt")]
+        /// Export SLSA provenance as a Sigstore bundle instead, for `cosign` and the key of `grey cluster export-key`
+        #[arg(long, group = "provenance", conflicts_with = "attempt", help_heading = "Form")]
+        sigstore: bool,
+        /// Export SLSA provenance in a plain DSSE envelope instead
+        #[arg(long, group = "provenance", conflicts_with = "attempt", help_heading = "Form")]
         slsa: bool,
         /// Write one file for `grey verify` instead, with this task and all from which its files came
-        #[arg(long, value_name = "FILE", group = "provenance", conflicts_with_all = ["attempt", "out"])]
+        #[arg(long, value_name = "FILE", group = "provenance", conflicts_with_all = ["attempt", "out"], help_heading = "Form")]
         bundle: Option<PathBuf>,
         /// Let the export or the bundle disclose commands and variables, too
-        #[arg(long, requires = "provenance")]
+        #[arg(long, requires = "provenance", help_heading = "Form")]
         commands: bool,
     },
     /// List the files that a cached task has used on its worker, and that another worker may lack
@@ -221,6 +225,7 @@ pub fn result_text(result: &TaskResult) -> String {
         result.stdout.digest,
         units::shown_size(result.stderr.size_bytes),
     );
+    text.push_str(&crate::cli::output::outcome::influence_lines(result));
     if !result.message.is_empty() {
         text.push_str(&format!("message   {}\n", harmless(&result.message)));
     }
@@ -396,8 +401,10 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
             TaskCommand::Proof { bundle: Some(path), commands, .. } => {
                 save_bundle(&client, vec![(number_of(task)?, 1)], (path, *commands), output).await.map(|()| 0)
             }
-            TaskCommand::Proof { out, slsa: true, commands, .. } => {
-                let envelope = client.call(calls::get_task_slsa(task).commands(*commands)).await?;
+            TaskCommand::Proof { out, of, slsa, sigstore, commands, .. } if *slsa || *sigstore => {
+                let export =
+                    Export { task, file: of.as_deref(), has_commands: *commands, is_sigstore: *sigstore };
+                let envelope = export.fetch(&client, output).await?;
                 match out.as_deref().filter(|path| *path != Path::new("-")) {
                     Some(path) => write_whole(path, &envelope)?,
                     None => output.bytes(&envelope)?,
@@ -463,22 +470,6 @@ async fn list(
         output.note("there are more: --limit 0 shows all");
     }
     Ok(0)
-}
-
-/// The task that has produced a file.
-async fn producer(client: &Client, file: &Path, output: &Output) -> Result<String, CliError> {
-    let ((_, digest), mut next) =
-        (output.during_blocking("reading the file", || digest_of(file))?, Some(u64::MAX));
-    while let Some(before) = next {
-        let found = client.call(calls::find_producer(&digest.to_string()).before(before)).await?;
-        if let Some(task) = found.task {
-            output.note(&format!("task {task} has produced {}", file.display()));
-            return Ok(task);
-        }
-        next = found.next;
-    }
-    let error = CliError::failed(format!("no task of this cluster has produced {}", file.display()));
-    Err(error.hint("the file was changed or built elsewhere, or the record of its task has expired"))
 }
 
 /// Changes a timeout, and prints for how many tasks.

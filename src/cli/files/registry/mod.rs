@@ -1,6 +1,7 @@
 //! Pulls container images. The command line does this, so that credentials stay with the submitter.
 
 mod credentials;
+pub mod documents;
 mod repository;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,12 @@ struct Descriptor {
     platform: Option<Platform>,
 }
 
+impl Descriptor {
+    fn sha256(&self) -> Option<Digest> {
+        documents::digest_in(&self.digest)
+    }
+}
+
 #[derive(Deserialize, PartialEq, Eq)]
 struct Platform {
     os: String,
@@ -55,8 +62,7 @@ fn platform() -> Platform {
 
 impl Repository {
     fn digest_of(&self, descriptor: &Descriptor) -> Result<Digest, CliError> {
-        let digest = descriptor.digest.strip_prefix("sha256:").and_then(|digest| digest.parse().ok());
-        digest.ok_or_else(|| self.failed("its manifest has a digest that is not SHA-256"))
+        descriptor.sha256().ok_or_else(|| self.failed("its manifest has a digest that is not SHA-256"))
     }
 
     /// A document, which must have the digest if it is named by one.
@@ -74,6 +80,7 @@ impl Repository {
         let mut manifest = self.document("manifests", name.digest.ok_or(name.tag.as_str())).await?;
         let (digest, read) =
             (Digest::of(&manifest), |bytes: &[u8]| serde_json::from_slice::<Manifest>(bytes).ok());
+        let mut index = None;
         if let Some(listed) = read(&manifest).and_then(|list| list.manifests) {
             let wanted = platform();
             let Some(found) =
@@ -84,6 +91,7 @@ impl Repository {
                     .failed(reason)
                     .hint("DOCKER_DEFAULT_PLATFORM names the platform of the workers, such as linux/arm64"));
             };
+            index = Some(manifest);
             manifest = self.document("manifests", Ok(self.digest_of(found)?)).await?;
         }
         let Some(Manifest { config: Some(config), layers: Some(layers), .. }) = read(&manifest) else {
@@ -96,7 +104,9 @@ impl Repository {
         };
         let layers = layers.iter().map(layer).collect::<Result<_, CliError>>()?;
         let config = self.document("blobs", Ok(self.digest_of(&config)?)).await?;
-        Ok(ResolvedImage { digest, manifest, config, layers })
+        let image = ResolvedImage { digest, manifest, config, layers };
+        documents::remember(&image, index.as_deref());
+        Ok(image)
     }
 
     async fn copy_layer(&mut self, layer: &BlobRequest, to: &mut File) -> Result<(), CliError> {

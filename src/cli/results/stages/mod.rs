@@ -32,8 +32,8 @@ const CONCURRENT_TASKS: usize = 8;
 pub struct Pipeline<'a> {
     pub name: &'a str,
     pub task_file: Option<&'a Path>,
-    /// Whether this command has submitted the job. Any other job may be a rerun of some tasks.
-    pub has_all_tasks: bool,
+    /// Whether the job is no rerun of only some tasks, if that is known. Earlier servers mark no rerun.
+    pub has_all_tasks: Option<bool>,
     /// Whether local files are read although their stamps are known.
     pub rehashes: bool,
 }
@@ -116,7 +116,8 @@ impl<'a> Update<'a> {
         landing.map(Landing::begin_update).transpose()?;
         let mut record = Record::open(landing.map(Landing::top), pipeline.name, pipeline.task_file);
         // A stage that is gone may have a new name, so its files stay until all stages have succeeded.
-        if pipeline.has_all_tasks && has_succeeded {
+        let has_all_tasks = pipeline.has_all_tasks == Some(true);
+        if has_all_tasks && has_succeeded {
             for stage in record.stages().keys() {
                 stages.entry(stage.clone()).or_default();
             }
@@ -124,7 +125,13 @@ impl<'a> Update<'a> {
         let plans = stages.into_iter().map(|(stage, tasks)| {
             let mut earlier = record.stages().remove(&stage).unwrap_or_default();
             earlier.entries.iter_mut().filter(|_| pipeline.rehashes).for_each(|entry| entry.stamp = None);
-            let plan = Plan::of((&stage, tasks), earlier, (pipeline.has_all_tasks, has_succeeded), landing);
+            // The files of the other items may be there without a record, and have the same names.
+            let is_unknown =
+                earlier.tasks == 0 && landing.is_some_and(|landing| landing.top().join(&stage).exists());
+            if is_unknown && pipeline.has_all_tasks == Some(false) {
+                (earlier.is_apart, earlier.tasks) = (true, tasks.len() + 1);
+            }
+            let plan = Plan::of((&stage, tasks), earlier, (has_all_tasks, has_succeeded), landing);
             (stage, plan)
         });
         Ok(Update { landing, plans: plans.collect(), record, removed: BTreeSet::new() })

@@ -76,11 +76,15 @@ class Submitter:
         """Submit tasks as one job. `requests` uploads their content."""
         key, resends_left = uuid.uuid4().hex, MAX_RESENDS
         while True:
-            submit = functools.partial(self._client.submit, self.patiently(requests), name=name, labels=labels, key=key)
+            tasks = self.patiently(requests)
+            submit = functools.partial(self._client.submit, tasks, name=name, labels=labels, key=key)
             try:
                 with retried_by_caller(QUOTA_CODES):
                     return self.patiently(submit, is_wanted)
             except RefusedError as error:
+                if "unknown field `channel`" in error.message and any("channel" in task for task in tasks):
+                    self._builder.declares_channels = False
+                    continue
                 if error.code == "quota_exceeded" and (error.problem.get("field") or "").endswith("output_limit_bytes"):
                     fitting = f'output_limit="{fitting_output_limit(error.problem.get("limit") or 0)}"'
                     error.hint = f"each task reserves its output limit; lower it: grey.Options({fitting})"

@@ -70,6 +70,8 @@ class TaskBuilder:
     _lock: threading.RLock = field(default_factory=threading.RLock)
     uploads: Uploads = field(init=False)
     _environment: Surroundings | None = None
+    declares_channels: bool = True
+    """False once a server has refused that member of a task."""
 
     def __post_init__(self) -> None:
         """Prepare the uploads."""
@@ -235,6 +237,8 @@ class TaskBuilder:
         request["timeout_ms"] = min(timeout_ms + SPARE_TIMEOUT_MS, MAX_TIMEOUT_MS)
         # A further attempt would have none of the calls.
         request["retries"] = {"failure": 0, "infrastructure": 0}
+        if self.declares_channels:
+            request["channel"] = True
         return cast("TaskRequest", request)
 
     def single_calls(self, calls: Sequence[Call]) -> list[TaskRequest]:

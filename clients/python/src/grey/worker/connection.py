@@ -1,13 +1,15 @@
 """The connection between a process and its client.
 
-The client starts a program inside of the task, which hands its standard streams to the supervisor. So calls go on while
-there is no connection, and a new one continues where the last one broke.
+The task's channel brings the supervisor 2 pipes for each connection. Without a channel, the client starts a program
+inside of the task, which hands over its standard streams in the same way. So calls go on while there is no connection,
+and a new one continues where the last one broke.
 """
 
 from __future__ import annotations
 
 import _socket
 import os
+import stat
 import sys
 import time
 
@@ -29,8 +31,19 @@ def scratch_directory() -> str:
     return os.environ.get("TMPDIR", ".")
 
 
+def take_channel() -> _socket.socket | None:
+    """The task's channel, if its standard input is one. Calls then find that input empty."""
+    if not stat.S_ISSOCK(os.fstat(0).st_mode):
+        return None
+    channel, nothing = _socket.socket(fileno=os.dup(0)), os.open(os.devnull, os.O_RDONLY)
+    os.dup2(nothing, 0)
+    os.close(nothing)
+    os.register_at_fork(after_in_child=channel.close)
+    return channel
+
+
 def listen() -> _socket.socket:
-    """The socket at which the supervisor takes connections."""
+    """The socket at which the supervisor takes the connections of programs."""
     listener, before = _socket.socket(_socket.AF_UNIX), os.getcwd()  # noqa: PTH109
     # The whole path may be too long for an address.
     os.chdir(scratch_directory())
@@ -59,11 +72,12 @@ def connect() -> int:
 class Connection:
     """The supervisor's end of a connection. No method waits, and each raises `OSError` once it has broken."""
 
-    def __init__(self, listener: _socket.socket) -> None:
-        self.program = _socket.socket(fileno=listener._accept()[0])  # type: ignore[attr-defined]  # noqa: SLF001
-        _, rights, _, _ = self.program.recvmsg(1, _socket.CMSG_SPACE(2 * DESCRIPTOR_BYTES))
+    def __init__(self, origin: _socket.socket, *, is_channel: bool) -> None:
+        self.program = None if is_channel else _socket.socket(fileno=origin._accept()[0])  # type: ignore[attr-defined]  # noqa: SLF001
+        _, rights, _, _ = (self.program or origin).recvmsg(1, _socket.CMSG_SPACE(2 * DESCRIPTOR_BYTES))
         if not rights:
-            self.program.close()
+            if self.program:
+                self.program.close()
             raise BrokenPipeError
         streams = rights[0][2]
         self.source = int.from_bytes(streams[:DESCRIPTOR_BYTES], sys.byteorder)
@@ -98,4 +112,5 @@ class Connection:
         """End the connection, and its program."""
         os.close(self.source)
         os.close(self.sink)
-        self.program.close()
+        if self.program:
+            self.program.close()

@@ -146,6 +146,9 @@ pub struct ClusterStatus {
     /// The default and the cap of the tolerance for lost contact, if one of them is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disconnect: Option<DisconnectSetting>,
+    /// Whether its own setting forbids entering running tasks.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub forbids_entering: bool,
     /// The times of preemption; absent while it is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preemption: Option<Preemption>,

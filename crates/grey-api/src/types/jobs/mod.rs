@@ -266,6 +266,13 @@ pub struct TaskRequest {
     /// Whether it may preempt tasks of its own tenant that have a lower priority.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub preempt: bool,
+    /// Whether users may start programs in it and connect to its ports; true when left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub enter: Option<bool>,
+    /// Whether its standard input is a socket that brings the connections of clients. Its proof says so, and it is never
+    /// cached. Before an upgrade of cluster and worker, the task runs without one.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub channel: bool,
     /// Requirements on the worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub constraints: Option<ConstraintsRequest>,

@@ -120,4 +120,13 @@ pub struct TaskResult {
     /// For a task with `cache`: the CPU architecture of its worker, such as `x86_64`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub architecture: Option<String>,
+    /// Whether somebody started a program in the attempt or connected to a port of it. The same in its gang counts, and
+    /// before its checkpoint. It is absent if that is unknown, and for `noop`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entered: Option<bool>,
+}
+
+impl TaskResult {
+    /// The value of `not_cached` for an entered attempt.
+    pub const ENTERED: &str = "somebody entered the task while it ran";
 }

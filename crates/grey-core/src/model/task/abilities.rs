@@ -78,6 +78,7 @@ abilities! {
     SizedPools = 256,
     LargeOutputs = 257,
     ReadCheck = 258,
+    Channel = 259,
 
     /// It signs statements of version 2.
     SignVersion2 = 0xf101,
@@ -85,6 +86,8 @@ abilities! {
     Exec = 0xf301,
     /// It connects to ports of attempts.
     Port = 0xf302,
+    /// It keeps track of entered attempts, and takes the option `entered`.
+    TrackEntering = 0xf303,
     /// Its guards enforce a [`Tolerance`](crate::Tolerance).
     Tolerance = 0xf501,
     /// It runs on the machine and in the directory of the last incarnation that has registered. It has found all attempts

@@ -161,6 +161,7 @@ impl Work<'_> {
             workdir,
             mounts,
             network,
+            channel,
             // Like the other programs of the worker.
             own_binary: _,
             // These are text, or have digests.
@@ -186,6 +187,8 @@ impl Work<'_> {
             Some("secrets")
         } else if workdir.is_some_and(|path| path.starts_with('/')) {
             Some("a directory of the worker")
+        } else if *channel {
+            Some("a channel")
         } else if mounts.is_some() {
             Some("mounts")
         } else {

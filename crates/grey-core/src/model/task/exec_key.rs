@@ -71,6 +71,8 @@ impl TaskSpec {
             placeholders_everywhere,
             no_index,
             links,
+            // A flag of the statement has it.
+            channel: _,
             // These follow from the command, the image and the outputs.
             own_binary: _,
             image_layers: _,

@@ -62,6 +62,8 @@ impl Definition {
             no_index,
             // Only processes have a manifest.
             executor: _,
+            // A flag of the statement has it.
+            channel: _,
             // These follow from the command, the image and the outputs.
             own_binary: _,
             image_layers: _,

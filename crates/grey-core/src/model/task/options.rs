@@ -24,12 +24,13 @@ use super::secrets::{SealedVariables, TaskSecrets};
 use super::spec::{BlobReference, TaskSpec};
 use super::trees::TaskTree;
 use super::warning::TimeoutWarning;
+use crate::model::entering::Entered;
 use crate::model::ids::{AttemptId, JobId};
 use crate::model::level::{
-    ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, BUILD_LEVEL, DIRECTORY_LEVEL, FULL_ISOLATION_LEVEL,
-    INPUTS_LEVEL, ITEM_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL, OPTIONS_LEVEL, PIPELINE_LEVEL,
-    SECRETS_LEVEL, SHARING_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, USAGE_LEVEL,
-    VERIFICATION_LEVEL, WATCH_LEVEL,
+    ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, BUILD_LEVEL, DIRECTORY_LEVEL, ENTERING_LEVEL,
+    FULL_ISOLATION_LEVEL, INPUTS_LEVEL, ITEM_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL,
+    OPTIONS_LEVEL, PIPELINE_LEVEL, SECRETS_LEVEL, SHARING_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL,
+    TREES_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL, WATCH_LEVEL,
 };
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
@@ -163,6 +164,8 @@ task_options! {
         large_outputs: () = LargeOutputs, since DIRECTORY_LEVEL;
         /// The result of a cached task says what it has read, and on which architecture.
         read_check: ReadCheck = ReadCheck, since WATCH_LEVEL;
+        /// The task's standard input is a socket that brings the connections of its tenant.
+        channel: () = Channel, since ENTERING_LEVEL;
     }
     cluster: {
         /// Nodes on which the task must not run, ascending. The tasks of a job that have this option also avoid one
@@ -216,6 +219,13 @@ task_options! {
         was_empty: () = 57, since ITEM_LEVEL;
         /// The job repeats only a part of another one. The proposer sets it.
         partial_rerun: PartialRerun = 58, since ITEM_LEVEL;
+        /// Nobody may enter its attempts.
+        no_entering: () = 59, since ENTERING_LEVEL;
+        /// The timeout of a cached task with `warning` was changed, in this group. The state sets it.
+        retimed: () = 60, since ENTERING_LEVEL;
+        /// Asks for the flags of the statement, and says whether the attempt begins as entered. No group has it: the
+        /// state adds it to the assignments of workers with [`Ability::TrackEntering`].
+        entered: Entered = 61, since ENTERING_LEVEL;
     }
 }
 

@@ -25,6 +25,7 @@ use super::secrets::{SealedVariables, TaskSecrets};
 use super::spec::{BlobReference, ExecutorKind, InputFile, Resources, Retries, TaskSpec};
 use super::trees::TaskTree;
 use super::warning::TimeoutWarning;
+use crate::model::entering::Entered;
 use crate::model::ids::{AttemptId, JobId};
 
 /// A task, without anything of its job or of its attempts.
@@ -46,6 +47,8 @@ pub struct Work<'a> {
     pub environment: &'a [(String, String)],
     pub workdir: Option<&'a str>,
     pub stdin: Option<BlobReference>,
+    /// Whether its tenant can send it data while it runs.
+    pub channel: bool,
     pub files: &'a [InputFile],
     pub directories: &'a [InputDirectory],
     pub trees: &'a [TaskTree],
@@ -101,6 +104,7 @@ pub struct Policy {
     pub resumes: bool,
     pub allows_empty: bool,
     pub keeps_going: bool,
+    pub allows_entering: bool,
     pub cache: CacheUse,
     /// Unset without the cache, and for a task that was submitted before its cluster could watch.
     pub read_check: Option<ReadCheck>,
@@ -138,6 +142,7 @@ pub struct JobFacts<'a> {
     pub output_bytes: Option<(u64, u64)>,
     pub cached_tasks: Option<u64>,
     pub was_empty: bool,
+    pub was_retimed: bool,
     pub partial_rerun: Option<PartialRerun>,
 }
 
@@ -148,6 +153,7 @@ pub struct AttemptFacts<'a> {
     pub saved_state: Option<&'a DirectoryReference>,
     pub shared_card: Option<AttemptId>,
     pub restarts: Option<u32>,
+    pub entered: Option<Entered>,
 }
 
 impl TaskSpec {
@@ -165,6 +171,7 @@ impl TaskSpec {
             environment: &self.environment,
             workdir: options.workdir.as_deref(),
             stdin: self.stdin,
+            channel: options.channel.is_some(),
             files: &self.inputs,
             directories: options.directories.as_deref().unwrap_or_default(),
             trees: options.trees.as_deref().unwrap_or_default(),
@@ -226,6 +233,7 @@ impl TaskSpec {
             resumes: options.resume.is_some(),
             allows_empty: options.allow_empty.is_some(),
             keeps_going: options.keep_going.is_some(),
+            allows_entering: options.no_entering.is_none(),
             read_check: options.read_check,
             cache: match (options.cache, options.unproved_key, options.refresh) {
                 (None, ..) => CacheUse::Off,
@@ -256,6 +264,7 @@ impl TaskSpec {
             output_bytes: options.output_bytes,
             cached_tasks: options.cached_tasks,
             was_empty: options.was_empty.is_some(),
+            was_retimed: options.retimed.is_some(),
             partial_rerun: options.partial_rerun,
         }
     }
@@ -268,12 +277,15 @@ impl TaskSpec {
             saved_state: options.saved_state.as_ref(),
             shared_card: options.shared_card,
             restarts: options.restarts,
+            entered: options.entered,
         }
     }
 
     /// Whether this is the specification of one attempt, which the others of its group do not share.
     pub fn is_of_one_attempt(&self) -> bool {
-        self.attempt_facts() != AttemptFacts::default()
+        let facts = self.attempt_facts();
+        // Nearly all attempts begin as not entered.
+        facts != AttemptFacts { entered: facts.entered.and(Some(Entered::No)), ..AttemptFacts::default() }
     }
 
     /// The same task for a new job. It may run on any node, also if it was a re-execution.
@@ -317,6 +329,7 @@ impl Task<'_> {
         let Task { name, work, needs, policy } = self;
         let options = TaskOptions {
             own_binary: flag(work.own_binary),
+            channel: flag(work.channel),
             workdir: work.workdir.map(str::to_owned),
             directories: list(work.directories),
             trees: list(work.trees),
@@ -354,6 +367,7 @@ impl Task<'_> {
             resume: flag(policy.resumes),
             allow_empty: flag(policy.allows_empty),
             keep_going: flag(policy.keeps_going),
+            no_entering: flag(!policy.allows_entering),
             cache: flag(policy.cache != CacheUse::Off),
             read_check: policy.read_check,
             refresh: flag(policy.cache == CacheUse::Refresh),
@@ -371,12 +385,14 @@ impl Task<'_> {
             output_bytes: facts.output_bytes,
             cached_tasks: facts.cached_tasks,
             was_empty: flag(facts.was_empty),
+            retimed: flag(facts.was_retimed),
             partial_rerun: facts.partial_rerun,
 
             rendezvous: attempt.rendezvous.cloned(),
             saved_state: attempt.saved_state.copied(),
             shared_card: attempt.shared_card,
             restarts: attempt.restarts,
+            entered: attempt.entered,
         };
         TaskSpec {
             name: (*name).to_owned(),

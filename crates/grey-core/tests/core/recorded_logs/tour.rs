@@ -1,16 +1,16 @@
 //! A cluster that uses on purpose the commands and options that random steps seldom or never get accepted.
 
 use grey_core::{
-    Abilities, Ability, AfterJob, AllowUnprovedResults, Answer, AttemptId, Cancel, CardPart, Command,
-    Content, CountWait, CreateJoinToken, CreateWorkerToken, DeclareOff, DeleteContent, Devices,
-    DirectoryReference, DisconnectSetting, EnrolFounder, Entry, ExpireWorker, ExtendLease, Finished,
-    GPU_MEMORY_LABEL, GPU_MODEL_LABEL, InputDirectory, JobId, JobWebhook, JoinTokenRow, LoseWorker,
+    Abilities, Ability, AfterJob, AllowUnprovedResults, Answer, AttemptId, Cancel, CardPart, ChangeTimeout,
+    Command, Content, CountWait, CreateJoinToken, CreateWorkerToken, DeclareOff, DeleteContent, Devices,
+    DirectoryReference, DisconnectSetting, EnrolFounder, Entry, ExecEvent, ExpireWorker, ExtendLease,
+    Finished, GPU_MEMORY_LABEL, GPU_MODEL_LABEL, InputDirectory, JobId, JobWebhook, JoinTokenRow, LoseWorker,
     MeterStorage, NodeRole, Outcome, OutputFile, ParkAttempt, Placeholders, PreemptionSetting, QuotaResource,
-    RecordSeries, RecordUpload, RemoveWorkersOfToken, Requester, Requeue, Sample, SandboxLevel, SaveState,
-    SealedVariables, Series, SetDisconnect, SetPreemption, SetPrices, SetQuotaCaps, SetResourceQuota,
-    SetSpare, State, StatementVersion, StoredBytes, TIME_LEFT_LABEL, Target, TaskId, TaskOptions, TaskRange,
-    TaskSpec, TaskTree, TenantId, TimeoutWarning, TokenRole, WorkerId, WorkerSeries, WorkerTerms,
-    WorkerTokenRow, apply, plan, preempt,
+    RecordExec, RecordSeries, RecordUpload, RemoveWorkersOfToken, Requester, Requeue, Sample, SandboxLevel,
+    SaveState, SealedVariables, Series, SetDisconnect, SetEntering, SetPreemption, SetPrices, SetQuotaCaps,
+    SetResourceQuota, SetSpare, State, StatementVersion, StoredBytes, TIME_LEFT_LABEL, Target, TaskId,
+    TaskOptions, TaskRange, TaskSpec, TaskTree, TenantId, TimeoutWarning, TokenRole, WorkerId, WorkerSeries,
+    WorkerTerms, WorkerTokenRow, apply, plan, preempt,
 };
 use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, PriceList};
@@ -134,7 +134,11 @@ impl Tour {
         let Command::RegisterWorker(mut body) = announcement(WORKER_SEED) else { unreachable!() };
         let labels = [(GPU_MEMORY_LABEL, "81920"), (GPU_MODEL_LABEL, "A100"), (TIME_LEFT_LABEL, "36000000")];
         (body.labels, body.devices) = (labels.map(pair).to_vec(), gpus(2));
-        body.abilities = Abilities::for_all_options().with([Ability::Tolerance, Ability::Interruption]);
+        body.abilities = Abilities::for_all_options().with([
+            Ability::Tolerance,
+            Ability::Interruption,
+            Ability::TrackEntering,
+        ]);
         self.accept(Command::RegisterWorker(body));
     }
 
@@ -164,6 +168,7 @@ impl Tour {
     }
 
     fn change_settings(&mut self) {
+        self.accept(Command::SetEntering(SetEntering { tenant: Some(TenantId(1)), is_allowed: false }));
         self.accept(Command::AllowUnprovedResults(AllowUnprovedResults { tenant: TENANT, is_allowed: true }));
         let setting = DisconnectSetting { default_ms: None, longest_ms: Some(3_600_000) };
         self.accept(Command::SetDisconnect(SetDisconnect { tenant: Some(TENANT), setting }));
@@ -234,10 +239,16 @@ impl Tour {
             options.read_check = Some(grey_core::ReadCheck::On);
             options.output_paths = Some(vec!["bin/app".to_owned(), "lib".to_owned()]);
             options.workdir = Some("src".to_owned());
+            (options.no_entering, options.warning) = (Some(()), Some(TimeoutWarning::DEFAULT));
         });
         let (job, tasks) = self.submit(action, 1);
         let Command::ResolveTasks(miss) = pipelines::miss(tasks.first) else { unreachable!() };
         self.accept(Command::ResolveTasks(grey_core::ResolveTasks { job, ..miss }));
+        self.accept(Command::ChangeTimeout(ChangeTimeout {
+            tenant: TENANT,
+            target: Target::Job(job),
+            timeout_ms: 600_000,
+        }));
         self.submit(task(|options| options.unproved_key = Some(Digest([25; 32]))), 1);
         let rerun = grey_core::PartialRerun { of: job, lacks_tasks: true };
         self.submit(task(|options| options.partial_rerun = Some(rerun)), 1);
@@ -279,6 +290,7 @@ impl Tour {
         let mut long = task(|options| {
             (options.resume, options.requeue, options.own_binary) = (Some(()), Some(()), Some(()));
             options.warning = Some(TimeoutWarning::DEFAULT);
+            options.channel = Some(());
             options.secret_env = Some(Digest([26; 32]));
             let sealed = SealedVariables { key: Digest([27; 32]), nonce: [3; 12], sealed: vec![4; 40] };
             options.sealed_env = Some(Box::new(sealed));
@@ -286,6 +298,14 @@ impl Tour {
         (long.resources.cpu_millicores, long.priority, long.output_limit_bytes) = (1_000, 1, 64 << 20);
         self.submit(long, 1);
         let [attempt] = self.start()[..] else { panic!() };
+        for event in [ExecEvent::ChannelOpened, ExecEvent::ChannelClosed, ExecEvent::Begun] {
+            self.accept(Command::RecordExec(RecordExec {
+                tenant: TENANT,
+                attempt,
+                program: String::new(),
+                event,
+            }));
+        }
         let content = directory(28);
         self.accept(Command::SaveState(SaveState { worker: WORKER, attempt, content, age_ms: 500 }));
 

@@ -5,7 +5,7 @@ use grey_core::{Command, DirectoryReference, Effect, HistoryRecord, Outcome, Sav
 use super::{Cluster, HOUR_MS, MINUTE_MS, task, with};
 use crate::support::blob;
 
-fn save(cluster: &mut Cluster, task: TaskId, seed: u8) -> DirectoryReference {
+pub(super) fn save(cluster: &mut Cluster, task: TaskId, seed: u8) -> DirectoryReference {
     let (worker, attempt) = cluster.held().into_iter().find(|(_, attempt)| attempt.task == task).unwrap();
     let content =
         DirectoryReference { digest: blob(seed, 0).digest, files: 1, size_bytes: 500, index: blob(!seed, 9) };

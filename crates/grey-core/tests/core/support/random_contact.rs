@@ -2,7 +2,7 @@
 
 use grey_core::{
     Command, CountWait, DeclareOff, DisconnectSetting, ExtendLease, MeterStorage, ParkAttempt, RecordSeries,
-    Sample, Series, SetDisconnect, SetPrices, SetQuotaCaps, State, TenantId, WorkerSeries,
+    Sample, Series, SetDisconnect, SetEntering, SetPrices, SetQuotaCaps, State, TenantId, WorkerSeries,
 };
 use grey_proof::PriceList;
 
@@ -18,6 +18,10 @@ pub fn command(state: &State, kind: u8, number: u8, ms: u64) -> Command {
                 default_ms: ms.is_multiple_of(2).then_some(ms / 2),
                 longest_ms: ms.is_multiple_of(3).then_some(ms),
             },
+        }),
+        12 if ms.is_multiple_of(3) => Command::SetEntering(SetEntering {
+            tenant: (number > 0).then_some(TenantId(number.into())),
+            is_allowed: ms.is_multiple_of(2),
         }),
         12 => Command::SetQuotaCaps(SetQuotaCaps { is_on: number > 0 }),
         13 => {

@@ -116,6 +116,7 @@ pub(crate) async fn show(
             least_isolation: state.isolation_setting(None).map(|least| least.name().to_owned()),
             widest_network: state.network_setting(None).map(|widest| widest.name().to_owned()),
             disconnect: crate::views::disconnect::setting(state, None),
+            forbids_entering: state.forbids_entering(None),
             preemption: Some(sharing::preemption(state.preemption())).filter(|setting| setting.on),
             guarantee_warning: sharing::guarantee_warning(state),
             unisolated_tenants: unisolated_tenants(state),

@@ -27,7 +27,7 @@ pub(super) struct Earlier<'a> {
 
 /// The tasks that a rerun lacks, compared with the job that has all.
 pub(super) struct Omitted {
-    /// That job, unless nothing is missing.
+    /// The whole job, unless nothing is missing.
     of: Option<JobId>,
     names: BTreeSet<String>,
 }

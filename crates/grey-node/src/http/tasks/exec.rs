@@ -1,4 +1,4 @@
-//! Programs inside of running tasks, and connections to their ports.
+//! Programs inside of running tasks, and connections to their ports and channels.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,21 +9,19 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use grey_api::{ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, Problem};
-use grey_core::{Ability, AttemptId, Command, ExecEvent, RecordExec, TaskId, limits};
-use tokio::sync::mpsc::{Receiver, Sender, channel};
+use grey_core::{Ability, Command, ExecEvent, RecordExec, TaskId, limits};
+use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::entering::{Link, PIECES_WAITING, open};
 use crate::audit::on_same_behalf;
 use crate::auth::Principal;
 use crate::http::open_stream::Session;
 use crate::http::reply::{Refusal, typed, value};
 use crate::node::Node;
-use crate::worker::attend;
 
 /// How long the client may take to name the program.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pieces that wait in each direction.
-const PIECES_WAITING: usize = 8;
 const WORKER_GONE: &str = "the program's end is unknown: the connection to its worker broke";
 const MEDIA_TYPE: &str = "application/octet-stream";
 
@@ -55,52 +53,6 @@ fn check(request: &ExecRequest) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The streams to and from a program.
-struct Link {
-    input: Sender<Bytes>,
-    output: Receiver<Bytes>,
-}
-
-/// The tenant of a running task, its attempt, and the streams of a program inside of it. Its worker must have
-/// `ability`.
-async fn open(node: &Arc<Node>, task: TaskId, ability: Ability) -> Result<(RecordExec, Link), Problem> {
-    let found = node.control.read_with_history(move |state| {
-        let live = state.live().get(&task)?;
-        let worker = state.workers().get(&live.phase.worker()?)?;
-        let tenant = state.jobs().get(&state.group_of(task)?.1.job)?.info.tenant;
-        Some((tenant, live.epoch, worker.node, worker.abilities.has(ability)))
-    });
-    let not_running = || {
-        let problem = Problem::new(ErrorCode::Conflict, format!("task {task} does not run"));
-        problem.hint(format!("`grey task status {task}` shows its state"))
-    };
-    let Some((tenant, epoch, worker, is_able)) = found.await? else {
-        // The task may not exist.
-        crate::views::facts(node, task).await?;
-        return Err(not_running());
-    };
-    if !is_able {
-        let detail = "the worker of the task has an earlier version, or the task began under one";
-        return Err(Problem::new(ErrorCode::Conflict, detail).hint("upgrade the worker"));
-    }
-    let attempt = AttemptId { task, epoch };
-    let ((input, ours), (theirs, output)) = (channel(PIECES_WAITING), channel(PIECES_WAITING));
-    match (&node.programs, &node.remote_logs) {
-        (Some(executor), _) => {
-            tokio::spawn(attend(executor.clone(), attempt, ours, theirs, core::future::pending()));
-        }
-        (None, Some(streams)) if streams.exec(&worker, attempt, ours, theirs).await => {}
-        (None, Some(_)) => {
-            // A worker connects again after its restart, and after a change of the leader.
-            let detail = format!("the worker of task {task} is not connected at the moment");
-            return Err(Problem::new(ErrorCode::Unavailable, detail).retry_after_ms(200));
-        }
-        (None, None) => return Err(not_running()),
-    }
-    let record = RecordExec { tenant, attempt, program: String::new(), event: ExecEvent::Begun };
-    Ok((record, Link { input, output }))
-}
-
 /// `POST /v1/tasks/{id}/exec`.
 pub(crate) async fn exec(
     State(node): State<Arc<Node>>,
@@ -115,8 +67,12 @@ pub(crate) async fn exec(
     let asked = async {
         loop {
             match frames.next_frame().map_err(invalid)? {
-                Some(frame @ (ExecFrame::Request(_) | ExecFrame::Connect(_))) => return Ok(frame),
-                Some(_) => return Err(invalid("the first frame must name the program or the port")),
+                Some(frame @ (ExecFrame::Request(_) | ExecFrame::Connect(_) | ExecFrame::Channel)) => {
+                    return Ok(frame);
+                }
+                Some(_) => {
+                    return Err(invalid("the first frame must name the program, the port or the channel"));
+                }
                 None => {}
             }
             match body.next().await {
@@ -133,12 +89,10 @@ pub(crate) async fn exec(
             (request.command.first().cloned().unwrap_or_default(), Ability::Exec)
         }
         ExecFrame::Connect(port @ 1..) => (format!("(connection to port {port})"), Ability::Port),
+        ExecFrame::Channel => (String::new(), Ability::Channel),
         _ => return Err(invalid("the port is 0; write 1 to 65535")),
     };
-    let (record, link) = open(&node, id, ability).await?;
-    let record = RecordExec { program, ..record };
-    // Nothing runs without its record.
-    node.control.propose(Command::RecordExec(record.clone())).await?;
+    let (record, link) = open(&node, id, ability, program).await?;
     let begin = [asked.encode(), frames.into_rest()];
     for piece in begin.into_iter().filter(|piece| !piece.is_empty()) {
         link.input.send(piece).await.map_err(|_| invalid("the task has ended"))?;
@@ -147,7 +101,9 @@ pub(crate) async fn exec(
     let open = node.activity.enter();
     tokio::spawn(on_same_behalf(async move {
         let exit_code = carry(body, link, &answers, session).await;
-        let record = RecordExec { event: ExecEvent::Ended(exit_code), ..record };
+        let event =
+            if ability == Ability::Channel { ExecEvent::ChannelClosed } else { ExecEvent::Ended(exit_code) };
+        let record = RecordExec { event, ..record };
         if let Err(problem) = node.control.propose(Command::RecordExec(record)).await {
             tracing::warn!(task = %id, reason = problem.detail, "the end of a program inside of a task was not recorded");
         }

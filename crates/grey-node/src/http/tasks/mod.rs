@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod ended;
+mod entering;
 pub(crate) mod exec;
 pub(crate) mod logs;
 pub(crate) mod output_blobs;

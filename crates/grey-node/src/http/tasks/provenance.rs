@@ -9,7 +9,7 @@ use grey_api::{ErrorCode, Problem};
 use grey_core::TaskId;
 use grey_proof::provenance::export_key_pem;
 
-use crate::auth::Principal;
+use crate::auth::{Principal, submitter_and_suspension};
 use crate::http::query::Parameters;
 use crate::http::reply::{Refusal, json, typed, value, with_next};
 use crate::node::Node;
@@ -60,15 +60,25 @@ pub(crate) async fn slsa(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let (id, has_commands): (TaskId, _) = (value("id", &id)?, has_commands(&query)?);
-    let envelope = on_thread(&node, move |node| export::slsa(node, id, has_commands)).await?;
+    let only = query.get("digest").map(|text| value("digest", text)).transpose()?;
+    let envelope = on_thread(&node, move |node| export::slsa(node, id, has_commands, only)).await?;
     let text = serde_json::to_vec(&envelope)
         .map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?;
     Ok(typed("application/vnd.dsse.envelope.v1+json", text))
 }
 
 /// `GET /v1/cluster/export-key`.
-pub(crate) async fn export_key(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    Ok(typed("application/x-pem-file", export_key_pem(&node.prover.export_key()?.verifying_key())))
+pub(crate) async fn export_key(
+    State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
+    Query(query): Query<Parameters>,
+) -> Result<Response, Refusal> {
+    let named = query.get("tenant").map(String::as_str).filter(|name| !name.is_empty());
+    let (user, _) = submitter_and_suspension(&node.membership(), &principal, named)?;
+    Ok(typed(
+        "application/x-pem-file",
+        export_key_pem(&node.prover.export_key(&user.tenant)?.verifying_key()),
+    ))
 }
 
 /// `GET /v1/producers/{digest}`.

@@ -67,6 +67,7 @@ fn status(
         least_isolation: state.isolation_setting(Some(id)).map(|least| least.name().to_owned()),
         widest_network: state.network_setting(Some(id)).map(|widest| widest.name().to_owned()),
         disconnect: crate::views::disconnect::setting(state, Some(id)),
+        forbids_entering: state.forbids_entering(Some(id)),
         room: None,
     }
 }

@@ -1,5 +1,5 @@
-//! The least isolation, the widest network and the tolerance for lost contact of tasks. The cluster has one of each, and
-//! a tenant can have its own.
+//! The least isolation of tasks, their widest network, their tolerance for lost contact, and the permission to enter them.
+//! The cluster has one of each, and a tenant can have its own.
 
 use std::sync::Arc;
 
@@ -7,8 +7,10 @@ use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Path, State};
 use axum::response::Response;
-use grey_api::{DisconnectSetting, LeastIsolation, Problem, WidestNetwork};
-use grey_core::{Command, SandboxLevel, SetDisconnect, SetIsolation, SetNetwork, TaskNetwork, TenantId};
+use grey_api::{DisconnectSetting, EnteringSetting, LeastIsolation, Problem, WidestNetwork};
+use grey_core::{
+    Command, SandboxLevel, SetDisconnect, SetEntering, SetIsolation, SetNetwork, TaskNetwork, TenantId,
+};
 use grey_request::named;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -54,7 +56,15 @@ impl TaskBound for DisconnectSetting {
     }
 }
 
-/// `POST /v1/cluster/isolation`, `/network` and `/disconnect`.
+impl TaskBound for EnteringSetting {
+    const NAME: &'static str = "the permission";
+
+    fn command(&self, tenant: Option<TenantId>) -> Result<Command, Problem> {
+        Ok(Command::SetEntering(SetEntering { tenant, is_allowed: self.allowed }))
+    }
+}
+
+/// `POST /v1/cluster/isolation`, `/network`, `/disconnect` and `/entering`.
 pub(crate) async fn of_cluster<B: TaskBound>(
     State(node): State<Arc<Node>>,
     body: Result<Bytes, BytesRejection>,
@@ -64,7 +74,7 @@ pub(crate) async fn of_cluster<B: TaskBound>(
     json(&wanted)
 }
 
-/// `POST /v1/tenants/{name}/isolation`, `/network` and `/disconnect`.
+/// `POST /v1/tenants/{name}/isolation`, `/network`, `/disconnect` and `/entering`.
 pub(crate) async fn of_tenant<B: TaskBound>(
     State(node): State<Arc<Node>>,
     Extension(principal): Extension<Principal>,

@@ -1,54 +1,85 @@
-//! Reads a bundle and checks it by itself: each proof, and that each task got the files that the tasks before it wrote.
+//! The tasks of a bundle, and the check that each got the files that the tasks before it wrote.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, Read};
 use std::sync::Arc;
 
-use grey_directory::{WHOLE_RESULT, digest_of_listing, gathered_inputs};
+use grey_directory::{MAX_FILES, WHOLE_RESULT, gathered_inputs};
 use grey_proof::provenance::{
-    BundleEntry, BundleReader, BundledTask, DisclosedInputs, Input, InputKind, ListedEntry, ListedKind,
-    Program, Source, attempt_inputs_digest, inputs_digest,
+    DisclosedInputs, GivenInputs, Input, InputKind, ListedEntry, ListedKind, Program, Source,
+    attempt_inputs_digest, inputs_digest,
 };
-use grey_proof::{
-    DIRECTORY_MARK, Digest, Evidence, MAX_BUNDLE_BYTES, ResultFile, ResultManifest, RootFile, Verifier,
-    seal_exec_key,
-};
+use grey_proof::{DIRECTORY_MARK, Digest, ResultFile, ResultManifest, seal_exec_key};
 
-use super::findings::Findings;
+use super::super::statements::Circumstances;
+use super::super::verdict::Findings;
 
-/// The most bytes of a bundle without its compression: those of some millions of tasks.
-const MAX_BYTES: u64 = 8 << 30;
+/// The most bytes that the paths of one task's gathered files, or of one array's items, have together.
+const MAX_PATHS_BYTES: usize = 256 << 20;
+/// The most tasks that the sources of one task name.
+const MAX_SOURCE_TASKS: usize = 16_000_000;
 
-/// A task whose proof was checked.
+/// The last attempt of a task, as its proof has it.
+pub(super) struct Attempt {
+    /// The job, the task and the epoch that the proof names. For a cache hit, they are those of another task.
+    pub(super) origin: (u64, u64, u32),
+    pub(super) circumstances: Circumstances,
+    pub(super) result: ResultManifest,
+    pub(super) program: Option<(Digest, Arc<Program>)>,
+    pub(super) inputs: Option<DisclosedInputs>,
+    pub(super) sealed_inputs: Option<Digest>,
+    /// The digest of its checked inputs, without a checkpoint. A re-execution has the same.
+    pub(super) work: Option<Digest>,
+}
+
+/// A task. No signature covers its job and its name.
 pub(super) struct Task {
     pub(super) job: u64,
     pub(super) name: String,
-    pub(super) result: Option<ResultManifest>,
-    /// The worker that signed its result, and that worker's tier.
-    pub(super) worker: Option<(Digest, String)>,
-    /// Whether its proof is that of another task.
-    pub(super) is_cached: bool,
-    pub(super) has_undeclared_reads: bool,
-    pub(super) program: Option<Arc<Program>>,
-    pub(super) inputs: Option<DisclosedInputs>,
-    sealed_inputs: Option<Digest>,
+    pub(super) attempt: Option<Box<Attempt>>,
 }
 
 impl Task {
+    pub(super) fn result(&self) -> Option<&ResultManifest> {
+        Some(&self.attempt.as_ref()?.result)
+    }
+
     /// Its result, if it has succeeded.
     pub(super) fn success(&self) -> Option<&ResultManifest> {
-        self.result.as_ref().filter(|result| result.outcome_class == "exited" && result.exit_code == Some(0))
+        self.result().filter(|result| result.is_success())
+    }
+
+    pub(super) fn inputs(&self) -> Option<&DisclosedInputs> {
+        self.attempt.as_ref()?.inputs.as_ref()
+    }
+
+    pub(super) fn program(&self) -> Option<&Arc<Program>> {
+        Some(&self.attempt.as_ref()?.program.as_ref()?.1)
     }
 }
 
-/// The tasks of a bundle.
+/// The content of a bundle.
 #[derive(Default)]
 pub(super) struct Chain {
     /// The job of its first header.
     pub(super) job: u64,
     pub(super) tasks: BTreeMap<u64, Task>,
+    /// The tenant of each job that has a proof.
+    pub(super) tenants: BTreeMap<u64, String>,
     /// The directories whose entries have their digest.
     pub(super) listings: BTreeMap<Digest, Vec<ListedEntry>>,
+    pub(super) attachments: BTreeMap<String, String>,
+}
+
+/// A task that resumes has saved its checkpoint itself, so no task file names it.
+pub(super) fn without_checkpoint(given: &GivenInputs) -> GivenInputs {
+    let mut given = given.clone();
+    given.files.retain(|file| file.kind != InputKind::State);
+    given
+}
+
+fn within_limits(files: usize, paths_bytes: usize) -> Result<(), String> {
+    let fits = files as u64 <= MAX_FILES && paths_bytes <= MAX_PATHS_BYTES;
+    if fits { Ok(()) } else { Err("its sources have more files than a task gets".to_owned()) }
 }
 
 /// The numbers of the tasks of a source.
@@ -71,63 +102,27 @@ impl<K, V> ForLast<K, V> {
 }
 
 impl Chain {
-    /// The error says why the file is no bundle.
-    pub(super) fn read(
-        lines: impl BufRead,
-        root: &RootFile,
-        quorum: Option<u32>,
-        findings: &mut Findings,
-    ) -> Result<Chain, String> {
-        let (mut chain, mut reader, mut job) = (Chain::default(), BundleReader::default(), None);
-        let (mut lines, mut line) = (lines.take(MAX_BYTES), Vec::new());
-        let (mut verifier, evidence) = (Verifier::new(root), Evidence { quorum, ..Evidence::default() });
-        let mut programs = ForLast::new();
-        for number in 1_u64.. {
-            line.clear();
-            let read = lines.by_ref().take(MAX_BUNDLE_BYTES as u64).read_until(b'\n', &mut line);
-            let size_bytes =
-                read.map_err(|error| format!("it is damaged or cut short at line {number}: {error}"))?;
-            if size_bytes == MAX_BUNDLE_BYTES || lines.limit() == 0 {
-                return Err(format!(
-                    "line {number} is beyond the limits of 16 MiB for a line and 8 GiB for a bundle"
-                ));
-            }
-            if size_bytes == 0 {
-                break;
-            }
-            match (reader.read(&line).map_err(|error| format!("line {number} is {error}"))?, job) {
-                (Some(BundleEntry::Header(header)), _) => {
-                    chain.job = if job.replace(header.job_id).is_none() { header.job_id } else { chain.job };
-                }
-                (_, None) => break,
-                (Some(BundleEntry::Directory(part)), _) => {
-                    let entries = chain.listings.entry(part.digest).or_default();
-                    entries.truncate(part.offset);
-                    entries.extend(part.entries);
-                }
-                (Some(BundleEntry::Task(task)), Some(job)) => {
-                    let id = task.id;
-                    let task = checked(*task, job, (&mut verifier, &evidence), &mut programs, findings);
-                    chain.tasks.entry(id).or_insert(task);
-                }
-                (None, _) => {}
-            }
-        }
-        if job.is_none() {
-            return Err("it is no bundle; `grey job proof JOB --bundle FILE` writes one".to_owned());
-        }
-        chain.listings.retain(|digest, entries| digest_of_listing(entries.iter()).ok() == Some(*digest));
-        let proofs = chain.tasks.values().filter(|task| task.result.is_some()).count();
-        if proofs == 0 {
-            findings.refuse("proofs", "the bundle has no proof".to_owned());
-        }
-        findings.end(
-            "proofs",
-            proofs,
-            format!("certified workers signed {proofs} result(s), and the cluster's log has them"),
-        );
-        chain.check_inputs(findings);
-        Ok(chain)
+    pub(super) fn attempts(&self) -> impl Iterator<Item = (u64, &Attempt)> {
+        self.tasks.iter().filter_map(|(id, task)| Some((*id, task.attempt.as_deref()?)))
+    }
+
+    /// The tasks of the first job.
+    pub(super) fn own_tasks(&self) -> Vec<u64> {
+        self.tasks.iter().filter(|(_, task)| task.job == self.job).map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn has_succeeded(&self, task: u64) -> bool {
+        self.tasks.get(&task).is_some_and(|task| task.success().is_some())
+    }
+
+    /// The tasks that sources name, each with its path. [`Chain::check_inputs`] refuses a source that names a missing one.
+    pub(super) fn named_by<'a>(&'a self, sources: &'a [Source]) -> impl Iterator<Item = (&'a str, u64)> {
+        let named = sources.iter().flat_map(|source| {
+            tasks_of(source)
+                .take_while(|task| self.tasks.contains_key(task))
+                .map(|task| (source.path.as_str(), task))
+        });
+        named.take(MAX_SOURCE_TASKS)
     }
 
     /// The output files of a task that has succeeded, also if its result has them as one directory.
@@ -146,122 +141,86 @@ impl Chain {
         Some(listed.collect())
     }
 
-    /// The files of tasks as the items of an array, ascending.
+    /// The files of tasks as the items of an array, in its order.
     pub(super) fn items_from(&self, tasks: impl Iterator<Item = u64>) -> Result<Vec<Input>, String> {
-        let mut items = Vec::new();
+        let (mut items, mut paths_bytes) = (Vec::new(), 0);
         for task in tasks {
             for file in self.files_of(task).ok_or_else(|| format!("the bundle lacks the files of t{task}"))? {
                 let path = String::from_utf8_lossy(&file.path).into_owned();
-                let is_mark = path.rsplit('/').next() == Some(DIRECTORY_MARK);
-                items.extend((!is_mark).then(|| Input {
-                    path,
-                    kind: InputKind::of_file(file.executable),
-                    digest: file.digest,
-                }));
+                if path.rsplit('/').next() != Some(DIRECTORY_MARK) {
+                    paths_bytes += path.len();
+                    items.push(Input {
+                        path,
+                        kind: InputKind::of_file(file.executable),
+                        digest: file.digest,
+                    });
+                }
             }
+            within_limits(items.len(), paths_bytes)?;
         }
-        items.sort_unstable();
         Ok(items)
     }
 
-    /// The digest of the files that these sources give a task, and the files among which its item must be.
+    /// The digest of the files that these sources give a task, and the ascending files among which its item must be.
     fn given_by(&self, sources: &[Source]) -> Result<(Digest, Option<Vec<Input>>), String> {
+        if sources.iter().flat_map(tasks_of).nth(MAX_SOURCE_TASKS).is_some() {
+            return Err(format!("its sources name more than {MAX_SOURCE_TASKS} tasks"));
+        }
         let (of_items, of_files): (Vec<&Source>, Vec<&Source>) =
             sources.iter().partition(|source| source.path.is_empty());
-        let mut files = Vec::new();
+        let (mut files, mut paths_bytes) = (Vec::new(), 0);
         for (source, task) in
             of_files.into_iter().flat_map(|source| tasks_of(source).map(move |task| (source, task)))
         {
             let result = self.tasks.get(&task).and_then(Task::success);
             let result = result.ok_or_else(|| format!("the bundle has no successful result of t{task}"))?;
             files.extend(result.files.iter().map(|file| (source.path.as_str(), file)));
-            if files.len() as u64 > grey_directory::MAX_FILES {
-                return Err("its sources have more files than a task gets".to_owned());
-            }
+            paths_bytes += result.files.iter().map(|file| source.path.len() + file.path.len()).sum::<usize>();
+            within_limits(files.len(), paths_bytes)?;
         }
         let digest = inputs_digest(&gathered_inputs(files).map_err(|error| error.to_string())?);
-        let items = (!of_items.is_empty()).then(|| self.items_from(of_items.into_iter().flat_map(tasks_of)));
-        Ok((digest, items.transpose()?))
+        let mut items = (!of_items.is_empty())
+            .then(|| self.items_from(of_items.into_iter().flat_map(tasks_of)))
+            .transpose()?;
+        items.iter_mut().for_each(|items| items.sort_unstable());
+        Ok((digest, items))
     }
 
-    fn check_inputs(&self, findings: &mut Findings) {
-        let (mut sources, mut given, mut count) = (ForLast::new(), ForLast::new(), 0);
+    pub(super) fn check_inputs(&mut self, findings: &mut Findings) {
+        let (mut sources, mut given, mut checked) = (ForLast::new(), ForLast::new(), Vec::new());
         for (id, task) in &self.tasks {
-            let Some(inputs) = &task.inputs else { continue };
-            count += 1;
-            let problem = match sources.get(&inputs.sources, || self.given_by(&inputs.sources)) {
-                Err(problem) => Some(problem.as_str()),
-                Ok((gathered, items)) => {
-                    let given = given.get(&inputs.given, || inputs.given.digest());
-                    let digest = attempt_inputs_digest(given, inputs.index, inputs.item.as_ref(), gathered);
-                    let file = inputs.item.as_ref().and_then(|item| item.file.as_ref());
-                    if task.sealed_inputs != Some(seal_exec_key(&inputs.salt, &digest)) {
-                        Some("its worker signed other inputs than the bundle names")
-                    } else if items
-                        .as_ref()
-                        .is_some_and(|items| file.is_none_or(|file| items.binary_search(file).is_err()))
-                    {
-                        Some("its item is no output file of the tasks before it")
-                    } else {
-                        None
-                    }
-                }
-            };
-            problem
-                .into_iter()
-                .for_each(|problem| findings.refuse("chain", format!("t{id} `{}`: {problem}", task.name)));
+            let Some((attempt, inputs)) = task.attempt.as_ref().zip(task.inputs()) else { continue };
+            let mut refuse =
+                |problem: &str| findings.refuse("chain", format!("t{id} `{}`: {problem}", task.name));
+            let found = sources.get(&inputs.sources, || self.given_by(&inputs.sources));
+            let Ok((gathered, items)) = found.as_ref().map_err(|problem| refuse(problem)) else { continue };
+            let [given, plain] = given
+                .get(&inputs.given, || [inputs.given.digest(), without_checkpoint(&inputs.given).digest()]);
+            let digest_with =
+                |given| attempt_inputs_digest(given, inputs.index, inputs.item.as_ref(), gathered);
+            let (digest, file) =
+                (digest_with(given), inputs.item.as_ref().and_then(|item| item.file.as_ref()));
+            if attempt.sealed_inputs != Some(seal_exec_key(&inputs.salt, &digest)) {
+                refuse("its worker signed other inputs than the bundle names");
+            } else if items
+                .as_ref()
+                .is_some_and(|items| file.is_none_or(|file| items.binary_search(file).is_err()))
+            {
+                refuse("its item is no output file of the tasks before it");
+            } else {
+                checked.push((*id, if given == plain { digest } else { digest_with(plain) }));
+            }
         }
+        let count = checked.len();
         findings.end(
             "chain",
             count,
             format!("{count} task(s) got the named inputs, and the files that the tasks before them wrote"),
         );
-        let sealed = self.tasks.values().filter(|task| task.result.is_some()).count().saturating_sub(count);
-        if sealed > 0 {
-            findings.not_checked(format!("The bundle does not have the inputs of {sealed} task(s)."));
+        for (id, work) in checked {
+            if let Some(attempt) = self.tasks.get_mut(&id).and_then(|task| task.attempt.as_mut()) {
+                attempt.work = Some(work);
+            }
         }
-    }
-}
-
-/// Checks the proof and the program of a task.
-fn checked(
-    task: BundledTask,
-    job: u64,
-    (verifier, evidence): (&mut Verifier<'_>, &Evidence),
-    programs: &mut ForLast<Program, Digest>,
-    findings: &mut Findings,
-) -> Task {
-    let id = task.id;
-    let mut refusals = Vec::new();
-    if let Some(proof) = &task.proof {
-        let verification = proof.verify_with(verifier, evidence);
-        refusals.extend(verification.checks.into_iter().find_map(|check| check.refusal));
-        findings.limits.extend(
-            verification.not_checked.into_iter().filter(|sentence| !sentence.contains("not compared")),
-        );
-    }
-    if !task.has_signed_manifest() {
-        refusals.push("its worker has not signed its manifest".to_owned());
-    }
-    if let Some((salt, program)) = &task.program
-        && task.manifest.map(|manifest| manifest.program)
-            != Some(seal_exec_key(salt, programs.get(program, || program.digest())))
-    {
-        refusals.push("its worker signed another command than the bundle names".to_owned());
-    }
-    refusals
-        .into_iter()
-        .for_each(|refusal| findings.refuse("proofs", format!("t{id} `{}`: {refusal}", task.name)));
-    let claims = task.proof.as_ref().map(grey_proof::Proof::claims);
-    Task {
-        job,
-        result: task.proof.as_ref().map(|proof| proof.result().clone()),
-        worker: claims.map(|claims| (claims.worker_id, claims.tier.to_owned())),
-        is_cached: claims.is_some_and(|claims| claims.task_id != id),
-        has_undeclared_reads: task.proof.as_ref().is_some_and(|proof| proof.has_undeclared_reads()),
-        name: task.name,
-        program: task.program.map(|(_, program)| program),
-        inputs: task.inputs,
-        sealed_inputs: task.manifest.map(|manifest| manifest.inputs),
     }
 }

@@ -1,105 +1,112 @@
 //! `grey verify` for a bundle: the chain from the reader's inputs, through every task, to the reader's results.
 
 mod chain;
-mod findings;
+mod commit;
+mod companions;
+mod disclosure;
+mod images;
+mod reading;
 mod results;
 mod stages;
 mod summary;
 mod task_file;
 
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Seek};
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
-use chain::Chain;
-use findings::Findings;
-use flate2::read::MultiGzDecoder;
 use grey_proof::RootFile;
-use grey_proof::provenance::BundleHeader;
+pub use reading::is_bundle;
 
-use crate::cli::error::{ANSWER_IS_NO, CliError};
-use crate::cli::files::reading::unreadable;
-use crate::cli::output::{Output, harmless};
+use super::statements::Requirements;
+use super::verdict::{Findings, Gap};
+use crate::cli::error::CliError;
+use crate::cli::files::local_inputs::for_verification;
+use crate::cli::output::Output;
 
 /// The reader's files and requirements.
-#[derive(Clone, Copy)]
-pub struct Comparisons<'a> {
-    pub task_file: Option<&'a Path>,
-    pub results: Option<&'a Path>,
-    pub quorum: Option<u32>,
-}
-
-/// The lines of a file, and whether they are compressed.
-fn open(path: &Path) -> std::io::Result<(Box<dyn BufRead>, bool)> {
-    let (mut file, mut magic) = (File::open(path)?, Vec::new());
-    file.by_ref().take(2).read_to_end(&mut magic)?;
-    file.rewind()?;
-    Ok(match magic == [0x1f, 0x8b] {
-        true => (Box::new(BufReader::new(MultiGzDecoder::new(file))), true),
-        false => (Box::new(BufReader::new(file)), false),
-    })
-}
-
-/// Whether a file is a bundle. No other file of proofs is compressed.
-pub fn is_bundle(path: &Path) -> Result<bool, CliError> {
-    let (lines, is_compressed) = open(path).map_err(|error| unreadable(path, &error))?;
-    let mut first = Vec::new();
-    Ok(is_compressed
-        || (lines.take(256).read_until(b'\n', &mut first).is_ok() && BundleHeader::decode(&first).is_some()))
+pub(super) struct Comparisons<'a> {
+    pub(super) task_file: Option<&'a Path>,
+    pub(super) results: Option<&'a Path>,
+    /// The real paths of the bundle and of the root file, which may lie among the inputs or the results.
+    pub(super) evidence: Vec<PathBuf>,
+    pub(super) quorum: Option<u32>,
+    pub(super) requirements: &'a Requirements,
+    /// Without a flag, the task file decides.
+    pub(super) is_strict: Option<bool>,
+    pub(super) resolves_images: bool,
 }
 
 /// Checks a bundle. `name` is the user's name for it.
-pub fn verify(
+pub(super) fn verify(
     (path, name): (&Path, &Path),
     root: &RootFile,
-    given: Comparisons<'_>,
+    given: &Comparisons<'_>,
     output: &Output,
 ) -> Result<u8, CliError> {
-    let (lines, _) = open(path).map_err(|error| unreadable(name, &error))?;
     let mut findings = Findings::default();
     let read = output
-        .during_blocking("checking the proofs", || Chain::read(lines, root, given.quorum, &mut findings));
-    let chain = read.map_err(|problem| CliError {
+        .during_blocking("checking the proofs", || reading::read(path, root, given.quorum, &mut findings));
+    let mut chain = read.map_err(|problem| CliError {
         code: Some("proof_unreadable"),
         ..CliError::failed(format!("{}: {problem}", name.display()))
     })?;
-    match given.task_file {
-        Some(path) => output.during_blocking("hashing the inputs", || {
-            task_file::compare(&chain, path, given.results, &mut findings)
-        })?,
-        None => findings
-            .not_checked("Commands and input files were not compared: give them with --task-file FILE."),
+    if chain.attachments.keys().any(|name| !commit::is_attachment(name) && !images::is_attachment(name)) {
+        findings.gap(Gap::TaskFile, "The bundle has an attachment that this version of Grey does not know.");
     }
+    let (mut expected, mut empty_arrays, mut is_strict) = (chain.own_tasks(), BTreeSet::new(), false);
+    let images = images::Images::new(&chain.attachments, given.resolves_images);
+    let mut inputs = None;
+    if let Some(path) = given.task_file {
+        let read = || grey_taskfile::read(path, images.serve(for_verification(given.results)));
+        let mut prepared = output.during_blocking("hashing the inputs", read)?;
+        // The flag wins, as it does at a submission.
+        prepared.request.tenant.take_if(|_| given.requirements.tenant.is_some());
+        let files = task_file::Files::new(&chain, &prepared.inputs, &images, &given.evidence);
+        let matched = task_file::compare(path, prepared.request, files, &mut findings)?;
+        images.finish(&mut findings);
+        matched.end(path, &mut findings);
+        (expected, empty_arrays) = (matched.tasks, matched.empty_arrays);
+        (inputs, is_strict) = (Some(prepared.inputs), prepared.strict_verify);
+    } else {
+        images.finish(&mut findings);
+        findings.gap(Gap::TaskFile, "Commands, input files and the names of tasks were not compared: give them with --task-file FILE.");
+    }
+    chain.tasks.retain(|id, _| !empty_arrays.contains(id));
+    let tasks = Vec::from_iter(expected.into_iter().filter_map(|id| Some((id, chain.tasks.get(&id)?))));
+    let signed = results::Signed { chain: &chain, tasks, evidence: &given.evidence };
     match given.results {
         Some(path) => {
-            output.during_blocking("hashing the results", || match stages::is_layout_of(&chain, path) {
-                true => stages::compare(&chain, path, &mut findings),
-                false => results::compare(&chain, path, &mut findings),
+            output.during_blocking("hashing the results", || match stages::is_layout_of(&signed, path) {
+                true => stages::compare(&signed, path, &mut findings),
+                false => results::compare(&signed, path, &mut findings),
             })?
         }
-        None => findings.not_checked("Results were not compared: give their directory with --results DIR."),
-    }
-    let (steps, verification) = (summary::steps(&chain), findings.finish());
-    let report = serde_json::json!({
-        "holds": verification.holds(),
-        "root_class": root.class.name(),
-        "job": format!("j{}", chain.job),
-        "steps": steps,
-        "checks": verification.checks,
-        "not_checked": verification.not_checked,
-    });
-    output.result(&report, || {
-        let mut text = summary::text(&chain, &steps);
-        for check in &verification.checks {
-            let (word, said) =
-                check.refusal.as_ref().map_or(("holds", &check.meaning), |refusal| ("REFUSED", refusal));
-            text.push_str(&format!("  {word:8} {:9} {}\n", check.name, harmless(said)));
+        None => {
+            findings.gap(Gap::Results, "Results were not compared: give their directory with --results DIR.")
         }
-        text.push_str("\nNot checked:\n");
-        text.extend(verification.not_checked.iter().map(|sentence| format!("  {}\n", harmless(sentence))));
-        let verdict =
-            if verification.holds() { "The compared parts hold" } else { "The provenance does not hold" };
-        text + &format!("\n{verdict}, under a {} root.\n", root.class.name())
+    }
+    disclosure::check(&chain, given.requirements, &mut findings);
+    commit::check(&chain.attachments, given.task_file.zip(inputs.as_ref()), &mut findings);
+    let fails_by_default = is_strict && given.is_strict.is_none() && !findings.has_refusals();
+    let (steps, verdict) = (summary::steps(&chain), findings.finish(given.is_strict.unwrap_or(is_strict)));
+    if fails_by_default && verdict.partial {
+        output.note("a task file of version 2 is checked strictly; --allow-partial accepts a partial check");
+    }
+    let (class, tenant) = (root.class.name(), chain.tenants.get(&chain.job));
+    let report = serde_json::json!({ "root_class": class, "job": format!("j{}", chain.job), "tenant": tenant, "steps": steps });
+    output.result(&verdict.added_to(report), || {
+        let holds = format!("The compared parts hold, under a {class} root.");
+        let last = match (verdict.holds, verdict.partial) {
+            (true, false) => format!("{holds} Everything was compared."),
+            (true, true) => format!("{holds} The check was partial{}.", verdict.caveat()),
+            (false, _) => format!("The provenance does not hold, under a {class} root."),
+        };
+        format!(
+            "{}{}{}\n{last}\n",
+            summary::text(&chain, &steps),
+            verdict.shown_checks(9),
+            verdict.shown_limits()
+        )
     })?;
-    Ok(if verification.holds() { 0 } else { ANSWER_IS_NO })
+    Ok(verdict.exit_status())
 }

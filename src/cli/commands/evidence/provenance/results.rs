@@ -1,18 +1,70 @@
 //! Compares the reader's results with the signed ones.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use grey_directory::WHOLE_RESULT;
-use grey_proof::{EvidenceFile, ResultFile};
+use grey_proof::{DIRECTORY_MARK, EvidenceFile, ResultFile};
 
-use super::chain::Chain;
-use super::findings::Findings;
+use super::super::verdict::{Findings, Gap};
+use super::chain::{Chain, Task};
+use super::companions::is_companion;
 use crate::cli::error::CliError;
 use crate::cli::files::reading::{digest_of, unreadable};
 use crate::cli::results::saved_files::files_below;
 
 pub(super) const CHECK: &str = "results";
+pub(super) const WITHOUT_STDOUT: &str = "The results have no standard output, so it was not compared.";
+
+/// The results that a directory must have.
+pub(super) struct Signed<'a> {
+    pub(super) chain: &'a Chain,
+    /// The tasks that stand for those of the task file, or without one those of the job.
+    pub(super) tasks: Vec<(u64, &'a Task)>,
+    /// The bundle and the root file, which may lie beside the results.
+    pub(super) evidence: &'a [PathBuf],
+}
+
+/// Whether a path is one of these real ones, and no symlink to it.
+pub(super) fn is_among(real: &[PathBuf], path: &Path) -> bool {
+    real.iter().any(|one| {
+        one.file_name() == path.file_name()
+            && !path.is_symlink()
+            && path.canonicalize().is_ok_and(|own| own == *one)
+    })
+}
+
+/// The entries of a directory, apart from the expected ones.
+pub(super) fn other_paths(
+    directory: &Path,
+    is_expected: impl Fn(&str, &Path) -> bool,
+) -> Result<BTreeSet<PathBuf>, CliError> {
+    let mut paths = BTreeSet::new();
+    for entry in std::fs::read_dir(directory).map_err(|error| unreadable(directory, &error))? {
+        let entry = entry.map_err(|error| unreadable(directory, &error))?;
+        if !is_expected(&entry.file_name().to_string_lossy(), &entry.path()) {
+            paths.insert(entry.path());
+        }
+    }
+    Ok(paths)
+}
+
+impl Signed<'_> {
+    /// Notes the paths that lie beside the results. A directory often has those of earlier runs.
+    pub(super) fn note_others(&self, mut paths: BTreeSet<PathBuf>, findings: &mut Findings) {
+        paths.retain(|path| !is_among(self.evidence, path));
+        if let Some(first) = paths.first() {
+            findings.gap(
+                Gap::Results,
+                format!(
+                    "{} path(s) beside the results, such as `{}`, are not signed, or were changed.",
+                    paths.len(),
+                    first.display()
+                ),
+            );
+        }
+    }
+}
 
 /// The way in which a file differs from a signed one.
 fn difference(own: &EvidenceFile, signed: &ResultFile) -> Option<&'static str> {
@@ -35,9 +87,12 @@ pub(super) fn differences(directory: &Path, signed: &[ResultFile]) -> Result<Vec
         own.iter().map(|file| (file.path.as_slice(), file)).collect();
     let mut found = Vec::new();
     for file in signed {
-        let problem =
-            own.remove(file.path.as_slice()).map_or(Some("is missing"), |own| difference(own, file));
-        found.extend(problem.map(|problem| format!("`{}` {problem}", shown(directory, &file.path))));
+        let (path, missing) = match file.path.strip_suffix(DIRECTORY_MARK.as_bytes()) {
+            Some(parent) if parent.ends_with(b"/") => (parent, "is missing; it is an empty directory"),
+            _ => (file.path.as_slice(), "is missing"),
+        };
+        let problem = own.remove(file.path.as_slice()).map_or(Some(missing), |own| difference(own, file));
+        found.extend(problem.map(|problem| format!("`{}` {problem}", shown(directory, path))));
     }
     found.extend(
         own.into_keys().map(|path| format!("`{}` is not part of the signed result", shown(directory, path))),
@@ -60,18 +115,18 @@ pub(super) fn differences_of_task(
     Ok(named.filter(|named| !named.is_empty()).unwrap_or(found))
 }
 
+/// The task whose directory has this name.
+fn task_of(name: &str) -> Option<u64> {
+    name.strip_prefix('t')?.parse().ok().filter(|id| format!("t{id}") == name)
+}
+
 /// A directory for each task, as `grey submit --results` writes them.
-fn compare_tasks(
-    chain: &Chain,
-    top: &Path,
-    present: &BTreeSet<u64>,
-    findings: &mut Findings,
-) -> Result<(), CliError> {
-    let (mut tasks, mut files) = (0, 0);
-    for (id, task) in chain.tasks.iter().filter(|(id, _)| present.contains(id)) {
+fn compare_tasks(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Result<(), CliError> {
+    let (chain, mut compared, mut files, mut others) = (signed.chain, BTreeSet::new(), 0, BTreeSet::new());
+    for (id, task) in &chain.tasks {
         let directory = top.join(format!("t{id}"));
         let (out, stdout) = (directory.join("out"), directory.join("stdout"));
-        let Some(result) = &task.result else {
+        let Some(result) = task.result().filter(|_| out.exists() || stdout.exists()) else {
             if out.exists() {
                 findings.refuse(CHECK, format!("the bundle has no result for `{}`", out.display()));
             }
@@ -84,79 +139,88 @@ fn compare_tasks(
             Some(_) => found.push(format!("`{}` differs from the signed standard output", stdout.display())),
         }
         found.into_iter().for_each(|problem| findings.refuse(CHECK, problem));
-        (tasks, files) =
-            (tasks + 1, files + chain.files_of(*id).map_or(result.files.len(), |files| files.len()));
+        others.extend(other_paths(&directory, |name, path| match name {
+            "out" => path.is_dir(),
+            _ => path.is_file() && (name == "stdout" || is_companion(name, path, task)),
+        })?);
+        compared.insert(*id);
+        files += chain.files_of(*id).map_or(result.files.len(), |files| files.len());
+    }
+    let tasks = compared.len();
+    if tasks == 0 {
+        findings.refuse(CHECK, format!("`{}` has the results of other tasks than the bundle", top.display()));
     }
     findings.end(
         CHECK,
         tasks,
         format!("{files} output file(s) and the standard output of {tasks} task(s) are the signed ones"),
     );
-    let absent = chain
-        .tasks
-        .iter()
-        .filter(|(id, task)| task.job == chain.job && task.result.is_some() && !present.contains(id));
-    let foreign = present.iter().filter(|id| !chain.tasks.contains_key(id)).count();
-    for (count, what) in [
-        (absent.count(), "have no directory there"),
-        (foreign, "have a directory there, and are not in the bundle"),
-    ] {
-        if count > 0 {
-            findings.not_checked(format!("The results of {count} task(s) were not compared: they {what}."));
-        }
+    let with_results = signed.tasks.iter().filter(|(_, task)| task.attempt.is_some()).map(|(id, _)| *id);
+    let (present, absent): (BTreeSet<u64>, _) = with_results.partition(|id| compared.contains(id));
+    for id in absent {
+        findings.gap_of_task(
+            Gap::Results,
+            id,
+            "had results that were not compared, because they have no directory there",
+        );
     }
-    findings.not_checked("The files result.json and proof.json were not compared.");
+    others.extend(other_paths(top, |name, _| task_of(name).is_some_and(|id| present.contains(&id)))?);
+    signed.note_others(others, findings);
+    findings
+        .not_checked("Of result.json and proof.json, only the facts that the bundle signs were compared.");
     Ok(())
 }
 
 /// Output files without the directories of their tasks. Each must be one that the latest step with its path has written.
-fn compare_files(chain: &Chain, top: &Path, findings: &mut Findings) -> Result<(), CliError> {
-    let mut signed: BTreeMap<Vec<u8>, (&str, Vec<ResultFile>)> = BTreeMap::new();
-    for (id, task) in chain.tasks.iter().filter(|(_, task)| task.job == chain.job) {
-        for file in chain.files_of(*id).unwrap_or_default() {
-            let (step, files) = signed.entry(file.path.clone()).or_default();
-            if core::mem::replace(step, &task.name) != task.name {
-                files.clear();
-            }
-            files.push(file);
+fn compare_files(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Result<(), CliError> {
+    let mut own = files_below(top, &BTreeSet::new())?;
+    own.retain(|file| !is_among(signed.evidence, Path::new(&shown(top, &file.path))));
+    // For each file, the latest step with its path, and the least difference from the files of that step.
+    let mut found = BTreeMap::from_iter(
+        own.iter().map(|file| (&file.path, (file, None, Some("is no output file of the job")))),
+    );
+    let mut absent = 0;
+    for (id, task) in signed.tasks.iter().filter(|(_, task)| task.success().is_some()) {
+        let files = signed.chain.files_of(*id);
+        absent += usize::from(files.is_none());
+        for file in files.unwrap_or_default() {
+            let Some((own, step, problem)) = found.get_mut(&file.path) else {
+                let path = PathBuf::from(shown(top, &file.path));
+                absent +=
+                    usize::from(!(path.ends_with(DIRECTORY_MARK) && path.parent().is_some_and(Path::is_dir)));
+                continue;
+            };
+            let now = difference(own, &file);
+            *problem = if step.replace(&task.name) == Some(&task.name) { now.min(*problem) } else { now };
+            absent += usize::from(now.is_some());
         }
     }
-    let own = files_below(top, &BTreeSet::new())?;
-    for file in &own {
-        let problem = match signed.get(&file.path) {
-            None => Some("is no output file of the job"),
-            Some((_, files)) => files.iter().map(|signed| difference(file, signed)).min().flatten(),
-        };
-        problem
-            .into_iter()
-            .for_each(|problem| findings.refuse(CHECK, format!("`{}` {problem}", shown(top, &file.path))));
+    for (path, problem) in found.into_iter().filter_map(|(path, (.., problem))| Some((path, problem?))) {
+        findings.refuse(CHECK, format!("`{}` {problem}", shown(top, path)));
     }
     if own.is_empty() {
-        findings.refuse(CHECK, format!("`{}` has no files", top.display()));
+        findings.refuse(
+            CHECK,
+            format!(
+                "`{}` has no files; `grey job result JOB --results DIR` also saves what tasks printed",
+                top.display()
+            ),
+        );
     }
     findings.end(CHECK, own.len(), format!("{} file(s) are signed output files of the job", own.len()));
-    if signed.len() > own.len() {
-        findings.not_checked(format!(
-            "{} other output file(s) of the job were not compared.",
-            signed.len() - own.len()
-        ));
+    if absent > 0 {
+        findings.gap(Gap::Results, format!("{absent} other output file(s) of the job were not compared."));
     }
+    findings.not_checked(WITHOUT_STDOUT);
     Ok(())
 }
 
-pub(super) fn compare(chain: &Chain, top: &Path, findings: &mut Findings) -> Result<(), CliError> {
-    let mut present = BTreeSet::new();
-    for entry in std::fs::read_dir(top).map_err(|error| unreadable(top, &error))? {
-        let entry = entry.map_err(|error| unreadable(top, &error))?;
-        let number = entry.file_name().to_str().and_then(|name| name.strip_prefix('t')?.parse::<u64>().ok());
-        present
-            .extend(number.filter(|_| ["out", "stdout"].iter().any(|name| entry.path().join(name).exists())));
+pub(super) fn compare(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Result<(), CliError> {
+    let is_task = |name: &str, path: &Path| {
+        task_of(name).is_some() && ["out", "stdout"].iter().any(|name| path.join(name).exists())
+    };
+    match other_paths(top, |name, path| !is_task(name, path))?.is_empty() {
+        false => compare_tasks(signed, top, findings),
+        true => compare_files(signed, top, findings),
     }
-    if present.is_empty() {
-        return compare_files(chain, top, findings);
-    }
-    if !present.iter().any(|id| chain.tasks.get(id).is_some_and(|task| task.result.is_some())) {
-        findings.refuse(CHECK, format!("`{}` has the results of other tasks than the bundle", top.display()));
-    }
-    compare_tasks(chain, top, &present, findings)
 }

@@ -6,18 +6,17 @@ use std::path::Path;
 use grey_directory::WHOLE_RESULT;
 use grey_proof::ResultFile;
 
+use super::super::verdict::{Findings, Gap};
 use super::chain::{Chain, Task};
-use super::findings::Findings;
-use super::results::{CHECK, differences, differences_of_task};
+use super::results::{CHECK, Signed, WITHOUT_STDOUT, differences, differences_of_task, other_paths};
 use crate::cli::error::CliError;
-use crate::cli::files::reading::unreadable;
 use crate::cli::results::stages::layout::{clashes, item_directories, stage_directory, task_keys};
 
-/// The tasks of the job with their numbers, by the directories of their stages.
-fn stages(chain: &Chain) -> BTreeMap<String, Vec<(u64, &Task)>> {
+/// The tasks with their numbers, by the directories of their stages.
+fn stages<'a>(signed: &Signed<'a>) -> BTreeMap<String, Vec<(u64, &'a Task)>> {
     let mut stages = BTreeMap::<_, Vec<_>>::new();
-    for (id, task) in chain.tasks.iter().filter(|(_, task)| task.job == chain.job) {
-        stages.entry(stage_directory(&task.name)).or_default().push((*id, task));
+    for (id, task) in &signed.tasks {
+        stages.entry(stage_directory(&task.name)).or_default().push((*id, *task));
     }
     stages
 }
@@ -27,8 +26,8 @@ fn signed_files(task: &Task) -> &[ResultFile] {
 }
 
 /// Whether a directory has a stage, and nothing that the other layouts would compare.
-pub(super) fn is_layout_of(chain: &Chain, top: &Path) -> bool {
-    let stages = stages(chain);
+pub(super) fn is_layout_of(signed: &Signed<'_>, top: &Path) -> bool {
+    let (chain, stages) = (signed.chain, stages(signed));
     let is_elsewhere = |(id, _): &(u64, &Task)| {
         let is_flat = |file: &ResultFile| top.join(&*String::from_utf8_lossy(&file.path)).is_file();
         top.join(format!("t{id}/stdout")).exists() || chain.files_of(*id).iter().flatten().any(is_flat)
@@ -36,24 +35,12 @@ pub(super) fn is_layout_of(chain: &Chain, top: &Path) -> bool {
     stages.keys().any(|stage| top.join(stage).is_dir()) && !stages.values().flatten().any(is_elsewhere)
 }
 
-/// The names in a directory, apart from the expected directories.
-fn other_names(directory: &Path, is_expected: impl Fn(&str) -> bool) -> Result<BTreeSet<String>, CliError> {
-    let mut names = BTreeSet::new();
-    for entry in std::fs::read_dir(directory).map_err(|error| unreadable(directory, &error))? {
-        let entry = entry.map_err(|error| unreadable(directory, &error))?;
-        if !(entry.file_name().to_str().is_some_and(&is_expected) && entry.path().is_dir()) {
-            names.insert(entry.path().display().to_string());
-        }
-    }
-    Ok(names)
-}
-
 fn differences_of_stage(
     chain: &Chain,
     directory: &Path,
     tasks: &[(u64, &Task)],
 ) -> Result<Vec<String>, CliError> {
-    let keys = task_keys(tasks.iter().map(|(_, task)| match &task.inputs {
+    let keys = task_keys(tasks.iter().map(|(_, task)| match task.inputs() {
         Some(inputs) => (inputs.item.as_ref().map(|item| item.text.as_str()), inputs.index),
         None => (None, 0),
     }));
@@ -61,9 +48,10 @@ fn differences_of_stage(
     let apart = || {
         let names = item_directories(&keyed().map(|(key, _)| key).collect());
         let expected: BTreeSet<&str> = names.values().map(String::as_str).collect();
-        let others = other_names(directory, |name| expected.contains(name))?;
-        let mut found =
-            Vec::from_iter(others.iter().map(|path| format!("`{path}` is not part of the signed result")));
+        let others = other_paths(directory, |name, path| expected.contains(name) && path.is_dir())?;
+        let mut found = Vec::from_iter(
+            others.iter().map(|path| format!("`{}` is not part of the signed result", path.display())),
+        );
         for (name, (id, task)) in keyed().filter_map(|(key, task)| Some((names.get(key)?, task))) {
             found.extend(differences_of_task(chain, *id, &directory.join(name), signed_files(task))?);
         }
@@ -92,11 +80,12 @@ fn differences_of_stage(
 }
 
 /// The directory of a stage must have exactly the files of its successful tasks.
-pub(super) fn compare(chain: &Chain, top: &Path, findings: &mut Findings) -> Result<(), CliError> {
-    let (stages, mut compared, mut files, mut absent) = (stages(chain), 0, 0, Vec::new());
+pub(super) fn compare(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Result<(), CliError> {
+    let chain = signed.chain;
+    let (stages, mut compared, mut files, mut absent) = (stages(signed), 0, 0, Vec::new());
     for (stage, tasks) in &stages {
         let count = |(id, task): &(u64, &Task)| {
-            chain.files_of(*id).map_or(signed_files(task).len(), |files| files.len())
+            chain.files_of(*id).map_or(0, |files| files.len()).max(signed_files(task).len())
         };
         let count: usize = tasks.iter().map(count).sum();
         if top.join(stage).is_dir() {
@@ -116,20 +105,12 @@ pub(super) fn compare(chain: &Chain, top: &Path, findings: &mut Findings) -> Res
         format!("the {files} output file(s) of {compared} stage(s) are the signed ones"),
     );
     if let Some(first) = absent.first() {
-        findings.not_checked(format!(
+        findings.gap(Gap::Results, format!(
             "The results of {} stage(s), such as `{first}`, were not compared: they have no directory there.",
             absent.len()
         ));
     }
-    let others = other_names(top, |name| stages.contains_key(name))?;
-    if let Some(first) = others.first() {
-        findings.not_checked(format!(
-            "{} path(s) beside the stages, such as `{first}`, were not compared.",
-            others.len()
-        ));
-    }
-    findings.not_checked(
-        "No signature covers the names of the stages; --task-file compares them with their work.",
-    );
+    signed.note_others(other_paths(top, |name, path| stages.contains_key(name) && path.is_dir())?, findings);
+    findings.not_checked(WITHOUT_STDOUT);
     Ok(())
 }

@@ -3,15 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::shell_line;
+use grey_proof::Flag;
 use grey_proof::provenance::Input;
 use serde::Serialize;
 
-use super::chain::{Chain, ForLast, tasks_of};
+use super::chain::{Chain, ForLast};
 use crate::cli::output::harmless;
 
 /// The most steps that are shown, and the most names of each of their lists.
 const MAX_STEPS: usize = 30;
 const MAX_NAMES: usize = 4;
+/// The most bytes of names from the lines that tasks share. Each step has its own copy of them.
+const MAX_SHARED_BYTES: usize = 64 << 20;
+/// The most steps of a summary. Each takes more memory than a task without a proof.
+const MAX_LISTED_STEPS: usize = 200_000;
 
 /// The tasks of a job with one name.
 #[derive(Default, Serialize)]
@@ -21,6 +26,7 @@ pub(super) struct Step {
     tasks: u64,
     succeeded: u64,
     cached: u64,
+    entered: u64,
     undeclared_reads: u64,
     commands: BTreeSet<String>,
     inputs: BTreeSet<String>,
@@ -30,15 +36,29 @@ pub(super) struct Step {
     workers: BTreeSet<String>,
 }
 
+/// The tasks with a name, as the subject of a sentence.
+pub(super) fn step_name(name: &str) -> String {
+    if name.is_empty() { "a task".to_owned() } else { format!("`{name}`") }
+}
+
 /// The name of an input for people.
-pub(super) fn name_of(input: &Input) -> &str {
+fn name_of(input: &Input) -> &str {
     grey_request::input_role(input.kind, &input.path).unwrap_or(&input.path)
 }
 
 pub(super) fn steps(chain: &Chain) -> Vec<Step> {
     let (mut steps, mut numbers) = (Vec::<Step>::new(), BTreeMap::new());
     let (mut programs, mut given, mut sources) = (ForLast::new(), ForLast::new(), ForLast::new());
-    for task in chain.tasks.values() {
+    let mut room_bytes = MAX_SHARED_BYTES;
+    let mut add = |names: &mut BTreeSet<String>, name: &str| {
+        if room_bytes > 0 && names.insert(name.to_owned()) {
+            room_bytes = room_bytes.saturating_sub(size_of::<String>() + name.len());
+        }
+    };
+    for (id, task) in &chain.tasks {
+        if steps.len() == MAX_LISTED_STEPS {
+            break;
+        }
         let number = *numbers.entry((task.job, &task.name)).or_insert(steps.len());
         if number == steps.len() {
             steps.push(Step { job: format!("j{}", task.job), name: task.name.clone(), ..Step::default() });
@@ -47,28 +67,28 @@ pub(super) fn steps(chain: &Chain) -> Vec<Step> {
         let step = &mut steps[number];
         step.tasks += 1;
         step.succeeded += u64::from(task.success().is_some());
-        step.cached += u64::from(task.is_cached);
-        step.undeclared_reads += u64::from(task.has_undeclared_reads);
-        step.workers.extend(task.worker.iter().map(|(id, tier)| format!("{:.12} ({tier})", id.to_string())));
+        let Some(attempt) = &task.attempt else { continue };
+        let signed = &attempt.circumstances;
+        step.cached += u64::from(attempt.origin.1 != *id);
+        step.entered += u64::from(signed.has(Flag::Entered));
+        step.undeclared_reads += u64::from(signed.has(Flag::UndeclaredReads));
+        step.workers.insert(format!("{:.12} ({})", signed.worker.to_string(), signed.tier));
         step.outputs.extend(
             task.success()
                 .into_iter()
                 .flat_map(|result| &result.files)
                 .map(|file| String::from_utf8_lossy(&file.path).into_owned()),
         );
-        if let Some(program) = &task.program {
-            programs.get(program, || step.commands.insert(shell_line(&program.command)));
+        if let Some(program) = task.program() {
+            programs.get(program, || add(&mut step.commands, &shell_line(&program.command)));
         }
-        let Some(inputs) = &task.inputs else { continue };
+        let Some(inputs) = task.inputs() else { continue };
         given.get(&inputs.given, || {
-            step.inputs.extend(inputs.given.files.iter().map(|input| name_of(input).to_owned()))
+            inputs.given.files.iter().for_each(|input| add(&mut step.inputs, name_of(input)))
         });
         sources.get(&inputs.sources, || {
-            let earlier = inputs
-                .sources
-                .iter()
-                .flat_map(|source| tasks_of(source).map_while(|task| chain.tasks.get(&task)));
-            step.from.extend(earlier.map(|task| task.name.clone()));
+            let earlier = chain.named_by(&inputs.sources).filter_map(|(_, task)| chain.tasks.get(&task));
+            earlier.for_each(|task| add(&mut step.from, &task.name));
         });
         let is_own = inputs.sources.iter().all(|source| !source.path.is_empty());
         step.inputs.extend(
@@ -90,12 +110,14 @@ fn listed<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> String {
 }
 
 pub(super) fn text(chain: &Chain, steps: &[Step]) -> String {
-    let mut text = format!("job j{}, as the bundle has it:\n", chain.job);
+    let tenant = chain.tenants.get(&chain.job).map(|tenant| format!(" of tenant {}", harmless(tenant)));
+    let mut text = format!("job j{}{}, as the bundle has it:\n", chain.job, tenant.unwrap_or_default());
     for step in steps.iter().take(MAX_STEPS) {
         let of_job =
             if step.job == format!("j{}", chain.job) { String::new() } else { format!(" of {}", step.job) };
         let counts = [
             (step.cached, "from the cache"),
+            (step.entered, "entered"),
             (step.undeclared_reads, "with undeclared reads"),
             (step.tasks - step.succeeded, "without success"),
         ];

@@ -310,6 +310,7 @@ mod tests {
             quota_parts: None,
             least_isolation: None,
             widest_network: None,
+            forbids_entering: false,
         }
     }
 

@@ -1,0 +1,147 @@
+//! Reads commits and trees with `git cat-file`, which runs no filter and no hook. The repository may come from the
+//! author of a bundle, so each object is compared with its id.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
+
+use super::CommitError;
+
+const MAX_OBJECT_BYTES: u64 = 128 << 20;
+const MAX_HEADER_BYTES: u64 = 256;
+
+/// The id of an object: its SHA-1 or SHA-256.
+#[derive(Clone)]
+pub(super) struct Id(pub(super) Vec<u8>);
+
+impl Id {
+    fn parse(text: &str) -> Option<Id> {
+        let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+        (0..text.len()).step_by(2).map(byte).collect::<Option<_>>().map(Id)
+    }
+
+    pub(super) fn text(&self) -> String {
+        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    /// A hash of this id's kind, to which the content of an object is still to be added.
+    pub(super) fn hash(&self, kind: &str, size_bytes: u64) -> Context {
+        let mut hash = Context::new(if self.0.len() == 32 { &SHA256 } else { &SHA1_FOR_LEGACY_USE_ONLY });
+        hash.update(format!("{kind} {size_bytes}\0").as_bytes());
+        hash
+    }
+
+    pub(super) fn names(&self, kind: &str, content: &[u8]) -> bool {
+        let mut hash = self.hash(kind, content.len() as u64);
+        hash.update(content);
+        hash.finish().as_ref() == self.0
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Directory,
+    Submodule,
+    Link,
+    File { executable: bool },
+}
+
+/// The entries of a directory by their names.
+pub(super) type Entries = BTreeMap<Vec<u8>, (Mode, Id)>;
+
+/// The objects of one repository.
+pub(super) struct Objects {
+    git: Child,
+    answers: BufReader<ChildStdout>,
+}
+
+impl Drop for Objects {
+    fn drop(&mut self) {
+        drop(self.git.kill());
+        drop(self.git.wait());
+    }
+}
+
+fn damaged(name: &str) -> CommitError {
+    CommitError::Unreadable(format!(
+        "Git cannot read the object {name}, or it is damaged; `git fsck` says more"
+    ))
+}
+
+impl Objects {
+    pub(super) fn open(work_tree: &Path) -> Result<Objects, CommitError> {
+        let mut command = Command::new("git");
+        command.args(["--git-dir=.git", "--no-pager", "--no-replace-objects"]).current_dir(work_tree);
+        command.args(["-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null", "cat-file", "--batch"]);
+        // A partial clone would fetch a missing object. Older versions of Git know only the second variable.
+        command.env("GIT_NO_LAZY_FETCH", "1").env("GIT_ALLOW_PROTOCOL", "");
+        // Within a hook, these name another repository.
+        command.env_remove("GIT_COMMON_DIR").env_remove("GIT_OBJECT_DIRECTORY").env_remove("GIT_WORK_TREE");
+        let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
+        let mut git = started.map_err(|error| match error.kind() {
+            ErrorKind::NotFound => CommitError::NoGit,
+            _ => CommitError::Unreadable(format!("cannot run git: {error}")),
+        })?;
+        let answers = BufReader::new(git.stdout.take().ok_or(CommitError::NoGit)?);
+        Ok(Objects { git, answers })
+    }
+
+    /// `None` if the repository lacks the object.
+    fn read(&mut self, kind: &str, name: &str) -> Result<Option<(Id, Vec<u8>)>, CommitError> {
+        let mut ask = || {
+            let (mut header, mut content) = (String::new(), Vec::new());
+            self.git.stdin.as_mut()?.write_all(format!("{name}\n").as_bytes()).ok()?;
+            self.answers.by_ref().take(MAX_HEADER_BYTES).read_line(&mut header).ok()?;
+            let (id, size) = match header.split_whitespace().collect::<Vec<_>>()[..] {
+                [_, "missing"] => return Some(None),
+                [id, _, size] if name == id || name == "HEAD" => (Id::parse(id)?, size.parse::<u64>().ok()?),
+                _ => return None,
+            };
+            // A newline follows the content.
+            self.answers.by_ref().take(size.min(MAX_OBJECT_BYTES) + 1).read_to_end(&mut content).ok()?;
+            content.pop();
+            id.names(kind, &content).then_some(Some((id, content)))
+        };
+        ask().ok_or_else(|| damaged(name))
+    }
+
+    /// The ids of a commit and of its tree. `name` is a whole id, or `HEAD`.
+    pub(super) fn commit(&mut self, name: &str) -> Result<Option<(Id, Id)>, CommitError> {
+        let Some((id, content)) = self.read("commit", name)? else { return Ok(None) };
+        let tree = String::from_utf8_lossy(&content)
+            .lines()
+            .next()
+            .and_then(|line| Id::parse(line.strip_prefix("tree ")?));
+        Ok(Some((id, tree.ok_or_else(|| damaged(name))?)))
+    }
+
+    pub(super) fn tree(&mut self, id: &Id) -> Result<Entries, CommitError> {
+        let name = id.text();
+        self.read("tree", &name)?
+            .and_then(|(_, content)| entries(&content, id.0.len()))
+            .ok_or_else(|| damaged(&name))
+    }
+}
+
+/// Each entry of a tree is an octal mode, a space, a name, a zero and an id.
+fn entries(mut rest: &[u8], id_bytes: usize) -> Option<Entries> {
+    let mut entries = Entries::new();
+    while !rest.is_empty() {
+        let mut head =
+            rest.split_off(..rest.iter().position(|byte| *byte == 0)?)?.splitn(2, |byte| *byte == b' ');
+        let mode = match u32::from_str_radix(core::str::from_utf8(head.next()?).ok()?, 8).ok()? {
+            0o040_000 => Mode::Directory,
+            0o120_000 => Mode::Link,
+            0o160_000 => Mode::Submodule,
+            mode => Mode::File { executable: mode & 0o100 != 0 },
+        };
+        let name =
+            head.next().filter(|name| !matches!(*name, b"" | b"." | b"..") && !name.contains(&b'/'))?;
+        let id = Id(rest.split_off(..=id_bytes)?.get(1..)?.to_vec());
+        entries.insert(name.to_vec(), (mode, id)).is_none().then_some(())?;
+    }
+    Some(entries)
+}

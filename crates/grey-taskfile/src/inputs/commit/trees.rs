@@ -1,0 +1,81 @@
+//! The directories of a commit and of its submodules, by their paths on this machine. Each is read when it is needed.
+
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::path::Path;
+use std::rc::Rc;
+
+use grey_directory::{MAX_ENTRIES, MAX_PATH_BYTES};
+use grey_files::{is_work_tree, portable};
+
+use super::CommitError;
+use super::objects::{Entries, Id, Mode, Objects};
+
+pub(super) struct Tree {
+    pub(super) entries: Entries,
+    /// The work tree of the repository that has it.
+    repository: Rc<Path>,
+}
+
+pub(super) struct Trees {
+    /// `None` for a path that is no directory of the commit.
+    known: HashMap<OsString, Option<Rc<Tree>>>,
+    /// The repository that was read last. A project can have more submodules than a process has descriptors.
+    open: (Rc<Path>, Objects),
+    entries: u64,
+}
+
+impl Trees {
+    pub(super) fn new(top: &Path, objects: Objects, root: &Id) -> Result<Trees, CommitError> {
+        let mut trees = Trees { known: HashMap::new(), open: (top.into(), objects), entries: 0 };
+        let root = trees.read(top.into(), root)?;
+        trees.known.insert(top.into(), Some(root));
+        Ok(trees)
+    }
+
+    fn objects(&mut self, repository: &Path) -> Result<&mut Objects, CommitError> {
+        if *self.open.0 != *repository {
+            self.open = (repository.into(), Objects::open(repository)?);
+        }
+        Ok(&mut self.open.1)
+    }
+
+    fn read(&mut self, repository: Rc<Path>, id: &Id) -> Result<Rc<Tree>, CommitError> {
+        let entries = self.objects(&repository)?.tree(id)?;
+        self.entries += entries.len() as u64;
+        if self.entries > MAX_ENTRIES {
+            return Err(CommitError::Unreadable(format!("the commit has more than {MAX_ENTRIES} entries")));
+        }
+        Ok(Rc::new(Tree { entries, repository }))
+    }
+
+    /// The directory at a path without symlinks.
+    pub(super) fn at(&mut self, path: &Path) -> Result<Option<Rc<Tree>>, CommitError> {
+        if let Some(known) = self.known.get(path.as_os_str()) {
+            return Ok(known.clone());
+        }
+        let Some(above) = path.parent().filter(|_| path.as_os_str().len() <= 2 * MAX_PATH_BYTES) else {
+            return Ok(None);
+        };
+        let tree = match self.at(above)?.zip(self.entry(path)?) {
+            Some((above, (Mode::Directory, id))) => Some(self.read(above.repository.clone(), &id)?),
+            Some((_, (Mode::Submodule, id))) if is_work_tree(path) => {
+                let commit = self.objects(path)?.commit(&id.text())?;
+                commit.map(|(_, root)| self.read(path.into(), &root)).transpose()?
+            }
+            // A plain clone has an empty directory there.
+            Some((_, (Mode::Submodule, _))) => {
+                Some(Rc::new(Tree { entries: Entries::new(), repository: path.into() }))
+            }
+            _ => None,
+        };
+        self.known.insert(path.into(), tree.clone());
+        Ok(tree)
+    }
+
+    /// The entry at a path whose directories are no symlinks.
+    pub(super) fn entry(&mut self, path: &Path) -> Result<Option<(Mode, Id)>, CommitError> {
+        let Some((above, name)) = path.parent().zip(path.file_name()) else { return Ok(None) };
+        Ok(self.at(above)?.and_then(|tree| tree.entries.get(&portable(name.as_ref())).cloned()))
+    }
+}

@@ -1,0 +1,173 @@
+//! The circumstances under which an attempt ran, and the reader's requirements for them.
+
+use clap::builder::PossibleValuesParser;
+use grey_proof::{Digest, Flag, Proof};
+use grey_request::{SandboxLevel, TaskSpec, Tier};
+
+use super::verdict::{Door, Findings, Gap};
+
+pub(super) const TRUST_SUBJECT: &str = "Whom to trust";
+/// The name of the check of requirements.
+pub(super) const REQUIRED: &str = "required";
+
+/// The signed circumstances of an attempt.
+#[derive(PartialEq, Eq)]
+pub(super) struct Circumstances {
+    pub(super) tenant: String,
+    pub(super) worker: Digest,
+    pub(super) tier: String,
+    pub(super) isolation: String,
+    /// Its start, its duration, its CPU time and its peak memory.
+    pub(super) usage: [u64; 4],
+    pub(super) is_noop: bool,
+    /// `None` for a flag of a later version.
+    flags: Vec<Option<Flag>>,
+}
+
+impl Circumstances {
+    pub(super) fn of(proof: &Proof) -> Circumstances {
+        let (claims, known) =
+            (proof.claims(), |name| Flag::ALL.iter().copied().find(|flag| flag.name() == name));
+        Circumstances {
+            tenant: claims.tenant.to_owned(),
+            worker: claims.worker_id,
+            tier: claims.tier.to_owned(),
+            isolation: proof.isolation().to_owned(),
+            usage: [claims.started_at_ms, claims.duration_us, claims.cpu_time_us, claims.peak_memory_bytes],
+            is_noop: proof.executor() == "noop",
+            flags: proof.flags().map(known).collect(),
+        }
+    }
+
+    pub(super) fn has(&self, flag: Flag) -> bool {
+        self.flags.contains(&Some(flag))
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.tenant.len() + self.tier.len() + self.isolation.len() + self.flags.capacity()
+    }
+
+    /// Notes the gaps and the open doors of a task that ran like this.
+    pub(super) fn note(&self, task: u64, findings: &mut Findings) {
+        let is_untracked = !(self.is_noop || self.has(Flag::Entered) || self.has(Flag::NotEntered));
+        for (applies, gap, predicate) in [
+            (
+                self.has(Flag::Entered),
+                Gap::Entered,
+                "had somebody enter, as with `grey task exec`, who could change the result",
+            ),
+            (
+                self.has(Flag::Channel),
+                Gap::Channel,
+                "had a channel, over which the tenant could send any data",
+            ),
+            (is_untracked, Gap::Unknown, "ran before an upgrade, so it is unknown whether somebody entered"),
+            (self.flags.contains(&None), Gap::Unknown, "had a flag that only a later version of Grey knows"),
+        ] {
+            if applies {
+                findings.gap_of_task(gap, task, predicate);
+            }
+        }
+        let is_open = !self.is_noop && self.isolation != SandboxLevel::Full.name();
+        for (applies, door, predicate) in [
+            (
+                is_open,
+                Door::Isolation,
+                "ran below the isolation level `full`, within reach of the worker's files and other tasks",
+            ),
+            (
+                self.has(Flag::UndeclaredReads),
+                Door::UndeclaredReads,
+                "had undeclared reads: files of the worker that are not among the inputs",
+            ),
+            (
+                self.has(Flag::Warning),
+                Door::Warning,
+                "could get a signal before the timeout, and finish early",
+            ),
+        ] {
+            if applies {
+                findings.door(door, task, predicate);
+            }
+        }
+    }
+}
+
+/// The requirements of a reader, from flags or from a task file.
+#[derive(clap::Args)]
+pub(super) struct Requirements {
+    /// Tenant that must have run the tasks
+    #[arg(long, value_name = "NAME", help_heading = TRUST_SUBJECT)]
+    pub(super) tenant: Option<String>,
+    /// Lowest tier that the workers may have
+    #[arg(long, value_parser = PossibleValuesParser::new(Tier::ASKED_FOR.map(Tier::name)), help_heading = TRUST_SUBJECT)]
+    tier: Option<String>,
+    /// Lowest isolation level that the tasks may have
+    #[arg(long, value_name = "LEVEL", help_heading = TRUST_SUBJECT)]
+    #[arg(value_parser = PossibleValuesParser::new(SandboxLevel::ALL.map(SandboxLevel::name)))]
+    isolation: Option<String>,
+}
+
+/// Whether a name comes before the required one. An unknown name, such as a laboratory's tier, counts as the lowest.
+fn is_below(ascending: &[&str], own: &str, required: &str) -> bool {
+    let rank = |name| ascending.iter().position(|known| *known == name).unwrap_or(0);
+    rank(own) < rank(required)
+}
+
+impl Requirements {
+    pub(super) fn of_task(spec: &TaskSpec, tenant: Option<String>) -> Requirements {
+        let isolation = match (spec.options.full_isolation, spec.options.limits) {
+            (Some(()), _) => SandboxLevel::Full,
+            (None, Some(_)) => SandboxLevel::Limits,
+            (None, None) => spec.constraints.sandbox,
+        };
+        let tier = Some(spec.constraints.tier.name().to_owned());
+        Requirements { tenant, tier, isolation: Some(isolation.name().to_owned()) }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.tenant.is_none() && self.tier.is_none() && self.isolation.is_none()
+    }
+
+    /// The requirements that an attempt fails, each as the rest of a sentence about it.
+    pub(super) fn unmet(&self, own: &Circumstances) -> Vec<String> {
+        let (tiers, levels) = (Tier::ASKED_FOR.map(Tier::name), SandboxLevel::ALL.map(SandboxLevel::name));
+        let isolation = self.isolation.as_ref().filter(|_| !own.is_noop);
+        let unmet = [
+            ("for the tenant", &own.tenant, self.tenant.as_ref().filter(|tenant| **tenant != own.tenant)),
+            ("at the tier", &own.tier, self.tier.as_ref().filter(|tier| is_below(&tiers, &own.tier, tier))),
+            (
+                "at the isolation level",
+                &own.isolation,
+                isolation.filter(|level| is_below(&levels, &own.isolation, level)),
+            ),
+        ];
+        unmet
+            .into_iter()
+            .filter_map(|(what, own, required)| {
+                Some(format!("ran {what} `{own}`, where `{}` is required", required?))
+            })
+            .collect()
+    }
+
+    /// Ends the check, which shows as holding only if the reader has asked for it.
+    pub(super) fn end(&self, findings: &mut Findings) {
+        let all = [("tenant", &self.tenant), ("tier", &self.tier), ("isolation level", &self.isolation)];
+        let given = Vec::from_iter(
+            all.iter().filter_map(|(what, value)| Some(format!("the {what} `{}`", value.as_ref()?))),
+        );
+        findings.end(REQUIRED, given.len(), format!("each task meets {}", given.join(" and ")));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tier_of_a_laboratory_meets_only_the_lowest_requirement() {
+        let tiers = Tier::ASKED_FOR.map(Tier::name);
+        let met = |own| tiers.iter().filter(|required| !is_below(&tiers, own, required)).count();
+        assert_eq!(["software", "lab-hardware", "hardware-degraded", "hardware"].map(met), [1, 1, 3, 4]);
+    }
+}

@@ -1,0 +1,11 @@
+//! The verdict of `grey verify`, and everything that has to be signed for it.
+
+mod commit;
+mod entering;
+mod exports;
+mod impostors;
+mod mutations;
+mod partial;
+
+/// Exports the latest job.
+const EXPORT: &str = "grey cluster root > root.json; grey job proof --bundle job.bundle --commands";
