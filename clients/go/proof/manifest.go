@@ -23,18 +23,24 @@ type Program struct {
 	digest digest
 }
 
+func (p *Program) hasSecret() bool {
+	_, hasVariables := p.Environment["GREY_SECRET_ENV"]
+	return hasVariables || len(p.Secrets) > 0 || len(p.SecretFiles) > 0
+}
+
 // Input is content that an attempt got.
 type Input struct {
 	Path string
-	// Kind is archive, directory, executable, file or stdin.
+	// Kind is archive, directory, executable, file, state or stdin. A state is the checkpoint of a resumed task.
 	Kind string
-	// Digest has hexadecimal digits. It is the SHA-256 of all kinds but a directory.
+	// Digest has hexadecimal digits. It is the SHA-256 of all kinds but a directory and a state.
 	Digest string
 }
 
 // Inputs has everything that an attempt got.
 type Inputs struct {
-	// Files are the inputs of the submission, and Gathered the output files of other tasks.
+	// Files are the inputs of the submission, and Gathered the output files of other tasks. More than 8,192 of
+	// those become a directory for each first name of their paths.
 	Files, Gathered []Input
 	// Mounts are directories of the worker, each as "NAME ro PATH" or "NAME rw PATH".
 	Mounts []string
@@ -109,7 +115,7 @@ func (r *reader) input(value any) Input {
 	members := r.object(value, "path", "kind", "digest")
 	input := Input{Path: r.text(members["path"]), Kind: r.text(members["kind"])}
 	input.Digest = r.digest(members["digest"]).String()
-	if !slices.Contains([]string{"archive", "directory", "executable", "file", "stdin"}, input.Kind) {
+	if !slices.Contains([]string{"archive", "directory", "executable", "file", "state", "stdin"}, input.Kind) {
 		r.fail("%.80q is not a kind of inputs", input.Kind)
 	}
 	return input
@@ -127,8 +133,9 @@ func (r *reader) item(value any) *Item {
 
 // given is the part of the inputs that the tasks of an array share.
 type given struct {
-	inputs Inputs
-	digest digest
+	inputs        Inputs
+	digest        digest
+	hasCheckpoint bool
 }
 
 func (r *reader) given(value any) *given {
@@ -138,7 +145,11 @@ func (r *reader) given(value any) *given {
 		inputs.Files = append(inputs.Files, r.input(file))
 	}
 	files := inputsDigest(inputs.Files...)
-	return &given{inputs, domainHash("grey/given/v1", field(files[:]), list(inputs.Mounts), field([]byte(inputs.Network)))}
+	return &given{
+		inputs:        inputs,
+		digest:        domainHash("grey/given/v1", field(files[:]), list(inputs.Mounts), field([]byte(inputs.Network))),
+		hasCheckpoint: slices.ContainsFunc(inputs.Files, func(file Input) bool { return file.Kind == "state" }),
+	}
 }
 
 // sorted returns the inputs in the order of digests, and each one once.

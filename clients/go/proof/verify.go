@@ -1,10 +1,3 @@
-// Package proof verifies proofs of executions offline: which worker ran a task, what it ran, how the task ended, and
-// that the cluster accepted the result. [Verify] accepts the proof of one attempt. [VerifyBundle] accepts the
-// bundle of a job, which also shows the inputs of each task.
-//
-//	root, err := proof.ParseRoot(rootFile)
-//	execution, err := proof.Verify(file, root, 2)
-//	err = execution.VerifyStdout(stdout)
 package proof
 
 import (
@@ -12,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -23,7 +17,8 @@ const (
 // Refusal is the error of a proof that does not hold.
 type Refusal struct {
 	// Check is the check that failed: format, cluster, issuers, certificate, validity, signature, statement,
-	// acceptance, inclusion, checkpoint, quorum, result, stdout, files, execution, manifest or chain.
+	// acceptance, inclusion, checkpoint, quorum, result, stdout, files, execution, manifest, bundle, chain, required
+	// or strict.
 	Check  string
 	Reason string
 }
@@ -43,8 +38,13 @@ type Execution struct {
 	Attempt       uint32
 	Tenant        string
 	// Worker is the identity of the node.
-	Worker       string
-	Executor     string
+	Worker string
+	// Executor is process or noop.
+	Executor string
+	// Flags are the signed facts about influences that no digest covers: entered, not-entered, channel, warning,
+	// undeclared-reads, and those of later versions.
+	Flags []string
+	// SandboxLevel is the isolation level that the worker enforced.
 	SandboxLevel string
 	Tier         string
 	// Outcome is exited, signaled or another word, and ExitCode is nil for all others.
@@ -62,6 +62,15 @@ type Execution struct {
 
 	// execKey is sealed in version 2.
 	execKey digest
+}
+
+func (e *Execution) has(flag string) bool { return slices.Contains(e.Flags, flag) }
+
+func (e *Execution) isNoop() bool { return e.Executor == "noop" }
+
+// isSuccess is false for a task without a proof.
+func (e *Execution) isSuccess() bool {
+	return e != nil && e.Outcome == "exited" && e.ExitCode != nil && *e.ExitCode == 0
 }
 
 // Content is the length of a file or stream, and its SHA-256 in hexadecimal digits.
@@ -89,6 +98,8 @@ type statement struct {
 
 // Verify checks a proof file. At least quorum different servers must have signed the cluster's log, and at least as
 // many as the root file requires. The error is a [*Refusal].
+//
+// It also accepts a task that failed, or that somebody entered. [Check] reports both.
 func Verify(file []byte, root *Root, quorum int) (*Execution, error) {
 	if len(file) > maxProofBytes {
 		return nil, refuse("format", "the file has more than %d bytes", maxProofBytes)
@@ -98,6 +109,29 @@ func Verify(file []byte, root *Root, quorum int) (*Execution, error) {
 		return nil, refuse("format", "%v", err)
 	}
 	return verifyDocument(document, root, quorum)
+}
+
+// Check verifies a proof file and holds it to the requirements. Its verdict is that of `grey verify`, without the gaps
+// of the kinds task-file and results: compare the output with the methods of [Execution]. Only a bundle shows a
+// network, a mount, a secret or a checkpoint. The error is a [*Refusal], unless the requirements are invalid.
+func Check(file []byte, root *Root, required Requirements) (*Execution, *Verdict, error) {
+	if err := required.validate(); err != nil {
+		return nil, nil, err
+	}
+	execution, err := Verify(file, root, required.Quorum)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := required.check(execution.TaskID, execution); err != nil {
+		return nil, nil, err
+	}
+	found := &findings{}
+	found.execution(execution.TaskID, execution)
+	verdict, err := found.verdict(required.Strict)
+	if err != nil {
+		return nil, nil, err
+	}
+	return execution, verdict, nil
 }
 
 func verifyDocument(document any, root *Root, quorum int) (*Execution, error) {
@@ -271,7 +305,8 @@ func (r *reader) context(members object, found *statement) {
 	found.worker = r.digest(members["worker_id"])
 	r.text(members["usage_source"])
 	found.execution.Worker = found.worker.String()
-	found.execution.Executor = r.text(members["executor"])
+	names := strings.Split(r.text(members["executor"]), "+")
+	found.execution.Executor, found.execution.Flags = names[0], names[1:]
 	found.execution.SandboxLevel = r.text(members["sandbox_level"])
 	found.execution.Tenant = r.text(members["tenant"])
 	found.execution.Tier = r.text(members["tier"])

@@ -1,0 +1,119 @@
+package proof
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+var knownFlags = []string{"entered", "not-entered", "channel", "warning", "undeclared-reads"}
+
+// Verdict has the limits of a proof or a bundle that holds.
+type Verdict struct {
+	// Gaps make the check partial. Their kinds are unsuccessful, inputs, commands, entered, channel, unknown and extra.
+	// An empty array is unsuccessful, because only a task file shows that it needs no proof.
+	Gaps []Remark
+	// OpenDoors are influences that no digest covers, and refuse nothing. Their kinds are isolation, network, mount,
+	// secret, checkpoint, warning and undeclared-reads. A gap of the kind inputs or commands can hide some.
+	OpenDoors []Remark
+}
+
+// Remark is a gap or an open door. Several may have the same kind.
+type Remark struct {
+	Kind string
+	// Text is a sentence for people.
+	Text string
+}
+
+// Partial says whether the verdict has a gap.
+func (v *Verdict) Partial() bool { return len(v.Gaps) > 0 }
+
+// tally has, for each thing that is said about tasks, the first of them and the number of further ones.
+type tally []tallied
+
+type tallied struct {
+	kind, predicate string
+	first, more     uint64
+}
+
+func (t *tally) addIf(applies bool, task uint64, kind, predicate string) {
+	if !applies {
+		return
+	}
+	if known := slices.IndexFunc(*t, func(said tallied) bool { return said.predicate == predicate }); known >= 0 {
+		(*t)[known].more++
+	} else {
+		*t = append(*t, tallied{kind: kind, predicate: predicate, first: task})
+	}
+}
+
+func (t *tally) remarks() []Remark {
+	var remarks []Remark
+	for _, said := range *t {
+		others := ""
+		if said.more > 0 {
+			others = fmt.Sprintf(" and %d more", said.more)
+		}
+		remarks = append(remarks, Remark{said.kind, fmt.Sprintf("Task t%d%s %s.", said.first, others, said.predicate)})
+	}
+	return remarks
+}
+
+type findings struct {
+	gaps, doors   tally
+	hasLoneHeader bool
+}
+
+// execution notes the gaps and the open doors that a statement shows.
+func (f *findings) execution(task uint64, e *Execution) {
+	isUnknown := func(flag string) bool { return !slices.Contains(knownFlags, flag) }
+	f.gaps.addIf(e.has("entered"), task, "entered", "had somebody enter, who could change the result")
+	f.gaps.addIf(!e.isSuccess(), task, "unsuccessful", "did not succeed")
+	f.gaps.addIf(e.has("channel"), task, "channel", "had a channel, over which the tenant could send any data")
+	f.gaps.addIf(!e.isNoop() && !e.has("entered") && !e.has("not-entered"), task, "unknown",
+		"ran before an upgrade, so it is unknown whether somebody entered")
+	f.gaps.addIf(slices.ContainsFunc(e.Flags, isUnknown), task, "unknown",
+		"had a flag that only a later version of Grey knows")
+	f.doors.addIf(!e.isNoop() && e.SandboxLevel != "full", task, "isolation",
+		"ran below the isolation level `full`, within reach of the worker's files and other tasks")
+	f.doors.addIf(e.has("undeclared-reads"), task, "undeclared-reads",
+		"had undeclared reads: files of the worker that are not among the inputs")
+	f.doors.addIf(e.has("warning"), task, "warning", "could get a signal before the timeout, and finish early")
+}
+
+// task notes those of a task of a bundle.
+func (f *findings) task(task *bundledTask) {
+	id := task.TaskID
+	f.gaps.addIf(task.Execution == nil, id, "unsuccessful", "had no proof: a result may be missing, or hidden")
+	if task.Execution == nil {
+		return
+	}
+	if f.execution(id, task.Execution); task.Execution.isNoop() {
+		return
+	}
+	f.gaps.addIf(task.Inputs == nil, id, "inputs", "had inputs that the bundle does not have")
+	f.gaps.addIf(task.Program == nil, id, "commands",
+		"ran commands that the bundle does not have, as after an export without --commands")
+	f.doors.addIf(task.Program != nil && task.Program.hasSecret(), id, "secret", "got a secret, whose value has no digest")
+	if task.Inputs != nil {
+		f.doors.addIf(task.Inputs.Network != "none", id, "network", "could use a network")
+		f.doors.addIf(len(task.Inputs.Mounts) > 0, id, "mount", "had a mount: a directory of the worker, without a digest")
+		f.doors.addIf(task.given.hasCheckpoint, id, "checkpoint",
+			"went on from the checkpoint of an attempt whose proof is not in the bundle")
+	}
+}
+
+func (f *findings) verdict(isStrict bool) (*Verdict, error) {
+	verdict := &Verdict{Gaps: f.gaps.remarks(), OpenDoors: f.doors.remarks()}
+	if f.hasLoneHeader {
+		verdict.Gaps = append(verdict.Gaps, Remark{"extra", "The bundle has a header without a task."})
+	}
+	if !isStrict || !verdict.Partial() {
+		return verdict, nil
+	}
+	var texts []string
+	for _, gap := range verdict.Gaps {
+		texts = append(texts, gap.Text)
+	}
+	return nil, refuse("strict", "%s", strings.Join(texts, " "))
+}
