@@ -132,7 +132,7 @@ fn logs_of_releases_use_every_command_and_option_and_the_tour_those_of_the_open_
     let mut used: Names = REPLAYS.iter().flatten().flatten().cloned().collect();
     for bytes in &tour {
         let (entry, (_, applied)) = (Entry::decode(bytes).unwrap(), record(&mut state, bytes));
-        if entry.command.feature_level().max(coverage::level_of_ended_jobs(&applied)) > RELEASED_LEVEL {
+        if entry.command.feature_level().max(coverage::level_of_effects(&applied)) > RELEASED_LEVEL {
             used.extend(coverage::used_by(&entry.command, &applied));
         }
     }

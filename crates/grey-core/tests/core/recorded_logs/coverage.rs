@@ -25,6 +25,15 @@ pub fn used_by(command: &Command, applied: &Applied) -> Names {
         Command::Submit(body) => specs.extend(body.groups.iter().map(|group| &group.spec)),
         _ => {}
     }
+    specs.extend(specs_of(applied));
+    let options = specs.into_iter().map(|spec| &*spec.options).filter(|options| !options.is_empty());
+    names.extend(options.flat_map(|options| options_with(options, "Some")));
+    names
+}
+
+/// The specifications in assignments and in records of jobs. Only they show the options that the state has set.
+fn specs_of(applied: &Applied) -> Vec<&TaskSpec> {
+    let mut specs: Vec<&TaskSpec> = Vec::new();
     for effect in &applied.effects {
         match effect {
             Effect::Assign(assignment) => specs.push(&assignment.spec),
@@ -34,19 +43,12 @@ pub fn used_by(command: &Command, applied: &Applied) -> Names {
             _ => {}
         }
     }
-    let options = specs.into_iter().map(|spec| &*spec.options).filter(|options| !options.is_empty());
-    names.extend(options.flat_map(|options| options_with(options, "Some")));
-    names
+    specs
 }
 
-/// The highest level among the options of the jobs that an entry has ended. Only their records show the options that the
-/// state has set.
-pub fn level_of_ended_jobs(applied: &Applied) -> u16 {
-    let groups = applied.effects.iter().flat_map(|effect| match effect {
-        Effect::History(HistoryRecord::Job(_, job)) => job.groups.as_slice(),
-        _ => &[],
-    });
-    groups.map(|(_, spec)| spec.options.feature_level()).max().unwrap_or(0)
+/// The highest level among the options in the effects of an entry.
+pub fn level_of_effects(applied: &Applied) -> u16 {
+    specs_of(applied).into_iter().map(|spec| spec.options.feature_level()).max().unwrap_or(0)
 }
 
 fn name_of(command: &Command) -> String {
