@@ -83,6 +83,8 @@ fn failed_item_stops_only_the_sum_and_reruns_complete_it() {
         assert_has(&home.fails(&uses(source)), &["repeats only some of these tasks of j1"]);
     }
     home.runs(&uses("j3/sum"));
+    let refusal = home.fails(&uses("j3/count"));
+    home.runs(&format!("{} --wait", uses(refusal.rsplit('`').nth(1).unwrap())));
     assert_has(&home.runs("grey job result j3 --csv --quiet 2>&1"), &["not all results"]);
 }
 

@@ -262,7 +262,9 @@ impl<'a> Builder<'a> {
         for (field, number, name) in after.chain(after_any).chain(from).chain(of_items) {
             let takes_files = field == "inputs"
                 || entry.each.as_ref().is_some_and(|each| field == "each" && each.from.is_some());
-            if (!name.is_empty() && names.contains(name)) || (takes_files && earlier_job(name).is_some()) {
+            if (!name.is_empty() && names.contains(name))
+                || (takes_files && super::gather::is_of_earlier_job(name))
+            {
                 continue;
             }
             // A search takes as long as there are names, and thousands of tasks may have the same mistake.

@@ -20,6 +20,11 @@ struct Sources<'a> {
     files: u64,
 }
 
+/// Whether a source is `j7`, `j7/split` or `t9..t12`. A single `t9` is more likely a misspelt name.
+pub(super) fn is_of_earlier_job(name: &str) -> bool {
+    grey_request::earlier_job(name).is_some() || (name.contains("..") && grey_request::ranges(name).is_ok())
+}
+
 /// Whether a pattern names one file. A name without an extension may be a directory, and directories merge.
 fn is_name(task: &TaskRequest, pattern: &str) -> bool {
     let has_item = task.placeholders_everywhere && pattern.contains('{');
@@ -84,7 +89,7 @@ pub fn remarks(format: Format, tasks: &[TaskRequest]) -> Vec<String> {
         .flat_map(|task| task.inputs_from.iter().map(|input| &input.task).chain(&task.items_from))
         .map(String::as_str)
         .collect();
-    without.retain(|name| grey_request::earlier_job(name).is_none());
+    without.retain(|name| !is_of_earlier_job(name));
     for task in tasks.iter().filter(|task| !task.outputs.is_empty() || !task.optional_outputs.is_empty()) {
         without.remove(task.name.as_deref().unwrap_or_default());
     }
