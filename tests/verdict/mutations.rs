@@ -23,10 +23,8 @@ const HARMLESS: &[(&[&str], &str)] = &[
         &["line", "directory"],
         "the signed digest covers a directory, and its entries only name the file that differs",
     ),
-    (
-        &["lines", "tasks keep their order"],
-        "shared lines have no order, and each page of a bundle repeats some",
-    ),
+    (&["lines", "tasks keep their order"], "the lines that tasks share have no order"),
+    (&["deleted; an earlier one is equal"], "each page of a bundle repeats the header and the shared lines"),
     (&["given/files repeats"], "inputs are a set"),
     (&["given/files swaps"], "inputs are a set"),
     (&["/sources swaps"], "each source has its own path"),
@@ -126,7 +124,8 @@ fn mutations(lines: &[Value]) -> Vec<Mutation> {
         let kind = kind_of(line);
         let mut add =
             |change: String, lines| all.push(Mutation { name: format!("{kind} {at}: {change}"), lines });
-        add("the line is deleted".to_owned(), vec![(at, String::new())]);
+        let again = if lines[..at].contains(line) { "; an earlier one is equal" } else { "" };
+        add(format!("the line is deleted{again}"), vec![(at, String::new())]);
         add("the line comes twice".to_owned(), vec![(at, format!("{line}\n{line}"))]);
         let later = || lines.iter().enumerate().skip(at + 1).filter(|(_, other)| *other != line);
         for (there, other) in later() {
@@ -148,7 +147,8 @@ fn mutations(lines: &[Value]) -> Vec<Mutation> {
             let differing = later().find_map(|(there, other)| {
                 Some((there, other, other.pointer(&pointer).filter(|its| *its != value)?))
             });
-            if let Some((there, other, its)) = differing {
+            // A swap of the only member of 2 lines is a swap of these lines.
+            if let Some((there, other, its)) = differing.filter(|_| pointer != format!("/{kind}")) {
                 add(
                     format!("{pointer} is swapped with that of {there}"),
                     vec![(at, with(line, &pointer, its)), (there, with(other, &pointer, value))],
