@@ -91,7 +91,9 @@ pub(super) fn read(
                 "line {number} is beyond the limits of 16 MiB for a line and 8 GiB for a bundle"
             ));
         }
-        if (reader.memory_bytes + 2 * memory_of(&line)) as u64 > budget {
+        let exceeds = |line_bytes: usize| (reader.memory_bytes + 2 * line_bytes) as u64 > budget;
+        // Most lines would fit even if they had only commas, so they need no count.
+        if exceeds(line.len() * (1 + ELEMENT_BYTES)) && exceeds(memory_of(&line)) {
             let budget = shown_size(budget);
             return Err(format!(
                 "at line {number}, it needs more than {budget} of memory, the limit for a file of its size"
