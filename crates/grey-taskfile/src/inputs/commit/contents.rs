@@ -22,7 +22,7 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    /// `None` if the file no longer has the task's content.
+    /// `None` if the file differs from the one that the task got.
     fn is_same(&self, piece: &mut [u8]) -> Option<bool> {
         let Blob { digest, size_bytes } = self.blob;
         let pointer =
