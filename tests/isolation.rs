@@ -15,3 +15,4 @@ pub(crate) mod plain_copy;
 mod registries;
 mod resources;
 mod shared_inputs;
+mod users;

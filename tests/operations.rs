@@ -25,7 +25,7 @@ const LIFE_OF_A_CLUSTER: [&str; 11] = [
 /// Pages that lead another cluster to two teams and their bills.
 const TEAMS: [&str; 2] = ["tenants", "usage"];
 /// Pages that lead a cluster without workers to one that grows and shrinks.
-const ELASTIC: [&str; 2] = ["autoscale", "templates"];
+const ELASTIC: [&str; 3] = ["autoscale", "templates", "owners"];
 
 fn path_of(name: &str) -> String {
     format!("docs/operate/{name}.md")

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use alterations::{Altered, alterations};
+use grey_proof::provenance::{BundleEntry, BundleReader};
 use grey_proof::{Evidence, Proof, RootFile};
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Home, Ran, require, wait_until};
@@ -198,6 +199,40 @@ fn python_verifier_and_grey_verify_agree_on_altered_manifests_of_published_bundl
             .any(|part| name.contains(part));
         assert_eq!(refusal.is_none(), is_harmless, "Python: {name}: {refusal:?}");
         assert_eq!(verifiers.grey(&["verify"], file), is_harmless, "grey verify: {name}");
+    }
+}
+
+#[test]
+fn python_verifier_and_grey_verify_refuse_contradictions_and_every_altered_verdict() {
+    let published =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/grey-proof/tests/published/verdicts/owners");
+    let root = std::fs::read(published.join("root.json")).unwrap();
+    let Some(verifiers) = Verifiers::new(&root) else { return };
+    let bundles = ["reproduced.bundle", "contradicted.bundle"].map(|name| published.join(name));
+    let said = verifiers.python_program(BUNDLE_VERIFIER, &[], &bundles);
+    assert_eq!(said, [None, Some("the result is contradicted".to_owned())]);
+
+    let (text, mut reader) =
+        (Ran::of(Command::new("zcat").arg(&bundles[0]).output().unwrap()).text, BundleReader::default());
+    let proof = text.lines().find_map(|line| match reader.read(line.as_bytes()).unwrap() {
+        Some(BundleEntry::Task(task)) => task.proof,
+        _ => None,
+    });
+    let mut proof = serde_json::to_value(proof.unwrap()).unwrap();
+    let mut altered = alterations(&proof["verdicts"][0]);
+    assert!(altered.len() > 50, "only {} alterations", altered.len());
+    altered.push(Altered { name: "unchanged".to_owned(), document: proof["verdicts"][0].clone() });
+    let files = Vec::from_iter(altered.iter().enumerate().map(|(number, altered)| {
+        let path = verifiers.home.path(&number.to_string());
+        proof["verdicts"][0] = altered.document.clone();
+        std::fs::write(&path, proof.to_string()).unwrap();
+        path
+    }));
+    let root = RootFile::decode(&root).unwrap();
+    for ((Altered { name, .. }, file), refusal) in
+        altered.iter().zip(&files).zip(verifiers.python(&[], &files))
+    {
+        assert_eq!([refusal.is_none(), holds(&root, file)], [name == "unchanged"; 2], "{name}: {refusal:?}");
     }
 }
 

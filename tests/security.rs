@@ -6,6 +6,7 @@
 mod security {
 
     pub mod enclave;
+    pub mod handshake;
     pub mod log_commands;
     pub mod node_calls;
 }

@@ -301,7 +301,7 @@ fn proof(simulation: &Simulation, attempt: AttemptId) -> ProofBundle {
         cluster: simulation.root.cluster,
         node: record.node,
         certificate: record.certificate,
-        tier: "software",
+        tier: "software".into(),
     };
     let hashes = leaves(&signer, record.signed.version, &record.signed.salt, &record.runs).unwrap();
     let mut offset = leaf;
@@ -328,6 +328,7 @@ fn proof(simulation: &Simulation, attempt: AttemptId) -> ProofBundle {
     let mut checkpoint = SignedCheckpoint::new(simulation.root.cluster, log.size(), log.root());
     checkpoint.sign(&simulation.server_key);
     ProofBundle {
+        verdicts: Vec::new(),
         kind: BUNDLE_TYPE.to_owned(),
         statement,
         result: run.finished.result.manifest(),

@@ -6,6 +6,7 @@ mod exports;
 mod impostors;
 mod mutations;
 mod partial;
+mod reproduced;
 
 /// Exports the latest job.
 const EXPORT: &str = "grey cluster root > root.json; grey job proof --bundle job.bundle --commands";

@@ -24,7 +24,7 @@ static SIGNER: LazyLock<Signer> = LazyLock::new(|| Signer {
     cluster: Digest::of(b"cluster"),
     node: KEY.verifying_key().id(),
     certificate: Digest::of(b"certificate"),
-    tier: "software",
+    tier: "software".into(),
 });
 
 fn spec(name: String) -> TaskSpec {

@@ -100,7 +100,7 @@ type TaskRequest struct {
 	Items *Content `json:"items,omitempty"`
 	// Names of tasks of the same job that must succeed first.
 	After []string `json:"after,omitempty"`
-	// `always` runs the task again on another worker once it has ended, and compares the results.
+	// `always` runs the task again on a worker of another owner once it has ended, and compares the results.
 	Verify string `json:"verify,omitempty"`
 	// Names of tasks of the same job that must end first, with any result. The task gets the files of those that
 	// succeeded.
@@ -159,6 +159,9 @@ type TaskRequest struct {
 	Preempt bool `json:"preempt,omitempty"`
 	// Whether other tasks may preempt it; true when left out. False needs a guarantee or an allowance of the tenant.
 	Preemptible *bool `json:"preemptible,omitempty"`
+	// Whether each run gives the same exit code, standard output and files, so that the cluster may check it by
+	// sample.
+	Reproducible bool `json:"reproducible,omitempty"`
 	// Whether an attempt that creates the file `GREY_REQUEUE` returns the task to the queue, without using a retry.
 	Requeue bool `json:"requeue,omitempty"`
 	// Whether the task saves states in `GREY_STATE`, of which its next attempt finds the last one.

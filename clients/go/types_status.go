@@ -105,6 +105,8 @@ type ClusterStatus struct {
 	Pressure string `json:"pressure"`
 	// The reason why this server refuses new work; absent when it accepts work.
 	Refusing string `json:"refusing"`
+	// The checks by sample, while they are on or a worker is suspected.
+	Sampling *SamplingStatus `json:"sampling"`
 	// The key of the tenants' secrets; absent while there are no secrets.
 	Secrets *SecretsKeyStatus `json:"secrets"`
 	// This server's name; absent in a local cluster.
@@ -282,6 +284,8 @@ type Worker struct {
 	Labels map[string]string `json:"labels"`
 	// Whether it is on probation after a quarantine.
 	OnProbation bool `json:"on_probation"`
+	// The owner that its join token has named.
+	Owner string `json:"owner"`
 	// Whether it can be reached: `present` or `lost`.
 	Presence string `json:"presence"`
 	// Whether it is in quarantine, and gets no new tasks.
@@ -360,6 +364,20 @@ type Preemption struct {
 	MinRunMS *uint64 `json:"min_run_ms"`
 	// The time for which a task waits before it preempts, in milliseconds; 1 minute at first.
 	WaitMS *uint64 `json:"wait_ms"`
+}
+
+// SamplingStatus is the state of the checks by sample.
+type SamplingStatus struct {
+	// Whether samples are drawn.
+	On bool `json:"on"`
+	// Number of owners with a present worker. A worker without an owner counts as one.
+	Owners uint64 `json:"owners"`
+	// Number of outvoted workers that an operator has neither cleared nor blocked.
+	Suspected uint64 `json:"suspected"`
+	// The lowest share of a worker's results that is checked, in millionths; absent while sampling is off.
+	FloorPpm *uint32 `json:"floor_ppm"`
+	// Present if there are too few owners to check a result, or to outvote a worker.
+	Warning string `json:"warning"`
 }
 
 // SecretsKeyStatus is the key with which the servers encrypt the secrets of all tenants.
@@ -567,8 +585,12 @@ type Verification struct {
 	Workers uint32 `json:"workers"`
 	// The job with the re-executions, once it has started.
 	Job string `json:"job"`
+	// Identity of the worker against which all other owners agree.
+	Outvoted string `json:"outvoted"`
 	// Why the verification is inconclusive.
 	Reason string `json:"reason"`
+	// Whether the cluster has drawn the task as a sample.
+	Sampled bool `json:"sampled"`
 	// The verdict; absent until all re-executions have ended.
 	Verdict string `json:"verdict"`
 }

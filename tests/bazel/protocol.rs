@@ -1,5 +1,8 @@
 //! Calls that Bazel makes rarely or never, by the generated client.
 
+mod memory_cap;
+mod storage;
+
 use std::collections::BTreeSet;
 
 use bazel_remote_apis::build::bazel::remote::execution::v2::action_cache_client::ActionCacheClient;

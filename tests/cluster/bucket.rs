@@ -1,13 +1,16 @@
 //! Content in a bucket of a real store.
 
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use grey_api::{BlobParts, BlobRequest, Client, ErrorCode, Trust};
+use grey_api::{BlobParts, BlobRequest, Client, ErrorCode, PartClient, PartError, Trust, calls};
 use grey_proof::Digest;
 use grey_testkit::bucket::TestBucket;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::switch::Weather;
 use grey_testkit::{Ran, code, finish, repository, require, runtime, wait_until};
+
+use super::uploads::{client, inputs_bytes, limited_tenant};
 
 fn founded(bucket: &TestBucket, servers: usize) -> TestCluster {
     let cluster = TestCluster::new(servers);
@@ -84,6 +87,8 @@ fn content_bypasses_the_servers_and_leaves_the_bucket_with_its_job() {
     assert_eq!((objects(&output), objects(&content)), (4, 4));
     assert_eq!(cluster.grey(&["job", "delete", "j1"]).status, 0);
     wait_until("the output has left the bucket", || objects(&output) == 0);
+    let urls = runtime().block_on(cluster.client(1).get::<BlobParts>("/v1/tasks/t1/outputs/0/parts"));
+    assert!(urls.is_ok_and(|urls| urls.parts.is_empty()));
     assert_eq!((objects(&[&content, b"b".as_slice()].concat()), objects(&content)), (4, 4));
     assert_eq!(cluster.grey(&["cluster", "retention", "--logs", "1s", "--results", "1s"]).status, 0);
     wait_until("all output has expired", || bucket.keys_with("/task-").is_empty());
@@ -169,6 +174,37 @@ fn tenant_gets_no_content_for_a_digest_alone_and_a_damaged_copy_is_sent_again() 
     assert!(first.status != 0 && first.text.is_empty(), "{first:?}");
     let second = finish(run());
     assert!(second.text == "the secret" && second.errors.contains("sent 1 file"), "{second:?}");
+}
+
+#[test]
+fn signed_url_needs_room_in_the_quota_and_takes_only_its_length() {
+    let Some(bucket) = TestBucket::start() else { return };
+    let (cluster, runtime, timeout) = (founded(&bucket, 1), runtime(), Duration::from_secs(60));
+    let (client, store) =
+        (client(&cluster, 1, &limited_tenant(&cluster)), PartClient::new(timeout, timeout).unwrap());
+    let next = |size: usize| {
+        let blob = BlobRequest { digest: Digest::of(&vec![7; size]).to_string(), size_bytes: size as u64 };
+        runtime.block_on(client.call(calls::upload_blob_parts(&blob))).map_err(|error| code(&error))
+    };
+    let url = next(1_000).unwrap().parts.remove(0).url;
+    let put = |size| runtime.block_on(store.write(&url, vec![7; size].into()));
+    for size in [999, 1_001, 40_000] {
+        assert!(matches!(put(size), Err(PartError::Status(403))), "{size}");
+    }
+    // A body in chunks has no length at all.
+    let mut chunked = Command::new("curl");
+    chunked.args(["--silent", "--fail", "--noproxy", "*", "-X", "PUT", "-H", "transfer-encoding: chunked"]);
+    assert!(
+        !chunked.args(["-H", "content-type:", "-d", &"x".repeat(2_000), &url]).status().unwrap().success()
+    );
+    assert_eq!((bucket.keys_with("parts/").len(), inputs_bytes(&cluster)), (0, 1_000));
+    put(1_000).unwrap();
+    assert_eq!((next(1_000).unwrap().size_bytes, inputs_bytes(&cluster)), (1_000, 1_000));
+    // The room of an unfinished upload stays taken while its URLs are valid.
+    assert_eq!(next(6 << 20).unwrap().parts.len(), 1);
+    let pruned = runtime.block_on(client.call(calls::delete_unused_uploads("red"))).unwrap();
+    assert_eq!((pruned.deleted_bytes, pruned.kept_bytes), (1_000, 6 << 20));
+    assert_eq!(next(5 << 20), Err(ErrorCode::QuotaInUse));
 }
 
 #[test]

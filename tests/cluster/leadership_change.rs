@@ -33,6 +33,8 @@ fn upload_survives_leadership_change_and_tenant_upload_must_retry() {
     let way = (1..=3).find(|number| format!("s{number}") != leads).unwrap();
     let trust = Trust::from_pem(&std::fs::read(cluster.path("ca.pem")).unwrap()).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
+    // A tenant's upload reaches the disk only beyond 1 MiB.
+    let first = "first ".repeat(200_000);
     let uploads = tokens.map(|token| {
         let client = Client::new(cluster.address(way).parse().unwrap(), Some(token));
         let client = client.with_trust(trust.clone()).with_retries(None);
@@ -42,7 +44,7 @@ fn upload_survives_leadership_change_and_tenant_upload_must_retry() {
                 client.post_pieces("/v1/blobs", "application/octet-stream", pieces, None).await?;
             Ok(serde_json::from_slice::<BlobCreated>(&answer.next().await?.unwrap()).unwrap())
         });
-        runtime.block_on(sender.send(Ok(Bytes::from("first ")))).unwrap();
+        runtime.block_on(sender.send(Ok(Bytes::from(first.clone())))).unwrap();
         (sender, upload)
     });
     let incoming = cluster.path(&leads).join("blobs/incoming");
@@ -60,7 +62,7 @@ fn upload_survives_leadership_change_and_tenant_upload_must_retry() {
     });
     // Then: the operator's upload is stored. The tenant's is refused, because the leader must record whose
     // content it is.
-    assert_eq!(all.unwrap().digest, grey_proof::Digest::of(b"first second").to_string());
+    assert_eq!(all.unwrap().digest, grey_proof::Digest::of((first + "second").as_bytes()).to_string());
     let refused = reds.unwrap_err();
     let problem = refused.problem().unwrap_or_else(|| panic!("{refused}"));
     assert_eq!(problem.code, ErrorCode::Unavailable, "{problem:?}");

@@ -1,5 +1,7 @@
 //! Logins by OpenID Connect, against a provider of the test: people, CI jobs, browsers, and forged ID tokens.
 
+mod refusals;
+
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 

@@ -4,6 +4,8 @@ use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Home, wait_until};
 use serde_json::Value;
 
+use crate::pipelines::User;
+
 /// A server and 3 workers.
 fn cluster() -> TestCluster {
     with_workers(TestCluster::founded(1))
@@ -135,10 +137,6 @@ fn task_that_prints_its_process_is_not_reproducible_and_leaves_evidence() {
     assert_eq!(foreign.0, 3, "{}", foreign.2);
 
     // Wrong requests.
-    let many = "version = 1\n[[task]]\ncommand = ['true']\ncount = 10001\nverify = 'always'\n";
-    std::fs::write(cluster.path("many.toml"), many).unwrap();
-    let refused = cluster.grey(&["schedule", "create", "many", "many.toml", "--cron", "@yearly"]);
-    assert!(refused.errors.contains("the job has 10001 verified tasks"), "{refused:?}");
     for (arguments, status, expected) in [
         (&["--workers", "0"][..], 2, "1..=8"),
         (&["--workers", "9"], 2, "1..=8"),
@@ -229,7 +227,57 @@ fn verification_waits_for_storage_that_running_tasks_have_reserved() {
     assert_eq!(cluster.grey(&["submit", path.to_str().unwrap()]).status, 0);
     wait_until("it runs", || cluster.json(&["task", "status", "t2"]).unwrap()["state"] == "running");
     cluster.grey(&["task", "verify", &task, "--no-wait"]);
-    wait_until("the verification waits", || cluster.said("s1").contains("the re-execution of a task waits"));
+    wait_until("the verification waits", || cluster.said("s1").contains("re-executions wait"));
     assert_eq!(cluster.grey(&["task", "cancel", "t2"]).status, 0);
     wait_until("it has its verdict", || verification(&cluster, &task)["verdict"] == "reproduced");
+}
+
+#[test]
+fn array_with_items_placeholders_and_an_earlier_stage_is_reproduced_in_batches() {
+    let cluster = cluster();
+    cluster.writes(
+        "job.toml",
+        r#"version = 2
+        [[task]]
+        name = "split"
+        command = ["sh", "-c", 'seq 24 | split -l 2 - "$GREY_OUT/part-"']
+        outputs = ["part-*"]
+        [[task]]
+        name = "sort"
+        each = { from = "split" }
+        command = ["sort", "-r", "-o", "{/}.txt", "{}"]
+        outputs = ["{/}.txt"]
+        verify = "always"
+        [[task]]
+        name = "find"
+        each = { items = ["1", "2", "3", "4"] }
+        inputs = [{ from = "sort", to = "sorted" }]
+        env = { WANTED = "{}" }
+        command = ["sh", "-c", 'cat sorted/* | grep $WANTED']
+        verify = "always""#,
+    );
+    cluster.submits("");
+    assert_eq!(cluster.runs("grey job verdicts j1 --wait"), "verified tasks: 16 reproduced\n");
+
+    // Requests that come together share jobs, however slow the machine is.
+    let tasks = cluster.tasks("j1").iter().map(|task| task["id"].as_str().unwrap().to_owned()).collect();
+    let (client, before) = (cluster.client(1), cluster.rows(&["job", "list"]).len());
+    let request = grey_api::calls::verify_tasks(&grey_api::VerifyTasksRequest { tasks, workers: 1 });
+    let answer = grey_testkit::runtime().block_on(async { client.call(request).await }).unwrap();
+    assert_eq!(answer.requested, 17, "{answer:?}");
+    assert_eq!(cluster.runs("grey job verdicts j1 --wait"), "verified tasks: 17 reproduced\n");
+    let jobs = cluster.rows(&["job", "list"]).len() - before;
+    assert!(jobs < 17, "{jobs} jobs");
+}
+
+#[test]
+fn array_with_more_tasks_than_a_tenant_has_open_verifications_is_accepted() {
+    let cluster = cluster();
+    // A debug build needs minutes to check them all.
+    cluster.runs("grey node cordon w1 w2 w3");
+    let count = grey_core::limits::TENANT_VERIFICATIONS + 1;
+    cluster.writes_job(&format!("[[task]]\nexecutor = 'noop'\ncount = {count}\nverify = 'always'"));
+    assert_eq!(cluster.reads("grey submit job.toml --json")["tasks"], count);
+    let open = cluster.tries("grey job verdicts j1");
+    assert_eq!((open.status, open.text.as_str()), (3, "no verdicts are counted for this job\n"));
 }

@@ -2,7 +2,7 @@
 
     python3 bundle_verifier.py --root root.json [--quorum N] BUNDLE...
 
-It checks the proofs, the manifests and the chain. The Go verifier also has the page's other rules, and its gaps.
+It checks proofs, verdicts, manifests and the chain. The Go verifier also has the page's other rules, and its gaps.
 It prints a line of JSON for each file. Exit status: 0 every file holds, 1 one does not.
 """
 
@@ -101,7 +101,13 @@ LINES: dict[str, Reader] = {
     "sources": array(
         members({"path": text, "tasks": array(pair(integer, small_integer))})
     ),
-    "directory": unchecked,
+    "directory": members(
+        {
+            "digest": digest,
+            "offset": integer,
+            "entries": array(each_unchecked("path", "kind")),
+        }
+    ),
     "task": members(
         {"id": integer, "name": text},
         {
@@ -184,6 +190,7 @@ class Bundle:
         self.root, self.quorum = root, quorum
         self.lines: dict[str, Any] = {}
         self.certificates: dict[bytes, object] = {}
+        self.verdicts: list[object] = []
         self.results: dict[int, Members | None] = {}
         self.disclosed: list[tuple[Members, bytes, Members, list[Members]]] = []
 
@@ -206,12 +213,19 @@ class Bundle:
             self.certificates[sha256(found["payload"])] = content
         elif kind == "task":
             self.task(found)
+            self.verdicts = []
+        elif kind == "directory" and found["digest"] == bytes(32):
+            for entry in found["entries"]:
+                if entry["path"] == "verdict":
+                    link = members({"link": text})(entry["kind"])["link"]
+                    self.verdicts.append(parse(link.encode()))
 
     def verify(self, version: str, own: Members) -> None:
         report, checkpoint = self.latest("report"), self.latest("checkpoint")
         proof = {
             "type": f"urn:grey:proof:{version}",
             **own,
+            "verdicts": self.verdicts,
             "report": report["header"],
             "signature": report["signature"],
             "certificate": self.certificate(report["certificate"]),

@@ -46,6 +46,7 @@ impl Edit {
             "insert" => lines.insert(at, self.value.to_string()),
             "append" => lines.push(self.value.to_string()),
             "replace" => lines[at] = lines[at].replace(&self.line, self.value.as_str().unwrap()),
+            "swap" => lines.swap(at, *matches.iter().find(|next| **next > at).unwrap()),
             "truncate" => lines.truncate(at),
             _ => lines[at] = self.changed(&lines[at]),
         }

@@ -23,6 +23,7 @@ from typing import Any, NoReturn
 
 MAX_INTEGER = 2**53 - 1
 MAX_PROOF_BYTES = 16 * 1024 * 1024
+MAX_VERDICTS = 256
 MAX_ISSUERS = 8
 MAX_SIGNATURES = 64
 
@@ -456,6 +457,27 @@ LOG = members(
         "servers": array(ENVELOPE),
     }
 )
+CHECKED_RESULT = members(
+    {
+        "epoch": small_integer,
+        "node": digest,
+        "owner": nullable(text),
+        "result_hash": digest,
+        "task": integer,
+    }
+)
+VERDICT_RECORD = members(
+    {
+        "checks": array(CHECKED_RESULT),
+        "job": integer,
+        "outvoted": nullable(digest),
+        "result": CHECKED_RESULT,
+        "verdict": text,
+    }
+)
+VERDICT = members(
+    {"position": integer, "path": array(digest), "record": VERDICT_RECORD}
+)
 
 
 def proof_reader(version: int, predicate: Reader, salt: Reader) -> Reader:
@@ -474,7 +496,7 @@ def proof_reader(version: int, predicate: Reader, salt: Reader) -> Reader:
             "certificate": ENVELOPE,
             "log": LOG,
         },
-        {"issuers": array(ENVELOPE)},
+        {"issuers": array(ENVELOPE), "verdicts": array(VERDICT)},
     )
 
 
@@ -805,6 +827,35 @@ def verify_proof(data: bytes, root: dict[str, Any], quorum: int) -> None:
         leads_to(log_root, entry_hash, log["position"], size, log["path"]),
         "the log does not have the entry",
     )
+    verify_verdicts(proof.get("verdicts", []), execution, size, log_root)
+
+
+def verify_verdicts(
+    verdicts: list[dict[str, Any]], execution: dict[str, Any], size: int, root: bytes
+) -> None:
+    ensure(len(verdicts) <= MAX_VERDICTS, f"it has more than {MAX_VERDICTS} verdicts")
+    positions = [verdict["position"] for verdict in verdicts]
+    ensure(positions == sorted(set(positions)), "the verdicts do not ascend")
+    names = {
+        "task": "task_id",
+        "epoch": "attempt_epoch",
+        "node": "worker_id",
+        "result_hash": "result_hash",
+    }
+    for verdict in verdicts:
+        record = verdict["record"]
+        typed = canonical({"type": "urn:grey:log:verdict:v1", **record["raw"]})
+        leaf = sha256(b"\x00", typed)
+        included = leads_to(root, leaf, verdict["position"], size, verdict["path"])
+        ensure(included, "the log does not have a verdict")
+        ensure(
+            record["verdict"] in ["reproduced", "inconclusive"],
+            "the result is contradicted",
+        )
+        ensure(
+            all(record["result"][name] == execution[names[name]] for name in names),
+            "a verdict is about another result",
+        )
 
 
 def verify_audit(data: bytes, root: dict[str, Any], quorum: int) -> None:

@@ -201,7 +201,7 @@ impl Simulation {
                 cluster: self.root.cluster,
                 node: key().verifying_key().id(),
                 certificate: certificate_id,
-                tier: "software",
+                tier: "software".into(),
             },
             name: format!("worker-{number}"),
             incarnation: 1,

@@ -24,6 +24,7 @@ const HARMLESS: &[(&[&str], &str)] = &[
         "the signed digest covers a directory, and its entries only name the file that differs",
     ),
     (&["lines", "tasks keep their order"], "the lines that tasks share have no order"),
+    (&["lines", "another page of its job"], "tasks ascend within a page, and pages have no order"),
     (&["deleted; an earlier one is equal"], "each page of a bundle repeats the header and the shared lines"),
     (&["given/files repeats"], "inputs are a set"),
     (&["given/files swaps"], "inputs are a set"),
@@ -132,7 +133,11 @@ fn mutations(lines: &[Value]) -> Vec<Mutation> {
             let is_task = |line: &&Value| line.get("task").is_some();
             let reorders =
                 (is_task(&line) || is_task(&other)) && lines[at..=there].iter().filter(is_task).count() > 1;
-            let tasks = if reorders { "" } else { "; the tasks keep their order" };
+            let tasks = match reorders {
+                false => "; the tasks keep their order",
+                true if lines[at..=there].contains(&lines[0]) => "; a task moves to another page of its job",
+                true => "",
+            };
             add(
                 format!("it swaps lines with {} {there}{tasks}", kind_of(other)),
                 vec![(at, other.to_string()), (there, line.to_string())],

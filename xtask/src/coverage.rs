@@ -1,5 +1,7 @@
 //! Coverage of lines by tests, for the product and for the modules of each workflow.
 
+mod lines;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,15 +10,13 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use self::lines::{Lines, describe, lines_by_file};
 use crate::pipeline::Pipeline;
 use crate::process::{cargo, output_of, read_text, results, root, run_logged, text_of, write};
 use crate::tools::from_conda;
 
 /// The workflows with their targets and modules.
 const TABLE: &str = ".ci/coverage";
-/// Crates that only test the product.
-const TOOLS: [&str; 4] =
-    ["crates/grey-fixtures", "crates/grey-fuzz", "crates/grey-sim", "crates/grey-testkit"];
 /// Instrumented tests take about twice as long as others.
 const LIMIT: Duration = Duration::from_secs(90 * 60);
 
@@ -26,9 +26,6 @@ struct Workflow {
     target_percent: u64,
     modules: Vec<String>,
 }
-
-/// Covered and all lines.
-type Lines = (u64, u64);
 
 fn parse(table: &str) -> Result<Vec<Workflow>, String> {
     let mut workflows: Vec<Workflow> = Vec::new();
@@ -58,38 +55,24 @@ fn is_in(path: &str, module: &str) -> bool {
     path.strip_prefix(module).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Lines of each source file of the product, from the report of llvm-cov.
-fn lines_by_file(report: &Value, root: &str) -> BTreeMap<String, Lines> {
-    let files = report["data"][0]["files"].as_array().into_iter().flatten();
-    let found = files.filter_map(|file| {
-        let path = file["filename"].as_str()?.strip_prefix(root)?.trim_start_matches('/');
-        let is_product = path.starts_with("src/") || (path.starts_with("crates/") && path.contains("/src/"));
-        let lines = &file["summary"]["lines"];
-        let counted = (lines["covered"].as_u64()?, lines["count"].as_u64()?);
-        (is_product && !TOOLS.iter().any(|tool| is_in(path, tool))).then(|| (path.to_owned(), counted))
-    });
-    found.collect()
-}
-
 /// The table of results, and the workflows below their targets.
 fn judge(workflows: &[Workflow], files: &BTreeMap<String, Lines>) -> Result<(String, Vec<String>), String> {
     let (mut table, mut below) = ("workflow            covered   target     lines\n".to_owned(), Vec::new());
     for workflow in workflows {
-        let mut sums: Lines = (0, 0);
-        for module in &workflow.modules {
-            let inside: Vec<&Lines> =
-                files.iter().filter(|(path, _)| is_in(path, module)).map(|(_, lines)| lines).collect();
-            if inside.is_empty() {
-                return Err(format!("{TABLE}: {module} of {} has no measured lines", workflow.name));
-            }
-            sums = inside.iter().fold(sums, |sums, lines| (sums.0 + lines.0, sums.1 + lines.1));
+        let is_measured = |module: &str| files.keys().any(|path| is_in(path, module));
+        if let Some(module) = workflow.modules.iter().find(|module| !is_measured(module)) {
+            return Err(format!("{TABLE}: {module} of {} has no measured lines", workflow.name));
         }
-        let percent = 100.0 * sums.0 as f64 / sums.1.max(1) as f64;
+        let inside =
+            files.iter().filter(|(path, _)| workflow.modules.iter().any(|module| is_in(path, module)));
+        let lines = inside.flat_map(|(_, lines)| lines.values());
+        let (covered, all) = (lines.clone().filter(|has_run| **has_run).count() as u64, lines.count() as u64);
+        let percent = 100.0 * covered as f64 / all.max(1) as f64;
         table.push_str(&format!(
-            "{:18} {percent:>7.1} % {:>6} % {:>9}\n",
-            workflow.name, workflow.target_percent, sums.1
+            "{:18} {percent:>7.1} % {:>6} % {all:>9}\n",
+            workflow.name, workflow.target_percent
         ));
-        if sums.0 * 100 < workflow.target_percent * sums.1 {
+        if covered * 100 < workflow.target_percent * all {
             below.push(format!("{} ({percent:.1} %)", workflow.name));
         }
     }
@@ -135,30 +118,30 @@ fn instrumented() -> Command {
     // A wrapper instruments only our crates, and shares the dependencies with other builds.
     command.env("RUSTC_WORKSPACE_WRAPPER", root().join(".ci/instrument"));
     command.env("CARGO_INCREMENTAL", "0");
-    // Processes of one binary share 4 files.
-    command.env("LLVM_PROFILE_FILE", profiles().join("%4m.profraw"));
+    // Processes of one binary share 4 files. With `%c` they count directly in them, because tests kill their nodes.
+    command.env("LLVM_PROFILE_FILE", profiles().join("%c%4m.profraw"));
     command
 }
 
 /// Writes the report of llvm-cov about the present profiles.
-fn report(binaries: &[PathBuf]) -> Result<Value, String> {
+fn report(binaries: &[PathBuf]) -> Result<String, String> {
     let merged = results().join("coverage.profdata");
     let entries = fs::read_dir(profiles()).map_err(|error| format!("the tests wrote no profile: {error}"))?;
     let mut merge = llvm_tool("llvm-profdata")?;
-    // A killed process leaves a damaged profile.
+    // A process that is killed while it starts leaves a damaged profile.
     merge.args(["merge", "--sparse", "--failure-mode=all", "-o"]).arg(&merged);
     output_of(merge.args(entries.flatten().map(|entry| entry.path())))?;
     let mut export = llvm_tool("llvm-cov")?;
-    export.args(["export", "--summary-only", "--instr-profile"]).arg(&merged);
+    export.args(["export", "--format=lcov", "--skip-functions", "--instr-profile"]).arg(&merged);
     for (position, binary) in binaries.iter().enumerate() {
         if position > 0 {
             export.arg("--object");
         }
         export.arg(binary);
     }
-    let text = output_of(&mut export)?;
-    write(&results().join("coverage.json"), &text)?;
-    serde_json::from_slice(&text).map_err(|error| format!("llvm-cov wrote no JSON: {error}"))
+    let text = text_of(&mut export)?;
+    write(&results().join("coverage.lcov"), text.as_bytes())?;
+    Ok(text)
 }
 
 /// Runs tests and compares the covered lines with the targets. `selection` are arguments of `cargo test`; all tests
@@ -180,7 +163,10 @@ pub fn coverage(selection: &[&str]) -> Result<(), String> {
             run_logged(&mut tests, &results().join("logs/coverage.log"), LIMIT)
         });
         pipeline.stage("targets", || {
-            let files = lines_by_file(&report(&built)?, &root().to_string_lossy());
+            let files = lines_by_file(&report(&built)?, &root())?;
+            let described: Vec<String> =
+                files.iter().map(|(file, lines)| describe(file, lines) + "\n").collect();
+            write(&results().join("coverage-files.txt"), described.concat().as_bytes())?;
             let (table, below) = judge(&workflows, &files)?;
             print!("{table}");
             write(&results().join("coverage.txt"), table.as_bytes())?;
@@ -192,8 +178,6 @@ pub fn coverage(selection: &[&str]) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -206,16 +190,48 @@ mod tests {
     }
 
     #[test]
+    fn only_lines_of_the_product_count() {
+        let directory = tempfile::tempdir().unwrap();
+        let library = "#[cfg(test)]\nmod checks;\n\
+                       #[cfg(any(test, windows))]\nmod both;\n\
+                       impl A {\n    #[cfg(test)]\n    fn helper(\n        a: u8,\n    ) {\n    }\n    fn used() {}\n}\n\
+                       #[cfg(all(test, unix))]\nmod tests {\n    const A: &str = r#\"\n}\n\"#;\n}\n\
+                       fn last() {}";
+        let others = [
+            "crates/a/src/both.rs",
+            "crates/a/src/checks/mod.rs",
+            "crates/a/src/checks/deep.rs",
+            "crates/a/tests/src/a.rs",
+            "crates/grey-sim/src/lib.rs",
+        ];
+        let mut report = "SF:/other/src/a.rs\nDA:1,1\nend_of_record\n".to_owned();
+        for (file, source) in
+            others.map(|file| (file, "fn a() {}")).into_iter().chain([("crates/a/src/lib.rs", library)])
+        {
+            let path = directory.path().join(file);
+            write(&path, source.as_bytes()).unwrap();
+            report.push_str(&format!("SF:{}\n", path.display()));
+            for line in 1..=source.lines().count() {
+                report.push_str(&format!("DA:{line},{}\n", u8::from(line == 1)));
+            }
+            report.push_str("end_of_record\n");
+        }
+        let files = lines_by_file(&report, directory.path()).unwrap();
+        let described: Vec<String> = files.iter().map(|(file, lines)| describe(file, lines)).collect();
+        assert_eq!(
+            described,
+            ["    1 of     1  crates/a/src/both.rs", "    0 of     6  crates/a/src/lib.rs 3-5 11-12 19"]
+        );
+    }
+
+    #[test]
     fn workflow_below_its_target_and_module_without_lines_are_refused() {
-        let file = |path: &str, covered: u64| json!({"filename": path, "summary": {"lines": {"covered": covered, "count": 10}}});
-        let report = json!({"data": [{"files": [
-            file("/r/src/a.rs", 9), file("/r/src/ab.rs", 0), file("/r/tests/a.rs", 0), file("/other/src/a.rs", 0),
-        ]}]});
-        let files = lines_by_file(&report, "/r");
-        assert_eq!(files.len(), 2);
+        let lines = |covered: usize| (1..=10).map(|line| (line, line <= covered)).collect::<Lines>();
+        let files = BTreeMap::from([("src/a.rs".to_owned(), lines(9)), ("src/ab.rs".to_owned(), lines(0))]);
         let judged = |table: &str| judge(&parse(table).unwrap(), &files);
         assert_eq!(judged("one 90 src/a.rs").unwrap().1, Vec::<String>::new());
         assert_eq!(judged("one 91 src/a.rs\nall 45 src").unwrap().1, ["one (90.0 %)"]);
+        assert_eq!(judged("twice 46 src src/a.rs").unwrap().1, ["twice (45.0 %)"]);
         assert!(judged("one 1 src/b.rs").unwrap_err().contains("src/b.rs"));
         assert!(parse("one many src").is_err() && parse("one 101 src").is_err());
         assert!(parse("one 1 src\none 2 src").is_err());

@@ -68,7 +68,7 @@ pub const PARTS: [Part; 19] = [
             },
         ],
     },
-    Part { name: "more-seeds", steps: &[NEW_SEEDS] },
+    Part { name: "more-seeds", steps: &[NEW_SEEDS, step(&["run", "--example", "sampling"])] },
     Part {
         name: "mutants",
         steps: &[step(&["test", "--features", "grey-sim/mutants", "--test", "sim", "mutants::"])],

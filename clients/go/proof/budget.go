@@ -63,6 +63,7 @@ func (b *budget) keepTask(task Task) {
 	if signed := task.Execution; signed != nil {
 		b.kept += int64(executionBytes + 2*elementBytes*len(signed.Signers))
 		b.keepFiles(signed.Files...)
+		b.kept += int64(objectBytes * (len(signed.Reproductions) + len(signed.judgedOwners)))
 	}
 }
 

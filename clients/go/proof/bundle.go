@@ -158,7 +158,10 @@ func (b *bundleReader) line(text []byte) error {
 	for kind, content := range line {
 		switch kind {
 		case "directory":
-			if part := b.listing(content); b.err == nil {
+			part := b.listing(content)
+			if b.err == nil && part.isAttachment() && part.entries[0].Path == "verdict" {
+				return b.addVerdict(part.entries[0].target)
+			} else if b.err == nil {
 				return b.listings.add(part, b.memory)
 			}
 		case "task":
@@ -167,6 +170,7 @@ func (b *bundleReader) line(text []byte) error {
 				return err
 			}
 			clear(b.fresh)
+			b.verdicts = nil
 			return b.add(task)
 		default:
 			b.read(kind, content, text)
@@ -291,6 +295,9 @@ func (b *bundleReader) finish() error {
 	}
 	if b.unused > 0 {
 		return refuse("bundle", "it has %d line(s) that no task uses", b.unused)
+	}
+	if err := b.checkReproduced(); err != nil {
+		return err
 	}
 	return b.listings.close()
 }

@@ -68,6 +68,9 @@ func (e edit) apply(t *testing.T, lines []string) []string {
 		return append(lines, value)
 	case "truncate":
 		return lines[:at]
+	case "swap":
+		next := matches[slices.Index(matches, at)+1]
+		lines[at], lines[next] = lines[next], lines[at]
 	case "replace":
 		lines[at] = strings.ReplaceAll(lines[at], e.Line, e.Value.(string))
 	default:

@@ -24,6 +24,9 @@ type Requirements struct {
 	Isolation string
 	// Quorum is the lowest number of servers that signed the cluster's log. The root file may require more.
 	Quorum int
+	// Reproduced is the lowest number of other owners whose workers got each result of a bundle, too. A worker without an
+	// owner never counts, and its own results need one owner more.
+	Reproduced int
 	// Strict refuses every gap of the [Verdict].
 	Strict bool
 	// MaxMemoryBytes limits the estimated memory for a bundle, including the gathered inputs of all returned tasks. With
@@ -38,6 +41,8 @@ func (r Requirements) validate() error {
 	case r.Isolation != "" && !slices.Contains(isolationLevels, r.Isolation):
 		return fmt.Errorf("proof: %.80q is no isolation level; write one of %s", r.Isolation,
 			strings.Join(isolationLevels, ", "))
+	case r.Reproduced < 0:
+		return fmt.Errorf("proof: Reproduced is %d; write a positive number, or 0 to demand nothing", r.Reproduced)
 	case r.MaxMemoryBytes < 0:
 		return fmt.Errorf("proof: MaxMemoryBytes is %d; write a positive number, or 0 for the default", r.MaxMemoryBytes)
 	}

@@ -19,6 +19,8 @@ type sharedLines struct {
 	sources            *sources
 	// fresh has the lines since the last task, each by its kind or the digest of its certificate.
 	fresh map[string]bool
+	// verdicts has those since the last task.
+	verdicts []any
 	// unused counts the lines that the next task has not used.
 	unused int
 }
@@ -113,5 +115,7 @@ func (s *sharedLines) proof(attempt any) (proof object, sealed *manifest) {
 	proof["certificate"], proof["issuers"] = s.certificate(s.report["certificate"]), s.certificateList(s.report["issuers"])
 	proof["log"] = object{"entry": s.report["entry"], "position": s.report["position"], "path": s.report["path"],
 		"checkpoint": s.checkpoint["note"], "servers": s.certificateList(s.checkpoint["servers"])}
+	proof["verdicts"] = s.verdicts
+	s.unused -= len(s.verdicts)
 	return proof, sealed
 }

@@ -17,8 +17,8 @@ const (
 // Refusal is the error of a proof that does not hold.
 type Refusal struct {
 	// Check is the check that failed: format, cluster, issuers, certificate, validity, signature, statement,
-	// acceptance, inclusion, checkpoint, quorum, result, stdout, files, execution, manifest, bundle, chain, required
-	// or strict.
+	// acceptance, inclusion, checkpoint, quorum, result, stdout, files, execution, manifest, bundle, chain, verdicts,
+	// required, owners or strict.
 	Check  string
 	Reason string
 }
@@ -39,6 +39,8 @@ type Execution struct {
 	Tenant        string
 	// Worker is the identity of the node.
 	Worker string
+	// Owner is the certified owner of the worker, or empty.
+	Owner string
 	// Executor is process or noop.
 	Executor string
 	// Flags are the signed facts about influences that no digest covers: entered, not-entered, channel, warning,
@@ -59,7 +61,11 @@ type Execution struct {
 	Files           []File
 	// Signers are the identities of the servers that signed the cluster's log.
 	Signers []string
+	// Reproductions are those that the verdicts of a bundle show. Its author can leave out any verdict.
+	Reproductions []Reproduction
 
+	// judgedOwners are the owners that the verdicts name for the worker.
+	judgedOwners []string
 	// execKey is sealed in version 2.
 	execKey digest
 }
@@ -118,6 +124,9 @@ func Check(file []byte, root *Root, required Requirements) (*Execution, *Verdict
 	if err := required.validate(); err != nil {
 		return nil, nil, err
 	}
+	if required.Reproduced > 0 {
+		return nil, nil, fmt.Errorf("proof: Reproduced needs a bundle; call CheckBundle")
+	}
 	execution, err := Verify(file, root, required.Quorum)
 	if err != nil {
 		return nil, nil, err
@@ -137,7 +146,7 @@ func Check(file []byte, root *Root, required Requirements) (*Execution, *Verdict
 func verifyDocument(document any, root *Root, quorum int) (*Execution, error) {
 	r := &reader{}
 	members := r.object(document, "type", "statement", "result", "leaf", "report", "signature", "certificate", "log",
-		"issuers?")
+		"issuers?", "verdicts?")
 	leaf := r.object(members["leaf"], "index", "salt", "path")
 	var found *statement
 	switch kind := r.text(members["type"]); kind {
@@ -182,6 +191,7 @@ func verifyDocument(document any, root *Root, quorum int) (*Execution, error) {
 		reportWorker != certificate.node || found.execution.Tier != certificate.tier {
 		return nil, refuse("certificate", "statement, report and certificate do not name the same worker")
 	}
+	found.execution.Tier, found.execution.Owner, _ = strings.Cut(certificate.tier, "+owner=")
 	started := found.execution.StartedAt
 	if started.Before(certificate.notBefore) || found.end.Before(started) || found.end.After(certificate.notAfter) {
 		return nil, refuse("validity", "the execution lies outside the validity of the worker's certificate")
@@ -215,6 +225,11 @@ func verifyDocument(document any, root *Root, quorum int) (*Execution, error) {
 	}
 	if len(signers) < quorum {
 		return nil, refuse("quorum", "%d servers signed; %d are required", len(signers), quorum)
+	}
+	if verdicts, isThere := members["verdicts"]; isThere {
+		if err := found.judge(verdicts, logRoot, size); err != nil {
+			return nil, err
+		}
 	}
 	found.execution.Signers = signers
 	return &found.execution, nil

@@ -6,6 +6,7 @@ import asyncio
 import datetime as dt
 import functools
 import json
+import logging
 import os
 import signal
 import subprocess
@@ -36,6 +37,20 @@ def test_future_has_the_value_logs_and_a_valid_proof(executor, tmp_path):
     proof = tmp_path / "proof.json"
     proof.write_text(json.dumps(future.proof()))
     assert run("verify", str(proof)).returncode == 0
+
+
+def test_reproducible_call_has_its_own_task_and_equal_files_although_it_logs(client, caplog):
+    def work():
+        logging.getLogger("work").warning("halfway")
+        return 42
+
+    caplog.set_level(logging.INFO)
+    with grey.Executor(client, options=grey.Options(reproducible=True)) as executor:
+        calls = [executor.submit(work) for _ in range(2)]
+        assert [call.result(60) for call in calls] == [42, 42]
+    first, second = (client.result(call.task) for call in calls)
+    assert first["task"] != second["task"]
+    assert first["files"] == second["files"] != []
 
 
 def test_exception_keeps_its_type_and_the_remote_traceback(executor):

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use contact::Age;
 use drain::Drain;
 use grey_core::{
-    Abilities, Ability, Assignment, AttemptId, AttemptResult, BlobReference, DirectoryReference, Finished,
-    FromWorker, JobId, Outcome, RegisterWorker, Report, ReportAnswer, Resources, Revoked, SandboxLevel,
-    SaveState, StatementVersion, ToWorker, Usage, WorkerId, WorkerMessage, limits,
+    Abilities, Ability, Assignment, AttemptId, AttemptResult, BlobReference, CertifiedTier,
+    DirectoryReference, Finished, FromWorker, JobId, Outcome, RegisterWorker, Report, ReportAnswer,
+    Resources, Revoked, SandboxLevel, SaveState, StatementVersion, ToWorker, Usage, WorkerId, WorkerMessage,
+    limits,
 };
 use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, SigningKey};
@@ -340,7 +341,7 @@ impl Agent {
     }
 
     /// Switches to another certificate of the same key, which names this tier. The worker has to announce it first.
-    pub fn certified(&mut self, certificate: Digest, tier: &'static str) {
+    pub fn certified(&mut self, certificate: Digest, tier: CertifiedTier) {
         if self.options.signer.certificate != certificate {
             (self.options.signer.certificate, self.options.signer.tier) = (certificate, tier);
             self.link = Link::Down;
@@ -400,6 +401,7 @@ impl Agent {
             certificate: self.options.signer.certificate,
             holding,
             abilities: (self.options.abilities.clone().with([Ability::SignVersion2]))
+                .with(self.options.signer.tier.owner().map(|_| Ability::SignOwner))
                 .with(self.options.is_successor.then_some(Ability::Successor))
                 .with(closure.map(Ability::Closed))
                 .with(self.drain.iter().filter(|drain| drain.deregisters).map(|_| Ability::Deregister)),
@@ -545,6 +547,11 @@ impl Agent {
                 held.age = Some(Age::of_started(self.now_us));
             }
         }
+    }
+
+    /// Whether the cluster has given up an attempt, so that nobody will take its outputs.
+    pub fn is_unwanted(&self, attempt: &AttemptId) -> bool {
+        self.held.get(attempt).is_some_and(|held| held.phase == HeldPhase::Unwanted)
     }
 
     /// Reports the end of an attempt. Its outputs are either in `result` or durable elsewhere.

@@ -46,8 +46,9 @@ impl Default for Contexts {
 impl Contexts {
     /// The context that an attempt with this specification can share.
     pub(crate) fn shared(&self, group: TaskId, spec: &TaskSpec) -> Option<Arc<GroupContext>> {
-        // During an upgrade, only the later assignments of a group have the options behind the flags.
-        let flags = |spec: &TaskSpec| (spec.options.entered, spec.options.channel);
+        // During an upgrade, only the later assignments of a group have the options behind the flags. An operator may also
+        // change the user between two assignments.
+        let flags = |spec: &TaskSpec| (spec.options.entered, spec.options.channel, spec.options.user);
         self.get(group).filter(|context| !spec.is_of_one_attempt() && flags(&context.spec) == flags(spec))
     }
 

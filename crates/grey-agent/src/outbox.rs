@@ -394,7 +394,7 @@ mod tests {
             cluster: Digest::ZERO,
             node: Digest::ZERO,
             certificate: Digest::ZERO,
-            tier: "software",
+            tier: "software".into(),
         };
         let mut run = run(1 << 40, 1, 1);
         run.finished.usage[0].started_at_ms = 1_795_512_600_000;

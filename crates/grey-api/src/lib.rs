@@ -53,6 +53,9 @@ pub use types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, Issuin
 pub use types::cluster::backup::BackupStatus;
 pub use types::cluster::capacity::{Capacity, EqualWorkers};
 pub use types::cluster::preemption::Preemption;
+pub use types::cluster::sampling::{
+    OutvotedTask, ReputationList, SamplingRequest, SamplingStatus, WorkerReputation,
+};
 pub use types::cluster::scaling::{
     DemandKind, DemandList, MachinePool, MachinePools, MachinesWanted, WorkerShape, WorkerTokenRequest,
     WorkerTokenStatus, WorkersRemoved,
@@ -69,6 +72,10 @@ pub use types::jobs::cache::{
     UnprovedRequest, UnprovedResult,
 };
 pub use types::jobs::resources::TaskResources;
+pub use types::jobs::verification::{
+    Contradiction, ContradictionList, SignedResult, SignedResultList, TaskVerification, VerdictCounts,
+    VerificationsRequested, VerifiedResult, VerifyRequest, VerifyTasksRequest,
+};
 pub use types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
     JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
@@ -83,7 +90,7 @@ pub use types::quota::{
     Guarantee, GuaranteeRequest, PriorityWeight, QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest,
     SubmissionRate, TenantQuota,
 };
-pub use types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent};
+pub use types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent, UploadsDeleted};
 pub use types::samples::{
     ClusterLoad, GroupUsage, JobProgress, JobUsage, LoadPoint, ProgressPoint, TaskUsage, UsageSample,
     UsedAmount,
@@ -92,10 +99,10 @@ pub use types::schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleStatu
 pub use types::secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
 pub use types::storage::{StorageStatus, StorageUser};
 pub use types::surroundings::{MountRequest, TreeRequest};
+pub use types::tenant_trust::{PermittedOwners, TenantUser, TenantUserRequest};
 pub use types::usage::{
     FairnessReport, Outlook, TenantFairness, TenantWhatIf, UsageReport, UsageRow, WhatIf, WhatIfRequest,
 };
-pub use types::verification::{TaskVerification, VerdictCounts, VerifiedResult, VerifyRequest};
 pub use types::webhooks::WebhookStatus;
 pub use types::words::{
     AttemptOutcome, AuditOutcomeName, ClosureName, EstimateSource, EventName, ExecutorName, HealthName,

@@ -21,7 +21,7 @@ pub enum Right {
     ReadTenants,
     /// Making, suspending and resuming tenants.
     ChangeTenants,
-    /// Making, seeing and revoking tokens. Setting and removing secrets.
+    /// Making, seeing and revoking tokens. Setting and removing secrets. Choosing the owners that a tenant permits.
     ChangeTokens,
     /// Seeing the cluster and its nodes.
     ReadCluster,

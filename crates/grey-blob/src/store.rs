@@ -206,6 +206,23 @@ impl BlobStore {
         Ok((digest, incoming.length_bytes))
     }
 
+    /// Like [`BlobStore::put_stream`], but it stores nothing if the digest that it returns is not the expected one.
+    pub async fn put_expected<E: std::error::Error + Send + Sync + 'static>(
+        &self,
+        expected: Digest,
+        pieces: impl Stream<Item = Result<Bytes, E>> + Unpin,
+        limit_bytes: u64,
+        retained_until: SystemTime,
+    ) -> Result<Digest, BlobError> {
+        let mut incoming = Incoming::create(self.next_incoming().1).await?;
+        incoming.append(pieces, limit_bytes, |more, all| self.has_room(more, all)).await?;
+        let digest = incoming.digest();
+        if digest == expected {
+            self.settle(incoming.path.clone(), digest, Some(retained_until)).await?;
+        }
+        Ok(digest)
+    }
+
     /// The bytes of an upload in parts that have arrived.
     pub fn received_bytes(&self, key: &UploadKey) -> u64 {
         self.waiting.received_bytes(key)

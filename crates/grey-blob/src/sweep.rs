@@ -18,6 +18,7 @@ use grey_proof::Digest;
 use crate::checked::Checked;
 use crate::damage::Damage;
 use crate::error::BlobError;
+use crate::incoming::UploadKey;
 use crate::reuse::Reuse;
 use crate::store::BlobStore;
 
@@ -193,6 +194,12 @@ pub struct Deletion {
     pub longest_promise: Duration,
 }
 
+/// The modification time is the end of the promise, so only the time of the inode tells the last change.
+fn changed_at(facts: &Metadata) -> SystemTime {
+    let (seconds, nanos) = (facts.ctime().try_into(), facts.ctime_nsec().try_into());
+    SystemTime::UNIX_EPOCH + Duration::new(seconds.unwrap_or(0), nanos.unwrap_or(0))
+}
+
 /// The result of a sweep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Swept {
@@ -236,9 +243,7 @@ impl BlobStore {
     pub fn remove(&self, digest: &Digest, deletion: Deletion) -> Result<bool, BlobError> {
         let _place = self.watch.place(digest);
         let is_in_use = |facts: std::fs::Metadata| {
-            // The modification time is the end of the promise, so only the time of the inode tells the last change.
-            let (seconds, nanos) = (facts.ctime().try_into(), facts.ctime_nsec().try_into());
-            let changed_at = SystemTime::UNIX_EPOCH + Duration::new(seconds.unwrap_or(0), nanos.unwrap_or(0));
+            let changed_at = changed_at(&facts);
             changed_at > deletion.at
                 || self.watch.reuse().latest(digest, changed_at) >= Some(deletion.unreported_since)
                 || facts
@@ -254,6 +259,36 @@ impl BlobStore {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
             Err(error) => Err(BlobError::failed("remove", format!("blob {digest}"))(error)),
         }
+    }
+
+    /// Lets the promise of a deleted blob end at `until`, unless an attempt may need it. A blob that was stored or
+    /// promised after the deletion keeps `longest_promise` from then on. Returns whether a promise ends by `until`.
+    ///
+    /// # Errors
+    /// When the file's time cannot be set.
+    pub fn shorten_promise(
+        &self,
+        digest: &Digest,
+        deletion: Deletion,
+        until: SystemTime,
+    ) -> Result<bool, BlobError> {
+        let (_place, path) = (self.watch.place(digest), self.path_of(digest));
+        let Ok(facts) = path.metadata() else { return Ok(false) };
+        let (changed_at, promised) = (changed_at(&facts), facts.modified().unwrap_or(until));
+        let later = Some(changed_at).filter(|changed_at| *changed_at > deletion.at);
+        let end = later.map_or(until, |later| until.max(later + deletion.longest_promise));
+        if promised <= end
+            || later.max(self.watch.reuse().latest(digest, changed_at)) >= Some(deletion.unreported_since)
+        {
+            return Ok(promised <= until);
+        }
+        let shortened = File::open(path).and_then(|file| file.set_modified(end));
+        shortened.map(|()| end == until).map_err(BlobError::failed("remove", format!("blob {digest}")))
+    }
+
+    /// Removes the parts of an upload that waits for its next one.
+    pub fn abandon_upload(&self, key: &UploadKey) {
+        drop(self.waiting.take(key));
     }
 
     /// Removes a blob that has a durable copy elsewhere, unless it is held.

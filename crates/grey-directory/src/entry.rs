@@ -8,6 +8,8 @@ pub use grey_proof::BlobReference as Blob;
 pub const MAX_FILES: u64 = 1_000_000;
 /// The same with its subdirectories.
 pub const MAX_ENTRIES: u64 = 2 * MAX_FILES;
+/// The most bytes of the last names of its entries and the targets of its links. Its digest needs them in memory.
+pub(crate) const MAX_NAMES_BYTES: usize = 128 << 20;
 /// The most bytes of a path that Linux opens.
 pub const MAX_PATH_BYTES: usize = 4_095;
 

@@ -1,6 +1,6 @@
 //! The reasons why a directory is refused.
 
-use crate::entry::{MAX_ENTRIES, MAX_FILES, MAX_PATH_BYTES};
+use crate::entry::{MAX_ENTRIES, MAX_FILES, MAX_NAMES_BYTES, MAX_PATH_BYTES};
 
 /// A directory is beyond a limit, or its blobs are malformed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -9,6 +9,11 @@ pub enum DirectoryError {
         "it has more than {MAX_FILES} files or {MAX_ENTRIES} entries; pack a part of them into an archive"
     )]
     TooManyEntries,
+    #[error(
+        "its names and the targets of its symlinks have more than {} MiB; pack a part of them into an archive",
+        MAX_NAMES_BYTES >> 20
+    )]
+    LongNames,
     #[error("the path or link `{0}…` is longer than {MAX_PATH_BYTES} bytes")]
     LongPath(String),
     #[error("the entry `{0}` has an invalid name, is out of order, or lies in no directory")]

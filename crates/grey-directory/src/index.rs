@@ -2,6 +2,7 @@
 //! and copies these blobs as it does the files of an array.
 
 use std::collections::BTreeSet;
+use std::io::{self, BufRead, Read};
 
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,10 @@ use crate::pack::MAX_PACK_BYTES;
 
 /// The size of the largest index: enough for a directory of only large files.
 pub const MAX_INDEX_BYTES: u64 = 128 << 20;
+
+/// The longest line of an index. Clients write about 110 bytes.
+const MAX_LINE_BYTES: u64 = 1_024;
+const MALFORMED: DirectoryError = DirectoryError::Malformed("index");
 
 const PACK: &str = "pack";
 const FILE: &str = "file";
@@ -50,24 +55,42 @@ impl Index {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Index, DirectoryError> {
-        const MALFORMED: DirectoryError = DirectoryError::Malformed("index");
-        let mut index = Index::default();
-        for line in bytes.split_inclusive(|byte| *byte == b'\n') {
-            let Line { path, digest, size_bytes } = serde_json::from_slice(line).map_err(|_| MALFORMED)?;
-            let blob = Blob { digest: digest.parse().map_err(|_| MALFORMED)?, size_bytes };
-            match path {
-                PACK if size_bytes <= MAX_PACK_BYTES => index.packs.push(blob),
-                FILE => drop(index.files.insert(blob)),
-                _ => return Err(MALFORMED),
-            }
-        }
-        Ok(index)
+        Index::read(bytes).unwrap_or(Err(MALFORMED))
     }
+
+    /// Reads line by line, so that only the different blobs of an index take memory.
+    pub fn read(mut lines: impl BufRead) -> io::Result<Result<Index, DirectoryError>> {
+        let (mut index, mut packs, mut line) = (Index::default(), BTreeSet::new(), Vec::new());
+        while (&mut lines).take(MAX_LINE_BYTES + 1).read_until(b'\n', &mut line)? > 0 {
+            match blob_of(&line).filter(|_| line.len() as u64 <= MAX_LINE_BYTES) {
+                // A repeated pack would repeat its paths.
+                Some((PACK, blob)) if blob.size_bytes <= MAX_PACK_BYTES && packs.insert(blob) => {
+                    index.packs.push(blob)
+                }
+                Some((FILE, blob)) => drop(index.files.insert(blob)),
+                _ => return Ok(Err(MALFORMED)),
+            }
+            line.clear();
+        }
+        Ok(Ok(index))
+    }
+}
+
+fn blob_of(line: &[u8]) -> Option<(&str, Blob)> {
+    let Line { path, digest, size_bytes } = serde_json::from_slice(line).ok()?;
+    Some((path, Blob { digest: digest.parse().ok()?, size_bytes }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn index_refuses_a_repeated_pack_and_an_endless_line() {
+        let index = Index { packs: vec![Blob::of(b"a"); 2], ..Index::default() };
+        assert_eq!(Index::decode(&index.encode()), Err(MALFORMED));
+        assert_eq!(Index::read(io::BufReader::new(io::repeat(b' '))).unwrap(), Err(MALFORMED));
+    }
 
     #[test]
     fn index_reads_back_and_refuses_a_pack_that_is_too_large() {

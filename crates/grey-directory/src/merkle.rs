@@ -2,7 +2,9 @@
 
 use grey_proof::Digest;
 
-use crate::entry::{Blob, Entry, Kind, MAX_ENTRIES, MAX_FILES, MAX_PATH_BYTES, names, walk_order};
+use crate::entry::{
+    Blob, Entry, Kind, MAX_ENTRIES, MAX_FILES, MAX_NAMES_BYTES, MAX_PATH_BYTES, names, walk_order,
+};
 use crate::error::{DirectoryError, shown};
 
 /// The identity of a directory.
@@ -22,6 +24,7 @@ pub struct Order {
     last: Vec<u8>,
     is_last_a_directory: bool,
     entries: u64,
+    names_bytes: usize,
     files: u64,
     size_bytes: u64,
 }
@@ -59,7 +62,8 @@ impl Order {
         if self.files > MAX_FILES || self.entries > MAX_ENTRIES {
             return Err(DirectoryError::TooManyEntries);
         }
-        Ok(())
+        self.names_bytes += name.len() + target.map_or(0, <[u8]>::len);
+        if self.names_bytes > MAX_NAMES_BYTES { Err(DirectoryError::LongNames) } else { Ok(()) }
     }
 
     /// The size of the files so far.
@@ -199,6 +203,13 @@ mod tests {
             "b6b953ceedfea02a8b387eea8c08cea9609989c366ff7dbbcae2f079b6903d9f"
         );
         assert_eq!((found.files, found.size_bytes), (4, 310));
+    }
+
+    #[test]
+    fn names_and_targets_have_a_limit_together() {
+        let mut order = Order { names_bytes: MAX_NAMES_BYTES - 3, ..Order::default() };
+        assert_eq!(order.add(&Entry { path: b"a", kind: Kind::Link(b"bc") }), Ok(()));
+        assert_eq!(order.add(&Entry { path: b"b", kind: FILE }), Err(DirectoryError::LongNames));
     }
 
     #[test]

@@ -153,7 +153,8 @@ fn try_full(
     network: Option<Network>,
     sees: Sees,
 ) -> io::Result<Result<Answer, ExecError>> {
-    let (confinement, _confined) = confiner.confine(directory, PROBE_MEMORY_BYTES, network.as_ref(), sees)?;
+    let (confinement, _confined) =
+        confiner.confine(None, directory, PROBE_MEMORY_BYTES, network.as_ref(), sees)?;
     let (resource_caps, confinement) = (Some(ResourceCaps::default()), Some(confinement));
     Ok(ask(shim_client, &Plan { resource_caps, confinement, network, ..plan(fence, directory) }))
 }

@@ -476,6 +476,10 @@ fn abilities(
     let is_full = matches!(confiner.get(), Some(Ok(_)));
     let is_supported = |ability: &Ability| match ability {
         Ability::FullIsolation => is_full,
+        Ability::User => {
+            shim_client.takes_users()
+                && matches!(confiner.get(), Some(Ok(confiner)) if confiner.switches_users())
+        }
         Ability::Mounts => is_full && shim_client.takes_mounts(),
         Ability::Internet => matches!(internet.get(), Some(Ok(()))),
         Ability::HostNetwork => shim_client.takes_networks(),

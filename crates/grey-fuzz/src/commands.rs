@@ -247,7 +247,18 @@ pub(crate) fn next(state: &State, bytes: &mut Bytes<'_>) -> Entry {
 /// A verification of a task, the start of its re-executions, or its end without them.
 fn verification(state: &State, bytes: &mut Bytes<'_>) -> Command {
     let requested = state.requested_verifications().next().map(|(task, ..)| task);
-    match bytes.below(4) {
+    match bytes.below(8) {
+        4 => {
+            let sampling =
+                grey_core::Sampling { floor_ppm: u32::from(bytes.below(4)) * 400_000, key: [7; 32] };
+            Command::SetSampling(grey_core::SetSampling { sampling: bytes.chance(2).then_some(sampling) })
+        }
+        5 => Command::ClearSuspicion(grey_core::ClearSuspicion { node: Digest([bytes.below(4); 32]) }),
+        6 => {
+            let submission = Submit { key: None, ..submit(state, bytes) };
+            let tasks = state.requested_verifications().take(submission.groups.len()).map(|(task, ..)| task);
+            Command::StartChecks(Box::new(grey_core::StartChecks { tasks: tasks.collect(), submission }))
+        }
         0 => {
             let submission = Submit { key: None, ..submit(state, bytes) };
             let task = requested.unwrap_or(TaskId(bytes.near(1)));
@@ -272,6 +283,7 @@ fn verification(state: &State, bytes: &mut Bytes<'_>) -> Command {
                 tasks,
                 ended_at_ms: bytes.chance(2).then(|| bytes.near(5_000)),
                 reexecutions: bytes.below(4).into(),
+                added: Default::default(),
                 first: ComparedResult {
                     task: first,
                     epoch: Epoch(1),

@@ -13,9 +13,9 @@ use grey_core::{
     ReplaceSecretsKey, Requester, Retained, RevokeJoinToken, RevokeToken, SandboxLevel, SealedSecret,
     SetDisconnect, SetEntering, SetIsolation, SetIssuingAuthority, SetNetwork, SetNodeAddress,
     SetNodeStanding, SetNodeVersion, SetPrices, SetQuotaCaps, SetResourceQuota, SetRetention, SetSecret,
-    SetServiceHalfLife, SetSpare, SetTenantQuota, SetTenantSuspended, SetTrustPolicy, State, StoredBytes,
-    TaskDefaults, TaskId, TaskNetwork, TaskRange, TenantId, Tier, TokenRole, TokenRow, WebhookOutcome,
-    WebhookResult,
+    SetServiceHalfLife, SetSpare, SetTenantOwners, SetTenantQuota, SetTenantSuspended, SetTenantUser,
+    SetTrustPolicy, State, StoredBytes, TaskDefaults, TaskId, TaskNetwork, TaskRange, TenantId, Tier,
+    TokenRole, TokenRow, WebhookOutcome, WebhookResult,
 };
 use grey_proof::{Digest, PriceList, SigningKey};
 use grey_trust::join::{Challenge, Evidence, Hello, JoinMessage, Reject, RejectCode, software_evidence};
@@ -276,10 +276,41 @@ fn secret_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
     }
 }
 
+/// A command about the uploads of a tenant.
+fn upload_command(tenant: TenantId, bytes: &mut Bytes<'_>) -> Command {
+    use grey_core::{
+        BlobOrigin, Payer, PruneUploads, RecordBlobs, RemovalTimes, ReserveUpload, UploadReservation,
+    };
+    let (id, size_bytes, wall_ms) = (Digest([bytes.below(8); 32]), bytes.near(20), bytes.near(WALL_MS));
+    let origin = match bytes.below(6) {
+        kind @ (0 | 1) => {
+            let row = UploadReservation { size_bytes, digest: Some(id), used_ms: wall_ms, signed_ms: None };
+            return Command::ReserveUpload(ReserveUpload {
+                tenant,
+                id,
+                reservation: (kind == 0).then_some(row),
+            });
+        }
+        2 => {
+            let times = RemovalTimes { at_ms: wall_ms, done_ms: bytes.near(WALL_MS) };
+            return Command::PruneUploads(PruneUploads { tenant, times, pooled: vec![id] });
+        }
+        3 => BlobOrigin::Upload { reservations: vec![id] },
+        4 => BlobOrigin::Renewal,
+        _ => {
+            let payer = Payer { job: JobId(1), retained: grey_core::Retained::Results, since_ms: wall_ms };
+            BlobOrigin::Job { task: TaskId(1), payer }
+        }
+    };
+    let (blobs, pooled) = (vec![BlobReference { digest: id, size_bytes }], vec![(wall_ms, size_bytes)]);
+    Command::RecordBlobs(RecordBlobs { tenant, blobs, origin, pooled, wall_ms })
+}
+
 /// A command about stored data.
 fn storage_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
     match kind {
         24 => Command::SetRetention(SetRetention { times_ms: times(bytes) }),
+        25 if seed > 0 && bytes.below(2) == 0 => upload_command(TenantId(seed.into()), bytes),
         25 if seed > 1 => Command::RecordUpload(RecordUpload {
             tenant: TenantId(seed.into()),
             blob: BlobReference { digest: Digest([bytes.below(8); 32]), size_bytes: bytes.near(20) },
@@ -348,6 +379,7 @@ fn tenant_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
             tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),
             widest: bytes.pick(&TaskNetwork::ALL).filter(|_| bytes.chance(2)),
         }),
+        38 if seed.is_multiple_of(3) => owners_or_user(bytes),
         38 if seed.is_multiple_of(2) => Command::SetEntering(SetEntering {
             tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),
             is_allowed: bytes.chance(2),
@@ -503,4 +535,15 @@ pub(crate) fn documents_corpus() -> Vec<Vec<u8>> {
         made(6, pem(&certified().issuing).as_bytes()),
     ]);
     corpus
+}
+
+fn owners_or_user(bytes: &mut Bytes<'_>) -> Command {
+    let tenant = TenantId(bytes.below(4).into());
+    if bytes.chance(2) {
+        let owners =
+            ["", "campus", "lab"].into_iter().filter(|_| bytes.chance(3)).map(str::to_owned).collect();
+        return Command::SetTenantOwners(SetTenantOwners { tenant, owners });
+    }
+    let [uid, gid] = [(); 2].map(|()| bytes.pick(&[0, 1_000, 1_001, u32::MAX]).filter(|_| bytes.chance(2)));
+    Command::SetTenantUser(SetTenantUser { tenant, uid, gid, reassigns: bytes.chance(2) })
 }

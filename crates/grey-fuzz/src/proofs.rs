@@ -158,6 +158,7 @@ fn proof<S, T>(kind: &str, statement: S, salt: T, leaf: Digest) -> ProofBundle<S
     let servers = vec![server_envelope];
     let log = BundledLog { entry, position: 1, path, checkpoint: checkpoint.encode(), servers };
     ProofBundle {
+        verdicts: Vec::new(),
         kind: kind.to_owned(),
         statement,
         result: result(),

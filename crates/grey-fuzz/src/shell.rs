@@ -17,7 +17,7 @@ fn agent(records: &[(u64, Vec<u8>)], adoptable: &[Adoptable]) -> Result<Agent, A
             cluster: Digest::of(b"c"),
             node: Digest::of(b"n"),
             certificate: Digest::of(b"z"),
-            tier: "software",
+            tier: "software".into(),
         },
         name: "host".to_owned(),
         incarnation: 2,

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use crate::error::TreeError;
 
 /// The most entries of a tree: data sets with a file for each of some million items fit.
-const MAX_ENTRIES: u64 = 4_000_000;
+pub(crate) const MAX_ENTRIES: u64 = 4_000_000;
 /// Room is reserved in steps of this size, in bytes.
 const STEP_BYTES: u64 = 1024 * 1024;
 /// Files take whole blocks of the disk.

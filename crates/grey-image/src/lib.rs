@@ -12,6 +12,7 @@ mod image;
 mod members;
 mod pax;
 mod unpack;
+mod written;
 
 pub use archive::{Layers, unpack_archive};
 pub use cache::{Tree, TreeCache};

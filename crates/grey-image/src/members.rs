@@ -1,5 +1,6 @@
 //! The files in the archive of an image, by name. They are read where they lie.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -15,6 +16,10 @@ use crate::error::TreeError;
 const MAX_MEMBERS: usize = 16 * 1024;
 /// The largest document in it, in bytes.
 const MAX_DOCUMENT_BYTES: u64 = 4 * 1024 * 1024;
+/// The most bytes of all documents that are read. One counts each time, because documents can name it repeatedly.
+const MAX_DOCUMENTS_BYTES: u64 = 2 * MAX_DOCUMENT_BYTES;
+/// The most bytes of the names of its files and the targets of its links.
+const MAX_NAMES_BYTES: usize = 4 * 1024 * 1024;
 /// `docker save` once wrote links for equal layers. Links to links are followed this often.
 const MAX_LINKS: usize = 8;
 
@@ -27,6 +32,7 @@ enum Member {
 pub(crate) struct Members<'a> {
     file: &'a File,
     members: BTreeMap<String, Member>,
+    documents_bytes: Cell<u64>,
 }
 
 /// A part of a file.
@@ -47,13 +53,13 @@ impl Read for Part<'_> {
 }
 
 impl<'a> Members<'a> {
-    /// `None` if the archive has too many files for an image.
+    /// `None` if the archive has too many files or too long names for an image.
     pub(crate) fn of(file: &'a File) -> Result<Option<Members<'a>>, TreeError> {
         let mut reader = file;
         reader.seek(SeekFrom::Start(0)).map_err(TreeError::io("read", "the archive"))?;
         let (reader, meter) = Metered::new(reader);
         let mut archive = Archive::new(reader);
-        let mut members = BTreeMap::new();
+        let (mut members, mut names_bytes) = (BTreeMap::new(), 0);
         meter.headers();
         for entry in archive.entries_with_seek().map_err(TreeError::parser)? {
             let entry = entry.map_err(TreeError::parser)?;
@@ -73,12 +79,13 @@ impl<'a> Members<'a> {
                 }
                 _ => continue,
             };
+            names_bytes += name.len() + if let Member::Link(target) = &member { target.len() } else { 0 };
             members.insert(name.to_owned(), member);
-            if members.len() > MAX_MEMBERS {
+            if members.len() > MAX_MEMBERS || names_bytes > MAX_NAMES_BYTES {
                 return Ok(None);
             }
         }
-        Ok(Some(Members { file, members }))
+        Ok(Some(Members { file, members, documents_bytes: Cell::new(0) }))
     }
 
     /// The content of a file.
@@ -100,6 +107,13 @@ impl<'a> Members<'a> {
         let Some(part) = self.get(name) else { return Ok(None) };
         if part.left_bytes > MAX_DOCUMENT_BYTES {
             return Err(TreeError::Refused(format!("`{name}` in the image is larger than 4 MiB")));
+        }
+        self.documents_bytes.update(|bytes| bytes + part.left_bytes);
+        if self.documents_bytes.get() > MAX_DOCUMENTS_BYTES {
+            return Err(TreeError::Refused(format!(
+                "the manifests and configurations in the archive have more than {} MiB; save only 1 image in it",
+                MAX_DOCUMENTS_BYTES >> 20
+            )));
         }
         let document = serde_json::from_reader(io::BufReader::new(part));
         document
@@ -124,6 +138,18 @@ fn joined(above: &str, target: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn archive_with_megabytes_of_link_targets_is_no_image() {
+        let mut archive = tar::Builder::new(tempfile::tempfile().unwrap());
+        let mut header = tar::Header::new_gnu();
+        header.set_entry_type(EntryType::Symlink);
+        header.set_size(0);
+        for number in 0..5 {
+            archive.append_link(&mut header, number.to_string(), "a".repeat(1_000_000)).unwrap();
+        }
+        assert!(Members::of(&archive.into_inner().unwrap()).unwrap().is_none());
+    }
 
     #[test]
     fn link_target_is_resolved_beside_the_link() {

@@ -1,6 +1,5 @@
 //! Writes the entries of archives and layers below a directory.
 
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
@@ -17,6 +16,7 @@ use crate::allowance::Allowance;
 use crate::archive::{MAX_DEPTH, Metered, plain_path};
 use crate::error::TreeError;
 use crate::pax::PaxRecords;
+use crate::written::Written;
 
 /// An entry of a layer that begins so removes one of the layers below.
 const WHITEOUT: &[u8] = b".wh.";
@@ -124,7 +124,7 @@ impl Target {
         self.parent = None;
         let (reader, meter) = Metered::new(archive);
         let mut archive = Archive::new(reader);
-        let mut written = is_layer.then(BTreeSet::new);
+        let mut written = is_layer.then(Written::default);
         let mut follows_file = false;
         meter.headers();
         for entry in archive.entries().map_err(TreeError::parser)? {
@@ -152,7 +152,7 @@ impl Target {
         &mut self,
         entry: &mut Entry<'_, R>,
         records: PaxRecords,
-        written: Option<&mut BTreeSet<PathBuf>>,
+        written: Option<&mut Written>,
         allowance: &mut Allowance<'_>,
     ) -> Result<(), TreeError> {
         let raw = records.path.unwrap_or_else(|| entry.path_bytes().into_owned());
@@ -218,11 +218,7 @@ impl Target {
             (_, Some(_)) => {}
             _ => add_file(parent, name, &path, entry, records.time_s, allowance)?,
         }
-        if let Some(written) = written {
-            written
-                .extend(path.ancestors().take_while(|path| !path.as_os_str().is_empty()).map(Path::to_owned));
-        }
-        Ok(())
+        written.map_or(Ok(()), |written| written.add(&path))
     }
 
     /// Opens a directory. Links in its path lead to places below the root, whatever their targets are.
@@ -300,7 +296,7 @@ impl Target {
         above: &Path,
         name: &[u8],
         hidden: &OsStr,
-        written: &BTreeSet<PathBuf>,
+        written: &Written,
     ) -> Result<(), TreeError> {
         self.parent = None;
         if name == OPAQUE {
@@ -323,7 +319,7 @@ impl Target {
         }
     }
 
-    fn clear(&self, path: &Path, written: &BTreeSet<PathBuf>) -> io::Result<()> {
+    fn clear(&self, path: &Path, written: &Written) -> io::Result<()> {
         let Ok(directory) = self.open(path) else { return Ok(()) };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let readable = rustix::fs::openat(&directory, ".", flags, Mode::empty())?;

@@ -563,3 +563,12 @@ fn settings_that_no_process_can_have_are_refused() {
     let deep = json!({ "config": { "WorkingDir": "/a".repeat(129) } });
     assert!(Unpacked::of(&oci(&[], &deep)).refusal().contains("128 directories deep"));
 }
+
+#[test]
+fn manifest_cannot_name_a_large_configuration_again_and_again() {
+    let manifest = json!(vec![json!({ "Config": "c", "Layers": [] }); 9]).to_string();
+    let config = format!(r#"{{"config":{{"Cmd":["{}"]}}}}"#, "a".repeat(3 << 20));
+    let refusal =
+        Unpacked::of(&tar(&[("manifest.json", Regular, &manifest), ("c", Regular, &config)])).refusal();
+    assert!(refusal.contains("more than 8 MiB"), "{refusal}");
+}

@@ -26,6 +26,7 @@ mod http;
 mod leader;
 mod local;
 mod membership;
+mod memory;
 mod messages;
 mod metrics;
 mod node;

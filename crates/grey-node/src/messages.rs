@@ -196,7 +196,7 @@ pub(crate) enum WorkerMessage {
     /// The last change to the outbox is durable.
     Persisted,
     /// The worker has another certificate.
-    Certified(Digest, &'static str),
+    Certified(Digest, Box<grey_core::CertifiedTier>),
     /// List the blobs of results that no server has accepted yet.
     Unreported(oneshot::Sender<Vec<Digest>>),
     /// Collect the worker's metrics.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -85,6 +85,8 @@ pub(crate) struct RemoteLogs {
     /// Programs whose worker has not called yet, by worker and number.
     programs: Mutex<BTreeMap<(Digest, u64), Awaited>>,
     last_program: AtomicU64,
+    /// The worker and the blob of each list of reads whose check is awaited.
+    checks: Mutex<Vec<Weak<(Digest, Digest)>>>,
 }
 
 impl RemoteLogs {
@@ -139,10 +141,23 @@ impl RemoteLogs {
     /// A worker's reason why a result with these reads is no hit, if it has one. `None` if it is not connected.
     pub(crate) async fn check(&self, worker: &Digest, list: &Content) -> Option<Option<String>> {
         let (_, questions) = self.workers().get(worker).cloned()?;
+        let awaited = matches!(list, Content::Blob(_)).then(|| Arc::new((*worker, list.digest())));
+        self.checks().extend(awaited.as_ref().map(Arc::downgrade));
         let (reply, answer) = oneshot::channel();
         questions.send(Asked::Check(postcard::to_allocvec(list).ok()?.into(), reply)).await.ok()?;
         let reason = answer.await.ok()?.error;
         Some((!reason.is_empty()).then(|| reason.chars().take(limits::MESSAGE_BYTES).collect()))
+    }
+
+    fn checks(&self) -> MutexGuard<'_, Vec<Weak<(Digest, Digest)>>> {
+        let mut checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner);
+        checks.retain(|check| check.strong_count() > 0);
+        checks
+    }
+
+    /// Whether this server waits for a worker's check of the list of reads in this blob.
+    pub(crate) fn is_checking(&self, worker: Digest, list: Digest) -> bool {
+        self.checks().iter().filter_map(Weak::upgrade).any(|check| *check == (worker, list))
     }
 
     fn programs(&self) -> MutexGuard<'_, BTreeMap<(Digest, u64), Awaited>> {
@@ -228,6 +243,20 @@ mod tests {
         assert!(streams.read(&worker, ID, 5, 10).await.unwrap().is_none());
         answers.await.unwrap();
         assert!(streams.read(&worker, ID, 0, 10).await.unwrap().is_none(), "its connection has ended");
+    }
+
+    #[tokio::test]
+    async fn list_of_reads_is_open_to_the_asked_worker_while_its_answer_is_awaited() {
+        let (streams, worker, digest) =
+            (Arc::new(RemoteLogs::default()), Digest::of(b"worker"), Digest::of(b"list"));
+        let _connected = streams.connected(worker, 1);
+        let list = Content::Blob(grey_core::BlobReference { digest, size_bytes: 4 });
+        let mut check = Box::pin(streams.check(&worker, &list));
+        assert!(futures_util::poll!(check.as_mut()).is_pending());
+        assert!(streams.is_checking(worker, digest));
+        assert!(!streams.is_checking(Digest::ZERO, digest) && !streams.is_checking(worker, Digest::ZERO));
+        drop(check);
+        assert!(!streams.is_checking(worker, digest));
     }
 
     #[test]

@@ -19,6 +19,7 @@ use crate::leader::disk_handover::{hand_over_when_full, watch_other_disks};
 use crate::leader::gates::open_gates;
 use crate::leader::over_time::record_over_time;
 use crate::leader::schedules::run_schedules;
+use crate::leader::uploads::expire_uploads;
 use crate::leader::verification::start_requested;
 use crate::leader::webhooks::deliver_webhooks;
 use crate::node::{Node, NodeOptions};
@@ -85,6 +86,7 @@ fn start_loops(node: &Arc<Node>) {
     spawn_task("schedules", run_schedules(weak()));
     spawn_task("webhooks", deliver_webhooks(weak()));
     spawn_task("billing", keep_books(weak()));
+    spawn_task("uploads", expire_uploads(weak()));
     spawn_task("over-time", record_over_time(weak()));
     // These need another worker or another server.
     if !node.is_local {

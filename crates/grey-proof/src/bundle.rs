@@ -13,6 +13,7 @@ use crate::root::pretty;
 use crate::salts::Salt;
 use crate::statement::ExecutionStatement;
 use crate::statement_v2::ExecutionStatementV2;
+use crate::verdict::LoggedVerdict;
 
 /// The type of a proof file.
 pub const BUNDLE_TYPE: &str = "urn:grey:proof:v1";
@@ -74,6 +75,10 @@ pub struct ProofBundle<S = ExecutionStatement, T = Digest> {
     pub issuers: Vec<Envelope>,
     /// The receipt: the report's position in the cluster's log.
     pub log: BundledLog,
+    /// Verdicts about the result, in the order of the log. Released verifiers refuse this member, so the file of a single
+    /// proof has only contradictions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub verdicts: Vec<LoggedVerdict>,
 }
 
 /// A proof with a statement of version 2.

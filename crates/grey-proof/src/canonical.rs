@@ -99,6 +99,25 @@ impl<'a> CanonicalWriter<'a> {
         Ok(())
     }
 
+    /// An array with an object for each value.
+    pub(crate) fn objects<T>(
+        &mut self,
+        key: &str,
+        values: &[T],
+        members: impl Fn(&T, &mut CanonicalWriter<'_>) -> Result<(), ProofError>,
+    ) -> Result<(), ProofError> {
+        self.key(key);
+        self.out.push(b'[');
+        for (position, value) in values.iter().enumerate() {
+            if position > 0 {
+                self.out.push(b',');
+            }
+            CanonicalWriter::object(self.out, |object| members(value, object))?;
+        }
+        self.out.push(b']');
+        Ok(())
+    }
+
     pub(crate) fn numbers(&mut self, key: &str, values: &[u32]) {
         self.key(key);
         self.out.push(b'[');

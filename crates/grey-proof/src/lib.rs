@@ -23,6 +23,7 @@ mod lanes;
 mod leaves_v2;
 mod log_tree;
 mod merkle;
+mod owner;
 mod proof;
 pub mod provenance;
 mod report;
@@ -37,6 +38,7 @@ mod signed_claims;
 mod statement;
 mod statement_encoder;
 mod statement_v2;
+mod verdict;
 mod verify;
 
 pub use audit::{AuditOutcome, AuditRecord};
@@ -63,6 +65,7 @@ pub use merkle::{
     MerkleTree, StatementLeaves, inclusion_path, leaf_hash, leaf_salt, merkle_root, node_hash,
     statement_leaf, verify_inclusion,
 };
+pub use owner::{split_tier, tier_with_owner};
 pub use proof::Proof;
 pub use report::{LogEntry, REPORT_PAYLOAD_TYPE, ReportHeader, report_digest};
 pub use result::{DIRECTORY_MARK, ExecInputs, ResultFile, ResultManifest, exec_key};
@@ -72,4 +75,5 @@ pub use signed_claims::{Claims, ExecutionEvidence, Statement};
 pub use statement::{ExecutionStatement, PREDICATE_TYPE};
 pub use statement_encoder::StatementEncoder;
 pub use statement_v2::{AttemptStatement, ExecutionContext, ExecutionStatementV2, PREDICATE_TYPE_V2};
+pub use verdict::{CheckedResult, LoggedVerdict, MAX_VERDICTS, Reproductions, VerdictRecord};
 pub use verify::{Check, Evidence, EvidenceFile, Verification, Verifier, verify};

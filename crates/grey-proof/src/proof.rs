@@ -5,9 +5,11 @@ use serde::{Deserialize, Serialize};
 use crate::bundle::{BUNDLE_TYPE_V2, ProofBundle, ProofBundleV2};
 use crate::error::ProofError;
 use crate::flags::Flag;
+use crate::owner::split_tier;
 use crate::result::ResultManifest;
 use crate::root::{RootFile, pretty};
 use crate::signed_claims::{Claims, Statement};
+use crate::verdict::{LoggedVerdict, Reproductions};
 use crate::verify::{Evidence, Subject, Verification, Verifier, verify_as};
 
 /// A proof of either version.
@@ -79,6 +81,16 @@ impl Proof {
         self.flags().any(|name| name == flag.name())
     }
 
+    /// The worker's trust tier, without its owner.
+    pub fn tier(&self) -> &str {
+        split_tier(self.claims().tier).0
+    }
+
+    /// The worker's owner, if its certificate names one.
+    pub fn owner(&self) -> Option<&str> {
+        split_tier(self.claims().tier).1
+    }
+
     /// The isolation level that the worker enforced.
     pub fn isolation(&self) -> &str {
         match self {
@@ -103,6 +115,28 @@ impl Proof {
             Proof::V1(proof) => &proof.result,
             Proof::V2(proof) => &proof.result,
         }
+    }
+
+    /// The verdicts about the result, as far as the proof's author shows them.
+    pub fn verdicts(&self) -> &[LoggedVerdict] {
+        match self {
+            Proof::V1(proof) => &proof.verdicts,
+            Proof::V2(proof) => &proof.verdicts,
+        }
+    }
+
+    /// Replaces the verdicts. Their paths must lead to the proof's checkpoint.
+    #[must_use]
+    pub fn with_verdicts(self, verdicts: Vec<LoggedVerdict>) -> Proof {
+        match self {
+            Proof::V1(proof) => Proof::V1(ProofBundle { verdicts, ..proof }),
+            Proof::V2(proof) => Proof::V2(ProofBundle { verdicts, ..proof }),
+        }
+    }
+
+    /// The re-executions that its verdicts show to have had the same result.
+    pub fn reproductions(&self) -> Reproductions {
+        Reproductions::of(self.verdicts().iter().map(|verdict| &verdict.record))
     }
 
     /// The place of the statement: the position of its report in the cluster's log, and its leaf there.

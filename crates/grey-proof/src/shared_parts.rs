@@ -155,6 +155,7 @@ impl SharedReader {
             statement: own.statement,
             result: own.result,
             leaf: own.leaf,
+            verdicts: Vec::new(),
             report: report.header.clone(),
             signature: report.signature.clone(),
             certificate: self.certificate(&report.certificate)?,

@@ -25,7 +25,7 @@ pub struct Claims<'a> {
     pub worker_id: Digest,
     /// Digest of the worker's certificate.
     pub certificate: Digest,
-    /// The worker's trust tier.
+    /// The worker's trust tier and its owner, which [`crate::split_tier`] separates.
     pub tier: &'a str,
     /// Digest of the result.
     pub result_hash: Digest,

@@ -12,10 +12,12 @@ use crate::envelope::Envelope;
 use crate::error::ProofError;
 use crate::keys::VerifyingKey;
 use crate::merkle::{leaf_hash, verify_inclusion};
+use crate::owner::split_tier;
 use crate::report::{ReportHeader, report_digest};
 use crate::result::{DIRECTORY_MARK, ResultManifest};
 use crate::root::{RootClass, RootFile};
 use crate::signed_claims::{Claims, ExecutionEvidence, Statement};
+use crate::verdict::{self, LoggedVerdict};
 
 /// One output file that the verifier has.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -185,8 +187,11 @@ pub(crate) fn verify_as<S: Statement>(
     let certificate = certificates.get(of_certificate, open);
     verification.record(
         "certificate",
-        "the root, or an issuer that it certified, certified the worker's key, and the statement names that certificate",
-        certificate.as_ref().map_err(Clone::clone).and_then(|found| worker_certificate((&claims, &bundle.report), found)),
+        certificate_meaning(&claims),
+        certificate
+            .as_ref()
+            .map_err(Clone::clone)
+            .and_then(|found| worker_certificate((&claims, &bundle.report), found)),
     );
     verification.record(
         "validity",
@@ -244,10 +249,35 @@ pub(crate) fn verify_as<S: Statement>(
         "the signed result hash matches the described result",
         result(&claims, &bundle.result),
     );
+    check_verdicts(&mut verification, &bundle.verdicts, &claims, checkpoint);
     compare_execution(&mut verification, &bundle.statement, evidence);
     compare_evidence(&mut verification, &bundle.result, evidence);
     disclaim(&mut verification, &claims, root, evidence);
     verification
+}
+
+fn certificate_meaning(claims: &Claims<'_>) -> String {
+    let owner =
+        split_tier(claims.tier).1.map(|owner| format!(" for the owner `{owner}`")).unwrap_or_default();
+    format!(
+        "the root, or an issuer that it certified, certified the worker's key{owner}, and the statement names that certificate"
+    )
+}
+
+fn check_verdicts(
+    verification: &mut Verification,
+    verdicts: &[LoggedVerdict],
+    claims: &Claims<'_>,
+    checkpoint: Result<SignedCheckpoint, String>,
+) {
+    if !verdicts.is_empty() {
+        let outcome = checkpoint.and_then(|found| verdict::check(verdicts, claims, &found));
+        verification.record(
+            "verdicts",
+            "the log has the given verdicts, and none is a contradiction",
+            outcome,
+        );
+    }
 }
 
 fn compare_execution(verification: &mut Verification, statement: &impl Statement, evidence: &Evidence) {
@@ -462,12 +492,13 @@ fn disclaim(verification: &mut Verification, claims: &Claims<'_>, root: &RootFil
     if root.class == RootClass::Local {
         say("The root has class local: the machine's owner could have signed anything.");
     }
-    let of_laboratory = claims.tier.strip_prefix("lab-");
-    let tier = of_laboratory.unwrap_or(claims.tier);
+    let (certified, _) = split_tier(claims.tier);
+    let of_laboratory = certified.strip_prefix("lab-");
+    let tier = of_laboratory.unwrap_or(certified);
     if let Some((_, limit)) = TIER_LIMITS.into_iter().find(|(known, _)| *known == tier) {
         let limit =
             of_laboratory.map_or(limit, |_| "the owner of the laboratory's roots can forge its evidence");
-        say(&format!("The tier is {}: {limit}.", claims.tier));
+        say(&format!("The tier is {certified}: {limit}."));
     }
     match evidence.quorum {
         Some(quorum) => {
@@ -480,5 +511,8 @@ fn disclaim(verification: &mut Verification, claims: &Claims<'_>, root: &RootFil
     }
     say("Times are the worker's own clock; nobody else witnessed them.");
     say("Revocations after the export of the root are unknown offline.");
+    say(
+        "A re-execution may have contradicted a result: its verdict can be left out, or be newer than the file.",
+    );
     say("Standard error is not part of the signed result.");
 }

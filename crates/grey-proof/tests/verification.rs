@@ -145,6 +145,7 @@ fn proof<S, T>(kind: &str, statement: S, (salt, leaf): (T, Digest), refused: Vec
     let mut checkpoint = SignedCheckpoint::new(cluster, 3, tree.root());
     checkpoint.sign(&server);
     ProofBundle {
+        verdicts: Vec::new(),
         kind: kind.to_owned(),
         statement,
         result: result(),

@@ -14,8 +14,6 @@ use crate::{input_root, platform};
 
 /// The variable by which the proof and the key in the cache cover the whole action, also its salt and its timeout.
 const DIGEST_VARIABLE: &str = "REMOTE_ACTION_DIGEST";
-/// The usual limit of tasks is too low for programs with debug information.
-const OUTPUT_LIMIT_BYTES: u64 = 2 << 30;
 
 pub(crate) struct Action {
     pub(crate) blob: Blob,
@@ -100,7 +98,6 @@ impl Action {
             output_paths: self.outputs().into_iter().map(|path| of_task(path)).collect::<Result<_>>()?,
             cpu_millicores: Some(1_000),
             timeout_ms: (timeout_ms > 0).then_some(timeout_ms),
-            output_limit_bytes: Some(OUTPUT_LIMIT_BYTES),
             cache: (!message.do_not_cache).then(|| "always".to_owned()),
             ..TaskRequest::default()
         };

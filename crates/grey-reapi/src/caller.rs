@@ -13,9 +13,11 @@ use grey_api::{
     BlobCreated, BlobQuery, BlobsMissing, Call, Client, InProcessApi, RetryOptions, calls, queries,
 };
 use grey_directory::Blob;
+use grey_request::memory::Account;
 use tonic::Status;
 
-use crate::status::{Result, if_found, of_error};
+use crate::bounds::{Bounded, Bounds};
+use crate::status::{Result, if_found, of_error, of_problem};
 
 /// Requests of 1 call that are in flight at once.
 pub(crate) const CONCURRENT_REQUESTS: usize = 8;
@@ -30,6 +32,10 @@ const RETRIES: RetryOptions = RetryOptions {
 const DIGESTS_ASKED: usize = 1_000;
 /// The most bytes of an answer or a blob that is read as a whole.
 const MAX_WHOLE_BYTES: usize = 256 << 20;
+/// The copies of such a blob: its pieces, the whole, and the decoded texts.
+const COPIES: usize = 3;
+/// A larger message is decoded on a thread of its own, so that other calls go on.
+const LARGE_MESSAGE_BYTES: usize = 1 << 20;
 
 /// The API of a listener.
 pub struct Api {
@@ -40,7 +46,10 @@ pub struct Api {
 
 /// The sender of a call.
 #[derive(Clone)]
-pub(crate) struct Caller(Arc<Client>);
+pub(crate) struct Caller {
+    client: Arc<Client>,
+    pub(crate) memory: Account,
+}
 
 /// The tenant that an instance name stands for. Without one, the token decides.
 pub(crate) fn tenant_of(instance: &str) -> Option<&str> {
@@ -63,8 +72,14 @@ impl Caller {
         headers.insert(header::HOST, HeaderValue::from_static("localhost"));
         let is_known = (api.knows_token)(&headers);
         let client = Client::in_process(&api.routes, None, headers, &call.extensions);
-        let caller =
-            Caller(Arc::new(client.with_retries(Some(RETRIES)).with_response_limit(MAX_WHOLE_BYTES)));
+        let caller = Caller {
+            client: Arc::new(client.with_retries(Some(RETRIES)).with_response_limit(MAX_WHOLE_BYTES)),
+            memory: call
+                .extensions
+                .get()
+                .cloned()
+                .ok_or_else(|| Status::internal("a call without memory"))?,
+        };
         // The leader may know a new token, and it records the refusal of others.
         if !is_known {
             caller.call(calls::get_identity()).await?;
@@ -79,9 +94,19 @@ impl Caller {
         Ok((caller, request.into_inner()))
     }
 
+    /// The same sender, for a large step whose memory is free when the result is dropped.
+    pub(crate) fn for_step(&self) -> Caller {
+        Caller { memory: self.memory.bulk(), ..self.clone() }
+    }
+
+    /// Takes memory until the call or its step ends.
+    pub(crate) fn take(&self, bytes: usize) -> Result<()> {
+        self.memory.take(bytes).map_err(of_problem)
+    }
+
     /// Sends a request to the API.
     pub(crate) fn call<T, Q>(&self, call: Call<T, Q>) -> impl Future<Output = Result<T>> {
-        self.0.call(call).map_err(of_error)
+        self.client.call(call).map_err(of_error)
     }
 
     pub(crate) async fn ask_for(&self, blobs: &[Blob]) -> Result<BlobsMissing> {
@@ -108,23 +133,42 @@ impl Caller {
         if blob.size_bytes == 0 {
             return Ok(Body::empty());
         }
-        self.0.open(download(blob).offset(offset)).await.map(Body::new).map_err(of_error)
+        self.client.open(download(blob).offset(offset)).await.map(Body::new).map_err(of_error)
     }
 
-    pub(crate) async fn read(&self, blob: Blob) -> Result<Bytes> {
-        if blob.size_bytes > MAX_WHOLE_BYTES as u64 {
+    /// A whole blob, which errors call `name`. The API refuses a size that is not the blob's own.
+    pub(crate) async fn read(&self, blob: Blob, name: &str, max_bytes: u64) -> Result<Bytes> {
+        let Blob { digest, size_bytes } = blob;
+        if size_bytes > max_bytes {
             return Err(Status::invalid_argument(format!(
-                "the message {} has more than {MAX_WHOLE_BYTES} bytes",
-                blob.digest
+                "the {name} {digest} has {size_bytes} bytes, and the limit is {max_bytes}; divide it"
             )));
         }
-        if blob.size_bytes == 0 { Ok(Bytes::new()) } else { self.call(download(blob)).await }
+        self.take(COPIES * size_bytes as usize)?;
+        if size_bytes == 0 { Ok(Bytes::new()) } else { self.call(download(blob)).await }
     }
 
     /// The message in a blob; `None` if the tenant does not have the blob.
-    pub(crate) async fn message<T: prost::Message + Default>(&self, blob: Blob) -> Result<Option<T>> {
-        let decoded = if_found(self.read(blob).await)?.map(T::decode).transpose();
-        decoded.map_err(|error| Status::invalid_argument(format!("the blob {}: {error}", blob.digest)))
+    pub(crate) async fn message<T: Bounded>(&self, blob: Blob) -> Result<Option<T>> {
+        let Bounds { name, max_bytes, .. } = T::BOUNDS;
+        let Some(bytes) = if_found(self.read(blob, name, max_bytes).await)? else { return Ok(None) };
+        let (is_large, caller) = (bytes.len() > LARGE_MESSAGE_BYTES, self.clone());
+        let decode = move || {
+            let wrong =
+                |reason: &str| Status::invalid_argument(format!("the blob {}: {reason}", blob.digest));
+            caller.take(T::BOUNDS.entries_bytes(&bytes).map_err(|status| wrong(status.message()))?)?;
+            let message = T::decode(bytes).map_err(|error| wrong(&error.to_string()))?;
+            if message.repeated_bytes() as u64 > max_bytes {
+                return Err(wrong(&format!(
+                    "the paths of the {name} have more than {max_bytes} bytes; shorten them"
+                )));
+            }
+            caller.take(COPIES * message.repeated_bytes()).map(|()| Some(message))
+        };
+        if !is_large {
+            return decode();
+        }
+        tokio::task::spawn_blocking(decode).await.map_err(|error| Status::internal(error.to_string()))?
     }
 
     /// Stores content that must have this digest.
@@ -146,7 +190,7 @@ impl Caller {
 
     /// Continues an upload. Returns the number of bytes that the cluster has of it.
     pub(crate) async fn write_part(&self, blob: Blob, offset: u64, content: Body) -> Result<u64> {
-        Ok(self.0.send_body(upload(blob, offset), content).await.map_err(of_error)?.size_bytes)
+        Ok(self.client.send_body(upload(blob, offset), content).await.map_err(of_error)?.size_bytes)
     }
 
     /// Stores those of some blobs that the tenant does not have.

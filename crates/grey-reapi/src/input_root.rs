@@ -1,25 +1,34 @@
 //! Trees of `Directory` messages, and their form as a directory of Grey. Both have the same digest.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use bazel_remote_apis::build::bazel::remote::execution::v2::Directory;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::DirectoryRequest;
-use grey_directory::{Blob, Builder, Kind};
+use grey_directory::{Blob, Builder, DirectoryError, Kind, MAX_ENTRIES};
 use tonic::Status;
 
+use crate::bounds::MAX_TREE_BYTES;
 use crate::caller::{CONCURRENT_REQUESTS, Caller};
 use crate::digest::named;
 use crate::status::{self, Result};
 
-/// The most bytes of the messages of a tree, and of its paths: enough for 1,000,000 files.
-const MAX_TREE_BYTES: u64 = 256 << 20;
+/// The memory of an entry in a pack and in the index, beside its path.
+const PACKED_BYTES: u64 = 256;
+/// The time for which an input root waits for memory. A build sends hundreds at once, and retries only a few times.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_RETRY_INTERVAL_MS: u64 = 2_000;
 
 fn too_large() -> Status {
     Status::invalid_argument(format!(
         "the names and digests of the tree have more than {} MiB",
         MAX_TREE_BYTES >> 20
     ))
+}
+
+fn refused(error: DirectoryError) -> Status {
+    Status::invalid_argument(format!("the input root: {error}"))
 }
 
 /// The different directories below a root.
@@ -87,24 +96,44 @@ impl Directories {
         Ok(entries)
     }
 
+    /// The memory of the converted tree, if it is within the limits. A few messages can name each other often enough
+    /// for any size, so this multiplies instead of visiting each path.
+    fn converted_bytes(&self, root: Blob) -> Result<usize> {
+        // For each directory at one depth: the number of its places, and the bytes of their paths.
+        let mut level = BTreeMap::from([(root, (1u64, 0u64))]);
+        let (mut entries, mut text_bytes) = (0, 0);
+        while !level.is_empty() {
+            for (blob, (places, above_bytes)) in std::mem::take(&mut level) {
+                for (name, kind, below) in self.entries(blob)? {
+                    let path_bytes = above_bytes + places * name.len() as u64;
+                    let target_bytes = if let Kind::Link(target) = kind { target.len() as u64 } else { 0 };
+                    entries += places;
+                    text_bytes += path_bytes + places * target_bytes;
+                    if entries > MAX_ENTRIES {
+                        return Err(refused(DirectoryError::TooManyEntries));
+                    }
+                    if text_bytes > MAX_TREE_BYTES {
+                        return Err(too_large());
+                    }
+                    if let Some(next) = below.map(|below| level.entry(below).or_default()) {
+                        *next = (next.0 + places, next.1 + path_bytes + places);
+                    }
+                }
+            }
+        }
+        Ok((entries * PACKED_BYTES + 2 * text_bytes) as usize)
+    }
+
     /// The directory of Grey, and its new blobs. They name the files by their digests, so no file is read or copied.
     fn converted(&self, root: Blob) -> Result<(DirectoryRequest, Vec<(Blob, Vec<u8>)>)> {
-        let (mut builder, mut open, mut path_bytes) =
-            (Builder::default(), vec![(String::new(), self.entries(root)?)], 0);
+        let (mut builder, mut open) = (Builder::default(), vec![(String::new(), self.entries(root)?)]);
         while let Some((above, entries)) = open.last_mut() {
             let Some((name, kind, below)) = entries.pop() else {
                 open.pop();
                 continue;
             };
             let path = format!("{above}{name}");
-            // A few messages can name each other often enough for any size.
-            path_bytes += path.len() as u64;
-            if path_bytes > MAX_TREE_BYTES {
-                return Err(too_large());
-            }
-            builder
-                .add(path.as_bytes(), kind)
-                .map_err(|error| Status::invalid_argument(format!("the input root: {error}")))?;
+            builder.add(path.as_bytes(), kind).map_err(refused)?;
             if let Some(below) = below {
                 open.push((path + "/", self.entries(below)?));
             }
@@ -148,12 +177,31 @@ pub(crate) fn files_of<'a>(directories: impl Iterator<Item = &'a Directory>) -> 
 
 /// Stores the input root as a directory of Grey. An error names all of its missing blobs at once.
 pub(crate) async fn stored(caller: &Caller, root: Blob) -> Result<DirectoryRequest> {
+    let begun = Instant::now();
+    loop {
+        let step = caller.for_step();
+        let stored = store(&step, root).await;
+        let may_fit_later = step.memory.refusal().is_some_and(|problem| problem.retry_after_ms.is_some());
+        if stored.is_ok() || !may_fit_later || begun.elapsed() > MEMORY_TIMEOUT {
+            return stored;
+        }
+        // It waits without its memory, so the other trees can finish.
+        drop(step);
+        let pause_ms =
+            getrandom::u64().map_or(MAX_RETRY_INTERVAL_MS, |random| random % MAX_RETRY_INTERVAL_MS);
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+    }
+}
+
+async fn store(caller: &Caller, root: Blob) -> Result<DirectoryRequest> {
     let mut tree = Directories::read(caller, root).await?;
     tree.missing.extend(caller.missing(&files_of(tree.found.values())?).await?);
     if !tree.missing.is_empty() {
         return Err(status::missing(tree.missing));
     }
-    let converted = tokio::task::spawn_blocking(move || tree.converted(root)).await;
+    let payer = caller.clone();
+    let convert = move || payer.take(tree.converted_bytes(root)?).and_then(|()| tree.converted(root));
+    let converted = tokio::task::spawn_blocking(convert).await;
     let (directory, blobs) = converted.map_err(|error| Status::internal(error.to_string()))??;
     caller.provide(blobs).await.map(|()| directory)
 }

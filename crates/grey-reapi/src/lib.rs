@@ -4,8 +4,10 @@
 //! So any server can answer any call, also for an operation that another one began.
 
 mod action;
+mod bounds;
 mod caller;
 mod digest;
+mod frames;
 mod input_root;
 mod outputs;
 mod platform;
@@ -36,7 +38,7 @@ pub fn has_path(path: &str) -> bool {
     path.starts_with(PACKAGE) || path.starts_with(BYTE_STREAM)
 }
 
-/// The routes of all services.
+/// The routes of all services. Each request needs a [`grey_request::memory::Account`] as an extension.
 pub fn routes(api: Api) -> Router {
     let path = |service: &str| format!("{PACKAGE}{service}/{{method}}");
     Router::new()
@@ -53,6 +55,7 @@ async fn authenticate(State(api): State<Arc<Api>>, request: Request, next: Next)
     let (mut head, body) = request.into_parts();
     match Caller::authenticated(&api, &head).await {
         Ok(caller) => {
+            let body = frames::checked(head.uri.path(), body, caller.memory.clone());
             head.extensions.insert(caller);
             next.run(Request::from_parts(head, body)).await
         }

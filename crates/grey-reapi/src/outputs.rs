@@ -14,6 +14,7 @@ use prost::Message;
 use tonic::Status;
 
 use crate::action::Action;
+use crate::bounds::ENTRY_BYTES;
 use crate::caller::Caller;
 use crate::digest::digest;
 use crate::status::Result;
@@ -66,6 +67,13 @@ fn directories<'a>(entries: impl Iterator<Item = (&'a str, &'a OutputEntry)>) ->
     closed
 }
 
+/// The memory of some entries, or of their messages.
+fn memory_of<'a>(entries: impl Iterator<Item = &'a OutputEntry>) -> usize {
+    entries
+        .map(|entry| ENTRY_BYTES + 2 * (entry.path.len() + entry.link.as_ref().map_or(0, String::len)))
+        .sum()
+}
+
 fn metadata(result: &TaskResult) -> ExecutedActionMetadata {
     let time = |after_us: u64| {
         let at_us = result.started_at_ms.saturating_mul(1_000).saturating_add(after_us);
@@ -88,6 +96,7 @@ pub(crate) async fn action_result(
     result: &TaskResult,
 ) -> Result<ActionResult> {
     let OutputBlobs { entries } = caller.call(calls::keep_outputs_as_blobs(&result.task)).await?;
+    caller.take(memory_of(entries.iter()))?;
     let mut found = ActionResult {
         exit_code: result.exit_code.into(),
         stdout_digest: stated(&result.stdout.digest, result.stdout.size_bytes),
@@ -134,6 +143,8 @@ pub(crate) async fn action_result(
                 });
             }
             _ => {
+                // Outputs can contain each other, and each gets its own messages.
+                caller.take(memory_of(inside.clone().map(|(_, entry)| entry)))?;
                 let all = directories(inside);
                 let is_wanted_apart =
                     action.command.output_directory_format() != OutputDirectoryFormat::TreeOnly;

@@ -10,8 +10,10 @@ use crate::caller::Caller;
 use crate::digest::of_text;
 use crate::status::{Result, if_found};
 
-const KNOWN: &str =
-    "cpu, memory, disk, gpu, gpu_model, timeout, output_limit, sandbox, network, tier, image and label.NAME";
+/// The most bytes of the JSON that names an image and its layers.
+const MAX_IMAGE_BYTES: u64 = 128 << 10;
+const KNOWN: &str = "cpu, memory, disk, gpu, gpu_model, timeout, output_limit, sandbox, network, tier, reproducible, \
+                     image and label.NAME";
 const UPLOAD_IMAGE: &str = "run `grey image upload IMAGE`, and give its output as the property `image`";
 
 fn set(task: &mut TaskRequest, name: &str, value: &str) -> std::result::Result<(), String> {
@@ -28,6 +30,7 @@ fn set(task: &mut TaskRequest, name: &str, value: &str) -> std::result::Result<(
         "network" => task.network = text,
         "sandbox" => constraints.sandbox = text,
         "tier" => constraints.tier = text,
+        "reproducible" => task.reproducible = value.parse().map_err(|_| "write `true` or `false`")?,
         _ if let Some(label) = name.strip_prefix("label.") => {
             drop(constraints.labels.insert(label.to_owned(), value.to_owned()))
         }
@@ -50,10 +53,27 @@ pub(crate) async fn apply(caller: &Caller, properties: &[Property], task: &mut T
             set(task, name, value).map_err(|reason| wrong(&reason))?;
             continue;
         }
-        let text = if_found(caller.read(of_text(value).map_err(|_| wrong(UPLOAD_IMAGE))?).await)?;
+        let blob = of_text(value).ok().filter(|blob| blob.size_bytes <= MAX_IMAGE_BYTES);
+        let blob = blob.ok_or_else(|| wrong(UPLOAD_IMAGE))?;
+        let text = if_found(caller.read(blob, "image", MAX_IMAGE_BYTES).await)?;
         let with_image: Option<TaskRequest> = text.and_then(|text| serde_json::from_slice(&text).ok());
         let with_image = with_image.filter(|task| task.image.is_some()).ok_or_else(|| wrong(UPLOAD_IMAGE))?;
         (task.image, task.image_layers) = (with_image.image, with_image.image_layers);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reproducible_is_true_or_false() {
+        let mut task = TaskRequest::default();
+        for value in [true, false] {
+            set(&mut task, "reproducible", &value.to_string()).unwrap();
+            assert_eq!(task.reproducible, value);
+        }
+        assert_eq!(set(&mut task, "reproducible", "yes").unwrap_err(), "write `true` or `false`");
+    }
 }

@@ -76,7 +76,7 @@ pub(crate) fn of_error(error: ClientError) -> Status {
     of_problem(error.into_problem())
 }
 
-fn of_problem(problem: Problem) -> Status {
+pub(crate) fn of_problem(problem: Problem) -> Status {
     let code = match (problem.code, problem.status) {
         (ErrorCode::Overloaded | ErrorCode::QuotaExceeded, _) | (_, 429 | 507) => Code::ResourceExhausted,
         // `NOT_FOUND` would pass for a cache miss.

@@ -39,9 +39,8 @@ impl Expiry {
         let options = self.options.filter(|_| state.feature_level() >= ELASTIC_LEVEL)?;
         if now_ms >= self.next_check_ms && (options.of_all_workers || state.origins().next().is_some()) {
             self.next_check_ms = now_ms.saturating_add(CHECK_INTERVAL_MS);
-            let absent = state
-                .absent_workers()
-                .filter(|node| options.of_all_workers || state.origin_of(node).is_some());
+            let absent =
+                state.absent_workers().filter(|node| options.of_all_workers || state.is_replaceable(node));
             self.absent_since_ms = absent
                 .map(|node| (node, self.absent_since_ms.get(&node).copied().unwrap_or(now_ms)))
                 .collect();

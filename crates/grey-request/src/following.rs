@@ -7,12 +7,15 @@ use grey_api::{Problem, TaskRequest};
 use crate::parse::refuse;
 use crate::submission::TaskGroup;
 
+/// The most memory of the copies that the arrays of a job inherit. Those of any job that fits into the log are smaller.
+const MAX_INHERITED_BYTES: usize = 16 << 20;
+
 /// The facts that make the items of 2 arrays the same. Those from output files are the same only for one array.
 fn items_of(request: &TaskRequest, root: usize) -> impl PartialEq {
     (
         request.count.unwrap_or(1),
         request.first_item,
-        request.items.clone(),
+        &request.items,
         request.items_from.as_ref().map(|_| root),
     )
 }
@@ -53,10 +56,7 @@ pub(crate) fn inherit_items(groups: &mut [TaskGroup]) -> Result<(), Problem> {
             *root = array(name, &field(group))?;
         }
     }
-    let origin = |groups: &[TaskGroup], number: usize| {
-        let root = *roots.get(number)?;
-        Some((groups.get(root)?.request.clone(), groups.get(root)?.count, root))
-    };
+    let mut inherited_bytes = 0;
     for number in 0..groups.len() {
         let Some(group) = groups.get(number).filter(|group| !group.request.items_after.is_empty()) else {
             continue;
@@ -69,23 +69,37 @@ pub(crate) fn inherit_items(groups: &mut [TaskGroup]) -> Result<(), Problem> {
                 format!("`{field}` gives the items, so the task can have no `count` and no others"),
             ));
         }
-        let Some((source, count, root)) = origin(groups, number) else { continue };
+        let origin = |number: usize| {
+            let root = *roots.get(number)?;
+            groups.get(root).map(|group| (&group.request, group.count, root))
+        };
+        let Some((source, count, root)) = origin(number) else { continue };
         for name in &own.items_after {
-            let other = origin(groups, array(name, &field)?);
-            if other.is_none_or(|(other, _, its_root)| items_of(&other, its_root) != items_of(&source, root))
-            {
+            let other = origin(array(name, &field)?);
+            if other.is_none_or(|(other, _, its_root)| items_of(other, its_root) != items_of(source, root)) {
                 let detail =
                     format!("`{field}` names arrays with different items; let one of them follow the other");
                 return Err(refuse(&field, detail));
             }
         }
+        let columns = if own.columns.is_empty() { source.columns.as_slice() } else { &[] };
+        let texts =
+            columns.iter().chain(&source.items_from).chain(source.items.iter().map(|list| &list.digest));
+        inherited_bytes += texts.map(|text| size_of::<String>() + text.len()).sum::<usize>();
+        if inherited_bytes > MAX_INHERITED_BYTES {
+            let detail = format!(
+                "with `{field}`, the job's arrays inherit more than {} MiB of names; use fewer or shorter `columns`",
+                MAX_INHERITED_BYTES >> 20
+            );
+            return Err(refuse(&field, detail));
+        }
+        let columns = columns.to_vec();
+        let inherited = (source.first_item, source.items.clone(), source.items_from.clone(), source.count);
         let Some(group) = groups.get_mut(number) else { continue };
         let own = &mut group.request;
-        (own.first_item, own.items, own.items_from) = (source.first_item, source.items, source.items_from);
-        (own.count, group.count) = (source.count, count);
-        if own.columns.is_empty() {
-            own.columns = source.columns;
-        }
+        (own.first_item, own.items, own.items_from, own.count) = inherited;
+        own.columns.extend(columns);
+        group.count = count;
     }
     Ok(())
 }

@@ -3,10 +3,12 @@
 use grey_api::{InputRequest, TaskRequest};
 use grey_core::{BlobReference, InputFile, limits, validate};
 use grey_proof::provenance::Item;
-use serde::Deserialize;
 
 /// The variable with the position of a task in its array.
 pub const INDEX_VARIABLE: &str = "GREY_INDEX";
+
+/// The longest line of a list. The longest item fits even if JSON escapes each of its bytes.
+pub const MAX_ITEM_LINE_BYTES: usize = 8 * limits::COMMAND_BYTES;
 
 /// Whether the command or a variable of a task names its index.
 pub fn names_index(task: &TaskRequest) -> bool {
@@ -18,8 +20,6 @@ pub fn names_index(task: &TaskRequest) -> bool {
 }
 
 /// One line of a list.
-#[derive(Deserialize)]
-#[serde(untagged)]
 enum Line {
     Text(String),
     File(InputRequest),
@@ -35,8 +35,16 @@ pub struct ListedItem {
 
 /// The item of one line. The error reads as the end of a sentence about the line.
 pub fn parse_item(line: &[u8]) -> Result<ListedItem, String> {
-    let line: Line = serde_json::from_slice(line)
-        .map_err(|_| "is neither a JSON string nor a file with path, digest and size_bytes".to_owned())?;
+    if line.len() > MAX_ITEM_LINE_BYTES {
+        return Err(format!("is longer than {} bytes", limits::COMMAND_BYTES));
+    }
+    // An untagged enum would first build every value of the line.
+    let line = match line.trim_ascii_start().first() {
+        Some(b'"') => serde_json::from_slice(line).map(Line::Text),
+        _ => serde_json::from_slice(line).map(Line::File),
+    };
+    let line =
+        line.map_err(|_| "is neither a JSON string nor a file with path, digest and size_bytes".to_owned())?;
     let item = match line {
         Line::Text(text) => ListedItem { text, file: None },
         Line::File(request) => {

@@ -5,6 +5,7 @@ mod calendar;
 mod devices;
 mod following;
 mod items;
+pub mod memory;
 mod parse;
 mod placeholders;
 mod rejection;
@@ -23,7 +24,7 @@ pub use grey_core::{
     SandboxLevel, Source, StageSubmission, Submit, TaskSpec, Tier, amount, input_differences, input_role,
     is_place, limits, program_differences,
 };
-pub use items::{INDEX_VARIABLE, ListedItem, names_index, parse_item};
+pub use items::{INDEX_VARIABLE, ListedItem, MAX_ITEM_LINE_BYTES, names_index, parse_item};
 pub use parse::{named, ranges, refuse, value};
 pub use placeholders::{PATH_PLACEHOLDERS, PlaceholderError, fill_in, has_placeholder, variable_of_column};
 pub use rejection::{placed, rejected};

@@ -57,7 +57,7 @@ pub fn named<T: Copy>(
 /// When a part is no range of tasks, or there are too many.
 pub fn ranges(text: &str) -> Result<Vec<TaskRange>, Problem> {
     let mut ranges = Vec::new();
-    for part in text.split(',') {
+    for part in text.split(',').take(MAX_RANGES + 1) {
         let (first, last) = part.split_once("..").unwrap_or((part, part));
         let (first, last): (TaskId, TaskId) = (value("tasks", first)?, value("tasks", last)?);
         let count = last.0.checked_sub(first.0).and_then(|more| u32::try_from(more).ok()?.checked_add(1));

@@ -74,7 +74,7 @@ pub fn rejected(rejection: &Rejection) -> Problem {
             Problem::new(ErrorCode::Conflict, detail).hint(format!("wait for the end of {by}, or cancel it"))
         }
         Rejection::ContentDeleted(job) => Problem::new(ErrorCode::NotRetained, detail)
-            .hint(format!("`grey job rerun {job} --all` runs the whole job again; use the output of the new one")),
+            .hint(format!("submit it again, or `grey job rerun {job} --all` if it had no inputs; use the output of the new job")),
         Rejection::UnknownSecret { field, .. } => {
             let hint =
                 "`grey secret list` shows the tenant's secrets, and `grey secret set NAME` creates one";
@@ -121,7 +121,9 @@ fn quota_in_use(quota: &str, needed: u64, used: u64, limit: u64, retry_after_ms:
     let hint = if quota == QuotaResource::Storage.name() {
         let room = retry_after_ms
             .map_or_else(String::new, |wait_ms| format!("retention makes room in {}; ", rounded_up(wait_ms)));
-        format!("{room}`grey job delete` removes the content of an ended job at once")
+        format!(
+            "{room}`grey job delete` removes the content of an ended job at once, and `grey tenant prune` unused uploads"
+        )
     } else if needed > limit {
         "all of its tasks never fit at once; set `parallel`, or submit it without `within_quota`, and its \
                  tasks take turns"

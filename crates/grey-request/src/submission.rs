@@ -118,14 +118,6 @@ pub fn submission(
     for (group, links) in groups.iter_mut().zip(links).filter(|(_, links)| links.is_some()) {
         group.spec.options.links = links;
     }
-    let verified = groups.iter().filter(|group| group.spec.options.reexecutions.is_some());
-    let (count, limit) =
-        (verified.map(|group| u64::from(group.count)).sum::<u64>(), limits::TENANT_VERIFICATIONS);
-    if count > limit {
-        let detail = format!("the job has {count} verified tasks, and a tenant can have {limit}");
-        let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("tasks").limit(limit);
-        return Err(problem.hint("set `verify` for fewer tasks"));
-    }
     if let Some(first) = groups.first_mut() {
         first.spec.options.after_jobs = after;
         first.spec.options.after_failure = after_failure;

@@ -249,6 +249,7 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
         large_outputs: has_outputs.then_some(()),
         secrets: secrets(request.secrets, request.secret_files),
         reexecutions,
+        reproducible: request.reproducible.then_some(()),
         output_paths: (!output_paths.is_empty()).then(|| output_paths.into_iter().collect()),
         gang: request.gang,
         non_preemptible: (request.preemptible == Some(false)).then_some(()),

@@ -61,7 +61,7 @@ fn forged_report(
     run: ReportedRun,
     key: &SigningKey,
 ) -> Option<Report> {
-    let signer = Signer { cluster, node: row.node, certificate: row.certificate, tier: "software" };
+    let signer = Signer { cluster, node: row.node, certificate: row.certificate, tier: "software".into() };
     let root = report_root(&signer, StatementVersion::V1, &FORGED_SALT, std::slice::from_ref(&run)).ok()?;
     let sequence = row.last_sequence + 1;
     let header = ReportHeader {

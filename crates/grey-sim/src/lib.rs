@@ -22,6 +22,7 @@ mod process_lifecycle;
 mod protocol;
 mod queue;
 mod random;
+mod sampling;
 mod scenario;
 mod scenario_actions;
 mod schedule_operator;
@@ -53,6 +54,7 @@ pub use load::{LoadOptions, LoadReport, Refused, Work};
 pub use message::Told;
 pub use mutant::NodeMutant;
 pub use network::{LinkOptions, NodeIndex};
+pub use sampling::SampledCluster;
 pub use scenario::{Scenario, ScenarioOptions, links};
 pub use shrink::{Smaller, ranges, shrink};
 

@@ -683,6 +683,10 @@ impl Server {
                                 let key = RecordKey { kind: REPORTS, key: leaf.position, subkey: 0 };
                                 records.push((key, leaf.bytes));
                             }
+                            Effect::History(HistoryRecord::Verdict(leaf)) => {
+                                let key = RecordKey { kind: REPORTS, key: leaf.position, subkey: 0 };
+                                records.push((key, leaf.record().encode().unwrap_or_default()));
+                            }
                             Effect::LogGrew { hashes, .. } => side.tree.append(&hashes)?,
                             _ => {}
                         }

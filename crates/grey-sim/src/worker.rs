@@ -92,6 +92,15 @@ pub enum Ordered {
     Stopped { attempt: AttemptId, outcome: Option<Outcome> },
 }
 
+/// The output that the programs of a worker have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outputs {
+    Right,
+    Wrong,
+    /// Each run has 1 of this many outputs, by chance.
+    Varying(u64),
+}
+
 /// A running worker.
 pub struct Worker {
     agent: Agent,
@@ -113,6 +122,7 @@ pub struct Worker {
     wall_ms: u64,
     pub broken_until_us: u64,
     stores_content: bool,
+    pub outputs: Outputs,
     /// Work in its present turn.
     pub meter: Meter,
     pub ordered: Vec<Ordered>,
@@ -171,7 +181,7 @@ impl Worker {
                 cluster: identity.cluster,
                 node: identity.node,
                 certificate: Digest::of(&identity.node.0),
-                tier: "software",
+                tier: "software".into(),
             },
             name: format!("worker-{}", identity.number),
             incarnation: identity.incarnation,
@@ -216,6 +226,7 @@ impl Worker {
             wall_ms,
             broken_until_us: identity.broken_until_us,
             stores_content: identity.stores_content,
+            outputs: Outputs::Right,
             meter: Meter::new(cost),
             ordered: Vec::new(),
             #[cfg(feature = "mutants")]
@@ -322,6 +333,15 @@ impl Worker {
 
     fn finish(&mut self, attempt: AttemptId, outcome: Outcome) {
         let mut result = result(outcome, attempt, self.stores_content);
+        match self.outputs {
+            Outputs::Right => {}
+            Outputs::Wrong => result.stdout = Content::Inline(b"wrong".to_vec()),
+            Outputs::Varying(values) => {
+                let chance = Digest::of(&(attempt.task.0 ^ self.now_us << 24).to_be_bytes());
+                let chance = chance.0.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
+                result.stdout = Content::Inline((chance % values.max(1)).to_string().into_bytes());
+            }
+        }
         if self.shim.get(&attempt).is_some_and(|one| one.is_expired) {
             AttemptResult::LEASE_EXPIRED.clone_into(&mut result.message);
         }

@@ -1,4 +1,4 @@
-//! Replaces records of a sealed segment of history, to remove content before its retention has ended.
+//! Replaces or removes records of a sealed segment of history, while others of its records have to stay.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
@@ -32,6 +32,23 @@ impl HistoryCollector {
     pub fn rewrite(
         &self,
         number: u32,
+        change: impl FnMut(RecordKey, &[u8]) -> Result<Option<Vec<u8>>, StoreError>,
+    ) -> Result<Rewritten, StoreError> {
+        self.edit(number, |_| true, change)
+    }
+
+    /// Removes the records that `stays` does not accept. A crash leaves either the old or the new segment.
+    ///
+    /// # Errors
+    /// When a record cannot be read or written.
+    pub fn retain(&self, number: u32, stays: fn(RecordKey) -> bool) -> Result<Rewritten, StoreError> {
+        self.edit(number, stays, |_, _| Ok(None))
+    }
+
+    fn edit(
+        &self,
+        number: u32,
+        stays: fn(RecordKey) -> bool,
         mut change: impl FnMut(RecordKey, &[u8]) -> Result<Option<Vec<u8>>, StoreError>,
     ) -> Result<Rewritten, StoreError> {
         if !self.is_settled(number) {
@@ -41,7 +58,7 @@ impl HistoryCollector {
         while let Some(place) = from.filter(|_| !changes) {
             let batch = self.records(number, place, READ_BYTES)?;
             for (key, value) in &batch.records {
-                changes |= change(*key, value)?.is_some();
+                changes |= !stays(*key) || change(*key, value)?.is_some();
             }
             from = batch.next;
         }
@@ -52,7 +69,7 @@ impl HistoryCollector {
         if Arc::strong_count(&snapshots) > 1 {
             return Ok(Rewritten::Busy);
         }
-        if let Err(error) = self.write_anew(number, change) {
+        if let Err(error) = self.write_anew(number, stays, change) {
             // On a full disk, the part that was written would keep the room that the log needs.
             drop(self.disk.remove(NEW_FILE));
             return Err(error);
@@ -64,6 +81,7 @@ impl HistoryCollector {
     fn write_anew(
         &self,
         number: u32,
+        stays: fn(RecordKey) -> bool,
         mut change: impl FnMut(RecordKey, &[u8]) -> Result<Option<Vec<u8>>, StoreError>,
     ) -> Result<(), StoreError> {
         let shown = self.disk.shown(NEW_FILE);
@@ -78,7 +96,7 @@ impl HistoryCollector {
         while let Some(place) = from {
             let batch = self.records(number, place, READ_BYTES)?;
             let mut bytes = Vec::new();
-            for (key, value) in &batch.records {
+            for (key, value) in batch.records.iter().filter(|(key, _)| stays(*key)) {
                 index.insert(*key, end + bytes.len() as u64);
                 let changed = change(*key, value)?;
                 frame(*key, changed.as_deref().unwrap_or(value), &mut bytes);

@@ -1,11 +1,11 @@
 //! A gRPC connection to a server of a cluster.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use grey_proof::Digest;
-use grey_trust::{IdentityHandle, Trust, client_config};
+use grey_trust::{IdentityHandle, JOIN_EXPORTER_LABEL, Trust, client_config};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -17,9 +17,17 @@ use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
 pub async fn connect(
-    (cluster, address): (Digest, &str),
+    server: (Digest, &str),
     identity: Option<&IdentityHandle>,
 ) -> Result<Channel, tonic::transport::Error> {
+    Ok(connect_to_join(server, identity).await?.0)
+}
+
+/// Also returns the secret of the connection, to which a node binds its evidence.
+pub async fn connect_to_join(
+    (cluster, address): (Digest, &str),
+    identity: Option<&IdentityHandle>,
+) -> Result<(Channel, [u8; 32]), tonic::transport::Error> {
     connect_with(client_config(&Trust::of_cluster(cluster), identity).unwrap(), address).await
 }
 
@@ -30,7 +38,7 @@ pub async fn connect_at(
 ) -> Result<Channel, tonic::transport::Error> {
     let mut tls = client_config(&Trust::of_cluster(cluster), None).unwrap();
     tls.time_provider = Arc::new(StoppedClock(now));
-    connect_with(tls, address).await
+    Ok(connect_with(tls, address).await?.0)
 }
 
 #[derive(Debug)]
@@ -42,17 +50,25 @@ impl TimeProvider for StoppedClock {
     }
 }
 
-async fn connect_with(tls: ClientConfig, address: &str) -> Result<Channel, tonic::transport::Error> {
-    let tls = Arc::new(tls);
+async fn connect_with(
+    tls: ClientConfig,
+    address: &str,
+) -> Result<(Channel, [u8; 32]), tonic::transport::Error> {
+    let (tls, exporter) = (Arc::new(tls), Arc::new(OnceLock::new()));
+    let learned = exporter.clone();
     let connector = service_fn(move |uri: Uri| {
-        let tls = tls.clone();
+        let (tls, learned) = (tls.clone(), learned.clone());
         async move {
             let host = uri.host().unwrap().to_owned();
             let stream = TcpStream::connect((host.as_str(), uri.port_u16().unwrap())).await?;
             let name = ServerName::try_from(host).map_err(io::Error::other)?;
-            Ok::<_, io::Error>(TokioIo::new(TlsConnector::from(tls).connect(name, stream).await?))
+            let stream = TlsConnector::from(tls).connect(name, stream).await?;
+            let secret = stream.get_ref().1.export_keying_material([0; 32], JOIN_EXPORTER_LABEL, None);
+            learned.get_or_init(|| secret.unwrap());
+            Ok::<_, io::Error>(TokioIo::new(stream))
         }
     });
     let uri: Uri = format!("http://{address}").parse().unwrap();
-    Endpoint::from(uri).connect_with_connector(connector).await
+    let channel = Endpoint::from(uri).connect_with_connector(connector).await?;
+    Ok((channel, *exporter.get().unwrap()))
 }

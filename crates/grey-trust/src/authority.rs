@@ -353,7 +353,7 @@ impl Authority {
 
     /// Issues certificates for TLS: the node's, the issuing key's and the root's, in DER. Only the key of the request
     /// counts; its owner has signed the request. `addresses` are the names and addresses under which clients reach a
-    /// server.
+    /// server. A worker gets none of them.
     ///
     /// # Errors
     /// [`TrustError::Certificate`] for an invalid request or address.
@@ -371,6 +371,11 @@ impl Authority {
         let dates = self.dates(wall_ms, BACKDATED_MS, NODE_MS);
         let mut params = server_params(&format!("{} {short}", role.name()), addresses, dates)?;
         params.serial_number = Some(SerialNumber::from(serial));
+        if role == NodeRole::Worker {
+            // Clients of the API check only the root, the name and the purpose, and then send their tokens.
+            params.subject_alt_names.clear();
+            params.extended_key_usages.clear();
+        }
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         let names = [
             SanType::URI(format!("grey://{}/{}/{node}", self.cluster, role.name()).try_into()?),
@@ -412,7 +417,8 @@ impl Authority {
         wall_ms: u64,
     ) -> Result<Envelope, TrustError> {
         let last = last.and_then(|last| Certificate::decode(&last.payload).ok());
-        let last = last.filter(|last| last.tier == tier || tier == Tier::Software.name());
+        let last =
+            last.filter(|last| last.tier == tier || grey_proof::split_tier(tier).0 == Tier::Software.name());
         let begins_ms =
             wall_ms.saturating_sub(BACKDATED_MS).min(last.map_or(u64::MAX, |last| last.not_before_ms));
         let certificate = Certificate {

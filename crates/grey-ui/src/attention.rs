@@ -118,6 +118,18 @@ fn of_workers(status: &ClusterStatus, nodes: &[NodeStatus], found: &mut Vec<Atte
     }
 }
 
+fn of_sampling(status: &ClusterStatus, found: &mut Vec<Attention>) {
+    let Some(sampling) = &status.sampling else { return };
+    if sampling.suspected > 0 {
+        let text =
+            format!("Other owners have outvoted the results of {}.", count(sampling.suspected, "worker"));
+        found.push(line("bad", text, &["node", "checks"]));
+    }
+    if let Some(warning) = &sampling.warning {
+        found.push(line("warn", format!("Sampling is on, but {warning}."), &["node", "checks"]));
+    }
+}
+
 /// All facts about a cluster that need attention, failures first.
 pub(crate) fn of(status: &ClusterStatus, nodes: &[NodeStatus]) -> Vec<Attention> {
     let mut found = Vec::new();
@@ -141,6 +153,7 @@ pub(crate) fn of(status: &ClusterStatus, nodes: &[NodeStatus]) -> Vec<Attention>
     }
     of_servers(status, &mut found);
     of_workers(status, nodes, &mut found);
+    of_sampling(status, &mut found);
     if let Some(warning) = status.backup.as_ref().and_then(|backup| backup.warning.as_ref()) {
         found.push(line("warn", format!("Backup: {warning}."), &["cluster", "status"]));
     }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use grey_api::{AuditEntry, ClusterStatus, ErrorCode, NodeStatus, Right, WorkerStatus, calls};
+use grey_api::{
+    AuditEntry, ClusterStatus, ErrorCode, NodeStatus, Right, WorkerReputation, WorkerStatus, calls,
+};
 
 use crate::attention::{self, Attention};
 use crate::audit::AuditRow;
@@ -62,6 +64,7 @@ struct ClusterPage {
     servers: Vec<ServerRow>,
     workers: Vec<WorkerRow>,
     more_workers: usize,
+    suspects: Vec<WorkerReputation>,
     refusals: Vec<AuditRow>,
     changes: Vec<AuditRow>,
     sees_audit: bool,
@@ -125,11 +128,16 @@ fn server_row(node: &NodeStatus) -> ServerRow {
     }
 }
 
-fn worker_row(worker: &WorkerStatus, node: Option<&NodeStatus>) -> WorkerRow {
+fn worker_row(
+    worker: &WorkerStatus,
+    node: Option<&NodeStatus>,
+    checks: Option<&WorkerReputation>,
+) -> WorkerRow {
     let health = node.and_then(|node| node.health.as_deref()).unwrap_or("active");
     let is_cordoned = node.is_some_and(|node| node.cordoned);
     let (icon, state) = match (worker.presence.as_str(), health) {
         _ if worker.blocked => ("off", "Blocked"),
+        _ if checks.is_some_and(|checks| checks.suspected) => ("bad", "Outvoted"),
         ("lost", _) => ("bad", "Lost"),
         _ if worker.closure.as_deref() == Some("disk_full") => ("bad", "Disk full"),
         _ if worker.closure.as_deref() == Some("stopping") => ("off", "Stopping"),
@@ -150,6 +158,8 @@ fn worker_row(worker: &WorkerStatus, node: Option<&NodeStatus>) -> WorkerRow {
     let mut facts: Vec<String> = worker.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     // Results name their workers by these digits.
     facts.insert(0, worker.node.chars().take(12).collect());
+    facts.extend(worker.owner.iter().map(|owner| format!("owner {owner}")));
+    facts.extend(checks.map(|checks| format!("{} % checked", f64::from(checks.rate_ppm) / 10_000.0)));
     let devices = worker.devices.iter();
     facts.extend(devices.map(|(kind, found)| {
         format!("{} of {} {kind}", found.asked_for.min(found.count.into()), found.count)
@@ -201,10 +211,17 @@ async fn cluster_page(session: Session) -> Result<Response, Failure> {
     let load = session.call(calls::get_cluster_load()).await.unwrap_or_default();
     let by_worker: BTreeMap<&str, &NodeStatus> =
         nodes.iter().filter_map(|node| Some((node.worker.as_deref()?, node))).collect();
+    let reputations = match status.sampling {
+        Some(_) => session.call(calls::list_reputations()).await?.workers,
+        None => Vec::new(),
+    };
+    let checks: BTreeMap<&String, &WorkerReputation> = reputations.iter().map(|one| (&one.id, one)).collect();
     let mut workers: Vec<WorkerRow> = status
         .workers
         .iter()
-        .map(|worker| worker_row(worker, by_worker.get(worker.id.as_str()).copied()))
+        .map(|worker| {
+            worker_row(worker, by_worker.get(worker.id.as_str()).copied(), checks.get(&worker.node).copied())
+        })
         .collect();
     workers.sort_by(|one, other| other.rank.cmp(&one.rank).then_with(|| one.name.cmp(&other.name)));
     let more_workers = workers.len().saturating_sub(WORKERS_SHOWN);
@@ -213,6 +230,11 @@ async fn cluster_page(session: Session) -> Result<Response, Failure> {
     Ok(page(&ClusterPage {
         chrome,
         attention: attention::of(&status, &nodes),
+        suspects: reputations
+            .into_iter()
+            .filter(|one| one.suspected && !one.blocked)
+            .take(WORKERS_SHOWN)
+            .collect(),
         figures: figures(&status),
         charts: chart::of_cluster(&load),
         servers: nodes.iter().filter(|node| node.server.is_some()).map(server_row).collect(),
@@ -235,10 +257,10 @@ mod tests {
             "held": 0, "slots": 2, "cpu_millicores": 1, "memory_bytes": 1, "blocked": true,
         });
         let blocked: WorkerStatus = serde_json::from_value(worker).unwrap();
-        assert_eq!(worker_row(&blocked, None).state, "Blocked");
+        assert_eq!(worker_row(&blocked, None, None).state, "Blocked");
         let (presence, closure) = ("present".to_owned(), Some("disk_full".to_owned()));
         let full = WorkerStatus { blocked: false, presence, closure, ..blocked.clone() };
-        assert_eq!(worker_row(&full, None).state, "Disk full");
-        assert_eq!(worker_row(&WorkerStatus { blocked: false, ..blocked }, None).state, "Lost");
+        assert_eq!(worker_row(&full, None, None).state, "Disk full");
+        assert_eq!(worker_row(&WorkerStatus { blocked: false, ..blocked }, None, None).state, "Lost");
     }
 }

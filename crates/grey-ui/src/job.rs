@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::extract::{Path, Query};
 use axum::response::Response;
-use grey_api::{JobStages, JobStatus, TaskStatus, calls};
+use grey_api::{Contradiction, JobStages, JobStatus, TaskStatus, calls};
 use serde::Deserialize;
 
 use crate::bar::{Bar, progress};
@@ -20,6 +20,8 @@ use crate::text::{Moment, duration, encoded, grey, now_ms, number};
 const TASKS_SHOWN: usize = 50;
 /// Output files on a page.
 const FILES_SHOWN: usize = 12;
+/// Contradicted results on a page.
+const CONTRADICTIONS_SHOWN: u64 = 5;
 
 /// States of tasks to choose from: the API's word, and the name.
 const STATES: [(&str, &str); 7] = [
@@ -85,6 +87,7 @@ struct JobPage {
     /// Why no task runs.
     waits: Option<String>,
     failures: Failures,
+    contradictions: Vec<Contradiction>,
     graph: Option<Graph>,
     /// The number of stages, if they are too many to draw.
     undrawn: Option<String>,
@@ -227,7 +230,8 @@ pub(crate) async fn show(
         waits(&session, &job),
         shown(&session, &job),
     )?;
-    // A leader of an earlier version does not know the progress.
+    // A leader of an earlier version knows neither contradictions nor the progress.
+    let contradicted = session.call(calls::list_contradictions(id_of_job).limit(CONTRADICTIONS_SHOWN)).await;
     let over_time = session.call(calls::get_job_progress(id_of_job)).await.unwrap_or_default();
     let (icon, state) = state_of(&job);
     let next = list.next.as_ref().map(|from| {
@@ -256,6 +260,7 @@ pub(crate) async fn show(
         took: duration(end_ms.saturating_sub(job.created_at_ms)),
         waits,
         failures,
+        contradictions: contradicted.map(|list| list.contradictions).unwrap_or_default(),
         undrawn: Some(stages.stages.len())
             .filter(|stages| *stages > 1 && graph.is_none())
             .map(|stages| number(stages as u64)),

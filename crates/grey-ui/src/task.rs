@@ -60,6 +60,8 @@ struct TaskPage {
     provenance: Option<TaskProvenance>,
     /// Why it was a hit or a miss.
     cache: Vec<String>,
+    /// The workers that disagree about its result.
+    contradiction: Option<String>,
     has_result: bool,
     may_rerun: bool,
     key: String,
@@ -80,6 +82,13 @@ async fn proof(session: &Session, task: &TaskStatus) -> Option<Checked> {
         root: root.class.name(),
         size: size(proof.len() as u64),
     })
+}
+
+async fn contradiction(session: &Session, task: &TaskStatus) -> Option<String> {
+    task.result.as_ref().filter(|result| result.cached_from.is_some() || task.verification.is_some())?;
+    let list = calls::list_contradictions(&task.job).from(task.id.as_str()).last(task.id.as_str());
+    // A leader of an earlier version lacks the request.
+    Some(session.call(list).await.ok()?.contradictions.pop()?.detail)
 }
 
 /// Why a task waits, in sentences.
@@ -161,6 +170,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         proof,
         provenance,
         cache,
+        contradiction: contradiction(&session, &task).await,
         has_result: result.is_some(),
         may_rerun,
         key: format!("page-{}-{}", task.id, now_ms()),

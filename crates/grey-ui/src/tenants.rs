@@ -35,6 +35,9 @@ struct QuotaRow {
 struct TenantRow {
     name: String,
     is_suspended: bool,
+    /// The only owners that it permits; empty for all.
+    owners: String,
+    chosen_uid: Option<u32>,
     weight: String,
     now: String,
     /// Owed and received processor time, if it had work in the period.
@@ -137,6 +140,8 @@ pub(crate) async fn show(session: Session, Query(query): Query<TenantsQuery>) ->
         TenantRow {
             name: tenant.name.clone(),
             is_suspended: tenant.suspended,
+            owners: tenant.owners.join(", "),
+            chosen_uid: tenant.user.filter(|user| user.chosen).map(|user| user.uid),
             weight: tenant.weight_milli.to_string(),
             now: format!("{} running, {} waiting", number(running), number(tenant.waiting_tasks())),
             shares: found.map(|found| shares(found, largest_ms)),

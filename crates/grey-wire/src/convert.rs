@@ -1,3 +1,4 @@
+use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -6,11 +7,17 @@ use grey_core::{
     WorkerMessage, limits,
 };
 use grey_proof::Digest;
+use prost::Message;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::bounded::Bounded;
 use crate::error::WireError;
-use crate::{Hello, OLDEST_VERSION, VERSION, WorkReply, WorkRequest, work_request};
+use crate::{GatherRequest, Hello, OLDEST_VERSION, VERSION, WorkReply, WorkRequest, work_request};
+
+/// The memory for the elements of one decoded message of a worker.
+const MAX_ELEMENT_BYTES: usize = 3 * limits::REPORT_BYTES;
 
 /// The first message of a stream. A node adds its version.
 pub fn hello(cluster: &Digest, runs: Option<&NodeVersion>) -> Hello {
@@ -67,6 +74,33 @@ fn decode<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, Wi
     }
 }
 
+/// Like [`decode`], for the bytes of a worker, which is not trusted.
+fn decode_bounded<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, WireError> {
+    let (mut input, left_bytes) =
+        (postcard::Deserializer::from_bytes(bytes), Cell::new(Some(MAX_ELEMENT_BYTES)));
+    let value = T::deserialize(Bounded::new(&mut input, &left_bytes));
+    match (left_bytes.get(), value, input.finalize()) {
+        (None, ..) => Err(WireError::TooMany(what)),
+        (_, Ok(value), Ok([])) => Ok(value),
+        _ => Err(WireError::Malformed(what)),
+    }
+}
+
+/// Reads a request for output files. It counts the fields first, because an empty path takes 2 bytes and 24 in memory.
+pub fn decode_gather(bytes: Bytes) -> Result<GatherRequest, WireError> {
+    const WHAT: &str = "request for output files";
+    const OTHER_FIELDS: usize = 64;
+    let (mut rest, malformed) = (bytes.clone(), |_| WireError::Malformed(WHAT));
+    for _ in 0..limits::INPUT_FILES + OTHER_FIELDS {
+        if rest.is_empty() {
+            return GatherRequest::decode(bytes).map_err(malformed);
+        }
+        let (tag, kind) = decode_key(&mut rest).map_err(malformed)?;
+        skip_field(kind, tag, &mut rest, DecodeContext::default()).map_err(malformed)?;
+    }
+    Err(WireError::TooMany(WHAT))
+}
+
 /// Encodes a worker's message. Its abilities are a separate field, and so are reports of version 2, because the encoding
 /// of the message itself never changes.
 pub fn encode_from_worker(message: &FromWorker) -> WorkRequest {
@@ -89,7 +123,9 @@ pub fn encode_from_worker(message: &FromWorker) -> WorkRequest {
 /// [`WireError::Malformed`].
 pub fn decode_report_v2(bytes: &[u8]) -> Result<FromWorker, WireError> {
     const WHAT: &str = "report of version 2";
-    Report::of_version_2(decode(bytes, WHAT)?).map(FromWorker::Report).ok_or(WireError::Malformed(WHAT))
+    Report::of_version_2(decode_bounded(bytes, WHAT)?)
+        .map(FromWorker::Report)
+        .ok_or(WireError::Malformed(WHAT))
 }
 
 /// Reads a worker's message and the abilities beside it.
@@ -97,7 +133,7 @@ pub fn decode_report_v2(bytes: &[u8]) -> Result<FromWorker, WireError> {
 /// # Errors
 /// [`WireError::Malformed`].
 pub fn decode_from_worker(bytes: &[u8], task_options: &[u32]) -> Result<FromWorker, WireError> {
-    let mut message = decode(bytes, "message of a worker")?;
+    let mut message = decode_bounded(bytes, "message of a worker")?;
     match &mut message {
         FromWorker::Register(body) => {
             let numbers = task_options.iter().map(|number| u16::try_from(*number)).collect::<Result<_, _>>();
@@ -150,7 +186,7 @@ pub fn decode_directory(bytes: &[u8]) -> Result<DirectoryReference, WireError> {
 }
 
 pub fn decode_stage(bytes: &[u8]) -> Result<Stage, WireError> {
-    decode(bytes, "stage of a job")
+    decode_bounded(bytes, "stage of a job")
 }
 
 #[cfg(test)]
@@ -265,6 +301,25 @@ mod tests {
         let without = decode_to_worker(&WorkReply { task_options: Bytes::new(), ..reply.clone() }).unwrap();
         assert_ne!(without, told);
         assert!(decode_to_worker(&WorkReply { task_options: vec![1, 99, 0].into(), ..reply }).is_err());
+    }
+
+    #[test]
+    fn small_message_that_would_fill_the_memory_is_refused() {
+        let stage = |inputs| Stage {
+            tasks: TaskRange::single(TaskId(1)),
+            after: Vec::new(),
+            inputs: vec![grey_core::OutputsOf { path: String::new(), tasks: Vec::new() }; inputs],
+            items: None,
+        };
+        assert_eq!(decode_stage(&encode(&stage(limits::STAGE_LINKS))), Ok(stage(limits::STAGE_LINKS)));
+        assert_eq!(decode_stage(&encode(&stage(300_000))), Err(WireError::TooMany("stage of a job")));
+        let gather = |paths| {
+            let request =
+                GatherRequest { taken: vec![String::new(); paths], index: 1, ..GatherRequest::default() };
+            decode_gather(request.encode_to_vec().into())
+        };
+        assert!(gather(limits::INPUT_FILES).is_ok());
+        assert!(matches!(gather(2 * limits::INPUT_FILES), Err(WireError::TooMany(_))));
     }
 
     #[test]

@@ -4,6 +4,9 @@ pub enum WireError {
     /// The bytes are not the expected message.
     #[error("the other side sent an invalid {0}")]
     Malformed(&'static str),
+    /// The message has more elements than any valid one.
+    #[error("the other side sent a {0} with more elements than a valid one can have")]
+    TooMany(&'static str),
     /// The other side uses a version that this node does not understand.
     #[error(
         "the other side speaks version {theirs} of the node plane; this one understands {oldest} to {newest}"

@@ -3,6 +3,7 @@
 //!
 //! Decoding is total: bytes of any content yield a message or a [`WireError`].
 
+mod bounded;
 mod convert;
 mod error;
 #[allow(
@@ -16,9 +17,9 @@ mod generated {
 }
 
 pub use convert::{
-    check_hello, decode_digest, decode_directory, decode_from_worker, decode_report_v2, decode_stage,
-    decode_to_worker, decode_version, encode_directory, encode_from_worker, encode_stage, encode_to_worker,
-    hello,
+    check_hello, decode_digest, decode_directory, decode_from_worker, decode_gather, decode_report_v2,
+    decode_stage, decode_to_worker, decode_version, encode_directory, encode_from_worker, encode_stage,
+    encode_to_worker, hello,
 };
 pub use error::WireError;
 pub use generated::node_plane_client::NodePlaneClient;
@@ -27,11 +28,11 @@ pub use generated::{
     AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CheckRequest, CosignReply, CosignRequest,
     ExecPiece, ExecRequest, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage,
     KeepAuthorityReply, KeepAuthorityRequest, NamedSecretsKeyRequest, PartAddress, ReadPartRequest,
-    ReplicateReply, ReplicateRequest, SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply,
-    SecretsRequest, ServerAddress, ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply,
-    StandingRequest, StateHash, StateHashesReply, StateHashesRequest, StoreBlobReply, StreamPiece,
-    StreamRequest, WorkReply, WorkRequest, WorkerAddressesReply, WorkerAddressesRequest, WritePartRequest,
-    replicate_request, work_request,
+    ReceiptsReply, ReceiptsRequest, ReplicateReply, ReplicateRequest, SecretValue, SecretsKeyReply,
+    SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress, ServersReply, ServersRequest,
+    SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash, StateHashesReply,
+    StateHashesRequest, StoreBlobReply, StreamPiece, StreamRequest, WorkReply, WorkRequest,
+    WorkerAddressesReply, WorkerAddressesRequest, WritePartRequest, replicate_request, work_request,
 };
 
 /// The newest version of the messages that this build understands.

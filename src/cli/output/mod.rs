@@ -3,6 +3,7 @@
 pub mod finding;
 pub mod items;
 pub mod outcome;
+pub mod paging;
 mod streams;
 
 pub use streams::*;

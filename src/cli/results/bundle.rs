@@ -1,7 +1,7 @@
 //! Fetches the bundle of a job or a task, with the earlier tasks from which they got files, and those that
 //! have reproduced their results.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::io::Write;
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use grey_proof::provenance::{BundleEntry, BundleHeader, BundleReader, InputKind}
 use grey_proof::{Digest, Flag};
 
 use super::attachments;
-use super::reexecutions::reexecutions;
+use super::reexecutions::Reexecutions;
 use crate::cli::error::CliError;
 use crate::cli::files::atomic_file::AtomicFile;
 use crate::cli::output::Output;
@@ -66,8 +66,7 @@ struct Contents {
     /// The number of proofs without their inputs.
     sealed: u64,
     first_entered: Option<u64>,
-    /// The tasks that the proofs name, by their jobs.
-    computed: BTreeMap<u64, BTreeSet<u64>>,
+    reexecutions: Reexecutions,
     /// The archives of images.
     images: BTreeSet<Digest>,
 }
@@ -86,8 +85,7 @@ impl Contents {
             let Some(BundleEntry::Task(task)) = reader.read(line).map_err(invalid)? else { continue };
             self.written.insert(task.id);
             if let Some(proof) = &task.proof {
-                let claims = proof.claims();
-                self.computed.entry(claims.job_id).or_default().insert(claims.task_id);
+                self.reexecutions.note(task.id, proof);
                 self.sealed += u64::from(task.inputs.is_none());
                 self.first_entered = self.first_entered.or(proof.has(Flag::Entered).then_some(task.id));
             }
@@ -165,10 +163,9 @@ pub async fn save_bundle(
     let mut contents = Contents::default();
     tasks.into_iter().for_each(|run| contents.ask_for(run));
     contents.fetch(client, has_commands, &mut write, output).await?;
-    for task in
-        output.during("finding re-executions", reexecutions(client, &contents.computed, output)).await?
-    {
-        contents.ask_for((number_of(&task)?, 1));
+    let noted = core::mem::take(&mut contents.reexecutions);
+    for run in output.during("finding re-executions", noted.find(client, output)).await? {
+        contents.ask_for(run);
     }
     contents.fetch(client, has_commands, &mut write, output).await?;
     let Contents { job, written, sealed, first_entered, images, .. } = contents;

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
         ClusterLoad,
         ClusterStatus,
         ContentDeleted,
+        ContradictionList,
         DemandList,
         DisconnectSetting,
         DryRun,
@@ -60,6 +61,7 @@ if TYPE_CHECKING:
         NodeList,
         NodeStatus,
         OutputBlobs,
+        PermittedOwners,
         Preemption,
         PriceChange,
         PriceLists,
@@ -67,9 +69,12 @@ if TYPE_CHECKING:
         QuotaCaps,
         QuotaLimits,
         QuotaRequest,
+        ReputationList,
         RetentionTimes,
         RootFile,
         RootLoginRequest,
+        SamplingRequest,
+        SamplingStatus,
         ScheduleList,
         ScheduleRequest,
         ScheduleStatus,
@@ -78,6 +83,7 @@ if TYPE_CHECKING:
         SecretsKeyStatus,
         SecretStatus,
         ServiceHalfLife,
+        SignedResultList,
         TaskExplanation,
         TaskList,
         TaskProvenance,
@@ -89,6 +95,7 @@ if TYPE_CHECKING:
         TaskVerification,
         TenantRequest,
         TenantStatus,
+        TenantUserRequest,
         TimeoutChanged,
         TokenCreated,
         TokenStatus,
@@ -97,12 +104,16 @@ if TYPE_CHECKING:
         TrustPolicyStatus,
         UnprovedRequest,
         UnprovedResult,
+        UploadsDeleted,
         UsageReport,
+        VerificationsRequested,
+        VerifyTasksRequest,
         WaitingTasks,
         WebPage,
         WhatIf,
         WhatIfRequest,
         WidestNetwork,
+        WorkerReputation,
         WorkersRemoved,
         WorkerTokenRequest,
     )
@@ -569,6 +580,14 @@ class AsyncClient:
         """
         return await self._run(self.client.set_retention, body)
 
+    async def get_sampling(self) -> SamplingStatus:
+        """Get the state of the checks by sample."""
+        return await self._run(self.client.get_sampling)
+
+    async def set_sampling(self, body: SamplingRequest) -> SamplingStatus:
+        """Turn the checks by sample on or off, or change their floor."""
+        return await self._run(self.client.set_sampling, body)
+
     async def replace_secrets_key(self) -> SecretsKeyStatus:
         """Begin to encrypt the secrets of all tenants with another key.
 
@@ -612,6 +631,12 @@ class AsyncClient:
     async def get_job_cache(self, job: str) -> JobCache:
         """Find the results of a job that were not cached, and hits that were never watched."""
         return await self._run(self.client.get_job_cache, job)
+
+    async def list_contradictions(
+        self, job: str, *, from_: str | None = None, last: str | None = None, limit: int | None = None
+    ) -> ContradictionList:
+        """List the results of a job that a re-execution has contradicted, also those that it took from the cache."""
+        return await self._run(self.client.list_contradictions, job, from_=from_, last=last, limit=limit)
 
     async def get_job_progress(self, job: str) -> JobProgress:
         """Get the progress of a job over time, its rate and its remaining time."""
@@ -685,6 +710,10 @@ class AsyncClient:
         """Block a node."""
         return await self._run(self.client.block_node, node)
 
+    async def clear_node(self, node: str) -> WorkerReputation:
+        """Drop the evidence against a worker, and check it like a new one."""
+        return await self._run(self.client.clear_node, node)
+
     async def cordon_node(self, node: str) -> NodeStatus:
         """Cordon a worker: it gets no new tasks, running ones continue, and others move elsewhere."""
         return await self._run(self.client.cordon_node, node)
@@ -712,6 +741,10 @@ class AsyncClient:
         """Remove a node from the cluster."""
         return await self._run(self.client.remove_node, node)
 
+    async def get_reputation(self, node: str) -> WorkerReputation:
+        """Get how often a worker is checked, and the evidence against it."""
+        return await self._run(self.client.get_reputation, node)
+
     async def unblock_node(self, node: str) -> NodeStatus:
         """Unblock a node."""
         return await self._run(self.client.unblock_node, node)
@@ -734,6 +767,23 @@ class AsyncClient:
     async def find_producer(self, producer: str, *, before: int | None = None) -> Producer:
         """Find the task that has produced a file."""
         return await self._run(self.client.find_producer, producer, before=before)
+
+    async def list_reputations(self) -> ReputationList:
+        """List how often each worker is checked, and the evidence against it."""
+        return await self._run(self.client.list_reputations)
+
+    async def list_signed_results(
+        self,
+        *,
+        worker: str | None = None,
+        tenant: str | None = None,
+        cursor: str | None = None,
+        limit: int | None = None,
+    ) -> SignedResultList:
+        """List the results that a worker has signed, or those of all blocked workers."""
+        return await self._run(
+            self.client.list_signed_results, worker=worker, tenant=tenant, cursor=cursor, limit=limit
+        )
 
     async def list_schedules(self, *, tenant: str | None = None) -> ScheduleList:
         """List the schedules of a tenant."""
@@ -824,6 +874,10 @@ class AsyncClient:
         """Set the widest network of a tenant's tasks at the sandbox level `full`."""
         return await self._run(self.client.set_tenant_network, tenant, body)
 
+    async def set_tenant_owners(self, tenant: str, body: PermittedOwners) -> TenantStatus:
+        """Set the only owners whose workers run a tenant's tasks."""
+        return await self._run(self.client.set_tenant_owners, tenant, body)
+
     async def set_tenant_quota(self, tenant: str, body: QuotaRequest) -> TenantStatus:
         """Change a tenant's quota and weight."""
         return await self._run(self.client.set_tenant_quota, tenant, body)
@@ -850,6 +904,18 @@ class AsyncClient:
     async def suspend_tenant(self, tenant: str) -> TenantStatus:
         """Suspend a tenant: new submissions are refused, existing tasks continue."""
         return await self._run(self.client.suspend_tenant, tenant)
+
+    async def delete_unused_uploads(self, tenant: str) -> UploadsDeleted:
+        """Delete the uploads of a tenant that no job uses, which frees their room in its storage quota."""
+        return await self._run(self.client.delete_unused_uploads, tenant)
+
+    async def set_tenant_user(self, tenant: str, body: TenantUserRequest) -> TenantStatus:
+        """Choose the Unix user of a tenant's tasks at the sandbox level `full`."""
+        return await self._run(self.client.set_tenant_user, tenant, body)
+
+    async def verify_tasks(self, body: VerifyTasksRequest) -> VerificationsRequested:
+        """Request the verification of up to 1000 finished tasks."""
+        return await self._run(self.client.verify_tasks, body)
 
     async def simulate_changes(self, body: WhatIfRequest) -> WhatIf:
         """Simulate the next attempts with other weights or workers, on a copy of the present state.

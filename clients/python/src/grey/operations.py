@@ -13,6 +13,7 @@ if TYPE_CHECKING:
         CacheSettings,
         Capacity,
         ClusterLoad,
+        ContradictionList,
         DemandList,
         DisconnectSetting,
         DryRun,
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
         NodeList,
         NodeStatus,
         OutputBlobs,
+        PermittedOwners,
         Preemption,
         PriceChange,
         PriceLists,
@@ -49,8 +51,11 @@ if TYPE_CHECKING:
         QuotaCaps,
         QuotaLimits,
         QuotaRequest,
+        ReputationList,
         RetentionTimes,
         RootLoginRequest,
+        SamplingRequest,
+        SamplingStatus,
         ScheduleList,
         ScheduleRequest,
         ScheduleStatus,
@@ -59,6 +64,7 @@ if TYPE_CHECKING:
         SecretsKeyStatus,
         SecretStatus,
         ServiceHalfLife,
+        SignedResultList,
         TaskList,
         TaskProvenance,
         TaskReads,
@@ -66,17 +72,22 @@ if TYPE_CHECKING:
         TaskUsage,
         TenantRequest,
         TenantStatus,
+        TenantUserRequest,
         TokenCreated,
         TransferRequest,
         TrustPolicyChange,
         TrustPolicyStatus,
         UnprovedRequest,
         UnprovedResult,
+        UploadsDeleted,
+        VerificationsRequested,
+        VerifyTasksRequest,
         WaitingTasks,
         WebPage,
         WhatIf,
         WhatIfRequest,
         WidestNetwork,
+        WorkerReputation,
         WorkersRemoved,
         WorkerTokenRequest,
     )
@@ -246,6 +257,14 @@ class Operations:
         """
         return cast("RetentionTimes", self.request("POST", "/v1/cluster/retention", json=body, repeatable=True))
 
+    def get_sampling(self) -> SamplingStatus:
+        """Get the state of the checks by sample."""
+        return cast("SamplingStatus", self.request("GET", "/v1/cluster/sampling"))
+
+    def set_sampling(self, body: SamplingRequest) -> SamplingStatus:
+        """Turn the checks by sample on or off, or change their floor."""
+        return cast("SamplingStatus", self.request("POST", "/v1/cluster/sampling", json=body, repeatable=True))
+
     def replace_secrets_key(self) -> SecretsKeyStatus:
         """Begin to encrypt the secrets of all tenants with another key.
 
@@ -289,6 +308,19 @@ class Operations:
     def get_job_cache(self, job: str) -> JobCache:
         """Find the results of a job that were not cached, and hits that were never watched."""
         return cast("JobCache", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/cache"))
+
+    def list_contradictions(
+        self, job: str, *, from_: str | None = None, last: str | None = None, limit: int | None = None
+    ) -> ContradictionList:
+        """List the results of a job that a re-execution has contradicted, also those that it took from the cache."""
+        return cast(
+            "ContradictionList",
+            self.request(
+                "GET",
+                f"/v1/jobs/{quote(job, safe='')}/contradictions",
+                query={"from": from_, "last": last, "limit": limit},
+            ),
+        )
 
     def get_job_progress(self, job: str) -> JobProgress:
         """Get the progress of a job over time, its rate and its remaining time."""
@@ -362,6 +394,10 @@ class Operations:
         """Block a node."""
         return cast("NodeStatus", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/block"))
 
+    def clear_node(self, node: str) -> WorkerReputation:
+        """Drop the evidence against a worker, and check it like a new one."""
+        return cast("WorkerReputation", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/clear"))
+
     def cordon_node(self, node: str) -> NodeStatus:
         """Cordon a worker: it gets no new tasks, running ones continue, and others move elsewhere."""
         return cast("NodeStatus", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/cordon", repeatable=True))
@@ -389,6 +425,10 @@ class Operations:
         """Remove a node from the cluster."""
         return cast("NodeStatus", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/remove"))
 
+    def get_reputation(self, node: str) -> WorkerReputation:
+        """Get how often a worker is checked, and the evidence against it."""
+        return cast("WorkerReputation", self.request("GET", f"/v1/nodes/{quote(node, safe='')}/reputation"))
+
     def unblock_node(self, node: str) -> NodeStatus:
         """Unblock a node."""
         return cast("NodeStatus", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/unblock"))
@@ -412,6 +452,26 @@ class Operations:
         """Find the task that has produced a file."""
         return cast(
             "Producer", self.request("GET", f"/v1/producers/{quote(producer, safe='')}", query={"before": before})
+        )
+
+    def list_reputations(self) -> ReputationList:
+        """List how often each worker is checked, and the evidence against it."""
+        return cast("ReputationList", self.request("GET", "/v1/reputations"))
+
+    def list_signed_results(
+        self,
+        *,
+        worker: str | None = None,
+        tenant: str | None = None,
+        cursor: str | None = None,
+        limit: int | None = None,
+    ) -> SignedResultList:
+        """List the results that a worker has signed, or those of all blocked workers."""
+        return cast(
+            "SignedResultList",
+            self.request(
+                "GET", "/v1/results", query={"worker": worker, "tenant": tenant, "cursor": cursor, "limit": limit}
+            ),
         )
 
     def list_schedules(self, *, tenant: str | None = None) -> ScheduleList:
@@ -558,6 +618,13 @@ class Operations:
             self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/network", json=body, repeatable=True),
         )
 
+    def set_tenant_owners(self, tenant: str, body: PermittedOwners) -> TenantStatus:
+        """Set the only owners whose workers run a tenant's tasks."""
+        return cast(
+            "TenantStatus",
+            self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/owners", json=body, repeatable=True),
+        )
+
     def set_tenant_quota(self, tenant: str, body: QuotaRequest) -> TenantStatus:
         """Change a tenant's quota and weight."""
         return cast(
@@ -602,6 +669,21 @@ class Operations:
         return cast(
             "TenantStatus", self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/suspend", repeatable=True)
         )
+
+    def delete_unused_uploads(self, tenant: str) -> UploadsDeleted:
+        """Delete the uploads of a tenant that no job uses, which frees their room in its storage quota."""
+        return cast("UploadsDeleted", self.request("DELETE", f"/v1/tenants/{quote(tenant, safe='')}/uploads"))
+
+    def set_tenant_user(self, tenant: str, body: TenantUserRequest) -> TenantStatus:
+        """Choose the Unix user of a tenant's tasks at the sandbox level `full`."""
+        return cast(
+            "TenantStatus",
+            self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/user", json=body, repeatable=True),
+        )
+
+    def verify_tasks(self, body: VerifyTasksRequest) -> VerificationsRequested:
+        """Request the verification of up to 1000 finished tasks."""
+        return cast("VerificationsRequested", self.request("POST", "/v1/verifications", json=body))
 
     def simulate_changes(self, body: WhatIfRequest) -> WhatIf:
         """Simulate the next attempts with other weights or workers, on a copy of the present state.

@@ -119,6 +119,8 @@ class Options:
     """Whether each submission reads all files, also unchanged ones. The default is `GREY_REHASH`."""
     enter: bool | None = None
     """With False, nobody can enter the task of the call by `grey task exec` or `grey task port`."""
+    reproducible: bool | None = None
+    """With True, each run of a call returns and prints the same bytes, so the cluster may check it by sample."""
 
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written."""
@@ -145,7 +147,7 @@ class Options:
             raise ConfigurationError("`environment` and `image` both bring a Python", "leave one out")
         if self.cache not in CACHE_POLICIES:
             raise ConfigurationError(f'`cache` is {self.cache!r}; write True, False, "strict" or "always"')
-        for what in ("keep_links", "rehash"):
+        for what in ("keep_links", "rehash", "reproducible"):
             if (value := getattr(self, what)) not in (None, False, True):
                 raise ConfigurationError(f"`{what}` is {value!r}; write True or False")
         for what in ("inputs", "outputs"):
@@ -188,7 +190,7 @@ class Options:
     @property
     def needs_own_task(self) -> bool:
         """Whether a call needs what the cluster does only for a whole task."""
-        return bool(self.retries or self.outputs or self.cache)
+        return bool(self.retries or self.outputs or self.cache or self.reproducible)
 
     @property
     def caches_if_safe(self) -> bool:

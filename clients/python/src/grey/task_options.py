@@ -52,6 +52,7 @@ TASK_MEMBERS: dict[str, type] = {
     "preemptible": bool,
     "priority": int,
     "processes": int,
+    "reproducible": bool,
     "requeue": bool,
     "resume": bool,
     "retries": dict,
@@ -115,3 +116,4 @@ if TYPE_CHECKING:
         keep_links: bool | None
         rehash: bool | None
         enter: bool | None
+        reproducible: bool | None

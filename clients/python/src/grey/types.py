@@ -339,6 +339,7 @@ class ClusterStatus(_ClusterStatus, total=False):
     pressure: PressureLevel
     # The reason why this server refuses new work; absent when it accepts work.
     refusing: str | None
+    sampling: SamplingStatus | None
     secrets: SecretsKeyStatus | None
     # This server's name; absent in a local cluster.
     server_name: str | None
@@ -396,6 +397,31 @@ class ContentStatus(TypedDict):
     size_bytes: int
 
 
+class _Contradiction(TypedDict):
+    # The workers and owners that disagree, in words.
+    detail: str
+    # The task that has the result.
+    task: str
+
+
+class Contradiction(_Contradiction, total=False):
+    """A result that a re-execution has contradicted."""
+
+    verification: TaskVerification | None
+
+
+class _ContradictionList(TypedDict):
+    # In the order of their tasks. A page can be empty although a later one is not.
+    contradictions: list[Contradiction]
+
+
+class ContradictionList(_ContradictionList, total=False):
+    """A page of the contradicted results of a job."""
+
+    # The `from` of the next page.
+    next: str | None
+
+
 class _DemandKind(TypedDict):
     # Thousandths of processor cores of each task.
     cpu_millicores: int
@@ -418,6 +444,8 @@ class DemandKind(_DemandKind, total=False):
     gang: int | None
     # The labels that a worker must have.
     labels: dict[str, str]
+    # A worker must belong to one of these owners, if there are any.
+    owners: list[str]
 
 
 class DemandList(TypedDict):
@@ -550,9 +578,7 @@ class EnteringSetting(TypedDict):
     allowed: bool
 
 
-class EqualWorkers(TypedDict):
-    """Workers of the same size, labels and use."""
-
+class _EqualWorkers(TypedDict):
     # Thousandths of processor cores of each.
     cpu_millicores: int
     # The number of devices of each kind.
@@ -569,6 +595,13 @@ class EqualWorkers(TypedDict):
     open: bool
     # Whether they are in contact with the cluster.
     present: bool
+
+
+class EqualWorkers(_EqualWorkers, total=False):
+    """Workers of the same size, labels and use."""
+
+    # Their owner.
+    owner: str | None
 
 
 class _EventMessage(TypedDict):
@@ -1016,13 +1049,18 @@ class JoinTokenList(TypedDict):
     tokens: list[JoinTokenStatus]
 
 
-class JoinTokenRequest(TypedDict):
-    """A join token to create."""
-
+class _JoinTokenRequest(TypedDict):
     # The role of the joining node: `server` or `worker`.
     role: NodeRoleName
     # Validity in milliseconds.
     valid_ms: int
+
+
+class JoinTokenRequest(_JoinTokenRequest, total=False):
+    """A join token to create."""
+
+    # The owner of the worker, which its proofs show.
+    owner: str | None
 
 
 class _JoinTokenStatus(TypedDict):
@@ -1121,9 +1159,7 @@ class LoginRequest(_LoginRequest, total=False):
     nonce: str | None
 
 
-class MachinePool(TypedDict):
-    """A pool of machines that an autoscaler can start."""
-
+class _MachinePool(TypedDict):
     # The most machines that it can give to waiting tasks, including those that are idle or starting.
     available: int
     # Its name, which explanations of waiting tasks show.
@@ -1132,6 +1168,13 @@ class MachinePool(TypedDict):
     shape: WorkerShape
     # The number of its machines that are starting.
     starting: int
+
+
+class MachinePool(_MachinePool, total=False):
+    """A pool of machines that an autoscaler can start."""
+
+    # The owner of its workers.
+    owner: str | None
 
 
 class MachinePools(TypedDict):
@@ -1226,10 +1269,12 @@ class NodeStatus(_NodeStatus, total=False):
     health: HealthName | None
     # Attempts that the worker holds.
     held: int | None
-    # The identity of the token with which a worker has joined, if that was one for several workers.
+    # The identity of the token with which a worker has joined, if that one had terms, such as an owner.
     join_token: str | None
     # Why the worker cannot enforce the level `limits`, and what to change.
     limits_missing: str | None
+    # The owner that its join token has named.
+    owner: str | None
     presence: PresenceName | None
     replication: ReplicationStatus | None
     sandbox: SandboxName | None
@@ -1306,6 +1351,26 @@ class OutputsRequest(TypedDict):
     # The name of tasks of the same job. If no task of the job has that name, completed tasks of earlier jobs: `t7`,
     # `t9..t12`, all of a job as in `j7`, or those with one name as in `j7/split`.
     task: str
+
+
+class OutvotedTask(TypedDict):
+    """A task or an array in which a worker was outvoted."""
+
+    # Number of such tasks in its array.
+    count: int
+    # The job.
+    job: str
+    # The latest such task. Its verification has the results of all workers.
+    task: str
+    # The tenant.
+    tenant: str
+
+
+class PermittedOwners(TypedDict):
+    """The owners whose workers may run a tenant's tasks."""
+
+    # Their names. An empty list permits all workers, also those without an owner.
+    owners: list[str]
 
 
 class _Preemption(TypedDict):
@@ -1539,6 +1604,13 @@ class ReplicationStatus(_ReplicationStatus, total=False):
     spare: bool
 
 
+class ReputationList(TypedDict):
+    """The findings about all workers."""
+
+    # Suspected workers first, and then by name.
+    workers: list[WorkerReputation]
+
+
 class _RetentionStatus(TypedDict):
     # Size of their records in bytes.
     history_bytes: int
@@ -1619,6 +1691,37 @@ class RootLoginRequest(TypedDict):
     time_ms: int
     # Lifetime of the token, in milliseconds.
     valid_ms: int
+
+
+class _SamplingRequest(TypedDict):
+    # Whether a secret sample of reproducible tasks runs again on workers of other owners.
+    on: bool
+
+
+class SamplingRequest(_SamplingRequest, total=False):
+    """A change of the setting."""
+
+    # The lowest share of a worker's results that is checked, in millionths. When left out, it stays, or begins with
+    # 20000.
+    floor_ppm: int | None
+
+
+class _SamplingStatus(TypedDict):
+    # Whether samples are drawn.
+    on: bool
+    # Number of owners with a present worker. A worker without an owner counts as one.
+    owners: int
+    # Number of outvoted workers that an operator has neither cleared nor blocked.
+    suspected: int
+
+
+class SamplingStatus(_SamplingStatus, total=False):
+    """The state of the checks by sample."""
+
+    # The lowest share of a worker's results that is checked, in millionths; absent while sampling is off.
+    floor_ppm: int | None
+    # Present if there are too few owners to check a result, or to outvote a worker.
+    warning: str | None
 
 
 class ScheduleList(TypedDict):
@@ -1789,6 +1892,48 @@ class ServiceHalfLife(TypedDict):
     half_life_ms: int | None
 
 
+class _SignedResult(TypedDict):
+    # Exit code, as a shell shows it.
+    exit_code: int
+    # Its job.
+    job: str
+    # Whether the task has `reproducible`, `verify` or `cache`, and so declares that it is safe to run again.
+    repeatable: bool
+    # The task.
+    task: str
+    # Its tenant.
+    tenant: str
+    # Identity of the worker's node.
+    worker: str
+
+
+class SignedResult(_SignedResult, total=False):
+    """The latest result of a task, and the worker that has signed it."""
+
+    # For a cache hit: the task that computed the result.
+    cached_from: str | None
+    # The name of that node, while it belongs to the cluster.
+    node: str | None
+    verdict: VerdictName | None
+    # The task whose verification covers this result, if there is one: `task` or `cached_from`.
+    verified_task: str | None
+
+
+class _SignedResultList(TypedDict):
+    # Computed results, oldest first, and on later pages the cache hits. A page can be empty although a later one is
+    # not.
+    results: list[SignedResult]
+    # The names of the workers that were searched for, by their identities. Only the first page has them.
+    workers: dict[str, str]
+
+
+class SignedResultList(_SignedResultList, total=False):
+    """A page of the results that some workers have signed."""
+
+    # The `cursor` of the next page.
+    next: str | None
+
+
 class SmallContent(TypedDict, total=False):
     """Output of up to 4,096 bytes each, in Base64. Larger output is absent: read it with its own request."""
 
@@ -1846,15 +1991,20 @@ class StorageUser(TypedDict):
     stored_bytes: int
 
 
-class StoredContent(TypedDict):
-    """Stored content for which a tenant is charged, in bytes."""
-
-    # Inputs of jobs.
+class _StoredContent(TypedDict):
+    # Inputs of jobs, and uploads.
     inputs_bytes: int
     # Standard output and error.
     logs_bytes: int
     # Output files.
     results_bytes: int
+
+
+class StoredContent(_StoredContent, total=False):
+    """Stored content for which a tenant is charged, in bytes."""
+
+    # The part of `inputs_bytes` that no job uses: finished and unfinished uploads. Absent if there are none.
+    unused_uploads_bytes: int | None
 
 
 class SubmissionRate(TypedDict):
@@ -2027,6 +2177,9 @@ class TaskRequest(TypedDict, total=False):
     priority: int | None
     # The most processes and threads of an attempt at the same time. It demands the sandbox level `limits`.
     processes: int | None
+    # Whether each run gives the same exit code, standard output and files, so that the cluster may check it by
+    # sample.
+    reproducible: bool
     # Whether an attempt that creates the file `GREY_REQUEUE` returns the task to the queue, without using a retry.
     requeue: bool
     # Whether the task saves states in `GREY_STATE`, of which its next attempt finds the last one.
@@ -2205,8 +2358,12 @@ class TaskVerification(_TaskVerification, total=False):
 
     # The job with the re-executions, once it has started.
     job: str | None
+    # Identity of the worker against which all other owners agree.
+    outvoted: str | None
     # Why the verification is inconclusive.
     reason: str | None
+    # Whether the cluster has drawn the task as a sample.
+    sampled: bool
     verdict: VerdictName | None
 
 
@@ -2346,6 +2503,8 @@ class TenantStatus(_TenantStatus, total=False):
     # Whether its own setting forbids entering running tasks.
     forbids_entering: bool
     least_isolation: SandboxName | None
+    # The only owners whose workers run its tasks; all workers if there are none.
+    owners: list[str]
     # The tenant's quota.
     quota: TenantQuota
     quota_parts: QuotaParts | None
@@ -2357,7 +2516,30 @@ class TenantStatus(_TenantStatus, total=False):
     # Running tasks. Other assigned tasks start within moments, or wait on a worker until a running one ends.
     running_tasks: int | None
     stored: StoredContent | None
+    user: TenantUser | None
     widest_network: NetworkName | None
+
+
+class TenantUser(TypedDict):
+    """The Unix user of a tenant's tasks at the sandbox level `full`, on workers that run as root."""
+
+    # Whether an operator has chosen it. Tasks with mounts then run under no other user.
+    chosen: bool
+    # The group id.
+    gid: int
+    # The user id.
+    uid: int
+
+
+class TenantUserRequest(TypedDict, total=False):
+    """An operator's choice of a tenant's Unix user. Without both ids, the tenant has its automatic user again."""
+
+    # The group id; the automatic one if absent. Root and system groups are refused.
+    gid: int | None
+    # Whether `uid` may be a former one of another tenant. The files that it has left then change hands.
+    reassign: bool
+    # The user id; the automatic one if absent. Root and system users are refused.
+    uid: int | None
 
 
 class TenantWhatIf(TypedDict):
@@ -2507,6 +2689,17 @@ class UnprovedResult(TypedDict):
     value: BlobRequest
 
 
+class UploadsDeleted(TypedDict):
+    """The deletion of a tenant's unused uploads."""
+
+    # Size of the deleted uploads in bytes.
+    deleted_bytes: int
+    # Size of those that stay, because they are in flight or their URLs of the bucket are still valid.
+    kept_bytes: int
+    # The tenant.
+    tenant: str
+
+
 class _UsageReport(TypedDict):
     # Begin of the period, in milliseconds since 1970.
     from_ms: int
@@ -2602,6 +2795,17 @@ class VerdictCounts(TypedDict):
     reproduced: int
 
 
+class VerificationsRequested(TypedDict):
+    """The answer to a request for several verifications."""
+
+    # Tasks to send again, because the tenant has too many open verifications or the request has run out of time.
+    deferred: list[str]
+    # Tasks that cannot be verified, each with the reason.
+    refused: dict[str, str]
+    # Number of tasks whose verification is now in progress.
+    requested: int
+
+
 class _VerifiedResult(TypedDict):
     # Number of the attempt.
     attempt: int
@@ -2622,6 +2826,20 @@ class VerifiedResult(_VerifiedResult, total=False):
 
     # The name of that node, while it belongs to the cluster.
     node: str | None
+    # The owner of the worker, if its join token names one.
+    owner: str | None
+
+
+class _VerifyTasksRequest(TypedDict):
+    # Finished tasks.
+    tasks: list[str]
+
+
+class VerifyTasksRequest(_VerifyTasksRequest, total=False):
+    """The verification of several tasks."""
+
+    # Number of re-executions of each; 1 when left out.
+    workers: int
 
 
 class WaitingTasks(TypedDict):
@@ -2692,6 +2910,32 @@ class WidestNetwork(TypedDict):
     widest: NetworkName | None
 
 
+class _WorkerReputation(TypedDict):
+    # Whether an operator has blocked it.
+    blocked: bool
+    # The tasks and arrays in which it was outvoted.
+    evidence: list[OutvotedTask]
+    # Identity of the worker's node.
+    id: str
+    # Number of its results against which all other owners agreed.
+    outvoted: int
+    # The share of its reproducible results that is checked, in millionths; 0 while sampling is off.
+    rate_ppm: int
+    # Number of its results that another owner has reproduced.
+    reproduced: int
+    # Whether there is evidence against it, so that all its reproducible results are checked.
+    suspected: bool
+
+
+class WorkerReputation(_WorkerReputation, total=False):
+    """The findings of re-executions about a worker."""
+
+    # The name of that node, while it belongs to the cluster.
+    name: str | None
+    # Its owner, if its join token names one.
+    owner: str | None
+
+
 class _WorkerShape(TypedDict):
     # Thousandths of processor cores.
     cpu_millicores: int
@@ -2752,6 +2996,8 @@ class WorkerStatus(_WorkerStatus, total=False):
     labels: dict[str, str]
     # Whether it is on probation after a quarantine.
     on_probation: bool
+    # The owner that its join token has named.
+    owner: str | None
     # Whether it can be reached: `present` or `lost`.
     presence: PresenceName
     # Whether it is in quarantine, and gets no new tasks.
@@ -2770,8 +3016,12 @@ class _WorkerTokenRequest(TypedDict):
 class WorkerTokenRequest(_WorkerTokenRequest, total=False):
     """A request for a join token that admits several workers."""
 
+    # Whether its workers have only these labels, and none of their own.
+    exact_labels: bool
     # Labels that its workers get. They replace a worker's own labels with the same keys.
     labels: dict[str, str]
+    # The owner of its workers, which their proofs show.
+    owner: str | None
     # The only tenants whose tasks its workers run; all if there are none.
     tenants: list[str]
     # The number of workers that it admits; without a limit if absent.
@@ -2786,8 +3036,12 @@ class _WorkerTokenStatus(TypedDict):
 class WorkerTokenStatus(_WorkerTokenStatus, total=False):
     """The terms of a join token for several workers."""
 
+    # Whether its workers have only these labels, and none of their own.
+    exact_labels: bool
     # Labels that its workers get.
     labels: dict[str, str]
+    # The owner of its workers, which their proofs show.
+    owner: str | None
     # The only tenants whose tasks its workers run; all if there are none.
     tenants: list[str]
     # The number of workers that it can still admit; absent without a limit.

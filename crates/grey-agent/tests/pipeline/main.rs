@@ -37,7 +37,7 @@ fn options(incarnation: u64) -> AgentOptions {
             cluster: Digest::of(b"cluster"),
             node: key().verifying_key().id(),
             certificate: Digest::of(b"certificate"),
-            tier: "software",
+            tier: "software".into(),
         },
         name: "host".to_owned(),
         incarnation,
@@ -475,7 +475,7 @@ fn certificate_change_resends_pending_results_and_reruns_no_task() {
     }
     // When: the worker gets another certificate, and announces itself again with it.
     let second = Digest::of(b"second");
-    cluster.agent.certified(second, "software");
+    cluster.agent.certified(second, "software".into());
     assert!(cluster.agent.is_down());
     cluster.agent.announce();
     cluster.run(true);
@@ -487,7 +487,7 @@ fn certificate_change_resends_pending_results_and_reruns_no_task() {
     assert!(cluster.reports.iter().all(|record| record.certificate == second));
     cluster.check_reports();
     // The same certificate again changes nothing.
-    cluster.agent.certified(second, "software");
+    cluster.agent.certified(second, "software".into());
     assert!(!cluster.agent.is_down());
 }
 

@@ -72,6 +72,8 @@ pub(crate) fn document(schemas: Value, endpoints: &[Endpoint]) -> Value {
 fn tag(path: &str) -> &'static str {
     match path.split('/').nth(2) {
         Some("join-tokens") => "tokens",
+        Some("results" | "verifications") => "tasks",
+        Some("reputations") => "nodes",
         Some(part) => TAGS.iter().map(|(name, _)| *name).find(|name| *name == part).unwrap_or("node"),
         None => "node",
     }

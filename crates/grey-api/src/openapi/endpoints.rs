@@ -206,6 +206,14 @@ endpoints! {
     get_task_verification(id: &str) = get "/v1/tasks/{id}/verification",
         ReadWork, query WaitForVerdict, gives TaskVerification,
         "Get the verification of a task";
+    verify_tasks() = post "/v1/verifications",
+        ChangeWork, takes VerifyTasksRequest, gives VerificationsRequested, repeat Always,
+        "Request the verification of up to 1000 finished tasks";
+    list_contradictions(id: &str) = get "/v1/jobs/{id}/contradictions",
+        ReadWork, query Contradictions, gives ContradictionList,
+        "List the results of a job that a re-execution has contradicted, also those that it took from the cache";
+    list_signed_results() = get "/v1/results", ReadWork, query SignedResults, gives SignedResultList,
+        "List the results that a worker has signed, or those of all blocked workers";
     exec_in_task(id: &str) = post "/v1/tasks/{id}/exec",
         ChangeWork, sends "application/octet-stream", gives "application/octet-stream",
         "Run a program inside of a running task, or connect to one of its ports. Request and response are streams of frames";
@@ -251,6 +259,8 @@ endpoints! {
     upload_blob_parts() = post "/v1/blobs/parts",
         ChangeWork, takes BlobRequest, gives BlobParts, repeat Always,
         "Check the parts of a blob in the cluster's bucket, and get the addresses for the next ones";
+    delete_unused_uploads(name: &str) = delete "/v1/tenants/{name}/uploads", ChangeWork, gives UploadsDeleted,
+        "Delete the uploads of a tenant that no job uses, which frees their room in its storage quota";
     follow_events() = get "/v1/events", ReadWork, gives "text/event-stream",
         "Stream the events of all jobs";
     get_metrics() = get "/v1/metrics", ReadWork, gives "text/plain",
@@ -279,6 +289,12 @@ endpoints! {
     set_tenant_entering(name: &str) = post "/v1/tenants/{name}/entering",
         ChangeTenants, takes EnteringSetting, gives TenantStatus, repeat Always,
         "Allow or forbid programs and port connections in a tenant's running tasks";
+    set_tenant_owners(name: &str) = post "/v1/tenants/{name}/owners",
+        ChangeTokens, takes PermittedOwners, gives TenantStatus, repeat Always,
+        "Set the only owners whose workers run a tenant's tasks";
+    set_tenant_user(name: &str) = post "/v1/tenants/{name}/user",
+        ChangeTenants, takes TenantUserRequest, gives TenantStatus, repeat Always,
+        "Choose the Unix user of a tenant's tasks at the sandbox level `full`";
     resume_tenant(name: &str) = post "/v1/tenants/{name}/resume",
         ChangeTenants, gives TenantStatus, repeat Always,
         "Resume a suspended tenant";
@@ -405,6 +421,17 @@ endpoints! {
     set_preemption() = post "/v1/cluster/preemption",
         ChangeNodes, takes Preemption, gives Preemption, repeat Always,
         "Turn preemption on or off. Omitted times stay";
+    get_sampling() = get "/v1/cluster/sampling", ReadCluster, gives SamplingStatus,
+        "Get the state of the checks by sample";
+    set_sampling() = post "/v1/cluster/sampling",
+        ChangeNodes, takes SamplingRequest, gives SamplingStatus, repeat Always,
+        "Turn the checks by sample on or off, or change their floor";
+    list_reputations() = get "/v1/reputations", ReadCluster, gives ReputationList,
+        "List how often each worker is checked, and the evidence against it";
+    get_reputation(id: &str) = get "/v1/nodes/{id}/reputation", ReadCluster, gives WorkerReputation,
+        "Get how often a worker is checked, and the evidence against it";
+    clear_node(id: &str) = post "/v1/nodes/{id}/clear", ChangeNodes, gives WorkerReputation,
+        "Drop the evidence against a worker, and check it like a new one";
     get_demand() = get "/v1/cluster/demand", ReadCluster, gives DemandList,
         "Get the tasks that wait only for a worker, by kind";
     report_pools() = post "/v1/cluster/demand",

@@ -76,7 +76,8 @@ pub(crate) fn in_query(path: &str, name: &str) -> Option<Value> {
         }
         "search" => json!({ "type": "string", "minLength": 1, "maxLength": 128 }),
         "actor" | "action" if of_audit => json!({ "type": "string", "maxLength": 256 }),
-        "tenant" | "name" => json!({ "type": "string", "maxLength": 128 }),
+        "cursor" => text("^[0-9]+\\.[0-9]+$"),
+        "tenant" | "name" | "worker" => json!({ "type": "string", "maxLength": 128 }),
         _ => return None,
     })
 }

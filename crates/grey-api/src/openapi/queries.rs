@@ -110,6 +110,19 @@ queries! {
     WaitForVerdict {
         wait_ms: u64 = "long poll: respond once there is a verdict, or after this time in milliseconds, at most 60000",
     }
+    /// A page of contradicted results.
+    Contradictions {
+        from: str = "only tasks from this one on",
+        last: str = "only tasks up to this one",
+        limit: u64 = "maximum number, up to 1000",
+    }
+    /// A page of the results that workers have signed.
+    SignedResults {
+        worker: str = "the worker's name or identity; default: all blocked workers",
+        tenant: str = "only results of this tenant",
+        cursor: str = "the `next` of the previous page",
+        limit: u64 = "maximum number, up to 1000",
+    }
     /// A tenant.
     Tenant {
         tenant: str = "the tenant; default: that of the token, else `default`",

@@ -16,6 +16,9 @@ use crate::types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, Iss
 use crate::types::cluster::backup::BackupStatus;
 use crate::types::cluster::capacity::Capacity;
 use crate::types::cluster::preemption::Preemption;
+use crate::types::cluster::sampling::{
+    OutvotedTask, ReputationList, SamplingRequest, SamplingStatus, WorkerReputation,
+};
 use crate::types::cluster::scaling::{
     DemandKind, DemandList, MachinePool, MachinePools, MachinesWanted, WorkerShape, WorkerTokenRequest,
     WorkerTokenStatus, WorkersRemoved,
@@ -31,6 +34,10 @@ use crate::types::jobs::cache::{
     CacheSettings, DryRun, DryRunRequest, JobCache, TaskReads, UnprovedRequest, UnprovedResult,
 };
 use crate::types::jobs::resources::TaskResources;
+use crate::types::jobs::verification::{
+    Contradiction, ContradictionList, SignedResult, SignedResultList, TaskVerification, VerdictCounts,
+    VerificationsRequested, VerifiedResult, VerifyRequest, VerifyTasksRequest,
+};
 use crate::types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
     JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
@@ -42,7 +49,9 @@ use crate::types::page::{CommitTimes, Identity, JobStages, StageStatus, WebPage}
 use crate::types::prices::{PriceChange, PriceList, PriceLists};
 use crate::types::proof::{ExecutionKey, Producer, TaskProvenance};
 use crate::types::quota::{QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate, TenantQuota};
-use crate::types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent};
+use crate::types::retention::{
+    ContentDeleted, RetentionStatus, RetentionTimes, StoredContent, UploadsDeleted,
+};
 use crate::types::samples::{
     ClusterLoad, GroupUsage, JobProgress, JobUsage, LoadPoint, ProgressPoint, TaskUsage, UsageSample,
     UsedAmount,
@@ -51,10 +60,10 @@ use crate::types::schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleSt
 use crate::types::secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
 use crate::types::storage::{StorageStatus, StorageUser};
 use crate::types::surroundings::{MountRequest, TreeRequest};
+use crate::types::tenant_trust::{PermittedOwners, TenantUser, TenantUserRequest};
 use crate::types::usage::{
     FairnessReport, Outlook, TenantFairness, TenantWhatIf, UsageReport, UsageRow, WhatIf, WhatIfRequest,
 };
-use crate::types::verification::{TaskVerification, VerdictCounts, VerifiedResult, VerifyRequest};
 use crate::types::webhooks::WebhookStatus;
 use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRule, RerunChoice};
 
@@ -105,6 +114,7 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     TrustPolicyStatus,
     ContentDeleted,
     StoredContent,
+    UploadsDeleted,
     RetriesRequest,
     StreamEnd,
     StreamName,
@@ -147,6 +157,9 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     QuotaLimits,
     DisconnectSetting,
     EnteringSetting,
+    PermittedOwners,
+    TenantUser,
+    TenantUserRequest,
     DisconnectedAttempt,
     ClusterLoad,
     GroupUsage,
@@ -206,6 +219,17 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     TaskVerification,
     VerifiedResult,
     VerdictCounts,
+    Contradiction,
+    ContradictionList,
+    SignedResult,
+    SignedResultList,
+    VerificationsRequested,
+    VerifyTasksRequest,
+    OutvotedTask,
+    ReputationList,
+    SamplingRequest,
+    SamplingStatus,
+    WorkerReputation,
     WebhookStatus,
     LoginProviders,
     LoginProvider,

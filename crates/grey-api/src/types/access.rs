@@ -8,6 +8,7 @@ use super::cluster::trust::NodeAppraisalStatus;
 use super::disconnect::DisconnectSetting;
 use super::quota::{QuotaParts, QuotaRequest, TenantQuota};
 use super::retention::StoredContent;
+use super::tenant_trust::TenantUser;
 use super::words::{
     ClosureName, HealthName, NetworkName, NodeRoleName, PresenceName, SandboxName, StandingName, TierName,
 };
@@ -148,6 +149,12 @@ pub struct TenantStatus {
     /// Whether its own setting forbids entering running tasks.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub forbids_entering: bool,
+    /// The only owners whose workers run its tasks; all workers if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub owners: Vec<String>,
+    /// Its Unix user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<TenantUser>,
     /// The room on the workers, and who waits for it. Only the request for one tenant has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room: Option<TenantRoom>,
@@ -258,6 +265,9 @@ pub struct JoinTokenRequest {
     /// Validity in milliseconds.
     #[schema(minimum = 1, maximum = 2_592_000_000_i64)]
     pub valid_ms: u64,
+    /// The owner of the worker, which its proofs show.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
 }
 
 /// A new join token.
@@ -381,9 +391,12 @@ pub struct NodeStatus {
     /// The resources, devices, labels and restrictions of a worker that has registered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shape: Option<WorkerShape>,
-    /// The identity of the token with which a worker has joined, if that was one for several workers.
+    /// The identity of the token with which a worker has joined, if that one had terms, such as an owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join_token: Option<String>,
+    /// The owner that its join token has named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
 }
 
 /// Nodes, servers first.

@@ -21,7 +21,7 @@ pub(crate) mod schedules;
 pub(crate) mod secrets;
 pub(crate) mod storage;
 pub(crate) mod surroundings;
+pub(crate) mod tenant_trust;
 pub(crate) mod usage;
-pub(crate) mod verification;
 pub(crate) mod webhooks;
 pub(crate) mod words;

@@ -45,8 +45,22 @@ pub struct StoredContent {
     pub logs_bytes: u64,
     /// Output files.
     pub results_bytes: u64,
-    /// Inputs of jobs.
+    /// Inputs of jobs, and uploads.
     pub inputs_bytes: u64,
+    /// The part of `inputs_bytes` that no job uses: finished and unfinished uploads. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unused_uploads_bytes: Option<u64>,
+}
+
+/// The deletion of a tenant's unused uploads.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UploadsDeleted {
+    /// The tenant.
+    pub tenant: String,
+    /// Size of the deleted uploads in bytes.
+    pub deleted_bytes: u64,
+    /// Size of those that stay, because they are in flight or their URLs of the bucket are still valid.
+    pub kept_bytes: u64,
 }
 
 /// Retention of ended jobs on a node. Times are milliseconds after the end of a job.

@@ -172,3 +172,23 @@ async fn deleted_blob_is_removed_despite_its_promise_unless_it_is_held() {
     drop(hold);
     assert!(store.remove(&held, at(SystemTime::now())).unwrap());
 }
+
+#[tokio::test]
+async fn deletion_shortens_a_promise_unless_the_blob_has_a_later_user() {
+    let (_directory, store) = opened();
+    let (now, hour) = (SystemTime::now(), DAY / 24);
+    let (before, after) = (now - hour, now + hour);
+    // The blob is from before the deletion, from after it, or perhaps the output of a running attempt.
+    for (number, at, unreported_since, hours) in
+        [(1, after, after, 1), (2, before, after, 3), (3, before, before, 24)]
+    {
+        let digest = put(&store, number, Some(now + DAY)).await;
+        let deletion = Deletion { at, unreported_since, longest_promise: 3 * hour };
+        assert_eq!(store.shorten_promise(&digest, deletion, after).unwrap(), hours == 1);
+        for (cutoff, stays) in [(now + hours * hour - hour / 2, true), (now + hours * hour + hour / 2, false)]
+        {
+            through(&mut store.begin_sweep().up_to(cutoff), &BTreeSet::new());
+            assert_eq!(is_there(&store, &digest), stays, "{number}");
+        }
+    }
+}

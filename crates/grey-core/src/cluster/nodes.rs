@@ -417,6 +417,7 @@ impl Transaction<'_> {
         self.rows.workers.remove(worker);
         self.rows.breakers.remove(worker);
         self.rows.restrictions.remove(worker);
+        self.forget_reputation(*node);
         Ok(())
     }
 

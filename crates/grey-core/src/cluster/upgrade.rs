@@ -187,6 +187,9 @@ impl Transaction<'_> {
         if body.level == ENTERING_LEVEL {
             self.mark_untracked_work();
         }
+        if body.level == crate::model::TRUST_LEVEL {
+            self.move_verdicts_to_log()?;
+        }
         Ok(Answer::Identity)
     }
 }

@@ -1,4 +1,4 @@
-//! Join tokens for the templates of machines. They admit several workers, and fix their labels and their tenants.
+//! Join tokens with terms. They admit one or several workers, and fix their owner, their labels and their tenants.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::join_tokens::JoinTokenRow;
 use super::node_rows::{NodeRole, NodeStanding};
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, Rejection, TenantId, Tier, check_labels, limits};
+use crate::model::{
+    Answer, Rejection, TRUST_LEVEL, TenantId, Tier, certified_tier, check_labels, check_owner, limits,
+    tagged_fields, tail,
+};
 use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, refuse};
 
 /// The terms on which a token admits workers. A worker cannot change them.
@@ -18,6 +21,20 @@ pub struct WorkerTerms {
     pub labels: Vec<(String, String)>,
     /// The only tenants whose tasks the worker runs, ascending. Empty for all.
     pub tenants: Vec<TenantId>,
+    /// The terms come last in every row and command that has them.
+    #[serde(with = "tail")]
+    pub added: TermsFields,
+}
+
+tagged_fields! {
+    pub struct TermsFields ends WorkerTerms.added {
+        /// The party that controls the worker.
+        owner: String = 1, since TRUST_LEVEL;
+        /// The worker keeps none of its own labels.
+        exact_labels: () = 2, since TRUST_LEVEL;
+        /// The worker is no instance of a template, so it stays in the cluster while it is lost.
+        lasting: () = 3, since TRUST_LEVEL;
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +58,13 @@ pub struct CreateWorkerToken {
     pub row: WorkerTokenRow,
 }
 
+impl CreateWorkerToken {
+    /// Hides [`WithoutTail::tail_level`](crate::model::WithoutTail::tail_level).
+    pub(crate) fn tail_level(&self) -> u16 {
+        self.row.terms.tail_level()
+    }
+}
+
 impl Audited for CreateWorkerToken {
     fn describe(&self, transaction: &Transaction<'_>) -> Description {
         let WorkerTokenRow { token, uses_left, terms } = &self.row;
@@ -54,6 +78,8 @@ impl Audited for CreateWorkerToken {
                 listed(terms.labels.iter().map(|(key, value)| format!("{key}={value}")).collect()),
             )
             .with_some("tenants", listed(tenants.map(|tenant| tenant.name.to_string()).collect()))
+            .with_some("owner", terms.added.owner.as_ref())
+            .with_some("exact_labels", terms.added.exact_labels.map(|()| true))
     }
 }
 
@@ -87,6 +113,26 @@ impl State {
         }
     }
 
+    /// Whether a worker expires after it is lost, like the instances of a template.
+    pub fn is_replaceable(&self, node: &Digest) -> bool {
+        self.origin_of(node).is_some_and(|origin| origin.terms.added.lasting.is_none())
+    }
+
+    /// The owner that the join token of a node has named.
+    pub fn owner_of(&self, node: &Digest) -> Option<&str> {
+        self.origin_of(node)?.terms.added.owner.as_deref()
+    }
+
+    /// The owner of the worker that had this certificate, also if it has left or has joined again under another owner.
+    pub fn owner_of_certificate(&self, certificate: &Digest) -> Option<String> {
+        let (node, envelope) = self.certificate(certificate)?;
+        match self.node(node).is_some_and(|row| row.certificates.contains(certificate)) {
+            // This spares parsing the certificate.
+            true => self.owner_of(node).map(str::to_owned),
+            false => certified_tier(Some(envelope)).owner().map(str::to_owned),
+        }
+    }
+
     /// The nodes that have joined with such tokens.
     pub fn origins(&self) -> impl Iterator<Item = (&Digest, &WorkerOrigin)> {
         self.cluster.range(ClusterKey::Origin(FIRST)..=ClusterKey::Origin(LAST)).filter_map(|row| match row {
@@ -110,7 +156,7 @@ impl Transaction<'_> {
         &mut self,
         CreateWorkerToken { row }: CreateWorkerToken,
     ) -> Result<Answer, Stop> {
-        let WorkerTerms { labels, tenants } = &row.terms;
+        let WorkerTerms { labels, tenants, added } = &row.terms;
         if row.token.role != NodeRole::Worker {
             return refuse("role", "must be `worker`", 0);
         }
@@ -118,6 +164,7 @@ impl Transaction<'_> {
             return refuse("uses", "must be at least 1", 1);
         }
         check_labels("labels", labels)?;
+        added.owner.iter().try_for_each(|owner| check_owner("owner", owner))?;
         if tenants.len() > limits::WORKER_TOKEN_TENANTS || !tenants.is_sorted_by(|one, next| one < next) {
             return refuse("tenants", "are too many, or are not sorted", limits::WORKER_TOKEN_TENANTS as u64);
         }

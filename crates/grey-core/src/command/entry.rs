@@ -119,7 +119,9 @@ impl Entry {
             place.copy_from_slice(&kind.to_le_bytes());
         }
         let limit_bytes = match self.command {
-            Command::Submit(_) | Command::StartVerification(_) => limits::SUBMISSION_BYTES,
+            Command::Submit(_) | Command::StartVerification(_) | Command::StartChecks(_) => {
+                limits::SUBMISSION_BYTES
+            }
             _ => limits::ENTRY_BYTES,
         };
         within(bytes.len(), limit_bytes)?;

@@ -61,6 +61,11 @@ declare_commands! {
         ExpireWorker = 102, since ELASTIC_LEVEL => expire_worker;
         AllowUnprovedResults = 104, since BUILD_LEVEL => allow_unproved_results;
         SetEntering = 105, since ENTERING_LEVEL => set_entering;
+        SetTenantOwners = 111, since TRUST_LEVEL => set_tenant_owners;
+        SetTenantUser = 112, since TRUST_LEVEL => set_tenant_user;
+        SetSampling = 106, since TRUST_LEVEL => set_sampling;
+        ClearSuspicion = 107, since TRUST_LEVEL => clear_suspicion;
+        PruneUploads = 117, since TRUST_LEVEL => prune_uploads;
     }
     unaudited {
         Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;
@@ -96,5 +101,9 @@ declare_commands! {
         Preempt = 98, since SHARING_LEVEL => preempt;
         SaveState = 99, since SHARING_LEVEL => save_state;
         Requeue = 103, since BATCH_LEVEL => requeue;
+        ReserveUpload = 115, since TRUST_LEVEL => reserve_upload;
+        RecordBlobs = 116, since TRUST_LEVEL => record_blobs;
+        StartChecks(Box) = 108, since TRUST_LEVEL => start_checks;
+        OpenDeferred = 109, since TRUST_LEVEL => open_deferred;
     }
 }

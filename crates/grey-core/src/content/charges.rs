@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::discarded::DeletedFiles;
 use super::rows::{DeletedContent, Retained, RetentionRow, StorageExpiry, StoredBytes};
 use crate::audit::{Audited, Description};
 use crate::model::{
-    Answer, AttemptResult, BlobReference, INPUTS_LEVEL, JobId, Rejection, STORAGE_LEVEL, TaskId, TaskRange,
-    TenantId, limits, tagged_fields, tail,
+    Answer, AttemptResult, BlobReference, INPUTS_LEVEL, JobId, Rejection, STORAGE_LEVEL, TRUST_LEVEL, TaskId,
+    TaskRange, TenantId, limits, tagged_fields, tail,
 };
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
@@ -56,6 +57,7 @@ tagged_fields! {
     pub struct DeleteFields ends DeleteContent.added {
         /// The job's inputs, which are a part of `stored`. Other jobs may name them, too.
         inputs: Vec<BlobReference> = 1, since INPUTS_LEVEL;
+        files: Box<DeletedFiles> = 2, since TRUST_LEVEL;
     }
 }
 
@@ -167,6 +169,8 @@ impl Transaction<'_> {
             }
         }
         self.expire_inputs(row.released_until_ms(Retained::Inputs));
+        self.expire_uploads(&row);
+        self.expire_discarded(row.released_until_ms(Retained::Inputs));
         self.release_verifications(&row)?;
         self.rows.cluster.insert(ClusterKey::Retention, ClusterRow::Retention(row));
         Ok(Answer::Identity)
@@ -204,6 +208,7 @@ impl Transaction<'_> {
             self.delete_inputs(body.tenant, job, body.added.inputs.as_deref().unwrap_or_default());
         body.stored.inputs = body.stored.inputs.saturating_sub(shared_bytes);
         self.release_deleted(&body);
+        self.discard_files(&body);
         let deleted = DeletedContent { job, tasks, ended_at_ms: body.ended_at_ms };
         self.rows.deleted.insert(tasks.first, deleted);
         Ok(Answer::Identity)

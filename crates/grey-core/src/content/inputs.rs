@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use super::rows::StoredBytes;
+use super::rows::{Retained, StoredBytes};
 use crate::model::{
-    Answer, BlobReference, Flow, INPUTS_LEVEL, Items, JobId, Rejection, TaskId, TaskSpec, TenantId, WorkerId,
-    limits,
+    Answer, BlobReference, Flow, INPUTS_LEVEL, Items, JobId, Rejection, TRUST_LEVEL, TaskId, TaskSpec,
+    TenantId, WorkerId, limits, tagged_fields, tail,
 };
 use crate::state::{State, Stop, Transaction};
 use crate::table::{RowIndex, RowKey};
@@ -24,16 +24,16 @@ const LARGE_BYTES: u64 = 16 << 20;
 /// The most workers that a row names.
 const MAX_WORKERS: usize = 32;
 /// The most rows that one entry removes.
-const MAX_EXPIRED: usize = 65_536;
+pub(super) const MAX_EXPIRED: usize = 65_536;
 
 pub(crate) type InputKey = (TenantId, Digest);
 
 /// Content that a tenant has uploaded or named.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct InputRow {
-    size_bytes: u64,
-    /// Wall clock of its last upload, or of the last end of a job that named it.
-    used_ms: u64,
+    pub(super) size_bytes: u64,
+    /// Wall clock of its last upload or renewal, or of the last end of a job that named it.
+    pub(super) used_ms: u64,
     /// Live jobs and schedules that name it.
     live: u64,
     /// Ended jobs that name it, without deleted ones.
@@ -42,40 +42,112 @@ pub(crate) struct InputRow {
     first_job: JobId,
     /// The last workers that got it as the largest input of a task.
     workers: Vec<WorkerId>,
+    #[serde(with = "tail")]
+    pub(super) added: InputFields,
+}
+
+tagged_fields! {
+    pub struct InputFields ends InputRow.added {
+        /// The tenant has uploaded it, so it counts without a job, too.
+        uploaded: () = 1, since TRUST_LEVEL;
+        payer: Payer = 2, since TRUST_LEVEL;
+    }
+}
+
+/// A job whose own charge contains a blob: as an output, or as a file of a long list. The blob's row then costs nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Payer {
+    pub job: JobId,
+    pub retained: Retained,
+    /// Wall clock from which that retention time counts, milliseconds since 1970.
+    pub since_ms: u64,
 }
 
 impl InputRow {
-    fn is_charged(&self) -> bool {
+    pub(super) fn of_size(size_bytes: u64) -> InputRow {
+        InputRow { size_bytes, ..InputRow::default() }
+    }
+
+    pub(super) fn is_named(&self) -> bool {
         self.live > 0 || self.ended > 0
     }
+
+    /// Whether the tenant pays for the blob in any way. An upload before [`TRUST_LEVEL`] is free until a job names it.
+    pub(super) fn is_paid(&self) -> bool {
+        self.is_named() || self.added.uploaded.is_some() || self.added.payer.is_some()
+    }
+
+    fn is_charged(&self) -> bool {
+        self.is_paid() && self.added.payer.is_none()
+    }
+
+    pub(super) fn is_unused_upload(&self) -> bool {
+        self.is_charged() && !self.is_named()
+    }
+}
+
+/// The sums over the rows of a tenant.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct InputSums {
+    rows: usize,
+    pub(super) charged_bytes: u64,
+    /// The part of the charge that no job names.
+    pub(super) unused_bytes: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct InputIndex {
-    /// The number of rows of each tenant, and the bytes of those that are charged.
-    tenants: BTreeMap<TenantId, (usize, u64)>,
+    tenants: BTreeMap<TenantId, InputSums>,
     /// Rows without a live user, by their last use.
     idle: BTreeSet<(u64, InputKey)>,
     /// The number of rows that name workers.
     placed: usize,
+    /// The number of tenants with a row, by digest.
+    pub(super) holders: BTreeMap<Digest, u32>,
+    /// Rows with a payer, by its job and by its retention.
+    pub(super) by_payer: BTreeSet<(JobId, InputKey)>,
+    pub(super) by_retention: BTreeSet<(Retained, u64, InputKey)>,
+}
+
+/// Adds an entry to an index, or removes it.
+pub(super) fn set_entry<T: Ord>(index: &mut BTreeSet<T>, entry: T, present: bool) {
+    if present {
+        index.insert(entry);
+    } else {
+        index.remove(&entry);
+    }
 }
 
 impl RowIndex<InputKey, InputRow> for InputIndex {
     fn set(&mut self, key: &InputKey, row: &InputRow, present: bool) {
-        let (rows, bytes) = self.tenants.entry(key.0).or_default();
-        let charged = if row.is_charged() { row.size_bytes } else { 0 };
+        let (sums, holders) =
+            (self.tenants.entry(key.0).or_default(), self.holders.entry(key.1).or_default());
+        let bytes = if present { row.size_bytes } else { row.size_bytes.wrapping_neg() };
+        sums.charged_bytes = sums.charged_bytes.wrapping_add(if row.is_charged() { bytes } else { 0 });
+        sums.unused_bytes = sums.unused_bytes.wrapping_add(if row.is_unused_upload() { bytes } else { 0 });
         let placed = usize::from(!row.workers.is_empty());
         if present {
-            (*rows, *bytes, self.placed) = (*rows + 1, bytes.wrapping_add(charged), self.placed + placed);
-            self.idle.extend((row.live == 0).then_some((row.used_ms, *key)));
+            (sums.rows, *holders, self.placed) = (sums.rows + 1, *holders + 1, self.placed + placed);
         } else {
-            (*rows, *bytes, self.placed) = (*rows - 1, bytes.wrapping_sub(charged), self.placed - placed);
-            self.idle.remove(&(row.used_ms, *key));
+            (sums.rows, *holders, self.placed) = (sums.rows - 1, *holders - 1, self.placed - placed);
         }
-        if *rows == 0 {
+        if sums.rows == 0 {
             self.tenants.remove(&key.0);
         }
+        if *holders == 0 {
+            self.holders.remove(&key.1);
+        }
+        set_entry(&mut self.idle, (row.used_ms, *key), present && row.live == 0);
+        if let Some(payer) = row.added.payer {
+            set_entry(&mut self.by_payer, (payer.job, *key), present);
+            set_entry(&mut self.by_retention, (payer.retained, payer.since_ms, *key), present);
+        }
     }
+}
+
+/// All keys of a tenant.
+pub(super) fn keys_of(tenant: TenantId) -> core::ops::RangeInclusive<InputKey> {
+    (tenant, Digest::ZERO)..=(tenant, Digest([u8::MAX; 32]))
 }
 
 impl RowKey for InputKey {
@@ -90,7 +162,7 @@ impl RowKey for InputKey {
     }
 }
 
-/// Notes that a tenant has uploaded content. It is not charged until a job names it.
+/// Notes that a tenant has uploaded content, before [`TRUST_LEVEL`]. It is not charged until a job names it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordUpload {
     pub tenant: TenantId,
@@ -155,27 +227,28 @@ impl State {
         self.inputs.contains_key(&(tenant, digest))
     }
 
-    /// The size of the rows for which a tenant is charged.
-    pub(crate) fn charged_inputs(&self, tenant: TenantId) -> u64 {
-        self.inputs.index.tenants.get(&tenant).map_or(0, |(_, bytes)| *bytes)
+    pub(super) fn input_sums(&self, tenant: TenantId) -> InputSums {
+        self.inputs.index.tenants.get(&tenant).copied().unwrap_or_default()
     }
 
-    /// The bytes by which a job with these inputs raises the charge of its tenant.
-    pub(crate) fn new_input_bytes(&self, tenant: TenantId, inputs: &JobInputs) -> u64 {
+    /// The bytes by which a job with these inputs raises the charge of its tenant, and the part of them that the tenant
+    /// may be paying for as uploads. The state cannot tell, so the proposer moves those to the job afterwards.
+    pub(crate) fn new_input_bytes(&self, tenant: TenantId, inputs: &JobInputs) -> (u64, u64) {
         let is_new =
-            |blob: &BlobReference| !self.inputs.get(&(tenant, blob.digest)).is_some_and(InputRow::is_charged);
-        inputs
+            |blob: &BlobReference| !self.inputs.get(&(tenant, blob.digest)).is_some_and(InputRow::is_paid);
+        let new_bytes = inputs
             .blobs()
             .filter(is_new)
             .map(|blob| blob.size_bytes)
-            .fold(inputs.unnamed_bytes, u64::saturating_add)
+            .fold(inputs.unnamed_bytes, u64::saturating_add);
+        let in_rows = inputs.unnamed_bytes.min(self.input_sums(tenant).unused_bytes);
+        (new_bytes, new_bytes.min(in_rows.saturating_add(self.pooled_bytes(tenant))))
     }
 
     /// The last use and the size of each charged row of a tenant that no live job names.
     pub(crate) fn idle_inputs(&self, tenant: TenantId) -> impl Iterator<Item = (u64, u64)> {
-        let rows =
-            self.inputs.range((tenant, Digest::ZERO)..=(tenant, Digest([u8::MAX; 32]))).map(|(_, row)| row);
-        rows.filter(|row| row.live == 0 && row.ended > 0).map(|row| (row.used_ms, row.size_bytes))
+        let rows = self.inputs.range(keys_of(tenant)).map(|(_, row)| row);
+        rows.filter(|row| row.live == 0 && row.is_charged()).map(|row| (row.used_ms, row.size_bytes))
     }
 
     /// The workers that probably have the largest input of a group's tasks.
@@ -188,9 +261,9 @@ impl State {
     }
 
     /// Whether a tenant can have a row for content of this size, after `added` others.
-    fn has_row_for(&self, tenant: TenantId, size_bytes: u64, added: usize) -> bool {
+    pub(super) fn has_row_for(&self, tenant: TenantId, size_bytes: u64, added: usize) -> bool {
         let part = if size_bytes < SMALL_BYTES { 2 } else { 1 };
-        let own = self.inputs.index.tenants.get(&tenant).map_or(0, |(rows, _)| *rows);
+        let own = self.input_sums(tenant).rows;
         own + added < limits::TENANT_INPUTS / part && self.inputs.len() + added < limits::INPUTS / part
     }
 }
@@ -233,7 +306,7 @@ impl Transaction<'_> {
             }
             let next_job = JobId(self.rows.meta.jobs_submitted.saturating_add(1));
             let Some(row) = self.rows.inputs.get_mut(&key) else { continue };
-            if !row.is_charged() {
+            if !row.is_named() {
                 (row.first_job, row.size_bytes) = (job.unwrap_or(next_job), blob.size_bytes);
             }
             row.live += 1;
@@ -247,7 +320,7 @@ impl Transaction<'_> {
         self.rows
             .inputs
             .get(key)
-            .filter(|row| row.is_charged() && job.is_none_or(|job| row.first_job <= job))?;
+            .filter(|row| row.is_named() && job.is_none_or(|job| row.first_job <= job))?;
         self.rows.inputs.get_mut(key)
     }
 

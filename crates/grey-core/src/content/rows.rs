@@ -2,7 +2,7 @@
 //! and charges each tenant for its content until the retention has ended.
 //!
 //! Content is charged by reference, so a tenant pays for its own references and learns nothing about those of others.
-//! An input counts once for all jobs of the tenant, from the first submission on. Logs and output files count for each
+//! An input counts once for all jobs of the tenant, from its upload on. Logs and output files count for each
 //! attempt, from its end on. Output that is small enough to be part of a report is not charged.
 
 use std::collections::BTreeMap;
@@ -274,7 +274,8 @@ impl State {
 
     /// The stored content for which a tenant is charged.
     pub fn stored_by(&self, tenant: TenantId) -> StoredBytes {
-        let shared = StoredBytes { inputs: self.charged_inputs(tenant), ..StoredBytes::default() };
+        let inputs = self.input_sums(tenant).charged_bytes.saturating_add(self.uploads_without_rows(tenant));
+        let shared = StoredBytes { inputs, ..StoredBytes::default() };
         self.stored.get(&tenant).copied().unwrap_or_default().plus(shared)
     }
 

@@ -15,7 +15,7 @@ const UNSUITED_KEPT: usize = 32;
 pub(crate) struct RoomCheck<'a> {
     state: &'a State,
     /// Tasks that no worker suits. Many tenants can wait with the same kind, and each search reads all workers.
-    unsuited: Vec<&'a TaskSpec>,
+    unsuited: Vec<(TenantId, &'a TaskSpec)>,
 }
 
 impl<'a> RoomCheck<'a> {
@@ -28,17 +28,21 @@ impl<'a> RoomCheck<'a> {
         let state = self.state;
         let mut kinds =
             state.allowed_kinds(tenant).filter(|(_, spec)| with_devices || spec.devices.is_empty());
-        kinds.any(|(_, spec)| self.has_worker(spec))
+        kinds.any(|(_, spec)| self.has_worker(tenant, spec))
     }
 
     /// Whether a worker that takes tasks suits this one.
-    pub(crate) fn has_worker(&mut self, spec: &'a TaskSpec) -> bool {
-        if self.unsuited.iter().any(|known| known.suits_workers_of(spec)) {
+    pub(crate) fn has_worker(&mut self, tenant: TenantId, spec: &'a TaskSpec) -> bool {
+        if self
+            .unsuited
+            .iter()
+            .any(|(of, known)| known.suits_workers_of(spec) && self.state.permits_workers_of(*of, tenant))
+        {
             return false;
         }
-        let has_worker = self.state.has_worker_for(spec);
+        let has_worker = self.state.has_worker_for(tenant, spec);
         if !has_worker && self.unsuited.len() < UNSUITED_KEPT {
-            self.unsuited.push(spec);
+            self.unsuited.push((tenant, spec));
         }
         has_worker
     }
@@ -70,7 +74,7 @@ impl State {
         for (key, earlier) in self.first_of_kinds(tenant).take_while(|(key, _)| **key < own) {
             if quota.times(earlier) == 0
                 && quota.never_fits(earlier).is_none()
-                && self.could_start(key, earlier)
+                && self.could_start(tenant, key, earlier)
             {
                 quota.hold_back_for(earlier);
                 if let Some(usage) = quota.lacked_by(spec) {
@@ -89,7 +93,7 @@ impl State {
         let mut quota = self.quota_room(tenant, self.tenants.get(&tenant)?);
         let own = ReadyKey { rank: group.rank(), task, group: first };
         let earlier = self.allowed_kinds(tenant).take_while(|(key, _)| **key < own);
-        earlier.filter(|(key, other)| key.group != first && self.has_worker_for(other)).find_map(
+        earlier.filter(|(key, other)| key.group != first && self.has_worker_for(tenant, other)).find_map(
             |(key, other)| {
                 quota.take(other, 1);
                 Some((quota.lacked_by(spec)?.clone(), key.task))
@@ -110,12 +114,14 @@ impl State {
     }
 
     /// Whether a task needs nothing but room, on a worker and in its tenant's quota.
-    fn could_start(&self, key: &ReadyKey, spec: &TaskSpec) -> bool {
-        self.needs_only_worker(key, spec) && self.has_worker_for(spec)
+    fn could_start(&self, tenant: TenantId, key: &ReadyKey, spec: &TaskSpec) -> bool {
+        self.needs_only_worker(key, spec) && self.has_worker_for(tenant, spec)
     }
 
-    fn has_worker_for(&self, spec: &TaskSpec) -> bool {
-        self.workers.values().any(|worker| worker.usable_slots() > 0 && worker.suits(spec))
+    fn has_worker_for(&self, tenant: TenantId, spec: &TaskSpec) -> bool {
+        self.workers.values().any(|worker| {
+            worker.usable_slots() > 0 && worker.suits(spec) && self.permits(tenant, worker.owner())
+        })
     }
 
     fn needs_only_worker(&self, key: &ReadyKey, spec: &TaskSpec) -> bool {

@@ -29,20 +29,23 @@ struct First<'a> {
 
 /// The first tenants of all workers for which somebody waits, ascending by their service.
 struct Firsts<'a> {
+    state: &'a State,
     /// Without tasks that need devices, since these leave the processors of their workers to others.
     for_room: Vec<First<'a>>,
     for_devices: Vec<First<'a>>,
-    known: Vec<(&'a TaskSpec, Option<u128>)>,
+    known: Vec<(&'a TaskSpec, &'a [String], Option<u128>)>,
     pairs: usize,
 }
 
 impl<'a> Firsts<'a> {
     /// The highest service with which a tenant goes first on a worker that suits a task. `None` if it is unknown,
     /// or if a pool orders both tasks: the task's tenant needs no lead then, and it would be one over all other tenants.
-    fn level(&mut self, spec: &'a TaskSpec) -> Option<u128> {
-        let is_known =
-            |(known, _): &&(&TaskSpec, _)| known.resources == spec.resources && known.is_of_same_kind(spec);
-        if let Some((_, level)) = self.known.iter().find(is_known) {
+    fn level(&mut self, tenant: TenantId, spec: &'a TaskSpec) -> Option<u128> {
+        let owners = self.state.permitted_owners(tenant);
+        let is_known = |(known, of, _): &&(&TaskSpec, &[String], _)| {
+            *of == owners && known.resources == spec.resources && known.is_of_same_kind(spec)
+        };
+        if let Some((_, _, level)) = self.known.iter().find(is_known) {
             return *level;
         }
         let firsts = if spec.devices.is_empty() { &self.for_room } else { &self.for_devices };
@@ -50,11 +53,11 @@ impl<'a> Firsts<'a> {
         let mut checked = firsts.iter().rev().take(PAIRS_CHECKED.saturating_sub(self.pairs).max(1));
         let first = checked.find(|first| {
             self.pairs += 1;
-            first.worker.suits(spec)
+            first.worker.suits(spec) && self.state.permits(tenant, first.worker.owner())
         });
         let level = first.filter(|first| shared_pool(spec, first.spec).is_none()).map(|first| first.service);
         if self.known.len() < KINDS_KEPT {
-            self.known.push((spec, level));
+            self.known.push((spec, owners, level));
         }
         level
     }
@@ -64,7 +67,9 @@ impl<'a> Firsts<'a> {
         let lagging = self.for_room.iter().take_while(|first| first.service < top);
         let first = lagging.take(PAIRS_CHECKED.saturating_sub(self.pairs).max(1)).find(|first| {
             self.pairs += 1;
-            first.tenant != tenant && first.worker.suits(spec)
+            first.tenant != tenant
+                && first.worker.suits(spec)
+                && self.state.permits(tenant, first.worker.owner())
         });
         first.map_or(0, |first| top - first.service)
     }
@@ -84,8 +89,13 @@ impl State {
         if tenants.iter().all(|(service, _)| *service >= top) {
             return Vec::new();
         }
-        let mut firsts =
-            Firsts { for_room, for_devices: self.firsts(&tenants, true), known: Vec::new(), pairs: 0 };
+        let mut firsts = Firsts {
+            state: self,
+            for_room,
+            for_devices: self.firsts(&tenants, true),
+            known: Vec::new(),
+            pairs: 0,
+        };
         let protects_waiting = !self.old_rules().credits_free_room();
         let unsettled = |service: u128, tenant| service.saturating_sub(self.tenant_service(tenant).settled);
         let needs_devices = |tenant| self.first_of_kinds(tenant).any(|(_, spec)| !spec.devices.is_empty());
@@ -103,7 +113,8 @@ impl State {
             let own =
                 |spec: &TaskSpec| service.saturating_add(if spec.devices.is_empty() { 0 } else { unsettled });
             // A tenant at a limit gets the amount, too. It would otherwise go first for ever.
-            let levels = self.first_of_kinds(tenant).map(|(_, spec)| firsts.level(spec).unwrap_or(own(spec)));
+            let levels =
+                self.first_of_kinds(tenant).map(|(_, spec)| firsts.level(tenant, spec).unwrap_or(own(spec)));
             let mut gap = top.saturating_sub(levels.max()?);
             // With its credit, the tenant would keep the processors of its workers from one that has no others.
             if protects_waiting && self.first_of_kinds(tenant).all(|(_, spec)| !spec.devices.is_empty()) {
@@ -122,7 +133,7 @@ impl State {
             self.workers.values().filter(|worker| worker.usable_slots() > 0).collect();
         let (mut firsts, mut pairs) = (Vec::new(), 0);
         // No worker of `left` suits these tasks.
-        let mut checked: Vec<&TaskSpec> = Vec::new();
+        let mut checked: Vec<(TenantId, &TaskSpec)> = Vec::new();
         while !left.is_empty()
             && let Some(Reverse((service, tenant))) = tenants.pop()
         {
@@ -135,14 +146,19 @@ impl State {
                 } else {
                     PAIRS_CHECKED
                 };
-                if pairs >= most || checked.iter().any(|known| known.suits_workers_of(spec)) {
+                if pairs >= most
+                    || checked.iter().any(|(of, known)| {
+                        known.suits_workers_of(spec) && self.permits_workers_of(*of, tenant)
+                    })
+                {
                     continue;
                 }
                 pairs += left.len();
-                let suited = left.extract_if(.., |worker| worker.suits(spec));
+                let suited =
+                    left.extract_if(.., |worker| worker.suits(spec) && self.permits(tenant, worker.owner()));
                 firsts.extend(suited.map(|worker| First { worker, tenant, service, spec }));
                 if checked.len() < KINDS_KEPT {
-                    checked.push(spec);
+                    checked.push((tenant, spec));
                 }
             }
         }

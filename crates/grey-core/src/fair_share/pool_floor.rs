@@ -76,7 +76,7 @@ fn rivals(state: &State) -> BTreeMap<Pool, BTreeSet<TenantId>> {
         for (key, pools) in waiting.firsts_in_pools(KINDS_CHECKED) {
             let Some(spec) = state.spec(key.group) else { continue };
             let is_open = pools.iter().any(|used| all.get(&used.pool).is_none_or(|known| known.len() < 2));
-            if is_open && state.is_allowed(tenant, &key, spec) && check.has_worker(spec) {
+            if is_open && state.is_allowed(tenant, &key, spec) && check.has_worker(tenant, spec) {
                 for used in pools {
                     all.entry(used.pool).or_default().insert(tenant);
                 }
@@ -149,7 +149,9 @@ impl Transaction<'_> {
         let waiters = self.placed_pools.waiters.get_or_insert_with(|| waiters(state)).get(&pool)?;
         let lagging = waiters.iter().take_while(|other| service(other) < placed.settled);
         let overtaken = lagging.filter(is_larger).take(WAITERS_CHECKED).find(|other| {
-            worker.suits(other.spec) && state.is_allowed(other.tenant, &other.key, other.spec)
+            worker.suits(other.spec)
+                && state.permits(other.tenant, worker.owner())
+                && state.is_allowed(other.tenant, &other.key, other.spec)
         })?;
         let (least, awaited) = (service(overtaken), PoolUse { pool, amount: overtaken.amount });
         let lead = awaited.service(wait_us, state.totals.divisors(), self.weight_milli(placed.tenant));

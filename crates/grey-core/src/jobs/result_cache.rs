@@ -69,13 +69,16 @@ pub enum Unusable {
     /// A re-execution had another result.
     Contradicted,
     BlockedWorker,
+    /// The tenant does not permit the owner of its worker.
+    Owner,
     /// The worker's certificate has a lower tier than the task demands, or is gone.
     Tier,
 }
 
 /// The facts about a stored result that decide whether it can be a hit.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct StoredResult {
+    pub tenant: std::sync::Arc<str>,
     pub node: Digest,
     pub certificate: Digest,
     /// As in [`Hit`].
@@ -90,6 +93,7 @@ impl Hit {
     /// The facts about its result, which the worker of a report has signed.
     pub fn stored(&self, node: Digest, certificate: Digest) -> StoredResult {
         StoredResult {
+            tenant: self.context.tenant.clone(),
             node,
             certificate,
             holder: self.holder,
@@ -125,11 +129,12 @@ impl State {
         Selection::of(spec).digest(&Circumstances { tenant, architectures, secrets })
     }
 
-    /// The tasks whose result a re-execution has contradicted.
+    /// The contradicted tasks of which the state does not know whether they were cache hits.
     pub fn contradicted_tasks(&self) -> impl Iterator<Item = TaskId> {
         let jobs = self.verified_jobs.values().filter(|job| job.verdicts.not_reproducible > 0);
         let rows = jobs.flat_map(|job| self.verifications.range(job.tasks.first..job.tasks.end()));
-        rows.filter(|(_, row)| row.verdict == Some(Verdict::NotReproducible)).map(|(task, _)| *task)
+        rows.filter(|(_, row)| row.verdict == Some(Verdict::NotReproducible) && !row.is_open())
+            .map(|(task, _)| *task)
     }
 
     /// The reason why a task that demands `tier` cannot take a stored result, if there is one.
@@ -138,14 +143,12 @@ impl State {
             let until_ms = self.retention().map_or(0, |row| row.released_until_ms(retained));
             stored.holder_ended_at_ms.is_some_and(|ended_at_ms| ended_at_ms <= until_ms)
         };
-        let is_contradicted =
-            |task| self.verification(task).is_some_and(|row| row.verdict == Some(Verdict::NotReproducible));
         let has_tier = || {
             let envelope = self.certificate(&stored.certificate).map(|(_, bytes)| bytes);
             // Only the worker of a local cluster has a certificate outside of the state.
             let is_known = envelope.is_some() || self.node(&stored.node).is_none();
             let is_certified =
-                |high: &Tier| certified_tier(envelope).trim_start_matches("lab-") == high.name();
+                |high: &Tier| certified_tier(envelope).name().trim_start_matches("lab-") == high.name();
             is_known
                 && (tier <= Tier::Software
                     || Tier::ASKED_FOR.iter().filter(|high| **high >= tier).any(is_certified))
@@ -154,10 +157,12 @@ impl State {
             Some(Unusable::Deleted)
         } else if is_released(Retained::Results) || (stored.has_stored_logs && is_released(Retained::Logs)) {
             Some(Unusable::Expired)
-        } else if is_contradicted(stored.holder) || is_contradicted(stored.origin) {
+        } else if self.is_contradicted(stored.holder) || self.is_contradicted(stored.origin) {
             Some(Unusable::Contradicted)
-        } else if self.is_blocked(&stored.node) {
+        } else if self.is_blocked(&stored.node) || self.has_left_under_suspicion(&stored.node) {
             Some(Unusable::BlockedWorker)
+        } else if !self.permits_result(&stored.tenant, &stored.certificate) {
+            Some(Unusable::Owner)
         } else {
             (!has_tier()).then_some(Unusable::Tier)
         }

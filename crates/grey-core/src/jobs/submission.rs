@@ -69,6 +69,12 @@ impl Submit {
                 || sources.any(|source| matches!(source, Source::Part { .. }))
         };
         let least = if self.flow.stages.iter().any(is_new) { PIPELINE_LEVEL } else { least };
+        // Earlier levels reserve a row for each verified task, so they need to know their number.
+        let grows =
+            self.flow.stages.iter().flat_map(|stage| (0..stage.groups).map(|_| stage.spare_ids() > 0));
+        let verifies_unknown =
+            grows.zip(&self.groups).any(|(grows, group)| grows && group.spec.options.reexecutions.is_some());
+        let least = if verifies_unknown { crate::model::TRUST_LEVEL } else { least };
         levels.fold(least, u16::max)
     }
 
@@ -286,13 +292,6 @@ fn check_links(flow: &FlowSubmission, groups: &[GroupSubmission]) -> Result<(), 
             return refuse(
                 "items_from",
                 "needs the tasks whose output files are the items, and no `count`",
-                0,
-            );
-        }
-        if grows(number) && spec.options.reexecutions.is_some() {
-            return refuse(
-                "verify",
-                "needs a known number of tasks; use `grey task verify` on some of them",
                 0,
             );
         }

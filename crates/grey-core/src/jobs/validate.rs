@@ -216,6 +216,9 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     {
         return refuse("verify", "demands no re-execution or too many", limits::REEXECUTIONS as u64);
     }
+    if let Some(other) = spec.options.reproducible.and_then(|()| spec.unfit_for_samples()) {
+        return refuse("reproducible", &format!("cannot be combined with {other}; remove one of them"), 0);
+    }
     if let Some(nodes) = &spec.options.avoided_nodes {
         at_most("avoided_nodes", nodes.len(), limits::REEXECUTIONS)?;
         if !nodes.is_sorted_by(|left, right| left < right) {
@@ -234,8 +237,9 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     if spec.options.cached_tasks.is_some() {
         return refuse("cache", "has a result, which only the cluster notes", 0);
     }
-    let has_note =
-        spec.options.was_empty.or(spec.options.retimed).is_some() || spec.options.entered.is_some();
+    let has_note = spec.options.was_empty.or(spec.options.retimed).is_some()
+        || spec.options.entered.is_some()
+        || spec.options.user.is_some();
     if spec.is_of_one_attempt() || spec.options.gang_end.is_some() || has_note {
         return refuse("options", "have a value that only the cluster sets", 0);
     }

@@ -7,5 +7,6 @@ mod fair_share;
 mod planner;
 mod steal;
 mod switches;
+mod verification;
 
 pub use switches::{FORGET_REMOVED_NODES_LEVEL, REJECT_BLOCKED_REPORTS_LEVEL};

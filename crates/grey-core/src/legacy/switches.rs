@@ -112,4 +112,6 @@ old_rules! {
     owes_for_idle_use: below 34;
     /// An attempt that its worker has ended for lack of contact uses a retry, and counts against the worker.
     blames_expired_leases: below 35;
+    /// A verdict stays in the row of its verification, and counts against the limits from the task's submission on.
+    keeps_verdicts_in_rows: below 36;
 }

@@ -10,6 +10,7 @@ use super::ids::{AttemptId, Epoch, JobId, TaskId, TaskRange, TenantId, WorkerId}
 use super::rejection::Rejection;
 use super::task::{Stage, TaskSpec};
 use super::tolerance::Tolerance;
+use super::verdict::Verdict;
 
 /// Attempts that are assigned to a worker, with the data that it needs to run them and to sign their statements.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -208,28 +209,4 @@ pub struct Placement {
     pub tasks: TaskRange,
     /// The new epoch of these tasks: their current one plus 1.
     pub epoch: Epoch,
-}
-
-/// The result of a verification.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Verdict {
-    /// All result hashes are equal.
-    Reproduced,
-    /// Result hashes differ. This accuses no worker by itself.
-    NotReproducible,
-    /// A re-execution has no result to compare, and no other one differs.
-    Inconclusive,
-}
-
-impl Verdict {
-    pub const ALL: [Verdict; 3] = [Verdict::Reproduced, Verdict::NotReproducible, Verdict::Inconclusive];
-
-    /// The name in the API and in listings.
-    pub fn name(self) -> &'static str {
-        match self {
-            Verdict::Reproduced => "reproduced",
-            Verdict::NotReproducible => "not-reproducible",
-            Verdict::Inconclusive => "inconclusive",
-        }
-    }
 }

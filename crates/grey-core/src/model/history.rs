@@ -14,6 +14,7 @@ use super::series::Series;
 use super::statement::StatementVersion;
 use super::tagged::tagged_fields;
 use super::task::{Broken, ExecutorKind, Flow, Stage, TaskSpec};
+use super::verdict::VerdictLeaf;
 
 /// The constant data of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -268,6 +269,7 @@ pub enum HistoryRecord {
     Hits(TaskId, Box<ReportRecord>),
     /// The keys that the entry with this index has.
     CacheKeys(u64, CacheKeys),
+    Verdict(Box<VerdictLeaf>),
 }
 
 /// The use of resources by an attempt that has ended.

@@ -27,7 +27,7 @@ pub const NEWEST_FEATURE_LEVEL: u16 = OPEN_LEVEL;
 pub const fn draft_of(level: u16) -> Option<u32> {
     match level {
         35 => Some(4),
-        36 => Some(2),
+        36 => Some(3),
         _ => None,
     }
 }
@@ -160,3 +160,6 @@ pub const ITEM_LEVEL: u16 = OPEN_LEVEL;
 
 /// Introduces the flags of statements, the records and the prohibition of entering attempts, and channels.
 pub const ENTERING_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces owners of workers, Unix users of tenants, charges of uploads, samples, and verdicts in the log.
+pub const TRUST_LEVEL: u16 = OPEN_LEVEL;

@@ -159,6 +159,15 @@ pub const WORKER_TOKEN_MS: u64 = 5 * 365 * 24 * 3_600 * 1_000;
 /// The tenants that a token for workers names.
 pub const WORKER_TOKEN_TENANTS: usize = 64;
 
+/// The longest name of an owner of workers, in bytes.
+pub const OWNER_BYTES: usize = 63;
+
+/// The most owners that a tenant can list.
+pub const TENANT_OWNERS: usize = 256;
+
+/// The most Unix users that an operator has chosen for one tenant, including former ones.
+pub const TENANT_USERS: usize = 64;
+
 /// Tokens of the client API.
 pub const TOKENS: usize = 65_536;
 
@@ -198,11 +207,23 @@ pub const IMAGE_LAYERS: usize = 256;
 /// Re-executions that verify one result, each on another worker.
 pub const REEXECUTIONS: usize = 8;
 
-/// Verified tasks of a tenant whose records are kept, with those that are verified at their end.
+/// Open verifications of a tenant. Further ones that no request waits for are deferred.
 pub const TENANT_VERIFICATIONS: u64 = 10_000;
 
-/// The same for all tenants together.
+/// The same for all tenants together. Each tenant has room for 1 batch beyond that.
 pub const VERIFICATIONS: u64 = 100_000;
+
+/// Jobs of a tenant that have open verifications or count verdicts, while their records are kept.
+pub const TENANT_VERIFIED_JOBS: u64 = 100_000;
+
+/// Tasks that 1 job runs again, or that 1 entry takes from the deferred ones.
+pub const CHECK_BATCH: usize = 256;
+
+/// The least share of a worker's results that samples check unless the operator sets another, per million.
+pub const DEFAULT_SAMPLE_FLOOR_PPM: u32 = 20_000;
+
+/// Groups of tasks that are kept as evidence against a worker, and groups of a job that are known to vary.
+pub const EVIDENCE: usize = 64;
 
 /// Bytes of the trust policy.
 pub const TRUST_POLICY_BYTES: usize = 64 * 1024;

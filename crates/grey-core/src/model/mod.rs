@@ -3,6 +3,7 @@
 
 pub mod amount;
 mod attempt;
+mod certified_tier;
 mod effect;
 mod entering;
 mod history;
@@ -18,8 +19,11 @@ mod statement;
 mod tagged;
 mod task;
 mod tolerance;
+mod unix_user;
+mod verdict;
 
 pub use attempt::*;
+pub use certified_tier::*;
 pub use effect::*;
 pub use entering::*;
 pub use history::*;
@@ -34,3 +38,5 @@ pub use statement::*;
 pub(crate) use tagged::*;
 pub use task::*;
 pub use tolerance::*;
+pub use unix_user::*;
+pub use verdict::*;

@@ -3,15 +3,15 @@
 
 use grey_proof::provenance::ManifestSalts;
 use grey_proof::{
-    AttemptLeaves, AttemptStatement, Certificate, Digest, DigestBuilder, ExecutionContext,
-    ExecutionStatement, ExecutionStatementV2, LeafSalts, ProofError, ReportHeader, StatementEncoder,
-    StatementLeaves, merkle_root, seal_exec_key,
+    AttemptLeaves, AttemptStatement, Digest, DigestBuilder, ExecutionContext, ExecutionStatement,
+    ExecutionStatementV2, LeafSalts, ProofError, ReportHeader, StatementEncoder, StatementLeaves,
+    merkle_root, seal_exec_key,
 };
 
 use super::attempt::{AttemptResult, Finished};
+use super::certified_tier::CertifiedTier;
 use super::history::{ReportRecord, ReportedRun, RunContext};
 use super::ids::TaskId;
-use super::task::Tier;
 
 /// The version of the statements under a report's root.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -29,8 +29,8 @@ pub struct Signer {
     pub cluster: Digest,
     pub node: Digest,
     pub certificate: Digest,
-    /// The tier that the certificate names.
-    pub tier: &'static str,
+    /// The tier and the owner that the certificate names.
+    pub tier: CertifiedTier,
 }
 
 /// The statement of attempt `offset` of a run. `None` past its end.
@@ -53,7 +53,7 @@ pub fn statement(
         worker_id: signer.node,
         executor: context.executor.name().to_owned(),
         sandbox_level: run.result.sandbox.name().to_owned(),
-        tier: signer.tier.to_owned(),
+        tier: String::from(&*signer.tier),
         exec_key: context.exec_key_of(offset),
         result_hash: manifest.result_hash().ok()?,
         outcome: manifest.outcome_class,
@@ -260,7 +260,7 @@ impl Signer {
                 .fold(context.executor.name().to_owned(), |text, flag| text + "+" + flag.name()),
             sandbox_level: run.result.sandbox.name().to_owned(),
             tenant: context.tenant.as_ref().to_owned(),
-            tier: self.tier.to_owned(),
+            tier: String::from(&*self.tier),
             usage_source: run.result.usage_source.name().to_owned(),
             worker_id: self.node,
         }
@@ -339,25 +339,6 @@ pub(crate) fn report_digest(cluster: Digest, record: &ReportRecord, leaf_count: 
         .unwrap_or_else(|_| DigestBuilder::domain("grey/report/unstatable").finish())
 }
 
-/// The names of tiers in certificates and statements.
-const CERTIFIED_TIERS: [&str; 7] = [
-    "software",
-    "measured-tpm",
-    "hardware-degraded",
-    "hardware",
-    "lab-measured-tpm",
-    "lab-hardware-degraded",
-    "lab-hardware",
-];
-
-/// The tier that a stored certificate names. Certificates that the state does not have, as in a cluster of a single
-/// process, are of the tier `software`.
-pub fn certified_tier(envelope: Option<&[u8]>) -> &'static str {
-    let named = envelope.and_then(Certificate::tier_of_stored);
-    let known = CERTIFIED_TIERS.into_iter().find(|tier| Some(*tier) == named.as_deref());
-    known.unwrap_or(Tier::Software.name())
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -411,7 +392,7 @@ mod tests {
     proptest! {
         #[test]
         fn report_leaves_match_individually_hashed_statements(runs in prop::collection::vec(run(), 0..6)) {
-            let signer = Signer { cluster: Digest::of(b"c"), node: Digest::of(b"n"), certificate: Digest::of(b"x"), tier: "software" };
+            let signer = Signer { cluster: Digest::of(b"c"), node: Digest::of(b"n"), certificate: Digest::of(b"x"), tier: "software".into() };
             let mut alone = Vec::new();
             for run in &runs {
                 for offset in 0..run.finished.tasks.count {
@@ -429,7 +410,7 @@ mod tests {
         fn report_leaves_of_version_2_match_individually_hashed_statements(
             runs in prop::collection::vec(run(), 0..12),
         ) {
-            let signer = Signer { cluster: Digest::of(b"c"), node: Digest::of(b"n"), certificate: Digest::of(b"x"), tier: "software" };
+            let signer = Signer { cluster: Digest::of(b"c"), node: Digest::of(b"n"), certificate: Digest::of(b"x"), tier: "software".into() };
             let leaves = leaves(&signer, StatementVersion::V2, &[7; 32], &runs).unwrap();
             let mut at = 0;
             for run in &runs {

@@ -41,7 +41,7 @@ impl<'a> Planner<'a> {
         self.room.take_of_job(group, members);
         let expected_us = self.expected_us(&run, spec.timeout_ms);
         for worker in &claim.workers {
-            let seat = self.room.suitable(spec, *worker);
+            let seat = self.room.suitable(spec, *worker).filter(|_| state.may_run(*worker, tenant, spec));
             is_free &= seat.is_some_and(|seat| self.room.fits_now(spec, &seat));
             if let Some(mut seat) = seat {
                 self.take(&mut seat, (spec, expected_us), 1)?;

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use super::room::Room;
 use crate::fair_share::TaskKind;
 use crate::model::{
-    DEVICE_MILLI, GPU_MEMORY_LABEL, GPU_MODEL_LABEL, Resources, TaskSpec, label_value, multiplied,
+    DEVICE_MILLI, GPU_MEMORY_LABEL, GPU_MODEL_LABEL, Resources, TaskId, TaskSpec, label_value, multiplied,
     times_fitting,
 };
 use crate::state::State;
+use crate::tenants::is_permitted;
 use crate::workers::{Applicant, Restriction};
 
 /// The groups of waiting tasks that are counted for all tenants together, and at least for each.
@@ -29,7 +30,18 @@ pub struct Demand {
     pub applicant: Applicant,
     /// The specification of one of the tasks.
     pub spec: Arc<TaskSpec>,
+    /// The only owners that their tenant permits, ascending. Empty for all.
+    pub owners: Vec<String>,
     pub tasks: u64,
+}
+
+impl Demand {
+    /// The demand of 1 task of a group.
+    pub fn of_one(state: &State, group: TaskId) -> Option<Demand> {
+        let applicant = state.applicant(group)?;
+        let owners = state.permitted_owners(applicant.tenant).to_vec();
+        Some(Demand { applicant, spec: state.spec(group)?.clone(), owners, tasks: 1 })
+    }
 }
 
 /// The tasks that wait for a worker, as far as quotas and the limits of their jobs would let them start.
@@ -58,9 +70,15 @@ pub fn demand(state: &State) -> Vec<Demand> {
             applicant.needs_ms = applicant.needs_ms.div_ceil(1_000).saturating_mul(1_000);
             let kind = (applicant, members, TaskKind::of(spec, None));
             if kinds.len() < KINDS || kinds.contains_key(&kind) {
+                let owners = state.permitted_owners(*tenant);
                 kinds
                     .entry(kind)
-                    .or_insert_with(|| Demand { applicant, spec: spec.clone(), tasks: 0 })
+                    .or_insert_with(|| Demand {
+                        applicant,
+                        spec: spec.clone(),
+                        owners: owners.to_vec(),
+                        tasks: 0,
+                    })
                     .tasks += u64::from(count);
             }
         }
@@ -79,6 +97,7 @@ pub struct Shape {
     pub labels: Vec<(String, String)>,
     /// Its deadline counts from the start of a worker.
     pub restriction: Restriction,
+    pub owner: Option<String>,
 }
 
 /// The room of a machine that does not exist yet.
@@ -124,13 +143,14 @@ impl<'a> Machine<'a> {
 
 impl Shape {
     /// Whether a new worker could run a task.
-    pub fn takes(&self, spec: &TaskSpec, applicant: Applicant) -> bool {
+    pub fn takes(&self, Demand { spec, applicant, owners, .. }: &Demand) -> bool {
         let is_described = |key| label_value(&self.labels, key).is_some();
         Machine::of(self).room_for(spec) > 0
             && spec.constraints.labels.iter().all(|label| self.labels.binary_search(label).is_ok())
             && (!is_described(GPU_MODEL_LABEL) || spec.needs().gpu.accepts_model(&self.labels))
             && (!is_described(GPU_MEMORY_LABEL) || spec.needs().gpu.accepts_memory(&self.labels))
-            && self.restriction.excludes(applicant, 0).is_none()
+            && self.restriction.excludes(*applicant, 0).is_none()
+            && is_permitted(owners, self.owner.as_deref())
     }
 }
 
@@ -147,9 +167,10 @@ pub fn machines_for(demand: &[Demand], pools: &[(Shape, u32)]) -> Vec<u32> {
     left.sort_by_key(|(Demand { spec, .. }, _)| core::cmp::Reverse((spec.devices.len(), spec.resources)));
     let fill = |(shape, most): &(Shape, u32)| {
         let (empty, mut machines) = (Machine::of(shape), Vec::<Machine<'_>>::new());
-        for (Demand { spec, applicant, .. }, tasks) in &mut left {
+        for (kind, tasks) in &mut left {
+            let spec = &kind.spec;
             let can_hold_gang = empty.room_for(spec).saturating_mul((*most).into()) >= spec.members().into();
-            if !can_hold_gang || !shape.takes(spec, *applicant) {
+            if !can_hold_gang || !shape.takes(kind) {
                 continue;
             }
             for place in 0..*most as usize {

@@ -41,13 +41,16 @@ enum Suited {
 }
 
 impl<'a> Forecast<'a> {
-    fn suited(&mut self, spec: &TaskSpec) -> Option<Suited> {
+    fn suited(&mut self, tenant: TenantId, spec: &TaskSpec) -> Option<Suited> {
         let workers = &self.state.workers;
         self.looked_at = self.looked_at.saturating_add(workers.len().max(1));
         if self.looked_at > MAX_PAIRS_CHECKED {
             return None;
         }
-        let suiting = workers.values().filter(|worker| worker.suits(spec)).count();
+        let suiting = workers
+            .values()
+            .filter(|worker| worker.suits(spec) && self.state.permits(tenant, worker.owner()))
+            .count();
         match suiting {
             0 => Some(Suited::None),
             _ if suiting == workers.len() => Some(Suited::All),
@@ -97,7 +100,7 @@ impl<'a> Forecast<'a> {
             }
             let waiting = self.waiting(key, weight_milli);
             let spec = self.state.spec(key.group)?;
-            if matches!(self.suited(spec)?, Suited::None) {
+            if matches!(self.suited(tenant, spec)?, Suited::None) {
                 line.skip_kind();
                 continue;
             }

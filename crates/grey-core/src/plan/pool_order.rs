@@ -141,10 +141,17 @@ impl PoolOrder {
                 state.workers.values().take(WORKERS_CHECKED.saturating_sub(self.workers_checked));
             workers.any(|worker| {
                 self.workers_checked += 1;
-                worker.usable_slots() > 0 && worker.suits(spec)
+                worker.usable_slots() > 0 && takes(state, worker, group, spec)
             })
         })
     }
+}
+
+/// Whether a worker suits the tasks of a group, and their tenant permits it.
+fn takes(state: &State, worker: &Worker, group: TaskId, spec: &TaskSpec) -> bool {
+    let is_permitted =
+        || state.applicant(group).is_some_and(|task| state.permits(task.tenant, worker.owner()));
+    worker.suits(spec) && (state.tenant_owners.is_empty() || is_permitted())
 }
 
 /// A tenant's first task that needs `pool` and none of `decided`, and that suits the worker, with its pool queue.
@@ -161,7 +168,7 @@ fn first_in_pool<'a>(
     let queues = line.pool_queues.iter_mut().enumerate().filter_map(|(id, (pools, queue))| {
         let needs = |pool: Pool| pools.iter().any(|used| used.pool == pool);
         let key = queue.first().filter(|_| needs(pool) && !decided.iter().any(|used| needs(used.pool)))?;
-        worker.suits(state.spec(key.group)?).then_some((key, id))
+        takes(state, worker, key.group, state.spec(key.group)?).then_some((key, id))
     });
     queues.min()
 }

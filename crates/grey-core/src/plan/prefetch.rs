@@ -98,8 +98,9 @@ impl Planner<'_> {
             return None;
         }
         // Short tasks beyond the first would keep a worker full for ever, so they stop for a task that goes before them.
-        let waits_here = |first: &TaskSpec| {
-            self.room.suitable_to_wait(first, seat.worker).is_some()
+        let waits_here = |tenant: TenantId, first: &TaskSpec| {
+            self.room.state.permits_worker(tenant, seat.worker)
+                && self.room.suitable_to_wait(first, seat.worker).is_some()
                 && self.room.times_devices_free(first, seat.worker) > 0
         };
         if spec.devices.is_empty() && self.keeps_processors(seat.worker, expected_us) {
@@ -110,11 +111,14 @@ impl Planner<'_> {
             return None;
         }
         let is_short = expected_us <= CONTROL_LOOP_US;
-        let overtakes = self.blocked.iter().take(GIVES_WAY_TO).any(|first| waits_here(first.spec));
+        let overtakes =
+            self.blocked.iter().take(GIVES_WAY_TO).any(|first| waits_here(first.tenant, first.spec));
         // The task would take the room for which an earlier one waits. A short one returns it soon, but only to the next
         // short one.
         let room = seat.free.saturating_add(&spec.resources);
-        let takes_room = |first: &&TaskSpec| first.resources.fits(&room) && waits_here(first);
+        let takes_room = |(tenant, first): &(TenantId, &TaskSpec)| {
+            first.resources.fits(&room) && waits_here(*tenant, first)
+        };
         let delays = if is_short { self.smallest_blocked.iter().any(takes_room) } else { overtakes };
         if delays {
             return None;
@@ -182,6 +186,7 @@ impl Planner<'_> {
         let waits = |with_devices: bool| {
             self.blocked.iter().take(GIVES_WAY_TO).any(|first| {
                 first.spec.devices.is_empty() != with_devices
+                    && self.room.state.permits_worker(first.tenant, worker)
                     && self.room.suitable_to_wait(first.spec, worker).is_some()
             })
         };

@@ -71,7 +71,8 @@ pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<At
                 continue;
             }
             // Half the estimate leaves a margin, so that a small change of the estimate moves no task.
-            let keeps = !row.lacks_devices(one.spec)
+            let keeps = state.permits(one.tenant, row.owner())
+                && !row.lacks_devices(one.spec)
                 && planner.fitting_beyond(&seat, one.spec, one.expected_us / 2) > 0;
             let is_of_other_rank =
                 |other: &Blocked<'_>| (other.tenant, other.rank.0) != (one.tenant, one.rank.0);
@@ -162,6 +163,7 @@ impl Prefetched<'_> {
             let Blocked { tenant, service, spec, expected_us, stays_queued, .. } = **first;
             is_first(first)
                 && first.count > 0
+&& state.permits_worker(tenant, seat.worker)
                 && planner.room.suitable_to_wait(spec, seat.worker).is_some()
                 && planner.prefetched_by(seat, spec, expected_us) > 0
                 // Only the first tasks keep this attempt from returning. Others must take its place.

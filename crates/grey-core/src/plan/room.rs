@@ -265,12 +265,12 @@ impl<'a> Room<'a> {
 
     /// Whether any worker that takes tasks could run this one when empty. After [`QUOTA_WORKERS_CHECKED`] workers in this
     /// plan, the answer is no.
-    pub(crate) fn is_suited_by_any(&mut self, spec: &TaskSpec) -> bool {
+    pub(crate) fn is_suited_by_any(&mut self, tenant: crate::model::TenantId, spec: &TaskSpec) -> bool {
         let left = QUOTA_WORKERS_CHECKED.saturating_sub(self.checked_for_quota);
         let mut workers = self.state.workers.values().take(left);
         workers.any(|row| {
             self.checked_for_quota += 1;
-            row.usable_slots() > 0 && row.suits(spec)
+            row.usable_slots() > 0 && row.suits(spec) && self.state.permits(tenant, row.owner())
         })
     }
 

@@ -147,7 +147,9 @@ pub(super) struct Planner<'a> {
     /// Tasks without room of the first tenants, at most [`BLOCKED_KEPT`].
     pub(super) blocked: Vec<Blocked<'a>>,
     /// The smallest of all tasks without room, at most [`BLOCKED_KEPT`]: none needs at least as much as another one.
-    pub(super) smallest_blocked: Vec<&'a TaskSpec>,
+    pub(super) smallest_blocked: Vec<(TenantId, &'a TaskSpec)>,
+    /// The workers of the owners that tenants permit, as far as the plan needed them.
+    permitted_workers: BTreeMap<&'a [String], Vec<WorkerId>>,
     /// The task of each reservation.
     pub(super) reserved_for: BTreeMap<WorkerId, Blocked<'a>>,
     /// The first turns for tasks of pools that have not led to a placement, at most [`BLOCKED_KEPT`].
@@ -201,6 +203,7 @@ impl<'a> Planner<'a> {
             prefetches: Prefetches::default(),
             blocked: Vec::new(),
             smallest_blocked: Vec::new(),
+            permitted_workers: BTreeMap::new(),
             reserved_for: BTreeMap::new(),
             lenders: Vec::new(),
         }
@@ -337,7 +340,8 @@ impl<'a> Planner<'a> {
         }
         let within_quota = line.quota.times(run.spec);
         if within_quota < members {
-            if line.quota.never_fits(run.spec).is_none() && self.room.is_suited_by_any(run.spec) {
+            if line.quota.never_fits(run.spec).is_none() && self.room.is_suited_by_any(line.tenant, run.spec)
+            {
                 line.quota.hold_back_for(run.spec);
                 self.prefetches.limited_tenants.entry(line.tenant).or_insert(service);
             }
@@ -385,7 +389,7 @@ impl<'a> Planner<'a> {
             if self.blocked.len() < BLOCKED_KEPT {
                 self.blocked.push(blocked());
             }
-            self.note_smallest(run.spec);
+            self.note_smallest((line.tenant, run.spec));
             #[cfg(feature = "mutants")]
             if state.makes(crate::Mutant::StopAtTheUnfit) {
                 line.passed_over += super::line::KINDS_PASSED_OVER / 4 * run.range.count as usize;
@@ -399,13 +403,17 @@ impl<'a> Planner<'a> {
         Ok(Offer { key, run, choice, expected_us, charge, within_quota, has_limit, service })
     }
 
-    fn note_smallest(&mut self, spec: &'a TaskSpec) {
-        if self.smallest_blocked.iter().any(|known| known.suits_workers_of(spec)) {
+    fn note_smallest(&mut self, task: (TenantId, &'a TaskSpec)) {
+        let state = self.room.state;
+        let covers = |one: &(TenantId, &TaskSpec), other: &(TenantId, &TaskSpec)| {
+            one.1.suits_workers_of(other.1) && state.permits_workers_of(one.0, other.0)
+        };
+        if self.smallest_blocked.iter().any(|known| covers(known, &task)) {
             return;
         }
-        self.smallest_blocked.retain(|known| !spec.suits_workers_of(known));
+        self.smallest_blocked.retain(|known| !covers(&task, known));
         if self.smallest_blocked.len() < BLOCKED_KEPT {
-            self.smallest_blocked.push(spec);
+            self.smallest_blocked.push(task);
         }
     }
 
@@ -492,7 +500,7 @@ impl<'a> Planner<'a> {
             latest_ms: job
                 .and_then(|_| state.spec(group))
                 .map(|spec| after(spec.timeout_ms.saturating_add(spec.options.stop_grace_ms.unwrap_or(0)))),
-            applicant: if state.restrictions.is_empty() { None } else { state.applicant(group) },
+            applicant: if state.has_exclusions() { state.applicant(group) } else { None },
         }
     }
 
@@ -522,7 +530,7 @@ impl<'a> Planner<'a> {
 
     fn choose(&mut self, group: TaskId, task: &Candidate<'a>) -> Option<Choice> {
         let Candidate { spec, expected_us, .. } = *task;
-        if !self.room.state.restrictions.is_empty() {
+        if self.room.state.has_exclusions() {
             self.room.exclusion.set(None);
             self.room.end = self.end_of(group, expected_us);
         }
@@ -552,7 +560,7 @@ impl<'a> Planner<'a> {
         }
         self.room.copy_index_if_cheaper();
         self.room.end = self.end_of(group, expected_us);
-        let rare = self.room.rare_kind(spec);
+        let rare = self.room.rare_kind(spec).or_else(|| self.rare_owners(task.tenant));
         if let Some(choice) = self.place_among(spec, rare.as_deref()) {
             return Some(choice);
         }
@@ -578,6 +586,19 @@ impl<'a> Planner<'a> {
             self.room.note_unfit(spec);
         }
         None
+    }
+
+    /// The workers that a tenant permits, if they are so few that the least loaded ones of the cluster may include none.
+    fn rare_owners(&mut self, tenant: TenantId) -> Option<Vec<WorkerId>> {
+        let state = self.room.state;
+        let workers =
+            self.permitted_workers.entry(state.tenant_owners.get(&tenant)?.as_slice()).or_insert_with(|| {
+                self.room.looked_at += state.workers.len();
+                state.workers.keys().copied().filter(|worker| state.permits_worker(tenant, *worker)).collect()
+            });
+        // A search among these says nothing about the tasks of other tenants.
+        self.room.exclusion.set(self.room.exclusion.get().max(Some(Exclusion::Owner)));
+        (workers.len() < state.workers.len() / 2).then(|| workers.clone())
     }
 
     /// The tightest fit among some workers, or among all.

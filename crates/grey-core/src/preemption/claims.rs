@@ -72,7 +72,15 @@ impl Transaction<'_> {
         let Some(members) = self.rows.specs.get(&group).map(|spec| spec.members()) else { return Ok(()) };
         let tasks = TaskRange { first: task, count: members };
         let is_whole = claim.workers.len() == members as usize && (task == group || !self.is_gang(group));
-        if !is_whole || self.waits_for_others(row.job, group) || !self.leave_queue(group, tasks) {
+        // The tenant may have changed its owners since the plan.
+        let is_permitted = self.rows.jobs.get(&row.job).is_none_or(|job| {
+            claim.workers.iter().all(|worker| self.rows.base.permits_worker(job.info.tenant, *worker))
+        });
+        if !is_whole
+            || !is_permitted
+            || self.waits_for_others(row.job, group)
+            || !self.leave_queue(group, tasks)
+        {
             return Ok(());
         }
         for attempt in revoked {

@@ -179,6 +179,11 @@ impl State {
         self.tenants.get(&tenant).map(|row| self.quota_room(tenant, row).0).unwrap_or_default()
     }
 
+    /// The same for its storage alone.
+    pub(crate) fn storage_usage(&self, tenant: TenantId) -> Option<LimitUsage<'_>> {
+        self.limits_of(tenant).into_iter().find(|usage| *usage.limited == QuotaResource::Storage)
+    }
+
     /// The room of a tenant's quota. `row` is the tenant's row, which an entry may have changed already.
     pub(crate) fn quota_room(&self, tenant: TenantId, row: &Tenant) -> QuotaRoom<'_> {
         if self.resource_quotas.is_empty() {
@@ -281,8 +286,9 @@ impl State {
             return Ok(());
         };
         let inputs = body.inputs();
-        let (all, needed) = (inputs.stored().total(), self.new_input_bytes(body.tenant, &inputs));
+        let (all, (needed, uploaded)) = (inputs.stored().total(), self.new_input_bytes(body.tenant, &inputs));
         let (quota, limit, used) = (usage.limited.name(), usage.limit, usage.used);
+        let needed = if used <= limit { needed - uploaded } else { needed };
         if all > limit {
             return Err(Rejection::AboveQuota { field: "inputs".to_owned(), needed: all, quota, limit });
         }

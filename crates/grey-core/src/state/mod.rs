@@ -24,7 +24,10 @@ pub use transaction::*;
 
 use crate::billing::{MeteredDay, PriceLists, TenantDay};
 use crate::cluster::{Drafts, Meta};
-use crate::content::{DeletedContent, InputIndex, InputKey, InputRow, StorageExpiry, StoredBytes};
+use crate::content::{
+    DeletedContent, DiscardedBlob, DiscardedByTime, InputIndex, InputKey, InputRow, ReservedUploads,
+    StorageExpiry, StoredBytes, UploadReservation, UploadSums,
+};
 use crate::fair_share::{JobService, PoolFloors, PoolServices, Running, TenantService, Waiting};
 use crate::jobs::{
     Dependents, EndedJob, Gate, Generation, Group, Job, JobWait, KeptSpec, KeyRecord, LiveTask, SavedState,
@@ -38,8 +41,10 @@ use crate::quotas::{HeldAmounts, QuotaRow, ResourceQuota};
 use crate::schedules::{DueSchedules, Schedule, ScheduleBytes, ScheduleProgress};
 use crate::secrets::SecretRow;
 use crate::table::{ChangedRows, Committer, EncodedRows, KeyedTable, Layer, Stored, Table, encode_row};
-use crate::tenants::{DisconnectSetting, Tenant};
-use crate::verification::{RequestedVerification, Verification, VerifiedJob};
+use crate::tenants::{ChosenUsers, DisconnectSetting, Tenant};
+use crate::verification::{
+    MarkPage, Marks, Reputation, RequestedVerification, Sampling, Verification, VerifiedJob,
+};
 use crate::webhooks::{WebhookIndex, WebhookRow};
 use crate::workers::{
     CapacityIndex, Disconnection, ParkedJobs, Restriction, SharedCards, Totals, Worker, WorkerBreakers,
@@ -85,7 +90,7 @@ declare::declare_state! {
         /// Live jobs that run a task again, with that task.
         reexecutions: Table<JobId, TaskId> = 47;
         verified_jobs: Table<JobId, VerifiedJob> = 48;
-        /// The number of verified tasks of each tenant.
+        /// The number of open verifications of each tenant.
         verified_tasks: Table<TenantId, u64> = 49;
         secrets: KeyedTable<KeyId, SecretRow> = 51;
         job_waits: KeyedTable<JobId, JobWait, Dependents> = 52;
@@ -125,6 +130,23 @@ declare::declare_state! {
         forbids_entering: Table<TenantId, bool> = 76;
         /// The live tasks whose work was entered, or may have been.
         entered: Table<TaskId, Entered> = 77;
+        /// Only the cluster has a row, with the number 0, while sampling is on.
+        sampling: Table<TenantId, Sampling> = 78;
+        reputations: KeyedTable<Digest, Reputation> = 79;
+        /// Live jobs that run several tasks again, with these tasks in the order of their own.
+        check_batches: Table<JobId, Vec<TaskId>> = 80;
+        marks: KeyedTable<MarkPage, Marks> = 81;
+        /// The number of each job's deferred verifications.
+        deferred: Table<JobId, u32> = 82;
+        /// The number of each tenant's rows in `verified_jobs`.
+        verified_job_counts: Table<TenantId, u64> = 83;
+        /// The only owners whose workers run a tenant's tasks, ascending. No list is empty.
+        tenant_owners: Table<TenantId, Vec<String>> = 84;
+        tenant_users: Table<TenantId, ChosenUsers> = 85;
+        /// Unfinished uploads, by tenant and id.
+        reserved_uploads: KeyedTable<InputKey, UploadReservation, ReservedUploads> = 87;
+        upload_sums: Table<TenantId, UploadSums> = 88;
+        discarded: KeyedTable<DiscardedBlob, u64, DiscardedByTime> = 89;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

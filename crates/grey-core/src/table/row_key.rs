@@ -1,5 +1,7 @@
 //! The keys of stored rows: the table's number and the big-endian key, so that rows sort like the tables.
 
+use grey_proof::Digest;
+
 use crate::model::{JobId, KeyId, TaskId, TenantId, WorkerId};
 
 pub(crate) trait RowKey: Ord + Clone + Send + Sync + 'static {
@@ -57,5 +59,15 @@ impl RowKey for KeyId {
     fn read(bytes: &[u8]) -> Option<Self> {
         let (tenant, key) = bytes.split_first_chunk::<4>()?;
         Some((TenantId(u32::from_be_bytes(*tenant)), String::from_utf8(key.to_vec()).ok()?))
+    }
+}
+
+impl RowKey for Digest {
+    fn write(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.0);
+    }
+
+    fn read(bytes: &[u8]) -> Option<Digest> {
+        bytes.try_into().ok().map(Digest)
     }
 }

@@ -1,30 +1,16 @@
-//! Verification of tasks by re-execution: an ended task runs again on other workers, and the hashes of the results are
-//! compared.
-//!
-//! The state has a row for each verified task. The leader starts the re-executions from these rows, as a job of the
-//! same tenant. The entry that ends this job also has the verdict. Nothing about a verification is sent to workers, and
-//! the planner chooses the other workers after the first result was committed. So a worker cannot know in advance
-//! whether its result is checked, nor by whom.
-
-use std::collections::BTreeMap;
+//! The rows of open verifications, and of jobs with verified tasks.
 
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Epoch, JobId, Outcome, TaskId, TaskRange, TenantId, VERIFICATION_LEVEL, Verdict, limits};
-use crate::state::State;
-
-/// The result of an attempt, as far as it is compared. Task and epoch name the attempt's proof.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ComparedResult {
-    pub task: TaskId,
-    pub epoch: Epoch,
-    /// The node of the worker that reported the result.
-    pub node: Digest,
-    pub outcome: Outcome,
-    /// The hash in the attempt's signed statement.
-    pub result_hash: Digest,
-}
+use super::marks::DEFERRED;
+use super::party::Party;
+use crate::content::{Retained, RetentionRow};
+use crate::model::{
+    AttemptId, ComparedResult, Findings, JobId, Outcome, TRUST_LEVEL, TaskId, TaskRange, TenantId, Verdict,
+    limits, tagged_fields, tail,
+};
+use crate::state::{State, Stop, Transaction, too_many};
 
 impl ComparedResult {
     /// Whether both results contradict one another. Some outcomes depend on a worker's speed, memory or programs, so a
@@ -36,7 +22,7 @@ impl ComparedResult {
     }
 }
 
-fn depends_on_task_alone(outcome: Outcome, blames_refused_inputs: bool) -> bool {
+pub(super) fn depends_on_task_alone(outcome: Outcome, blames_refused_inputs: bool) -> bool {
     match outcome {
         Outcome::Exited(_) | Outcome::Signaled(_) | Outcome::OutputLimit | Outcome::OutputRefused => true,
         Outcome::InputRefused => blames_refused_inputs,
@@ -66,15 +52,99 @@ pub struct Verification {
     pub verdict: Option<Verdict>,
     /// Why the verification is inconclusive, for people; empty otherwise.
     pub reason: String,
+    #[serde(with = "tail")]
+    pub added: VerificationFields,
+}
+
+tagged_fields! {
+    pub struct VerificationFields ends Verification.added {
+        facts: ResultFacts = 1, since TRUST_LEVEL;
+        /// The nodes of `results` that have an owner.
+        owners: Vec<(Digest, String)> = 2, since TRUST_LEVEL;
+        /// The cluster has drawn the task, and nobody has asked.
+        sample: () = 3, since TRUST_LEVEL;
+        /// The verdict stands, and further owners run the task to tell which worker is wrong.
+        voting: () = 4, since TRUST_LEVEL;
+    }
+}
+
+/// The facts about a task's own result that its verification needs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResultFacts {
+    pub group: TaskId,
+    /// The owner of its worker.
+    pub owner: Option<String>,
+    /// The attempt that has computed the result, if the task was a cache hit.
+    pub origin: Option<(JobId, AttemptId)>,
+    /// Whether the task is reproducible, and nobody has entered it.
+    pub is_evidence: bool,
 }
 
 impl Verification {
+    pub(crate) fn new(job: JobId, reexecutions: u16, first: ComparedResult) -> Verification {
+        let (results, reason, added) = Default::default();
+        Verification { job, reexecutions, first, started: None, results, verdict: None, reason, added }
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.verdict.is_none() || self.added.voting.is_some()
+    }
+
+    /// Whether its job counts it as pending.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.verdict.is_none() && self.added.sample.is_none()
+    }
+
+    /// The number of re-executions that have no result yet.
+    pub(super) fn missing(&self) -> u16 {
+        self.reexecutions.saturating_sub(u16::try_from(self.results.len()).unwrap_or(u16::MAX))
+    }
+
+    pub(super) fn all_results(&self) -> impl Iterator<Item = &ComparedResult> {
+        [&self.first].into_iter().chain(&self.results)
+    }
+
+    pub(super) fn owner_of(&self, node: Digest) -> Option<&str> {
+        if node == self.first.node {
+            return self.added.facts.as_ref()?.owner.as_deref();
+        }
+        self.added.owners.as_ref()?.iter().find(|(other, _)| *other == node).map(|(_, owner)| owner.as_str())
+    }
+
+    fn origin(&self) -> Option<(JobId, AttemptId)> {
+        self.added.facts.as_ref()?.origin
+    }
+
+    /// The task, and the origin of a cache hit. All other hits on the origin have the same result.
+    pub(super) fn tasks_with_result(&self) -> impl Iterator<Item = TaskId> {
+        [self.first.task].into_iter().chain(self.origin().map(|(_, attempt)| attempt.task))
+    }
+
+    /// The parties that have a result.
+    pub(super) fn parties(&self) -> impl Iterator<Item = Party<'_>> {
+        self.all_results().map(|result| Party::of(result.node, self.owner_of(result.node)))
+    }
+
+    pub fn findings(&self) -> Findings {
+        let owned = |result: &ComparedResult| (*result, self.owner_of(result.node).map(str::to_owned));
+        Findings {
+            first: owned(&self.first),
+            origin: self.origin(),
+            checks: self.results.iter().map(owned).collect(),
+            reexecutions: self.reexecutions,
+            started: self.started,
+            reason: self.reason.clone(),
+            is_sample: self.added.sample.is_some(),
+            outvoted: None,
+        }
+    }
+
     /// The verdict over the results, after all re-executions have ended, and the reason if it is inconclusive.
     pub(crate) fn judge(&self, blames_refused_inputs: bool) -> (Verdict, String) {
         if self.results.iter().any(|result| result.contradicts(&self.first, blames_refused_inputs)) {
             return (Verdict::NotReproducible, String::new());
         }
-        let missing = usize::from(self.reexecutions).saturating_sub(self.results.len());
+        let missing = self.missing();
         if missing > 0 {
             let reason = format!("{missing} of {} re-execution(s) ended without a result", self.reexecutions);
             return (Verdict::Inconclusive, reason);
@@ -104,7 +174,7 @@ pub struct RequestedVerification {
     pub submitter: String,
 }
 
-/// The verified tasks of a job.
+/// The verified tasks of a job. A sample counts only if it contradicts its result.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerdictCounts {
     pub pending: u32,
@@ -118,6 +188,14 @@ impl VerdictCounts {
         [self.pending, self.reproduced, self.not_reproducible, self.inconclusive]
             .into_iter()
             .fold(0, u32::saturating_add)
+    }
+
+    pub(crate) fn add(&mut self, verdict: Option<Verdict>) {
+        *self.of(verdict) = self.of(verdict).saturating_add(1);
+    }
+
+    pub(super) fn remove(&mut self, verdict: Option<Verdict>) {
+        *self.of(verdict) = self.of(verdict).saturating_sub(1);
     }
 
     pub(crate) fn of(&mut self, verdict: Option<Verdict>) -> &mut u32 {
@@ -137,13 +215,24 @@ pub struct VerifiedJob {
     pub tasks: TaskRange,
     /// Wall clock of the job's end, milliseconds since 1970. Unset while the job is live.
     pub ended_at_ms: Option<u64>,
-    /// The tasks that count towards the tenant's limit: those that are verified, and those that will be at their end.
+    /// The verifications that count towards the tenant's limit.
     pub counted: u32,
     pub verdicts: VerdictCounts,
+    #[serde(with = "tail")]
+    pub added: VerifiedJobFields,
+}
+
+tagged_fields! {
+    pub struct VerifiedJobFields ends VerifiedJob.added {
+        /// No later job has run one of its tasks again.
+        last_check: JobId = 1, since TRUST_LEVEL;
+        /// The groups whose results vary on most workers. They accuse nobody.
+        varying: Vec<TaskId> = 2, since TRUST_LEVEL;
+    }
 }
 
 impl State {
-    /// The verification of a task, if there is one.
+    /// The open verification of a task. The history has the others.
     pub fn verification(&self, task: TaskId) -> Option<&Verification> {
         self.verifications.get(&task)
     }
@@ -167,50 +256,106 @@ impl State {
         self.reexecutions.get(&job).copied()
     }
 
-    /// The rows of verifications match one another, and those of jobs and tenants.
-    pub(crate) fn check_verifications(&self) -> Result<(), String> {
-        let mut found: BTreeMap<JobId, VerdictCounts> = BTreeMap::new();
-        for (task, row) in &self.verifications {
-            *found.entry(row.job).or_default().of(row.verdict) += 1;
-            let is_requested = self.requested_verifications.contains_key(task);
-            if is_requested != (row.verdict.is_none() && row.started.is_none()) {
-                return Err(format!("the verification of {task} is requested and started, or neither"));
+    /// The latest job that has run a task of this one again, if the state knows it.
+    pub fn last_check_of(&self, job: JobId) -> Option<JobId> {
+        self.verified_jobs.get(&job)?.added.last_check
+    }
+}
+
+impl Transaction<'_> {
+    pub(crate) fn verified_job_mut(&mut self, job: JobId) -> Result<&mut VerifiedJob, Stop> {
+        self.rows.verified_jobs.get_mut(&job).ok_or(Stop::Bug("a verified task without its job"))
+    }
+
+    /// Gives a job its row, unless it has one.
+    pub(crate) fn keep_verified_job(
+        &mut self,
+        job: JobId,
+        tenant: TenantId,
+        tasks: TaskRange,
+        ended_at_ms: Option<u64>,
+    ) -> Result<(), Stop> {
+        if self.rows.verified_jobs.contains(&job) {
+            return Ok(());
+        }
+        if self.rows.verified_job_counts.get(&tenant) >= Some(&limits::TENANT_VERIFIED_JOBS) {
+            return Err(too_many("jobs with verified tasks", limits::TENANT_VERIFIED_JOBS));
+        }
+        self.count_verified_job(tenant, 1);
+        let (counted, verdicts, added) = Default::default();
+        self.rows
+            .verified_jobs
+            .insert(job, VerifiedJob { tenant, tasks, ended_at_ms, counted, verdicts, added });
+        Ok(())
+    }
+
+    pub(crate) fn count_verified_job(&mut self, tenant: TenantId, change: i64) {
+        if self.old_rules().keeps_verdicts_in_rows() {
+            return;
+        }
+        let counts = &mut self.rows.verified_job_counts;
+        match counts.get(&tenant).copied().unwrap_or(0).saturating_add_signed(change) {
+            0 => counts.remove(&tenant),
+            count => counts.insert(tenant, count),
+        }
+    }
+
+    pub(crate) fn note_check_job(&mut self, job: JobId, check: JobId) -> Result<(), Stop> {
+        if !self.old_rules().keeps_verdicts_in_rows() {
+            let last = &mut self.verified_job_mut(job)?.added.last_check;
+            *last = Some(check).max(*last);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn uncount_verified(&mut self, job: JobId, less: u32) -> Result<(), Stop> {
+        let row = self.verified_job_mut(job)?;
+        row.counted = row.counted.saturating_sub(less);
+        let tenant = row.tenant;
+        let count = self.rows.verified_tasks.get(&tenant).copied().unwrap_or(0);
+        match count.checked_sub(less.into()).ok_or(Stop::Bug("a tenant's verified tasks fell below zero"))? {
+            0 => self.rows.verified_tasks.remove(&tenant),
+            left => self.rows.verified_tasks.insert(tenant, left),
+        }
+        Ok(())
+    }
+
+    /// Removes the row of an ended job that has nothing to count or to wait for.
+    pub(super) fn drop_unused_job(&mut self, job: JobId) {
+        let is_unused =
+            |row: &&VerifiedJob| row.ended_at_ms.is_some() && row.counted == 0 && row.verdicts.total() == 0;
+        let unused = self.rows.verified_jobs.get(&job).filter(is_unused).map(|row| row.tenant);
+        if let Some(tenant) = unused.filter(|_| !self.rows.deferred.contains(&job)) {
+            self.rows.verified_jobs.remove(&job);
+            self.count_verified_job(tenant, -1);
+        }
+    }
+
+    /// Removes the verifications of jobs whose records have expired. An entry removes a bounded number, and the next
+    /// release the others.
+    pub(crate) fn release_verifications(&mut self, retention: &RetentionRow) -> Result<(), Stop> {
+        let history_ms = retention.released_until_ms(Retained::History);
+        let has_expired = |row: &VerifiedJob| row.ended_at_ms.is_some_and(|ended_ms| ended_ms <= history_ms);
+        let mut left = limits::EXPIRIES_PER_ENTRY;
+        let base = self.rows.base;
+        for (job, row) in base.verified_jobs.iter().filter(|(_, row)| has_expired(row)) {
+            for (task, _) in base.verifications.range(row.tasks.first..row.tasks.end()) {
+                self.rows.verifications.remove(task);
+                self.rows.requested_verifications.remove(task);
             }
-            let bounded = row.reexecutions > 0
-                && usize::from(row.reexecutions) <= limits::REEXECUTIONS
-                && row.results.len() <= usize::from(row.reexecutions);
-            if !bounded || row.first.task != *task {
-                return Err(format!("the verification of {task} has too many results, or those of another"));
+            for task in base.marked(row.tasks, &DEFERRED) {
+                self.take_deferred(*job, task)?;
+                left = left.saturating_sub(1);
+            }
+            self.uncount_verified(*job, row.counted)?;
+            self.rows.verified_jobs.remove(job);
+            self.count_verified_job(row.tenant, -1);
+            left = left.saturating_sub(row.counted.max(1) as usize);
+            if left == 0 {
+                break;
             }
         }
-        if self.requested_verifications.keys().any(|task| !self.verifications.contains_key(task)) {
-            return Err("a verification is requested and has no row".to_owned());
-        }
-        if let Some(job) = self.reexecutions.keys().find(|job| !self.jobs.contains_key(job)) {
-            return Err(format!("{job} runs tasks again, and has ended"));
-        }
-        let mut counted: BTreeMap<TenantId, u64> = BTreeMap::new();
-        for (job, row) in &self.verified_jobs {
-            *counted.entry(row.tenant).or_default() += u64::from(row.counted);
-            let verdicts = found.remove(job).unwrap_or_default();
-            let is_live = self.jobs.contains_key(job);
-            if verdicts != row.verdicts || is_live != row.ended_at_ms.is_none() {
-                return Err(format!("the verified tasks of {job} are {:?}, not {verdicts:?}", row.verdicts));
-            }
-            if row.counted < verdicts.total() || (!is_live && row.counted != verdicts.total()) {
-                return Err(format!("{job} counts {} verified tasks, not {}", row.counted, verdicts.total()));
-            }
-        }
-        if let Some(job) = found.keys().next() {
-            return Err(format!("a task of {job} is verified, and its job has no row"));
-        }
-        let kept = self.verified_tasks.iter().map(|(tenant, count)| (*tenant, *count)).collect();
-        if counted != kept {
-            return Err(format!("the tenants' verified tasks are {kept:?}, their jobs say {counted:?}"));
-        }
-        if !counted.is_empty() && self.meta.feature_level < VERIFICATION_LEVEL {
-            return Err("the state has verifications, which came with a later feature level".to_owned());
-        }
+        self.release_marks(history_ms);
         Ok(())
     }
 }

@@ -5,6 +5,7 @@ mod capacity_index;
 mod cards;
 mod disconnection;
 mod messages;
+mod owner;
 mod parking;
 mod place;
 mod presence;

@@ -105,7 +105,7 @@ impl Transaction<'_> {
         };
         (1..=room.min(self.executor_room(id, spec.executor)).min(limits::PLAN_TASKS)).contains(&count)
             && worker.suits(spec)
-            && self.rows.restrictions.get(&id).is_none_or(|restriction| restriction.serves(*tenant))
+            && self.rows.base.may_run(id, *tenant, spec)
             && multiplied(&spec.resources, count).is_some()
     }
 
@@ -222,6 +222,10 @@ impl Transaction<'_> {
             options.rendezvous = self.rows.gangs.get(&group).map(|generation| generation.rendezvous.clone());
             options.saved_state = self.saved_state(task, group).and_then(|state| state.began_with);
             options.shared_card = self.rows.shared_cards.get(&worker).and_then(|cards| cards.card_of(task));
+        }
+        if spec.options.full_isolation.is_some() && abilities.has(Ability::User) {
+            let user = self.job_and_tenant(group).ok().and_then(|(_, tenant)| self.rows.base.user_of(tenant));
+            Arc::make_mut(&mut spec).options.user = user;
         }
         if let Some(restarts) = spec.options.requeue.and_then(|()| self.rows.restarts.get(&task)) {
             Arc::make_mut(&mut spec).options.restarts = Some(*restarts);

@@ -56,6 +56,7 @@ impl Transaction<'_> {
         let deadline_ms = self.take_deadline(&mut body);
         bounds(&body)?;
         let tier = self.admitted_tier(&body.node, &body.certificate)?;
+        self.check_signs_owner(&body)?;
         let node = self.rows.base.node(&body.node);
         let cordoned = node.is_some_and(|row| row.cordoned);
         if let Some(row) = node.filter(|_| !self.old_rules().takes_announced_name()) {

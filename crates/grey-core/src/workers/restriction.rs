@@ -1,10 +1,11 @@
-//! Workers that take only the tasks of some tenants, or only tasks that are expected to end before their deadline.
+//! Workers that take only the tasks of some tenants, or only tasks that are expected to end before their deadline, and
+//! tenants that accept only some workers.
 
 use serde::{Deserialize, Serialize};
 
 use super::register::RegisterWorker;
 use super::rows::Worker;
-use crate::model::{ELASTIC_LEVEL, TaskId, TaskSpec, TenantId, WorkerId, limits};
+use crate::model::{Ability, ELASTIC_LEVEL, TaskId, TaskSpec, TenantId, WorkerId, limits};
 use crate::state::{State, Transaction};
 
 /// The label in which a worker announces the milliseconds until its deadline. A span needs no common clock. The state
@@ -25,12 +26,18 @@ pub struct Applicant {
     pub tenant: TenantId,
     /// The time that it is expected to need; 0 if that is unknown.
     pub needs_ms: u64,
+    /// Whether it must have the Unix user of its tenant.
+    pub needs_user: bool,
 }
 
-/// The reason why a restricted worker does not take a task.
+/// The reason why a worker does not get a task that suits it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exclusion {
     Tenant,
+    /// The tenant does not permit the worker's owner.
+    Owner,
+    /// The worker cannot run tasks as the tenant's Unix user.
+    User,
     Deadline,
 }
 
@@ -55,13 +62,33 @@ impl State {
         self.restrictions.get(&worker)
     }
 
+    /// Whether any [`Exclusion`] is possible.
+    pub(crate) fn has_exclusions(&self) -> bool {
+        !(self.restrictions.is_empty() && self.tenant_owners.is_empty() && self.tenant_users.is_empty())
+    }
+
+    /// Whether a worker is for a tenant, and the tenant permits its owner.
+    pub fn serves(&self, worker: WorkerId, tenant: TenantId) -> bool {
+        self.restriction(worker).is_none_or(|restriction| restriction.serves(tenant))
+            && self.permits_worker(tenant, worker)
+    }
+
+    /// Whether no [`Exclusion`] but a deadline keeps a task from a worker.
+    pub(crate) fn may_run(&self, worker: WorkerId, tenant: TenantId, spec: &TaskSpec) -> bool {
+        self.serves(worker, tenant) && (!self.needs_user(tenant, spec) || self.switches_users(worker))
+    }
+
+    fn switches_users(&self, worker: WorkerId) -> bool {
+        self.workers.get(&worker).is_some_and(|row| row.abilities.has(Ability::User))
+    }
+
     /// The workers that take tasks now and could run this one, however busy they are.
     pub fn workers_for<'a>(
         &'a self,
         tenant: TenantId,
         spec: &'a TaskSpec,
     ) -> impl Iterator<Item = &'a Worker> {
-        let serves = move |id| self.restriction(id).is_none_or(|restriction| restriction.serves(tenant));
+        let serves = move |id| self.may_run(id, tenant, spec);
         let usable =
             self.workers.iter().filter(move |(id, worker)| worker.usable_slots() > 0 && serves(**id));
         usable.map(|(_, worker)| worker).filter(|worker| worker.suits(spec) && !self.is_blocked(&worker.node))
@@ -79,11 +106,16 @@ impl State {
             None if says_nothing.contains(&spec.timeout_ms) => 0,
             None => spec.timeout_ms,
         };
-        Some(Applicant { tenant, needs_ms })
+        Some(Applicant { tenant, needs_ms, needs_user: self.needs_user(tenant, spec) })
     }
 
     pub fn exclusion(&self, worker: WorkerId, task: Applicant) -> Option<Exclusion> {
-        self.restrictions.get(&worker)?.excludes(task, self.meta.time_ms)
+        match self.restriction(worker).and_then(|restriction| restriction.excludes(task, self.meta.time_ms)) {
+            Some(Exclusion::Tenant) => Some(Exclusion::Tenant),
+            _ if !self.permits_worker(task.tenant, worker) => Some(Exclusion::Owner),
+            _ if task.needs_user && !self.switches_users(worker) => Some(Exclusion::User),
+            by_deadline => by_deadline,
+        }
     }
 }
 
@@ -98,13 +130,10 @@ impl Transaction<'_> {
 
     /// Gives a worker the labels and the tenants of its token, and its deadline.
     pub(crate) fn restrict(&mut self, worker: WorkerId, deadline_ms: Option<u64>) {
-        let Some(row) = self.rows.workers.get_mut(&worker) else { return };
-        let terms =
-            self.rows.base.origin_of(&row.node).map(|origin| origin.terms.clone()).unwrap_or_default();
-        row.labels.retain(|(key, _)| terms.labels.iter().all(|(fixed, _)| fixed != key));
-        row.labels.extend(terms.labels);
-        row.labels.sort();
-        let restriction = Restriction { tenants: terms.tenants, deadline_ms };
+        self.fix_labels(worker);
+        let Some(row) = self.rows.workers.get(&worker) else { return };
+        let tenants = self.rows.base.origin_of(&row.node).map(|origin| origin.terms.tenants.clone());
+        let restriction = Restriction { tenants: tenants.unwrap_or_default(), deadline_ms };
         if restriction != Restriction::default() {
             self.rows.restrictions.insert(worker, restriction);
         } else if self.rows.restrictions.contains(&worker) {

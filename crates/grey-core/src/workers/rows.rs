@@ -60,7 +60,7 @@ pub struct Worker {
     pub tier: Tier,
     /// Whether it gets no new tasks. A copy of its node's row.
     pub cordoned: bool,
-    /// Its labels, sorted by key.
+    /// Its labels, sorted by key. The first entry may be its [owner](Worker::owner).
     pub labels: Vec<(String, String)>,
     /// Its devices, sorted by name.
     pub devices: Vec<WorkerDevices>,
@@ -102,7 +102,7 @@ impl Worker {
             && self.has(devices)
             && options.iter().all(|(_, ability)| self.abilities.has(ability))
             && mounts.is_none_or(|mounts| mounts.are_granted_by(&self.labels))
-            && avoided_nodes.is_none_or(|nodes| nodes.binary_search(&self.node).is_err())
+            && avoided_nodes.is_none_or(|nodes| !self.is_among(nodes))
             && gpu.accepts_model(&self.labels)
             && gpu.accepts_memory(&self.labels)
     }

@@ -74,7 +74,7 @@ fn block(state: &mut State, seed: u8) {
 #[test]
 fn worker_token_admits_only_its_number_of_workers_and_fixes_their_labels() {
     let mut state =
-        with_token(Some(2), WorkerTerms { labels: vec![pair("pool", "spot")], tenants: Vec::new() });
+        with_token(Some(2), WorkerTerms { labels: vec![pair("pool", "spot")], ..WorkerTerms::default() });
     assert!(applied(&mut state, admit(TOKEN, 9, new_node(9, NodeRole::Server), NOW)).answer.is_err());
     let worker = join(&mut state, 2, &[pair("pool", "trusted"), pair("zone", "a")]).unwrap();
     assert_eq!(state.workers()[&worker].labels, [pair("pool", "spot"), pair("zone", "a")]);
@@ -84,8 +84,23 @@ fn worker_token_admits_only_its_number_of_workers_and_fixes_their_labels() {
 }
 
 #[test]
+fn exact_labels_leave_a_worker_only_its_address_and_mounts_and_no_label_sets_an_owner() {
+    let added = grey_core::TermsFields { exact_labels: Some(()), ..Default::default() };
+    let mut state =
+        with_token(None, WorkerTerms { labels: vec![pair("pool", "lab")], tenants: Vec::new(), added });
+    let own =
+        ["gpu.model", "grey.address", "grey.mount/data", "grey.owner", "secure"].map(|key| pair(key, "x"));
+    let worker = join(&mut state, 2, &own).unwrap();
+    let row = &state.workers()[&worker];
+    assert_eq!(row.labels, [pair("grey.address", "x"), pair("grey.mount/data", "x"), pair("pool", "lab")]);
+    assert_eq!(row.owner(), None);
+    assert!(join(&mut state, 3, &[pair("", "lab")]).is_err());
+    assert_rows_are_all(&state);
+}
+
+#[test]
 fn worker_for_some_tenants_gets_only_their_tasks_also_from_a_wrong_plan() {
-    let terms = WorkerTerms { labels: Vec::new(), tenants: vec![TenantId(2)] };
+    let terms = WorkerTerms { tenants: vec![TenantId(2)], ..WorkerTerms::default() };
     let (mut state, mut open) = (with_token(None, terms), with_token(None, WorkerTerms::default()));
     for state in [&mut state, &mut open] {
         submit_as(state, 1, cores(1), 1);
@@ -134,8 +149,14 @@ fn removal_by_token_and_expiry_lift_no_block_and_keep_certificates() {
 
 #[test]
 fn twenty_thousand_workers_that_came_and_went_leave_only_their_certificates() {
-    let mut state =
-        with_token(None, WorkerTerms { labels: vec![pair("pool", "spot")], tenants: vec![TenantId(1)] });
+    let mut state = with_token(
+        None,
+        WorkerTerms {
+            labels: vec![pair("pool", "spot")],
+            tenants: vec![TenantId(1)],
+            ..WorkerTerms::default()
+        },
+    );
     let rows_before = state.all_rows().len();
     let step = |state: &mut State, command| {
         let (entry, index) = (Entry { time_ms: 0, command }.encode().unwrap(), state.applied_index() + 1);

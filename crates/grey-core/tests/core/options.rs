@@ -71,7 +71,9 @@ const OPTIONS: TaskOptions = TaskOptions {
     channel: None,
     no_entering: None,
     retimed: None,
+    reproducible: None,
     entered: None,
+    user: None,
 };
 
 fn patient(name: &str) -> TaskSpec {
@@ -298,7 +300,7 @@ fn published_options_keep_their_form() {
         Abilities::for_all_options().numbers(),
         [
             1, 2, 5, 6, 8, 9, 13, 14, 20, 22, 23, 24, 27, 28, 31, 32, 33, 34, 35, 36, 42, 43, 44, 45, 46, 47,
-            50, 53, 54, 256, 257, 258, 259
+            50, 53, 54, 256, 257, 258, 259, 260
         ]
     );
     assert_eq!(OPTIONS.required().iter().collect::<Vec<_>>(), [("stop_grace_ms", Ability::StopGrace)]);

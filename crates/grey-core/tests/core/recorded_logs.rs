@@ -44,6 +44,7 @@ fn encoded_record(record: &HistoryRecord) -> Vec<u8> {
         HistoryRecord::Hits(task, report) => encoded(&(task, report)),
         HistoryRecord::CacheKeys(index, keys) => encoded(&(index, keys)),
         HistoryRecord::Lost(task, attempt) => encoded(&(task, attempt)),
+        HistoryRecord::Verdict(leaf) => encoded(leaf),
     }
 }
 

@@ -3,9 +3,11 @@
 mod cards;
 mod entering;
 mod gangs;
+mod owners;
 mod preemption;
 mod requeues;
 mod saved_states;
+mod users;
 
 use grey_core::{
     Abilities, Ability, Answer, Assignment, AttemptId, Command, CreateTenant, Devices, Effect, Outcome,

@@ -1,5 +1,7 @@
 //! Stored content: charges, quotas, retention and deletion.
 
+mod uploads;
+
 use grey_core::{
     Answer, BlobReference, Command, Content, DeleteContent, DeleteFields, Entry, Epoch, FlowSubmission,
     JobId, OutputFile, QuotaResource, RaiseFeatureLevel, RecordUpload, Rejection, ReleaseStorage, Resources,
@@ -73,7 +75,7 @@ fn with_input(name: &str, seed: u8, size_bytes: u64) -> TaskSpec {
 }
 
 fn inputs(blobs: &[BlobReference]) -> DeleteFields {
-    DeleteFields { inputs: (!blobs.is_empty()).then(|| blobs.to_vec()) }
+    DeleteFields { inputs: (!blobs.is_empty()).then(|| blobs.to_vec()), files: None }
 }
 
 #[test]

@@ -139,6 +139,7 @@ fn cases() -> Vec<Case> {
         allow_empty = set => Hit, Keeps;
         keep_going = set => Hit, Keeps;
         no_entering = set => Hit, Keeps;
+        reproducible = set => Hit, Keeps;
         read_check = Some(grey_core::ReadCheck::Strict) => Hit, Keeps;
         cache = None => Hit, Keeps;
         refresh = set => Hit, Keeps;
@@ -163,6 +164,7 @@ fn cases() -> Vec<Case> {
         shared_card = Some(AttemptId { task: TaskId(1), epoch: Epoch(1) }) => Hit, Drops;
         restarts = Some(1) => Hit, Drops;
         entered = Some(grey_core::Entered::Yes) => Hit, Drops;
+        user = Some(grey_core::UnixUser::with_own_group(1_000)) => Hit, Drops;
     }
 }
 

@@ -1,5 +1,7 @@
 //! Verification of tasks by re-execution.
 
+mod sampling;
+
 use grey_core::{
     AbandonVerification, Answer, Applied, Command, Content, Effect, Entry, Epoch, EventKind, JobId,
     LoseWorker, Outcome, RaiseFeatureLevel, Rejection, ReleaseStorage, Retained, SetRetention,
@@ -8,13 +10,18 @@ use grey_core::{
 };
 use grey_proof::Digest;
 
-use crate::support::{
-    TENANT, applied, compared, finished, founded, founded_at_newest, pass, register, report, spec, submit,
-};
+use crate::support::{TENANT, applied, compared, finished, founded, pass, register, report, spec, submit};
 
 /// A cluster with workers on the nodes 1, 2, …
 fn cluster(workers: u8) -> State {
-    let (mut state, _) = founded_at_newest();
+    cluster_at(grey_core::NEWEST_FEATURE_LEVEL, workers)
+}
+
+fn cluster_at(level: u16, workers: u8) -> State {
+    let (mut state, _) = founded();
+    for level in state.feature_level() + 1..=level {
+        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
+    }
     for node in 1..=workers {
         applied(&mut state, register(node, 1, 64, Vec::new())).answer.unwrap();
     }
@@ -79,6 +86,15 @@ fn verdicts(applied: &Applied) -> Vec<(JobId, TaskId, Verdict)> {
     verdicts.collect()
 }
 
+/// The verdicts that an entry has appended to the log.
+fn leaves(applied: &Applied) -> Vec<grey_core::VerdictLeaf> {
+    let leaves = applied.effects.iter().filter_map(|effect| match effect {
+        Effect::History(grey_core::HistoryRecord::Verdict(leaf)) => Some((**leaf).clone()),
+        _ => None,
+    });
+    leaves.collect()
+}
+
 /// The request of a verification of the first task of the first job, which has ended on node 1.
 fn request(reexecutions: u16) -> VerifyTask {
     VerifyTask {
@@ -89,6 +105,7 @@ fn request(reexecutions: u16) -> VerifyTask {
         ended_at_ms: Some(5_007),
         reexecutions,
         first: compared(TaskId(1), 1, 9),
+        added: Default::default(),
     }
 }
 
@@ -121,9 +138,9 @@ fn verify_always_is_requested_by_entry_that_ends_task_and_reproduces_it_on_anoth
     assert_ne!(other, worker, "the same worker checks itself");
     let ended = end(&mut state, again, Outcome::Exited(0), "42\n");
     assert_eq!(verdicts(&ended), [(JobId(1), task, Verdict::Reproduced)]);
-    let row = state.verification(task).unwrap();
-    assert_eq!((row.verdict, row.results.len(), row.started), (Some(Verdict::Reproduced), 1, Some(job)));
-    assert_eq!(row.results[0].result_hash, row.first.result_hash);
+    let found = leaves(&ended).remove(0).findings;
+    assert_eq!((state.verification(task), found.checks.len(), found.started), (None, 1, Some(job)));
+    assert_eq!(found.checks[0].0.result_hash, found.first.0.result_hash);
     assert_eq!(
         state.verdicts_of(JobId(1)),
         Some(VerdictCounts { reproduced: 1, ..VerdictCounts::default() })
@@ -143,10 +160,10 @@ fn re_executions_run_on_distinct_workers_and_different_hashes_leave_evidence() {
     let last = placed.iter().map(|(task, _)| (*task, end(&mut state, *task, Outcome::Exited(0), "pid 7\n")));
     let (_, ended) = last.last().unwrap();
     assert_eq!(verdicts(&ended), [(JobId(1), TaskId(1), Verdict::NotReproducible)]);
-    let row = state.verification(TaskId(1)).unwrap();
-    let nodes: Vec<Digest> = row.results.iter().map(|result| result.node).collect();
+    let checks = leaves(&ended).remove(0).findings.checks;
+    let nodes: Vec<Digest> = checks.iter().map(|(result, _)| result.node).collect();
     assert_eq!(nodes, [Digest([2; 32]), Digest([3; 32]), Digest([4; 32])]);
-    assert!(row.results.iter().all(|result| result.epoch == Epoch(1) && tasks.contains(result.task)));
+    assert!(checks.iter().all(|(result, _)| result.epoch == Epoch(1) && tasks.contains(result.task)));
 }
 
 #[test]
@@ -174,27 +191,27 @@ fn verdict_is_inconclusive_without_comparable_result() {
     let cancel = grey_core::Cancel { tenant: TENANT, target: grey_core::Target::Job(job), wall_ms: 9_000 };
     let cancelled = applied(&mut state, Command::Cancel(cancel));
     assert_eq!(verdicts(&cancelled), [(JobId(1), TaskId(1), Verdict::Inconclusive)]);
-    let reason = |state: &State| state.verification(TaskId(1)).unwrap().reason.clone();
-    assert_eq!(reason(&state), "2 of 2 re-execution(s) ended without a result");
+    let reason = |applied: &Applied| leaves(applied).remove(0).findings.reason;
+    assert_eq!(reason(&cancelled), "2 of 2 re-execution(s) ended without a result");
     // A timeout depends on the speed of the worker.
     applied(&mut state, Command::VerifyTask(request(1))).answer.unwrap();
     start(&mut state, TaskId(1));
     let [(again, _)] = place(&mut state)[..] else { panic!("not placed") };
     let ended = end(&mut state, again, Outcome::TimedOut, "");
     assert_eq!(verdicts(&ended), [(JobId(1), TaskId(1), Verdict::Inconclusive)]);
-    assert_eq!(reason(&state), "an attempt ended with `timed_out`, which can depend on its worker");
+    assert_eq!(reason(&ended), "an attempt ended with `timed_out`, which can depend on its worker");
     // A secret of the task was removed meanwhile.
     applied(&mut state, Command::VerifyTask(request(1))).answer.unwrap();
     start(&mut state, TaskId(1));
     let [(again, _)] = place(&mut state)[..] else { panic!("not placed") };
-    end(&mut state, again, Outcome::InputRefused, "");
-    assert_eq!(reason(&state), "an attempt ended with `input_refused`, so its program did not start");
+    let ended = end(&mut state, again, Outcome::InputRefused, "");
+    assert_eq!(reason(&ended), "an attempt ended with `input_refused`, so its program did not start");
     // The inputs are gone.
     applied(&mut state, Command::VerifyTask(request(1))).answer.unwrap();
     let abandon = AbandonVerification { task: TaskId(1), reason: "its inputs are gone".to_owned() };
     let abandoned = applied(&mut state, Command::AbandonVerification(abandon.clone()));
     assert_eq!(verdicts(&abandoned), [(JobId(1), TaskId(1), Verdict::Inconclusive)]);
-    assert_eq!(reason(&state), "its inputs are gone");
+    assert_eq!(reason(&abandoned), "its inputs are gone");
     let again = applied(&mut state, Command::AbandonVerification(abandon)).answer;
     assert_eq!(again, Err(Rejection::UnknownTask(TaskId(1))));
 }
@@ -254,8 +271,8 @@ fn re_executions_are_started_once_and_under_quota_of_tenant() {
 }
 
 #[test]
-fn verified_tasks_count_from_submission_until_records_expire() {
-    let mut state = cluster(2);
+fn verified_tasks_of_released_levels_count_from_submission_until_records_expire() {
+    let mut state = cluster_at(grey_core::TRUST_LEVEL - 1, 2);
     let most = u32::try_from(limits::TENANT_VERIFICATIONS).unwrap();
     let times_ms = Retained::ALL.map(|retained| (retained, 86_400_000));
     applied(&mut state, Command::SetRetention(SetRetention { times_ms: times_ms.into() })).answer.unwrap();

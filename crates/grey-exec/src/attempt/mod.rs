@@ -164,7 +164,13 @@ fn confine<'a>(
     let common = surroundings::common(&execution.surroundings, &plan.directory);
     let sees = common.filter(|_| ground.shim_client.takes_prepared()).map_or(Sees::Own, Sees::Common);
     let (mut confinement, confined) = confiner
-        .confine(&plan.work(), capped.memory_cap_bytes(), plan.network.as_ref(), sees)
+        .confine(
+            execution.spec.attempt_facts().user,
+            &plan.work(),
+            capped.memory_cap_bytes(),
+            plan.network.as_ref(),
+            sees,
+        )
         .map_err(|error| NotStarted::failed("the attempt's user and network cannot be prepared", error))?;
     let mut shown = execution.surroundings.clone();
     if !ground.shim_client.takes_devices() {

@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use grey_core::UnixUser;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, Stat};
 use rustix::process::{Gid, Uid};
 
@@ -107,8 +108,8 @@ fn enter_root(
 }
 
 /// Gives a user the files of an attempt. The attempt's directory itself stays Grey's, with the captured output.
-fn hand_over(plan: &Plan, user: u32, streams: [&OwnedFd; 2]) -> io::Result<()> {
-    let (uid, gid) = (Some(Uid::from_raw(user)), Some(Gid::from_raw(user)));
+fn hand_over(plan: &Plan, user: UnixUser, streams: [&OwnedFd; 2]) -> io::Result<()> {
+    let (uid, gid) = (Some(Uid::from_raw(user.uid)), Some(Gid::from_raw(user.gid)));
     let work = plan.work();
     for input in &plan.inputs {
         for place in input.path.ancestors().filter(|place| !place.as_os_str().is_empty()) {

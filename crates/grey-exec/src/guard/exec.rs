@@ -105,7 +105,7 @@ impl<'a> Programs<'a> {
             let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
             let socket = rustix::net::socket_with(family, SocketType::STREAM, flags, None).ok()?;
             let owned = user.map(|user| {
-                rustix::fs::fchown(&socket, Some(Uid::from_raw(user)), Some(Gid::from_raw(user)))
+                rustix::fs::fchown(&socket, Some(Uid::from_raw(user.uid)), Some(Gid::from_raw(user.gid)))
             });
             owned.transpose().ok().map(|_| socket)
         };
@@ -146,7 +146,7 @@ impl<'a> Programs<'a> {
         if let Some(user) = plan.confinement.as_ref().and_then(|confinement| confinement.user) {
             // A program may open its standard streams again.
             for stream in &streams {
-                let (uid, gid) = (Uid::from_raw(user), Gid::from_raw(user));
+                let (uid, gid) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
                 rustix::fs::fchown(stream, Some(uid), Some(gid)).map_err(refused)?;
             }
         }

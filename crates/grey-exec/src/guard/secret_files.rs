@@ -7,6 +7,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
+use grey_core::UnixUser;
 use rustix::fs::{MemfdFlags, Mode};
 use rustix::mount::MountFlags;
 use rustix::process::{Gid, Uid};
@@ -45,7 +46,7 @@ pub(crate) fn place(fence: Fence, plan: &Plan) -> Result<Placed, Failure> {
 }
 
 /// Mounts a file system in memory over the directory. Only the mount namespace of the attempt has it.
-fn mount(directory: &Path, secrets: &[PlannedSecret], user: Option<u32>) -> io::Result<()> {
+fn mount(directory: &Path, secrets: &[PlannedSecret], user: Option<UnixUser>) -> io::Result<()> {
     let page_bytes = rustix::param::page_size();
     let size_bytes = secrets.iter().fold(page_bytes, |sum, secret| {
         sum.saturating_add(secret.value.len().next_multiple_of(page_bytes)).saturating_add(page_bytes)
@@ -54,7 +55,7 @@ fn mount(directory: &Path, secrets: &[PlannedSecret], user: Option<u32>) -> io::
     let options = CString::new(format!("mode=0700,size={size_bytes},nr_inodes={files}"))?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     rustix::mount::mount("tmpfs", directory, "tmpfs", flags, options.as_c_str())?;
-    let owner = user.map(|user| (Some(Uid::from_raw(user)), Some(Gid::from_raw(user))));
+    let owner = user.map(|user| (Some(Uid::from_raw(user.uid)), Some(Gid::from_raw(user.gid))));
     for secret in secrets {
         let path = directory.join(&secret.name);
         let mut file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(path)?;

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use grey_agent::Execution;
-use grey_core::{DirectoryReference, InputDirectory, TaskSpec};
+use grey_core::{DirectoryReference, InputDirectory, TaskSpec, UnixUser};
 use grey_directory::{
     Blob, DirectoryError, Entry, Index, LARGE_FILE_BYTES, Merkle, Order, Summary, entries_of,
 };
@@ -54,7 +54,7 @@ impl NotPlaced {
 /// The facts about an attempt that decide how its inputs are placed.
 pub(crate) struct Placement<'a> {
     /// The owner of the files, unless it is Grey's user.
-    pub(crate) user: Option<u32>,
+    pub(crate) user: Option<UnixUser>,
     /// Whether its guard can mount an overlay, if the file system supports one.
     pub(crate) may_mount: bool,
     pub(crate) is_stopped: &'a dyn Fn() -> bool,
@@ -83,9 +83,8 @@ fn source(execution: &Execution, blob: Blob) -> Result<&Path, NotPlaced> {
 
 fn index_of(execution: &Execution, directory: &InputDirectory) -> Result<Index, NotPlaced> {
     let index = directory.content.index;
-    let bytes =
-        std::fs::read(source(execution, Blob { digest: index.digest, size_bytes: index.size_bytes })?)?;
-    Index::decode(&bytes).map_err(refused(directory))
+    let file = std::fs::File::open(source(execution, index)?)?;
+    Index::read(io::BufReader::new(file))?.map_err(refused(directory))
 }
 
 fn refused(directory: &InputDirectory) -> impl Fn(DirectoryError) -> NotPlaced {
@@ -119,9 +118,7 @@ impl Inputs {
         placement: &Placement<'_>,
     ) -> Result<(), NotPlaced> {
         let files = &execution.spec.inputs;
-        let directories = execution.spec.options.directories.iter().flatten();
-        let directories = directories.map(|directory| Ok((directory, index_of(execution, directory)?)));
-        let mut directories = directories.collect::<Result<Vec<_>, NotPlaced>>()?;
+        let mut directories: Vec<_> = execution.spec.options.directories.iter().flatten().collect();
         let outputs = execution.spec.options.output_paths.as_deref().unwrap_or_default();
         if files.is_empty() && directories.is_empty() && outputs.is_empty() {
             return Ok(());
@@ -129,11 +126,18 @@ impl Inputs {
         if files.len() != execution.inputs.len() {
             return Err(io::Error::other("the input files do not match the task").into());
         }
-        directories.sort_by_key(|(directory, _)| directory.is_project());
-        let sizes = directories.iter().flat_map(|(_, index)| &index.files).map(|blob| blob.size_bytes);
-        let sizes = sizes.chain(files.iter().map(|file| file.blob.size_bytes));
-        let large_bytes =
-            sizes.filter(|size_bytes| *size_bytes >= LARGE_FILE_BYTES).fold(0, u64::saturating_add);
+        directories.sort_by_key(|directory| directory.is_project());
+        let add_large = |sum: u64, blob: &Blob| match blob.size_bytes {
+            LARGE_FILE_BYTES.. => sum.saturating_add(blob.size_bytes),
+            _ => sum,
+        };
+        let mut large_bytes = files.iter().map(|file| &file.blob).fold(0, add_large);
+        // Only the index that is needed first stays in memory: each can name 1,000,000 blobs.
+        let mut first = None;
+        for directory in directories.iter().rev() {
+            large_bytes =
+                first.insert(index_of(execution, directory)?).files.iter().fold(large_bytes, add_large);
+        }
         let shares = large_bytes >= SHARED_FROM_BYTES && placement.may_mount && self.has_overlays(attempt);
         let (layers, has_outputs) =
             (shares.then(|| Layers::of(&attempt.path)), wants_outputs(&execution.spec));
@@ -141,7 +145,8 @@ impl Inputs {
         for (file, source) in files.iter().zip(&execution.inputs) {
             placer.listed(file, source).map_err(|fault| fault.at(&file.path))?;
         }
-        for (directory, index) in &directories {
+        for directory in directories {
+            let index = &first.take().map_or_else(|| index_of(execution, directory), Ok)?;
             placer.begin(directory)?;
             self.each_entry(execution, directory, index, &mut |entry, source| {
                 placer.entry(directory, entry, source)
@@ -162,7 +167,8 @@ impl Inputs {
         attempt: &AttemptDirectory,
         placement: &Placement<'_>,
     ) -> Result<(), NotPlaced> {
-        let (user, group) = (placement.user.map(Uid::from_raw), placement.user.map(Gid::from_raw));
+        let (user, group) =
+            placement.user.map(|user| (Uid::from_raw(user.uid), Gid::from_raw(user.gid))).unzip();
         rustix::fs::mkdirat(attempt.descriptor(), STATE, Mode::RWXU)
             .and_then(|()| {
                 rustix::fs::chownat(attempt.descriptor(), STATE, user, group, AtFlags::SYMLINK_NOFOLLOW)

@@ -168,7 +168,7 @@ impl<'a> Placer<'a> {
     }
 
     fn owner(&self) -> Option<(Option<Uid>, Option<Gid>)> {
-        self.placement.user.map(|user| (Some(Uid::from_raw(user)), Some(Gid::from_raw(user))))
+        self.placement.user.map(|user| (Some(Uid::from_raw(user.uid)), Some(Gid::from_raw(user.gid))))
     }
 
     /// Gives a new directory or link to the task's user, and notes it.

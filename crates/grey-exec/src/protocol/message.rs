@@ -187,6 +187,8 @@ pub(crate) const WARN_TAG: u8 = b'A';
 pub(crate) const WORKDIR_TAG: u8 = b'w';
 /// Listed by a shim whose guards watch the paths that a task uses.
 pub(crate) const WATCH_TAG: u8 = b'v';
+/// Listed by a shim whose guards take a group beside the user, and expect that attempts share users.
+pub(crate) const USERS_TAG: u8 = b'u';
 
 /// Tags of the messages that this version's shim accepts beyond those of [`PROTOCOL`]. The shim lists them in a file
 /// that it sends with its first message. A shim that sends no file accepts none.
@@ -208,6 +210,7 @@ pub(crate) const ADDED_TAGS: &[u8] = &[
     WARN_TAG,
     WORKDIR_TAG,
     WATCH_TAG,
+    USERS_TAG,
     CONNECTION_TAG,
 ];
 

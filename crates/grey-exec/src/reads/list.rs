@@ -64,11 +64,17 @@ impl ReadList {
     }
 
     /// `None` if the bytes are no list.
-    pub fn decode(mut bytes: &[u8]) -> Option<ReadList> {
+    pub fn decode(bytes: &[u8]) -> Option<ReadList> {
+        ReadList::decode_within(bytes, &|_| true)
+    }
+
+    /// Also `None` if there is no room for a path of some length. A small list can have many long paths.
+    pub fn decode_within(mut bytes: &[u8], has_room: &dyn Fn(usize) -> bool) -> Option<ReadList> {
         let (mut entries, mut path, mut left_bytes) = (Vec::new(), Vec::new(), MAX_LIST_BYTES);
         while !bytes.is_empty() && entries.len() <= 2 * MAX_PATHS {
             let ((shared, end, entry), rest) =
                 postcard::take_from_bytes::<(usize, &[u8], Entry)>(bytes).ok()?;
+            has_room(shared.min(path.len()) + end.len()).then_some(())?;
             path = [path.get(..shared)?, end].concat();
             left_bytes = left_bytes.checked_sub(path.len() as u64)?;
             entries.push((path.clone(), entry));

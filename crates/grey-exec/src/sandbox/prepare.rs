@@ -6,8 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use grey_core::FullObstacle;
-use grey_core::limits::WORKER_SLOTS;
+use grey_core::{ATTEMPT_USERS, FullObstacle, UnixUser};
 use grey_proof::Digest;
 
 use super::aliases::Aliases;
@@ -17,12 +16,6 @@ use super::prepared_root::{Prepared, PreparedRoots};
 use super::spec::{Confinement, Entry, EntryContent, SYSTEM};
 use crate::os::fence::Fence;
 use crate::os::namespace_file::NamespaceFile;
-
-/// The users of attempts: numbers that no distribution and no container manager assigns.
-const FIRST_USER: u32 = 0x7000_0000;
-/// Each worker has as many users as it may hold attempts. Its work directory selects them.
-const USERS: u32 = WORKER_SLOTS;
-const RANGES: u32 = (0x8000_0000 - FIRST_USER) / USERS;
 
 /// Settings that programs need. None is secret.
 const SETTINGS: [&str; 15] = [
@@ -62,7 +55,7 @@ pub(crate) struct Unconfinable {
 
 /// Prepares attempts at the level `full`.
 pub(crate) struct Confiner {
-    /// The first user of this worker's attempts; `None` if they keep Grey's.
+    /// The first user for attempts whose assignment names none, as under an earlier cluster. `None` if all keep Grey's.
     first_user: Option<u32>,
     /// The part of the root file system that all attempts share.
     shared: Vec<Entry>,
@@ -91,8 +84,7 @@ impl Confiner {
     /// `work_dir` is the parent of all attempts' directories.
     pub(crate) fn new(fence: Fence, work_dir: &Path) -> Confiner {
         let digest = Digest::of(work_dir.as_os_str().as_encoded_bytes());
-        let number = digest.0.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));
-        let first_user = FIRST_USER.saturating_add((number % RANGES).saturating_mul(USERS));
+        let first_user = UnixUser::first_of_attempts(&digest);
         let has_privileges = fence == Fence::Namespaces;
         Confiner {
             first_user: has_privileges.then_some(first_user),
@@ -107,24 +99,36 @@ impl Confiner {
         self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the surroundings of a new attempt, whose user no other attempt has. With a prepared root, they are complete.
-    /// Otherwise the caller adds the parts that not all attempts have. Without a `network`, it gets a
-    /// namespace that no other attempt has at the same time. Otherwise its guard sees to the network.
+    /// Whether tasks can have another user than Grey.
+    pub(crate) fn switches_users(&self) -> bool {
+        self.first_user.is_some()
+    }
+
+    /// Returns the surroundings of a new attempt. With a prepared root, they are complete. Otherwise the caller adds the
+    /// parts that not all attempts have. Without a `user` or a `network`, it gets one that no other attempt has at the same
+    /// time. Its guard sees to any other network.
     pub(crate) fn confine(
         &self,
+        user: Option<UnixUser>,
         home: &Path,
         memory_cap_bytes: u64,
         network: Option<&Network>,
         sees: Sees,
     ) -> io::Result<(Confinement, Confined<'_>)> {
-        let mut confined =
-            Confined { confiner: self, user: None, network: None, prepared: None, is_left: false };
+        if let Some(UnixUser { uid, gid }) =
+            user.filter(|user| !self.switches_users() || !user.is_unprivileged())
+        {
+            return Err(io::Error::other(format!("this worker runs no task as {uid}:{gid}")));
+        }
+        let mut confined = Confined { confiner: self, user, network: None, prepared: None, is_left: false };
         if let Some(first) = self.first_user {
             let mut pool = self.pool();
-            let free = (0..USERS).find(|number| !pool.used.contains(number));
-            let number = free.ok_or_else(|| io::Error::other("all users of attempts are in use"))?;
-            pool.used.insert(number);
-            confined.user = Some(first.saturating_add(number));
+            if user.is_none() {
+                let free = (0..ATTEMPT_USERS).find(|number| !pool.used.contains(number));
+                let number = free.ok_or_else(|| io::Error::other("all users of attempts are in use"))?;
+                pool.used.insert(number);
+                confined.user = Some(UnixUser::with_own_group(first.saturating_add(number)));
+            }
             if network.is_none() {
                 confined.network = pool.networks.pop();
             }
@@ -172,8 +176,10 @@ impl Confiner {
         self.pool().used.extend(self.number(confinement.user));
     }
 
-    fn number(&self, user: Option<u32>) -> Option<u32> {
-        user.zip(self.first_user).and_then(|(user, first)| user.checked_sub(first))
+    fn number(&self, user: Option<UnixUser>) -> Option<u32> {
+        user.zip(self.first_user)
+            .and_then(|(user, first)| user.uid.checked_sub(first))
+            .filter(|number| *number < ATTEMPT_USERS)
     }
 
     /// The directory of the machine by which all tasks would see the work directory, and so Grey's other data.
@@ -195,20 +201,22 @@ impl Confiner {
 
     /// One sentence for `grey doctor`.
     pub(crate) fn description(&self) -> String {
-        match self.first_user {
-            Some(first) => format!(
-                "The level `full` gives each attempt a private root file system, only a loopback interface unless it asks for a network, and a user of its own from {first} on."
-            ),
-            None => "The level `full` gives each attempt a private root file system, only a loopback interface unless it asks for a network, and a user namespace of its own; all attempts have Grey's user."
-                .to_owned(),
-        }
+        let user = match self.switches_users() {
+            true => "the Unix user of its tenant",
+            false => {
+                "a user namespace of its own; all attempts have Grey's user, so tenants that share a mount can read each other's files"
+            }
+        };
+        format!(
+            "The level `full` gives each attempt a private root file system, only a loopback interface unless it asks for a network, and {user}."
+        )
     }
 }
 
 /// User and network of a running attempt. They are free again when it is dropped.
 pub(crate) struct Confined<'a> {
     confiner: &'a Confiner,
-    user: Option<u32>,
+    user: Option<UnixUser>,
     network: Option<LoopbackNetwork>,
     /// Kept until its guard has entered it.
     prepared: Option<Arc<Prepared>>,
@@ -264,9 +272,9 @@ fn shared_entries() -> Vec<Entry> {
 }
 
 /// The accounts that a task sees: its own, `root` and `nobody`.
-fn accounts(user: Option<u32>, home: &Path) -> Vec<Entry> {
+fn accounts(user: Option<UnixUser>, home: &Path) -> Vec<Entry> {
     let (uid, gid) = match user {
-        Some(user) => (user, user),
+        Some(user) => (user.uid, user.gid),
         None => (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw()),
     };
     let users = format!(
@@ -284,25 +292,45 @@ fn accounts(user: Option<u32>, home: &Path) -> Vec<Entry> {
 mod tests {
     use super::*;
 
+    const FIRST_USER: u32 = 0x7000_0000;
+
+    fn numbered(number: u32) -> Option<UnixUser> {
+        FIRST_USER.checked_add(number).map(UnixUser::with_own_group)
+    }
+
     #[test]
-    fn running_attempts_never_share_a_user() {
+    fn assigned_user_is_refused_if_it_is_privileged_or_the_worker_is_not() {
+        let takes = |first_user, uid, gid| {
+            let confiner =
+                Confiner { first_user, shared: Vec::new(), prepared: None, pool: Mutex::default() };
+            confiner.pool().networks.push(LoopbackNetwork::stand_in());
+            confiner.confine(Some(UnixUser { uid, gid }), Path::new("/w"), 8, None, Sees::Own).is_ok()
+        };
+        assert!(takes(Some(FIRST_USER), 1_000, 1_001) && !takes(None, 1_000, 1_001));
+        for id in [0, 999, 65_534, u32::MAX] {
+            assert!(!takes(Some(FIRST_USER), id, 1_000) && !takes(Some(FIRST_USER), 1_000, id), "{id}");
+        }
+    }
+
+    #[test]
+    fn running_attempts_without_an_assigned_user_never_share_one() {
         let (shared, pool) = (Vec::new(), Mutex::default());
         let confiner = Confiner { first_user: Some(FIRST_USER), shared, prepared: None, pool };
-        let held = Confinement { user: Some(FIRST_USER + 1), ..Confinement::default() };
+        let held = Confinement { user: numbered(1), ..Confinement::default() };
         confiner.reserve(&held);
         // A network namespace needs privileges, so the test takes users only.
         let take = || {
             confiner.pool().networks.push(LoopbackNetwork::stand_in());
-            confiner.confine(Path::new("/w"), 8, None, Sees::Own).unwrap()
+            confiner.confine(None, Path::new("/w"), 8, None, Sees::Own).unwrap()
         };
         let ((first, running), (second, _running)) = (take(), take());
-        assert_eq!((first.user, second.user), (Some(FIRST_USER), Some(FIRST_USER + 2)));
+        assert_eq!((first.user, second.user), (numbered(0), numbered(2)));
         drop(running);
-        assert_eq!(take().0.user, Some(FIRST_USER));
+        assert_eq!(take().0.user, numbered(0));
         // When: the held attempt ends, its user is free.
         drop(confiner.resume(&held));
         let (_, _running) = take();
-        assert_eq!(take().0.user, Some(FIRST_USER + 1));
+        assert_eq!(take().0.user, numbered(1));
     }
 
     #[test]
@@ -317,8 +345,10 @@ mod tests {
 
     #[test]
     fn accounts_name_the_tasks_user_first() {
-        let [users, _] = &accounts(Some(5), Path::new("/w"))[..] else { panic!("not 2 files") };
+        let [users, _] = &accounts(Some(UnixUser { uid: 5, gid: 6 }), Path::new("/w"))[..] else {
+            panic!("not 2 files")
+        };
         let EntryContent::File(text) = &users.content else { panic!("no file") };
-        assert!(text.starts_with(b"task:x:5:5:task:/w:/bin/sh\n"));
+        assert!(text.starts_with(b"task:x:5:6:task:/w:/bin/sh\n"));
     }
 }

@@ -3,8 +3,9 @@
 use std::io;
 use std::path::Path;
 
+use grey_core::UnixUser;
 use rustix::io::Errno;
-use rustix::process::{DumpableBehavior, Gid, Signal, Uid};
+use rustix::process::{DumpableBehavior, Gid, Resource, Rlimit, Signal, Uid};
 use rustix::thread::{CapabilitySet, CapabilitySets};
 
 use super::landlock;
@@ -29,7 +30,11 @@ impl NotGivenUp {
 
 /// Leaves this process without capabilities, as `user` if there is one, and able to write only to `writable` and to open
 /// only these sockets. It must have `no_new_privs`.
-pub(crate) fn give_up(user: Option<u32>, writable: &[&Path], sockets: Sockets) -> Result<(), NotGivenUp> {
+pub(crate) fn give_up(
+    user: Option<UnixUser>,
+    writable: &[&Path],
+    sockets: Sockets,
+) -> Result<(), NotGivenUp> {
     change_identity(user).map_err(NotGivenUp::Identity)?;
     landlock::restrict(writable).map_err(NotGivenUp::Filter)?;
     filter(sockets).map_err(NotGivenUp::Filter)
@@ -40,7 +45,7 @@ fn filter(sockets: Sockets) -> io::Result<()> {
 }
 
 /// Leaves this process, the gateway of a task, without capabilities and files.
-pub(crate) fn become_gateway(user: Option<u32>) -> io::Result<()> {
+pub(crate) fn become_gateway(user: Option<UnixUser>) -> io::Result<()> {
     rustix::thread::set_no_new_privs(true)?;
     change_identity(user)?;
     // The task has the same user, and must not reach the files of the machine through this process.
@@ -49,9 +54,21 @@ pub(crate) fn become_gateway(user: Option<u32>) -> io::Result<()> {
     filter(Sockets::Internet)
 }
 
-fn change_identity(user: Option<u32>) -> io::Result<()> {
+/// The kernel counts processes and message queues for each user, so one attempt could use them up for all of its tenant.
+/// Its cgroup and its IPC namespace bound them instead.
+fn lift_limits_of_user() -> io::Result<()> {
+    for resource in [Resource::Nproc, Resource::Msgqueue] {
+        let raise_to = |most| rustix::process::setrlimit(resource, Rlimit { current: most, maximum: most });
+        // In a container, even root may be unable to raise a hard limit.
+        raise_to(None).or_else(|_| raise_to(rustix::process::getrlimit(resource).maximum))?;
+    }
+    Ok(())
+}
+
+fn change_identity(user: Option<UnixUser>) -> io::Result<()> {
     if let Some(user) = user {
-        let (uid, gid) = (Uid::from_raw(user), Gid::from_raw(user));
+        lift_limits_of_user()?;
+        let (uid, gid) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
         rustix::thread::set_thread_groups(&[])?;
         rustix::thread::set_thread_res_gid(gid, gid, gid)?;
         rustix::thread::set_thread_res_uid(uid, uid, uid)?;

@@ -5,6 +5,8 @@ use std::borrow::Cow;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use grey_core::UnixUser;
+
 use super::surroundings::Shared;
 use crate::encoding::{path, put, take, take_byte, take_list, take_u32, take_u64};
 use crate::os::namespace_file::NamespaceFile;
@@ -13,7 +15,7 @@ use crate::os::namespace_file::NamespaceFile;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Confinement {
     /// The user and group of the task. Without one, the task keeps Grey's user inside of its user namespace.
-    pub(crate) user: Option<u32>,
+    pub(crate) user: Option<UnixUser>,
     /// The task's network namespace. Without one, the guard creates one.
     pub(crate) network: Option<NamespaceFile>,
     /// The most bytes of the files in memory, such as those in `/dev/shm`.
@@ -61,6 +63,10 @@ pub(crate) enum EntryContent {
 /// The path of the root file system.
 const ROOT: &str = "/";
 
+/// No user has this id. It announces a user and a group with different numbers, which only shims that list
+/// [`crate::protocol::message::USERS_TAG`] read.
+const USER_AND_GROUP: u32 = u32::MAX;
+
 /// A prepared root has the form of a view of `/`, which no attempt has, so that earlier workers can adopt the attempt.
 /// No path has a zero byte, and the inode follows one.
 fn encode_prepared(prepared: &NamespaceFile) -> Vec<u8> {
@@ -99,7 +105,9 @@ impl Confinement {
 
     pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
         let Confinement { user, network, memory_bytes, entries } = self;
-        bytes.extend_from_slice(&user.unwrap_or(0).to_le_bytes());
+        let UnixUser { uid, gid } = user.unwrap_or(UnixUser::with_own_group(0));
+        let ids: &[u32] = if uid == gid { &[uid] } else { &[USER_AND_GROUP, uid, gid] };
+        bytes.extend(ids.iter().flat_map(|id| id.to_le_bytes()));
         put(bytes, network.as_ref().map_or(&[], |network| network.path.as_os_str().as_bytes()));
         bytes.extend_from_slice(&network.as_ref().map_or(0, |network| network.inode).to_le_bytes());
         bytes.extend_from_slice(&memory_bytes.to_le_bytes());
@@ -122,7 +130,14 @@ impl Confinement {
     }
 
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<Confinement> {
-        let user = Some(take_u32(rest)?).filter(|user| *user > 0);
+        let user = match take_u32(rest)? {
+            0 => None,
+            USER_AND_GROUP => Some(
+                Some(UnixUser { uid: take_u32(rest)?, gid: take_u32(rest)? })
+                    .filter(|user| user.uid != user.gid)?,
+            ),
+            id => Some(UnixUser::with_own_group(id)),
+        };
         let (file, inode) = (take(rest)?, take_u64(rest)?);
         let network = (!file.is_empty()).then(|| NamespaceFile { path: path(file), inode });
         let memory_bytes = take_u64(rest)?;
@@ -156,7 +171,7 @@ mod tests {
     fn confinement_keeps_its_form_and_refuses_parts() {
         let entry = |path: &str, content| Entry { path: path.into(), content };
         let confinement = Confinement {
-            user: Some(7),
+            user: Some(UnixUser::with_own_group(7)),
             network: Some(NamespaceFile { path: "/n".into(), inode: 8 }),
             memory_bytes: 9,
             entries: vec![

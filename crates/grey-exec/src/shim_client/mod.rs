@@ -29,7 +29,7 @@ use crate::os::datagram::{self, Got};
 use crate::protocol::message::{
     ADDED_TAGS, CONNECTION_TAG, DEVICES_TAG, EXEC_TAG, FULL_TAG, FromShim, GRACE_TAG, HELD_DESCRIPTORS,
     IMAGES_TAG, LAYERS_TAG, LIMITS_TAG, MESSAGE_BYTES, MOUNTS_TAG, NETWORK_TAG, PREPARED_TAG, PROTOCOL,
-    SECRETS_TAG, SOCKETS_TAG, TOLERATE_TAG, ToShim, WARN_TAG, WATCH_TAG, WORKDIR_TAG,
+    SECRETS_TAG, SOCKETS_TAG, TOLERATE_TAG, ToShim, USERS_TAG, WARN_TAG, WATCH_TAG, WORKDIR_TAG,
 };
 use crate::protocol::plan::{DESCRIPTORS_VARIABLE, LAUNCH_ARGUMENT};
 use crate::protocol::record;
@@ -169,6 +169,11 @@ impl ShimClient {
     /// Whether its guards watch the paths that a task uses.
     pub(crate) fn takes_watches(&self) -> bool {
         self.added_tags().contains(&WATCH_TAG)
+    }
+
+    /// Whether guards run tasks as the users of their tenants.
+    pub(crate) fn takes_users(&self) -> bool {
+        self.added_tags().contains(&USERS_TAG)
     }
 
     /// Whether the shim's guards enter a prepared root file system.

@@ -58,6 +58,12 @@ impl Blobs {
         Ok(Upload::Unfinished(BlobParts { size_bytes: blob.size_bytes.min(checked * PART_BYTES), parts }))
     }
 
+    /// Removes the parts that a client has written of a blob that it has not finished.
+    pub(crate) async fn abandon_parts(&self, blob: BlobReference, sender: Sender) -> Result<(), BucketError> {
+        let Some(bucket) = self.bucket() else { return Ok(()) };
+        bucket.abandon(BlobCopy::of(blob, sender)).await
+    }
+
     /// The URLs of a task's output from `offset` on. Without any, the client reads it from a server.
     pub(crate) async fn parts_of_output(
         &self,

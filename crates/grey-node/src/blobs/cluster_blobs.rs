@@ -311,7 +311,7 @@ impl Blobs {
         self.fetch(digest, SystemTime::now() + SWEEP_GRACE).await
     }
 
-    fn fetch_lock(&self, digest: Digest) -> Arc<FetchLock> {
+    pub(super) fn fetch_lock(&self, digest: Digest) -> Arc<FetchLock> {
         let mut fetches = self.fetches.lock().unwrap_or_else(PoisonError::into_inner);
         fetches.retain(|_, lock| lock.strong_count() > 0);
         let lock = fetches.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
@@ -386,7 +386,7 @@ impl Blobs {
         limit_bytes: u64,
         until: SystemTime,
     ) -> Result<(), BlobsError> {
-        let (found, _) = self.local.put_stream(content, limit_bytes, self.kept_here(until)).await?;
+        let found = self.local.put_expected(digest, content, limit_bytes, self.kept_here(until)).await?;
         if found != digest {
             let reason = format!("the server sent content with digest {found}");
             return Err(BlobsError::Elsewhere { digest, reason });

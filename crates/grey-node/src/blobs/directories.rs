@@ -5,9 +5,12 @@ use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 
 use futures_util::TryStreamExt;
+use grey_api::Problem;
 use grey_blob::{BlobError, Pieces};
 use grey_core::DirectoryReference;
-use grey_directory::{Blob, DirectoryError, Index, Kind, MAX_INDEX_BYTES, MAX_PACK_BYTES, Order, entries_of};
+use grey_directory::{
+    Blob, DirectoryError, Entry, Index, Kind, MAX_INDEX_BYTES, MAX_PACK_BYTES, Order, entries_of,
+};
 use grey_proof::Digest;
 use grey_proof::provenance::ListedEntry;
 use tar::{Builder, EntryType, Header};
@@ -15,6 +18,12 @@ use tokio::runtime::Handle;
 
 use super::{Blobs, BlobsError};
 use crate::error::GatherError;
+use crate::memory;
+
+/// The memory of a listed entry beside its texts, also as JSON.
+const ENTRY_BYTES: usize = 384;
+/// Outside of requests, an index of this size waits for its turn.
+const LARGE_INDEX_BYTES: u64 = 4 << 20;
 
 /// The reason why a directory cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -27,6 +36,8 @@ pub(crate) enum ReadError {
     Directory(#[from] DirectoryError),
     #[error(transparent)]
     Io(#[from] io::Error),
+    #[error(transparent)]
+    Memory(#[from] Problem),
 }
 
 impl From<ReadError> for GatherError {
@@ -46,18 +57,42 @@ pub(crate) async fn read(
     digest: &Digest,
     limit_bytes: u64,
 ) -> Result<bytes::Bytes, ReadError> {
-    if let Ok(bytes) = blobs.local.get(digest, limit_bytes).await {
-        return Ok(bytes);
+    if let Ok(opened) = blobs.local.reader(digest, 0).await
+        && let read @ (Ok(_) | Err(ReadError::Memory(_))) = whole(digest, opened, limit_bytes).await
+    {
+        return read;
     }
-    let (size_bytes, pieces) = blobs.reader(digest, 0).await?;
+    whole(digest, blobs.reader(digest, 0).await?, limit_bytes).await
+}
+
+async fn whole(
+    digest: &Digest,
+    (size_bytes, mut pieces): (u64, Pieces),
+    limit_bytes: u64,
+) -> Result<bytes::Bytes, ReadError> {
     if size_bytes > limit_bytes {
         return Err(BlobError::TooLarge { digest: *digest, size_bytes, limit_bytes }.into());
     }
-    Ok(pieces.try_collect::<bytes::BytesMut>().await?.freeze())
+    let account = memory::hold(size_bytes as usize)?;
+    let mut bytes = Vec::with_capacity(size_bytes as usize);
+    while let Some(piece) = pieces.try_next().await? {
+        bytes.extend_from_slice(&piece);
+    }
+    Ok(memory::held_by(account, bytes.into()))
 }
 
 pub(crate) async fn index(blobs: &Blobs, directory: &DirectoryReference) -> Result<Index, ReadError> {
-    Ok(Index::decode(&read(blobs, &directory.index.digest, MAX_INDEX_BYTES).await?)?)
+    let waits = !memory::is_metered() && directory.index.size_bytes >= LARGE_INDEX_BYTES;
+    let _turn = if waits { memory::decoder_turn().await } else { None };
+    let bytes = read(blobs, &directory.index.digest, MAX_INDEX_BYTES).await?;
+    memory::take(bytes.len())?;
+    Ok(Index::decode(&bytes)?)
+}
+
+/// Takes the memory for an entry that the current request lists.
+pub(crate) fn take_for(entry: &Entry<'_>) -> Result<(), Problem> {
+    let target_bytes = if let Kind::Link(target) = entry.kind { target.len() } else { 0 };
+    memory::take(ENTRY_BYTES + 3 * (entry.path.len() + target_bytes))
 }
 
 /// The entries of a directory.
@@ -70,6 +105,7 @@ pub(crate) async fn listing(
         for entry in entries_of(&read(blobs, &pack.digest, MAX_PACK_BYTES).await?) {
             let entry = entry?;
             order.add(&entry)?;
+            take_for(&entry)?;
             entries.push(entry.listed());
         }
     }

@@ -1,15 +1,23 @@
 //! Lists of items for arrays. A list is a blob with one item per line: a JSON text, or a file as a JSON object.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
 use std::ops::Range;
 use std::path::Path;
 
+use grey_api::Problem;
 use grey_blob::BlobStore;
-use grey_core::{BlobReference, GroupSubmission};
-use grey_request::parse_item;
+use grey_core::{BlobReference, GroupSubmission, limits};
+use grey_directory::MAX_ENTRIES;
+use grey_request::{MAX_ITEM_LINE_BYTES, parse_item};
 
-/// Reads a list line by line, until `each` returns an error. Returns the number of lines.
+use crate::memory;
+
+/// The memory for a file of a list, in a collection that grows by doubling.
+pub(crate) const FILE_BYTES: usize = 2 * size_of::<(u32, BlobReference)>();
+
+/// Reads a list line by line, until `each` returns an error. Returns the number of lines. A line above the limit is
+/// cut off after the byte that makes it too long.
 pub(crate) fn walk<E>(
     file: &File,
     mut each: impl FnMut(u32, &[u8]) -> Result<(), E>,
@@ -18,11 +26,19 @@ pub(crate) fn walk<E>(
     let (mut line, mut number) = (Vec::new(), 0u32);
     loop {
         line.clear();
-        if reader.read_until(b'\n', &mut line).map_err(WalkError::Io)? == 0 {
+        if (&mut reader)
+            .take(MAX_ITEM_LINE_BYTES as u64 + 1)
+            .read_until(b'\n', &mut line)
+            .map_err(WalkError::Io)?
+            == 0
+        {
             return Ok(number);
         }
         let text = line.strip_suffix(b"\n").unwrap_or(&line);
         each(number, text).map_err(WalkError::Said)?;
+        if text.len() > MAX_ITEM_LINE_BYTES {
+            reader.skip_until(b'\n').map_err(WalkError::Io)?;
+        }
         number = number.saturating_add(1);
     }
 }
@@ -86,6 +102,8 @@ pub(crate) enum ListProblem {
     Count { tasks: u32, lines: u32 },
     /// It cannot be read.
     Unreadable(String),
+    /// The request has no memory for it.
+    Memory(Problem),
 }
 
 /// Checks that a list has valid items. Returns the files of the used lines, with their lines counted from 1.
@@ -96,13 +114,27 @@ pub(crate) async fn check(
 ) -> Result<Vec<(u32, BlobReference)>, ListProblem> {
     let unreadable = |error: String| ListProblem::Unreadable(error);
     let path = blobs.verified_path(&list.digest).await.map_err(|error| unreadable(error.to_string()))?;
+    // The buffers of the reader and of a line.
+    let account =
+        memory::hold(4 * MAX_ITEM_LINE_BYTES.min(list.size_bytes as usize)).map_err(ListProblem::Memory)?;
+    let most_lines = if matches!(used, UsedLines::All(_)) { limits::ARRAY_TASKS.into() } else { MAX_ENTRIES };
     let checked = tokio::task::spawn_blocking(move || {
         let file = File::open(path).map_err(|error| ListProblem::Unreadable(error.to_string()))?;
         let mut files = Vec::new();
         let lines = walk(&file, |number, line| {
             let counted = number.saturating_add(1);
-            let item = parse_item(line).map_err(|what| (counted, what))?;
-            files.extend(item.file.filter(|_| used.contains(number)).map(|file| (counted, file.blob)));
+            if u64::from(counted) > most_lines {
+                let what = format!("is beyond the limit of {most_lines} lines; divide it among several jobs");
+                return Err(ListProblem::Line(counted, what));
+            }
+            let item = parse_item(line).map_err(|what| ListProblem::Line(counted, what))?;
+            if let Some(file) = item.file.filter(|_| used.contains(number)) {
+                account
+                    .iter()
+                    .try_for_each(|account| account.take(FILE_BYTES))
+                    .map_err(ListProblem::Memory)?;
+                files.push((counted, file.blob));
+            }
             Ok(())
         });
         match lines {
@@ -110,7 +142,7 @@ pub(crate) async fn check(
                 UsedLines::All(tasks) if tasks != lines => Err(ListProblem::Count { tasks, lines }),
                 _ => Ok(files),
             },
-            Err(WalkError::Said((line, what))) => Err(ListProblem::Line(line, what)),
+            Err(WalkError::Said(problem)) => Err(problem),
             Err(WalkError::Io(error)) => Err(ListProblem::Unreadable(error.to_string())),
         }
     });

@@ -11,9 +11,10 @@ mod replication;
 mod shown_outputs;
 mod worker_parts;
 
-pub(crate) use access::BlobAccess;
+pub(crate) use access::{Basis, BlobAccess, Claim, OPERATORS};
 pub(crate) use bucket::{
-    Bucket, Garbage, PutError, Sender, check_place, record_place, until_another_has_a_bucket,
+    ADDRESS_LIFETIME, Bucket, Garbage, PutError, SUBMISSION_GRACE, Sender, check_place, record_place,
+    until_another_has_a_bucket,
 };
 pub(crate) use client_parts::Upload;
 pub(crate) use cluster_blobs::{Blobs, BlobsError, Search, UPLOAD_GRACE};

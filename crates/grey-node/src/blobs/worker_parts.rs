@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
-use grey_core::{TaskId, limits};
+use grey_core::{BlobReference, TaskId, limits};
 use grey_proof::Digest;
 use grey_wire::{PartAddress, ReadPartRequest, WritePartRequest, decode_digest};
 use tonic::Status;
 
-use super::bucket::{BlobCopy, BucketError, Sender, part_count};
+use super::bucket::{BlobCopy, Bucket, BucketError, Progress, Sender, part_count};
 use super::cluster_blobs::Blobs;
 
 /// Shorter than the timeout of workers, which would take a silent bucket for a silent server and give up the attempt.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(20);
+/// Each part with a multiple of this number waits for the check of the earlier ones, so that the end of a large upload
+/// has little left to check. After the timeout the upload goes on, and the next check continues.
+const CHECKED_TOGETHER: u64 = 8;
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn digest_of(bytes: &[u8]) -> Result<Digest, Status> {
     decode_digest(bytes).map_err(|error| Status::invalid_argument(error.to_string()))
@@ -26,6 +30,24 @@ async fn answer(signing: impl Future<Output = Result<PartAddress, BucketError>>)
 }
 
 impl Blobs {
+    /// Hashes the parts of a copy that are not checked yet, and declares it whole if it has its digest.
+    async fn check_parts(&self, bucket: &Bucket, copy: BlobCopy) -> Result<(), BucketError> {
+        let lock = self.fetch_lock(Digest::of(format!("{}/{}", copy.digest, copy.name()).as_bytes()));
+        let _only = lock.lock().await;
+        loop {
+            match bucket.receive(copy).await? {
+                Progress::Checked(_) => {}
+                Progress::Whole => return Ok(()),
+                Progress::Lacks(part) => {
+                    return Err(BucketError(format!("part {part} of an output is missing")));
+                }
+                Progress::Mismatch => {
+                    return Err(BucketError("the parts of an output have another digest".to_owned()));
+                }
+            }
+        }
+    }
+
     /// Answers a worker that wants to read a part. Without a bucket, the answer sends it to the servers.
     pub(crate) async fn address_to_read(&self, request: ReadPartRequest) -> Result<PartAddress, Status> {
         let Some(bucket) = self.bucket() else { return Ok(PartAddress::default()) };
@@ -44,11 +66,13 @@ impl Blobs {
         Ok(answer(signed).await)
     }
 
-    /// Answers a worker that wants to write a part, or that has written all.
-    pub(crate) async fn address_to_write(
+    /// Answers a worker that wants to write a part, or that has written all. The server reads the parts once,
+    /// because a worker could otherwise claim a blob of which it knows only the digest.
+    pub(crate) async fn address_to_write<Noted: Future<Output = std::io::Result<()>>>(
         &self,
         worker: Digest,
         request: WritePartRequest,
+        on_whole: impl FnOnce(BlobReference) -> Noted,
     ) -> Result<PartAddress, Status> {
         let Some(bucket) = self.bucket() else { return Ok(PartAddress::default()) };
         let (WritePartRequest { size_bytes, task, part, probe, .. }, [a, b, c, d, e, f, g, h, ..]) =
@@ -60,7 +84,15 @@ impl Blobs {
         let copy = BlobCopy { digest: digest_of(&request.digest)?, sender, size_bytes };
         let signed = async {
             if part == part_count(size_bytes) {
-                return bucket.finish(&copy).await.map(|()| PartAddress::default());
+                self.check_parts(bucket, copy).await?;
+                let noted = on_whole(BlobReference { digest: copy.digest, size_bytes }).await;
+                return noted
+                    .map(|()| PartAddress::default())
+                    .map_err(|error| BucketError(error.to_string()));
+            }
+            if part > 0 && part.is_multiple_of(CHECKED_TOGETHER) {
+                // Parts that are still in flight are no fault here.
+                drop(tokio::time::timeout(CHECK_TIMEOUT, self.check_parts(bucket, copy)).await);
             }
             if probe {
                 bucket.is_whole(&copy).await?;

@@ -22,12 +22,15 @@ use super::last_run::{Miss, is_alike};
 use super::lookup::{Forecast, Lookup, Selections};
 use crate::blobs::directories;
 use crate::history::reports::Results;
+use crate::memory;
 use crate::node::Node;
 use crate::provenance::{GroupInputs, TaskInputs};
 
 /// The most tasks that are looked up, and the most bytes of their items.
 const MAX_TASKS: usize = 500_000;
 const MAX_ITEM_BYTES: usize = 64 << 20;
+/// The memory of a task with a short item. A request of a few bytes can have 1,000,000.
+const TASK_BYTES: usize = 160;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const TOO_LARGE: &str = "a dry run looks up at most 500,000 tasks with 64 MiB of items, for at most 30 s";
 /// Tasks are looked up together until they, with the files that they get from others, are this many.
@@ -235,12 +238,15 @@ impl Walk<'_> {
             let spec = &group.spec;
             outcome.stage.name.clone_from(&spec.name);
             if !self.is_exhausted() {
+                memory::take(group.count as usize * TASK_BYTES)?;
                 outcome.items = self.items(stage, spec, group.count)?;
             }
             let count = outcome.items.as_ref().map_or(group.count as usize, Vec::len);
             self.tasks += count;
-            self.item_bytes +=
-                outcome.items.iter().flatten().flatten().map(|item| item.text.len()).sum::<usize>();
+            let item_bytes: usize =
+                outcome.items.iter().flatten().flatten().map(|item| item.text.len()).sum();
+            memory::take(2 * item_bytes)?;
+            self.item_bytes += item_bytes;
             let (first, is_exhausted) = (outcome.holders.len(), self.is_exhausted());
             outcome.holders.resize(first + if is_exhausted { 1 } else { count }, None);
             if spec.options.cache.is_none() {

@@ -201,11 +201,13 @@ fn of_inputs(
         let [now, then] = texts.map(|text| text.map_or_else(|| "missing".to_owned(), |text| shown(&text)));
         format!("its item is {now}, and was {then}")
     });
-    let differences = input_differences(
-        &all_inputs(now, own.map(|own| &own.0)),
-        &all_inputs(then, own.map(|own| &own.1)),
-        &|own, earlier| Some([listing(node, now, own)?, listing(node, then, earlier)?]),
-    );
+    let differences = crate::memory::briefly(|| {
+        input_differences(
+            &all_inputs(now, own.map(|own| &own.0)),
+            &all_inputs(then, own.map(|own| &own.1)),
+            &|own, earlier| Some([listing(node, now, own)?, listing(node, then, earlier)?]),
+        )
+    });
     let said = |difference| match difference {
         InputDifference::Input(kind, path, change) => match input_role(kind, &path) {
             Some(role) => format!("{role} {}", how(change)),
@@ -264,6 +266,7 @@ fn without_difference(
         Some(Unusable::Expired) => "the result of that run has expired",
         Some(Unusable::Contradicted) => "a re-execution has contradicted that result",
         Some(Unusable::BlockedWorker) => "the worker of that run is blocked",
+        Some(Unusable::Owner) => "the tenant does not permit the owner of that run's worker",
         Some(Unusable::Tier) => "the certificate of that run's worker is gone, or has too low a tier",
         None if miss.spec.options.secrets.is_some() => "a secret has changed",
         None => {
@@ -286,7 +289,9 @@ fn of_reads(node: &Node, miss: &Miss<'_>, last: &Attempt, own: Option<&Attempt>)
             .block_on(with_read_list(&node.blobs, &attempt.result()?.added.reads.as_ref()?.list, |list| list))
             .ok()
     };
-    let changes = own.and_then(|own| Some(list(last)?.changes_in(&list(own)?).collect::<Vec<_>>()));
+    let changes = crate::memory::briefly(|| {
+        own.and_then(|own| Some(list(last)?.changes_in(&list(own)?).collect::<Vec<_>>()))
+    });
     changes.filter(|changes| !changes.is_empty()).or_else(|| {
         let (tenant, spec) = (miss.tenant, miss.spec.clone());
         let question = Question { tenant, spec, origin: last.report.node, reads: reads.clone() };

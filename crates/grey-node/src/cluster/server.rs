@@ -16,7 +16,6 @@ use grey_trust::{
     ClusterCertificate, JoinToken, Trust, client_config, client_plane_config, pem, server_config,
     tls_key_of_seed,
 };
-use grey_wire::{MESSAGE_BYTES, NodePlaneServer};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{Receiver, UnboundedReceiver, unbounded_channel};
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -45,8 +44,8 @@ use crate::messages::{Message, ProposalOutcome};
 use crate::node::{Node, NodeKind, NodeOptions, ServerParts};
 use crate::node_client::{Asker, ClusterLink, Dialler, Joining, RemovalCheck};
 use crate::node_rpc::{
-    Admission, Connections, ListenerTls, MAX_STANDING_REQUESTS, OwnHello, Plane, Served, WorkerAddresses,
-    dial_servers, listen,
+    Admission, Connections, Gate, ListenerTls, MAX_STANDING_REQUESTS, OwnHello, Plane, Rights,
+    WorkerAddresses, dial_servers, listen,
 };
 use crate::proofs::Cosigner;
 use crate::remote_logs::RemoteLogs;
@@ -402,6 +401,13 @@ fn node_plane(
         node.refusals.clone(),
         credentials.class(),
     );
+    let gate = Gate {
+        membership: node.membership.clone(),
+        role: node.role.clone(),
+        known: credentials.servers(),
+        rights: Arc::new(Rights::new(node, link.servers(), remote_logs.clone())),
+        buffers: Arc::default(),
+    };
     let plane = Plane {
         cluster,
         remote_logs,
@@ -423,12 +429,9 @@ fn node_plane(
         worker_versions: node.worker_versions.clone(),
         standings: Semaphore::new(MAX_STANDING_REQUESTS),
         servers: link.servers(),
-        known: credentials.servers(),
+        gate: Arc::new(gate),
     };
-    let service = NodePlaneServer::new(Served(Arc::new(plane)))
-        .max_decoding_message_size(MESSAGE_BYTES)
-        .max_encoding_message_size(MESSAGE_BYTES);
-    tonic::service::Routes::new(service).into_axum_router()
+    plane.into_router()
 }
 
 fn start_renewal(node: &Arc<Node>, credentials: NodeCredentials, joining: Joining, link: ClusterLink) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use grey_agent::Executor;
 use grey_blob::BlobStore;
-use grey_core::{ADDRESS_LABEL, NodeRole, Signer, Tier, certified_tier, limits, validate};
+use grey_core::{ADDRESS_LABEL, CertifiedTier, NodeRole, Signer, Tier, certified_tier, limits, validate};
 use grey_exec::{NetworkOptions, ProcessExecutor};
 use grey_proof::{Digest, Envelope};
 use grey_store::DirectoryDisk;
@@ -112,7 +112,7 @@ pub fn run_worker(
 }
 
 /// The tier that a certificate of the worker names.
-fn tier_of(certificate: &Envelope) -> &'static str {
+fn tier_of(certificate: &Envelope) -> CertifiedTier {
     certified_tier(serde_json::to_vec(certificate).ok().as_deref())
 }
 
@@ -174,7 +174,8 @@ fn first_renewal(
     signer: &Signer,
     has_registered: &Arc<AtomicBool>,
 ) -> Option<FirstRenewal> {
-    let attests = signer.tier != Tier::Software.name() || config.attestation != AttestationConfig::default();
+    let attests =
+        signer.tier.name() != Tier::Software.name() || config.attestation != AttestationConfig::default();
     attests.then(|| FirstRenewal { has_registered: has_registered.clone(), is_appraised: Arc::default() })
 }
 
@@ -190,7 +191,7 @@ fn on_registration(place: Arc<Place>, has_registered: Arc<AtomicBool>) -> Box<dy
 fn tell_certificate(worker: &Sender<WorkerMessage>, credentials: &NodeCredentials) {
     match signer_of(credentials) {
         Ok(Signer { certificate, tier, .. }) => {
-            drop(worker.send(WorkerMessage::Certified(certificate, tier)))
+            drop(worker.send(WorkerMessage::Certified(certificate, Box::new(tier))))
         }
         Err(error) => tracing::error!(%error, "the renewed certificate is not usable"),
     }

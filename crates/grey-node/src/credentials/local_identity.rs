@@ -10,7 +10,7 @@ use grey_proof::{
 use serde::{Deserialize, Serialize};
 
 use crate::error::NodeError;
-use crate::files::{secret, write_new};
+use crate::files::{secret, secret_in, write_new};
 
 /// Validity of a local cluster's certificates: 10 years, in milliseconds.
 const VALIDITY_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
@@ -87,8 +87,12 @@ impl Identity {
 
     /// Opens the identity in `directory`, or creates it.
     pub(crate) fn open(directory: &Path, wall_ms: u64) -> Result<Identity, NodeError> {
-        let root_key = SigningKey::from_seed(secret(directory, "root.key")?);
-        let node_secret = secret(directory, "node.key")?;
+        let path = directory.join("certificates.json");
+        // A new key in place of a lost one would sign results that no certificate vouches for.
+        let key =
+            |name| if path.exists() { secret_in(&directory.join(name)) } else { secret(directory, name) };
+        let root_key = SigningKey::from_seed(key("root.key")?);
+        let node_secret = key("node.key")?;
         let worker_seed = derive_seed(&node_secret, "worker");
         let worker_key = SigningKey::from_seed(worker_seed).verifying_key();
         let server_key = SigningKey::from_seed(derive_seed(&node_secret, "server"));
@@ -107,7 +111,6 @@ impl Identity {
             };
             Ok(certificate.sign(&root_key)?)
         };
-        let path = directory.join("certificates.json");
         let certificates = match std::fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| NodeError::DamagedKey {
                 file: path.display().to_string(),
@@ -128,12 +131,22 @@ impl Identity {
         };
         let certificate = Certificate::open(&certificates.worker, [&root_key.verifying_key()])?;
         Certificate::open(&certificates.server, [&root_key.verifying_key()])?;
+        if certificate.node_id != worker_key.id() {
+            let file = directory.join("node.key").display().to_string();
+            let reason = "it is not the key of certificates.json, so no proof would verify; restore it from a \
+                          copy, or begin with another data directory";
+            return Err(NodeError::DamagedKey { file, reason: reason.to_owned() });
+        }
         let root = RootFile::new(RootClass::Local, &root_key.verifying_key(), 1);
         if !directory.join("root.json").exists() {
             write_new(directory, "root.json", &root.encode())?;
         }
-        let signer =
-            Signer { cluster, node: worker_key.id(), certificate: certificate.id()?, tier: "software" };
+        let signer = Signer {
+            cluster,
+            node: worker_key.id(),
+            certificate: certificate.id()?,
+            tier: "software".into(),
+        };
         Ok(Identity {
             root,
             worker_seed,

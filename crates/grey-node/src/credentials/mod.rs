@@ -7,6 +7,9 @@ mod local_identity;
 mod node_credentials;
 mod rekey;
 mod renewal;
+mod renewal_limit;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use client_certificate::follow_certificate;
 pub(crate) use client_roots::ClientRoots;
@@ -17,3 +20,4 @@ pub(crate) use node_credentials::{
 };
 pub use rekey::certify;
 pub(crate) use renewal::{FirstRenewal, Renewal};
+pub(crate) use renewal_limit::RenewalLimit;

@@ -98,8 +98,15 @@ pub(crate) fn keep_roots(
     Ok(())
 }
 
-/// The secret of the node in this directory. It is created if there is none.
+/// The secret of the node in this directory. It is created for a node that has not joined yet.
 pub(crate) fn node_secret(directory: &Path) -> Result<[u8; 32], NodeError> {
+    let path = directory.join(NODE_KEY_FILE);
+    if directory.join(NODE_FILE).exists() && read(&path)?.is_none() {
+        // With a new key, the node would start and then fail every handshake.
+        let reason =
+            "it is missing; restore it from a copy, or remove the node and join with an empty directory";
+        return Err(damaged(&path)(reason.to_owned()));
+    }
     secret(directory, NODE_KEY_FILE)
 }
 

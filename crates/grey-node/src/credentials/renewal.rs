@@ -21,6 +21,8 @@ const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The shortest time between 2 renewals for the same reasons. The server that named them and the one that renewed may
 /// lag behind, and each renewal costs a log entry.
 const AGAIN: Duration = Duration::from_secs(60);
+/// The pause after the leader could not decide on a request.
+const UNDECIDED_PAUSE: Duration = Duration::from_secs(2);
 
 /// The renewal with which a worker sends new evidence at its start.
 pub(crate) struct FirstRenewal {
@@ -158,6 +160,15 @@ impl Renewal {
                     return Some(accept);
                 }
                 Ok(Answered::Rejected(Reject { code: RejectCode::NotLeader, .. })) => {}
+                // The evidence was not appraised, so a worker that has just started must not use its former tier yet.
+                Ok(Answered::Rejected(Reject {
+                    code: RejectCode::Unavailable | RejectCode::Expired,
+                    detail,
+                    ..
+                })) => {
+                    tracing::warn!(server = place.number, detail, "certificate renewal failed; retrying");
+                    tokio::time::sleep(UNDECIDED_PAUSE).await;
+                }
                 Ok(Answered::Rejected(reject)) => {
                     self.asked = Some(Asked::now(reasons, true));
                     tracing::error!(code = ?reject.code, detail = reject.detail, "certificate renewal failed");

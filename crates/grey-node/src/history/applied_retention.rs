@@ -25,6 +25,8 @@ pub(crate) struct RetentionView {
     pub(crate) deleted: BTreeSet<JobId>,
     /// The time at which this server applied each deletion. [`AppliedRetention::publish`] sets it.
     pub(crate) deleted_at: BTreeMap<JobId, SystemTime>,
+    /// The time of the latest deletion of blobs that the state knows: wall clock, milliseconds since 1970.
+    pub(crate) last_discard_ms: Option<u64>,
     /// Wall clock, milliseconds since 1970.
     pub(crate) founded_at_ms: u64,
 }
@@ -36,6 +38,7 @@ impl RetentionView {
             row: state.retention().cloned(),
             deleted: state.deleted_content().map(|deleted| deleted.job).collect(),
             deleted_at: BTreeMap::new(),
+            last_discard_ms: state.last_discard_ms(),
             founded_at_ms: state.meta().founded_at_ms,
         }
     }

@@ -1,20 +1,24 @@
-//! The keys and the encoding of history records: attempts, reports, jobs and flows.
+//! The keys and the encoding of history records: attempts, reports, jobs, flows and verdicts.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
+use grey_api::Problem;
 use grey_core::{
     AttemptId, AttemptPointer, CacheKeys, Counts, Epoch, FlowRecord, HistoryRecord, JobId, JobInfo,
     JobRecord, ListedOptions, LostAttempt, Outcome, ReportRecord, Retained, Series, SeriesRecord,
-    StatementVersion, TaskId, TaskRange,
+    StatementVersion, TaskId, TaskRange, VerdictLeaf,
 };
+use grey_proof::MAX_VERDICTS;
 use grey_store::{HistoryReader, Horizons, RecordKey, RecordKind, StoreError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::applied_retention::{AppliedRetention, redact};
 use crate::audit::encode_leaf;
+use crate::problems::unreadable;
 
 const ATTEMPTS: RecordKind = RecordKind(1);
 /// Reports. The subkey tells the version of a report's statements, which is not part of the record.
@@ -33,6 +37,8 @@ const SERIES: RecordKind = RecordKind(9);
 const HITS: RecordKind = RecordKind(10);
 /// The keys of the result cache, by the index of their entry.
 const CACHE_KEYS: RecordKind = RecordKind(11);
+/// Verdicts, by the verified task, and again by each other task in whose proofs they belong.
+const VERDICTS: RecordKind = RecordKind(12);
 /// Attempts are stored in blocks of 64 tasks. A record lies within one block.
 const BLOCK_BITS: u32 = 6;
 const BLOCK_TASKS: u64 = 1 << BLOCK_BITS;
@@ -169,7 +175,22 @@ pub(crate) fn encoded(record: &HistoryRecord, out: &mut Vec<(RecordKey, Vec<u8>)
             out.push((RecordKey { kind: LOST_ATTEMPT, key: task.0, subkey: 0 }, encode(lost)));
         }
         HistoryRecord::Series(attempt, record) => out.push((series_key(*attempt), encode(record))),
+        HistoryRecord::Verdict(leaf) => {
+            let record = leaf.record();
+            // Contradictions get the highest subkeys, so that no number of further verdicts pushes them out of a proof.
+            let place = (leaf.position % (1 << 31)) as u32;
+            let subkey = u32::from(record.is_contradiction()) << 31 | place;
+            let tasks: BTreeSet<u64> =
+                record.subjects().map(|subject| subject.task).chain([leaf.task.0]).collect();
+            out.extend(
+                tasks.into_iter().map(|key| (RecordKey { kind: VERDICTS, key, subkey }, encode(leaf))),
+            );
+        }
     }
+}
+
+pub(crate) fn is_verdict(key: RecordKey) -> bool {
+    key.kind == VERDICTS
 }
 
 fn series_key(attempt: AttemptId) -> RecordKey {
@@ -211,6 +232,11 @@ pub(crate) enum Record {
     Flow(JobId, Box<FlowRecord>),
     /// A lost attempt, a series or cache keys of this job.
     OfAttempt(JobId),
+    /// A verdict about a task of `job`. For a cache hit, another job has computed the result.
+    Verdict {
+        job: JobId,
+        computed_by: JobId,
+    },
     /// Only refers to another record.
     Pointer,
 }
@@ -224,6 +250,10 @@ pub(crate) fn decoded(key: RecordKey, bytes: &[u8]) -> Result<Record, StoreError
         FLOW => Record::Flow(JobId(key.key), Box::new(decode(bytes)?)),
         LOST_ATTEMPT => Record::OfAttempt(decode::<LostAttempt>(bytes)?.job),
         SERIES => Record::OfAttempt(decode::<SeriesRecord>(bytes)?.job),
+        VERDICTS => {
+            let leaf: VerdictLeaf = decode(bytes)?;
+            Record::Verdict { job: leaf.job, computed_by: JobId(leaf.record().job) }
+        }
         _ => Record::Pointer,
     })
 }
@@ -254,6 +284,10 @@ pub(crate) struct LastBlock {
     block: Option<u64>,
     records: Vec<AttemptsRecord>,
 }
+
+/// Tasks that had no verdicts at the last search. So a job without any costs one search, and not one for each task.
+#[derive(Default)]
+pub(crate) struct Unjudged(Range<u64>);
 
 impl Records {
     pub(crate) fn new(reader: HistoryReader, retention: Arc<AppliedRetention>) -> Records {
@@ -347,6 +381,38 @@ impl Records {
     pub(crate) fn lost_attempt(&self, task: TaskId) -> Result<Option<LostAttempt>, StoreError> {
         let bytes = self.reader.get(RecordKey { kind: LOST_ATTEMPT, key: task.0, subkey: 0 })?;
         bytes.map(|bytes| decode(&bytes)).transpose()
+    }
+
+    /// The verdicts of a task's own verifications, oldest first.
+    pub(crate) fn verdicts(&self, task: TaskId) -> Result<Vec<VerdictLeaf>, Problem> {
+        let all = self.verdicts_about(task, &mut Unjudged::default()).map_err(|error| unreadable(&error))?;
+        Ok(all.into_iter().filter(|leaf| leaf.task == task).collect())
+    }
+
+    /// The verdicts that concern a task, also those of its cache hits, oldest first. Of more than [`MAX_VERDICTS`], these
+    /// are the contradictions and the latest others.
+    pub(crate) fn verdicts_about(
+        &self,
+        task: TaskId,
+        unjudged: &mut Unjudged,
+    ) -> Result<Vec<VerdictLeaf>, StoreError> {
+        if unjudged.0.contains(&task.0) {
+            return Ok(Vec::new());
+        }
+        let [from, to, end] = [task.0, task.0.saturating_add(1), u64::MAX].map(|key| RecordKey {
+            kind: VERDICTS,
+            key,
+            subkey: 0,
+        });
+        let found = self.reader.scan(from, to, MAX_VERDICTS, true)?;
+        if found.is_empty() {
+            unjudged.0 =
+                task.0..self.reader.scan(to, end, 1, false)?.first().map_or(end.key, |(next, _)| next.key);
+        }
+        let mut leaves =
+            found.iter().map(|(_, bytes)| decode(bytes)).collect::<Result<Vec<VerdictLeaf>, _>>()?;
+        leaves.sort_by_key(|leaf| leaf.position);
+        Ok(leaves)
     }
 
     /// The series of an ended attempt, if its worker has sent one.
@@ -515,6 +581,15 @@ impl Records {
             .collect()
     }
 
+    /// Records of cache hits whose first task is at least `task`, each with its position; at most `limit`.
+    pub(crate) fn hits_from(&self, task: u64, limit: usize) -> Result<Vec<(u64, ReportRecord)>, StoreError> {
+        let [from, to] = [task, u64::MAX].map(|key| RecordKey { kind: HITS, key, subkey: 0 });
+        let decoded = |(key, bytes): &(RecordKey, Vec<u8>)| {
+            Ok((AttemptPointer::FIRST_OF_HITS | key.key, self.decoded_report(*key, bytes)?))
+        };
+        self.reader.scan(from, to, limit, false)?.iter().map(decoded).collect()
+    }
+
     /// A job that has ended.
     pub(crate) fn job(&self, job: JobId) -> Result<Option<JobRecord>, StoreError> {
         let bytes = self.reader.get(RecordKey { kind: JOB, key: job.0, subkey: 0 })?;
@@ -584,7 +659,7 @@ impl Records {
 
 #[cfg(test)]
 mod tests {
-    use grey_core::SignedRoot;
+    use grey_core::{ComparedResult, Findings, SignedRoot, Verdict};
     use grey_proof::Digest;
     use grey_store::{DirectoryDisk, Storage, StorageOptions};
 
@@ -605,6 +680,71 @@ mod tests {
             refused: Vec::new(),
             runs: Vec::new(),
         }
+    }
+
+    /// A verdict about t10, with the re-execution t20.
+    fn verdict(position: u64, verdict: Verdict) -> HistoryRecord {
+        let result = |task| {
+            let (node, result_hash) = (Digest::ZERO, Digest::ZERO);
+            (
+                ComparedResult {
+                    task: TaskId(task),
+                    epoch: Epoch(1),
+                    node,
+                    outcome: Outcome::Exited(0),
+                    result_hash,
+                },
+                None,
+            )
+        };
+        let findings = Findings {
+            first: result(10),
+            origin: None,
+            checks: vec![result(20)],
+            reexecutions: 1,
+            started: None,
+            reason: String::new(),
+            is_sample: false,
+            outvoted: None,
+        };
+        HistoryRecord::Verdict(Box::new(VerdictLeaf {
+            position,
+            job: JobId(1),
+            task: TaskId(10),
+            verdict,
+            findings,
+        }))
+    }
+
+    #[test]
+    fn contradiction_is_found_among_any_number_of_verdicts_and_for_its_reexecution() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
+        let (mut storage, mut records) =
+            (Storage::open(disk, &StorageOptions::default()).unwrap().0, Vec::new());
+        for position in 0..1_000 {
+            encoded(
+                &verdict(
+                    position,
+                    if position == 500 { Verdict::NotReproducible } else { Verdict::Reproduced },
+                ),
+                &mut records,
+            );
+        }
+        storage.side.append(records.iter().map(|(key, bytes)| (*key, bytes.as_slice()))).unwrap();
+        let (records, mut unjudged) =
+            (Records::new(storage.side.history.reader(), Arc::default()), Unjudged::default());
+        for task in (1..30).chain((1..30).rev()) {
+            let found = records.verdicts_about(TaskId(task), &mut unjudged).unwrap();
+            let expected: Vec<u64> = match task {
+                10 => [500].into_iter().chain(1_001 - MAX_VERDICTS as u64..1_000).collect(),
+                20 => vec![500],
+                _ => Vec::new(),
+            };
+            assert_eq!(Vec::from_iter(found.iter().map(|leaf| leaf.position)), expected, "t{task}");
+        }
+        assert_eq!(unjudged.0, 1..10, "one search serves all tasks up to the next verdict");
+        assert!(records.verdicts(TaskId(20)).unwrap().is_empty(), "nobody has verified t20");
     }
 
     #[test]

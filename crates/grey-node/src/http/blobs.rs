@@ -1,5 +1,7 @@
 //! Blobs, which tasks refer to by digest.
 
+mod charged;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -7,9 +9,12 @@ use std::time::{Duration, SystemTime};
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Path, Query, Request, State};
+use axum::http::header::CONTENT_LENGTH;
 use axum::response::Response;
 use futures_util::StreamExt;
-use grey_api::{BlobCreated, BlobParts, BlobQuery, BlobRequest, BlobsMissing, ErrorCode, Problem};
+use grey_api::{
+    BlobCreated, BlobParts, BlobQuery, BlobRequest, BlobsMissing, ErrorCode, Problem, UploadsDeleted,
+};
 use grey_blob::{BlobError, BlobStore, Received, UploadKey};
 use grey_core::{BlobReference, limits};
 use grey_proof::Digest;
@@ -17,12 +22,13 @@ use grey_proof::Digest;
 use super::body_timeout::{MIN_UPLOAD_RATE, NEXT_PIECE, steady};
 use super::query::Parameters;
 use super::reply::{Refusal, json, parse, typed, value, whole};
-use crate::auth::{Principal, Scope};
+use crate::auth::{self, Principal, Scope};
 use crate::blobs::{Search, Sender, Upload};
 use crate::node::Node;
 use crate::problems::{blob_refused, content_refused};
 use crate::submission::checks::usable;
 use crate::submission::claims;
+use crate::submission::uploads;
 
 /// The path of uploads, whose body may be as large as an output.
 pub(crate) const PATH: &str = "/v1/blobs";
@@ -30,6 +36,38 @@ pub(crate) const MISSING_PATH: &str = "/v1/blobs/missing";
 pub(crate) const PARTS_PATH: &str = "/v1/blobs/parts";
 /// The most digests in a request.
 const DIGESTS: usize = 1_000;
+/// The time for which the unused rest of an upload is read. Many clients look at the answer only after their last byte.
+const DRAIN_TIME: Duration = Duration::from_secs(60);
+
+/// The place of a request's body in an upload in parts.
+#[derive(Clone, Copy)]
+struct Part {
+    blob: BlobReference,
+    offset: u64,
+}
+
+/// The state of an upload after a request.
+#[derive(Clone, Copy)]
+enum Arrived {
+    /// The request has completed the blob on this server.
+    Whole(BlobReference),
+    /// The cluster has so many bytes of it.
+    Bytes(BlobReference),
+}
+
+fn upload_refused(error: BlobError) -> Problem {
+    match error {
+        BlobError::Mismatch { .. } => {
+            Problem::new(ErrorCode::InvalidRequest, error.to_string()).field("digest")
+        }
+        error => blob_refused(&error),
+    }
+}
+
+fn check_size(size_bytes: u64) -> Result<(), Problem> {
+    let limit_bytes = limits::OUTPUT_LIMIT_BYTES;
+    if size_bytes > limit_bytes { Err(upload_refused(BlobError::Oversized { limit_bytes })) } else { Ok(()) }
+}
 
 /// Stores a body as it arrives. Refuses one that pauses for longer than `longest_pause` or is slower than `MIN_UPLOAD_RATE`.
 async fn received(
@@ -57,45 +95,85 @@ pub(crate) async fn create(
     Query(query): Query<Parameters>,
     request: Request,
 ) -> Result<Response, Refusal> {
-    let _place = node.admit_upload(principal.scope()).await?;
+    let scope = principal.scope();
+    let place = Arc::new(node.admit_upload(scope).await?);
     let until = node.blobs.kept_here(node.retention.promised_until());
-    let (digest, size_bytes) = match query.get("digest") {
-        None => received(&node.blobs.local, request.into_body(), NEXT_PIECE, until).await?,
+    let number = |name| value::<u64>(name, query.get(name).map_or("", String::as_str));
+    let part = match query.get("digest") {
+        None => None,
         Some(digest) => {
-            let number = |name| value::<u64>(name, query.get(name).map_or("", String::as_str));
             let (digest, offset, size_bytes) =
                 (value("digest", digest)?, number("offset")?, number("size_bytes")?);
-            if size_bytes > limits::OUTPUT_LIMIT_BYTES {
-                return Err(Refusal(blob_refused(&BlobError::Oversized {
-                    limit_bytes: limits::OUTPUT_LIMIT_BYTES,
-                })));
-            }
-            let pieces = steady(request.into_body(), NEXT_PIECE, MIN_UPLOAD_RATE);
-            let key = upload_key(principal.scope(), digest);
-            match node.blobs.local.put_part(key, (offset, size_bytes), pieces, until).await {
-                Ok(Received::Whole) => (digest, size_bytes),
-                Ok(Received::Bytes(size_bytes)) => {
-                    return json(&BlobCreated { digest: digest.to_string(), size_bytes });
-                }
-                Err(error @ BlobError::Mismatch { .. }) => {
-                    return Err(Refusal(
-                        Problem::new(ErrorCode::InvalidRequest, error.to_string()).field("digest"),
-                    ));
-                }
-                Err(error) => return Err(Refusal(blob_refused(&error))),
-            }
+            Some(Part { blob: BlobReference { digest, size_bytes }, offset })
         }
     };
-    // The blob is durable before the response, so the loss of any server is harmless.
-    node.blobs.spread(&digest, sender(principal.scope())).await.map_err(|error| {
-        Refusal(
+    let length_bytes =
+        request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    check_size(part.map(|part| part.blob.size_bytes).or(length_bytes).unwrap_or(0))?;
+    let arrived = if let Scope::Only(tenant) = scope {
+        let (node, place) = (node.clone(), place.clone());
+        let mut pieces = steady(request.into_body(), NEXT_PIECE, MIN_UPLOAD_RATE).fuse().boxed();
+        detached(async move {
+            let arrived = charged::receive((&node, tenant), (part, length_bytes), &mut pieces, until).await;
+            if arrived
+                .as_ref()
+                .map_or_else(charged::is_of_quota, |arrived| matches!(arrived, Arrived::Bytes(_)))
+            {
+                tokio::spawn(tokio::time::timeout(DRAIN_TIME, async move {
+                    while let Some(Ok(_)) = pieces.next().await {}
+                    drop(place);
+                }));
+            }
+            arrived.map_err(|problem| if node.leads() { problem } else { leader_changed() })
+        })
+        .await?
+    } else {
+        of_operator(&node, part, request.into_body(), until).await?
+    };
+    let (Arrived::Whole(blob) | Arrived::Bytes(blob)) = arrived;
+    if let Arrived::Whole(_) = arrived {
+        // The blob is durable before the response, so the loss of any server is harmless.
+        node.blobs.spread(&blob.digest, sender(scope)).await.map_err(|error| {
             Problem::new(ErrorCode::Unavailable, error.to_string())
                 .hint("send the content again when more servers or the bucket can be reached")
-                .retry_after_ms(1_000),
-        )
-    })?;
-    acknowledge(&node, principal.scope(), BlobReference { digest, size_bytes }).await?;
-    json(&BlobCreated { digest: digest.to_string(), size_bytes })
+                .retry_after_ms(1_000)
+        })?;
+        acknowledge(&node, scope, blob).await?;
+    }
+    json(&BlobCreated { digest: blob.digest.to_string(), size_bytes: blob.size_bytes })
+}
+
+/// Runs a tenant's upload to its end, even if the client leaves. It could otherwise stop between storing and charging.
+async fn detached<T: Send + 'static>(
+    upload: impl Future<Output = Result<T, Problem>> + Send + 'static,
+) -> Result<T, Problem> {
+    tokio::spawn(upload).await.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?
+}
+
+/// Stores the body of a principal that belongs to no tenant, and so has no quota.
+async fn of_operator(
+    node: &Node,
+    part: Option<Part>,
+    body: Body,
+    until: SystemTime,
+) -> Result<Arrived, Refusal> {
+    let Some(Part { blob, offset }) = part else {
+        let (digest, size_bytes) = received(&node.blobs.local, body, NEXT_PIECE, until).await?;
+        return Ok(Arrived::Whole(BlobReference { digest, size_bytes }));
+    };
+    let (key, pieces) = (upload_key(Scope::All, blob.digest), steady(body, NEXT_PIECE, MIN_UPLOAD_RATE));
+    Ok(
+        match node
+            .blobs
+            .local
+            .put_part(key, (offset, blob.size_bytes), pieces, until)
+            .await
+            .map_err(upload_refused)?
+        {
+            Received::Whole => Arrived::Whole(blob),
+            Received::Bytes(size_bytes) => Arrived::Bytes(BlobReference { size_bytes, ..blob }),
+        },
+    )
 }
 
 fn sender(scope: Scope) -> Sender {
@@ -105,15 +183,17 @@ fn sender(scope: Scope) -> Sender {
     }
 }
 
-/// Lets the sender name a blob.
+fn leader_changed() -> Problem {
+    let detail = "the leader changed during the upload, and the new leader does not know which tenant sent the content";
+    Problem::new(ErrorCode::Unavailable, detail).hint("send the content again").retry_after_ms(200)
+}
+
+/// Makes sure that the sender can name a blob.
 async fn acknowledge(node: &Node, scope: Scope, blob: BlobReference) -> Result<(), Refusal> {
-    claims::record(node, scope, blob).await;
-    if scope != Scope::All && !node.leads() {
-        let detail = "the leader changed during the upload, and the new leader does not know which tenant \
-                      sent the content";
-        return Err(Refusal(
-            Problem::new(ErrorCode::Unavailable, detail).hint("send the content again").retry_after_ms(200),
-        ));
+    if scope == Scope::All {
+        claims::record_of_operator(node, blob).await?;
+    } else if !node.leads() {
+        return Err(Refusal(leader_changed()));
     }
     Ok(())
 }
@@ -131,11 +211,16 @@ pub(crate) async fn parts(
             Problem::new(ErrorCode::Conflict, "this cluster keeps content on the disks of its servers");
         return Err(Refusal(problem.hint("send it with POST /v1/blobs")));
     }
-    if size_bytes > limits::OUTPUT_LIMIT_BYTES {
-        return Err(Refusal(blob_refused(&BlobError::Oversized { limit_bytes: limits::OUTPUT_LIMIT_BYTES })));
-    }
-    let _place = node.admit_upload(scope).await?;
-    match node.blobs.receive_parts(blob, sender(scope)).await.map_err(content_refused)? {
+    check_size(size_bytes)?;
+    let (place, own) = (node.admit_upload(scope).await?, node.clone());
+    let upload = detached(async move {
+        let _place = place;
+        match scope {
+            Scope::Only(tenant) => charged::receive_parts((&own, tenant), blob).await,
+            _ => own.blobs.receive_parts(blob, sender(scope)).await.map_err(content_refused),
+        }
+    });
+    match upload.await? {
         Upload::Unfinished(parts) => json(&parts),
         Upload::Whole => {
             acknowledge(&node, scope, blob).await?;
@@ -146,6 +231,17 @@ pub(crate) async fn parts(
             Err(Refusal(Problem::new(ErrorCode::InvalidRequest, detail).field("digest")))
         }
     }
+}
+
+/// `DELETE /v1/tenants/{name}/uploads`.
+pub(crate) async fn prune(
+    State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
+    Path(name): Path<String>,
+) -> Result<Response, Refusal> {
+    let (user, _) = auth::submitter_and_suspension(&node.membership(), &principal, Some(&name))?;
+    let (deleted_bytes, kept_bytes) = uploads::prune(&node, user.id).await?;
+    json(&UploadsDeleted { tenant: user.tenant, deleted_bytes, kept_bytes })
 }
 
 /// `POST /v1/blobs/missing`.
@@ -196,11 +292,16 @@ pub(crate) async fn read(
     let number = |name| query.get(name).map(|text| value::<u64>(name, text)).transpose();
     let (digest, offset, size_bytes): (Digest, _, _) =
         (value("digest", &digest)?, number("offset")?, number("size_bytes")?);
+    if principal.scope() == Scope::All && !node.is_local {
+        // A new leader may not have applied the last deletion yet.
+        node.control.read_linearizable(|_| ()).await?;
+    }
     claims::learn(&node, principal.scope(), vec![digest]).await?;
     let found = usable(&node, principal.scope(), &digest, None).await?;
     if found.is_none() || size_bytes.or(found) != found {
         return Err(Problem::new(ErrorCode::NotFound, format!("there is no blob {digest}")).into());
     }
+    super::metered::take_for_download(found.unwrap_or(0))?;
     let (_, pieces) = node.blobs.reader(&digest, offset.unwrap_or(0)).await.map_err(content_refused)?;
     let open = node.activity.enter();
     // An open response keeps the node from being idle.

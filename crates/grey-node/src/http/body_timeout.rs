@@ -1,5 +1,6 @@
 //! Streamed request bodies, with limits on pauses and on slowness.
 
+use std::error::Error;
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, Bytes, HttpBody};
@@ -66,6 +67,10 @@ fn pieces(
                 Some((Ok(piece), Some((pieces, since))))
             }
             Ok(Some(Err(error))) => {
+                let mut causes = core::iter::successors(error.source(), |&cause| cause.source());
+                if let Some(refusal) = causes.find_map(|cause| cause.downcast_ref::<Problem>()) {
+                    return Some((Err(refusal.clone()), None));
+                }
                 let detail = format!("the request body ended early: {error}");
                 Some((Err(Problem::new(ErrorCode::InvalidRequest, detail)), None))
             }

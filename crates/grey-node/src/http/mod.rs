@@ -6,6 +6,7 @@ mod body_timeout;
 mod cluster;
 mod jobs;
 mod login;
+mod metered;
 pub(crate) mod metrics_listener;
 mod middleware;
 mod objects;
@@ -49,6 +50,7 @@ fn job_routes(router: Routes) -> Routes {
         .route("/v1/jobs/{id}/waiting", get(jobs::waiting))
         .route("/v1/jobs/{id}/stages", get(stages::list))
         .route("/v1/jobs/{id}/cache", get(jobs::cache::summary))
+        .route("/v1/jobs/{id}/contradictions", get(tasks::recheck::contradictions))
         .route(jobs::cache::DRY_RUN_PATH, post(jobs::cache::dry_run))
         .route("/v1/jobs/{id}/usage", get(jobs::usage::usage))
         .route("/v1/jobs/{id}/progress", get(jobs::usage::progress))
@@ -88,6 +90,8 @@ fn task_routes(router: Routes) -> Routes {
         .route("/v1/tasks/{id}/slsa", get(tasks::provenance::slsa))
         .route("/v1/tasks/{id}/verify", post(verification::verify))
         .route("/v1/tasks/{id}/verification", get(verification::show))
+        .route("/v1/verifications", post(tasks::recheck::verify))
+        .route("/v1/results", get(tasks::recheck::list))
         .route("/v1/tasks/{id}/exec", post(exec::exec))
         .route("/v1/tasks/{id}/cancel", post(tasks::cancel))
         .route("/v1/tasks/{id}/timeout", post(tasks::timeout))
@@ -102,6 +106,7 @@ fn content_routes(router: Routes) -> Routes {
         .route("/v1/blobs/missing", post(blobs::missing))
         .route(blobs::PARTS_PATH, post(blobs::parts))
         .route("/v1/blobs/{digest}", get(blobs::read))
+        .route("/v1/tenants/{name}/uploads", delete(blobs::prune))
         .route("/v1/producers/{digest}", get(tasks::provenance::producer))
         .route("/v1/cache", get(tasks::cache::settings).post(tasks::cache::change_settings))
         .route(tasks::cache::LOOKUP_PATH, post(tasks::cache::lookup))
@@ -129,6 +134,8 @@ fn tenant_routes(router: Routes) -> Routes {
         .route("/v1/tenants/{name}/isolation", post(task_bounds::of_tenant::<LeastIsolation>))
         .route("/v1/tenants/{name}/network", post(task_bounds::of_tenant::<WidestNetwork>))
         .route("/v1/tenants/{name}/disconnect", post(task_bounds::of_tenant::<DisconnectSetting>))
+        .route("/v1/tenants/{name}/owners", post(tenants::trust::set_owners))
+        .route("/v1/tenants/{name}/user", post(tenants::trust::set_user))
         .route("/v1/tenants/{name}/entering", post(task_bounds::of_tenant::<EnteringSetting>))
 }
 
@@ -162,6 +169,10 @@ fn cluster_routes(router: Routes) -> Routes {
         .route("/v1/nodes/{id}/release", post(nodes::release))
         .route("/v1/nodes/{id}/remove", post(nodes::remove))
         .route("/v1/nodes/{id}/promote", post(nodes::promote))
+        .route("/v1/nodes/{id}/reputation", get(cluster::sampling::reputation))
+        .route("/v1/nodes/{id}/clear", post(cluster::sampling::clear))
+        .route("/v1/reputations", get(cluster::sampling::reputations))
+        .route("/v1/cluster/sampling", get(cluster::sampling::show).post(cluster::sampling::change))
         .route("/v1/cluster", get(cluster::show))
         .route("/v1/cluster/root", get(cluster::root))
         .route("/v1/cluster/export-key", get(tasks::provenance::export_key))
@@ -211,16 +222,13 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
 /// The API with the Remote Execution API beside it, which is its client.
 #[cfg(feature = "remote-execution")]
 fn with_remote_execution(api: Router, state: Arc<MiddlewareState>) -> Router {
+    let metered = axum::middleware::from_fn_with_state(state.clone(), middleware::meter_adapter);
     let knows_token = Box::new(move |headers: &axum::http::HeaderMap| {
-        let principal = crate::auth::principal(
-            &state.entrance,
-            headers,
-            &state.node.membership(),
-            crate::clock::wall_ms(),
-        );
-        principal.is_ok_and(|principal| principal != crate::auth::Principal::Nobody)
+        state.sender(headers) != crate::auth::Principal::Nobody
     });
-    api.clone().merge(grey_reapi::routes(grey_reapi::Api { routes: web_page::in_process(api), knows_token }))
+    let services =
+        grey_reapi::routes(grey_reapi::Api { routes: web_page::in_process(api.clone()), knows_token });
+    api.merge(services.route_layer(metered))
 }
 
 /// Routes for the unix socket, whose file permissions control access.

@@ -3,17 +3,79 @@
 //! Serde reads a struct from an array, too, by the position of the fields. The order of the fields would become a part
 //! of the API, and a list of commands would be taken for a task.
 
+use core::cell::RefCell;
 use core::fmt;
 
+use grey_api::{ErrorCode, Problem};
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, Unexpected,
     VariantAccess, Visitor,
 };
 
+use crate::memory;
+
+/// The most memory of the values of a document. The 3 bytes `{},` can be a task of 1 KiB.
+const MAX_VALUES_BYTES: usize = 256 << 20;
+/// The copies of a value: lists grow by doubling, and handlers convert them.
+const COPIES: usize = 4;
+/// Memory is taken in steps of this size, because each step takes a lock.
+const STEP_BYTES: usize = 64 << 10;
 /// Below this, every whole number has a float of its own: 2^53.
 const MAX_WHOLE_FLOAT: f64 = 9_007_199_254_740_992.0;
 
-/// Reads a document.
+/// The memory of the values of a document so far.
+#[derive(Default)]
+struct Tally {
+    bytes: usize,
+    taken_bytes: usize,
+    refusal: Option<Problem>,
+}
+
+thread_local! {
+    /// The tally of the document that [`metered`] reads on this thread.
+    static TALLY: RefCell<Option<Tally>> = const { RefCell::new(None) };
+}
+
+impl Tally {
+    fn take(&mut self) -> Result<(), Problem> {
+        if self.bytes > MAX_VALUES_BYTES {
+            let detail = format!(
+                "the JSON has so many values that they take more than {} MiB",
+                MAX_VALUES_BYTES >> 20
+            );
+            return Err(Problem::new(ErrorCode::TooLarge, detail)
+                .limit(MAX_VALUES_BYTES as u64)
+                .hint("send it in parts, and equal tasks as one task with a `count`"));
+        }
+        memory::take(self.bytes - core::mem::replace(&mut self.taken_bytes, self.bytes))
+    }
+}
+
+/// Counts a value before its list or map stores it. Returns whether it fits.
+fn fits(size_bytes: usize) -> bool {
+    TALLY.with_borrow_mut(|tally| {
+        let Some(tally) = tally else { return true };
+        tally.bytes += COPIES * size_bytes;
+        if tally.refusal.is_none() && tally.bytes - tally.taken_bytes >= STEP_BYTES {
+            tally.refusal = tally.take().err();
+        }
+        tally.refusal.is_none()
+    })
+}
+
+fn counted<T, E: Error>(value: Option<T>, size_bytes: usize) -> Result<Option<T>, E> {
+    if value.is_none() || fits(size_bytes) { Ok(value) } else { Err(E::custom("it has too many values")) }
+}
+
+/// Reads a document with the memory of the current request. The outer error says that its values do not fit.
+pub(super) fn metered<T: DeserializeOwned>(bytes: &[u8]) -> Result<Result<T, serde_json::Error>, Problem> {
+    TALLY.set(Some(Tally { bytes: COPIES * size_of::<T>(), ..Tally::default() }));
+    let read = from_slice(bytes);
+    let mut tally = TALLY.take().unwrap_or_default();
+    tally.refusal.take().map_or_else(|| tally.take(), Err).map(|()| read)
+}
+
+/// Reads a document without lists or maps.
 pub(super) fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, serde_json::Error> {
     let mut document = serde_json::Deserializer::from_slice(bytes);
     let read = T::deserialize(Objects(&mut document))?;
@@ -185,7 +247,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Inside<A> {
     type Error = A::Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
-        self.0.next_element_seed(Inside(seed))
+        counted(self.0.next_element_seed(Inside(seed))?, size_of::<T::Value>())
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -197,8 +259,8 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Inside<A> {
     type Error = A::Error;
 
     fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
-        // Keys are never objects.
-        self.0.next_key_seed(seed)
+        // Keys are never objects. Those of a struct take 1 byte, and those of a map are as large as its values.
+        counted(self.0.next_key_seed(seed)?, 2 * size_of::<T::Value>())
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, A::Error> {

@@ -1,5 +1,7 @@
 //! Answers and refusals as responses.
 
+use std::io::{Cursor, Write};
+
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::BytesRejection;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
@@ -10,6 +12,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::objects;
+use crate::memory;
+
+/// The length at which the reason of the JSON parser is cut off. It repeats a wrong text of any size.
+const MAX_REASON_BYTES: usize = 4_096;
 
 /// The media type of refusals.
 pub(crate) const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
@@ -65,7 +71,7 @@ pub(crate) fn with_level(mut response: Response, level: Level) -> Response {
 pub(super) async fn blocking<T: Send + 'static>(
     compute: impl FnOnce() -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
-    let computed = tokio::task::spawn_blocking(compute).await;
+    let computed = tokio::task::spawn_blocking(memory::carried(compute)).await;
     computed.unwrap_or_else(|error| Err(Problem::new(ErrorCode::Internal, error.to_string())))
 }
 
@@ -98,8 +104,11 @@ pub(crate) fn whole(body: Result<Bytes, BytesRejection>) -> Result<Bytes, Refusa
 
 /// Reads a document that a client sent.
 pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8], place: &str) -> Result<T, Refusal> {
-    objects::from_slice(bytes).map_err(|error| {
-        let detail = format!("{place} cannot be read: {error}");
+    objects::metered(bytes)?.map_err(|error| {
+        let mut reason = Cursor::new([0; MAX_REASON_BYTES]);
+        let rest = if write!(reason, "{error}").is_ok() { "" } else { "…" };
+        let reason = reason.get_ref().get(..reason.position() as usize).unwrap_or_default();
+        let detail = format!("{place} cannot be read: {}{rest}", String::from_utf8_lossy(reason));
         Refusal(
             Problem::new(ErrorCode::InvalidRequest, detail).hint("GET /openapi.json describes the request"),
         )

@@ -13,14 +13,18 @@ use tower::ServiceExt;
 
 use super::reply::{Refusal, json};
 use crate::auth::{Entrance, Principal};
+use crate::memory::ConnectionMemory;
 use crate::node::Node;
 use crate::node_rpc::Connection;
 use crate::problems::gone;
 
-/// Keeps the client's address for the audit log.
+/// Keeps the client's address for the audit log, and the memory of its connection.
 fn keep_client(from: &Extensions, to: &mut Extensions) {
     if let Some(connection) = from.get::<Connection>() {
         to.insert(connection.clone());
+    }
+    if let Some(memory) = from.get::<ConnectionMemory>() {
+        to.insert(memory.clone());
     }
 }
 
@@ -45,7 +49,7 @@ pub(super) fn with_page(api: Router, entrance: &Entrance, node: &Node) -> Router
     };
     let providers = node.providers.for_browsers().map(|provider| provider.config.name.clone()).collect();
     let page = grey_ui::pages(grey_ui::Api { routes: in_process(api.clone()), is_encrypted, providers });
-    api.merge(page)
+    api.merge(page.route_layer(axum::middleware::from_fn(super::metered::for_page)))
 }
 
 /// `GET /v1/identity`.

@@ -18,6 +18,7 @@ use crate::blobs::Sender;
 use crate::blobs::directories::{self, ReadError};
 use crate::clock::wall_ms;
 use crate::history::reports::Results;
+use crate::memory;
 use crate::node::Node;
 use crate::provenance::on_thread;
 
@@ -26,6 +27,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Small files that are stored at the same time, so that the disks sync them together.
 const CONCURRENT_WRITES: usize = 64;
+
+/// The bytes of a line of the list beside its path.
+const LINE_BYTES: usize = 128;
 
 /// The reason why there is no list.
 enum Unlisted {
@@ -38,10 +42,20 @@ fn failed(error: impl ToString) -> Unlisted {
     Unlisted::Failed(Problem::new(ErrorCode::Unavailable, error.to_string()))
 }
 
+/// A list that can never fit into the server's memory has too many items.
+fn without_memory(problem: Problem) -> Unlisted {
+    if problem.code == ErrorCode::TooLarge {
+        Unlisted::Never(NoItems::TooMany)
+    } else {
+        Unlisted::Failed(problem)
+    }
+}
+
 impl From<ReadError> for Unlisted {
     fn from(error: ReadError) -> Unlisted {
         match error {
             ReadError::Directory(_) => Unlisted::Never(NoItems::Unusable),
+            ReadError::Memory(problem) => without_memory(problem),
             error => failed(error),
         }
     }
@@ -68,6 +82,7 @@ impl List<'_> {
         if path.rsplit('/').next() == Some(DIRECTORY_MARK) {
             return Ok(());
         }
+        memory::take(LINE_BYTES + 2 * path.len()).map_err(without_memory)?;
         let BlobReference { digest, size_bytes } =
             content.unwrap_or_else(|bytes| self.add_blob(Bytes::copy_from_slice(bytes)));
         serde_json::to_writer(
@@ -91,13 +106,18 @@ impl List<'_> {
 
     fn add_directory(&mut self, directory: &DirectoryReference) -> Result<(), Unlisted> {
         let (runtime, blobs) = (Handle::current(), &self.node.blobs);
-        for pack in runtime.block_on(directories::index(blobs, directory))?.packs {
+        let index = runtime.block_on(directories::index(blobs, directory))?;
+        for pack in &index.packs {
             for entry in
                 entries_of(&runtime.block_on(directories::read(blobs, &pack.digest, MAX_PACK_BYTES))?)
             {
                 let entry = entry.map_err(ReadError::from)?;
                 match entry.kind {
                     Kind::Small { executable, bytes } => self.add(entry.path, executable, Err(bytes))?,
+                    // Only the blobs of the index are known to come from the task's worker.
+                    Kind::Named { blob, .. } if !index.files.contains(&blob) => {
+                        return Err(Unlisted::Never(NoItems::Unusable));
+                    }
                     Kind::Named { executable, blob } => {
                         self.add(
                             entry.path,
@@ -170,7 +190,7 @@ pub(super) async fn expand(
             .propose(Command::ExpandStage(ExpandStage { job, stage: number, items, wall_ms: wall_ms() }))
             .await
     };
-    let outcome = match listed.await {
+    let outcome = match memory::within(memory::of_background(), listed).await {
         Ok(items) => propose(items).await,
         Err(problem) => Err(problem),
     };

@@ -8,5 +8,6 @@ pub(crate) mod gates;
 pub(crate) mod over_time;
 pub(crate) mod schedules;
 pub(crate) mod transfer;
+pub(crate) mod uploads;
 pub(crate) mod verification;
 pub(crate) mod webhooks;

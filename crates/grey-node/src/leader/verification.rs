@@ -1,4 +1,4 @@
-//! Starts the re-executions of requested verifications while this server leads.
+//! Opens deferred verifications and starts the re-executions of open ones, while this server leads.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -6,110 +6,153 @@ use std::time::{Duration, Instant};
 
 use grey_api::{ErrorCode, Problem};
 use grey_core::{
-    AbandonVerification, Command, Flow, GroupSubmission, StartVerification, Submit, TaskId, TaskRange,
-    TenantId, limits,
+    AbandonVerification, CheckBatch, Command, Flow, GroupSubmission, JobId, OpenDeferred, Submit, TaskId,
+    TaskRange, TenantId, limits,
 };
+use grey_replica::Replica;
 
 use crate::accounting::VERIFIES_LABEL;
 use crate::auth::Scope;
 use crate::clock::wall_ms;
+use crate::history::reports::Results;
 use crate::node::Node;
 use crate::submission::{flow, propose_as, rerun_spec, trace_job};
-use crate::views;
+use crate::views::{self, TASKS_READ, TaskFacts};
 
 /// Time between two searches for requested verifications.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Requested verifications that are read at once.
-const PAGE: usize = 256;
 /// The pause after a tenant's quota or rate refused a re-execution.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The time after which the other tenants get their turn.
+const TURN: Duration = Duration::from_secs(1);
+/// The size of the specifications after which a job gets no more re-executions.
+const BATCH_BYTES: usize = 1 << 20;
 
-/// The name of the job that runs a task again.
+/// The name of the job that runs a task again, or several from this one on.
 pub(crate) fn reexecution_name(task: TaskId) -> String {
     format!("verify {task}")
 }
 
 /// Starts requested re-executions while this server leads, until the node ends.
 pub(crate) async fn start_requested(node: Weak<Node>) {
-    let mut from = TaskId(0);
     let mut refused: BTreeMap<TenantId, Instant> = BTreeMap::new();
     loop {
-        if from == TaskId(0) {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        tokio::time::sleep(POLL_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
         if !node.leads() {
-            from = TaskId(0);
             continue;
         }
-        let read = move |replica: &grey_replica::Replica| {
-            let requested = replica.state().requested_verifications();
-            let requested = requested.filter(|(task, ..)| *task >= from).take(PAGE);
-            requested
-                .map(|(task, request, row)| (task, request.submitter.clone(), row.reexecutions))
-                .collect::<Vec<_>>()
-        };
-        let Ok(requested) = node.control.read_local(read).await else { return };
-        from = match requested.last() {
-            Some((last, ..)) if requested.len() == PAGE => TaskId(last.0.saturating_add(1)),
-            _ => TaskId(0),
-        };
         refused.retain(|_, until| *until > Instant::now());
-        for (task, submitter, reexecutions) in requested {
-            start(&node, task, submitter, reexecutions, &mut refused).await;
+        if let Err(problem) = open_deferred(&node).await.and(start_batches(&node, &mut refused).await) {
+            tracing::debug!(reason = problem.detail, "verifications wait");
         }
     }
 }
 
-/// Starts the re-executions of a task. If they can never start, the verification ends.
-async fn start(
-    node: &Node,
-    task: TaskId,
-    submitter: String,
-    reexecutions: u16,
-    refused: &mut BTreeMap<TenantId, Instant>,
-) {
-    let facts = match views::facts(node, task).await {
-        Ok(facts) => facts,
-        Err(problem) if problem.code == ErrorCode::NotRetained => return abandon(node, task, &problem).await,
-        // The server stops, or its history is incomplete.
-        Err(_) => return,
-    };
-    let tenant = facts.info.tenant;
-    if refused.contains_key(&tenant) {
-        return;
+async fn open_deferred(node: &Node) -> Result<(), Problem> {
+    let mut after = JobId(0);
+    while let Some((job, tasks)) =
+        node.control.read_local(move |replica: &Replica| replica.state().next_deferred(after)).await?
+    {
+        // Room appears all the time, and filling each bit of it would keep the re-executions from starting.
+        let may_have_more = tasks.len() == limits::CHECK_BATCH;
+        let opened = open(node, job, tasks).await;
+        if let Err(problem) = &opened {
+            tracing::debug!(%job, reason = problem.detail, "deferred verifications wait");
+        }
+        if !may_have_more || opened.is_err() {
+            after = job;
+        }
     }
-    let mut input_bytes = 0;
-    let started = match submission(node, &facts, submitter).await {
-        Ok(submission) => {
+    Ok(())
+}
+
+/// Opens the verifications of those tasks that are in the group of the first one.
+async fn open(node: &Node, job: JobId, tasks: Vec<TaskId>) -> Result<(), Problem> {
+    let Some(first) = tasks.first() else { return Ok(()) };
+    node.control.read_with_history(|_| ()).await?;
+    let facts = views::facts(node, *first).await?;
+    let (group, mut results) = (facts.group, Results::new(node.records.clone()));
+    let attempt_of = move |task| {
+        let missing =
+            || Problem::new(ErrorCode::NotRetained, format!("the result of {task} is not in history"));
+        Ok((task, results.last(task)?.ok_or_else(missing)?))
+    };
+    let read = move || -> Result<Vec<_>, Problem> {
+        tasks.into_iter().take_while(|task| group.contains(*task)).map(attempt_of).collect()
+    };
+    let attempts = tokio::task::spawn_blocking(read).await;
+    let attempts = attempts.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))??;
+    let results = views::verdicts::compared(node, &facts, attempts).await?;
+    let reexecutions = facts.spec.options.reexecutions.unwrap_or(1);
+    node.control.propose(Command::OpenDeferred(OpenDeferred { job, reexecutions, results })).await.map(drop)
+}
+
+async fn start_batches(node: &Node, refused: &mut BTreeMap<TenantId, Instant>) -> Result<(), Problem> {
+    let (mut next, mut used) = (Some(TaskId(0)), BTreeMap::<TenantId, Duration>::new());
+    while let Some(from) = next {
+        let read = move |replica: &Replica| replica.state().check_batches(from, TASKS_READ);
+        let batches;
+        (batches, next) = node.control.read_local(read).await?;
+        for batch in batches {
+            let used = used.entry(batch.tenant).or_default();
+            if refused.contains_key(&batch.tenant) || *used >= TURN {
+                continue;
+            }
+            let begun = Instant::now();
+            if let Err(problem) = start(node, &batch).await {
+                refused.insert(batch.tenant, Instant::now() + RETRY_INTERVAL);
+                tracing::info!(tenant = %batch.tenant, reason = problem.detail, "re-executions wait");
+            }
+            *used += begun.elapsed();
+        }
+    }
+    Ok(())
+}
+
+/// Starts the re-executions of a batch, in smaller jobs if the tenant's limits demand that. A verification that can never
+/// start ends.
+async fn start(node: &Node, batch: &CheckBatch) -> Result<(), Problem> {
+    let (tenant, mut left, mut size) = (batch.tenant, batch.tasks.as_slice(), batch.tasks.len());
+    while let Some(tasks @ &[first, ..]) = left.get(..size.min(left.len())) {
+        let mut input_bytes = 0;
+        let started = async {
+            let facts = views::facts(node, first).await?;
+            let submission = submission(node, &facts, tasks, &batch.submitter).await?;
             input_bytes = submission.inputs().stored().total();
-            let command =
-                |submission| Command::StartVerification(Box::new(StartVerification { task, submission }));
-            let proposed = propose_as(node, Scope::All, submission, &[], Some(facts.job), command).await;
-            proposed.map(|(created, _)| trace_job(node, None, &created))
-        }
-        Err(problem) => Err(problem),
-    };
-    if let Err(problem) = started {
-        let Ok(stored_bytes) =
-            node.control.read_local(move |replica| replica.state().stored_by(tenant).total()).await
-        else {
-            return;
+            let taken = tasks.get(..submission.groups.len()).unwrap_or(tasks);
+            let command = |submission| CheckBatch::command(taken, submission);
+            let (created, _) =
+                propose_as(node, Scope::All, submission, &[], Some(facts.job), command).await?;
+            trace_job(node, None, &created);
+            Ok::<_, Problem>(taken.len())
         };
-        if is_final(&problem, reexecutions, stored_bytes.saturating_add(input_bytes)) {
-            return abandon(node, task, &problem).await;
-        }
-        refused.insert(tenant, Instant::now() + RETRY_INTERVAL);
-        tracing::info!(%task, reason = problem.detail, "the re-execution of a task waits");
+        let done = match started.await {
+            Ok(count) => count,
+            Err(problem) => {
+                let stored = move |replica: &Replica| replica.state().stored_by(tenant).total();
+                let needed_bytes = node.control.read_local(stored).await?.saturating_add(input_bytes);
+                if !is_final(&problem, tasks.len() * usize::from(batch.reexecutions), needed_bytes) {
+                    return Err(problem);
+                } else if tasks.len() > 1 {
+                    size = tasks.len() / 2;
+                    continue;
+                }
+                abandon(node, first, &problem).await;
+                1
+            }
+        };
+        left = left.get(done..).unwrap_or_default();
     }
+    Ok(())
 }
 
 /// Whether a later attempt to start the re-executions would fail as well. Storage can stay full for days, and a waiting
 /// verification delays the later ones of its tenant. `needed_bytes` leaves out the room that running tasks have reserved.
-fn is_final(problem: &Problem, reexecutions: u16, needed_bytes: u64) -> bool {
+fn is_final(problem: &Problem, reexecutions: usize, needed_bytes: u64) -> bool {
     match problem.code {
         ErrorCode::QuotaInUse => problem.limit.is_some_and(|limit| limit < needed_bytes),
-        ErrorCode::QueueFull => problem.limit.is_some_and(|limit| limit < u64::from(reexecutions)),
+        ErrorCode::QueueFull => problem.limit.is_some_and(|limit| limit < reexecutions as u64),
         ErrorCode::NotRetained
         | ErrorCode::OutOfBounds
         | ErrorCode::InvalidRequest
@@ -132,15 +175,36 @@ async fn abandon(node: &Node, task: TaskId, problem: &Problem) {
     }
 }
 
-/// A job with a single task that computes the same as another one.
-async fn submission(node: &Node, facts: &views::TaskFacts, submitter: String) -> Result<Submit, Problem> {
+/// A job that computes the same as some tasks of 1 group, or as the first ones if they are large. `facts` are those of
+/// the first.
+async fn submission(
+    node: &Node,
+    facts: &TaskFacts,
+    tasks: &[TaskId],
+    submitter: &str,
+) -> Result<Submit, Problem> {
+    let task = facts.task;
+    if node.retention.applied.is_deleted(facts.job) {
+        return Err(Problem::new(
+            ErrorCode::NotRetained,
+            format!("the files of job {} were deleted", facts.job),
+        ));
+    }
     let flow = views::flow(node, facts.job).await?;
-    let mut spec = rerun_spec::for_single_rerun(node, facts, flow.as_ref()).await?;
-    (spec.options.cache, spec.options.refresh, spec.options.read_check) = (None, None, None);
-    let (task, mut groups) = (facts.task, vec![GroupSubmission { spec, count: 1 }]);
-    let again = |flow: Flow| {
-        flow::again(&flow, &[TaskRange::single(task)], (&[task], &mut groups), flow::Form::Alone)
-    };
+    let (mut groups, mut bytes) = (Vec::new(), 0);
+    for task in tasks {
+        let mut spec =
+            rerun_spec::for_single_rerun(node, &facts.of_ended_sibling(*task), flow.as_ref()).await?;
+        (spec.options.cache, spec.options.refresh, spec.options.read_check) = (None, None, None);
+        bytes += postcard::to_allocvec(&(&spec, &spec.options)).map_or(0, |encoded| encoded.len());
+        groups.push(GroupSubmission { spec, count: 1 });
+        if bytes >= BATCH_BYTES {
+            break;
+        }
+    }
+    let tasks = tasks.get(..groups.len()).unwrap_or(tasks);
+    let ranges: Vec<TaskRange> = tasks.iter().copied().map(TaskRange::single).collect();
+    let again = |flow: Flow| flow::again(&flow, &ranges, (tasks, &mut groups), flow::Form::Alone);
     let flow = flow.map(again).unwrap_or_default();
     // Bills by label include the re-executions.
     let mut labels: BTreeMap<String, String> =
@@ -148,7 +212,7 @@ async fn submission(node: &Node, facts: &views::TaskFacts, submitter: String) ->
     labels.insert(VERIFIES_LABEL.to_owned(), task.to_string());
     Ok(Submit {
         tenant: facts.info.tenant,
-        submitter: if submitter.is_empty() { facts.info.submitter.clone() } else { submitter },
+        submitter: if submitter.is_empty() { facts.info.submitter.clone() } else { submitter.to_owned() },
         name: reexecution_name(task),
         labels: labels.into_iter().collect(),
         key: None,

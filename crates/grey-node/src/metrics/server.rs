@@ -9,6 +9,7 @@ use grey_replica::Server;
 
 use super::exposition::{Exposition, Labels, label};
 use super::followers::FollowersSample;
+use super::sampling;
 use super::tally::{Tally, TenantTally};
 use super::worker::classes;
 
@@ -53,6 +54,7 @@ struct ClusterSample {
     refused_results: u64,
     quarantine_alerts: u64,
     shut_executors: u64,
+    sampling: grey_api::SamplingStatus,
     internal_bugs: u64,
 }
 
@@ -170,6 +172,7 @@ impl ClusterSample {
             refused_results: meta.refused_results,
             quarantine_alerts: meta.quarantine_alerts,
             shut_executors: shut_executors(state),
+            sampling: sampling::sampling_status(state),
             internal_bugs: meta.internal_bugs,
         }
     }
@@ -215,6 +218,7 @@ impl ClusterSample {
         );
         let workers = self.workers.iter().map(|(presence, count)| (label("presence", *presence), *count));
         exposition.gauges("workers", "Workers of the cluster", workers);
+        sampling::expose(&self.sampling, exposition);
         let bounded = |number: u128| u64::try_from(number).unwrap_or(u64::MAX);
         exposition.gauge(
             "capacity_cpu_cores",

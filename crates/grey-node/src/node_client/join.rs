@@ -160,6 +160,7 @@ impl Joining {
                 Ok(Answered::Rejected(Reject {
                     code: RejectCode::NotLeader, leader: Some(leader), ..
                 })) => {
+                    reasons.push(format!("{address}: the leader is {leader}"));
                     waiting.push(leader);
                 }
                 Ok(Answered::Rejected(Reject {

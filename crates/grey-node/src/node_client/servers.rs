@@ -16,9 +16,9 @@ use grey_replica::StateHash;
 use grey_wire::{
     AuthorityRequest, BlobPiece, CosignReply, CosignRequest, FetchBlobRequest, GatherRequest,
     KeepAuthorityRequest, NamedSecretsKeyRequest, NodePlaneClient, PIECE_BYTES, PartAddress, ReadPartRequest,
-    SecretsKeyRequest, SecretsRequest, ServersReply, ServersRequest, SnapshotRequest, Standing,
-    StandingRequest, StateHashesRequest, WorkerAddressesRequest, WritePartRequest, decode_digest,
-    encode_stage,
+    ReceiptsReply, ReceiptsRequest, SecretsKeyRequest, SecretsRequest, ServersReply, ServersRequest,
+    SnapshotRequest, Standing, StandingRequest, StateHashesRequest, WorkerAddressesRequest, WritePartRequest,
+    decode_digest, encode_stage,
 };
 use tokio::sync::mpsc::channel;
 use tokio::sync::watch;
@@ -288,6 +288,28 @@ impl Servers {
         let answer = self.answered(place, client.state_hashes(StateHashesRequest {})).await.ok()?;
         let hash = |hash: grey_wire::StateHash| Some((hash.index, decode_digest(&hash.hash).ok()?));
         answer.hashes.into_iter().map(hash).collect()
+    }
+
+    /// Has a server store or find receipts. An earlier version has none, and none are needed while it is a member.
+    pub(crate) async fn receipts(
+        &self,
+        place: &ServerPlace,
+        request: ReceiptsRequest,
+    ) -> io::Result<ReceiptsReply> {
+        let (mut client, missing) = (self.to(place).await?, request.find.clone());
+        let mut kind = io::ErrorKind::Other;
+        let asked = async {
+            client.receipts(request).await.or_else(|status| match status.code() {
+                tonic::Code::Unimplemented => Ok(tonic::Response::new(ReceiptsReply { missing })),
+                tonic::Code::ResourceExhausted => {
+                    kind = io::ErrorKind::StorageFull;
+                    Err(status)
+                }
+                _ => Err(status),
+            })
+        };
+        let answer = self.answered(place, asked).await;
+        answer.map_err(|error| io::Error::new(kind, error))
     }
 
     /// The first answer of a server about its bucket. An earlier version has none.

@@ -26,7 +26,7 @@ use super::appraisal::{PlatformCheck, PolicyInForce};
 use super::listener::Connection;
 use crate::audit::RefusalTally;
 use crate::clock::wall_ms;
-use crate::credentials::{Issuing, kept};
+use crate::credentials::{Issuing, RenewalLimit, kept};
 use crate::membership::MembershipView;
 use crate::messages::{Message, ProposalOutcome, Role};
 use crate::node_client::{CHALLENGE_TIMEOUT, JOIN_VERSION, encode_message};
@@ -46,6 +46,7 @@ pub(crate) struct Admission {
     class: RootClass,
     /// Held from the check that a name is free until the node with that name is committed.
     naming: Mutex<()>,
+    renewals: RenewalLimit,
 }
 
 fn reject(code: RejectCode, detail: impl ToString) -> Reject {
@@ -57,6 +58,7 @@ fn internal(detail: impl ToString) -> Reject {
 }
 
 /// The identity of the requesting node.
+#[derive(Clone, Copy)]
 enum Asking {
     /// A new node, with the digest of its join token.
     Joining(Digest),
@@ -164,7 +166,8 @@ impl Admission {
         refusals: Arc<RefusalTally>,
         class: RootClass,
     ) -> Admission {
-        Admission { cluster, control, membership, role, issuing, refusals, class, naming: Mutex::new(()) }
+        let (naming, renewals) = (Mutex::new(()), RenewalLimit::default());
+        Admission { cluster, control, membership, role, issuing, refusals, class, naming, renewals }
     }
 
     /// Handles the handshake of a node that joins.
@@ -241,12 +244,15 @@ impl Admission {
             Asking::Joining(_) => Some(self.naming.lock().await),
             Asking::Renewing(_) => None,
         };
-        let known = self.known(key.id(), hello.name.clone()).await?;
+        let known = self.known(key.id(), *asking, hello.name.clone()).await?;
         applicant.check(&known)?;
         let (chain, tls_key) = self.issue_tls(hello, key, serial, known.issuer)?;
         let bound = binding(&self.cluster, nonce, &key.id(), &tls_key, &connection.exporter);
         let evidence_digest = verify_claim(&evidence, &bound, &hello.public_key)
             .map_err(|code| reject(code, "the server refused the node's evidence"))?;
+        if let Asking::Renewing(node) = asking {
+            self.renewals.count(*node, Instant::now()).map_err(internal)?;
+        }
         let is_recorded = known.feature_level >= APPRAISAL_LEVEL;
         let (tier, appraisal) = platform_check.finish(&evidence, &platform, &bound);
         let requester = requester(connection, &hello.name);
@@ -259,7 +265,8 @@ impl Admission {
                 return Err(refused);
             }
         };
-        let issued = self.issue_proof(hello, key, appraisal.certified_tier(), serial, &known)?;
+        let certified = grey_proof::tier_with_owner(appraisal.certified_tier(), known.owner.as_deref());
+        let issued = self.issue_proof(hello, key, &certified, serial, &known)?;
         let command =
             applicant.command(Granted { tls_key, tier, evidence: evidence_digest, serial }, &issued);
         let server = self.propose(command.requested_by(requester.clone())).await?;
@@ -304,7 +311,7 @@ impl Admission {
         renews: bool,
     ) -> Result<(Applicant, Bytes), Reject> {
         let first = message(stream, HELLO_TIMEOUT).await?;
-        let Said::Hello(hello) = read(&first)? else {
+        let Said::Hello(mut hello) = read(&first)? else {
             return Err(reject(RejectCode::Malformed, "the first message must be a hello"));
         };
         let is_spare = first.spare && hello.role == NodeRole::Server && !renews;
@@ -319,6 +326,12 @@ impl Admission {
         let key = VerifyingKey::from_bytes(&hello.public_key)
             .map_err(|error| reject(RejectCode::Malformed, format!("the node's key: {error}")))?;
         let asking = self.asking(connection, &hello, &key, renews)?;
+        if let Asking::Renewing(node) = &asking
+            && let Some(row) = self.membership.borrow().node(node)
+        {
+            // The name becomes the actor of audit records, so a node must not choose another one.
+            hello.name.clone_from(&row.name);
+        }
         let nonce = random().map_err(internal)?;
         Ok((Applicant { hello, key, asking, is_spare, nonce }, first.platform))
     }
@@ -400,7 +413,7 @@ impl Admission {
     }
 
     /// Reads the facts for a decision, with everything that was committed before.
-    async fn known(&self, node: Digest, name: String) -> Result<Known, Reject> {
+    async fn known(&self, node: Digest, asking: Asking, name: String) -> Result<Known, Reject> {
         let read = move |state: &State| {
             let current = state.issuing_authority().and_then(|row| row.current.as_ref());
             let last = state.node(&node).and_then(|row| row.certificates.last());
@@ -409,6 +422,12 @@ impl Admission {
             Known {
                 issuer: current.map(|current| current.issuer),
                 last,
+                owner: match asking {
+                    Asking::Joining(token) => {
+                        state.worker_token(&token).and_then(|row| row.terms.added.owner.clone())
+                    }
+                    Asking::Renewing(node) => state.owner_of(&node).map(str::to_owned),
+                },
                 namesake,
                 feature_level: state.feature_level(),
                 is_spare: state.is_spare(&node),
@@ -524,6 +543,8 @@ struct Known {
     issuer: Option<Digest>,
     /// The node's last certificate of its proof key.
     last: Option<Vec<u8>>,
+    /// The owner that the node's join token names.
+    owner: Option<String>,
     /// The reason why the node cannot have its name, if there is one.
     namesake: Option<String>,
     feature_level: u16,

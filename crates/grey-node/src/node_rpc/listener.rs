@@ -22,6 +22,7 @@ use tokio_rustls::rustls::server::Acceptor;
 use tower::ServiceExt;
 
 use crate::clock::wall_ms;
+use crate::memory::{ConnectionMemory, MeteredStream};
 use crate::node_client::{KEEP_ALIVE, exporter, prepare};
 
 /// Connections at once; more wait in the system's queue.
@@ -105,8 +106,11 @@ pub(crate) async fn listen(
             let Some((tls, connection)) = handshake(&tls, stream, remote).await else { return };
             drop(turn);
             let ping_timeout = if connection.tls_key.is_some() { KEEP_ALIVE } else { CLIENT_PING_TIMEOUT };
+            let memory = ConnectionMemory::new(connection.tls_key.is_none().then(|| remote.ip()));
+            let tls = MeteredStream::new(tls, memory.clone());
             let service = hyper::service::service_fn(move |mut request: Request<hyper::body::Incoming>| {
                 request.extensions_mut().insert(connection.clone());
+                request.extensions_mut().insert(memory.clone());
                 let is_node = request
                     .headers()
                     .get(header::CONTENT_TYPE)

@@ -1,4 +1,4 @@
-//! The RPC service of a server for other nodes. Each call checks the rights of the caller by the key of its connection.
+//! The RPC service of a server for other nodes. The gate has checked each call against the table in `calls.rs`.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -6,38 +6,42 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
-use grey_core::{AttemptId, Epoch, NodeRole, NodeRow, NodeStanding, State, TaskId, limits};
+use grey_core::{AttemptId, Epoch, NodeStanding, State, TaskId};
 use grey_proof::{Digest, VerifyingKey};
-use grey_replica::{OutgoingMessage, Peer, PeerMessage};
+use grey_replica::Peer;
 use grey_wire::{
-    AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CheckRequest, CosignReply, CosignRequest,
-    ExecPiece, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage,
-    KeepAuthorityReply, KeepAuthorityRequest, NamedSecretsKeyRequest, NodePlane, PartAddress,
-    ReadPartRequest, ReplicateReply, ReplicateRequest, STREAMS_VERSION, SecretValue, SecretsKeyReply,
-    SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress, ServersReply, ServersRequest,
-    SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash, StateHashesReply,
-    StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest, WorkerAddressesReply, WorkerAddressesRequest,
-    WritePartRequest, check_hello, decode_digest, decode_from_worker, decode_report_v2, decode_stage,
-    decode_version, encode_to_worker, replicate_request, work_request,
+    AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CosignReply, CosignRequest, ExecPiece,
+    FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage, KeepAuthorityReply,
+    KeepAuthorityRequest, MESSAGE_BYTES, NamedSecretsKeyRequest, NodePlane, NodePlaneServer, PartAddress,
+    ReadPartRequest, ReceiptsReply, ReceiptsRequest, ReplicateReply, ReplicateRequest, STREAMS_VERSION,
+    SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress,
+    ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash,
+    StateHashesReply, StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest, WorkerAddressesReply,
+    WorkerAddressesRequest, WritePartRequest, check_hello, decode_digest, decode_stage, decode_version,
+    replicate_request, work_request,
 };
-use tokio::sync::mpsc::{Sender as Channel, UnboundedReceiver, channel, unbounded_channel};
+use tokio::sync::mpsc::{channel, unbounded_channel};
 use tokio::sync::{Semaphore, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Admission;
+use super::gate::{Caller, Gate, guard};
 use super::listener::Connection;
 use super::server_links::next_connection;
+use super::session::Session;
+use super::transfers;
 use super::worker_addresses::WorkerAddresses;
-use crate::blobs::{Blobs, BlobsError};
+use crate::blobs::Blobs;
 use crate::credentials::Issuing;
 use crate::error::GatherError;
-use crate::membership::{MembershipView, RenewalCall, ServerPlace};
+use crate::membership::{MembershipView, RenewalCall};
 use crate::messages::{Message, PeerEvent, Role};
-use crate::node_client::{NotTaken, Servers, pieces_of, say};
+use crate::node_client::{Servers, say};
 use crate::proofs::Cosigner;
-use crate::remote_logs::{Asked, Connected, RemoteLogs, Unanswered};
+use crate::remote_logs::RemoteLogs;
 use crate::secrets::Vault;
 use crate::server::agreement::own_hashes;
 use crate::server::worker_versions::WorkerVersions;
@@ -48,12 +52,8 @@ use crate::worker::Gatherer;
 const FIRST_MESSAGE: Duration = Duration::from_secs(5);
 /// Messages to a worker that wait to be sent.
 const WORKER_QUEUE_LENGTH: usize = 64;
-/// How often the server checks whether a worker with too many unanswered requests has room for another one.
-const ROOM_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The most requests for the standing of a node in flight; a node sends one every few seconds while it has reason to.
 pub(crate) const MAX_STANDING_REQUESTS: usize = 4;
-/// The longest pause between 2 pieces of a blob that a node sends.
-const NEXT_PIECE: Duration = Duration::from_secs(30);
 
 type Answer<T> = Result<Response<T>, Status>;
 type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -78,81 +78,42 @@ pub(crate) struct Plane {
     /// Permits for requests for the standing of a node.
     pub(crate) standings: Semaphore,
     pub(crate) servers: Servers,
-    /// The servers that this one got when it joined. They have access until its own state lists nodes.
-    pub(crate) known: Vec<ServerPlace>,
+    pub(crate) gate: Arc<Gate>,
 }
 
-/// The node at the other end of a connection.
-#[derive(Debug, Clone)]
-enum Caller {
-    Server(u64),
-    Worker(Box<NodeRow>),
+/// A fact that the listener or the gate has added to a request.
+fn fact<F: Clone + Send + Sync + 'static, T>(request: &Request<T>) -> Result<F, Status> {
+    request.extensions().get().cloned().ok_or_else(|| Status::internal("the request has not passed the gate"))
 }
 
 fn connection<T>(request: &Request<T>) -> Result<Connection, Status> {
-    request
-        .extensions()
-        .get::<Connection>()
-        .cloned()
-        .ok_or_else(|| Status::internal("the connection is not known"))
+    fact(request)
+}
+
+/// The caller of a call for servers.
+fn server<T>(request: &Request<T>) -> Result<u64, Status> {
+    let Caller::Server(number) = fact(request)? else {
+        return Err(Status::internal("the caller is no server"));
+    };
+    Ok(number)
+}
+
+/// The caller of a call for workers.
+fn worker<T>(request: &Request<T>) -> Result<Digest, Status> {
+    let Caller::Worker(node) = fact(request)? else {
+        return Err(Status::internal("the caller is no worker"));
+    };
+    Ok(node)
 }
 
 impl Plane {
-    fn caller_of(&self, key: Option<Digest>) -> Result<Caller, Status> {
-        let key =
-            key.ok_or_else(|| Status::unauthenticated("the request needs the certificate of a node"))?;
-        let membership = self.membership.borrow().clone();
-        let Some(row) = membership.node_of_key(&key) else {
-            let known = self.known.iter().find(|place| place.tls_key == key);
-            return match known.filter(|_| membership.nodes().next().is_none()) {
-                Some(place) => Ok(Caller::Server(place.number)),
-                None => Err(Status::unauthenticated(
-                    "this server does not know the node yet, or it does not belong to this cluster, or was removed",
-                )),
-            };
-        };
-        match (row.standing, row.role, row.server) {
-            (NodeStanding::Blocked, ..) => Err(Status::permission_denied("the node is blocked")),
-            (_, NodeRole::Server, Some(number)) => Ok(Caller::Server(number)),
-            (_, NodeRole::Worker, _) => Ok(Caller::Worker(Box::new(row.clone()))),
-            (_, NodeRole::Server, None) => Err(Status::permission_denied("the server has no number")),
-        }
-    }
-
-    fn caller<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
-        let connection = connection(request)?;
-        match self.caller_of(connection.tls_key)? {
-            // Servers are pinned by their keys, whatever the dates, so that a cluster starts again after a long downtime.
-            Caller::Worker(_) if connection.is_expired => Err(Status::unauthenticated(
-                "the certificate of the worker has expired; the worker can only renew it",
-            )),
-            caller => Ok(caller),
-        }
-    }
-
-    fn server<T>(&self, request: &Request<T>) -> Result<u64, Status> {
-        match self.caller(request)? {
-            Caller::Server(number) => Ok(number),
-            Caller::Worker(_) => Err(Status::permission_denied("only servers may send this request")),
-        }
-    }
-
-    /// The number of a server that may have the issuing key: an admitted one that is not leaving. While the state of
-    /// this server lists no nodes, each server in `known` may have it.
-    fn keeper<T>(&self, request: &Request<T>) -> Result<u64, Status> {
-        let number = self.server(request)?;
-        let membership = self.membership.borrow().clone();
-        if membership.nodes().next().is_some() && !membership.may_have_authority(number) {
-            return Err(Status::permission_denied("the server is leaving the cluster"));
-        }
-        Ok(number)
-    }
-
-    fn worker<T>(&self, request: &Request<T>) -> Result<NodeRow, Status> {
-        match self.caller(request)? {
-            Caller::Worker(row) => Ok(*row),
-            Caller::Server(_) => Err(Status::permission_denied("only workers may send this request")),
-        }
+    /// The routes for other nodes, behind the gate.
+    pub(crate) fn into_router(self) -> axum::Router {
+        let gate = axum::middleware::from_fn_with_state(self.gate.clone(), guard);
+        let service = NodePlaneServer::new(Served(Arc::new(self)))
+            .max_decoding_message_size(MESSAGE_BYTES)
+            .max_encoding_message_size(MESSAGE_BYTES);
+        tonic::service::Routes::new(service).into_axum_router().layer(gate)
     }
 
     /// The version that both sides understand.
@@ -160,98 +121,9 @@ impl Plane {
         check_hello(hello, &self.cluster).map_err(|error| Status::failed_precondition(error.to_string()))
     }
 
-    /// Carries messages both ways until the connection ends; returns the reason.
-    async fn converse(
-        self: &Arc<Self>,
-        mut stream: Streaming<WorkRequest>,
-        mut written: UnboundedReceiver<OutgoingMessage>,
-        out: &Channel<Result<WorkReply, Status>>,
-        talk: Talk,
-    ) -> Status {
-        let Talk { peer, connection, key, tls_key, version } = talk;
-        // A worker with an earlier version does not support requests for its streams.
-        let mut asked =
-            (version >= STREAMS_VERSION).then(|| self.remote_logs.connected(key.id(), connection));
-        let mut unanswered = Unanswered::default();
-        let refused = Plane::until_refused(self.membership.clone(), self.clone(), tls_key);
-        let mut refused = core::pin::pin!(refused);
-        loop {
-            let has_room = unanswered.has_room();
-            tokio::select! {
-                            status = refused.as_mut() => return status,
-                            () = tokio::time::sleep(ROOM_RETRY_INTERVAL), if !has_room => {}
-                            parcel = written.recv() => {
-                                let Some(OutgoingMessage { number, message, .. }) = parcel else {
-                                    return Status::aborted("the server closed the connection");
-                                };
-                                if let PeerMessage::Worker(message) = message
-                                    && let Err(reason) = say(out, Ok(encode_to_worker(&message))).await
-                                {
-                                    return not_taken(reason);
-                                }
-                                drop(self.control.send(Message::Peer(PeerEvent::Written { peer, connection, number })));
-                            }
-                            question = next(&mut asked), if has_room => {
-                                let reply = match question {
-                                    Asked::Stream(question) => {
-                                        let stream_request = Some(unanswered.ask(question));
-                                        WorkReply { stream_request, ..WorkReply::default() }
-                                    }
-            Asked::Check(list, reply) => {
-            let check_request = Some(CheckRequest { number: unanswered.number(reply), list });
-            WorkReply { check_request, ..WorkReply::default() }
-            }
-                                    Asked::Exec(request) => {
-                                        WorkReply { exec_request: Some(request), ..WorkReply::default() }
-                                    }
-                                };
-                                if let Err(reason) = say(out, Ok(reply)).await {
-                                    return not_taken(reason);
-                                }
-                            }
-                            message = stream.message() => {
-                                let decoded = match message {
-                                    Ok(Some(WorkRequest {
-                                        message: Some(work_request::Message::FromWorker(bytes)),
-                                        task_options,
-                                    })) => decode_from_worker(&bytes, &task_options),
-                                    Ok(Some(WorkRequest {
-                                        message: Some(work_request::Message::ReportV2(bytes)), ..
-                                    })) => decode_report_v2(&bytes),
-                                    Ok(Some(WorkRequest {
-                                        message: Some(work_request::Message::StreamPiece(piece)), ..
-                                    })) => {
-                                        unanswered.answer(piece);
-                                        continue;
-                                    }
-                                    Ok(Some(_)) => return Status::invalid_argument("a message of a worker is expected"),
-                                    Ok(None) => return Status::cancelled("the worker closed the connection"),
-                                    Err(status) => return status,
-                                };
-                                match decoded {
-                                    Ok(message) => drop(self.control.send(Message::FromNode(key, connection, message))),
-                                    Err(error) => return Status::invalid_argument(error.to_string()),
-                                }
-                            }
-                        }
-        }
-    }
-
-    /// Resolves when the node at the other end loses its access.
-    async fn until_refused(
-        membership: watch::Receiver<Arc<MembershipView>>,
-        plane: Arc<Plane>,
-        key: Option<Digest>,
-    ) -> Status {
-        let mut membership = membership;
-        loop {
-            if membership.changed().await.is_err() {
-                return Status::unavailable("the server is stopping");
-            }
-            if let Err(status) = plane.caller_of(key) {
-                return status;
-            }
-        }
+    /// Resolves when the sender of a request is blocked or removed.
+    fn until_refused<T>(&self, request: &Request<T>) -> Result<BoxFuture<'static, Status>, Status> {
+        Ok(Box::pin(self.gate.clone().until_refused(connection(request)?.tls_key)))
     }
 }
 
@@ -271,37 +143,10 @@ fn standing_of(state: &State, tls_key: &Digest, asked: &StandingRequest) -> Stan
     }
 }
 
-/// The next request to a worker. Never resolves for a worker that cannot be asked.
-async fn next(asked: &mut Option<Connected>) -> Asked {
-    if let Some(asked) = asked
-        && let Some(question) = asked.questions.recv().await
-    {
-        return question;
-    }
-    core::future::pending().await
-}
-
-/// The connection of a worker.
-struct Talk {
-    version: u32,
-    peer: Peer,
-    connection: u64,
-    key: VerifyingKey,
-    tls_key: Option<Digest>,
-}
-
 async fn first<T>(stream: &mut Streaming<T>) -> Result<T, Status> {
     match tokio::time::timeout(FIRST_MESSAGE, stream.message()).await {
         Ok(message) => message?.ok_or_else(|| Status::invalid_argument("the first message is missing")),
         Err(_) => Err(Status::deadline_exceeded("no message within 5 s")),
-    }
-}
-
-/// The status that ends a connection after a message could not be sent.
-fn not_taken(reason: NotTaken) -> Status {
-    match reason {
-        NotTaken::Gone => Status::cancelled("the worker closed the connection"),
-        NotTaken::Late => Status::deadline_exceeded("the worker accepted nothing for 5 s"),
     }
 }
 
@@ -310,14 +155,14 @@ fn stopping<E>(_: E) -> Status {
 }
 
 /// The node plane as a handle, so that streams outlive the call that began them.
-pub(crate) struct Served(pub(crate) Arc<Plane>);
+struct Served(Arc<Plane>);
 
 #[tonic::async_trait]
 impl NodePlane for Served {
     async fn replicate(&self, request: Request<Streaming<ReplicateRequest>>) -> Answer<ReplicateReply> {
         let plane = self.0.clone();
-        let from = plane.server(&request)?;
-        let key = connection(&request)?.tls_key;
+        let from = server(&request)?;
+        let mut refused = plane.until_refused(&request)?;
         let mut stream = request.into_inner();
         match first(&mut stream).await?.message {
             Some(replicate_request::Message::Hello(hello)) => {
@@ -331,8 +176,6 @@ impl NodePlane for Served {
             }
             _ => return Err(Status::invalid_argument("the first message must be a hello")),
         }
-        let refused = Plane::until_refused(plane.membership.clone(), plane.clone(), key);
-        let mut refused = core::pin::pin!(refused);
         loop {
             let message = tokio::select! {
                 message = stream.message() => message?,
@@ -352,7 +195,8 @@ impl NodePlane for Served {
 
     async fn work(&self, request: Request<Streaming<WorkRequest>>) -> Answer<Self::WorkStream> {
         let plane = self.0.clone();
-        let row = plane.worker(&request)?;
+        let row = plane.membership.borrow().node(&worker(&request)?).cloned();
+        let row = row.ok_or_else(|| Status::unauthenticated("the node was removed"))?;
         let Connection { tls_key, remote, .. } = connection(&request)?;
         let key = VerifyingKey::from_bytes(&row.public_key)
             .map_err(|error| Status::internal(format!("the node's key: {error}")))?;
@@ -373,8 +217,17 @@ impl NodePlane for Served {
         plane.worker_versions.connected(row.node, connection, runs);
         tokio::spawn(async move {
             let _connected = connected;
-            let status =
-                plane.converse(stream, written, &out, Talk { version, peer, connection, key, tls_key }).await;
+            // A worker with an earlier version does not support requests for its streams.
+            let asked =
+                (version >= STREAMS_VERSION).then(|| plane.remote_logs.connected(row.node, connection));
+            let session = Session {
+                gate: plane.gate.clone(),
+                control: plane.control.clone(),
+                connection,
+                key,
+                tls_key,
+            };
+            let status = session.converse((stream, &out), written, asked).await;
             plane.worker_versions.disconnected(&row.node, connection);
             drop(plane.control.send(Message::Peer(PeerEvent::Disconnected { peer, connection })));
             // The worker may be gone, or accept nothing.
@@ -387,21 +240,24 @@ impl NodePlane for Served {
 
     async fn exec(&self, request: Request<Streaming<ExecPiece>>) -> Answer<Self::ExecStream> {
         let plane = self.0.clone();
-        let row = plane.worker(&request)?;
+        let worker = worker(&request)?;
+        let (ends_input, ends_output) = (plane.until_refused(&request)?, plane.until_refused(&request)?);
         let mut stream = request.into_inner();
         let number = first(&mut stream).await?.number;
         let (input, output) = plane
             .remote_logs
-            .called(row.node, number)
+            .called(worker, number)
             .ok_or_else(|| Status::not_found("nobody waits for this program"))?;
         tokio::spawn(async move {
-            while let Ok(Some(piece)) = stream.message().await {
+            let mut stream = stream.take_until(ends_output);
+            while let Some(Ok(piece)) = stream.next().await {
                 if output.send(piece.data).await.is_err() {
                     return;
                 }
             }
         });
-        let pieces = ReceiverStream::new(input).map(|data| Ok(ExecPiece { number: 0, data }));
+        let pieces =
+            ReceiverStream::new(input).take_until(ends_input).map(|data| Ok(ExecPiece { number: 0, data }));
         Ok(Response::new(Box::pin(pieces)))
     }
 
@@ -417,15 +273,12 @@ impl NodePlane for Served {
 
     async fn renew(&self, request: Request<Streaming<JoinMessage>>) -> Answer<Self::RenewStream> {
         let connection = connection(&request)?;
-        self.0.caller_of(connection.tls_key)?;
         let stream = request.into_inner();
         Ok(Response::new(Box::pin(self.0.admission.clone().renew(connection, stream))))
     }
 
     async fn servers(&self, request: Request<ServersRequest>) -> Answer<ServersReply> {
-        // A worker with an expired certificate needs the servers to renew it.
         let tls_key = connection(&request)?.tls_key;
-        self.0.caller_of(tls_key)?;
         let membership = self.0.membership.borrow().clone();
         let caller =
             tls_key.and_then(|key| membership.node_of_key(&key)).map(|row| row.node).unwrap_or_default();
@@ -448,8 +301,7 @@ impl NodePlane for Served {
         }))
     }
 
-    async fn authority(&self, request: Request<AuthorityRequest>) -> Answer<AuthorityReply> {
-        self.0.keeper(&request)?;
+    async fn authority(&self, _: Request<AuthorityRequest>) -> Answer<AuthorityReply> {
         match self.0.issuing.encoded() {
             Some(authority) => Ok(Response::new(AuthorityReply { authority: authority.into() })),
             None => Err(Status::unavailable("this server does not have the current issuing key")),
@@ -457,13 +309,6 @@ impl NodePlane for Served {
     }
 
     async fn keep_authority(&self, request: Request<KeepAuthorityRequest>) -> Answer<KeepAuthorityReply> {
-        let from = self.0.keeper(&request)?;
-        // A late message of a former leader must not replace the key that the current leader sent.
-        let leader = self.0.role.borrow().leader;
-        if leader != from {
-            let known = format!("this server knows server {leader} as the leader");
-            return Err(Status::failed_precondition(known));
-        }
         let issuing = self.0.issuing.clone();
         let kept = tokio::task::spawn_blocking(move || issuing.keep(&request.into_inner().authority)).await;
         match kept {
@@ -483,7 +328,7 @@ impl NodePlane for Served {
         if !role.leads {
             // A removed node may not know a leader that joined later. A forwarded request has the certificate of a server.
             let leader = self.0.servers.places().into_iter().find(|place| place.number == role.leader);
-            let leader = leader.filter(|_| self.0.server(&request).is_err());
+            let leader = leader.filter(|_| server(&request).is_err());
             let leader = leader.ok_or_else(|| Status::failed_precondition("this server does not lead"))?;
             let standing = self.0.servers.standing(&leader, request.into_inner()).await;
             let standing = standing.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -502,12 +347,10 @@ impl NodePlane for Served {
     }
 
     async fn cosign(&self, request: Request<CosignRequest>) -> Answer<CosignReply> {
-        self.0.server(&request)?;
         self.0.cosigner.cosign(request.get_ref()).await.map(Response::new)
     }
 
-    async fn state_hashes(&self, request: Request<StateHashesRequest>) -> Answer<StateHashesReply> {
-        self.0.server(&request)?;
+    async fn state_hashes(&self, _: Request<StateHashesRequest>) -> Answer<StateHashesReply> {
         let hashes = own_hashes(&self.0.control).await;
         let hashes = hashes.ok_or_else(|| Status::unavailable("the node is stopping"))?.into_iter();
         let hashes =
@@ -518,7 +361,6 @@ impl NodePlane for Served {
     type SnapshotStream = Outgoing<BlobPiece>;
 
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> Answer<Self::SnapshotStream> {
-        self.0.server(&request)?;
         let unavailable = |detail: String| Status::unavailable(detail);
         let (reply, answer) = tokio::sync::oneshot::channel();
         let read = Box::new(move |replica: &grey_replica::Replica| {
@@ -566,72 +408,45 @@ impl NodePlane for Served {
     type FetchBlobStream = Outgoing<BlobPiece>;
 
     async fn fetch_blob(&self, request: Request<FetchBlobRequest>) -> Answer<Self::FetchBlobStream> {
-        self.0.caller(&request)?;
-        let FetchBlobRequest { digest, anywhere } = request.into_inner();
-        let digest = decode_digest(&digest).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let read = if anywhere {
-            self.0.blobs.reader(&digest, 0).await
-        } else {
-            self.0.blobs.own_reader(&digest).await.map_err(BlobsError::from)
-        };
-        // The caller then asks the next server.
-        let (_, pieces) = read.map_err(|error| Status::not_found(error.to_string()))?;
-        let pieces = pieces.flat_map(|piece| {
-            let pieces = match piece {
-                Ok(piece) => pieces_of(piece).into_iter().map(Ok).collect(),
-                Err(error) => vec![Err(Status::data_loss(error.to_string()))],
-            };
-            futures_util::stream::iter(pieces)
-        });
-        Ok(Response::new(Box::pin(pieces)))
+        let refused = self.0.until_refused(&request)?;
+        let pieces = transfers::fetch(&self.0.blobs, request.into_inner()).await?;
+        Ok(Response::new(Box::pin(pieces.take_until(refused))))
     }
 
     async fn store_blob(&self, request: Request<Streaming<BlobPiece>>) -> Answer<StoreBlobReply> {
-        self.0.caller(&request)?;
+        let uploader = match fact(&request)? {
+            Caller::Worker(node) => Some((node, fact(&request)?)),
+            Caller::Server(_) | Caller::Stranger => None,
+        };
+        let (plane, refused) = (self.0.clone(), self.0.until_refused(&request)?);
         let mut stream = request.into_inner();
         let opening = first(&mut stream).await?;
-        let digest =
-            decode_digest(&opening.digest).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let (sender, received) = tokio::sync::mpsc::channel(4);
-        let pieces = tokio::spawn(async move {
-            let mut next = Some(opening.data);
-            while let Some(data) = next {
-                if sender.send(Ok::<Bytes, Status>(data)).await.is_err() {
-                    return;
-                }
-                next = match tokio::time::timeout(NEXT_PIECE, stream.message()).await {
-                    Ok(Ok(piece)) => piece.map(|piece| piece.data),
-                    Ok(Err(status)) => return drop(sender.send(Err(status)).await),
-                    Err(_) => {
-                        let late = Status::deadline_exceeded("the next piece of a blob took more than 30 s");
-                        return drop(sender.send(Err(late)).await);
-                    }
-                };
+        // A caller that cancels at the right moment must not leave a blob that does not count.
+        let stored = tokio::spawn(async move {
+            tokio::select! {
+                stored = transfers::store((&plane.blobs, &plane.gate.rights), uploader, (opening, stream)) => stored,
+                status = refused => Err(status),
             }
         });
-        let kept = self.0.blobs.keep(digest, ReceiverStream::new(received), limits::OUTPUT_LIMIT_BYTES).await;
-        pieces.abort();
-        let full =
-            |error: &BlobsError| error.is_full().then(|| Status::resource_exhausted(error.to_string()));
-        kept.map_err(|error| full(&error).unwrap_or_else(|| Status::failed_precondition(error.to_string())))?;
-        let servers = self.0.blobs.finish_transfer(&digest, opening.replicate).await;
-        let servers = servers
-            .map_err(|error| full(&error).unwrap_or_else(|| Status::unavailable(error.to_string())))?;
-        Ok(Response::new(StoreBlobReply { servers }))
+        stored.await.map_err(stopping)?.map(Response::new)
+    }
+
+    async fn receipts(&self, request: Request<ReceiptsRequest>) -> Answer<ReceiptsReply> {
+        let answer = self.0.gate.rights.receipts.answer(request.into_inner()).await;
+        answer.map(Response::new).map_err(|error| transfers::without_receipt(&error))
     }
 
     async fn read_part(&self, request: Request<ReadPartRequest>) -> Answer<PartAddress> {
-        self.0.worker(&request)?;
         self.0.blobs.address_to_read(request.into_inner()).await.map(Response::new)
     }
 
     async fn write_part(&self, request: Request<WritePartRequest>) -> Answer<PartAddress> {
-        let worker = self.0.worker(&request)?.node;
-        self.0.blobs.address_to_write(worker, request.into_inner()).await.map(Response::new)
+        let (worker, receipts) = (worker(&request)?, &self.0.gate.rights.receipts);
+        let on_whole = |blob| receipts.issue(worker, blob);
+        self.0.blobs.address_to_write(worker, request.into_inner(), on_whole).await.map(Response::new)
     }
 
-    async fn secrets_key(&self, request: Request<SecretsKeyRequest>) -> Answer<SecretsKeyReply> {
-        self.0.keeper(&request)?;
+    async fn secrets_key(&self, _: Request<SecretsKeyRequest>) -> Answer<SecretsKeyReply> {
         match self.0.vault.keyring.offered().await {
             Some((key, may_be_stored)) => {
                 let key = Bytes::copy_from_slice(key.bytes());
@@ -642,7 +457,6 @@ impl NodePlane for Served {
     }
 
     async fn named_secrets_key(&self, request: Request<NamedSecretsKeyRequest>) -> Answer<SecretsKeyReply> {
-        self.0.keeper(&request)?;
         let id = decode_digest(&request.into_inner().id);
         let id = id.map_err(|error| Status::invalid_argument(error.to_string()))?;
         match self.0.vault.keyring.offered_as(id).await {
@@ -654,23 +468,19 @@ impl NodePlane for Served {
         }
     }
 
-    async fn worker_addresses(
-        &self,
-        request: Request<WorkerAddressesRequest>,
-    ) -> Answer<WorkerAddressesReply> {
-        self.0.worker(&request)?;
+    async fn worker_addresses(&self, _: Request<WorkerAddressesRequest>) -> Answer<WorkerAddressesReply> {
         let addresses = self.0.worker_addresses.list().iter().map(ToString::to_string).collect();
         Ok(Response::new(WorkerAddressesReply { addresses }))
     }
 
     async fn secrets(&self, request: Request<SecretsRequest>) -> Answer<SecretsReply> {
-        let worker = self.0.worker(&request)?;
+        let worker = worker(&request)?;
         let SecretsRequest { task, epoch } = request.into_inner();
         let attempt = AttemptId { task: TaskId(task), epoch: Epoch(epoch) };
         let listed = |values: Vec<(String, Vec<u8>)>| {
             values.into_iter().map(|(name, value)| SecretValue { name, value: value.into() }).collect()
         };
-        match self.0.vault.values(attempt, worker.node).await {
+        match self.0.vault.values(attempt, worker).await {
             Ok(values) => {
                 let (variables, files) = (listed(values.variables), listed(values.files));
                 Ok(Response::new(SecretsReply { variables, files, refused: String::new() }))
@@ -685,7 +495,6 @@ impl NodePlane for Served {
     }
 
     async fn gather(&self, request: Request<GatherRequest>) -> Answer<GatherReply> {
-        self.0.worker(&request)?;
         let GatherRequest { stage, index, taken, skips_failures } = request.into_inner();
         let stage = decode_stage(&stage).map_err(|error| Status::invalid_argument(error.to_string()))?;
         match self

@@ -3,7 +3,9 @@
 mod cosign_client;
 mod cosign_server;
 pub(crate) mod prover;
+mod results;
 
 pub(crate) use cosign_client::Cosigners;
 pub(crate) use cosign_server::Cosigner;
 pub(crate) use prover::{Prover, ReportProof, issuers};
+pub(crate) use results::ResultProofs;

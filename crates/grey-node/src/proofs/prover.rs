@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use grey_api::{ErrorCode, Problem};
-use grey_core::{ReportRecord, Signer, StatementVersion, certified_tier, leaves, report_header, statement};
+use grey_core::{
+    ReportRecord, Signer, StatementVersion, VerdictLeaf, certified_tier, leaves, report_header, statement,
+};
 use grey_proof::provenance::ManifestSalts;
 use grey_proof::{
     BUNDLE_TYPE, BUNDLE_TYPE_V2, BundledLeaf, BundledLog, Certificate, Digest, Envelope, LeafSalts, LogEntry,
-    MerkleTree, Proof, ProofBundle, ReportHeader, ResultManifest, SigningKey, leaf_hash, leaf_salt,
-    log_inclusion_path, report_digest, verify_inclusion,
+    LoggedVerdict, MerkleTree, Proof, ProofBundle, ReportHeader, ResultManifest, SigningKey, leaf_hash,
+    leaf_salt, log_inclusion_path, report_digest, verify_inclusion,
 };
 use grey_store::TreeFile;
 use tokio::sync::watch;
@@ -52,6 +54,17 @@ impl Prover {
             None => Ok(alone(self, &current_log(self).await?)),
             Some(cosigners) => cosigners.checkpoint(self, position).await,
         }
+    }
+
+    /// The path from a leaf with these bytes to the root of a checkpoint.
+    fn path(&self, position: u64, bytes: &[u8], checkpoint: &Checkpoint) -> Result<Vec<Digest>, Problem> {
+        let path = log_inclusion_path(position, checkpoint.size, |hash| self.tree.read(hash));
+        let path = path.map_err(|error| unreadable(&error))?;
+        let path = path.ok_or_else(|| broken("the log does not contain the record"))?;
+        if !verify_inclusion(&leaf_hash(bytes), position, checkpoint.size, &path, &checkpoint.root) {
+            return Err(broken("tree.hashes is damaged: its hashes do not match the log's root"));
+        }
+        Ok(path)
     }
 }
 
@@ -132,10 +145,20 @@ pub(crate) struct ReportProof {
     /// The tree over the statements.
     tree: MerkleTree,
     log: BundledLog,
+    checkpoint: Arc<Checkpoint>,
 }
 
 impl ReportProof {
     pub(crate) async fn of(prover: &Prover, report: Arc<ReportRecord>) -> Result<ReportProof, Problem> {
+        ReportProof::covering(prover, report, &[]).await
+    }
+
+    /// Like [`ReportProof::of`], under a checkpoint that also covers some verdicts.
+    pub(super) async fn covering(
+        prover: &Prover,
+        report: Arc<ReportRecord>,
+        verdicts: &[VerdictLeaf],
+    ) -> Result<ReportProof, Problem> {
         let (signer, certificate) = certified(prover, report.node, report.certificate).await?;
         let leaves = leaves_of(&signer, &report)?;
         let leaf_count = u32::try_from(leaves.len()).map_err(|_| broken("the report has too many leaves"))?;
@@ -148,14 +171,10 @@ impl ReportProof {
             index: report.index,
             refused: report.refused.clone(),
         };
-        let checkpoint = prover.checkpoint(report.position).await?;
-        let log_path = log_inclusion_path(report.position, checkpoint.size, |hash| prover.tree.read(hash));
-        let log_path = log_path.map_err(|error| unreadable(&error))?;
-        let log_path = log_path.ok_or_else(|| broken("the log does not contain the report"))?;
-        let leaf = leaf_hash(&entry.encode_v1().map_err(|error| broken(&error.to_string()))?);
-        if !verify_inclusion(&leaf, report.position, checkpoint.size, &log_path, &checkpoint.root) {
-            return Err(broken("tree.hashes is damaged: its hashes do not match the log's root"));
-        }
+        let last = verdicts.iter().map(|leaf| leaf.position).fold(report.position, u64::max);
+        let checkpoint = prover.checkpoint(last).await?;
+        let bytes = entry.encode_v1().map_err(|error| broken(&error.to_string()))?;
+        let log_path = prover.path(report.position, &bytes, &checkpoint)?;
         let mut issuers = needed(issuers(prover), &[&certificate]);
         let others = checkpoint.issuers.iter().filter(|one| !issuers.contains(one)).cloned();
         issuers.extend(others.collect::<Vec<_>>());
@@ -167,10 +186,35 @@ impl ReportProof {
             servers: checkpoint.servers.clone(),
         };
         let tree = MerkleTree::new(leaves);
-        Ok(ReportProof { report, signer, certificate, issuers, header, tree, log })
+        Ok(ReportProof { report, signer, certificate, issuers, header, tree, log, checkpoint })
     }
 
-    /// The proof of the attempt with this leaf.
+    pub(super) fn covers(&self, verdicts: &[VerdictLeaf]) -> bool {
+        verdicts.iter().all(|leaf| leaf.position < self.checkpoint.size)
+    }
+
+    /// The proof of the attempt with this leaf, with those of its task's verdicts that are about it.
+    pub(super) fn judged(
+        &self,
+        prover: &Prover,
+        leaf: u32,
+        verdicts: &[VerdictLeaf],
+    ) -> Result<Proof, Problem> {
+        let (proof, mut logged) = (self.attempt(leaf)?, Vec::new());
+        for (position, record) in verdicts.iter().map(|verdict| (verdict.position, verdict.record())) {
+            if record.subjects().any(|subject| subject.is_of(&proof.claims())) {
+                let bytes = record.encode().map_err(|error| broken(&error.to_string()))?;
+                logged.push(LoggedVerdict {
+                    path: prover.path(position, &bytes, &self.checkpoint)?,
+                    record,
+                    position,
+                });
+            }
+        }
+        Ok(proof.with_verdicts(logged))
+    }
+
+    /// The proof of the attempt with this leaf, without verdicts. It serves as a proof of usage.
     pub(crate) fn attempt(&self, leaf: u32) -> Result<Proof, Problem> {
         let (run, offset) =
             run_of(&self.report, leaf).ok_or_else(|| broken("the report does not contain the attempt"))?;
@@ -224,6 +268,7 @@ impl ReportProof {
             issuers: self.issuers.clone(),
             certificate: self.certificate.clone(),
             log: self.log.clone(),
+            verdicts: Vec::new(),
         })
     }
 }

@@ -1,6 +1,6 @@
 //! A page of a job's bundle. It blocks the thread.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use grey_api::Problem;
@@ -13,18 +13,15 @@ use tokio::runtime::Handle;
 
 use super::inputs::JobGroups;
 use crate::blobs::directories;
-use crate::history::reports::{Attempt, Results};
+use crate::history::reports::Results;
 use crate::node::Node;
-use crate::proofs::prover::ReportProof;
+use crate::proofs::ResultProofs;
 
 /// The size after which a page ends, in bytes.
 const PAGE_BYTES: usize = 16 << 20;
 
 /// The most files of a directory that a bundle lists. A verifier compares a larger one only as a whole.
 const MAX_LISTED_FILES: u64 = 250_000;
-
-/// The reports whose part of a proof is kept. Those of several workers alternate within an array.
-const PROOFS_KEPT: usize = 64;
 
 /// The tasks of a request, and whether their programs are disclosed.
 #[derive(Clone, Copy)]
@@ -37,7 +34,6 @@ pub(crate) struct Selection {
 struct Page<'a> {
     node: &'a Node,
     lines: Vec<u8>,
-    proofs: VecDeque<(u64, ReportProof)>,
     listed: BTreeSet<Digest>,
 }
 
@@ -51,19 +47,6 @@ impl Page<'_> {
             BundleWriter::directory(directory.digest, &entries, &mut self.lines);
         }
     }
-
-    fn proof(&mut self, attempt: &Attempt) -> Result<grey_proof::Proof, Problem> {
-        let pointer = attempt.found.pointer;
-        if let Some((_, shared)) = self.proofs.iter().find(|(position, _)| *position == pointer.position) {
-            return shared.attempt(pointer.leaf);
-        }
-        let shared =
-            Handle::current().block_on(ReportProof::of(&self.node.prover, attempt.report.clone()))?;
-        let proof = shared.attempt(pointer.leaf);
-        self.proofs.truncate(PROOFS_KEPT - 1);
-        self.proofs.push_front((pointer.position, shared));
-        proof
-    }
 }
 
 /// The lines for the selected tasks of a job, and the task at which the next page begins.
@@ -73,7 +56,8 @@ pub(crate) fn page(
     selection: Selection,
 ) -> Result<(Vec<u8>, Option<TaskId>), Problem> {
     let mut groups = Handle::current().block_on(JobGroups::of(node, job))?;
-    let mut page = Page { node, lines: Vec::new(), proofs: VecDeque::new(), listed: BTreeSet::new() };
+    let mut page = Page { node, lines: Vec::new(), listed: BTreeSet::new() };
+    let (runtime, mut proofs) = (Handle::current(), ResultProofs::new(&node.prover, &node.records));
     let mut writer = BundleWriter::begin(job.0, &mut page.lines);
     let (mut results, mut of_sources) =
         (Results::new(node.records.clone()), Results::new(node.records.clone()));
@@ -101,7 +85,10 @@ pub(crate) fn page(
                 inputs: None,
             };
             let attempt = results.last(task)?;
-            bundled.proof = attempt.as_ref().map(|attempt| page.proof(attempt)).transpose()?;
+            bundled.proof = attempt
+                .as_ref()
+                .map(|attempt| runtime.block_on(proofs.bundled(task, attempt)))
+                .transpose()?;
             if let Some(directory) =
                 attempt.as_ref().and_then(|attempt| attempt.result()?.directory()).filter(|_| !is_deleted)
             {

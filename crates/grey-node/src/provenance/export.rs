@@ -10,7 +10,7 @@ use super::inputs::{JobGroups, TaskInputs};
 use crate::blobs::directories;
 use crate::history::reports::{Attempt, Results};
 use crate::node::Node;
-use crate::proofs::prover::ReportProof;
+use crate::proofs::ResultProofs;
 use crate::views;
 
 /// The most inputs of an answer.
@@ -109,8 +109,8 @@ pub(crate) fn slsa(
             format!("task {task} has not succeeded, so it has built nothing"),
         ));
     }
-    let shared = Handle::current().block_on(ReportProof::of(&node.prover, attempt.report.clone()))?;
-    let proof = shared.attempt(attempt.found.pointer.leaf)?;
+    let proof =
+        Handle::current().block_on(ResultProofs::new(&node.prover, &node.records).single(task, &attempt))?;
     let checks = proof.verify(&node.signing.root, &Evidence::default()).checks;
     if let Some(refusal) = checks.into_iter().find_map(|check| check.refusal) {
         return Err(Problem::new(

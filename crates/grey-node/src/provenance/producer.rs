@@ -31,7 +31,8 @@ fn producer_in(node: &Node, report: &ReportRecord, tenant: Option<&str>, file: D
         let (tasks, result, first_leaf) = (run.finished.tasks, &run.finished.result, next_leaf);
         next_leaf += tasks.count;
         run.context.as_ref().filter(|context| tenant.is_none_or(|tenant| *tenant == *context.tenant))?;
-        (result.outcome.is_success() && has_file(node, result, file)).then_some(())?;
+        (result.outcome.is_success() && crate::memory::briefly(|| has_file(node, result, file)))
+            .then_some(())?;
         tasks
             .tasks()
             .zip(first_leaf..)

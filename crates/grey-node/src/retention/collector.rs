@@ -13,6 +13,7 @@
 //! Each step has small parts. After each part the thread rests for longer than it worked.
 
 mod bucket_sweep;
+mod discarded;
 mod redaction;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +37,7 @@ use super::marks::Marks;
 use super::note::{Gathered, Named, Note, Role};
 use super::stop::Stop;
 use super::stopwatch::Stopwatch;
+use super::verdicts::NeededVerdicts;
 use super::{Cutoffs, RetentionState};
 use crate::blobs::{Blobs, BlobsError, item_lists};
 use crate::clock::wall_ms;
@@ -130,6 +132,7 @@ struct Collector {
     lacks_copies: bool,
     job_sizes: JobSizes,
     bucket_sweeps: bucket_sweep::BucketSweeps,
+    discarded: discarded::Discarded,
 }
 
 /// Starts the thread; it ends soon after the sender is dropped.
@@ -156,6 +159,7 @@ pub(crate) fn collector_thread(
             lacks_copies: false,
             job_sizes: JobSizes::default(),
             bucket_sweeps: bucket_sweep::BucketSweeps::default(),
+            discarded: discarded::Discarded::default(),
         };
         collector.run();
     })
@@ -173,6 +177,7 @@ struct ExpiredHistory {
     until_ms: u64,
     /// Segments that other jobs keep, each with its ended jobs whose output files no live job uses.
     kept: Vec<(u32, Vec<u64>)>,
+    verdicts: NeededVerdicts,
 }
 
 impl Collector {
@@ -216,6 +221,7 @@ impl Collector {
             let pause = if is_first || has_filled_gap { self.first_pause() } else { self.pause() };
             let has_dropped = !self.wiring.retention.applied.dropped_states().is_empty();
             let pause = if has_dropped { pause.min(DROPPED_STATES_PAUSE) } else { pause };
+            let pause = if self.has_blobs_to_discard() { pause.min(CHECK_INTERVAL) } else { pause };
             let left = pause.max(least).saturating_sub(begun.elapsed());
             // The removal of a server waits for a scan among the present servers.
             let has_other_servers =
@@ -259,9 +265,13 @@ impl Collector {
 
     fn look(&mut self) -> Result<(), Stop> {
         (self.servers, self.lacks_copies) = (self.admitted_servers(), false);
+        let is_urgent = self.has_blobs_to_discard();
+        self.read_discarded()?;
         self.wiring.agreement.release(wall_ms())?;
         self.lacked_history = self.lacks_history();
-        let (mut sweep, begin) = (self.wiring.blobs.begin_sweep(), self.begin_bucket_sweep());
+        // A promise that ends during the scan may have led to a job that the marks lack.
+        let mut sweep = self.wiring.blobs.begin_sweep().up_to(SystemTime::now());
+        let begin = self.begin_bucket_sweep(is_urgent);
         let cutoffs = self.wiring.retention.announce(wall_ms()).past_horizon(&self.records);
         let begun = SystemTime::now();
         let dropped_states = core::mem::take(&mut *self.wiring.retention.applied.dropped_states());
@@ -301,6 +311,7 @@ impl Collector {
                 if is_disk_a_cache { lists.contains_key(digest) } else { marks.has(digest) }
             };
             self.remove_blobs(&cutoffs, stays, &mut sweep)?;
+            self.shorten_promises(&marks, unreported_since)?;
             for (number, jobs) in &over.kept {
                 let redacted = self.redact_expired(*number, jobs, cutoffs.horizons.history_ms);
                 warned("removing expired output from history failed", redacted)?;
@@ -409,11 +420,13 @@ impl Collector {
             if segment.sealed && note.is_over(cutoffs, needed.iter().copied()) {
                 if segment.settled {
                     over.segments.push(segment.number);
+                    over.verdicts.add_expired(segment.number, &note.verdicts);
                     over.until_ms = over.until_ms.max(note.last_end_ms);
                     continue;
                 }
                 wants_checkpoint = true;
             }
+            over.verdicts.add_retained(&note.jobs, &note.verdicts);
             // Each removal of content writes the whole segment, so it happens only a few times per retention time.
             let since_ms = self.redacted_before_ms.get(&segment.number).copied().or(note.first_end_ms);
             let policy = self.wiring.retention.policy();
@@ -548,10 +561,13 @@ impl Collector {
         }
         moved?;
         for number in &over.segments {
-            removed += u64::from(self.wiring.history.remove(*number)?);
+            let has_gap = self.lacked_history || self.lacks_history();
+            removed += u64::from(over.verdicts.remove(&self.wiring.history, *number, has_gap)?);
             self.rest()?;
         }
-        tracing::info!(segments = removed, "removed expired history");
+        if removed > 0 {
+            tracing::info!(segments = removed, "removed expired history");
+        }
         Ok(removed)
     }
 

@@ -1,6 +1,6 @@
 //! References of live jobs to blobs and earlier tasks, read from the state in small steps.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
@@ -207,6 +207,22 @@ impl LiveReferences {
                 _ => return Ok(()),
             }
         }
+    }
+
+    /// The deleted blobs that no tenant has any more, each with the time of its deletion.
+    pub(crate) fn discarded(&self) -> Result<BTreeMap<Digest, u64>, Stop> {
+        let (mut all, mut next) = (BTreeMap::new(), Some(Digest::ZERO));
+        while let Some(first) = next {
+            let ((page, after), _) = self.read(move |state| {
+                let mut blobs = state.deleted_blobs_from(first);
+                let page: Vec<_> =
+                    blobs.by_ref().take(STEP).filter(|(digest, _)| state.is_discarded(*digest)).collect();
+                (page, blobs.next().map(|(digest, _)| digest))
+            })?;
+            all.extend(page);
+            next = after;
+        }
+        Ok(all)
     }
 
     /// The jobs that have not ended, in the order of `jobs`. When this returns, history has the ends of the others.

@@ -14,6 +14,7 @@ mod note;
 mod required;
 mod stop;
 mod stopwatch;
+mod verdicts;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};

@@ -11,11 +11,12 @@ use grey_store::{RecordKey, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::Cutoffs;
+use super::verdicts::VerdictFacts;
 use crate::history::applied_retention::RetentionView;
-use crate::history::records::{Record, decoded};
+use crate::history::records::{Record, decoded, is_verdict};
 
 /// Version of the encoding. A note of another version is computed again.
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
 
 /// The role of a blob in the job that refers to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,13 +71,14 @@ impl Named {
 pub(crate) struct Note {
     version: u8,
     /// Its jobs, as ranges of first and last.
-    jobs: Vec<(u64, u64)>,
+    pub(super) jobs: Vec<(u64, u64)>,
     /// Jobs that had not ended when the note was computed.
     pub(crate) live: Vec<u64>,
     /// The first and the last end of its ended jobs, wall clock.
     pub(crate) first_end_ms: Option<u64>,
     pub(crate) last_end_ms: u64,
     pub(crate) named: Vec<Named>,
+    pub(super) verdicts: VerdictFacts,
 }
 
 impl Note {
@@ -118,16 +120,22 @@ pub(crate) struct Gathered {
     /// The last end of an attempt whose job is unknown.
     stray_end_ms: u64,
     named: Vec<(BlobReference, Role, u64)>,
+    verdicts: VerdictFacts,
 }
 
 impl Gathered {
     /// Adds a record of the segment.
     pub(crate) fn add(&mut self, key: RecordKey, bytes: &[u8]) -> Result<(), StoreError> {
+        self.verdicts.has_other_records |= !is_verdict(key);
         match decoded(key, bytes)? {
             Record::Report(report) => self.report(&report),
             Record::Job(job, record) => self.job(job.0, &record),
             Record::Flow(job, record) => self.flow(job.0, &record),
             Record::OfAttempt(job) => drop(self.jobs.entry(job.0).or_insert(None)),
+            Record::Verdict { job, computed_by } => {
+                self.jobs.entry(job.0).or_insert(None);
+                self.verdicts.judged.insert(computed_by.0);
+            }
             // A pointer was appended together with the record that it refers to.
             Record::Pointer => {}
         }
@@ -135,6 +143,8 @@ impl Gathered {
     }
 
     fn report(&mut self, report: &ReportRecord) {
+        let origins = report.added.reused.iter().flat_map(|reused| &reused.origins);
+        self.verdicts.reused.extend(origins.map(|origin| origin.job.0));
         for run in &report.runs {
             let Some(context) = &run.context else {
                 let ends = run.finished.usage.iter().map(|usage| usage.completed_at_ms());
@@ -214,7 +224,8 @@ impl Gathered {
         let ends = self.jobs.values().copied().flatten();
         let first_end_ms = ends.clone().chain((self.stray_end_ms > 0).then_some(self.stray_end_ms)).min();
         let last_end_ms = ends.fold(self.stray_end_ms, u64::max);
-        Ok(Note { version: VERSION, jobs, live, first_end_ms, last_end_ms, named: self.blobs().collect() })
+        let named = self.blobs().collect();
+        Ok(Note { version: VERSION, jobs, live, first_end_ms, last_end_ms, named, verdicts: self.verdicts })
     }
 }
 
@@ -230,6 +241,7 @@ mod tests {
         Gathered {
             jobs: jobs.iter().copied().collect(),
             stray_end_ms: 0,
+            verdicts: VerdictFacts::default(),
             named: jobs.iter().map(|(job, _)| (blob(*job), Role::Log, *job)).collect(),
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use grey_core::{Applicant, Shape, TaskSpec};
+use grey_core::{Demand, Shape};
 
 /// The most pools of a report, and the most that a server remembers.
 pub(crate) const MAX_POOLS: usize = 64;
@@ -25,11 +25,10 @@ impl StartingPools {
     }
 
     /// A pool whose starting machines could run a task.
-    pub(crate) fn find(&self, spec: &TaskSpec, applicant: Applicant) -> Option<String> {
+    pub(crate) fn find(&self, task: &Demand) -> Option<String> {
         let pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = pools
-            .iter()
-            .find(|(_, (shape, reported))| reported.elapsed() < VALID && shape.takes(spec, applicant));
+        let found =
+            pools.iter().find(|(_, (shape, reported))| reported.elapsed() < VALID && shape.takes(task));
         found.map(|(name, _)| name.clone())
     }
 }

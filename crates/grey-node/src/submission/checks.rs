@@ -19,12 +19,12 @@ use crate::node::Node;
 use crate::problems::content_refused;
 use crate::retention::Class;
 
-/// Checks that enough workers could run a task besides the one on `except`.
+/// Checks that workers of enough owners could run a task, besides the node and the owner in `except`.
 pub(crate) async fn must_have_workers(
     node: &Node,
     field: &str,
-    spec: &TaskSpec,
-    except: Option<Digest>,
+    (tenant, spec): (grey_core::TenantId, &TaskSpec),
+    except: Option<(Digest, Option<String>)>,
     needed: usize,
 ) -> Result<(), Problem> {
     if node.is_local {
@@ -36,39 +36,41 @@ pub(crate) async fn must_have_workers(
     let named = if spec.name.is_empty() { String::new() } else { format!(" `{}`", spec.name) };
     let mut spec = spec.clone();
     spec.options.avoided_nodes = None;
+    let has_result = except.is_some();
     let count = move |replica: &grey_replica::Replica| {
-        let workers = replica.state().workers().values();
-        workers.filter(|worker| Some(worker.node) != except && worker.suits(&spec)).take(needed).count()
+        let first = except.as_ref().map(|(node, owner)| grey_core::Party::of(*node, owner.as_deref()));
+        let parties = replica.state().checkers(tenant, &spec).map(grey_core::Worker::party);
+        parties.filter(|party| Some(*party) != first).collect::<std::collections::BTreeSet<_>>().len()
     };
     let found = node.control.read_linearizable(count).await?;
     if found >= needed {
         return Ok(());
     }
-    let detail = match except {
-        Some(_) => format!(
+    let detail = match has_result {
+        true => format!(
             "{needed} other worker(s) are needed for the re-execution(s), and {found} could run the task"
         ),
-        None => format!(
+        false => format!(
             "`{field}` needs {needed} workers that could run the task{named}, because another one runs it again; there are {found}"
         ),
     };
     let problem = Problem::new(ErrorCode::Conflict, detail).field(field).limit(found as u64);
     Err(problem
-        .hint("`grey node list` shows the workers; add one, loosen the task's constraints, or verify less"))
+        .hint("`grey node list` shows the workers, and those of one owner count once; add one, loosen the task's constraints, or verify less"))
 }
 
 /// Blobs that are looked up at the same time, which can take a request to another server or to the bucket.
 const CONCURRENT_CHECKS: usize = 16;
 
 /// Checks the limits of a submission, and the content that it refers to, and notes the size of the files in its lists
-/// of items. The arguments are those of [`super::propose`].
+/// of items. The arguments are those of [`super::propose`]. Returns the files that the job notes only by their size.
 pub(crate) async fn validate_and_measure(
     node: &Node,
     scope: Scope,
     submission: &mut Submit,
     positions: &[usize],
     again: Option<JobId>,
-) -> Result<(), Problem> {
+) -> Result<Vec<BlobReference>, Problem> {
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
     validate::submission(submission).map_err(|rejection| rejected(&placed(rejection, at)))?;
     for (number, group) in submission.groups.iter().enumerate() {
@@ -94,15 +96,16 @@ pub(crate) async fn validate_and_measure(
     stream::iter(blobs).map(check).buffered(CONCURRENT_CHECKS).try_collect::<()>().await?;
     let mut listed = check_item_lists(node, scope, submission, at, again).await?;
     let level = if listed.is_empty() { 0 } else { node.control.feature_level().await? };
+    let mut others = Vec::new();
     if let Some(first) = submission.groups.first_mut().filter(|_| level >= LISTED_FILES_LEVEL) {
         listed.sort_by_key(|blob| core::cmp::Reverse(blob.size_bytes));
-        let others =
+        others =
             listed.split_off(if level >= INPUTS_LEVEL { listed.len().min(limits::LISTED_BLOBS) } else { 0 });
         let other_bytes = others.iter().map(|blob| blob.size_bytes).fold(0, u64::saturating_add);
         first.spec.options.listed_bytes = Some(other_bytes).filter(|bytes| *bytes > 0);
         first.spec.options.listed_blobs = Some(listed).filter(|blobs| !blobs.is_empty()).map(Into::into);
     }
-    webhook::check(node, submission).await
+    webhook::check(node, submission).await.map(|()| others)
 }
 
 /// Checks the lists of items of a submission's arrays, and the indexes of its directories. Returns the blobs that
@@ -139,6 +142,8 @@ async fn check_item_lists(
         let problem = match item_lists::check(&node.blobs.local, list, used).await {
             Ok(files) => match first_unsent(node, scope, &files, again).await? {
                 None => {
+                    let new = files.iter().filter(|(_, file)| !listed.contains_key(&file.digest));
+                    crate::memory::take(new.count() * item_lists::FILE_BYTES)?;
                     listed.extend(files.iter().map(|(_, file)| (file.digest, file.size_bytes)));
                     continue;
                 }
@@ -156,6 +161,7 @@ async fn check_item_lists(
                 let detail = format!("`count` is {tasks}, but the list has {lines} line(s)");
                 Problem::new(ErrorCode::InvalidRequest, detail).limit(u64::from(lines))
             }
+            Err(ListProblem::Memory(problem)) => problem,
             Err(ListProblem::Unreadable(error)) => Problem::new(ErrorCode::Internal, error),
         };
         return Err(problem.field(field));
@@ -169,15 +175,16 @@ async fn check_item_lists(
 }
 
 /// The length of a blob that the sender may name. It stays until the submission is applied, and far longer. `guard` has
-/// checked that the sender may access a job that is run `again`, so the blobs of that job need no claim.
+/// checked that the sender may access a job that is run `again`, so its blobs need no claim until it is deleted.
 pub(crate) async fn usable(
     node: &Node,
     scope: Scope,
     digest: &Digest,
     again: Option<JobId>,
 ) -> Result<Option<u64>, Problem> {
-    if again.is_none() && !node.claims.may_name(scope, digest) {
-        return Ok(None);
+    if !node.claims.may_name(scope, digest) {
+        let Some(job) = again else { return Ok(None) };
+        node.retention.must_not_be_deleted(job, "an input")?;
     }
     node.blobs.retain_or_fetch(digest, node.retention.promised_until()).await.map_err(content_refused)
 }
@@ -189,6 +196,8 @@ async fn first_unsent(
     files: &[(u32, BlobReference)],
     again: Option<JobId>,
 ) -> Result<Option<(u32, Digest)>, Problem> {
+    // The files, and their copies below.
+    let _memory = crate::memory::hold(2 * files.len() * item_lists::FILE_BYTES)?;
     claims::learn(node, scope, files.iter().map(|(_, file)| file.digest).collect()).await?;
     let unsent = |(line, file): (u32, BlobReference)| async move {
         let found = usable(node, scope, &file.digest, again).await?;

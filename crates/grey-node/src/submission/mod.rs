@@ -8,6 +8,7 @@ pub(crate) mod outputs;
 pub(crate) mod rerun_spec;
 mod source_tasks;
 pub(crate) mod task_ranges;
+pub(crate) mod uploads;
 pub(crate) mod webhook;
 
 use axum::http::HeaderMap;
@@ -102,7 +103,7 @@ pub(crate) async fn prepared(
         if let Some(reexecutions) = group.spec.options.reexecutions {
             let field = format!("tasks[{}].verify", positions.get(number).copied().unwrap_or(number));
             let needed = usize::from(reexecutions) + 1;
-            checks::must_have_workers(node, &field, &group.spec, None, needed).await?;
+            checks::must_have_workers(node, &field, (submission.tenant, &group.spec), None, needed).await?;
         }
     }
     Ok((submission, positions))
@@ -129,13 +130,17 @@ pub(crate) async fn propose_as(
     again: Option<JobId>,
     command: impl FnOnce(Submit) -> Command,
 ) -> Result<(JobCreated, Level), Problem> {
-    if let Err(problem) = validate_and_measure(node, scope, &mut submission, positions, again).await {
+    let unnamed = match validate_and_measure(node, scope, &mut submission, positions, again).await {
+        Ok(unnamed) => unnamed,
         // The content of a submission that was accepted before may be gone.
-        return repeated(node, &submission).await?.map(|created| (created, Level::Normal)).ok_or(problem);
-    }
+        Err(problem) => {
+            return repeated(node, &submission).await?.map(|created| (created, Level::Normal)).ok_or(problem);
+        }
+    };
+    let (tenant, named) = (submission.tenant, submission.inputs().blobs().collect());
     let earlier = earlier(&submission);
     // The lock keeps the collector from removing these output files until the new job refers to them.
-    let _naming = match earlier.is_empty() {
+    let naming = match earlier.is_empty() {
         true => None,
         false => Some(node.retention.pause_collector().await),
     };
@@ -145,11 +150,15 @@ pub(crate) async fn propose_as(
     let spare_ids = submission.flow.spare_ids();
     let has_gate = spare_ids > 0 || submission.groups.iter().any(|group| group.spec.options.cache.is_some());
     let (answer, level) = node.control.propose_at_level(command(submission)).await?;
+    drop(naming);
     if has_gate {
         node.new_gates.notify_one();
     }
     match answer.map_err(|rejection| rejected(&placed(rejection, at)))? {
         Answer::Submitted { job, tasks, duplicate } => {
+            if !duplicate {
+                claims::move_to_job(node, (tenant, job, tasks.first), named, unnamed).await;
+            }
             Ok((job_created(job, (tasks, spare_ids), duplicate), level))
         }
         other => Err(Problem::new(ErrorCode::Internal, format!("unexpected answer {other:?}"))),

@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use grey_api::{ErrorCode, Problem};
-use grey_core::{AttemptId, BlobReference, Content, Epoch, JobId, TaskId};
+use grey_core::{AttemptId, BlobReference, Content, Epoch, JobId, Payer, Retained, TaskId};
 use grey_proof::Digest;
 
 use super::checks::usable;
 use super::claims;
 use crate::auth::Scope;
 use crate::blobs::{OutputPlace, Sender};
+use crate::clock::wall_ms;
 use crate::history::reports::Attempt;
 use crate::node::Node;
 use crate::views;
@@ -32,15 +33,30 @@ pub(crate) async fn provide(node: &Node, scope: Scope, digest: &Digest) -> Resul
     // The file is on the disk until the next sweep.
     node.retention.must_not_be_deleted(facts.job, format_args!("the output file of task {task}"))?;
     let file = attempt.run().and_then(|(run, _)| run.finished.result.files.get(number));
-    match file.map(|file| &file.content) {
-        Some(Content::Inline(bytes)) => {
-            store(node, digest, bytes).await?;
-        }
-        Some(Content::Blob(_)) => {}
-        Some(Content::Directory(_)) | None => return Ok(false),
+    let Some(content) = file.map(|file| &file.content) else { return Ok(false) };
+    let blob = BlobReference { digest: *digest, size_bytes: content.size_bytes() };
+    match content {
+        Content::Inline(bytes) => store(node, digest, bytes).await?,
+        Content::Blob(_) => {}
+        Content::Directory(_) => return Ok(false),
     }
-    node.claims.sent(scope, *digest);
+    if matches!(content, Content::Inline(_)) && node.claims.may_name(Scope::All, digest) {
+        claims::note_output(node, facts.info.tenant, facts.job, blob).await?;
+    } else {
+        claim(node, &facts, Retained::Results, vec![blob]).await?;
+    }
     Ok(true)
+}
+
+/// Lets the tenant of a task read and name some of its outputs by their digests.
+pub(crate) async fn claim(
+    node: &Node,
+    facts: &views::TaskFacts,
+    retained: Retained,
+    blobs: Vec<BlobReference>,
+) -> Result<(), Problem> {
+    let payer = Payer { job: facts.job, retained, since_ms: facts.ended_at_ms.unwrap_or_else(wall_ms) };
+    claims::record_outputs(node, (facts.info.tenant, facts.task), payer, blobs).await
 }
 
 /// Makes a blob of a small output.
@@ -60,7 +76,7 @@ async fn store(node: &Node, digest: &Digest, bytes: &[u8]) -> Result<(), Problem
     Ok(())
 }
 
-/// Lets a scope read and name an output as if it had uploaded it. `bytes` are those of an output that is no blob yet.
+/// Keeps an output for as long as an upload. `bytes` are those of an output that is no blob yet.
 pub(crate) async fn keep_as_blob(
     node: &Node,
     scope: Scope,
@@ -84,9 +100,6 @@ pub(crate) async fn keep_as_blob(
                 format!("the output {} of job {job} is gone", blob.digest),
             ));
         }
-    }
-    if !is_claimed {
-        claims::record(node, scope, blob).await;
     }
     Ok(())
 }

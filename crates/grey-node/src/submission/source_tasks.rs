@@ -140,6 +140,8 @@ pub(super) async fn name_tasks_of_earlier_jobs(
                 all.extend(found);
             }
             *name = known.get(name.as_str()).cloned().unwrap_or_default();
+            // A short name can stand for thousands of ranges, which are parsed and copied later.
+            crate::memory::take(8 * name.len())?;
         }
     }
     Ok(task_ranges::disjoint(all))

@@ -27,11 +27,11 @@ pub(crate) async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplana
             tasks_ahead(state, task),
             basis(state, task),
             is_feasible(state, task),
-            group.and_then(|group| state.applicant(group)),
+            group.and_then(|group| grey_core::Demand::of_one(state, group)),
         )
     });
-    let (ahead, basis, feasible, applicant) = found.await?;
-    let pool = ahead.and(applicant).and_then(|applicant| node.machine_pools.find(&facts.spec, applicant));
+    let (ahead, basis, feasible, demand) = found.await?;
+    let pool = ahead.and(demand).and_then(|demand| node.machine_pools.find(&demand));
     let reason = match (status.reason, pool) {
         (Some(reason), Some(pool)) => {
             Some(format!("a worker of the pool `{pool}` is on its way; until then, {reason}"))

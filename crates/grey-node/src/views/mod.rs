@@ -1,5 +1,6 @@
 //! Jobs, tasks and results as the API shows them. Live jobs are read from the state, ended ones from history.
 
+pub(crate) mod contradictions;
 pub(crate) mod disconnect;
 mod estimate;
 mod explanation;
@@ -10,6 +11,7 @@ mod results;
 pub(crate) mod room;
 pub(crate) mod shapes;
 pub(crate) mod sharing;
+pub(crate) mod signed_results;
 pub(crate) mod storage;
 mod task_end;
 mod task_facts;

@@ -73,6 +73,11 @@ fn storage_remedy(state: &Replicated, id: TenantId, tenant: &str, used: u64, lac
     let Some(lacking) = lacking.checked_sub(may_be_left).filter(|lacking| *lacking > 0) else {
         return String::new();
     };
+    if state.unused_upload_bytes(id) >= lacking {
+        return format!(
+            "; uploads that no job uses take the room, and `grey tenant prune {tenant}` deletes them"
+        );
+    }
     if state.storage_is_free_at_ms(id, lacking).is_some() {
         return "; retention makes room later, and `grey job delete` of ended jobs makes room now".to_owned();
     }

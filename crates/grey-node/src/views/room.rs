@@ -71,7 +71,10 @@ pub(crate) fn of_tenant(state: &State, own: TenantId) -> TenantRoom {
                     Some(range) => (range.first, group.pending.count()),
                     None => (key.task, 1),
                 };
-            let mut suited = workers.iter().filter(|(_, worker)| worker.suits(spec)).peekable();
+            let mut suited = workers
+                .iter()
+                .filter(|(_, worker)| worker.suits(spec) && state.permits(*id, worker.owner()))
+                .peekable();
             if suited.peek().is_some()
                 && !suited.any(|worker| has_room(state, *worker, spec))
                 && state.lacking_quota(task).is_none()

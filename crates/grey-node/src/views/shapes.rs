@@ -31,13 +31,17 @@ pub(crate) fn shape_of_worker(state: &State, id: WorkerId, worker: &Worker) -> W
         cpu_millicores: worker.capacity.cpu_millicores,
         memory_bytes: worker.capacity.memory_bytes,
         devices: worker.devices.iter().map(|kind| (kind.name.clone(), kind.count)).collect(),
-        labels: worker.labels.iter().cloned().collect(),
+        labels: worker.listed_labels().cloned().collect(),
         tenants: tenant_names(state, &tenants),
         time_left_ms: deadline_ms.map(|deadline_ms| deadline_ms.saturating_sub(state.meta().time_ms)),
     }
 }
 
-pub(crate) fn shape_of_request(directory: &MembershipView, shape: &WorkerShape) -> Result<Shape, Problem> {
+pub(crate) fn shape_of_request(
+    directory: &MembershipView,
+    shape: &WorkerShape,
+    owner: Option<String>,
+) -> Result<Shape, Problem> {
     let labels: Vec<(String, String)> = shape.labels.clone().into_iter().collect();
     let devices: Vec<Devices> =
         shape.devices.iter().map(|(name, count)| Devices { name: name.clone(), count: *count }).collect();
@@ -48,6 +52,7 @@ pub(crate) fn shape_of_request(directory: &MembershipView, shape: &WorkerShape) 
         memory_bytes: shape.memory_bytes,
         devices: shape.devices.clone(),
         labels,
+        owner,
         restriction: Restriction {
             tenants: tenant_ids(directory, &shape.tenants)?,
             deadline_ms: shape.time_left_ms,

@@ -26,6 +26,7 @@ pub(crate) struct TaskFacts {
     pub(crate) job: JobId,
     pub(crate) info: Arc<JobInfo>,
     pub(crate) spec: Arc<TaskSpec>,
+    pub(crate) group: TaskRange,
     /// Its position in its array; `None` if it is alone.
     pub(crate) index: Option<u32>,
     pub(crate) counts: Counts,
@@ -41,6 +42,11 @@ pub(crate) struct TaskFacts {
 }
 
 impl TaskFacts {
+    /// The facts of another task of its group, if both have ended with a result.
+    pub(crate) fn of_ended_sibling(&self, task: TaskId) -> TaskFacts {
+        TaskFacts { task, index: position(self.group, &self.spec, task), ..self.clone() }
+    }
+
     /// Whether the task is cancelled, and its worker has not reported the stop of its attempt yet.
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping > 0
@@ -179,6 +185,7 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
         info,
         spec,
         index,
+        group: group.tasks,
         counts,
         ended_at_ms: None,
         cancelled_because,
@@ -230,6 +237,7 @@ impl EndedJob {
             info: self.info.clone(),
             spec: spec.clone(),
             index: position(*tasks, spec, task),
+            group: *tasks,
             counts: self.counts,
             ended_at_ms: Some(self.ended_at_ms),
             cancelled_because: unmet.or(because_of_flow),

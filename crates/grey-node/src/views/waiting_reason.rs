@@ -87,7 +87,22 @@ pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: 
     let is_feasible =
         state.workers().values().any(|worker| worker.suits(spec)) && closed_reason(state, spec).is_none();
     let quota = is_feasible.then(|| quota_wait::waits_for(state, task)).flatten();
-    quota.or_else(|| quota_reserved(state, task, spec)).unwrap_or_else(|| no_room_reason(state, spec))
+    quota
+        .or_else(|| quota_reserved(state, task, spec))
+        .or_else(|| owners_reason(state, job, spec))
+        .unwrap_or_else(|| no_room_reason(state, spec))
+}
+
+/// The reason for a task that may use only some of the workers that suit it. The room of the others explains nothing.
+fn owners_reason(state: &State, job: &Job, spec: &TaskSpec) -> Option<String> {
+    let tenant = job.info.tenant;
+    suited(state, spec).any(|(_, worker)| !state.permits(tenant, worker.owner())).then(|| {
+        format!(
+            "it waits for room among {} worker(s) of the owners that its tenant permits ({})",
+            state.workers_for(tenant, spec).count(),
+            state.permitted_owners(tenant).join(", ")
+        )
+    })
 }
 
 /// The reason for a task that all present workers exclude which could run it otherwise.
@@ -98,6 +113,11 @@ fn exclusion_reason(state: &State, task: TaskId, spec: &TaskSpec) -> Option<Stri
         present.try_fold(None, |most, (id, _)| Some(most.max(Some(state.exclusion(*id, applicant)?))))??;
     Some(match exclusion {
         Exclusion::Tenant => "every worker that could run it is for other tenants".to_owned(),
+        Exclusion::Owner => format!(
+            "no worker that could run it belongs to an owner that its tenant permits ({}); see `grey tenant owners`",
+            state.permitted_owners(applicant.tenant).join(", ")
+        ),
+        Exclusion::User => "it has a mount and so needs the Unix user of its tenant, but every worker that could run it is not root, or is too old".to_owned(),
         Exclusion::Deadline => format!(
             "it is expected to take {}, and every worker that could run it ends earlier; a lower `timeout` or `resume` lets it start",
             amount::time(applicant.needs_ms)
@@ -328,8 +348,8 @@ fn no_other_worker(state: &State, spec: &TaskSpec) -> Option<String> {
         workers().any(|worker| worker.suits(&anywhere)) && !workers().any(|worker| worker.suits(spec));
     is_only_obstacle.then(|| {
         format!(
-            "it verifies a result, and no other worker could run it: {avoided} worker(s) have the task's result \
-             or run another re-execution; add a worker, or cancel the job"
+            "it verifies a result, and no other worker could run it: {avoided} owner(s) have the task's result \
+             or run another re-execution; add a worker of another owner, or cancel the job"
         )
     })
 }

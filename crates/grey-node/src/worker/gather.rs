@@ -44,20 +44,7 @@ impl Gatherer {
         index: u64,
         taken: BTreeSet<String>,
     ) -> Result<Gathered, GatherError> {
-        let mut kept = self.kept.clone();
-        let caught_up = kept.wait_for(|kept| *kept >= index).await;
-        caught_up.map_err(|_| GatherError::Failed("the node is stopping".to_owned()))?;
-        if skips_failures && self.gap.borrow().delays_reads {
-            return Err(GatherError::Failed(
-                "this server still receives the results of ended tasks".to_owned(),
-            ));
-        }
-        let (records, wanted) = (self.records.clone(), stage.clone());
-        let gather = move || {
-            find(Results::new(records), &wanted, OutputWalk::new(&taken, skips_failures)).and_then(inputs_of)
-        };
-        let found = tokio::task::spawn_blocking(gather).await;
-        let (inputs, small) = found.map_err(|error| GatherError::Failed(error.to_string()))??;
+        let (inputs, small) = self.with_files((stage, skips_failures), index, taken, inputs_of).await?;
         // No record will name these blobs, which are needed only until the attempt has started.
         let until = SystemTime::now() + GATHERED_FOR;
         let stored = stream::iter(small).map(Ok).try_for_each_concurrent(
@@ -73,6 +60,50 @@ impl Gatherer {
         );
         stored.await.map_err(|error: BlobError| GatherError::Failed(error.to_string()))?;
         Ok(inputs)
+    }
+
+    /// The blobs and the directories that [`Gatherer::gather`] lets a worker fetch. It stores nothing.
+    pub(crate) async fn names(
+        &self,
+        stage: (&Arc<Stage>, bool),
+        index: u64,
+    ) -> Result<(Vec<Digest>, Vec<DirectoryReference>), GatherError> {
+        let names = |found: Vec<Found>| {
+            let (mut blobs, mut directories) = (Vec::new(), Vec::new());
+            for (_, file) in &found {
+                match &file.content {
+                    Content::Blob(blob) => blobs.push(blob.digest),
+                    Content::Directory(directory) => directories.push(**directory),
+                    Content::Inline(_) => {}
+                }
+            }
+            blobs.extend(inputs_of(found)?.1.into_keys());
+            Ok((blobs, directories))
+        };
+        self.with_files(stage, index, BTreeSet::new(), names).await
+    }
+
+    async fn with_files<T: Send + 'static>(
+        &self,
+        (stage, skips_failures): (&Arc<Stage>, bool),
+        index: u64,
+        taken: BTreeSet<String>,
+        convert: fn(Vec<Found>) -> Result<T, GatherError>,
+    ) -> Result<T, GatherError> {
+        let mut kept = self.kept.clone();
+        let caught_up = kept.wait_for(|kept| *kept >= index).await;
+        caught_up.map_err(|_| GatherError::Failed("the node is stopping".to_owned()))?;
+        if skips_failures && self.gap.borrow().delays_reads {
+            return Err(GatherError::Failed(
+                "this server still receives the results of ended tasks".to_owned(),
+            ));
+        }
+        let (records, wanted) = (self.records.clone(), stage.clone());
+        let gather = move || {
+            find(Results::new(records), &wanted, OutputWalk::new(&taken, skips_failures)).and_then(convert)
+        };
+        let found = tokio::task::spawn_blocking(gather).await;
+        found.map_err(|error| GatherError::Failed(error.to_string()))?
     }
 }
 

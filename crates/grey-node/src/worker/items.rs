@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use grey_blob::BlobStore;
 use grey_core::{BlobReference, limits};
 use grey_proof::Digest;
-use grey_request::{ListedItem, parse_item};
+use grey_request::{ListedItem, MAX_ITEM_LINE_BYTES, parse_item};
 
 use crate::blobs::item_lists::{WalkError, walk};
 use crate::error::GatherError;
@@ -88,7 +88,10 @@ async fn read(blobs: &Arc<BlobStore>, list: BlobReference) -> Result<List, Gathe
     let read = tokio::task::spawn_blocking(move || {
         let file = File::open(path).map_err(failed)?;
         let (mut lines, mut place) = (Vec::new(), 0usize);
-        let walked = walk(&file, |_, line| {
+        let walked = walk(&file, |number, line| {
+            if number >= limits::ARRAY_TASKS || line.len() > MAX_ITEM_LINE_BYTES {
+                return Err(GatherError::Refused(format!("item {number} is beyond the limits of a list")));
+            }
             lines.push((u32::try_from(place).map_err(failed)?, crc32c::crc32c(line)));
             place = place.saturating_add(line.len() + 1);
             Ok(())

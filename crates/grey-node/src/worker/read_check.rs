@@ -7,6 +7,10 @@ use grey_exec::{MAX_LIST_BYTES, ProcessExecutor, ReadList};
 use grey_wire::{CheckRequest, StreamPiece};
 
 use crate::blobs::{Blobs, directories};
+use crate::memory;
+
+/// The memory of a path of a list beside its text, also as JSON.
+const PATH_BYTES: usize = 384;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadListError {
@@ -26,7 +30,9 @@ pub(crate) async fn with_read_list<T: Send + 'static>(
         Content::Inline(bytes) => bytes.clone().into(),
         stored => directories::read(blobs, &stored.digest(), MAX_LIST_BYTES).await?,
     };
-    let done = tokio::task::spawn_blocking(move || ReadList::decode(&bytes).map(work)).await;
+    let has_room = |path_bytes: usize| memory::take(PATH_BYTES + 3 * path_bytes).is_ok();
+    let decode = memory::carried(move || ReadList::decode_within(&bytes, &has_room).map(work));
+    let done = tokio::task::spawn_blocking(decode).await;
     done.ok().flatten().ok_or(ReadListError::Damaged)
 }
 
@@ -36,8 +42,12 @@ pub(crate) async fn first_change(
     blobs: &Blobs,
     list: &Content,
 ) -> Option<String> {
-    let compared = with_read_list(blobs, list, move |list| executor.first_change(&list)).await;
-    compared.unwrap_or_else(|error| Some(error.to_string()))
+    let account = memory::of_background();
+    let compare = with_read_list(blobs, list, move |list| executor.first_change(&list));
+    memory::within(account.clone(), compare).await.unwrap_or_else(|error| match account.refusal() {
+        Some(_) => Some("the worker had too little memory to check its reads".to_owned()),
+        None => Some(error.to_string()),
+    })
 }
 
 pub(super) async fn answer(executor: Arc<ProcessExecutor>, blobs: &Blobs, ask: CheckRequest) -> StreamPiece {

@@ -21,6 +21,7 @@ use grey_store::Journal;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Notify, oneshot, watch};
+use tokio::task::AbortHandle;
 use tracing::Instrument;
 
 use super::contact::Contact;
@@ -106,8 +107,8 @@ pub(crate) struct Worker {
     wiring: WorkerWiring,
     /// Attempts whose inputs are being prepared, and the requests for them.
     preparing: BTreeMap<AttemptId, PendingControl>,
-    /// Attempts whose outputs are being stored, and whether they were cancelled.
-    storing: BTreeMap<AttemptId, Arc<AtomicBool>>,
+    /// Attempts whose outputs are being stored, whether they were cancelled, and the task that stores them.
+    storing: BTreeMap<AttemptId, (Arc<AtomicBool>, AbortHandle)>,
     /// Resumable attempts until they have a result. The saver of an ended one is with its outputs.
     resumable: BTreeMap<AttemptId, (Option<Saver>, Answers)>,
     /// The end of the lease as last sent to the executor, in microseconds of the agent's clock.
@@ -280,12 +281,13 @@ impl Worker {
             WorkerMessage::Labels(labels) => self.agent.has_labels(labels),
             WorkerMessage::Prepared(execution, outcome) => self.prepared(*execution, outcome),
             WorkerMessage::Stored(attempt, result, usage) => {
-                self.storing.remove(&attempt);
-                self.has_result(attempt, *result, usage);
+                if self.storing.remove(&attempt).is_some() {
+                    self.has_result(attempt, *result, usage);
+                }
             }
             WorkerMessage::Park(attempt) => self.agent.park(attempt),
             WorkerMessage::Persisted => self.agent.persisted(),
-            WorkerMessage::Certified(certificate, tier) => self.agent.certified(certificate, tier),
+            WorkerMessage::Certified(certificate, tier) => self.agent.certified(certificate, *tier),
             WorkerMessage::Unreported(reply) => {
                 let mut digests: Vec<Digest> =
                     self.agent.unreported_blobs().map(|blob| blob.digest).collect();
@@ -344,12 +346,12 @@ impl Worker {
         let saver = self.resumable.get_mut(&attempt).and_then(|(saver, _)| saver.take());
         match if saver.is_none() { inline(executed) } else { Err(Box::new(executed)) } {
             Ok(result) => self.has_result(attempt, result, usage),
+            Err(_) if self.agent.is_unwanted(&attempt) => self.drop_outputs(attempt),
             Err(mut executed) => {
                 let (blobs, itself) = (self.wiring.inputs.blobs.clone(), self.wiring.itself.clone());
                 let is_cancelled = Arc::new(AtomicBool::new(executed.outcome == Outcome::Cancelled));
-                self.storing.insert(attempt, is_cancelled.clone());
-                let contact = self.contact();
-                self.wiring.runtime.spawn(async move {
+                let (contact, flag) = (self.contact(), is_cancelled.clone());
+                let task = self.wiring.runtime.spawn(async move {
                     if let Some(saver) = saver {
                         saver.finish(&mut executed, &is_cancelled).await;
                     }
@@ -365,8 +367,19 @@ impl Worker {
                     // From here on, the agent lists these blobs as in use.
                     drop(hold);
                 });
+                self.storing.insert(attempt, (flag, task.abort_handle()));
             }
         }
+    }
+
+    /// Ends an attempt that the cluster has given up. Servers refuse its outputs, and retries would keep its resources.
+    fn drop_outputs(&mut self, attempt: AttemptId) {
+        if let Some((_, task)) = self.storing.remove(&attempt) {
+            task.abort();
+        }
+        let (result, usage) =
+            unstarted(Outcome::Infrastructure, "the cluster has given up the attempt", wall_ms());
+        self.has_result(attempt, result, usage);
     }
 
     fn contact(&self) -> Contact {
@@ -471,7 +484,8 @@ impl Worker {
                     pending.stopped.notify_one();
                 }
                 None => match self.storing.get(&attempt) {
-                    Some(is_cancelled) if reason == StopReason::Cancelled => {
+                    Some(_) if self.agent.is_unwanted(&attempt) => self.drop_outputs(attempt),
+                    Some((is_cancelled, _)) if reason == StopReason::Cancelled => {
                         is_cancelled.store(true, Ordering::Relaxed)
                     }
                     _ => self.wiring.process.stop(attempt, reason),

@@ -99,9 +99,10 @@ impl Trees {
                 .paths_by_digest(layers.iter().map(|layer| (layer.digest, *layer)).collect(), &mut hold)
                 .await?;
             let (trees, digest, others, only) = (self.clone(), *key, others.clone(), only.clone());
+            let turn = crate::memory::decoder_turn().await;
             let unpacking = move || {
                 // The thread goes on after a cancel of this task, and the next task must wait for it.
-                let _held = (only, hold);
+                let _held = (only, hold, turn);
                 trees.cache.unpack_beside(&digest, (&archive, &layers), &others)
             };
             let unpacked = tokio::task::spawn_blocking(unpacking).await;

@@ -19,12 +19,18 @@ use crate::salts::Salt;
 use crate::shared_parts::{Checkpoint, OwnPart, Report, SharedReader, SharedWriter, write_line};
 use crate::statement::ExecutionStatement;
 use crate::statement_v2::ExecutionStatementV2;
+use crate::verdict::{LoggedVerdict, MAX_VERDICTS, too_many};
 
 /// The type in the first line of a bundle.
 pub const PROVENANCE_TYPE: &str = "urn:grey:provenance:v1";
 
 /// The most entries of a directory in one line.
 const ENTRIES_PER_LINE: usize = 1_000;
+
+/// The name of the attachments with the verdicts of the next task.
+const VERDICT: &str = "verdict";
+/// The most bytes of one. With 8 re-executions and the longest path, it has less than 8 KiB.
+const MAX_VERDICT_BYTES: usize = 32 << 10;
 
 /// The first line of a bundle. The tasks that follow belong to its job, up to the next header.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -222,8 +228,12 @@ impl BundleWriter {
         BundleWriter::directory(Digest::ZERO, &[entry], out);
     }
 
-    /// Appends a task, after those of its shared parts that are not written yet.
+    /// Appends a task, after its verdicts and those of its shared parts that are not written yet.
     pub fn task(&mut self, task: BundledTask, out: &mut Vec<u8>) {
+        for verdict in task.proof.iter().flat_map(Proof::verdicts) {
+            // The type has only texts as keys.
+            BundleWriter::attachment(VERDICT, &serde_json::to_string(verdict).unwrap_or_default(), out);
+        }
         let attempt = task.proof.map(|proof| match (proof, task.manifest) {
             (Proof::V1(proof), _) => AttemptJson::V1(self.shared.write(proof, out)),
             (Proof::V2(proof), None) => AttemptJson::V2(self.shared.write(proof, out)),
@@ -297,6 +307,8 @@ pub struct BundleReader {
     latest: Latest,
     /// The shared lines since the last task.
     fresh: BTreeSet<Shared>,
+    /// The verdicts since the last task.
+    verdicts: Vec<LoggedVerdict>,
     unused_lines: u64,
 }
 
@@ -327,7 +339,10 @@ impl BundleReader {
             Ok(Line::Program(program)) => self.latest.program = Some(Arc::new(program)),
             Ok(Line::Given(given)) => self.latest.given = Some(Arc::new(given)),
             Ok(Line::Sources(sources)) => self.latest.sources = Some(Arc::new(sources)),
-            Ok(Line::Directory(listing)) => return Ok(Some(BundleEntry::Directory(listing))),
+            Ok(Line::Directory(listing)) => match listing.attachment() {
+                Some((VERDICT, text)) => self.add_verdict(text)?,
+                _ => return Ok(Some(BundleEntry::Directory(listing))),
+            },
             Ok(Line::Task(task)) => {
                 self.count_used_lines(&task);
                 return Ok(Some(BundleEntry::Task(Box::new(self.task(*task).map_err(unreadable)?))));
@@ -338,6 +353,19 @@ impl BundleReader {
             }
         }
         Ok(None)
+    }
+
+    fn add_verdict(&mut self, text: &str) -> Result<(), ProofError> {
+        if text.len() > MAX_VERDICT_BYTES {
+            return Err(unreadable(format!("a verdict has more than {MAX_VERDICT_BYTES} bytes")));
+        }
+        if self.verdicts.len() == MAX_VERDICTS {
+            return Err(unreadable(too_many()));
+        }
+        let verdict = from_json(text.as_bytes());
+        self.verdicts.push(verdict.map_err(|error| unreadable(format!("a verdict is malformed: {error}")))?);
+        self.unused_lines += 1;
+        Ok(())
     }
 
     /// The number of shared lines so far that the next task has not used. [`BundleWriter`] writes none.
@@ -356,7 +384,7 @@ impl BundleReader {
         }
     }
 
-    fn task(&self, task: TaskJson) -> Result<BundledTask, String> {
+    fn task(&mut self, task: TaskJson) -> Result<BundledTask, String> {
         let (proof, manifest) = match task.attempt {
             None => (None, None),
             Some(AttemptJson::V1(own)) => (Some(Proof::V1(self.shared.proof(BUNDLE_TYPE, own)?)), None),
@@ -366,6 +394,11 @@ impl BundleReader {
                 (Some(Proof::V2(self.shared.proof(BUNDLE_TYPE_V2, own)?)), Some(statement.manifest))
             }
         };
+        let verdicts = core::mem::take(&mut self.verdicts);
+        let proof = proof.map(|proof| {
+            self.unused_lines -= verdicts.len() as u64;
+            proof.with_verdicts(verdicts)
+        });
         if manifest.is_none() && (task.program_salt.is_some() || task.inputs.is_some()) {
             return Err("it discloses a manifest, and has no statement of version 3".to_owned());
         }

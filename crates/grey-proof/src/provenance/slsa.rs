@@ -9,6 +9,7 @@ use crate::canonical::utc;
 use crate::digest::Digest;
 use crate::envelope::Envelope;
 use crate::keys::{SigningKey, VerifyingKey};
+use crate::owner::split_tier;
 use crate::proof::Proof;
 use crate::signed_claims::Claims;
 use crate::statement::STATEMENT_TYPE;
@@ -79,12 +80,13 @@ impl Provenance<'_> {
     fn signed(&self, proof: Option<&Proof>, key: &SigningKey) -> Envelope {
         let claims = &self.claims;
         let mut builder = format!("urn:grey:cluster:{}", claims.cluster);
-        let mut internal =
-            json!({ "tenant": claims.tenant, "worker_id": claims.worker_id, "tier": claims.tier });
+        let (tier, owner) = split_tier(claims.tier);
+        let mut internal = json!({ "tenant": claims.tenant, "worker_id": claims.worker_id, "tier": tier });
         if let Some((proof, internal)) = proof.zip(internal.as_object_mut()) {
             builder.extend([":tenant:", claims.tenant]);
             internal.insert("flags".to_owned(), proof.flags().collect());
             internal.insert("isolation".to_owned(), proof.isolation().into());
+            internal.extend(owner.map(|owner| ("owner".to_owned(), owner.into())));
         }
         let subjects = self
             .subjects

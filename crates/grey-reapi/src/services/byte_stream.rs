@@ -86,6 +86,7 @@ async fn progress(caller: &Caller, blob: Blob) -> Result<(u64, bool)> {
 async fn store(caller: &Caller, blob: Blob, upload: Upload) -> Result<u64> {
     let offset = upload.offset;
     if offset == 0 && blob.size_bytes <= PIECE_BYTES as u64 {
+        caller.take(2 * blob.size_bytes as usize)?;
         let content = upload.pieces().try_concat().await?;
         if (content.len() as u64) < blob.size_bytes {
             return caller.write_part(blob, 0, content.into()).await;

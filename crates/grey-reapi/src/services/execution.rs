@@ -1,5 +1,7 @@
 //! The service `Execution`. The name of an operation has its task and its action, so every server can follow it.
 
+mod output_limit;
+
 use bazel_remote_apis::build::bazel::remote::execution::v2::execution_server::Execution;
 use bazel_remote_apis::build::bazel::remote::execution::v2::execution_stage::Value as Stage;
 use bazel_remote_apis::build::bazel::remote::execution::v2::{
@@ -7,9 +9,10 @@ use bazel_remote_apis::build::bazel::remote::execution::v2::{
 };
 use bazel_remote_apis::google::longrunning::{Operation, operation};
 use futures_util::{StreamExt, stream};
-use grey_api::{JobRequest, TaskRequest, TaskStatus, calls};
+use grey_api::{JobRequest, JobStatus, TaskRequest, TaskStatus, calls};
 use grey_directory::Blob;
 use grey_request::limits;
+use output_limit::FreeStorage;
 use prost::Message;
 use tonic::{Code, Request, Response, Status};
 
@@ -81,29 +84,53 @@ async fn response(caller: &Caller, action: &Action, task: &TaskStatus) -> Result
     }
 }
 
+/// Runs an action again whose task has exceeded an output limit that Grey chose. Returns the new task.
+async fn run_with_more_room(caller: &Caller, action: &Action, ended: &TaskStatus) -> Result<Option<String>> {
+    let has_exceeded =
+        ended.state == "failed" && ended.last_result().is_some_and(|result| result.outcome == "output_limit");
+    let Some(before) = ended.resources.as_ref().filter(|_| has_exceeded) else { return Ok(None) };
+    let mut task = action.task(caller).await?;
+    let limit = FreeStorage::of(caller, Some(&ended.tenant)).await?.limit_after(before.output_limit_bytes);
+    let Some(limit) = limit.filter(|_| task.output_limit_bytes.is_none()) else { return Ok(None) };
+    (task.output_limit_bytes, task.priority) = (Some(limit), Some(before.priority));
+    task.name = Some(ended.name.clone()).filter(|name| !name.is_empty());
+    // The first task has run, so the cache has no result that the client wants.
+    task.cache = task.cache.map(|_| "refresh".to_owned());
+    if let Some(root) = task.directories.first_mut() {
+        *root = input_root::stored(caller, action.root).await?;
+    }
+    let JobStatus { name, tenant, labels, .. } = caller.call(calls::get_job(&ended.job)).await?;
+    let job = JobRequest { name, tenant: Some(tenant), labels, tasks: vec![task], ..JobRequest::default() };
+    // The operation keeps its name, so a client that connects again comes here again, and finds the job by its key.
+    let key = format!("output-limit-{}-{limit}", ended.id);
+    Ok(Some(caller.call(calls::submit_job(&job, Some(&key))).await?.first_task))
+}
+
 /// The states of a task's operation, after one with `stage`. A task goes on when its client leaves.
 fn follow(caller: Caller, action: Action, task: String, stage: Stage) -> Answers<Operation> {
-    let updates =
-        stream::try_unfold((caller, action, task, stage), |(caller, action, task, shown)| async move {
-            let (wait_ms, polls) = match shown {
-                Stage::Completed => return Ok(None),
-                Stage::Queued => (QUEUED_POLL_MS, REPEAT_MS / QUEUED_POLL_MS),
-                Stage::Executing => (REPEAT_MS, 1),
-                Stage::Unknown | Stage::CacheCheck => (0, 1),
-            };
-            let (mut stage, mut answer) = (shown, None);
-            for _ in 0..polls {
-                let status = caller.call(calls::get_task(&task).wait_ms(wait_ms)).await?;
-                stage = if status.state == "running" { Stage::Executing } else { Stage::Queued };
-                if status.ended() {
-                    (stage, answer) = (Stage::Completed, Some(response(&caller, &action, &status).await?));
-                }
-                if stage != shown {
-                    break;
-                }
+    let begin = (caller, action, task.clone(), task, stage);
+    let updates = stream::try_unfold(begin, |(caller, action, first, mut task, shown)| async move {
+        let (wait_ms, polls) = match shown {
+            Stage::Completed => return Ok(None),
+            Stage::Queued => (QUEUED_POLL_MS, REPEAT_MS / QUEUED_POLL_MS),
+            Stage::Executing => (REPEAT_MS, 1),
+            Stage::Unknown | Stage::CacheCheck => (0, 1),
+        };
+        let (mut stage, mut answer) = (shown, None);
+        for _ in 0..polls {
+            let status = caller.call(calls::get_task(&task).wait_ms(wait_ms)).await?;
+            stage = if status.state == "running" { Stage::Executing } else { Stage::Queued };
+            if let Some(next) = run_with_more_room(&caller, &action, &status).await? {
+                task = next;
+            } else if status.ended() {
+                (stage, answer) = (Stage::Completed, Some(response(&caller, &action, &status).await?));
             }
-            Ok(Some((operation((action.blob, &task), stage, answer), (caller, action, task, stage))))
-        });
+            if stage != shown {
+                break;
+            }
+        }
+        Ok(Some((operation((action.blob, &first), stage, answer), (caller, action, first, task, stage))))
+    });
     updates.boxed()
 }
 
@@ -159,6 +186,9 @@ async fn start(
         priority.map(|priority| USUAL_PRIORITY.saturating_sub(priority).clamp(0, u8::MAX.into()) as u8);
     if let Some(root) = task.directories.first_mut() {
         *root = input_root::stored(&caller, action.root).await?;
+    }
+    if task.output_limit_bytes.is_none() {
+        task.output_limit_bytes = Some(FreeStorage::of(&caller, tenant).await?.first_limit());
     }
     let created = caller.call(calls::submit_job(&job(tenant, task, about), Some(&fresh_key()?))).await?;
     let queued = operation((blob, &created.first_task), Stage::Queued, None);

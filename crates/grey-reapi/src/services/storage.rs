@@ -73,7 +73,7 @@ impl ContentAddressableStorage for Services {
         check_function(request.digest_function)?;
         check_batch(request.digests.iter().map(|digest| digest.size_bytes.try_into().unwrap_or(0)))?;
         let read = |digest: Digest| async move {
-            let read = async { caller.read(named(Some(&digest))?).await }.await;
+            let read = async { caller.read(named(Some(&digest))?, "blob", MAX_BATCH_BYTES).await }.await;
             let (status, data) = (status_of(&read), read.unwrap_or_default().into());
             batch_read_blobs_response::Response { digest: Some(digest), data, compressor: 0, status }
         };

@@ -84,7 +84,7 @@ impl TestCluster {
                 cluster: Digest::of(b"c"),
                 node: key().verifying_key().id(),
                 certificate: Digest::of(b"certificate"),
-                tier: "software",
+                tier: "software".into(),
             },
             name: "host".to_owned(),
             incarnation: 1,

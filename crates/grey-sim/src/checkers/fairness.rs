@@ -46,7 +46,7 @@ fn waiting(state: &State) -> Waiting {
                 .and_then(|group| state.flow(group.job))
                 .is_some_and(|flow| flow.parallel.is_some());
             let plain = spec.devices.is_empty() && spec.constraints == Default::default();
-            if plain && !limited {
+            if plain && !limited && spec.options.avoided_nodes.is_none() {
                 line.insert(key.task, (*key, spec.resources));
             }
         }

@@ -1,10 +1,10 @@
-//! The log of reports and audit records grows without gaps. Every replica has the same hashes and records of it.
+//! The log of reports, audit records and verdicts grows without gaps. Every replica has the same hashes and records.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use grey_core::{Effect, HistoryRecord};
-use grey_proof::Digest;
+use grey_proof::{Digest, leaf_hash};
 
 use super::Checker;
 use crate::fact::Fact;
@@ -62,6 +62,18 @@ impl Checker for Tree {
                         }
                         Effect::History(HistoryRecord::Audit(leaf)) => {
                             keep(&mut self.records, leaf.position, Digest::of(&leaf.bytes), "audit record")?;
+                            self.reached.insert(*server, leaf.position + 1);
+                        }
+                        Effect::History(HistoryRecord::Verdict(leaf)) => {
+                            let bytes = leaf.record().encode().map_err(|error| error.to_string())?;
+                            let is_its_leaf = |effect: &Effect| {
+                                matches!(effect, Effect::LogGrew { position, hashes }
+                                if *position == leaf.position && hashes.first() == Some(&leaf_hash(&bytes)))
+                            };
+                            if !applied.effects.iter().any(is_its_leaf) {
+                                return Err(format!("verdict {} has another leaf in the log", leaf.position));
+                            }
+                            keep(&mut self.records, leaf.position, Digest::of(&bytes), "verdict")?;
                             self.reached.insert(*server, leaf.position + 1);
                         }
                         _ => {}

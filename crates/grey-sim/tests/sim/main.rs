@@ -5,5 +5,6 @@ mod mutants;
 mod outages;
 mod protocol;
 mod regressions;
+mod sampling;
 mod seeds;
 mod sharing;

@@ -278,6 +278,22 @@ fn rewritten_segment_has_new_records_and_all_others() {
 }
 
 #[test]
+fn retain_removes_the_other_records_of_one_segment_for_good() {
+    let disk = ForgetfulDisk::default();
+    let mut storage = open(&disk);
+    append(&mut storage, 1..30, &mut Choices::new(6));
+    checkpoint(&mut storage, 1).unwrap();
+    let (mut expected, collector) = (records(&storage), storage.side.history.collector());
+    let segment = expected[&3].0;
+    let retain = || collector.retain(segment, |key| key.key == 3).unwrap();
+    assert_eq!((retain(), retain()), (Rewritten::Done, Rewritten::Unchanged));
+    expected.retain(|number, (own, _)| *own != segment || *number == 3);
+    assert_eq!(records(&storage), expected);
+    drop(storage);
+    assert_eq!(records(&open(&disk)), expected);
+}
+
+#[test]
 fn rewrite_on_a_full_disk_leaves_no_file() {
     let disk = ForgetfulDisk::default();
     let mut storage = open(&disk);

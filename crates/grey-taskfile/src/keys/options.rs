@@ -198,10 +198,17 @@ pub static OPTIONS: &[Field] = &[
     .flag(flag("output-path", "PATH", RESULTS)),
     field(
         "verify",
-        "`always` runs the task again on another worker once it has ended, and compares the results.",
+        "`always` runs the task again on a worker of another owner once it has ended, and compares the results.",
         Shape::Word(&["always"]),
     )
     .flag(flag("verify", "POLICY", RESULTS)),
+    field(
+        "reproducible",
+        "Each run gives the same exit code, standard output and files, so the cluster may run a sample again to check \
+         its workers.",
+        Shape::Flag,
+    )
+    .flag(flag("reproducible", "false", RESULTS)),
     field(
         "cache",
         "Take an earlier result instead of running, while the command and everything that it read are unchanged. `always` \

@@ -133,6 +133,21 @@ fn worker_certificate_is_refused_for_server() {
 }
 
 #[test]
+fn ordinary_client_takes_no_worker_for_a_server() {
+    let fixture = Fixture::new(1);
+    for (role, is_accepted) in [(NodeRole::Server, true), (NodeRole::Worker, false)] {
+        let (request, names) = (certificate_request(&[20; 32]).unwrap(), ["nobody.asks".to_owned()]);
+        let chain = fixture.authority.issue_tls(&request, &Digest::ZERO, role, &names, 5, now_ms()).unwrap();
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(chain[2].clone().into()).unwrap();
+        let client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let identity = IdentityHandle::new(&TlsIdentity::new([20; 32], chain, now_ms())).unwrap();
+        let server = server_config(&fixture.trust, &identity).unwrap();
+        assert_eq!(shake(client, server).is_ok(), is_accepted, "{role:?}");
+    }
+}
+
+#[test]
 fn expired_certificate_is_refused_unless_its_key_is_pinned() {
     let fixture = Fixture::new(1);
     let old = now_ms() - 3 * HOUR_MS;

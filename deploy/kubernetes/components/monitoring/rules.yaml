@@ -24,6 +24,11 @@ spec:
           for: 10m
           labels: { severity: warning }
           annotations: { summary: "workers are lost; see `grey node list`, and remove those that stay off" }
+        - alert: GreyWorkerOutvoted
+          expr: grey_outvoted_workers > 0
+          for: 5m
+          labels: { severity: critical }
+          annotations: { summary: "other owners agree against the results of a worker; see `grey node checks`" }
         - alert: GreyToleratesNoLoss
           expr: grey_losses_tolerated == 0 and grey_raft_voters > 1
           for: 5m

@@ -9,10 +9,10 @@ use grey_proof::{AuditLine, AuditRecord, AuditVerifier};
 
 use super::verify::trusted_root;
 use crate::cli::clock::time_ms;
-use crate::cli::commands::work::listing::{Page, print};
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::{ANSWER_IS_NO, CliError, USAGE};
 use crate::cli::files::atomic_file::AtomicFile;
+use crate::cli::output::paging::{Page, print};
 use crate::cli::output::{Output, harmless};
 use crate::cli::system::{block_on, identity};
 

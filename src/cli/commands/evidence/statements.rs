@@ -15,6 +15,7 @@ pub(super) const REQUIRED: &str = "required";
 pub(super) struct Circumstances {
     pub(super) tenant: String,
     pub(super) worker: Digest,
+    pub(super) owner: Option<String>,
     pub(super) tier: String,
     pub(super) isolation: String,
     /// Its start, its duration, its CPU time and its peak memory.
@@ -31,7 +32,8 @@ impl Circumstances {
         Circumstances {
             tenant: claims.tenant.to_owned(),
             worker: claims.worker_id,
-            tier: claims.tier.to_owned(),
+            owner: proof.owner().map(str::to_owned),
+            tier: proof.tier().to_owned(),
             isolation: proof.isolation().to_owned(),
             usage: [claims.started_at_ms, claims.duration_us, claims.cpu_time_us, claims.peak_memory_bytes],
             is_noop: proof.executor() == "noop",
@@ -44,7 +46,8 @@ impl Circumstances {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        self.tenant.len() + self.tier.len() + self.isolation.len() + self.flags.capacity()
+        let owner = self.owner.as_ref().map_or(0, String::len);
+        self.tenant.len() + owner + self.tier.len() + self.isolation.len() + self.flags.capacity()
     }
 
     /// Notes the gaps and the open doors of a task that ran like this.
@@ -106,6 +109,9 @@ pub(super) struct Requirements {
     #[arg(long, value_name = "LEVEL", help_heading = TRUST_SUBJECT)]
     #[arg(value_parser = PossibleValuesParser::new(SandboxLevel::ALL.map(SandboxLevel::name)))]
     isolation: Option<String>,
+    /// Minimum number of other owners whose workers must have got each result of a bundle, too
+    #[arg(long, value_name = "OWNERS", value_parser = clap::value_parser!(u32).range(1..), help_heading = TRUST_SUBJECT)]
+    pub(super) reproduced: Option<u32>,
 }
 
 /// Whether a name comes before the required one. An unknown name, such as a laboratory's tier, counts as the lowest.
@@ -122,11 +128,21 @@ impl Requirements {
             (None, None) => spec.constraints.sandbox,
         };
         let tier = Some(spec.constraints.tier.name().to_owned());
-        Requirements { tenant, tier, isolation: Some(isolation.name().to_owned()) }
+        Requirements { tenant, tier, isolation: Some(isolation.name().to_owned()), reproduced: None }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.tenant.is_none() && self.tier.is_none() && self.isolation.is_none()
+    }
+
+    /// Whether some workers would not meet them. Every program runs at least in a process group of its own.
+    pub(super) fn excludes_workers(&self) -> bool {
+        let (tiers, levels) = (Tier::ASKED_FOR.map(Tier::name), SandboxLevel::ALL.map(SandboxLevel::name));
+        self.tier.as_ref().is_some_and(|tier| is_below(&tiers, Tier::Software.name(), tier))
+            || self
+                .isolation
+                .as_ref()
+                .is_some_and(|level| is_below(&levels, SandboxLevel::ProcessGroup.name(), level))
     }
 
     /// The requirements that an attempt fails, each as the rest of a sentence about it.

@@ -36,6 +36,7 @@ Examples:
   grey verify --root root.json --stdout out.txt --results plots proof.json
   grey verify --root root.json --quorum 2 proof.json  two servers at least must have signed the log's root
   grey verify --strict --root root.json job.bundle --task-file job.toml --results results
+  grey verify --root root.json --reproduced 2 job.bundle
   grey verify --root root.json bill.jsonl             a bill of `grey tenant usage --bill`: its sums and its cost
 
 The root is never taken from the proof. Exit status: 0 every check holds, 1 one does not, 2 a file cannot be read.")]
@@ -181,9 +182,13 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
         };
         return provenance::verify((path, &arguments.proof), &root, &comparisons, output);
     }
-    if arguments.task_file.is_some() {
+    let of_bundles = [
+        ("--task-file", arguments.task_file.is_some()),
+        ("--reproduced", arguments.requirements.reproduced.is_some()),
+    ];
+    if let Some((flag, _)) = of_bundles.into_iter().find(|(_, is_given)| *is_given) {
         let error =
-            CliError::usage(format!("--task-file needs a bundle, and {} is none", arguments.proof.display()));
+            CliError::usage(format!("{flag} needs a bundle, and {} is none", arguments.proof.display()));
         return Err(error.hint("`grey job proof JOB --bundle FILE --commands` writes one"));
     }
     let compares = arguments.stdout.is_some()
@@ -237,6 +242,7 @@ fn verify_proof(
     let report = verdict.added_to(serde_json::json!({
         "root_class": root.class.name(),
         "task": format!("t{}", proof.claims().task_id),
+        "owner": proof.owner(),
         "cosigners": verification.cosigners,
         "undeclared_reads": proof.has(Flag::UndeclaredReads),
         "statement": proof.statement_json(),
@@ -271,13 +277,14 @@ fn findings(proof: &Proof, verification: &Verification, requirements: &Requireme
 fn shown(proof: &Proof, root: &RootFile, cosigners: &[Digest], verdict: &Verdict) -> String {
     let statement = proof.claims();
     let mut text = format!(
-        "task t{} of job j{}, tenant {}, attempt {}: {}{}\n\n",
+        "task t{} of job j{}, tenant {}, attempt {}: {}{}\n{}\n",
         statement.task_id,
         statement.job_id,
         harmless(statement.tenant),
         statement.attempt_epoch,
         harmless(statement.outcome),
         statement.exit_code.map(|code| format!(" with {code}")).unwrap_or_default(),
+        proof.owner().map(|owner| format!("on a worker of {}\n", harmless(owner))).unwrap_or_default(),
     );
     text.push_str(&verdict.shown_checks(12));
     if !cosigners.is_empty() {

@@ -13,6 +13,7 @@ use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
 use super::entering::{Permission, entering_line};
 use super::preemption::{PREEMPTION_EXAMPLES, PreemptionArguments, preemption_text};
 use super::prices::{PRICES_HELP, PriceArguments, prices};
+use super::sampling::{SamplingArguments, sampling};
 use super::status::{faded, status};
 use super::tenant_quota::{LimitArguments, limits_text};
 use crate::cli::connection::session::{Target, connect};
@@ -83,19 +84,25 @@ Examples:
 #[derive(clap::Args)]
 pub struct JoinTokenArguments {
     /// Role of the joining node
-    #[arg(long, value_parser = ["server", "worker"])]
+    #[arg(long, value_parser = ["server", "worker"], help_heading = "Token")]
     role: String,
     /// Lifetime of the token [default: 1h, or 90d with --uses]
-    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
+    #[arg(long, value_parser = units::duration_ms, value_name = "TIME", help_heading = "Token")]
     valid: Option<u64>,
     /// Number of workers that the token admits, or `unlimited` [default: 1]
-    #[arg(long, value_parser = uses, value_name = "COUNT")]
+    #[arg(long, value_parser = uses, value_name = "COUNT", help_heading = "Token")]
     uses: Option<Uses>,
     /// Label that its workers get, such as pool=spot; may be repeated
-    #[arg(long = "label", value_parser = units::label, value_name = "KEY=VALUE")]
+    #[arg(long = "label", value_parser = units::label, value_name = "KEY=VALUE", help_heading = "Workers")]
     labels: Vec<(String, String)>,
+    /// Give its workers only the labels of --label [default: they also keep their own labels with other keys]
+    #[arg(long, help_heading = "Workers")]
+    exact_labels: bool,
+    /// Owner of its workers, such as physics-lab. Proofs show it, and tenants can choose by it
+    #[arg(long, value_name = "NAME", help_heading = "Workers")]
+    owner: Option<String>,
     /// Tenant whose tasks its workers run; may be repeated [default: all]
-    #[arg(long = "only-tenant", value_delimiter = ',', value_name = "TENANT")]
+    #[arg(long = "only-tenant", value_delimiter = ',', value_name = "TENANT", help_heading = "Workers")]
     tenants: Vec<String>,
 }
 
@@ -115,12 +122,14 @@ impl JoinTokenArguments {
     async fn create(&self, client: &Client) -> Result<JoinTokenCreated, CliError> {
         const HOUR_MS: u64 = 3_600_000;
         let valid_ms = self.valid.unwrap_or(if self.uses.is_some() { 90 * 24 * HOUR_MS } else { HOUR_MS });
-        if self.uses.is_none() && self.labels.is_empty() && self.tenants.is_empty() {
-            let request = JoinTokenRequest { role: self.role.clone(), valid_ms };
+        if self.uses.is_none() && self.labels.is_empty() && self.tenants.is_empty() && !self.exact_labels {
+            let request = JoinTokenRequest { role: self.role.clone(), valid_ms, owner: self.owner.clone() };
             return Ok(client.call(calls::create_join_token(&request)).await?);
         }
         if self.role != "worker" {
-            let error = CliError::usage("`--uses`, `--label` and `--only-tenant` are only for workers");
+            let error = CliError::usage(
+                "`--uses`, `--label`, `--exact-labels` and `--only-tenant` are only for workers",
+            );
             return Err(error.hint("create a token for each server"));
         }
         let request = WorkerTokenRequest {
@@ -128,6 +137,8 @@ impl JoinTokenArguments {
             uses: self.uses.map_or(Some(1), |uses| uses.0),
             labels: self.labels.iter().cloned().collect(),
             tenants: self.tenants.clone(),
+            owner: self.owner.clone(),
+            exact_labels: self.exact_labels,
         };
         Ok(client.call(calls::create_worker_token(&request)).await?)
     }
@@ -255,6 +266,8 @@ pub enum ClusterCommand {
     /// Show or set whether waiting tasks may stop the attempts of tenants that hold more than their share
     #[command(after_help = PREEMPTION_EXAMPLES)]
     Preemption(PreemptionArguments),
+    /// Show or set whether a secret sample of reproducible tasks runs again, to find workers that miscompute
+    Sampling(SamplingArguments),
     /// Show or change the retention times of the cluster's data. Omitted times stay
     #[command(after_help = RETENTION_EXAMPLES)]
     Retention(RetentionArguments),
@@ -386,7 +399,7 @@ impl ClusterCommand {
     fn prints_setting(&self) -> bool {
         use ClusterCommand::{
             Caps, Disconnect, Entering, HalfLife, Isolation, Network, Preemption, Prices, Quota, Retention,
-            Upgrade,
+            Sampling, Upgrade,
         };
         matches!(
             self,
@@ -397,6 +410,7 @@ impl ClusterCommand {
                 | Disconnect(_)
                 | Entering { .. }
                 | Preemption(_)
+                | Sampling(_)
                 | Retention(_)
                 | Quota(_)
                 | Caps { .. }
@@ -470,6 +484,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                 };
                 output.result(&now, || format!("{}\n", preemption_text(&now)))?;
             }
+            ClusterCommand::Sampling(arguments) => sampling(&client, arguments, output).await?,
             ClusterCommand::Retention(arguments) => retention(&client, arguments, target, output).await?,
             ClusterCommand::Quota(arguments) => {
                 let request = arguments.request()?;

@@ -105,6 +105,8 @@ fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>
         }
         findings.extend(uncapped(status).map(|warning| finding("quotas", true, warning)));
         findings.extend(status.guarantee_warning.clone().map(|warning| finding("quotas", true, warning)));
+        let sampled = status.sampling.iter().flat_map(super::sampling::findings);
+        findings.extend(sampled.map(|(well, says)| finding("sampling", well, says)));
         if !status.servers.is_empty() {
             findings.push(workers(status));
             findings.push(finding(

@@ -9,6 +9,7 @@ use grey_api::{
 use grey_proof::utc;
 
 use super::node_selection::{Selection, WorkerFilter};
+use super::sampling;
 use super::servers::{keeps_up, stalled_removal};
 use crate::cli::connection::routes::checked_name;
 use crate::cli::connection::session::{Target, connect};
@@ -90,6 +91,16 @@ pub enum NodeCommand {
     /// Declare the machine of a disconnected worker off, so that its tasks run elsewhere now
     #[command(after_help = DECLARE_OFF_EXAMPLES)]
     DeclareOff(Selection),
+    /// Show how often workers are checked by sample, and the evidence against them
+    Checks {
+        /// Name or identity of a worker [default: all workers]
+        node: Option<String>,
+    },
+    /// Drop the evidence against an outvoted worker, and check it like a new one
+    Clear {
+        /// Name or identity of the worker
+        node: String,
+    },
     /// Block a node: the cluster refuses its connections, and its tasks move elsewhere when their tolerance ends
     Block(Selection),
     /// Remove a node from the cluster. A server first transfers leadership; a worker finishes its tasks, and gets no new ones
@@ -144,10 +155,11 @@ fn listed(nodes: &[NodeStatus], wide: bool) -> String {
             node.held.map(|held| held.to_string()).unwrap_or_default(),
             version.map(|(name, level)| format!("{}, level {level}", harmless(name))).unwrap_or_default(),
             node.address.as_deref().map(harmless).unwrap_or_default(),
+            node.owner.as_deref().map(harmless).unwrap_or_default(),
         ]
     };
     let rows: Vec<Vec<String>> = nodes.iter().map(row).collect();
-    table(&["NODE", "NAME", "ROLE", "NUMBER", "STATE", "TIER", "HELD", "VERSION", "ADDRESS"], &rows)
+    table(&["NODE", "NAME", "ROLE", "NUMBER", "STATE", "TIER", "HELD", "VERSION", "ADDRESS", "OWNER"], &rows)
 }
 
 /// Labels or devices as `key=value,key=value`.
@@ -197,6 +209,11 @@ fn described(node: &NodeStatus) -> String {
         doing(node),
         harmless(&node.tier),
     );
+    text.extend(node.owner.as_deref().map(|owner| format!("owner     {}\n", harmless(owner))));
+    // The protocol cannot tell a worker why its registration is refused.
+    if node.owner.is_some() && node.shape.is_none() {
+        text.push_str("          not registered; a worker with an owner must be newer than Grey 0.3.0\n");
+    }
     if let Some(address) = &node.address {
         text.push_str(&format!("address   {}\n", harmless(address)));
     }
@@ -470,6 +487,10 @@ pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u
                 let promoted = act(&client, node, Action::Change(calls::promote_node), output).await?;
                 return output.result(&promoted, || described(&promoted)).map(|()| 0);
             }
+            NodeCommand::Checks { node } => {
+                return sampling::checks(&client, node.as_deref().map(node_name).transpose()?, output).await;
+            }
+            NodeCommand::Clear { node } => return sampling::clear(&client, node_name(node)?, output).await,
             NodeCommand::Show(nodes) => (nodes, Action::Show),
             NodeCommand::Cordon(nodes) => (nodes, Action::Change(calls::cordon_node)),
             NodeCommand::Uncordon(nodes) => (nodes, Action::Change(calls::uncordon_node)),
@@ -529,6 +550,7 @@ mod tests {
             appraisal: None,
             shape: None,
             join_token: None,
+            owner: None,
         }
     }
 

@@ -312,6 +312,7 @@ fn text(shown: &Shown) -> String {
     }
     text.extend(status.preemption.iter().map(|setting| format!("sharing   {}\n", preemption_text(setting))));
     text.extend(status.guarantee_warning.iter().map(|warning| format!("quotas    {}\n", harmless(warning))));
+    text.extend(status.sampling.iter().map(super::sampling::lines));
     if status.least_isolation.is_some() {
         text.push_str(&format!("sandbox   {}\n", isolated(status.least_isolation.as_deref())));
     }

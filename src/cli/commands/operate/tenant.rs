@@ -9,6 +9,7 @@ use super::entering::{Permission, entering_line};
 use super::tenant_quota::{
     LimitArguments, QUOTA_EXAMPLES, QuotaArguments, guarantee_text, limits_text, parts_text,
 };
+use super::tenant_trust::{OWNERS_EXAMPLES, OwnersArguments, USER_EXAMPLES, UserArguments, trust_lines};
 use super::tenant_usage::{self, FairnessArguments, UsageArguments};
 use crate::cli::connection::routes::tenant_name;
 use crate::cli::connection::session::{Target, connect};
@@ -73,6 +74,12 @@ pub enum TenantCommand {
         /// The setting; `allow` leaves it to the cluster and to each task
         permission: Permission,
     },
+    /// Show or set the only owners whose workers run a tenant's tasks. It also applies to tasks that wait
+    #[command(after_help = OWNERS_EXAMPLES)]
+    Owners(OwnersArguments),
+    /// Show or choose the Unix user of a tenant's tasks at the sandbox level `full`
+    #[command(after_help = USER_EXAMPLES)]
+    User(UserArguments),
     /// Show or change whether build tools may put their own results into a tenant's cache
     Cache {
         /// Name of the tenant
@@ -80,6 +87,11 @@ pub enum TenantCommand {
         /// Allow results that have no proof. Every submitter can then choose the outputs that others get
         #[arg(long, value_name = "true|false")]
         unproved: Option<bool>,
+    },
+    /// Delete a tenant's uploads that no job uses, to make room in its storage quota
+    Prune {
+        /// Name of the tenant
+        name: String,
     },
     /// Suspend a tenant: new submissions are refused, existing tasks continue
     Suspend {
@@ -155,9 +167,12 @@ fn described(tenant: &TenantStatus) -> String {
         + &tolerance.unwrap_or_default()
         + if tenant.forbids_entering { entering_line(false) } else { "" };
     let stored = tenant.stored.unwrap_or_default();
+    let unused =
+        stored.unused_uploads_bytes.map(|bytes| format!(" ({} in unused uploads)", units::shown_size(bytes)));
+    let unused = unused.unwrap_or_default();
     let text = format!(
         "tenant    {} ({}), weight {}\nquota     {}\nwork      {} task(s) wait, {} run, with {}m of \
-         processors and {} of memory\nstorage   {} of logs, {} of output files, {} of inputs\ndefaults  {}m of processors, {} of memory, timeout {}, output limit \
+         processors and {} of memory\nstorage   {} of logs, {} of output files, {} of inputs{unused}\ndefaults  {}m of processors, {} of memory, timeout {}, output limit \
          {}, priority {}\n",
         harmless(&tenant.name),
         standing(tenant),
@@ -177,7 +192,11 @@ fn described(tenant: &TenantStatus) -> String {
         defaults.priority,
     );
     let guarantee = tenant.quota.guarantee.as_ref().map(guarantee_text).unwrap_or_default();
-    text + &guarantee + &tenant.quota_parts.as_ref().map(parts_text).unwrap_or_default() + &least + &widest
+    text + &guarantee
+        + &tenant.quota_parts.as_ref().map(parts_text).unwrap_or_default()
+        + &least
+        + &widest
+        + &trust_lines(tenant)
 }
 
 fn listed(tenants: &[TenantStatus]) -> String {
@@ -200,6 +219,17 @@ fn listed(tenants: &[TenantStatus]) -> String {
     };
     let rows: Vec<Vec<String>> = tenants.iter().map(row).collect();
     table(&["TENANT", "STANDING", "WEIGHT", "WAITING", "RUNNING", "CPU", "MEMORY", "STORED", "QUOTA"], &rows)
+}
+
+fn pruned(deleted: &grey_api::UploadsDeleted) -> String {
+    let [gone, kept] = [deleted.deleted_bytes, deleted.kept_bytes].map(units::shown_size);
+    let rest = match deleted.kept_bytes {
+        0 => String::new(),
+        _ => {
+            format!("; {kept} are in flight, or have URLs of the bucket that are valid for up to 16 minutes")
+        }
+    };
+    format!("deleted {gone} of unused uploads of {}{rest}\n", harmless(&deleted.tenant))
 }
 
 /// Runs a subcommand of `grey tenant`.
@@ -243,6 +273,8 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
             TenantCommand::Entering { name, permission } => {
                 client.call(calls::set_tenant_entering(tenant_name(name)?, &permission.setting())).await?
             }
+            TenantCommand::Owners(arguments) => arguments.apply(&client, output).await?,
+            TenantCommand::User(arguments) => arguments.apply(&client, output).await?,
             TenantCommand::Cache { name, unproved } => {
                 let call = match *unproved {
                     Some(unproved) => calls::set_cache_settings(&CacheSettings { unproved }),
@@ -257,6 +289,10 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
                 return output
                     .result(&settings, || format!("the cache of {name} has {results}\n"))
                     .map(|()| 0);
+            }
+            TenantCommand::Prune { name } => {
+                let deleted = client.call(calls::delete_unused_uploads(tenant_name(name)?)).await?;
+                return output.result(&deleted, || pruned(&deleted)).map(|()| 0);
             }
             TenantCommand::Suspend { name } => client.call(calls::suspend_tenant(tenant_name(name)?)).await?,
             TenantCommand::Resume { name } => client.call(calls::resume_tenant(tenant_name(name)?)).await?,

@@ -113,18 +113,19 @@ fn listed_to_join(tokens: &[JoinTokenStatus], wide: bool) -> String {
         let id = shown_id(&token.id, wide);
         let mut cells = vec![id, harmless(&token.role), expiry(token.expired, token.expires_at_ms)];
         match &token.terms {
-            None => cells.extend(["1", "", "", ""].map(str::to_owned)),
+            None => cells.extend(["1", "", "", "", ""].map(str::to_owned)),
             Some(terms) => cells.extend([
                 terms.uses_left.map_or_else(|| "unlimited".to_owned(), |uses| uses.to_string()),
                 terms.workers.to_string(),
-                pairs(&terms.labels),
+                pairs(&terms.labels) + if terms.exact_labels { " (exact)" } else { "" },
                 harmless(&terms.tenants.join(",")),
+                terms.owner.as_deref().map(harmless).unwrap_or_default(),
             ]),
         }
         cells
     };
     table(
-        &["TOKEN", "ROLE", "EXPIRES", "USES LEFT", "WORKERS", "LABELS", "TENANTS"],
+        &["TOKEN", "ROLE", "EXPIRES", "USES LEFT", "WORKERS", "LABELS", "TENANTS", "OWNER"],
         &tokens.iter().map(row).collect::<Vec<_>>(),
     )
 }

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use grey_api::{Call, Client, ClientError, JobList, JobStatus, TaskStatus, calls, queries};
 
 use super::events;
-use super::listing::{self, TaskPrinter};
+use super::listing::TaskPrinter;
 use super::task::{cancel, change_timeout};
+use super::verification::verdicts::{self, VerdictsArguments};
 use crate::cli::connection::names::{Names, Purpose, Selection, kind_of_id};
 use crate::cli::connection::retry::await_cluster;
 use crate::cli::connection::routes::segment;
@@ -19,7 +20,7 @@ use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use crate::cli::files::commit::commit_line;
 use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::output::outcome::outcome;
-use crate::cli::output::{Output, harmless, table};
+use crate::cli::output::{Output, harmless, paging, table};
 use crate::cli::random::fresh_key;
 use crate::cli::results::bundle::{save_bundle, tasks_of_job};
 use crate::cli::results::cache::{hits, report_cache};
@@ -88,6 +89,9 @@ pub enum JobCommand {
         /// The job [default: your latest job]
         job: Option<String>,
     },
+    /// Count the verdicts of re-executions, and list contradicted results; exits with 1 if there is one, and with 3 if
+    /// verdicts are missing or inconclusive
+    Verdicts(VerdictsArguments),
     /// Run failed and cancelled tasks again, as a new job with the same inputs
     Rerun {
         /// The job
@@ -280,19 +284,6 @@ pub fn jobs_table(jobs: &[JobStatus], output: &Output) -> String {
     table(&jobs_header(output.is_wide()), &jobs_rows(jobs, output.is_wide()))
 }
 
-/// The verified tasks of a job by verdict, as a line; empty without any.
-fn verdicts(status: &JobStatus) -> String {
-    let Some(verdicts) = &status.verification else { return String::new() };
-    let counts = [
-        (verdicts.reproduced, "reproduced"),
-        (verdicts.not_reproducible, "not reproducible"),
-        (verdicts.inconclusive, "inconclusive"),
-        (verdicts.pending, "without a verdict so far"),
-    ];
-    let counts = counts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}"));
-    format!("verified tasks: {}\n", counts.collect::<Vec<_>>().join(", "))
-}
-
 /// The delivery of a job's webhook, as a line; empty without one.
 fn webhook(status: &JobStatus) -> String {
     let Some(webhook) = &status.webhook else { return String::new() };
@@ -324,6 +315,7 @@ async fn subject(command: &JobCommand, names: Names<'_>) -> Result<Selection, Cl
         }
         JobCommand::Usage { job }
         | JobCommand::Events { job }
+        | JobCommand::Verdicts(VerdictsArguments { job, .. })
         | JobCommand::Proof { job, .. }
         | JobCommand::Wait { job } => (job.as_ref(), Purpose::Read),
         JobCommand::Rerun { job, .. } => (Some(job), Purpose::Continue),
@@ -346,7 +338,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
             JobCommand::Status { .. } => show(&client, job, output).await,
             JobCommand::List(arguments) => {
                 arguments.before.as_deref().map(segment).transpose()?;
-                let next = listing::print(&client, arguments.jobs(), arguments.limit, output).await?;
+                let next = paging::print(&client, arguments.jobs(), arguments.limit, output).await?;
                 if let Some(next) = next {
                     output.note(&format!("there are more: add --before {next}, or --limit 0 for all"));
                 }
@@ -369,6 +361,9 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 expired.finish().map(|()| 0)
             }
             JobCommand::Usage { .. } => super::job_usage::usage(&client, job, output).await,
+            JobCommand::Verdicts(arguments) => {
+                verdicts::of_job(&client, job, arguments, output).await.map_err(verdicts::as_refusal)
+            }
             JobCommand::Events { .. } => events::of_job(&client, job, output).await,
             JobCommand::Result(arguments) => result(&client, selection, arguments, output).await,
             JobCommand::Proof { bundle: Some(path), commands, .. } => {
@@ -434,9 +429,10 @@ async fn show(client: &Client, job: &str, output: &Output) -> Result<u8, CliErro
             + &hits(&status).map(|hits| hits + "\n").unwrap_or_default()
             + deleted
             + &commit_line(&status.labels)
-            + &verdicts(&status)
+            + &verdicts::line(&status)
             + &webhook(&status)
     })?;
+    verdicts::warn_of_job(client, &status, output).await;
     note_stopping(core::slice::from_ref(&status), output);
     if let Some(note) = only_assigned(status.counts.assigned, status.counts.running) {
         output.note(&note);
@@ -462,6 +458,9 @@ async fn result(
         output.line_on_stderr(&format!(
             "{job} repeats only some tasks of {whole}, so these are not all results; {whole} and its other reruns have the rest"
         ));
+    }
+    if let Some(status) = &status {
+        verdicts::warn_of_job(client, status, output).await;
     }
     if let Some(path) = junit {
         // The report may lie among the results.

@@ -21,3 +21,4 @@ pub mod submit;
 pub mod task;
 mod task_reads;
 mod task_verify;
+mod verification;

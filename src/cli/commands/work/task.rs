@@ -8,10 +8,11 @@ use grey_api::{
 };
 
 use super::exec::{EXEC_EXAMPLES, ExecArguments, exec};
-use super::listing;
 use super::port::{PORT_EXAMPLES, PortArguments, port};
 use super::task_reads::{ReadsArguments, reads};
 use super::task_verify::{self, VerifyTaskArguments};
+use super::verification::recheck::{RecheckArguments, SignedArguments, recheck, signed};
+use super::verification::verdicts::warn_of_task;
 use crate::cli::clock::wall_ms;
 use crate::cli::connection::names::{Names, Purpose};
 use crate::cli::connection::retry::get_patiently;
@@ -23,7 +24,7 @@ use crate::cli::files::atomic_file::write_whole;
 use crate::cli::keys::SHOWN_DIGITS;
 use crate::cli::output::items::columns_of;
 use crate::cli::output::outcome::{failure, summarise};
-use crate::cli::output::{About, Output, harmless};
+use crate::cli::output::{About, Output, harmless, paging};
 use crate::cli::results::bundle::{number_of, save_bundle};
 use crate::cli::results::destination::Destination;
 use crate::cli::results::logs::{self, Route};
@@ -127,8 +128,12 @@ pub enum TaskCommand {
     /// Forward local ports to ports of a running task, such as those of Jupyter or TensorBoard
     #[command(after_help = PORT_EXAMPLES)]
     Port(PortArguments),
-    /// Run an ended task again on other workers, and compare the results
+    /// Run an ended task again on workers of other owners, and compare the results
     Verify(VerifyTaskArguments),
+    /// List the results that a worker has signed, or those of all blocked workers
+    Signed(SignedArguments),
+    /// Verify the results that a worker has signed, or those of all blocked workers
+    Recheck(RecheckArguments),
     /// Wait until a task has ended; exits with the task's status
     Wait {
         /// The task, such as t42 or JOB/STAGE/ITEM [default: the only task of your latest job]
@@ -291,6 +296,9 @@ fn status_text(status: &TaskStatus) -> String {
     if let Some(reason) = status.reason.as_ref().filter(|reason| Some(*reason) != cause.as_ref()) {
         text.push_str(&format!("because   {}\n", harmless(reason)));
     }
+    let contradicted =
+        status.verification.iter().filter(|found| found.verdict.as_deref() == Some("not-reproducible"));
+    text.extend(contradicted.map(|found| format!("\n{}", task_verify::results(found))));
     text
 }
 
@@ -336,7 +344,10 @@ fn explanation_text(explanation: &TaskExplanation) -> String {
 /// The id of the task that a subcommand is about; empty if it is about several.
 async fn subject(command: &TaskCommand, names: Names<'_>) -> Result<String, CliError> {
     let (name, purpose) = match command {
-        TaskCommand::List { .. } | TaskCommand::Cancel { .. } => return Ok(String::new()),
+        TaskCommand::List { .. }
+        | TaskCommand::Cancel { .. }
+        | TaskCommand::Signed(_)
+        | TaskCommand::Recheck(_) => return Ok(String::new()),
         TaskCommand::Proof { of: Some(file), .. } => return producer(names.client, file, names.output).await,
         TaskCommand::Status { task }
         | TaskCommand::Explain { task }
@@ -363,11 +374,7 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
         let names = Names { client: &client, target, output };
         let task = &*subject(command, names).await?;
         match command {
-            TaskCommand::Status { .. } => {
-                let status = client.call(calls::get_task(task)).await?;
-                output.result(&status, || status_text(&status))?;
-                Ok(0)
-            }
+            TaskCommand::Status { .. } => show(&client, task, output).await,
             TaskCommand::Explain { .. } => {
                 let explanation = client.call(calls::explain_task(task)).await?;
                 output.result(&explanation, || explanation_text(&explanation))?;
@@ -396,6 +403,7 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                     }
                 }
                 output.result(&result, || result_text(&result))?;
+                warn_of_task(&client, &result.job, task, output).await;
                 Ok(0)
             }
             TaskCommand::Proof { bundle: Some(path), commands, .. } => {
@@ -430,6 +438,8 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
             TaskCommand::Exec(arguments) => exec(&client, task, arguments, output).await,
             TaskCommand::Port(arguments) => port(&client, task, arguments, output).await,
             TaskCommand::Verify(arguments) => task_verify::verify(&client, task, arguments, output).await,
+            TaskCommand::Signed(arguments) => signed(&client, arguments, output).await,
+            TaskCommand::Recheck(arguments) => recheck(&client, arguments, output).await,
             TaskCommand::Wait { .. } => wait_for(&client, task, output).await,
             TaskCommand::Cancel { tasks } => {
                 cancel(&client, calls::cancel_task, &names.tasks(tasks, Purpose::Change).await?, output).await
@@ -444,6 +454,15 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
             }
         }
     })
+}
+
+async fn show(client: &Client, task: &str, output: &Output) -> Result<u8, CliError> {
+    let status = client.call(calls::get_task(task)).await?;
+    output.result(&status, || status_text(&status))?;
+    if status.verification.is_some() || status.result.is_some_and(|result| result.cached_from.is_some()) {
+        warn_of_task(client, &status.job, task, output).await;
+    }
+    Ok(0)
 }
 
 async fn list(
@@ -466,7 +485,7 @@ async fn list(
              `grey task list --job JOB` their tasks"
         ));
     }
-    if listing::print(names.client, tasks.state(state), limit, output).await?.is_some() {
+    if paging::print(names.client, tasks.state(state), limit, output).await?.is_some() {
         output.note("there are more: --limit 0 shows all");
     }
     Ok(0)

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 
 use grey_api::{Client, TaskVerification, VerifyRequest, calls};
 
+use super::verification::verdicts::{as_refusal, warn_of_task};
 use crate::cli::connection::retry::get_patiently;
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED, REFUSED};
 use crate::cli::output::{Output, harmless, table};
@@ -14,7 +15,7 @@ use crate::cli::system::interrupts;
 pub struct VerifyTaskArguments {
     /// The task, which must have ended
     pub task: String,
-    /// Number of re-executions, each on another worker
+    /// Number of re-executions, each on a worker of another owner
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=8), value_name = "COUNT")]
     workers: u32,
     /// Wait for the verdict; exits with 0 if the result was reproduced, 1 if it is not reproducible, and 3 if the
@@ -31,29 +32,38 @@ pub fn summary(verification: &TaskVerification) -> String {
     let verdict = verification.verdict.as_deref().unwrap_or("in progress");
     let ended = verification.results.len().saturating_sub(1);
     let mut text = format!("{verdict}, {ended} of {} re-execution(s) have a result", verification.workers);
+    if verification.sampled {
+        text.push_str(", drawn as a sample");
+    }
     if let Some(reason) = &verification.reason {
         text.push_str(&format!(": {reason}"));
     }
     harmless(&text)
 }
 
-/// A verification with its results as text. A hash that differs from the first one is marked.
-pub fn text(verification: &TaskVerification) -> String {
+fn text(verification: &TaskVerification) -> String {
+    format!("{}: {}\n{}", verification.task, summary(verification), results(verification))
+}
+
+/// The compared results as a table. A hash that differs from the first one is marked, and so is an outvoted one.
+pub fn results(verification: &TaskVerification) -> String {
     let first = verification.results.first().map(|result| result.result_hash.as_str());
     let row = |result: &grey_api::VerifiedResult| {
-        let differs = Some(result.result_hash.as_str()) != first;
+        let differs = if Some(result.result_hash.as_str()) == first { "" } else { "  differs" };
+        let outvoted = if verification.outvoted.as_ref() == Some(&result.worker) { "  outvoted" } else { "" };
         vec![
             result.task.clone(),
             result.attempt.to_string(),
             result.node.as_deref().map_or_else(|| result.worker.chars().take(12).collect(), harmless),
+            harmless(result.owner.as_deref().unwrap_or_default()),
             result.outcome.clone(),
             result.exit_code.to_string(),
-            format!("{}{}", result.result_hash, if differs { "  differs" } else { "" }),
+            format!("{}{differs}{outvoted}", result.result_hash),
         ]
     };
-    let header = ["TASK", "ATTEMPT", "WORKER", "OUTCOME", "EXIT", "RESULT HASH"];
+    let header = ["TASK", "ATTEMPT", "WORKER", "OWNER", "OUTCOME", "EXIT", "RESULT HASH"];
     let rows: Vec<Vec<String>> = verification.results.iter().map(row).collect();
-    format!("{}: {}\n{}", verification.task, summary(verification), table(&header, &rows))
+    table(&header, &rows)
 }
 
 /// The exit status of a verdict.
@@ -66,12 +76,23 @@ fn exit_status(verification: &TaskVerification) -> u8 {
 }
 
 fn advise(verification: &TaskVerification, output: &Output) {
-    if verification.verdict.as_deref() == Some("not-reproducible") {
+    if let Some(worker) = &verification.outvoted {
+        let worker = harmless(worker);
+        output.note(&format!(
+            "the other owners agree against 1 worker; `grey task signed {worker}` lists its results"
+        ));
+    } else if verification.verdict.as_deref() == Some("not-reproducible") {
         output.note(
             "different results accuse no worker: times, random numbers and the task's own number differ, too, and so \
              can changed secrets and the output files of workers of different versions. \
              `grey task proof TASK --attempt N` writes the proof of each result",
         );
+        if verification.results.len() <= verification.workers as usize {
+            let task = &verification.task;
+            output.note(&format!(
+                "further owners may still outvote a worker; `grey task status {task}` shows that"
+            ));
+        }
     }
 }
 
@@ -84,11 +105,7 @@ pub async fn verify(
 ) -> Result<u8, CliError> {
     let request = VerifyRequest { workers: arguments.workers };
     let requested = client.call(calls::verify_task(task, &request)).await;
-    // `ANSWER_IS_NO` means different results here, so a missing task must not have that status.
-    let requested = requested.map_err(|error| match CliError::from(error) {
-        error if error.exit_status == ANSWER_IS_NO => CliError { exit_status: REFUSED, ..error },
-        error => error,
-    })?;
+    let requested = requested.map_err(|error| as_refusal(error.into()))?;
     if u64::from(requested.workers) != u64::from(arguments.workers) {
         let workers = requested.workers;
         output.note(&format!(
@@ -108,6 +125,12 @@ pub async fn verify(
         return Ok(0);
     }
     advise(&found, output);
+    // A later agreement does not undo a contradiction.
+    if exit_status(&found) != ANSWER_IS_NO
+        && let Ok(status) = client.call(calls::get_task(task)).await
+    {
+        warn_of_task(client, &status.job, task, output).await;
+    }
     Ok(exit_status(&found))
 }
 
@@ -144,6 +167,7 @@ mod tests {
             attempt: 1,
             worker: "ab".repeat(32),
             node: None,
+            owner: None,
             outcome: "exited".to_owned(),
             exit_code: 0,
             result_hash: (*hash).to_owned(),
@@ -153,6 +177,8 @@ mod tests {
             workers: 2,
             verdict: verdict.map(str::to_owned),
             reason: None,
+            sampled: false,
+            outvoted: None,
             job: Some("j2".to_owned()),
             results: (1..).zip(hashes).map(result).collect(),
         }

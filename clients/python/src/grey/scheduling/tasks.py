@@ -200,8 +200,8 @@ class TaskBuilder:
         options = function.options
         return {
             "initializer": function.initializer and function.initializer.sent(number_of),
-            # They would make equal calls differ for the cache.
-            "log_levels": {} if options.cache else log_levels(),
+            # They would make equal calls differ for the cache, and their records put times into the result.
+            "log_levels": {} if options.cache or options.reproducible else log_levels(),
             "keeps_files": bool(options.outputs),
             "max_result_bytes": MAX_SINGLE_RESULT_BYTES if is_single else MAX_RESULT_BYTES,
             "output_limit": options.members["output_limit_bytes"],

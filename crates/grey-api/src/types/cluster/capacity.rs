@@ -37,4 +37,7 @@ pub struct EqualWorkers {
     pub devices: BTreeMap<String, u32>,
     /// The labels that their operator has given them.
     pub labels: BTreeMap<String, String>,
+    /// Their owner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
 }

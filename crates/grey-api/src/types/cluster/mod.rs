@@ -4,6 +4,7 @@ pub(crate) mod authority;
 pub(crate) mod backup;
 pub(crate) mod capacity;
 pub(crate) mod preemption;
+pub(crate) mod sampling;
 pub(crate) mod scaling;
 pub(crate) mod servers;
 pub(crate) mod trust;
@@ -16,6 +17,7 @@ use utoipa::ToSchema;
 use self::authority::IssuingKeyStatus;
 use self::backup::BackupStatus;
 use self::preemption::Preemption;
+use self::sampling::SamplingStatus;
 use self::servers::ServerStatus;
 use crate::types::disconnect::DisconnectSetting;
 use crate::types::page::CommitTimes;
@@ -83,6 +85,9 @@ pub struct WorkerStatus {
     /// Its labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// The owner that its join token has named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
     /// The address at which the members of a gang reach each other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
@@ -155,6 +160,9 @@ pub struct ClusterStatus {
     /// The reason why the cluster cannot keep the guarantees of its tenants, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guarantee_warning: Option<String>,
+    /// The checks by sample, while they are on or a worker is suspected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sampling: Option<SamplingStatus>,
     /// Number of tenants whose tasks may run below the sandbox level `full`, and so may read files of other tenants.
     /// Absent if there is none, or only 1 tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]

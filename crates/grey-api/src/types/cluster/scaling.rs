@@ -22,6 +22,12 @@ pub struct WorkerTokenRequest {
     /// The only tenants whose tasks its workers run; all if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tenants: Vec<String>,
+    /// The owner of its workers, which their proofs show.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// Whether its workers have only these labels, and none of their own.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub exact_labels: bool,
 }
 
 /// The terms of a join token for several workers.
@@ -38,6 +44,12 @@ pub struct WorkerTokenStatus {
     /// The only tenants whose tasks its workers run; all if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tenants: Vec<String>,
+    /// The owner of its workers, which their proofs show.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// Whether its workers have only these labels, and none of their own.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub exact_labels: bool,
 }
 
 /// The result of revoking a join token together with its workers.
@@ -94,6 +106,9 @@ pub struct DemandKind {
     /// The time that each task is expected to need in milliseconds, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected_ms: Option<u64>,
+    /// A worker must belong to one of these owners, if there are any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub owners: Vec<String>,
 }
 
 /// The tasks that no present worker has room for, without those that wait for a quota, a limit or other tasks.
@@ -111,6 +126,9 @@ pub struct MachinePool {
     pub name: String,
     /// Each of its workers at the start.
     pub shape: WorkerShape,
+    /// The owner of its workers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
     /// The most machines that it can give to waiting tasks, including those that are idle or starting.
     pub available: u32,
     /// The number of its machines that are starting.

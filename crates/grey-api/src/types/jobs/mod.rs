@@ -3,6 +3,7 @@
 pub(crate) mod cache;
 pub(crate) mod resources;
 mod results;
+pub(crate) mod verification;
 
 use std::collections::BTreeMap;
 
@@ -11,11 +12,11 @@ use utoipa::ToSchema;
 
 use self::resources::TaskResources;
 pub use self::results::{ContentStatus, FileStatus, StreamName, TaskResult};
+use self::verification::{TaskVerification, VerdictCounts};
 use super::directories::DirectoryRequest;
 use super::disconnect::DisconnectedAttempt;
 use super::samples::UsageSample;
 use super::surroundings::{MountRequest, TreeRequest};
-use super::verification::{TaskVerification, VerdictCounts};
 use super::webhooks::WebhookStatus;
 use super::words::{
     AttemptOutcome, CachePolicy, EstimateSource, EventName, ExecutorName, JobState, NetworkName,
@@ -328,10 +329,13 @@ pub struct TaskRequest {
     /// Output files of other tasks. The task waits for those of the same job.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inputs_from: Vec<OutputsRequest>,
-    /// `always` runs the task again on another worker once it has ended, and compares the results.
+    /// `always` runs the task again on a worker of another owner once it has ended, and compares the results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<VerifyPolicy>)]
     pub verify: Option<String>,
+    /// Whether each run gives the same exit code, standard output and files, so that the cluster may check it by sample.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub reproducible: bool,
     /// Directories of the worker that the task sees. They demand the sandbox level `full`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 16)]

@@ -79,6 +79,7 @@ abilities! {
     LargeOutputs = 257,
     ReadCheck = 258,
     Channel = 259,
+    User = 260,
 
     /// It signs statements of version 2.
     SignVersion2 = 0xf101,
@@ -99,6 +100,8 @@ abilities! {
     Interruption = 0xf504,
     /// It is drained, and asks to be removed from the cluster.
     Deregister = 0xf505,
+    /// Its statements name the owner that its certificate names.
+    SignOwner = 0xf701,
     ;
     /// It cannot enforce limits.
     NoLimits(LimitsObstacle) {

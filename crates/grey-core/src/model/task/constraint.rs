@@ -138,3 +138,15 @@ pub(crate) fn check_devices(devices: &[Devices]) -> Result<(), Rejection> {
     let ascending = devices.windows(2).all(|pair| matches!(pair, [left, right] if left.name < right.name));
     if ascending { Ok(()) } else { refuse("devices", "name a kind twice or are not sorted", 0) }
 }
+
+/// Checks the name of an owner of workers. Proofs show it, so no 2 names may look alike.
+pub(crate) fn check_owner(field: &str, name: &str) -> Result<(), Rejection> {
+    let is_plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-');
+    if name.len() > limits::OWNER_BYTES {
+        refuse(field, "has a name that is too long", limits::OWNER_BYTES as u64)
+    } else if name.starts_with(char::is_alphanumeric) && name.bytes().all(is_plain) {
+        Ok(())
+    } else {
+        refuse(field, "needs a name of a-z, 0-9, `.`, `_` and `-` that begins with a letter or digit", 0)
+    }
+}

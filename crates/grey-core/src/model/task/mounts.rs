@@ -11,6 +11,10 @@ use crate::model::rejection::{Rejection, refuse};
 /// The beginning of the keys of these labels. The name of the directory follows, then a number for further labels.
 const LABEL_PREFIX: &str = "grey.mount/";
 
+pub(crate) fn is_mount_label(key: &str) -> bool {
+    key.starts_with(LABEL_PREFIX)
+}
+
 /// The first word of a label's value. The tenants follow.
 const READ_ONLY: &str = "ro";
 

@@ -30,10 +30,11 @@ use crate::model::level::{
     ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, BUILD_LEVEL, DIRECTORY_LEVEL, ENTERING_LEVEL,
     FULL_ISOLATION_LEVEL, INPUTS_LEVEL, ITEM_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL,
     OPTIONS_LEVEL, PIPELINE_LEVEL, SECRETS_LEVEL, SHARING_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL,
-    TREES_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL, WATCH_LEVEL,
+    TREES_LEVEL, TRUST_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL, WATCH_LEVEL,
 };
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
+use crate::model::unix_user::UnixUser;
 
 /// Declares the options. A tag never changes its meaning or its type. Workers carry out the first list, whose tags are the
 /// numbers of their abilities, ascending. Hints exclude no worker, and reach those that have their ability. The last list
@@ -166,10 +167,12 @@ task_options! {
         read_check: ReadCheck = ReadCheck, since WATCH_LEVEL;
         /// The task's standard input is a socket that brings the connections of its tenant.
         channel: () = Channel, since ENTERING_LEVEL;
+        /// The Unix user of a task at the isolation level `full`. Only assignments have it.
+        user: UnixUser = User, since TRUST_LEVEL;
     }
     cluster: {
-        /// Nodes on which the task must not run, ascending. The tasks of a job that have this option also avoid one
-        /// another's nodes: an assignment adds its node to the others, and the loss of the attempt removes it.
+        /// Nodes and owners on which the task must not run, as ascending digests of parties. The re-executions of one
+        /// task also avoid one another: an assignment adds its party to the others, and its loss removes it.
         avoided_nodes: Vec<Digest> = 3, since VERIFICATION_LEVEL;
         /// The number of re-executions that verify the task's result at its end.
         reexecutions: u16 = 4, since VERIFICATION_LEVEL;
@@ -226,6 +229,8 @@ task_options! {
         /// Asks for the flags of the statement, and says whether the attempt begins as entered. No group has it: the
         /// state adds it to the assignments of workers with [`Ability::TrackEntering`].
         entered: Entered = 61, since ENTERING_LEVEL;
+        /// The task has the same result on every worker, so samples may check it.
+        reproducible: () = 62, since TRUST_LEVEL;
     }
 }
 

@@ -27,6 +27,7 @@ use super::trees::TaskTree;
 use super::warning::TimeoutWarning;
 use crate::model::entering::Entered;
 use crate::model::ids::{AttemptId, JobId};
+use crate::model::unix_user::UnixUser;
 
 /// A task, without anything of its job or of its attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,6 +106,7 @@ pub struct Policy {
     pub allows_empty: bool,
     pub keeps_going: bool,
     pub allows_entering: bool,
+    pub is_reproducible: bool,
     pub cache: CacheUse,
     /// Unset without the cache, and for a task that was submitted before its cluster could watch.
     pub read_check: Option<ReadCheck>,
@@ -154,6 +156,7 @@ pub struct AttemptFacts<'a> {
     pub shared_card: Option<AttemptId>,
     pub restarts: Option<u32>,
     pub entered: Option<Entered>,
+    pub user: Option<UnixUser>,
 }
 
 impl TaskSpec {
@@ -234,6 +237,7 @@ impl TaskSpec {
             allows_empty: options.allow_empty.is_some(),
             keeps_going: options.keep_going.is_some(),
             allows_entering: options.no_entering.is_none(),
+            is_reproducible: options.reproducible.is_some(),
             read_check: options.read_check,
             cache: match (options.cache, options.unproved_key, options.refresh) {
                 (None, ..) => CacheUse::Off,
@@ -278,14 +282,20 @@ impl TaskSpec {
             shared_card: options.shared_card,
             restarts: options.restarts,
             entered: options.entered,
+            user: options.user,
         }
     }
 
     /// Whether this is the specification of one attempt, which the others of its group do not share.
     pub fn is_of_one_attempt(&self) -> bool {
         let facts = self.attempt_facts();
-        // Nearly all attempts begin as not entered.
-        facts != AttemptFacts { entered: facts.entered.and(Some(Entered::No)), ..AttemptFacts::default() }
+        // Nearly all attempts begin as not entered, and have the user of their tenant.
+        facts
+            != AttemptFacts {
+                entered: facts.entered.and(Some(Entered::No)),
+                user: facts.user,
+                ..AttemptFacts::default()
+            }
     }
 
     /// The same task for a new job. It may run on any node, also if it was a re-execution.
@@ -368,6 +378,7 @@ impl Task<'_> {
             allow_empty: flag(policy.allows_empty),
             keep_going: flag(policy.keeps_going),
             no_entering: flag(!policy.allows_entering),
+            reproducible: flag(policy.is_reproducible),
             cache: flag(policy.cache != CacheUse::Off),
             read_check: policy.read_check,
             refresh: flag(policy.cache == CacheUse::Refresh),
@@ -393,6 +404,7 @@ impl Task<'_> {
             shared_card: attempt.shared_card,
             restarts: attempt.restarts,
             entered: attempt.entered,
+            user: attempt.user,
         };
         TaskSpec {
             name: (*name).to_owned(),

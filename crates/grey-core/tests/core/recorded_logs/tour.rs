@@ -42,6 +42,7 @@ pub fn log_of_tour() -> Vec<Vec<u8>> {
     tour.run_on_gpus();
     tour.fail_gang();
     tour.interrupt_long_task();
+    tour.check_results();
     tour.lose_worker();
     tour.add_spare();
     tour.log
@@ -127,7 +128,9 @@ impl Tour {
         self.accept(Command::EnrolFounder(EnrolFounder { node, token, wall_ms: NOW }));
         let token = join_token(WORKER_TOKEN, NodeRole::Worker);
         let pair = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-        let terms = WorkerTerms { labels: vec![pair(("pool", "spot"))], tenants: vec![TenantId(1), TENANT] };
+        let added = grey_core::TermsFields { owner: Some("lab".to_owned()), ..Default::default() };
+        let terms =
+            WorkerTerms { added, labels: vec![pair(("pool", "spot"))], tenants: vec![TenantId(1), TENANT] };
         let row = WorkerTokenRow { token, uses_left: Some(5), terms };
         self.accept(Command::CreateWorkerToken(CreateWorkerToken { row }));
         self.accept(admit(WORKER_TOKEN, WORKER_SEED, new_node(WORKER_SEED, NodeRole::Worker), NOW));
@@ -168,6 +171,10 @@ impl Tour {
     }
 
     fn change_settings(&mut self) {
+        let owners = vec!["lab".to_owned()];
+        self.accept(Command::SetTenantOwners(grey_core::SetTenantOwners { tenant: TenantId(1), owners }));
+        let user = grey_core::SetTenantUser { tenant: TENANT, uid: Some(1_500), gid: None, reassigns: false };
+        self.accept(Command::SetTenantUser(user));
         self.accept(Command::SetEntering(SetEntering { tenant: Some(TenantId(1)), is_allowed: false }));
         self.accept(Command::AllowUnprovedResults(AllowUnprovedResults { tenant: TENANT, is_allowed: true }));
         let setting = DisconnectSetting { default_ms: None, longest_ms: Some(3_600_000) };
@@ -187,6 +194,29 @@ impl Tour {
         ];
         let limits = limits.map(|(resource, amount)| (resource, Some(amount))).into();
         self.accept(Command::SetResourceQuota(SetResourceQuota { tenant: Some(TENANT), limits }));
+    }
+
+    fn upload_and_prune(&mut self, job: grey_core::JobId, task: TaskId) {
+        use grey_core::{
+            BlobOrigin, Payer, PruneUploads, RecordBlobs, RemovalTimes, ReserveUpload, UploadReservation,
+        };
+        let (tenant, id) = (TENANT, blob(25, 0).digest);
+        let reservation =
+            Some(UploadReservation { size_bytes: 500, digest: Some(id), used_ms: NOW, signed_ms: Some(NOW) });
+        self.accept(Command::ReserveUpload(ReserveUpload { tenant, id, reservation }));
+        let payer = Payer { job, retained: grey_core::Retained::Results, since_ms: NOW };
+        let upload = BlobOrigin::Upload { reservations: vec![id] };
+        for (seed, origin) in [
+            (25, upload),
+            (25, BlobOrigin::Renewal),
+            (26, BlobOrigin::Job { task, payer }),
+            (27, BlobOrigin::Operator),
+        ] {
+            let (blobs, pooled) = (vec![blob(seed, 500)], Vec::new());
+            self.accept(Command::RecordBlobs(RecordBlobs { tenant, blobs, origin, pooled, wall_ms: NOW }));
+        }
+        let times = RemovalTimes { at_ms: NOW, done_ms: NOW + 240_000 };
+        self.accept(Command::PruneUploads(PruneUploads { tenant, times, pooled: Vec::new() }));
     }
 
     fn run_with_files(&mut self) {
@@ -230,6 +260,8 @@ impl Tour {
             added: Default::default(),
         };
         deletion.added.inputs = Some(inputs);
+        deletion.added.files = Some(Box::default());
+        self.upload_and_prune(job, tasks.first);
         self.accept(Command::DeleteContent(deletion));
     }
 
@@ -253,6 +285,31 @@ impl Tour {
         let rerun = grey_core::PartialRerun { of: job, lacks_tasks: true };
         self.submit(task(|options| options.partial_rerun = Some(rerun)), 1);
         self.run_to_the_end();
+    }
+
+    /// The only worker cannot check itself, so the checks are cancelled.
+    fn check_results(&mut self) {
+        let sampling = Some(grey_core::Sampling { floor_ppm: 20_000, key: [28; 32] });
+        self.accept(Command::SetSampling(grey_core::SetSampling { sampling }));
+        let checked = task(|options| (options.reproducible, options.reexecutions) = (Some(()), Some(1)));
+        let (job, tasks) = self.submit(checked, 2);
+        self.run_to_the_end();
+        self.accept(Command::OpenDeferred(grey_core::OpenDeferred {
+            job,
+            reexecutions: 1,
+            results: Vec::new(),
+        }));
+        let tasks: Vec<_> = tasks.tasks().collect();
+        let started =
+            self.accept(grey_core::CheckBatch::command(&tasks, submit(vec![(spec("again"), 1); 2])));
+        let Answer::Submitted { job, .. } = started else { panic!("{started:?}") };
+        self.accept(Command::Cancel(grey_core::Cancel {
+            tenant: TENANT,
+            target: Target::Job(job),
+            wall_ms: NOW,
+        }));
+        let node = self.state.workers()[&WORKER].node;
+        self.accept(Command::ClearSuspicion(grey_core::ClearSuspicion { node }));
     }
 
     fn run_on_gpus(&mut self) {

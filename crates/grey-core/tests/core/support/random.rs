@@ -264,10 +264,19 @@ fn random_verification(state: &State, kind: u8, number: u8, count: u8) -> Comman
                 ended_at_ms: (!count.is_multiple_of(3)).then_some(5_000 + u64::from(number)),
                 reexecutions: count.into(),
                 first: compared(task, 1 + count % 3, 1),
+                added: Default::default(),
             })
         }
         1 if ended() => {
             Command::AbandonVerification(AbandonVerification { task, reason: "no inputs".to_owned() })
+        }
+        _ if state.feature_level() >= grey_core::TRUST_LEVEL && state.sampling().is_none() => {
+            let sampling = Some(grey_core::Sampling { floor_ppm: 500_000, key: [number; 32] });
+            Command::SetSampling(grey_core::SetSampling { sampling })
+        }
+        _ if state.feature_level() >= grey_core::TRUST_LEVEL && !requested.is_empty() => {
+            let tasks = &state.check_batches(task, 8).0[0].tasks;
+            grey_core::CheckBatch::command(tasks, submit(vec![(spec("again"), 1); tasks.len()]))
         }
         _ => {
             let submission = submit(vec![(spec("again"), 1)]);
@@ -285,6 +294,10 @@ fn with_options(mut command: Command, level: u16) -> Command {
             if level >= VERIFICATION_LEVEL {
                 let chosen = body.groups.iter_mut().filter(|group| group.count.is_multiple_of(4));
                 chosen.for_each(|group| group.spec.options.reexecutions = Some(1 + group.count as u16 / 8));
+            }
+            if level >= grey_core::TRUST_LEVEL {
+                let chosen = body.groups.iter_mut().filter(|group| group.count % 5 == 1);
+                chosen.for_each(|group| group.spec.options.reproducible = Some(()));
             }
             if level >= TOLERANCE_LEVEL {
                 let chosen = body.groups.iter_mut().filter(|group| group.count.is_multiple_of(7));

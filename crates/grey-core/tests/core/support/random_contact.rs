@@ -2,7 +2,8 @@
 
 use grey_core::{
     Command, CountWait, DeclareOff, DisconnectSetting, ExtendLease, MeterStorage, ParkAttempt, RecordSeries,
-    Sample, Series, SetDisconnect, SetEntering, SetPrices, SetQuotaCaps, State, TenantId, WorkerSeries,
+    Sample, Series, SetDisconnect, SetEntering, SetPrices, SetQuotaCaps, SetTenantOwners, SetTenantUser,
+    State, TenantId, WorkerSeries,
 };
 use grey_proof::PriceList;
 
@@ -22,6 +23,16 @@ pub fn command(state: &State, kind: u8, number: u8, ms: u64) -> Command {
         12 if ms.is_multiple_of(3) => Command::SetEntering(SetEntering {
             tenant: (number > 0).then_some(TenantId(number.into())),
             is_allowed: ms.is_multiple_of(2),
+        }),
+        // Random workers have no owner, so a list would keep tasks from ever ending.
+        12 if ms % 6 == 1 => {
+            Command::SetTenantOwners(SetTenantOwners { tenant: TenantId(number.into()), owners: Vec::new() })
+        }
+        12 if ms % 6 == 2 => Command::SetTenantUser(SetTenantUser {
+            tenant: TenantId(number.into()),
+            uid: (!ms.is_multiple_of(5)).then_some(1_000),
+            gid: None,
+            reassigns: ms.is_multiple_of(4),
         }),
         12 => Command::SetQuotaCaps(SetQuotaCaps { is_on: number > 0 }),
         13 => {

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
 
+use grey_core::UnixUser;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags};
 
 use super::gateway::{self, DEVICE_MTU, Started};
@@ -48,7 +49,7 @@ pub(crate) fn open_devices() -> io::Result<OwnedFd> {
 /// Creates a network namespace whose only way out is a gateway, which stays in this one.
 fn connect(
     thread: &SingleThread,
-    user: Option<u32>,
+    user: Option<UnixUser>,
     plan: &Gateway,
     cgroups: &CgroupHandles,
 ) -> io::Result<Started> {

@@ -3,6 +3,7 @@
 mod direct;
 mod layout;
 mod place;
+mod signature;
 mod sweep;
 mod uploads;
 
@@ -28,7 +29,9 @@ use tokio::sync::Semaphore;
 pub(crate) use uploads::Progress;
 
 /// How long a signed address is valid.
-const ADDRESS_LIFETIME: Duration = Duration::from_secs(15 * 60);
+pub(crate) const ADDRESS_LIFETIME: Duration = Duration::from_secs(15 * 60);
+/// How long a deleted blob stays after a client was told that it is there: twice the deadline of a submission.
+pub(crate) const SUBMISSION_GRACE: Duration = Duration::from_secs(120);
 /// How long a failed request is repeated. Callers have retries of their own, and requests of clients a deadline.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a blob stays after a client was told that it is there.
@@ -192,9 +195,12 @@ impl Bucket {
         Ok(self.store.signed_url(Method::GET, &copy.part(&self.root, part), ADDRESS_LIFETIME).await?.into())
     }
 
-    /// An address at which its holder can write one part.
+    /// An address at which its holder can write one part, with exactly its length.
     pub(crate) async fn write_address(&self, copy: &BlobCopy, part: u64) -> Result<String, BucketError> {
-        Ok(self.store.signed_url(Method::PUT, &copy.part(&self.root, part), ADDRESS_LIFETIME).await?.into())
+        let url = self.store.signed_url(Method::PUT, &copy.part(&self.root, part), ADDRESS_LIFETIME).await?;
+        let keys = self.store.credentials().get_credential().await?;
+        signature::with_length(url, &keys, part_bytes(copy.size_bytes, part))
+            .ok_or_else(|| BucketError("its URLs have no signature of version 4".to_owned()))
     }
 
     /// Writes a blob of this server's disk as the copy of a sender. Returns its size.

@@ -9,7 +9,7 @@ use grey_proof::Digest;
 use object_store::ObjectStore;
 
 use super::layout::{COPIES, PARTS};
-use super::{ADDRESS_LIFETIME, BlobCopy, Bucket, BucketError, PROMISE, Sender};
+use super::{ADDRESS_LIFETIME, BlobCopy, Bucket, BucketError, PROMISE, SUBMISSION_GRACE, Sender};
 
 /// Copies of ended tasks that stay of a blob in use. Tasks can write the same output for ever.
 const KEPT_COPIES: usize = 2;
@@ -22,14 +22,27 @@ pub(crate) trait Garbage {
     fn is_live(&self, task: TaskId) -> bool;
     /// The time before which a client or a server must have written a copy that may go.
     fn written_before(&self, digest: &Digest, sender: Sender) -> SystemTime;
+    /// The time since the begin of the scan, if the blob was deleted by then, and no tenant had it.
+    fn discarded_for(&self, digest: &Digest) -> Option<Duration>;
     /// Whether this server has led since the begin of the scan. Another leader may have named more blobs.
     async fn still_leads(&self) -> bool;
+}
+
+/// The time after its last use for which a copy of a discarded blob stays. A client could write its copy again while
+/// its URLs are valid.
+fn grace(garbage: &impl Garbage, copy: &BlobCopy) -> Option<Duration> {
+    let is_of_client = matches!(copy.sender, Sender::Tenant(_) | Sender::Operator);
+    let writable = if is_of_client { ADDRESS_LIFETIME } else { Duration::ZERO };
+    garbage.discarded_for(&copy.digest).map(|scanned| scanned + SUBMISSION_GRACE + writable)
 }
 
 fn is_unused(garbage: &impl Garbage, copy: &BlobCopy, written: SystemTime) -> bool {
     !garbage.is_named(&copy.digest)
         && match copy.sender {
             Sender::Task(task, _) => !garbage.is_live(task),
+            Sender::Tenant(_) | Sender::Operator if let Some(grace) = grace(garbage, copy) => {
+                written + grace < SystemTime::now()
+            }
             _ => written < garbage.written_before(&copy.digest, copy.sender),
         }
 }
@@ -47,10 +60,12 @@ fn unneeded(garbage: &impl Garbage, copies: &mut [(SystemTime, BlobCopy)]) -> Ve
 }
 
 impl Bucket {
-    fn is_promised(&self, digest: &Digest) -> bool {
-        let promises = self.promises();
+    fn is_promised(&self, garbage: &impl Garbage, copy: &BlobCopy) -> bool {
+        // A server's copy may be the output of a new attempt, or a file of a list that the leader is writing.
+        let grace = grace(garbage, copy).filter(|_| copy.sender != Sender::Server);
+        let (promises, time) = (self.promises(), grace.unwrap_or(PROMISE));
         promises.dropped_at.is_some_and(|at| at.elapsed() < ADDRESS_LIFETIME)
-            || promises.blobs.get(digest).is_some_and(|(at, _)| at.elapsed() < PROMISE)
+            || promises.blobs.get(&copy.digest).is_some_and(|(at, _)| at.elapsed() < time)
     }
 
     /// Removes the copies that are not needed, and counts the others.
@@ -73,7 +88,7 @@ impl Bucket {
                 );
                 for copy in unneeded(garbage, &mut copies) {
                     let _turn = self.turn(&digest).await;
-                    if !self.is_promised(&digest) && garbage.still_leads().await {
+                    if !self.is_promised(garbage, &copy) && garbage.still_leads().await {
                         self.remove(&copy).await?;
                         swept.removed += 1;
                         swept.removed_bytes = swept.removed_bytes.saturating_add(copy.size_bytes);
@@ -100,7 +115,9 @@ impl Bucket {
                 |copy: &BlobCopy| written + age < SystemTime::now() && is_unused(garbage, copy, written);
             let Some(copy) = BlobCopy::of_object(&part.location).filter(is_left) else { continue };
             let _turn = self.turn(&copy.digest).await;
-            if !self.is_promised(&copy.digest) && !self.is_whole(&copy).await? && garbage.still_leads().await
+            if !self.is_promised(garbage, &copy)
+                && !self.is_whole(&copy).await?
+                && garbage.still_leads().await
             {
                 self.delete(vec![part.location]).await?;
             }
@@ -116,6 +133,7 @@ mod tests {
     /// Tasks from 10 on are live, and copies from second 100 on are young.
     struct Scan {
         is_named: bool,
+        is_discarded: bool,
     }
 
     fn at(seconds: u64) -> SystemTime {
@@ -132,9 +150,22 @@ mod tests {
         fn written_before(&self, _: &Digest, _: Sender) -> SystemTime {
             at(100)
         }
+        fn discarded_for(&self, _: &Digest) -> Option<Duration> {
+            self.is_discarded.then_some(Duration::ZERO)
+        }
         async fn still_leads(&self) -> bool {
             true
         }
+    }
+
+    #[test]
+    fn discarded_upload_goes_once_its_urls_have_expired_unless_a_job_names_it() {
+        let copy = BlobCopy { digest: Digest::ZERO, sender: Sender::Operator, size_bytes: 1 };
+        let goes = |is_named, is_discarded, age| {
+            is_unused(&Scan { is_named, is_discarded }, &copy, SystemTime::now() - age)
+        };
+        assert!(goes(false, true, 2 * ADDRESS_LIFETIME) && !goes(false, true, ADDRESS_LIFETIME));
+        assert!(!goes(true, true, 2 * ADDRESS_LIFETIME) && !goes(false, false, 2 * ADDRESS_LIFETIME));
     }
 
     #[test]
@@ -151,7 +182,7 @@ mod tests {
         let copies = copies
             .map(|(second, sender)| (at(second), BlobCopy { digest: Digest::ZERO, sender, size_bytes: 1 }));
         let gone = |is_named| {
-            unneeded(&Scan { is_named }, &mut copies.clone())
+            unneeded(&Scan { is_named, is_discarded: false }, &mut copies.clone())
                 .iter()
                 .map(|copy| copy.sender)
                 .collect::<Vec<_>>()

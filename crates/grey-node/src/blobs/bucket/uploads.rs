@@ -1,4 +1,4 @@
-//! Uploads of clients. A client writes its parts to the bucket, and the leader reads them once to check the digest.
+//! Uploads of clients and workers. They write parts to the bucket, and a server reads them once to check the digest.
 //! Otherwise a tenant could claim content of which it knows only the digest, and get it from a worker's cache.
 
 use std::collections::BTreeMap;
@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use futures_util::TryStreamExt;
 use grey_blob::hashed;
 use grey_proof::StreamDigest;
-use object_store::ObjectStoreExt;
+use object_store::{ObjectStore, ObjectStoreExt};
 
-use super::{BlobCopy, Bucket, BucketError, is_absent, part_bytes, part_count};
+use super::layout::PARTS;
+use super::{BlobCopy, Bucket, BucketError, Sender, is_absent, part_bytes, part_count};
 
 /// The most uploads whose check is remembered. A forgotten one is checked again from its start.
 const MAX_UPLOADS: usize = 4_096;
@@ -57,9 +58,26 @@ pub(crate) enum Progress {
 }
 
 impl Bucket {
+    /// Removes the parts of a copy, unless it is whole.
+    pub(crate) async fn abandon(&self, copy: BlobCopy) -> Result<(), BucketError> {
+        self.uploads.locked().remove(&copy);
+        if self.is_whole(&copy).await? {
+            return Ok(());
+        }
+        // The sender has chosen the size, and may have written far fewer parts.
+        let parts = self.store.list(Some(&self.root.clone().join(PARTS).join(copy.digest.to_string())));
+        let own = parts
+            .map_ok(|part| part.location)
+            .try_filter(|path| core::future::ready(BlobCopy::of_object(path) == Some(copy)));
+        self.delete(own.try_collect().await?).await
+    }
+
     /// Checks the parts that a client has written since the last call, and finishes the copy after the last one.
     pub(crate) async fn receive(&self, copy: BlobCopy) -> Result<Progress, BucketError> {
-        self.promise(copy.digest).await;
+        // Its live job keeps the copy of a task, and a promise would delay the deletion of that job.
+        if !matches!(copy.sender, Sender::Task(..)) {
+            self.promise(copy.digest).await;
+        }
         let known = self.uploads.locked().get(&copy).cloned();
         let (mut parts, mut hash) = known.map_or((0, StreamDigest::new()), |known| (known.parts, known.hash));
         let begun = Instant::now();

@@ -22,7 +22,7 @@ async fn all_demand(node: &Node) -> Result<Vec<Demand>, Problem> {
         let of_hit = |task| {
             let (first, group) = state.group_of(task)?;
             state.gates().get(&group.job).filter(|gate| gate.unresolved.contains(task))?;
-            Some(Demand { applicant: state.applicant(first)?, spec: state.spec(first)?.clone(), tasks: 1 })
+            Demand::of_one(state, first)
         };
         demand(state).into_iter().chain(hits.into_iter().filter_map(of_hit)).collect()
     });
@@ -32,9 +32,10 @@ async fn all_demand(node: &Node) -> Result<Vec<Demand>, Problem> {
 /// `GET /v1/cluster/demand`.
 pub(crate) async fn list(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
     let kinds = all_demand(&node).await?;
-    let shown = |Demand { applicant, spec, tasks }| DemandKind {
+    let shown = |Demand { applicant, spec, owners, tasks }| DemandKind {
         tenant: node.tenant_name(applicant.tenant),
         tasks,
+        owners,
         cpu_millicores: spec.resources.cpu_millicores,
         memory_bytes: spec.resources.memory_bytes,
         devices: spec.devices.iter().map(|kind| (kind.name.clone(), kind.count)).collect(),
@@ -53,10 +54,12 @@ pub(crate) async fn report_pools(
     let MachinePools { pools } = parse(&whole(body)?, "the pools")?;
     let available: u64 = pools.iter().map(|pool| u64::from(pool.available)).sum();
     let longest_name = pools.iter().map(|pool| pool.name.len()).max().unwrap_or(0);
+    let longest_owner = pools.iter().flat_map(|pool| &pool.owner).map(String::len).max().unwrap_or(0);
     for (what, given, limit) in [
         ("pools", pools.len() as u64, MAX_POOLS),
         ("available machines", available, limits::WORKERS),
         ("bytes in the name of a pool", longest_name as u64, limits::NAME_BYTES),
+        ("bytes in the name of an owner", longest_owner as u64, limits::OWNER_BYTES),
     ] {
         if given > limit as u64 {
             let detail = format!("there are {given} {what}; the limit is {limit}");
@@ -66,8 +69,9 @@ pub(crate) async fn report_pools(
                 .into());
         }
     }
-    let shapes =
-        pools.iter().map(|pool| Ok((shape_of_request(&node.membership(), &pool.shape)?, pool.available)));
+    let shapes = pools.iter().map(|pool| {
+        Ok((shape_of_request(&node.membership(), &pool.shape, pool.owner.clone())?, pool.available))
+    });
     let shapes = shapes.collect::<Result<Vec<_>, Problem>>()?;
     let kinds = all_demand(&node).await?;
     for (pool, (shape, _)) in pools.iter().zip(&shapes) {

@@ -13,7 +13,7 @@ use grey_api::{
 };
 use grey_core::{
     Command, CreateJoinToken, CreateWorkerToken, JoinTokenRow, NodeRole, RemoveWorkersOfToken,
-    RevokeJoinToken, WorkerTerms, WorkerTokenRow, limits,
+    RevokeJoinToken, TermsFields, WorkerTerms, WorkerTokenRow, limits,
 };
 use grey_proof::Digest;
 use grey_trust::JoinToken;
@@ -45,6 +45,8 @@ async fn all(node: &Node) -> Result<Vec<(Digest, JoinTokenStatus)>, Problem> {
                     workers: workers.get(&row.id).copied().unwrap_or(0),
                     labels: terms.labels.iter().cloned().collect(),
                     tenants: tenant_names(state, &terms.tenants),
+                    owner: terms.added.owner.clone(),
+                    exact_labels: terms.added.exact_labels.is_some(),
                 }
             }),
         };
@@ -104,7 +106,22 @@ pub(crate) async fn create(
         }
     };
     must_last(request.valid_ms, limits::JOIN_TOKEN_MS)?;
-    issue(&node, role, request.valid_ms, |token| Command::CreateJoinToken(CreateJoinToken { token })).await
+    if request.owner.is_some() && role != NodeRole::Worker {
+        return Err(Refusal(
+            Problem::new(ErrorCode::InvalidRequest, "only workers have an owner").field("owner"),
+        ));
+    }
+    let command = |token| match request.owner {
+        None => Command::CreateJoinToken(CreateJoinToken { token }),
+        Some(owner) => {
+            let added = TermsFields { owner: Some(owner), exact_labels: None, lasting: Some(()) };
+            let terms = WorkerTerms { added, ..WorkerTerms::default() };
+            Command::CreateWorkerToken(CreateWorkerToken {
+                row: WorkerTokenRow { token, uses_left: Some(1), terms },
+            })
+        }
+    };
+    issue(&node, role, request.valid_ms, command).await
 }
 
 /// `POST /v1/join-tokens/workers`.
@@ -112,11 +129,13 @@ pub(crate) async fn create_for_workers(
     State(node): State<Arc<Node>>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
-    let WorkerTokenRequest { valid_ms, uses, labels, tenants } = parse(&whole(body)?, "the join token")?;
+    let WorkerTokenRequest { valid_ms, uses, labels, tenants, owner, exact_labels } =
+        parse(&whole(body)?, "the join token")?;
     must_last(valid_ms, limits::WORKER_TOKEN_MS)?;
     let terms = WorkerTerms {
         labels: labels.into_iter().collect(),
         tenants: tenant_ids(&node.membership(), &tenants)?,
+        added: TermsFields { owner, exact_labels: exact_labels.then_some(()), lasting: None },
     };
     let command = |token| {
         Command::CreateWorkerToken(CreateWorkerToken {

@@ -6,6 +6,7 @@ pub(crate) mod demand;
 pub(crate) mod join_tokens;
 pub(crate) mod nodes;
 pub(crate) mod retention;
+pub(crate) mod sampling;
 mod server_removal;
 pub(crate) mod snapshot;
 pub(crate) mod transfer;
@@ -30,7 +31,7 @@ use super::reply::{Refusal, json, parse, typed, value, whole};
 use crate::auth::Principal;
 use crate::followers;
 use crate::messages::Role;
-use crate::metrics::known_workers;
+use crate::metrics::{known_workers, sampling_status};
 use crate::node::Node;
 use crate::views::sharing;
 
@@ -96,7 +97,8 @@ pub(crate) async fn show(
             asked_cpu_millicores: worker.charged.cpu_millicores,
             asked_memory_bytes: worker.charged.memory_bytes,
             tier: worker.tier.name().to_owned(),
-            labels: worker.labels.iter().filter(|(key, _)| key != ADDRESS_LABEL).cloned().collect(),
+            owner: worker.owner().map(str::to_owned),
+            labels: worker.listed_labels().filter(|(key, _)| key != ADDRESS_LABEL).cloned().collect(),
             address: label_value(&worker.labels, ADDRESS_LABEL).map(str::to_owned),
             devices: worker.devices.iter().map(devices).collect(),
         });
@@ -119,6 +121,7 @@ pub(crate) async fn show(
             forbids_entering: state.forbids_entering(None),
             preemption: Some(sharing::preemption(state.preemption())).filter(|setting| setting.on),
             guarantee_warning: sharing::guarantee_warning(state),
+            sampling: Some(sampling_status(state)).filter(|status| status.on || status.suspected > 0),
             unisolated_tenants: unisolated_tenants(state),
             uncapped_tenants: crate::views::quota_caps::uncapped_tenants(state),
             understood_by_all: state.understood_by_all(),

@@ -70,6 +70,7 @@ fn status(
         appraisal: None,
         shape: None,
         join_token: None,
+        owner: None,
     }
 }
 
@@ -114,7 +115,11 @@ pub(crate) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Proble
             let worker = announced.get(&row.node).map(|announced| announced.worker);
             let shape = worker.and_then(|id| Some(shape_of_worker(state, id, state.workers().get(&id)?)));
             let join_token = state.origin_of(&row.node).map(|origin| origin.token.to_string());
-            (row.node, NodeStatus { replication: keeps_up(row), appraisal, shape, join_token, ..status })
+            let owner = state.owner_of(&row.node).map(str::to_owned);
+            (
+                row.node,
+                NodeStatus { replication: keeps_up(row), appraisal, shape, join_token, owner, ..status },
+            )
         });
         shown.collect::<Vec<_>>()
     });

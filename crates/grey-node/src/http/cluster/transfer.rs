@@ -104,6 +104,7 @@ mod tests {
             appraisal: None,
             shape: None,
             join_token: None,
+            owner: None,
         };
         let servers = [server("s1", Some(1)), server("1", Some(2)), server("w", None)];
         let found = ["s1", "1", "2", "3", "w", "x"].map(|text| number(&servers, text));

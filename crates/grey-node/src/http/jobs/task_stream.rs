@@ -32,6 +32,7 @@ use crate::http::body_timeout::paced;
 use crate::http::objects;
 use crate::http::open_stream::Session;
 use crate::http::reply::{Refusal, typed};
+use crate::memory;
 use crate::node::Node;
 use crate::submission::{submit, trace_job};
 
@@ -43,7 +44,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(5);
 /// The longest pause of the sender, which may have to compute its next tasks.
 const MAX_SENDERS_PAUSE: Duration = Duration::from_secs(300);
 /// The most bytes of the lines of one job.
-const BATCH_BYTES: usize = 1024 * 1024;
+pub(crate) const BATCH_BYTES: usize = 1024 * 1024;
 /// The longest time for which the first line of a job waits for further lines.
 const GATHER_TIME: Duration = Duration::from_millis(500);
 /// Each job's idempotency key is the stream's key with `/` and a number appended. The digest replaces a longer key.
@@ -334,7 +335,9 @@ impl StreamedJobs {
         tokio::time::sleep(core::mem::take(&mut self.pause)).await;
         let begun = Instant::now();
         loop {
-            let refused = match self.submit(batch).await {
+            // A stream has no end, so each job has an account of its own.
+            let account = memory::of_tenant(Some(self.submitter.id));
+            let refused = match memory::within(account, self.submit(batch)).await {
                 Ok(created) => return Ok(created),
                 Err(problem) => problem,
             };

@@ -41,6 +41,7 @@ pub(crate) fn with_login(api: Router, node: &Arc<Node>) -> Router {
     let routes = Router::new()
         .route("/ui/login/oidc", get(begin))
         .route("/ui/login/oidc/callback", get(finish))
+        .route_layer(axum::middleware::from_fn(crate::http::metered::for_page))
         .with_state(state);
     api.merge(routes)
 }

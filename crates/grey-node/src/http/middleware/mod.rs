@@ -20,6 +20,7 @@ use tracing::Instrument;
 
 use super::body_timeout::{MIN_UPLOAD_RATE, counted, until_received};
 use super::jobs::task_stream;
+use super::metered::{self, Reading};
 use super::open_stream::Session;
 use super::reply::{PROBLEM_MEDIA_TYPE, Refusal, with_level};
 use super::tasks::{ended, logs};
@@ -53,6 +54,25 @@ pub(crate) struct MiddlewareState {
     pub(crate) forwarder: Option<Forwarder>,
     /// Confirms that a token is unknown. Anybody can send such tokens, so they must not cost a read of the cluster each.
     pub(crate) confirmed: SharedCheck,
+}
+
+impl MiddlewareState {
+    /// The sender of a request, as far as this server knows its token.
+    pub(super) fn sender(&self, headers: &HeaderMap) -> Principal {
+        auth::principal(&self.entrance, headers, &self.node.membership(), wall_ms())
+            .unwrap_or(Principal::Nobody)
+    }
+}
+
+/// Charges the calls of an adapter to the memory of their senders.
+#[cfg(feature = "remote-execution")]
+pub(super) async fn meter_adapter(
+    State(state): State<Arc<MiddlewareState>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let sender = state.sender(request.headers());
+    metered::for_adapter(&sender, request, next).await
 }
 
 /// Gives every request an id and its spans, and counts the responses.
@@ -133,7 +153,13 @@ async fn handle_request(state: &MiddlewareState, request: Request, next: Next) -
     let answering = async {
         match leader_route(state, &request) {
             // Only the leader's state is certain to be current, so the leader authorizes the request.
-            Some(forwarder) => forwarder.forward(&state.node, request).await,
+            Some(forwarder) => {
+                let sender = state.sender(request.headers());
+                let forward = |request| Box::pin(forwarder.forward(&state.node, request));
+                metered::answer(&sender, (Reading::Forwarded, is_read), request, forward)
+                    .await
+                    .into_response()
+            }
             None => answer_here(state, request, next).await,
         }
     };
@@ -250,21 +276,25 @@ async fn answer_here(state: &MiddlewareState, mut request: Request, next: Next) 
             request.extensions_mut().insert(principal.clone());
             let response = if is_told {
                 let mut told = AuditEntry { by: principal.clone(), status: None };
-                let response =
-                    on_behalf_of(facts.requester(&principal), reading_own_change(next.run(request))).await;
+                let response = on_behalf_of(
+                    facts.requester(&principal),
+                    reading_own_change(run(&principal, request, next)),
+                )
+                .await;
                 told.status = Some(response.status().as_u16());
                 response
             } else if request.uri().query().is_some_and(|query| query.contains("wait_ms=")) {
                 let session = Session::of_wait(&state.node, principal.clone());
                 tokio::select! {
-                    response = next.run(request) => response,
+                    response = run(&principal, request, next) => response,
                     problem = session.over() => Refusal(problem).into_response(),
                 }
             } else if request.method().is_safe() {
-                next.run(request).await
+                run(&principal, request, next).await
             } else {
                 // Any change may leave an audit record, also one that the log does not tell.
-                on_behalf_of(facts.requester(&principal), reading_own_change(next.run(request))).await
+                on_behalf_of(facts.requester(&principal), reading_own_change(run(&principal, request, next)))
+                    .await
             };
             if let Some(code) = response.extensions().get::<ErrorCode>() {
                 refusals.count(facts.requester(&principal), &facts.action(), *code);
@@ -276,6 +306,25 @@ async fn answer_here(state: &MiddlewareState, mut request: Request, next: Next) 
             Refusal(problem).into_response()
         }
     }
+}
+
+/// Runs a handler with the memory of the request's sender.
+async fn run(principal: &Principal, request: Request, next: Next) -> Response {
+    // A server that refused its health checks would be restarted.
+    if request.uri().path().starts_with("/health/") {
+        return next.run(request).await;
+    }
+    let reading = match request.uri().path() {
+        // One buffer of 4 MiB fills while another one is written.
+        blobs::PATH => Reading::Streamed(8 << 20),
+        task_stream::PATH => Reading::Streamed(4 * task_stream::BATCH_BYTES),
+        path if path.starts_with("/v1/tasks/") && path.ends_with("/exec") => {
+            Reading::Streamed(grey_api::EXEC_FRAME_BYTES)
+        }
+        _ => Reading::Whole,
+    };
+    let kind = (reading, is_read(&request));
+    metered::answer(principal, kind, request, |request| next.run(request)).await.into_response()
 }
 
 /// Waits until this server has applied every entry. A leader that has just started may not know a valid token yet.

@@ -57,6 +57,8 @@ pub(crate) async fn list(
 ) -> Result<Response, Refusal> {
     let request: EndedTasksRequest = parse(&whole(body)?, "the list of tasks")?;
     let tasks = tasks(&request)?;
+    // A short range names many tasks, and a long poll keeps them.
+    crate::memory::take(tasks.len() * 4 * size_of::<TaskId>())?;
     let listed: Vec<TaskId> = tasks.iter().copied().collect();
     let (begun, longest) = (Instant::now(), wait(&query)?.unwrap_or_default());
     loop {

@@ -9,6 +9,7 @@ pub(crate) mod output_blobs;
 pub(crate) mod outputs;
 pub(crate) mod provenance;
 pub(crate) mod reads;
+pub(crate) mod recheck;
 pub(crate) mod usage;
 pub(crate) mod verification;
 
@@ -35,7 +36,7 @@ use crate::blobs::BlobsError;
 use crate::history::reports::LastReport;
 use crate::node::Node;
 use crate::problems::content_refused;
-use crate::proofs::ReportProof;
+use crate::proofs::ResultProofs;
 use crate::retention::Class;
 use crate::submission::outputs::note_shown;
 use crate::views::task_item::TaskItems;
@@ -190,6 +191,7 @@ pub(super) async fn serve(
             Err(Refusal(node.retention.not_retained(format!("{what} of task {}", facts.task), class)))
         }
         Content::Blob(blob) => {
+            crate::http::metered::take_for_download(blob.size_bytes)?;
             let opened = async {
                 if class == Class::Logs && blob.size_bytes <= MAX_VERIFIED_AHEAD_BYTES {
                     node.blobs.verify(&blob.digest).await?;
@@ -234,8 +236,7 @@ pub(crate) async fn proof(
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
     let (_, attempt) = views::ended_attempt(&node, id, epoch(&query)?).await?;
-    let proof = ReportProof::of(&node.prover, attempt.report.clone()).await?;
-    let bundle = proof.attempt(attempt.found.pointer.leaf)?;
+    let bundle = ResultProofs::new(&node.prover, &node.records).single(id, &attempt).await?;
     let media_type = match bundle {
         Proof::V1(_) => "application/vnd.grey.proof.v1+json",
         Proof::V2(_) => "application/vnd.grey.proof.v2+json",

@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{BlobCreated, ErrorCode, OutputBlobs, OutputEntry, Problem};
-use grey_core::{BlobReference, Content, JobId, TaskId};
+use grey_core::{BlobReference, Content, Retained, TaskId};
 use grey_directory::{Blob, Entry, Kind, MAX_PACK_BYTES, Order, entries_of, walk_order};
 use grey_proof::DIRECTORY_MARK;
 
@@ -36,7 +36,8 @@ fn kind_of(content: &Content, executable: bool) -> Kind<'_> {
 /// Keeps the content of some entries, and returns them as the API shows them.
 async fn keep(
     node: &Node,
-    (scope, job): (Scope, JobId),
+    (scope, facts): (Scope, &views::TaskFacts),
+    retained: Retained,
     entries: &[Entry<'_>],
 ) -> Result<Vec<OutputEntry>, Problem> {
     let text = |bytes: &[u8]| {
@@ -58,13 +59,15 @@ async fn keep(
         blobs.extend(content.filter(|(blob, _)| blob.size_bytes > 0));
     }
     claims::learn(node, scope, blobs.keys().map(|blob| blob.digest).collect()).await?;
+    let all = blobs.keys().map(|&Blob { digest, size_bytes }| BlobReference { digest, size_bytes }).collect();
     let kept: Vec<_> = blobs
         .into_iter()
         .map(|(Blob { digest, size_bytes }, bytes)| {
-            outputs::keep_as_blob(node, scope, job, BlobReference { digest, size_bytes }, bytes)
+            outputs::keep_as_blob(node, scope, facts.job, BlobReference { digest, size_bytes }, bytes)
         })
         .collect();
-    stream::iter(kept).buffer_unordered(CONCURRENT_BLOBS).try_collect::<()>().await.map(|()| shown)
+    stream::iter(kept).buffer_unordered(CONCURRENT_BLOBS).try_collect::<()>().await?;
+    outputs::claim(node, facts, retained, all).await.map(|()| shown)
 }
 
 fn gone(error: impl std::fmt::Display) -> Problem {
@@ -79,7 +82,7 @@ pub(crate) async fn create(
 ) -> Result<Response, Refusal> {
     let task: TaskId = value("id", &id)?;
     let (facts, attempt) = views::ended_attempt(&node, task, None).await?;
-    let (owner, what) = ((principal.scope(), facts.job), format!("the output of task {task}"));
+    let (owner, what) = ((principal.scope(), &facts), format!("the output of task {task}"));
     node.retention.must_not_be_deleted(facts.job, &what)?;
     let result = attempt.result().ok_or_else(|| gone("its report lacks the attempt"))?;
     // Another tenant may keep the same content for longer.
@@ -91,6 +94,7 @@ pub(crate) async fn create(
     keep(
         &node,
         owner,
+        Retained::Logs,
         &[&result.stdout, &result.stderr].map(|log| Entry { path: b"", kind: kind_of(log, false) }),
     )
     .await?;
@@ -105,14 +109,23 @@ pub(crate) async fn create(
             })
             .collect();
         listed.sort_by(|one, next| walk_order(one.path, next.path));
-        return json(&OutputBlobs { entries: keep(&node, owner, &listed).await? });
+        return json(&OutputBlobs { entries: keep(&node, owner, Retained::Results, &listed).await? });
     };
     let (mut entries, mut order) = (Vec::new(), Order::default());
-    for pack in directories::index(&node.blobs, directory).await.map_err(gone)?.packs {
+    let index = directories::index(&node.blobs, directory).await.map_err(gone)?;
+    for pack in &index.packs {
         let pack = directories::read(&node.blobs, &pack.digest, MAX_PACK_BYTES).await.map_err(gone)?;
+        entries_of(&pack).flatten().try_for_each(|entry| directories::take_for(&entry))?;
         let packed = entries_of(&pack).collect::<Result<Vec<_>, _>>().map_err(gone)?;
         packed.iter().try_for_each(|entry| order.add(entry)).map_err(gone)?;
-        entries.extend(keep(&node, owner, &packed).await?);
+        // Only the blobs of the index were checked against the worker's uploads.
+        if packed
+            .iter()
+            .any(|entry| matches!(entry.kind, Kind::Named { blob, .. } if !index.files.contains(&blob)))
+        {
+            return Err(gone("a pack names a file that its index lacks").into());
+        }
+        entries.extend(keep(&node, owner, Retained::Results, &packed).await?);
     }
     json(&OutputBlobs { entries })
 }

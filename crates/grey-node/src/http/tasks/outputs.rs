@@ -60,6 +60,9 @@ pub(crate) async fn archive(
     let index = directories::index(&node.blobs, directory).await;
     let index = index
         .map_err(|error| Problem::new(ErrorCode::Internal, format!("{what} cannot be read: {error}")))?;
+    // The thread holds a pack and the pieces that wait, which can be a copy of it.
+    let pack_bytes = index.packs.iter().map(|pack| pack.size_bytes as usize).max().unwrap_or(0);
+    crate::memory::take(2 * (pack_bytes + PIECES_WAITING * PIECE_BYTES))?;
     let ((pieces, body), runtime) = (channel(PIECES_WAITING), tokio::runtime::Handle::current());
     let (blobs, open) = (node.blobs.clone(), node.activity.enter());
     tokio::task::spawn_blocking(move || {

@@ -9,7 +9,7 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Path, Query, State};
 use axum::response::Response;
 use grey_api::{ErrorCode, Problem, VerifyRequest};
-use grey_core::{Command, ComparedResult, Epoch, EventKind, Outcome, TaskId, VerifyTask, limits};
+use grey_core::{Command, EventKind, Outcome, TRUST_LEVEL, TaskId, VerifyFields, VerifyTask, limits};
 
 use crate::auth::{self, Principal, Scope};
 use crate::history::reports::LastReport;
@@ -18,7 +18,7 @@ use crate::http::reply::{Refusal, json, parse, value, whole};
 use crate::node::Node;
 use crate::submission::checks::must_have_workers;
 use crate::views;
-use crate::views::verdicts::of_task;
+use crate::views::verdicts::{compared_one, counted, of_task};
 
 /// Events that are read at once.
 const EVENTS_READ: usize = 256;
@@ -42,20 +42,20 @@ async fn request(
         };
         return Err(Refusal(problem));
     }
-    let damaged = || Problem::new(ErrorCode::Internal, "the report does not contain the attempt");
-    let (run, _) = attempt.run().ok_or_else(damaged)?;
-    let outcome = run.finished.result.outcome;
-    if outcome == Outcome::Infrastructure {
+    let (first, about) = compared_one(node, &facts, attempt).await?;
+    if first.outcome == Outcome::Infrastructure {
         let detail = format!("task {task} lost its workers, so it has no result to verify");
         return Err(Refusal(
             Problem::new(ErrorCode::Conflict, detail)
                 .hint(format!("`grey job rerun {} --task {task}` runs it again", facts.job)),
         ));
     }
-    let node_id = attempt.report.node;
-    must_have_workers(node, "workers", &facts.spec, Some(node_id), reexecutions.into()).await?;
-    let result_hash = run.finished.result.manifest().result_hash();
-    let result_hash = result_hash.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?;
+    let except = Some((first.node, about.owner.clone()));
+    must_have_workers(node, "workers", (facts.info.tenant, &facts.spec), except, reexecutions.into()).await?;
+    let added = match node.membership().feature_level >= TRUST_LEVEL {
+        true => VerifyFields { facts: Some(about), earlier: counted(node, task)? },
+        false => VerifyFields::default(),
+    };
     Ok(VerifyTask {
         tenant: facts.info.tenant,
         submitter,
@@ -63,13 +63,8 @@ async fn request(
         tasks: facts.info.tasks,
         ended_at_ms: facts.ended_at_ms,
         reexecutions,
-        first: ComparedResult {
-            task,
-            epoch: Epoch(attempt.found.epoch),
-            node: node_id,
-            outcome,
-            result_hash,
-        },
+        first,
+        added,
     })
 }
 
@@ -84,23 +79,35 @@ pub(crate) async fn verify(
     let body = whole(body)?;
     let request_body: VerifyRequest =
         if body.is_empty() { VerifyRequest::default() } else { parse(&body, "the verification")? };
-    let reexecutions = u16::try_from(request_body.workers).ok();
-    let reexecutions = reexecutions.filter(|count| (1..=limits::REEXECUTIONS).contains(&usize::from(*count)));
-    let reexecutions = reexecutions.ok_or_else(|| {
-        let detail =
-            format!("`workers` is {}; it must be 1 to {}", request_body.workers, limits::REEXECUTIONS);
+    request_for(&node, &principal, task, reexecutions(request_body.workers)?).await?;
+    json(&of_task(&node, task).await?.ok_or_else(|| none(task))?)
+}
+
+pub(super) fn reexecutions(workers: u32) -> Result<u16, Problem> {
+    let count = u16::try_from(workers).ok();
+    count.filter(|count| (1..=limits::REEXECUTIONS).contains(&usize::from(*count))).ok_or_else(|| {
+        let detail = format!("`workers` is {workers}; it must be 1 to {}", limits::REEXECUTIONS);
         Problem::new(ErrorCode::OutOfBounds, detail).field("workers").limit(limits::REEXECUTIONS as u64)
-    })?;
-    if let Some(found) = of_task(&node, task).await?.filter(|found| found.verdict.is_none()) {
-        return json(&found);
+    })
+}
+
+/// Requests the verification of a task, unless a requested one is open.
+pub(super) async fn request_for(
+    node: &Node,
+    principal: &Principal,
+    task: TaskId,
+    reexecutions: u16,
+) -> Result<(), Refusal> {
+    if of_task(node, task).await?.is_some_and(|found| found.verdict.is_none() && !found.sampled) {
+        return Ok(());
     }
-    let facts = views::facts(&node, task).await?;
+    let facts = views::facts(node, task).await?;
     let tenant = node.tenant_name(facts.info.tenant);
     let named = matches!(principal.scope(), Scope::All).then_some(tenant.as_str());
-    let submitter = auth::submitter_of(&node.membership(), &principal, named)?;
-    let request = request(&node, task, submitter.name, reexecutions).await?;
+    let submitter = auth::submitter_of(&node.membership(), principal, named)?;
+    let request = request(node, task, submitter.name, reexecutions).await?;
     node.control.propose(Command::VerifyTask(request)).await?;
-    json(&of_task(&node, task).await?.ok_or_else(|| none(task))?)
+    Ok(())
 }
 
 fn none(task: TaskId) -> Problem {

@@ -26,7 +26,8 @@ fn without_name(worker: &Worker) -> EqualWorkers {
         held_cpu_millicores: worker.charged.cpu_millicores.min(worker.capacity.cpu_millicores),
         memory_bytes: worker.capacity.memory_bytes,
         devices: worker.devices.iter().map(|kind| (kind.name.clone(), kind.count)).collect(),
-        labels: worker.labels.iter().filter(|(key, _)| !key.starts_with(OWN_LABELS)).cloned().collect(),
+        owner: worker.owner().map(str::to_owned),
+        labels: worker.listed_labels().filter(|(key, _)| !key.starts_with(OWN_LABELS)).cloned().collect(),
     }
 }
 
@@ -42,7 +43,7 @@ pub(crate) async fn show(
     let read = node.control.read_linearizable(move |replica| {
         let (state, mut groups) = (replica.state(), BTreeMap::<EqualWorkers, Vec<String>>::new());
         for (id, worker) in state.workers().iter() {
-            if state.restriction(*id).is_none_or(|restriction| restriction.serves(tenant)) {
+            if state.serves(*id, tenant) {
                 groups.entry(without_name(worker)).or_default().push(worker.name.to_string());
             }
         }

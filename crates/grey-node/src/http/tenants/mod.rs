@@ -8,6 +8,7 @@ pub(crate) mod schedules;
 pub(crate) mod secrets;
 pub(crate) mod simulation;
 pub(crate) mod task_bounds;
+pub(crate) mod trust;
 pub(crate) mod usage;
 pub(crate) mod usage_proofs;
 
@@ -61,6 +62,7 @@ fn status(
             logs_bytes: stored.logs,
             results_bytes: stored.results,
             inputs_bytes: stored.inputs,
+            unused_uploads_bytes: Some(state.unused_upload_bytes(id)).filter(|bytes| *bytes > 0),
         }),
         quota: quota::shown(state, id, tenant, rate),
         quota_parts: crate::views::quota_caps::of_tenant(state, id),
@@ -68,6 +70,12 @@ fn status(
         widest_network: state.network_setting(Some(id)).map(|widest| widest.name().to_owned()),
         disconnect: crate::views::disconnect::setting(state, Some(id)),
         forbids_entering: state.forbids_entering(Some(id)),
+        owners: state.permitted_owners(id).to_vec(),
+        user: state.user_of(id).map(|user| grey_api::TenantUser {
+            uid: user.uid,
+            gid: user.gid,
+            chosen: state.chosen_user(id).is_some(),
+        }),
         room: None,
     }
 }

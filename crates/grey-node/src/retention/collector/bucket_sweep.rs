@@ -27,6 +27,7 @@ pub(super) struct BucketSweeps {
 
 /// The facts from the begin of a scan on the leader.
 pub(super) struct Begin {
+    at: Instant,
     term: u64,
     next_task: TaskId,
     deleted_jobs: usize,
@@ -37,6 +38,7 @@ struct Scan<'a> {
     marks: &'a Marks,
     live: &'a [TaskRange],
     deleted: &'a BTreeMap<Digest, SystemTime>,
+    discarded: &'a BTreeMap<Digest, u64>,
     unreported_since: SystemTime,
     input_time: Duration,
     references: &'a LiveReferences,
@@ -63,6 +65,10 @@ impl Garbage for Scan<'_> {
         }
     }
 
+    fn discarded_for(&self, digest: &Digest) -> Option<Duration> {
+        self.discarded.contains_key(digest).then(|| self.begin.at.elapsed())
+    }
+
     async fn still_leads(&self) -> bool {
         self.references.leadership().await.is_some_and(|(term, _)| term == self.begin.term)
     }
@@ -82,18 +88,18 @@ impl Collector {
     }
 
     /// `None` unless this scan sweeps a bucket.
-    pub(super) fn begin_bucket_sweep(&self) -> Option<Begin> {
+    pub(super) fn begin_bucket_sweep(&self, is_urgent: bool) -> Option<Begin> {
         self.shared_store()?;
         let (references, retention) = (&self.wiring.references, &self.wiring.retention);
         let deleted_jobs = retention.applied.view().deleted.len();
         let is_recent = |(at, deleted): (Instant, usize)| {
             at.elapsed() < retention.policy().pause() && deleted == deleted_jobs
         };
-        if self.bucket_sweeps.last.is_some_and(is_recent) {
+        if !is_urgent && self.bucket_sweeps.last.is_some_and(is_recent) {
             return None;
         }
         let (term, next_task) = references.runtime.block_on(references.leadership())?;
-        Some(Begin { term, next_task, deleted_jobs })
+        Some(Begin { at: Instant::now(), term, next_task, deleted_jobs })
     }
 
     /// Sweeps the bucket if the scan has a `begin`.
@@ -107,7 +113,8 @@ impl Collector {
         let (references, deleted, deleted_jobs) =
             (&self.wiring.references, &self.deleted_blobs, begin.deleted_jobs);
         let input_time = Duration::from_millis(self.wiring.retention.policy().inputs_ms);
-        let scan = Scan { begin, marks, live, deleted, unreported_since, input_time, references };
+        let discarded = &self.discarded.blobs;
+        let scan = Scan { begin, marks, live, deleted, discarded, unreported_since, input_time, references };
         let has_parts = self.bucket_sweeps.parts_at.is_none_or(|at| at.elapsed() >= PARTS_INTERVAL);
         let swept = references.runtime.block_on(async {
             tokio::select! {

@@ -8,7 +8,9 @@ use grey_proof::provenance::{
     DisclosedInputs, GivenInputs, Input, InputKind, ListedEntry, ListedKind, Program, Source,
     attempt_inputs_digest, inputs_digest,
 };
-use grey_proof::{DIRECTORY_MARK, Digest, ResultFile, ResultManifest, seal_exec_key};
+use grey_proof::{
+    CheckedResult, DIRECTORY_MARK, Digest, Reproductions, ResultFile, ResultManifest, seal_exec_key,
+};
 
 use super::super::statements::Circumstances;
 use super::super::verdict::Findings;
@@ -24,6 +26,7 @@ pub(super) struct Attempt {
     pub(super) origin: (u64, u64, u32),
     pub(super) circumstances: Circumstances,
     pub(super) result: ResultManifest,
+    pub(super) reproductions: Reproductions,
     pub(super) program: Option<(Digest, Arc<Program>)>,
     pub(super) inputs: Option<DisclosedInputs>,
     pub(super) sealed_inputs: Option<Digest>,
@@ -104,6 +107,12 @@ impl<K, V> ForLast<K, V> {
 impl Chain {
     pub(super) fn attempts(&self) -> impl Iterator<Item = (u64, &Attempt)> {
         self.tasks.iter().filter_map(|(id, task)| Some((*id, task.attempt.as_deref()?)))
+    }
+
+    /// The attempt of a re-execution that a verdict names, if the bundle has its proof.
+    pub(super) fn attempt_of(&self, check: &CheckedResult) -> Option<&Attempt> {
+        let attempt = self.tasks.get(&check.task)?.attempt.as_deref()?;
+        ((attempt.origin.1, attempt.origin.2) == (check.task, check.epoch)).then_some(attempt)
     }
 
     /// The tasks of the first job.

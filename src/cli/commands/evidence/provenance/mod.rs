@@ -6,6 +6,7 @@ mod companions;
 mod disclosure;
 mod images;
 mod reading;
+mod reproduced;
 mod results;
 mod stages;
 mod summary;
@@ -86,6 +87,7 @@ pub(super) fn verify(
         }
     }
     disclosure::check(&chain, given.requirements, &mut findings);
+    reproduced::check(&chain, given.requirements, &mut findings);
     commit::check(&chain.attachments, given.task_file.zip(inputs.as_ref()), &mut findings);
     let fails_by_default = is_strict && given.is_strict.is_none() && !findings.has_refusals();
     let (steps, verdict) = (summary::steps(&chain), findings.finish(given.is_strict.unwrap_or(is_strict)));

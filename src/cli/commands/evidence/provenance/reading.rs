@@ -11,7 +11,9 @@ use grey_proof::provenance::{
     BundleEntry, BundleHeader, BundleReader, BundledTask, GivenInputs, ListedEntry, ListedKind, Listing,
     Program, Source,
 };
-use grey_proof::{Digest, Evidence, Flag, MAX_BUNDLE_BYTES, Proof, RootFile, Verifier, seal_exec_key};
+use grey_proof::{
+    Digest, Evidence, Flag, MAX_BUNDLE_BYTES, Proof, Reproductions, RootFile, Verifier, seal_exec_key,
+};
 use grey_request::limits::NAME_BYTES;
 
 use super::super::statements::Circumstances;
@@ -270,7 +272,13 @@ impl Reader<'_> {
             size_of::<Attempt>() + 2 * circumstances.heap_bytes() + result.outcome_class.len() + files;
         let (origin, sealed_inputs) =
             ((claims.job_id, claims.task_id, claims.attempt_epoch), manifest.map(|manifest| manifest.inputs));
-        Attempt { origin, circumstances, result, program, inputs, sealed_inputs, work: None }
+        let reproductions = if verification.checks.iter().all(|check| check.refusal.is_none()) {
+            proof.reproductions()
+        } else {
+            Reproductions::default()
+        };
+        *memory_bytes += reproductions.heap_bytes();
+        Attempt { origin, circumstances, result, reproductions, program, inputs, sealed_inputs, work: None }
     }
 
     fn finish(mut self) -> Chain {

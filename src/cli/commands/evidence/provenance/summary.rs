@@ -26,6 +26,8 @@ pub(super) struct Step {
     tasks: u64,
     succeeded: u64,
     cached: u64,
+    /// The tasks whose result another worker got, too.
+    reproduced: u64,
     entered: u64,
     undeclared_reads: u64,
     commands: BTreeSet<String>,
@@ -34,6 +36,10 @@ pub(super) struct Step {
     from: BTreeSet<String>,
     outputs: BTreeSet<String>,
     workers: BTreeSet<String>,
+    /// The owners of these workers.
+    owners: BTreeSet<String>,
+    /// The owners of the workers that reproduced results.
+    reproduced_by: BTreeSet<String>,
 }
 
 /// The tasks with a name, as the subject of a sentence.
@@ -70,6 +76,13 @@ pub(super) fn steps(chain: &Chain) -> Vec<Step> {
         let Some(attempt) = &task.attempt else { continue };
         let signed = &attempt.circumstances;
         step.cached += u64::from(attempt.origin.1 != *id);
+        let checks = &attempt.reproductions.checks;
+        step.reproduced += u64::from(!checks.is_empty());
+        checks
+            .iter()
+            .filter_map(|check| check.owner.as_ref())
+            .for_each(|owner| add(&mut step.reproduced_by, owner));
+        signed.owner.iter().for_each(|owner| add(&mut step.owners, owner));
         step.entered += u64::from(signed.has(Flag::Entered));
         step.undeclared_reads += u64::from(signed.has(Flag::UndeclaredReads));
         step.workers.insert(format!("{:.12} ({})", signed.worker.to_string(), signed.tier));
@@ -117,6 +130,7 @@ pub(super) fn text(chain: &Chain, steps: &[Step]) -> String {
             if step.job == format!("j{}", chain.job) { String::new() } else { format!(" of {}", step.job) };
         let counts = [
             (step.cached, "from the cache"),
+            (step.reproduced, "reproduced"),
             (step.entered, "entered"),
             (step.undeclared_reads, "with undeclared reads"),
             (step.tasks - step.succeeded, "without success"),
@@ -134,6 +148,8 @@ pub(super) fn text(chain: &Chain, steps: &[Step]) -> String {
             ("files of", &step.from),
             ("outputs", &step.outputs),
             ("workers", &step.workers),
+            ("owners", &step.owners),
+            ("checkers", &step.reproduced_by),
         ];
         for (word, names) in lines.into_iter().filter(|(_, names)| !names.is_empty()) {
             text.push_str(&format!("    {word:9} {}\n", listed(names.iter())));

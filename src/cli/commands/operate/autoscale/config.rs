@@ -36,6 +36,7 @@ pub struct Pool {
     pub devices: BTreeMap<String, u32>,
     labels: BTreeMap<String, String>,
     tenants: Vec<String>,
+    pub owner: Option<String>,
     /// The machines that stay although they are idle.
     pub min: u32,
     pub max: u32,
@@ -75,6 +76,7 @@ impl Pool {
             devices: devices.collect(),
             labels: table.spellings("labels"),
             tenants: table.words("tenants"),
+            owner: table.parsed("owner", |name| Ok(name.to_owned())),
             min: table.decimal("min", count).unwrap_or(0),
             max: table.decimal("max", count).unwrap_or(0),
             max_starting: table.decimal("max_starting", count).unwrap_or(16),

@@ -244,6 +244,7 @@ impl<'a> Autoscaler<'a> {
             MachinePool {
                 name: pool.name.clone(),
                 shape: pool.shape(),
+                owner: pool.owner.clone(),
                 available: new.saturating_add(starting + idle),
                 starting,
             }
@@ -274,6 +275,8 @@ impl<'a> Autoscaler<'a> {
             uses: Some(1),
             labels: shape.labels,
             tenants: shape.tenants,
+            owner: pool.owner.clone(),
+            exact_labels: false,
         };
         for number in 0..count {
             let created = self.client.call(calls::create_worker_token(&request)).await?;

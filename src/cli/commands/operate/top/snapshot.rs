@@ -311,6 +311,8 @@ mod tests {
             least_isolation: None,
             widest_network: None,
             forbids_entering: false,
+            owners: Vec::new(),
+            user: None,
         }
     }
 
@@ -365,6 +367,7 @@ mod tests {
             appraisal: None,
             shape: None,
             join_token: None,
+            owner: None,
         };
         let listed = [
             node("s1", Some(1), None, "admitted"),

@@ -22,6 +22,7 @@ use self::connections::Connections;
 use self::datagrams::Datagrams;
 use self::device::Device;
 use self::packet::{Packet, Refusal, Transport};
+use grey_core::UnixUser;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
@@ -61,7 +62,7 @@ pub(crate) struct Started {
 /// Forks the gateway, which stays in the present namespaces. `cgroups` are those of the task's control groups.
 pub(crate) fn start(
     thread: &SingleThread,
-    user: Option<u32>,
+    user: Option<UnixUser>,
     plan: &Gateway,
     cgroups: &CgroupHandles,
 ) -> io::Result<Started> {
@@ -112,7 +113,7 @@ fn receive(socket: &OwnedFd) -> io::Result<Option<Vec<OwnedFd>>> {
 
 fn attend(
     thread: &SingleThread,
-    user: Option<u32>,
+    user: Option<UnixUser>,
     plan: &Gateway,
     cgroups: &CgroupHandles,
     socket: &OwnedFd,

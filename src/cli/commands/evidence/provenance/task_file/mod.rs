@@ -21,8 +21,9 @@ use grey_request::{Definition, Items, ListedItem, StageSubmission, TaskSpec, che
 use others::Others;
 
 use super::chain::{Attempt, ForLast, Task};
+use super::reproduced;
 use super::summary::step_name;
-use crate::cli::commands::evidence::statements::{REQUIRED, Requirements};
+use crate::cli::commands::evidence::statements::{Circumstances, REQUIRED, Requirements};
 use crate::cli::commands::evidence::verdict::{Findings, Gap};
 use crate::cli::error::CliError;
 
@@ -310,13 +311,21 @@ impl Walk<'_, '_> {
         for unmet in requirements.unmet(&attempt.circumstances) {
             self.findings.refuse(REQUIRED, format!("{} {unmet}", name()));
         }
+        let accepts = |other: &Circumstances| differences::of_circumstances(spec, other).is_none();
+        let has_verdict = || {
+            attempt
+                .reproductions
+                .checks
+                .iter()
+                .any(|check| reproduced::counts(chain, check, requirements, accepts))
+        };
+        // The log has no verdicts from before an upgrade, so the other worker's own proof counts, too.
         let counts = |(_, other): (u64, &Attempt)| {
-            differences::of_circumstances(spec, &other.circumstances).is_none()
-                && requirements.unmet(&other.circumstances).is_empty()
+            accepts(&other.circumstances) && requirements.unmet(&other.circumstances).is_empty()
         };
         let needs_second =
             spec.options.reexecutions.is_some() && attempt.result.is_success() && attempt.inputs.is_some();
-        if needs_second && !self.others.reproductions(attempt).any(counts) {
+        if needs_second && !has_verdict() && !self.others.reproductions(attempt).any(counts) {
             let refusal = format!(
                 "{} has `verify = \"always\"`, and the bundle shows no other worker with the result of t{id}",
                 name()

@@ -48,6 +48,8 @@ impl<'a> Others<'a> {
             };
             let mut add = |task: u64| open.extend(needed.insert(task).then_some(task));
             self.reproductions(attempt).for_each(|(task, _)| add(task));
+            let checks = attempt.reproductions.checks.iter();
+            checks.filter(|check| chain.attempt_of(check).is_some()).for_each(|check| add(check.task));
             if let Some(inputs) = &attempt.inputs {
                 sources
                     .get(&inputs.sources, || chain.named_by(&inputs.sources).for_each(|(_, task)| add(task)));

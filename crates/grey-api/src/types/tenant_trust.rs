@@ -1,0 +1,38 @@
+//! The owners that a tenant permits, and its Unix user.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The owners whose workers may run a tenant's tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PermittedOwners {
+    /// Their names. An empty list permits all workers, also those without an owner.
+    pub owners: Vec<String>,
+}
+
+/// An operator's choice of a tenant's Unix user. Without both ids, the tenant has its automatic user again.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TenantUserRequest {
+    /// The user id; the automatic one if absent. Root and system users are refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uid: Option<u32>,
+    /// The group id; the automatic one if absent. Root and system groups are refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gid: Option<u32>,
+    /// Whether `uid` may be a former one of another tenant. The files that it has left then change hands.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub reassign: bool,
+}
+
+/// The Unix user of a tenant's tasks at the sandbox level `full`, on workers that run as root.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TenantUser {
+    /// The user id.
+    pub uid: u32,
+    /// The group id.
+    pub gid: u32,
+    /// Whether an operator has chosen it. Tasks with mounts then run under no other user.
+    pub chosen: bool,
+}

@@ -1,0 +1,4 @@
+//! Commands about the verdicts of many tasks.
+
+pub mod recheck;
+pub mod verdicts;
