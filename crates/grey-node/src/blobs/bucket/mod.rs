@@ -3,6 +3,7 @@
 mod direct;
 mod layout;
 mod place;
+mod server_copy;
 mod signature;
 mod sweep;
 mod uploads;

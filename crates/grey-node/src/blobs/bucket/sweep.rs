@@ -1,6 +1,6 @@
 //! Removes the objects that nothing needs. Only the leader does this, after a scan has marked the blobs in use.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::TryStreamExt;
 use grey_blob::Swept;
@@ -11,8 +11,11 @@ use object_store::ObjectStore;
 use super::layout::{COPIES, PARTS};
 use super::{ADDRESS_LIFETIME, BlobCopy, Bucket, BucketError, PROMISE, SUBMISSION_GRACE, Sender};
 
-/// Copies of ended tasks that stay of a blob in use. Tasks can write the same output for ever.
+/// Copies of ended tasks that stay of a blob in use. Tasks can write the same output for ever. Their workers may have
+/// spoiled them, so the others go only if the servers have a copy, too.
 const KEPT_COPIES: usize = 2;
+/// A sweep begins no further copy for the servers after it has spent this time on them.
+const COPY_TIME: Duration = Duration::from_secs(30);
 
 /// The facts of a scan that decide on removals.
 pub(crate) trait Garbage {
@@ -47,14 +50,29 @@ fn is_unused(garbage: &impl Garbage, copy: &BlobCopy, written: SystemTime) -> bo
         }
 }
 
+fn has_ended(garbage: &impl Garbage, copy: &BlobCopy) -> bool {
+    matches!(copy.sender, Sender::Task(task, _) if !garbage.is_live(task))
+}
+
+fn has_server_copy(copies: &[(SystemTime, BlobCopy)]) -> bool {
+    copies.iter().any(|(_, copy)| copy.sender == Sender::Server)
+}
+
+/// The copy from which to make that of the servers, if surplus copies wait for it.
+fn source_of_server_copy(garbage: &impl Garbage, copies: &[(SystemTime, BlobCopy)]) -> Option<BlobCopy> {
+    let (_, oldest) = copies.iter().min()?;
+    let ended = copies.iter().filter(|(_, copy)| has_ended(garbage, copy)).count();
+    (ended > KEPT_COPIES && garbage.is_named(&oldest.digest) && !has_server_copy(copies)).then_some(*oldest)
+}
+
 /// The copies of one blob that may go.
 fn unneeded(garbage: &impl Garbage, copies: &mut [(SystemTime, BlobCopy)]) -> Vec<BlobCopy> {
     copies.sort_unstable_by(|left, right| right.cmp(left));
-    let mut ended = 0;
+    let (mut ended, is_safe) = (0, has_server_copy(copies));
     let goes = |(written, copy): &&(SystemTime, BlobCopy)| {
-        let has_ended = matches!(copy.sender, Sender::Task(task, _) if !garbage.is_live(task));
+        let has_ended = has_ended(garbage, copy);
         ended += usize::from(has_ended);
-        (has_ended && ended > KEPT_COPIES) || is_unused(garbage, copy, *written)
+        (is_safe && has_ended && ended > KEPT_COPIES) || is_unused(garbage, copy, *written)
     };
     copies.iter().filter(goes).map(|(_, copy)| *copy).collect()
 }
@@ -68,11 +86,36 @@ impl Bucket {
             || promises.blobs.get(&copy.digest).is_some_and(|(at, _)| at.elapsed() < time)
     }
 
+    /// Adds the servers' copy to those of a blob that needs it. A failure must not end the sweep of a full bucket.
+    async fn add_server_copy(
+        &self,
+        garbage: &impl Garbage,
+        copies: &mut Vec<(SystemTime, BlobCopy)>,
+        spent: &mut Duration,
+    ) {
+        while *spent < COPY_TIME
+            && let Some(source) = source_of_server_copy(garbage, copies)
+        {
+            let begun = Instant::now();
+            let made = self.make_server_copy(&source).await;
+            *spent += begun.elapsed();
+            match made {
+                Ok(Some(copy)) => copies.push((SystemTime::now(), copy)),
+                Ok(None) => copies.retain(|(_, copy)| *copy != source),
+                Err(error) => {
+                    tracing::warn!(blob = %source.digest, %error, "copying a blob failed; its surplus copies stay");
+                    return;
+                }
+            }
+        }
+    }
+
     /// Removes the copies that are not needed, and counts the others.
     pub(crate) async fn sweep(&self, garbage: &impl Garbage) -> Result<Swept, BucketError> {
         self.promises().blobs.retain(|_, (at, _)| at.elapsed() < PROMISE);
         let mut marks = self.store.list(Some(&self.root.clone().join(COPIES)));
         let (mut swept, mut copies) = (Swept::default(), Vec::<(SystemTime, BlobCopy)>::new());
+        let mut copy_time = Duration::ZERO;
         loop {
             let mark = marks.try_next().await?;
             let next = mark
@@ -82,6 +125,7 @@ impl Bucket {
             let digest = copies.first().map(|(_, copy)| copy.digest);
             if let Some(digest) = digest.filter(|digest| next.is_none_or(|(_, copy)| copy.digest != *digest))
             {
+                self.add_server_copy(garbage, &mut copies, &mut copy_time).await;
                 let (before, mut bytes) = (
                     swept.removed,
                     copies.iter().map(|(_, copy)| copy.size_bytes).fold(0, u64::saturating_add),
@@ -166,6 +210,24 @@ mod tests {
         };
         assert!(goes(false, true, 2 * ADDRESS_LIFETIME) && !goes(false, true, ADDRESS_LIFETIME));
         assert!(!goes(true, true, 2 * ADDRESS_LIFETIME) && !goes(false, false, 2 * ADDRESS_LIFETIME));
+    }
+
+    #[test]
+    fn copies_of_workers_displace_no_other_copy() {
+        let copy = |sender| BlobCopy { digest: Digest::ZERO, sender, size_bytes: 1 };
+        let mut copies = Vec::from([1, 2, 3].map(|task| (at(task), copy(Sender::Task(TaskId(task), 0)))));
+        let (scan, oldest) = (Scan { is_named: true, is_discarded: false }, copies[0].1);
+        assert_eq!(source_of_server_copy(&scan, &copies[..KEPT_COPIES]), None);
+        assert_eq!(source_of_server_copy(&Scan { is_named: false, ..scan }, &copies), None);
+        assert_eq!(
+            (unneeded(&scan, &mut copies), source_of_server_copy(&scan, &copies)),
+            (vec![], Some(oldest))
+        );
+        copies.push((at(4), copy(Sender::Server)));
+        assert_eq!(
+            (unneeded(&scan, &mut copies), source_of_server_copy(&scan, &copies)),
+            (vec![oldest], None)
+        );
     }
 
     #[test]
