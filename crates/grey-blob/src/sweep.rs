@@ -261,8 +261,9 @@ impl BlobStore {
         }
     }
 
-    /// Lets the promise of a deleted blob end at `until`, unless an attempt may need it. A blob that was stored or
-    /// promised after the deletion keeps `longest_promise` from then on. Returns whether a promise ends by `until`.
+    /// Lets the promise of a deleted blob end at `until`. A blob that was stored or promised after the deletion keeps
+    /// `grace` from then on, and one that an attempt may need keeps the promise of an output. Returns whether a promise
+    /// ends by `until`.
     ///
     /// # Errors
     /// When the file's time cannot be set.
@@ -270,16 +271,18 @@ impl BlobStore {
         &self,
         digest: &Digest,
         deletion: Deletion,
+        grace: Duration,
         until: SystemTime,
     ) -> Result<bool, BlobError> {
         let (_place, path) = (self.watch.place(digest), self.path_of(digest));
         let Ok(facts) = path.metadata() else { return Ok(false) };
         let (changed_at, promised) = (changed_at(&facts), facts.modified().unwrap_or(until));
         let later = Some(changed_at).filter(|changed_at| *changed_at > deletion.at);
-        let end = later.map_or(until, |later| until.max(later + deletion.longest_promise));
-        if promised <= end
-            || later.max(self.watch.reuse().latest(digest, changed_at)) >= Some(deletion.unreported_since)
-        {
+        let reused = later.max(self.watch.reuse().latest(digest, changed_at));
+        let of_attempt =
+            reused.filter(|at| *at >= deletion.unreported_since).map(|at| at + deletion.longest_promise);
+        let end = of_attempt.max(later.map(|at| at + grace)).map_or(until, |end| end.max(until));
+        if promised <= end {
             return Ok(promised <= until);
         }
         let shortened = File::open(path).and_then(|file| file.set_modified(end));

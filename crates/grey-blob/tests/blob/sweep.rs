@@ -174,17 +174,18 @@ async fn deleted_blob_is_removed_despite_its_promise_unless_it_is_held() {
 }
 
 #[tokio::test]
-async fn deletion_shortens_a_promise_unless_the_blob_has_a_later_user() {
+async fn deletion_shortens_a_promise_to_the_time_that_a_later_user_needs() {
     let (_directory, store) = opened();
     let (now, hour) = (SystemTime::now(), DAY / 24);
     let (before, after) = (now - hour, now + hour);
     // The blob is from before the deletion, from after it, or perhaps the output of a running attempt.
     for (number, at, unreported_since, hours) in
-        [(1, after, after, 1), (2, before, after, 3), (3, before, before, 24)]
+        [(1, after, after, 1), (2, before, after, 3), (3, before, before, 6), (4, after, before, 6)]
     {
         let digest = put(&store, number, Some(now + DAY)).await;
-        let deletion = Deletion { at, unreported_since, longest_promise: 3 * hour };
-        assert_eq!(store.shorten_promise(&digest, deletion, after).unwrap(), hours == 1);
+        put(&store, number, Some(now + DAY)).await;
+        let deletion = Deletion { at, unreported_since, longest_promise: 6 * hour };
+        assert_eq!(store.shorten_promise(&digest, deletion, 3 * hour, after).unwrap(), hours == 1);
         for (cutoff, stays) in [(now + hours * hour - hour / 2, true), (now + hours * hour + hour / 2, false)]
         {
             through(&mut store.begin_sweep().up_to(cutoff), &BTreeSet::new());

@@ -10,7 +10,7 @@ use grey_blob::Deletion;
 use grey_proof::Digest;
 
 use super::Collector;
-use crate::blobs::SUBMISSION_GRACE;
+use crate::blobs::{SUBMISSION_GRACE, UPLOAD_GRACE};
 use crate::retention::marks::Marks;
 use crate::retention::stop::Stop;
 
@@ -64,8 +64,9 @@ impl Collector {
             if awaits_redaction && at + SUBMISSION_GRACE > SystemTime::now() {
                 continue;
             }
-            let deletion = Deletion { at, unreported_since, longest_promise: STORED_AGAIN_GRACE };
-            if self.wiring.blobs.shorten_promise(&digest, deletion, SystemTime::now() + SUBMISSION_GRACE)? {
+            let deletion = Deletion { at, unreported_since, longest_promise: UPLOAD_GRACE };
+            let until = SystemTime::now() + SUBMISSION_GRACE;
+            if self.wiring.blobs.shorten_promise(&digest, deletion, STORED_AGAIN_GRACE, until)? {
                 self.discarded.due = Some(Instant::now() + SUBMISSION_GRACE);
             }
             if number % STEP == STEP - 1 {
