@@ -171,3 +171,26 @@ fn unfinished_uploads_are_limited_and_uploads_beyond_the_rows_still_count() {
     assert_eq!(after_unchecked(state, Command::RecordBlobs(moved)), Ok(40));
     assert_eq!(after_unchecked(state, release(&[Retained::Inputs], DAY_MS)), Ok(0));
 }
+
+#[test]
+fn commands_of_uploads_keep_their_bytes() {
+    let (one, id): (_, &[u8]) = (blob(7, 9), &[7; 32]);
+    let without_blobs =
+        |origin| Command::RecordBlobs(RecordBlobs { pooled: vec![(4, 5)], ..record(&[], origin, 10) });
+    let payer = Payer { job: JobId(6), retained: Retained::Inputs, since_ms: 8 };
+    for (command, kind, body) in [
+        (reserve(one), 115, [&[2], id, &[1, 9, 0, 10, 0]].concat()),
+        (upload(one, 10), 116, [&[2, 1], id, &[9, 0, 1], id, &[0, 10]].concat()),
+        (without_blobs(BlobOrigin::Renewal), 116, vec![2, 0, 1, 1, 4, 5, 10]),
+        (
+            without_blobs(BlobOrigin::Job { task: TaskId(9), payer }),
+            116,
+            vec![2, 0, 2, 9, 6, 3, 8, 1, 4, 5, 10],
+        ),
+        (without_blobs(BlobOrigin::Operator), 116, vec![2, 0, 3, 1, 4, 5, 10]),
+        (prune(), 117, vec![2, 10, 0xe0, 0xd4, 3, 0]),
+    ] {
+        let bytes = Entry { time_ms: 0, command }.encode().unwrap();
+        assert_eq!((&bytes[2..4], &bytes[12..]), (&[kind, 0][..], &body[..]));
+    }
+}

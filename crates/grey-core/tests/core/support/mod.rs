@@ -4,6 +4,7 @@ mod automation;
 mod random;
 mod random_contact;
 mod random_sharing;
+mod random_uploads;
 pub mod secrets_key;
 pub mod upgrading;
 

@@ -11,16 +11,16 @@ use grey_core::{
     SECRETS_LEVEL, SHARING_LEVEL, STORAGE_LEVEL, SandboxLevel, SetIsolation, SetIssuingAuthority, SetNetwork,
     SetNodeAddress, SetNodeStanding, SetNodeVersion, SetResourceQuota, SetRetention, SetSecret,
     SetServiceHalfLife, SetSpare, SetTenantQuota, SetTenantSuspended, SetTrustPolicy, StageSubmission,
-    StartVerification, State, StoredBytes, Submit, SuspectWorker, TOLERANCE_LEVEL, Target, TaskId,
-    TaskNetwork, TaskRange, TaskSecrets, TaskTree, TenantId, Tier, TokenRole, TokenRow, VERIFICATION_LEVEL,
-    VerifyTask, Worker, WorkerId, plan,
+    StartVerification, State, StoredBytes, Submit, SuspectWorker, TOLERANCE_LEVEL, TRUST_LEVEL, Target,
+    TaskId, TaskNetwork, TaskRange, TaskSecrets, TaskTree, TenantId, Tier, TokenRole, TokenRow,
+    VERIFICATION_LEVEL, VerifyTask, Worker, WorkerId, plan,
 };
 use grey_proof::Digest;
 use proptest::prelude::*;
 
 use super::{
     TENANT, announce, announcement, appraisal, automation, blob, bootstrap, compared, finished, mounting,
-    new_node, random_contact, random_sharing, report, sealed, secrets_key, spec, submit,
+    new_node, random_contact, random_sharing, random_uploads, report, sealed, secrets_key, spec, submit,
 };
 
 /// A random step. Its numbers select rows of the state at the time of the step.
@@ -40,6 +40,7 @@ pub enum Step {
     Identity { kind: u8, seed: u8, other: u8, late_ms: u64 },
     Quota { tenant: u32, limited: u8, amount: Option<u8> },
     Storage { kind: u8, number: u8, ms: u64 },
+    Upload { kind: u8, tenant: u32, number: u8, ms: u64 },
     Verify { kind: u8, number: u8, count: u8 },
     Appraise { node: u8, tier: u8 },
     Secret { kind: u8, tenant: u32, name: u8, key: u8 },
@@ -76,6 +77,8 @@ pub fn step() -> impl Strategy<Value = Step> {
         1 => (0u32..4, any::<u8>(), proptest::option::of(0u8..12))
             .prop_map(|(tenant, limited, amount)| Step::Quota { tenant, limited, amount }),
         1 => (0u8..4, any::<u8>(), 0u64..20_000).prop_map(|(kind, number, ms)| Step::Storage { kind, number, ms }),
+        4 => (0u8..12, 1u32..3, any::<u8>(), 0u64..20_000)
+            .prop_map(|(kind, tenant, number, ms)| Step::Upload { kind, tenant, number, ms }),
         2 => (0u8..4, any::<u8>(), 0u8..4).prop_map(|(kind, number, count)| Step::Verify { kind, number, count }),
         1 => (0u8..5, 0u8..8).prop_map(|(node, tier)| Step::Appraise { node, tier }),
         2 => (0u8..12, 1u32..4, 0u8..3, 0u8..12)
@@ -155,6 +158,10 @@ pub fn entry_for(state: &State, step: &Step, number: u64) -> Entry {
         Step::Quota { tenant, limited, amount } => random_quota(*tenant, *limited, *amount),
         Step::Storage { .. } if state.feature_level() < STORAGE_LEVEL => Command::Tick,
         Step::Storage { kind, number, ms } => random_storage(*kind, *number, *ms),
+        Step::Upload { .. } if state.feature_level() < TRUST_LEVEL => Command::Tick,
+        Step::Upload { kind, tenant, number, ms } => {
+            random_uploads::command(*kind, TenantId(*tenant), *number, *ms)
+        }
         Step::Verify { .. } if state.feature_level() < VERIFICATION_LEVEL => Command::Tick,
         Step::Verify { kind, number, count } => random_verification(state, *kind, *number, *count),
         Step::Appraise { .. } if state.feature_level() < APPRAISAL_LEVEL => Command::Tick,
