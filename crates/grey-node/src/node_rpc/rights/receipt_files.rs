@@ -88,6 +88,9 @@ impl ReceiptFiles {
         mut wanted: BTreeSet<Digest>,
     ) -> io::Result<BTreeSet<Digest>> {
         for path in self.paths(worker) {
+            if wanted.is_empty() {
+                break;
+            }
             let file = match File::open(path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 file => file?,
