@@ -81,6 +81,11 @@ impl Account {
         self.0.request.budget.open_as(self.0.request.sender, true)
     }
 
+    /// The sender whose share it uses.
+    pub fn sender(&self) -> u128 {
+        self.0.request.sender
+    }
+
     /// Takes more memory.
     ///
     /// # Errors

@@ -327,6 +327,17 @@ impl HistoryReader {
         limit: usize,
         highest: bool,
     ) -> Result<Vec<(RecordKey, Vec<u8>)>, StoreError> {
+        self.scan_within(from, to, (limit, usize::MAX), highest)
+    }
+
+    /// Like [`HistoryReader::scan`], but it ends with the record that reaches `limit_bytes`.
+    pub fn scan_within(
+        &self,
+        from: RecordKey,
+        to: RecordKey,
+        (limit, limit_bytes): (usize, usize),
+        highest: bool,
+    ) -> Result<Vec<(RecordKey, Vec<u8>)>, StoreError> {
         if from >= to {
             return Ok(Vec::new());
         }
@@ -357,13 +368,19 @@ impl HistoryReader {
             found.extend(keys.into_iter().map(|(key, offset)| (key, offset, segment)));
         }
         in_order(&mut found);
-        found
-            .into_iter()
-            .map(|(key, offset, segment)| match segment.record(offset)? {
-                (stored, value) if stored == key => Ok((key, value)),
-                _ => Err(segment.damaged(offset, "its index points to another record")),
-            })
-            .collect()
+        let (mut records, mut size_bytes) = (Vec::new(), 0);
+        for (key, offset, segment) in found {
+            let (stored, value) = segment.record(offset)?;
+            if stored != key {
+                return Err(segment.damaged(offset, "its index points to another record"));
+            }
+            size_bytes += value.len();
+            records.push((key, value));
+            if size_bytes >= limit_bytes {
+                break;
+            }
+        }
+        Ok(records)
     }
 }
 

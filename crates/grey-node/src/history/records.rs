@@ -44,6 +44,8 @@ const BLOCK_BITS: u32 = 6;
 const BLOCK_TASKS: u64 = 1 << BLOCK_BITS;
 /// The most reports that are read to tell how long tasks take.
 const REPORTS_READ: usize = 32;
+/// A read of several jobs ends at this size.
+const JOBS_READ_BYTES: usize = 4 << 20;
 /// The most reports whose outcomes are remembered during a search.
 const OUTCOMES_KEPT: usize = 1_024;
 /// Records of attempts that are read at once to find their reports.
@@ -641,7 +643,7 @@ impl Records {
         Ok(jobs)
     }
 
-    /// Ended jobs below `before`, newest first, at most `limit`.
+    /// Ended jobs below `before`, newest first, at most `limit`, and fewer if they are large.
     pub(crate) fn jobs_before(
         &self,
         before: JobId,
@@ -650,7 +652,7 @@ impl Records {
         let from = RecordKey { kind: JOB, key: 0, subkey: 0 };
         let to = RecordKey { kind: JOB, key: before.0, subkey: 0 };
         self.reader
-            .scan(from, to, limit, true)?
+            .scan_within(from, to, (limit, JOBS_READ_BYTES), true)?
             .into_iter()
             .map(|(key, bytes)| Ok((JobId(key.key), decode_job(&bytes)?)))
             .collect()

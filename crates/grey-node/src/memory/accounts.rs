@@ -71,6 +71,11 @@ pub(crate) fn is_metered() -> bool {
     CURRENT.try_with(|_| ()).is_ok()
 }
 
+/// The sender of the current request; `None` for work that the node begins by itself.
+pub(super) fn current_sender() -> Option<u128> {
+    CURRENT.try_with(Account::sender).ok().filter(|sender| *sender != BACKGROUND)
+}
+
 /// Takes memory for as long as the current account lasts.
 pub(crate) fn take(bytes: usize) -> Result<(), Problem> {
     CURRENT.try_with(|account| account.take(bytes)).unwrap_or(Ok(()))

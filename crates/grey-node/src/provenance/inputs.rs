@@ -23,8 +23,7 @@ pub(crate) async fn on_thread<T: Send + 'static>(
     work: impl FnOnce(&Node) -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
     let node = node.clone();
-    let done = tokio::task::spawn_blocking(crate::memory::carried(move || work(&node))).await;
-    done.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?
+    crate::memory::read_history(move || work(&node)).await?
 }
 
 fn gone(detail: impl ToString) -> Problem {

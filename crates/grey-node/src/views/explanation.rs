@@ -1,6 +1,6 @@
 //! The explanation of a task that waits: the reason, its place in the queue, and the estimated wait.
 
-use grey_api::{ErrorCode, Problem, TaskExplanation};
+use grey_api::{Problem, TaskExplanation};
 use grey_core::{Phase, State, TaskId};
 
 use super::estimate::{Basis, basis, estimate};
@@ -47,9 +47,7 @@ pub(crate) async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplana
             let (records, rate) = (node.records.clone(), node.rate.clone());
             // The estimate reads reports from the disk.
             let estimated =
-                tokio::task::spawn_blocking(move || estimate(tasks, &peers, &records, &rate)).await;
-            let estimated =
-                estimated.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?;
+                crate::memory::read_history(move || estimate(tasks, &peers, &records, &rate)).await?;
             (Some((tasks, more)), estimated.map_err(|error| unreadable(&error))?)
         }
         _ => (None, None),

@@ -77,8 +77,7 @@ pub(crate) async fn candidates(node: &Node, part: TaskRange, state: &str) -> Res
         return Ok(part.tasks().collect());
     }
     let records = node.records.clone();
-    let read = tokio::task::spawn_blocking(move || records.successes(part)).await;
-    let successes = read.map_err(|error| Problem::new(grey_api::ErrorCode::Internal, error.to_string()))?;
+    let successes = crate::memory::read_history(move || records.successes(part)).await?;
     let successes = successes.map_err(|error| unreadable(&error))?;
     Ok(part.tasks().zip(successes).filter(|(_, succeeded)| !succeeded).map(|(task, _)| task).collect())
 }

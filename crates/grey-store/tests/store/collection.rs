@@ -62,6 +62,15 @@ fn records(storage: &Storage) -> BTreeMap<u64, (u32, Vec<u8>)> {
 }
 
 #[test]
+fn scan_ends_with_the_record_that_reaches_its_bytes() {
+    let mut storage = open(&ForgetfulDisk::default());
+    storage.side.history.append((1..6).map(|number| (key(number), [0; 10].as_slice()))).unwrap();
+    let reader = storage.side.history.reader();
+    let count = |bytes| reader.scan_within(key(0), key(99), (4, bytes), true).unwrap().len();
+    assert_eq!([1, 20, 21, 99].map(count), [1, 2, 3, 4]);
+}
+
+#[test]
 fn scan_returns_a_record_of_two_segments_once() {
     let mut storage = open(&ForgetfulDisk::default());
     for _ in 0..2 {

@@ -21,7 +21,7 @@ use crate::accounting::VERIFIES_LABEL;
 use crate::auth::Scope;
 use crate::clock::wall_ms;
 use crate::history::records::Records;
-use crate::http::reply::{Refusal, blocking, json, value};
+use crate::http::reply::{Refusal, json, value};
 use crate::leader::verification::reexecution_name;
 use crate::node::Node;
 use crate::problems::unreadable;
@@ -76,7 +76,7 @@ async fn delete_of_job(node: &Node, job: JobId) -> Result<(JobInfo, u64), Refusa
         .flat_map(|flow| &flow.stages)
         .filter_map(|stage| stage.items?.list())
         .for_each(|list| listed.add_list(list));
-    let (stored, outputs) = blocking(move || output_of(&records, job, &record)).await?;
+    let (stored, outputs) = crate::memory::read_history(move || output_of(&records, job, &record)).await??;
     let stored = stored.plus(inputs.stored());
     let files = (&inputs, listed.with_listed(node).await?, outputs.with_listed(node).await?);
     let (_deleting, times) = claims::deleting(node, info.tenant).await;

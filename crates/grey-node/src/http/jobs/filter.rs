@@ -115,8 +115,7 @@ impl JobFilter {
         node.control.wait_for_missing_history().await?;
         let (records, of_ended) = (node.records.clone(), filter.clone());
         // The records are read from the disk.
-        let read = tokio::task::spawn_blocking(move || of_ended.ended(&records, before, limit)).await;
-        let read = read.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?;
+        let read = crate::memory::read_history(move || of_ended.ended(&records, before, limit)).await?;
         let (ended, ended_until) = read?;
         found.extend(ended);
         found.sort_by_key(|(id, ..)| core::cmp::Reverse(*id));
