@@ -169,6 +169,11 @@ func (b *bundleReader) checkReproduced() error {
 	for _, task := range b.tasks {
 		// A re-execution has the result of the task that it confirms, so the owners of that one count for both.
 		if signed := task.Execution; signed != nil && !confirming[attempt{signed.TaskID, signed.Attempt}] {
+			// Otherwise an author could cut a wrong result out of the chain.
+			if task.from == nil && !signed.isNoop() {
+				return refuse("owners", "the bundle lacks the inputs of t%d, so it may build on results that nobody has "+
+					"reproduced", task.TaskID)
+			}
 			if owners := signed.otherOwners(counts); owners < b.required.Reproduced {
 				return refuse("owners", "%d other owner(s) got the result of t%d, and the minimum is %d", owners,
 					task.TaskID, b.required.Reproduced)

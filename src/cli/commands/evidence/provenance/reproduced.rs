@@ -37,6 +37,11 @@ pub(super) fn check(chain: &Chain, requirements: &Requirements, findings: &mut F
         chain.attempts().filter(|(_, attempt)| !checks.contains(&(attempt.origin.1, attempt.origin.2)))
     {
         results += 1;
+        // Otherwise an author could cut a wrong result out of the chain.
+        if attempt.inputs.is_none() && !attempt.circumstances.is_noop {
+            let problem = "so it may build on results that nobody has reproduced";
+            findings.refuse(OWNERS, format!("the bundle lacks the inputs of t{id}, {problem}"));
+        }
         let all = &attempt.reproductions;
         let owners = all.other_owners(|check| counts(chain, check, requirements, |_| true));
         if owners >= required as usize {
