@@ -16,7 +16,7 @@ fn main() {
             cluster.run(1_000).unwrap();
         }
         assert!(cluster.suspects().unwrap().is_empty(), "seed {seed}: an honest worker is suspected");
-        lies.push(cluster.lie(liar).unwrap());
+        lies.push(cluster.lie(liar).map_err(|broken| (seed, broken)).unwrap());
         assert_eq!(cluster.suspects().unwrap(), [liar], "seed {seed}");
         for values in [u64::MAX, 2] {
             let mut cluster = SampledCluster::start(seed).unwrap();

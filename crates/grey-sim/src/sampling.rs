@@ -35,6 +35,7 @@ impl SampledCluster {
         let scenario =
             Scenario::start(&ScenarioOptions { servers: 1, workers: WORKERS, clients: 1, ..usual })?;
         let mut cluster = SampledCluster { scenario };
+        (0..WORKERS).for_each(|worker| cluster.set_outputs(worker, Outputs::Fixed("right")));
         for level in OLDEST_FEATURE_LEVEL + 1..=TRUST_LEVEL {
             cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)))?;
         }
@@ -125,7 +126,7 @@ impl SampledCluster {
     /// 1 to 1.5 s at once from a long queue, so the liar goes on while its results are checked.
     pub fn lie(&mut self, worker: usize) -> Result<usize, Broken> {
         let honest = self.results(worker);
-        self.set_outputs(worker, Outputs::Wrong);
+        self.set_outputs(worker, Outputs::Fixed("wrong"));
         let array = self.submit(MAX_LIES, 1_000_000, 8)?;
         while !self.suspects()?.contains(&worker) {
             if !self.step(&array)? {

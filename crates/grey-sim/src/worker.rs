@@ -95,8 +95,9 @@ pub enum Ordered {
 /// The output that the programs of a worker have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outputs {
-    Right,
-    Wrong,
+    /// The epoch of the attempt, which tells the attempts of a task apart.
+    Epoch,
+    Fixed(&'static str),
     /// Each run has 1 of this many outputs, by chance.
     Varying(u64),
 }
@@ -226,7 +227,7 @@ impl Worker {
             wall_ms,
             broken_until_us: identity.broken_until_us,
             stores_content: identity.stores_content,
-            outputs: Outputs::Right,
+            outputs: Outputs::Epoch,
             meter: Meter::new(cost),
             ordered: Vec::new(),
             #[cfg(feature = "mutants")]
@@ -334,8 +335,8 @@ impl Worker {
     fn finish(&mut self, attempt: AttemptId, outcome: Outcome) {
         let mut result = result(outcome, attempt, self.stores_content);
         match self.outputs {
-            Outputs::Right => {}
-            Outputs::Wrong => result.stdout = Content::Inline(b"wrong".to_vec()),
+            Outputs::Epoch => {}
+            Outputs::Fixed(text) => result.stdout = Content::Inline(text.into()),
             Outputs::Varying(values) => {
                 let chance = Digest::of(&(attempt.task.0 ^ self.now_us << 24).to_be_bytes());
                 let chance = chance.0.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
