@@ -188,6 +188,26 @@ impl Upgrade {
         assert_eq!(uncordoned.status, 0, "{}", uncordoned.errors);
     }
 
+    /// Passes a file and a directory through 2 tasks, while a worker is cordoned. The data is too large for a report.
+    fn copies_files_without(&self, worker: &str) {
+        let data: Vec<u8> = (0..500_000u32).flat_map(u32::to_le_bytes).collect();
+        std::fs::create_dir(self.cluster.path("folder")).unwrap();
+        std::fs::write(self.cluster.path("head"), &data[..900_000]).unwrap();
+        std::fs::write(self.cluster.path("folder/tail"), &data[900_000..]).unwrap();
+        let job = "version = 1\n[[task]]\nname = 'join'\ncommand = ['sh', '-c', 'cat head folder/tail > whole']\n\
+                   inputs = ['head', 'folder']\noutputs = ['whole']\n\
+                   [[task]]\ncommand = ['cat', 'in/whole', 'in/whole']\ninputs = [{ from = 'join', to = 'in' }]\n";
+        std::fs::write(self.cluster.path("files.toml"), job).unwrap();
+        assert_eq!(self.cluster.grey(&["node", "cordon", worker]).status, 0);
+        let mut submit = self.cluster.command(&["submit", "files.toml", "--wait"]);
+        let ran = finish(submit.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
+        assert_eq!(ran.status, 0, "{}", ran.errors);
+        let last = self.cluster.rows(&["job", "result"]).pop().unwrap();
+        let logs = self.cluster.grey(&["task", "logs", last["id"].as_str().unwrap()]);
+        assert!(logs.stdout == data.repeat(2), "{}", logs.errors);
+        assert_eq!(self.cluster.grey(&["node", "uncordon", worker]).status, 0);
+    }
+
     /// Runs a task that no other worker can run.
     fn waits_for(&self, worker: &str, arguments: &[&str]) {
         assert_eq!(self.cluster.grey(&["node", "cordon", worker]).status, 0);
@@ -273,6 +293,10 @@ fn rolling_upgrade_loses_and_repeats_no_acknowledged_job() {
     // Then: a task with an option that the earlier worker does not understand waits for the new one.
     if !upgrade.earlier_knows("--stop-grace") {
         upgrade.waits_for("w1", &["run", "--stop-grace", "5s", "--", "true"]);
+    }
+    // Then: a worker of the last release still has the rights to the files of its attempts.
+    if before == u64::from(EARLIER_LIMIT) {
+        upgrade.copies_files_without("w1");
     }
     upgrade.step("w2 is new", |upgrade| upgrade.replace_worker("w2", Version::New));
 
