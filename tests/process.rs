@@ -2,7 +2,6 @@
 
 mod admission;
 mod api_address;
-mod api_clients;
 mod api_document;
 mod api_events;
 mod api_start;
@@ -57,7 +56,6 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use grey_api::{ErrorCode, JobCreated, JobStatus};
-use grey_proof::StreamDigest;
 use grey_testkit::{Home, Ran, code, finish, is_alive, kill, processes_with, wait_until};
 use serde_json::Value;
 
@@ -238,36 +236,6 @@ fn non_utf8_output_and_file_names_pass_unchanged() {
     assert_eq!(ran.status, 0, "{}", ran.errors);
     let name = <std::ffi::OsStr as std::os::unix::ffi::OsStrExt>::from_bytes(b"a\xffb");
     assert_eq!(std::fs::read(home.path("r").join(name)).unwrap(), b"x");
-}
-
-#[test]
-fn gigabyte_output_needs_bounded_memory_and_default_limit_stops_it() {
-    let home = Home::new();
-    let arguments = ["run", "-q", "--output-limit", "2GiB", "--", "head", "-c", "1073741824", "/dev/zero"];
-    let mut child = home.command(&arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let (mut digest, mut piece) = (StreamDigest::new(), vec![0; 1 << 20]);
-    let mut stdout = child.stdout.take().unwrap();
-    loop {
-        let read = stdout.read(&mut piece).unwrap();
-        if read == 0 {
-            break;
-        }
-        digest.update(&piece[..read]);
-    }
-    let ran = finish(child);
-    assert_eq!(ran.status, 0, "{}", ran.errors);
-    let (length, digest) = digest.finish();
-    assert_eq!(length, 1 << 30);
-    let result = home.json(&["task", "result", "t1", "--json", "-q"]);
-    assert_eq!(result["stdout"]["digest"], digest.to_string());
-    let status = std::fs::read_to_string(format!("/proc/{}/status", home.process_id())).unwrap();
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    let peak_kib: u64 = peak.trim().trim_end_matches(" kB").parse().unwrap();
-    assert!(peak_kib < 400 * 1024, "the node took {peak_kib} KiB");
-
-    let refused = home.grey(&["run", "--", "head", "-c", "1073741824", "/dev/zero"]);
-    assert_eq!(refused.status, 125);
-    assert!(refused.errors.contains("64 MiB (67108864 bytes)"), "the limit is not named: {}", refused.errors);
 }
 
 #[test]

@@ -26,7 +26,12 @@ fn every_command_and_flag_is_still_accepted() {
         let command: Vec<&str> = if command == "(top)" { Vec::new() } else { command.split(' ').collect() };
         let help = home.grey(&[&command[..], &["--help"]].concat());
         assert_eq!(help.status, 0, "{command:?}: {}", help.errors);
-        for flag in flags.into_iter().filter(|flag| command.is_empty() || !of_all.contains(flag)) {
+        // The parser itself writes the entries of the help, so only hidden flags need a try.
+        let entries = help.text.lines().filter(|line| line.starts_with("  -"));
+        let names = entries.flat_map(|entry| entry.trim_start().split("  ").take(1));
+        let listed: BTreeSet<&str> = names.flat_map(|names| names.split([' ', ','])).collect();
+        let hidden = flags.difference(&listed).copied();
+        for flag in hidden.filter(|flag| command.is_empty() || !of_all.contains(flag)) {
             // Help follows a flag that takes no value, and a complaint one that does.
             let said = home.grey(&[&command[..], &[flag, "--help"]].concat());
             assert!(!said.errors.contains("unexpected argument"), "{command:?} {flag}: {}", said.errors);

@@ -74,35 +74,6 @@ fn verify_says_holds_only_of_what_it_compared() {
 }
 
 #[test]
-fn chain_holds_for_more_files_than_a_result_or_a_manifest_lists() {
-    let home = Home::new();
-    home.writes_job(
-        r#"cache = true
-        [[task]]
-        name = "make"
-        count = 2
-        outputs = ["**"]
-        command = ["sh", "-c", 'cd $GREY_OUT; mkdir $GREY_INDEX; seq 4200 | split -l 1 -a 4 - $GREY_INDEX/']
-        [[task]]
-        name = "some"
-        count = 10
-        outputs = ["**"]
-        command = ["sh", "-c", 'cd $GREY_OUT; seq 900 | split -l 1 -a 4 - $GREY_INDEX']
-        [[task]]
-        inputs = [{ from = "make", to = "a" }, { from = "some", to = "b" }]
-        command = ["sh", "-c", 'find a/ b/ -type f | wc -l']"#,
-    );
-    home.submits("");
-    assert_eq!(home.submits("--results results")["cached"], 13);
-    assert_eq!(home.runs("grey job logs j2"), "17400\n");
-    home.runs(&format!("grey cluster root > root.json; grey job proof j2 --bundle job.bundle; {VERIFY}"));
-    assert_has(
-        &home.fails(&format!("echo >> results/t14/out/0/aaab; {VERIFY}")),
-        &["`results/t14/out/0/aaab` differs"],
-    );
-}
-
-#[test]
 fn chain_holds_when_an_input_and_an_output_have_the_same_empty_directory() {
     let home = Home::new();
     home.writes_job(

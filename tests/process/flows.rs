@@ -421,33 +421,6 @@ fn rerun_takes_many_large_tasks_and_refuses_too_many_names() {
 }
 
 #[test]
-fn rerun_takes_more_scattered_tasks_than_a_submission_can_list() {
-    let home = Home::new();
-    // Every other task fails until the file `go` exists. Copies of their commands would take 5 MB.
-    let go = home.path("go");
-    let script = format!(
-        "[ $((GREY_INDEX % 2)) = 0 ] || [ -e {} ] && echo $((GREY_ITEM - GREY_INDEX)) >$GREY_OUT/$GREY_ITEM",
-        go.display()
-    );
-    let map = serde_json::json!({
-        "name": "map", "each": { "range": "1..2100" }, "outputs": ["*"],
-        "command": ["sh", "-c", script, "x".repeat(5_000)],
-    });
-    let reduce = serde_json::json!({
-        "inputs": [{ "from": "map", "to": "in" }], "command": ["sh", "-c", "cat in/* | grep -cx 1"],
-    });
-    let job = serde_json::json!({ "version": 1, "task": [map, reduce] });
-    std::fs::write(home.path("job.json"), job.to_string()).unwrap();
-    assert_eq!(home.grey(&["submit", "job.json", "--wait"]).status, 1);
-    std::fs::write(go, "").unwrap();
-    let again = home.grey(&["job", "rerun", "j1", "--wait"]);
-    assert!(again.status == 0 && again.errors.contains("1051 task(s)"), "{}", again.errors);
-    assert_eq!(home.grey(&["task", "logs", "t3152"]).text, "2100\n");
-    let item = |task: &str| home.json(&["task", "status", task, "--json"])["item"].clone();
-    assert_eq!(["t2102", "t3125", "t3126", "t3151"].map(item), ["2", "2048", "2050", "2100"]);
-}
-
-#[test]
 fn scattered_tasks_with_equal_results_keep_their_execution_keys_in_a_rerun() {
     let home = Home::new();
     // Copies of 500 commands would take 5 MB, so the tasks run again as a part of their array.

@@ -26,7 +26,9 @@ fn clippy() -> Result<(), String> {
     let lints = ["--", "-D", "warnings"];
     run(cargo().args(["clippy", "--locked", "--workspace", "--all-targets"]).args(lints))?;
     // With the same packages, the dependencies keep their features and are not checked again.
-    run(cargo().args(["clippy", "--locked", "--workspace", "--test", "upgrade"]).args(lints))
+    run(cargo()
+        .args(["clippy", "--locked", "--workspace", "--test=upgrade", "--test=large", "--test=interop"])
+        .args(lints))
 }
 
 fn debug() -> Result<(), String> {

@@ -30,8 +30,27 @@ const NEW_SEEDS: Step = Step {
     words: &["test", "--test", "sim", "seeds::", "--", "--nocapture"],
 };
 
-pub const PARTS: [Part; 19] = [
+pub const PARTS: [Part; 20] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
+    Part {
+        name: "large",
+        steps: &[
+            step(&["test", "--test", "large"]),
+            Step {
+                environment: &[("GREY_TEST_THOROUGH", "1")],
+                words: &[
+                    "test",
+                    "--test",
+                    "e2e",
+                    "--test",
+                    "sim",
+                    "--",
+                    "directories_arrive_whole",
+                    "seeds::",
+                ],
+            },
+        ],
+    },
     Part {
         name: "chaos",
         steps: &[

@@ -56,7 +56,7 @@ pub use home::*;
 pub use poll::wait_until;
 pub use require::{conda_program, missing, require};
 
-/// Whether tests run at their full size, as they do in CI.
+/// Whether tests run at their full size, as they do in the workflow `test`.
 pub fn is_thorough() -> bool {
     std::env::var_os("GREY_TEST_THOROUGH").is_some_and(|value| value == "1")
 }

@@ -15,6 +15,7 @@ pub fn python(packages: &Path) -> Command {
     command
         .env("PYTHONPATH", packages)
         .env("PYTHONPYCACHEPREFIX", packages.join("bytecode"))
+        .env_remove("PYTHONDONTWRITEBYTECODE")
         .stdin(Stdio::null());
     command
 }

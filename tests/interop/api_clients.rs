@@ -1,7 +1,6 @@
 //! Clients that public generators make from `/openapi.json`.
 //!
-//! The tests need `python3` with pip, and install the generators from PyPI once, below the target directory. Without
-//! Python or PyPI they say so and pass.
+//! The tests need `python3` with pip, and install the generators from PyPI once, below the target directory.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
