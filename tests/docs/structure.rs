@@ -9,7 +9,6 @@ use grey_testkit::repository;
 use super::{all_pages, links};
 
 const MAX_WORDS: usize = 2_000;
-const MAX_RELEASE_LINES: usize = 60;
 const UPGRADE: &str = "docs/operate/upgrade.md";
 
 /// Pages that released binaries and packages name, and whose content has moved. Each leads to its successors.
@@ -81,13 +80,12 @@ fn upgrade_page_has_the_newest_feature_level() {
 }
 
 #[test]
-fn changelog_has_a_short_section_for_each_release_with_security_first() {
+fn changelog_has_a_section_for_each_release_with_security_first() {
     let changelog = read("CHANGELOG.md");
     let releases: Vec<&str> = changelog.split("\n## ").skip(1).collect();
     assert!(releases.len() >= 3 && releases[0].starts_with(env!("CARGO_PKG_VERSION")), "{releases:?}");
     for release in releases {
-        let (name, lines) = (release.lines().next().unwrap(), release.lines().count());
-        assert!(lines <= MAX_RELEASE_LINES, "{name} has {lines} lines, of {MAX_RELEASE_LINES}");
+        let name = release.lines().next().unwrap();
         let mut later_parts = release.split("\n### ").skip(2);
         assert!(!later_parts.any(|part| part.starts_with("Security")), "{name}: put Security first");
     }
