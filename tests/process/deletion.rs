@@ -61,6 +61,8 @@ fn deleted_content_is_refused_at_once_and_removed_from_disk_and_proofs_stay() {
     }
     assert_eq!(home.json(&["job", "delete", "j1", "--json"])["deleted_bytes"], 0, "it is deleted already");
     assert_eq!(home.grey(&["job", "delete", "j7"]).status, 1);
+    let table = home.grey(&["job", "result", "j1", "--csv"]);
+    assert!(table.status == 1 && table.errors.contains("is deleted"), "{}", table.errors);
     kill(home.process_id(), "INT");
 }
 

@@ -73,10 +73,50 @@ fn contradiction_of_a_cache_hit_is_in_every_export_of_its_result_and_of_its_reex
     assert_has(&cluster.fails(&format!("grey task verify {hit} --wait")), &["not-reproducible"]);
     let status = cluster.reads(&format!("grey task status {hit} --json"));
     let check = status["verification"]["results"][1]["task"].as_str().unwrap().to_owned();
+    assert_has(&cluster.runs(&format!("grey task status {origin} 2>&1")), &["warning", "contradicted"]);
     for task in [origin, hit, other_hit, check] {
         assert_has(&cluster.fails(&bundled(&task, "")), &["will not verify", "is contradicted"]);
         cluster.runs(&format!("grey task proof {task} --out proof.json"));
         assert_has(&cluster.fails(&format!("{VERIFY} proof.json")), &["is contradicted"]);
         assert_has(&cluster.fails(&format!("grey task proof {task} --slsa")), &["is contradicted"]);
+    }
+}
+
+#[test]
+fn task_with_verify_takes_only_a_reproduced_result_from_the_cache() {
+    let cluster = cluster_of(&["ann", "bob"]);
+    cluster.writes_job("cache = true\n[[task]]\ncommand = ['echo', '1']\nverify = 'always'");
+    cluster.runs("grey node cordon w-bob");
+    run(&cluster);
+    let unchecked = cluster.submits("");
+    assert_eq!(unchecked["cached"].as_u64().unwrap_or(0), 0, "{unchecked}");
+    cluster.runs("grey node uncordon w-bob");
+    let verdicts = |job: &serde_json::Value| cluster.runs(&format!("grey job verdicts {} --wait", job["id"]));
+    assert_eq!(verdicts(&unchecked), "verified tasks: 1 reproduced\n");
+
+    let hit = cluster.submits("");
+    assert_eq!(hit["cached"], 1);
+    assert_eq!(verdicts(&hit), "verified tasks: 1 reproduced\n");
+    cluster.runs(&format!("grey task verify {} --wait", hit["first_task"]));
+    // The job of the re-execution is not the user's latest one.
+    assert_eq!(cluster.runs("grey job verdicts"), "verified tasks: 1 reproduced\n");
+}
+
+#[test]
+fn contradiction_reaches_the_later_jobs_that_build_on_its_files() {
+    let cluster = cluster_of(&["ann", "bob"]);
+    let step = |more: &str| {
+        let command = "command = ['sh', '-c', 'echo $GREY_TASK > r']\noutputs = ['r']";
+        cluster.writes_job(&format!("[[task]]\n{command}\n{more}"));
+        cluster.runs("grey submit job.toml --wait 2>&1")
+    };
+    let reading = |task: &str| step(&format!("inputs = [{{ from = '{task}..{task}', to = 'in' }}]"));
+    step("count = 2");
+    reading("t1");
+    cluster.fails("grey task verify t1 --wait");
+    assert_has(&reading("t3"), &["warning: t1: j4 builds on its files", "was contradicted"]);
+    assert!(!reading("t2").contains("contradicted"));
+    for job in ["j2", "j4"] {
+        assert_eq!(cluster.fails(&format!("grey job verdicts {job} -q -o name")), "t1\n");
     }
 }

@@ -73,8 +73,8 @@ pub use types::jobs::cache::{
 };
 pub use types::jobs::resources::TaskResources;
 pub use types::jobs::verification::{
-    Contradiction, ContradictionList, SignedResult, SignedResultList, TaskVerification, VerdictCounts,
-    VerificationsRequested, VerifiedResult, VerifyRequest, VerifyTasksRequest,
+    Contradiction, ContradictionList, SignedResult, SignedResultList, TaskVerification, VERIFIES_LABEL,
+    VerdictCounts, VerificationsRequested, VerifiedResult, VerifyRequest, VerifyTasksRequest,
 };
 pub use types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,

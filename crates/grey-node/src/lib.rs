@@ -47,6 +47,7 @@ mod server;
 mod spawn;
 mod startup;
 mod submission;
+mod task_ranges;
 mod traces;
 mod views;
 mod webhooks;

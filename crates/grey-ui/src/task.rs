@@ -85,7 +85,7 @@ async fn proof(session: &Session, task: &TaskStatus) -> Option<Checked> {
 }
 
 async fn contradiction(session: &Session, task: &TaskStatus) -> Option<String> {
-    task.result.as_ref().filter(|result| result.cached_from.is_some() || task.verification.is_some())?;
+    task.result.as_ref()?;
     let list = calls::list_contradictions(&task.job).from(task.id.as_str()).last(task.id.as_str());
     // A leader of an earlier version lacks the request.
     Some(session.call(list).await.ok()?.contradictions.pop()?.detail)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use grey_api::{Client, JobStatus, TaskStatus, calls};
+use grey_api::{Client, JobStatus, TaskStatus, VERIFIES_LABEL, calls};
 
 use super::session::Target;
 use crate::cli::error::{CliError, REFUSED, USAGE};
@@ -234,12 +234,15 @@ impl Names<'_> {
         });
         let jobs = calls::list_jobs().limit(PAGE_JOBS).tenant(tenant.as_deref()).search(text);
         let jobs = jobs.state((purpose == Purpose::Change).then_some("active"));
+        let is_meant = |job: &JobStatus| match path {
+            Some(path) => below(path, &job.name).is_some(),
+            // The cluster submits re-executions in the user's name.
+            None => job.labels.get(VERIFIES_LABEL).and_then(|task| kind_of_id(task)) != Some("task"),
+        };
         let (mut own, mut of_other, mut before) = (Vec::new(), None, None::<String>);
         for _ in 0..MAX_PAGES {
             let list = self.client.call(jobs.clone().before(before.as_deref())).await?;
-            for job in
-                list.jobs.into_iter().filter(|job| path.is_none_or(|path| below(path, &job.name).is_some()))
-            {
+            for job in list.jobs.into_iter().filter(is_meant) {
                 if job.submitter == user.name {
                     own.push(job);
                 } else if purpose == Purpose::Read && path.is_some() {

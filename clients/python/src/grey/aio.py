@@ -635,7 +635,7 @@ class AsyncClient:
     async def list_contradictions(
         self, job: str, *, from_: str | None = None, last: str | None = None, limit: int | None = None
     ) -> ContradictionList:
-        """List the results of a job that a re-execution has contradicted, also those that it took from the cache."""
+        """List the contradicted results that a job has, took from the cache, or builds on."""
         return await self._run(self.client.list_contradictions, job, from_=from_, last=last, limit=limit)
 
     async def get_job_progress(self, job: str) -> JobProgress:

@@ -312,7 +312,7 @@ class Operations:
     def list_contradictions(
         self, job: str, *, from_: str | None = None, last: str | None = None, limit: int | None = None
     ) -> ContradictionList:
-        """List the results of a job that a re-execution has contradicted, also those that it took from the cache."""
+        """List the contradicted results that a job has, took from the cache, or builds on."""
         return cast(
             "ContradictionList",
             self.request(

@@ -400,7 +400,7 @@ class ContentStatus(TypedDict):
 class _Contradiction(TypedDict):
     # The workers and owners that disagree, in words.
     detail: str
-    # The task that has the result.
+    # The task that has the result. It can belong to an earlier job, whose files have reached this one.
     task: str
 
 

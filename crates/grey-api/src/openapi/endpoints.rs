@@ -211,7 +211,7 @@ endpoints! {
         "Request the verification of up to 1000 finished tasks";
     list_contradictions(id: &str) = get "/v1/jobs/{id}/contradictions",
         ReadWork, query Contradictions, gives ContradictionList,
-        "List the results of a job that a re-execution has contradicted, also those that it took from the cache";
+        "List the contradicted results that a job has, took from the cache, or builds on";
     list_signed_results() = get "/v1/results", ReadWork, query SignedResults, gives SignedResultList,
         "List the results that a worker has signed, or those of all blocked workers";
     exec_in_task(id: &str) = post "/v1/tasks/{id}/exec",

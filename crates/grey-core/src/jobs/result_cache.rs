@@ -68,6 +68,8 @@ pub enum Unusable {
     Expired,
     /// A re-execution had another result.
     Contradicted,
+    /// The task has `verify`, and no re-execution has confirmed the result. Only the history knows that.
+    NotReproduced,
     BlockedWorker,
     /// The tenant does not permit the owner of its worker.
     Owner,
@@ -231,6 +233,7 @@ impl Transaction<'_> {
             let (task, tasks) = (hit.task, TaskRange::single(hit.task));
             self.take_from_gate(job, tasks);
             self.gate_mut(job)?.cached += 1;
+            self.count_verified_hit(job, group)?;
             self.complete_unassigned(job, task)?;
             if hit.origin.charged_at_ms.is_none() {
                 self.charge_output(group, &hit.result)?;

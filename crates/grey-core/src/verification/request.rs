@@ -224,6 +224,15 @@ impl Transaction<'_> {
         self.open_verification(row, String::new())
     }
 
+    /// A task with `verify` takes only a reproduced result from the cache, so its hit has that verdict.
+    pub(crate) fn count_verified_hit(&mut self, job: JobId, group: TaskId) -> Result<(), Stop> {
+        let has_verify = self.rows.specs.get(&group).is_some_and(|spec| spec.options.reexecutions.is_some());
+        if has_verify && !self.old_rules().keeps_verdicts_in_rows() {
+            self.verified_job_mut(job)?.verdicts.add(Some(Verdict::Reproduced));
+        }
+        Ok(())
+    }
+
     fn has_room_for_check(&self, tenant: TenantId) -> bool {
         self.rows.base.room_for_checks(self.rows.verified_tasks.get(&tenant)) > 0
     }

@@ -16,9 +16,6 @@ pub(crate) use usage::{Grouping, Tariff, UsageQuery, usage};
 use crate::history::records::Records;
 use crate::problems::unreadable;
 
-/// The label of a re-execution's job, beside those of the verified job. Its value is the verified task.
-pub(crate) const VERIFIES_LABEL: &str = "verifies";
-
 /// A period of the wall clock, in milliseconds since 1970. Its end does not belong to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Period {

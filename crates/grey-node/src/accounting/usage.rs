@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use grey_api::{ErrorCode, Problem, UsageReport, UsageRow};
+use grey_api::{ErrorCode, Problem, UsageReport, UsageRow, VERIFIES_LABEL};
 use grey_proof::{AttemptUsage, Ending, PriceList, StorageDay, UsageSum};
 
 use super::attempts::{ReportedAttempt, ended_attempts};
 use super::jobs::{JobFacts, JobFinder};
-use super::{Period, VERIFIES_LABEL, damaged, incomplete_before, narrow};
+use super::{Period, damaged, incomplete_before, narrow};
 use crate::history::records::{LastBlock, Records};
 
 /// The most rows of a report.

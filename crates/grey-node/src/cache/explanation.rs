@@ -249,7 +249,7 @@ fn without_difference(
         Err(unusable) => Some(unusable),
         Ok(hit) => {
             let stored = hit.stored(attempt.report.node, attempt.report.certificate);
-            lookup.unusable(vec![(last, stored, miss.spec.constraints.tier)])?.remove(&last)
+            lookup.unusable(vec![(last, stored, miss.spec.clone())])?.remove(&last)
         }
     };
     let changes = if unusable.is_none() {
@@ -265,6 +265,7 @@ fn without_difference(
         Some(Unusable::Deleted) => "the content of that run was deleted",
         Some(Unusable::Expired) => "the result of that run has expired",
         Some(Unusable::Contradicted) => "a re-execution has contradicted that result",
+        Some(Unusable::NotReproduced) => "the task has `verify`, and that result was not reproduced in time",
         Some(Unusable::BlockedWorker) => "the worker of that run is blocked",
         Some(Unusable::Owner) => "the tenant does not permit the owner of that run's worker",
         Some(Unusable::Tier) => "the certificate of that run's worker is gone, or has too low a tier",

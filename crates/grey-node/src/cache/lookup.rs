@@ -12,7 +12,8 @@ use std::time::Instant;
 use grey_api::Problem;
 use grey_core::{
     AttemptId, CacheUse, Definition, Epoch, Hit, JobId, Origin, Reads, ResolveTasks, ReusedReport,
-    RunContext, Signer, Stage, State, StoredResult, TaskId, TaskSpec, TenantId, Tier, Unusable,
+    RunContext, Signer, Stage, State, StoredResult, TRUST_LEVEL, TaskId, TaskSpec, TenantId, Unusable,
+    Verdict,
 };
 use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
@@ -22,6 +23,7 @@ use super::confirmation::reads_to_confirm;
 use crate::clock::wall_ms;
 use crate::confirmations::{Answer, Asker, Question, Questions};
 use crate::history::cache_index::Index;
+use crate::history::records::Unjudged;
 use crate::history::reports::{Attempt, Results};
 use crate::node::Node;
 use crate::proofs::prover::{certified, leaves_of};
@@ -212,7 +214,7 @@ impl<'a> Lookup<'a> {
             Handle::current().block_on(one.question(&attempt, reads).ask(self.node)) == Answer::Unchanged
         };
         let stored = hit.stored(attempt.report.node, attempt.report.certificate);
-        let is_hit = self.unusable(vec![(task, stored, group.spec.constraints.tier)])?.is_empty()
+        let is_hit = self.unusable(vec![(task, stored, group.spec.clone())])?.is_empty()
             && reads_to_confirm(&group.spec, &hit.result).is_ok_and(|reads| reads.is_none_or(is_unchanged));
         Ok(is_hit.then_some((hit.holder, attempt)))
     }
@@ -247,7 +249,7 @@ impl<'a> Lookup<'a> {
                 Err(reason) => Some(Answer::Miss(reason)),
             };
             let stored = hit.stored(attempt.report.node, attempt.report.certificate);
-            checks.push((one.task, stored, group.spec.constraints.tier));
+            checks.push((one.task, stored, group.spec.clone()));
             let forecast = match answer {
                 Some(Answer::Unchanged) => Forecast::Hit(hit.holder),
                 Some(Answer::Miss(reason)) => Forecast::Miss(Some(reason)),
@@ -336,7 +338,7 @@ impl<'a> Lookup<'a> {
                     checks.push((
                         one.task,
                         hit.stored(report.node, report.certificate),
-                        one.group.spec.constraints.tier,
+                        one.group.spec.clone(),
                     ));
                     report.hits.push(hit);
                 }
@@ -362,21 +364,26 @@ impl<'a> Lookup<'a> {
         Ok(found)
     }
 
-    /// The reasons why tasks cannot take stored results, by the state.
+    /// The reasons why tasks cannot take stored results.
     pub(super) fn unusable(
         &self,
-        checks: Vec<(TaskId, StoredResult, Tier)>,
+        checks: Vec<(TaskId, StoredResult, Arc<TaskSpec>)>,
     ) -> Result<BTreeMap<TaskId, Unusable>, Problem> {
         if checks.is_empty() {
             return Ok(BTreeMap::new());
         }
+        let unverified = checks.iter().filter(|(_, stored, spec)| !self.meets_verify(stored, spec));
+        let unverified: Vec<TaskId> = unverified.map(|(task, ..)| *task).collect();
         let origins: Vec<(TaskId, TaskId)> =
             checks.iter().map(|(task, stored, _)| (*task, stored.origin)).collect();
         let (mut unusable, contradicted): (BTreeMap<_, _>, Vec<_>) = self.read(move |state| {
-            let of_check = |(task, stored, tier): (TaskId, StoredResult, Tier)| {
+            let of_check = |(task, stored, spec): (TaskId, StoredResult, Arc<TaskSpec>)| {
                 // Without a record of its end, the job lives, or its record has expired.
                 let is_gone = stored.holder_ended_at_ms.is_none() && state.group_of(stored.holder).is_none();
-                Some((task, state.unusable(&stored, tier).or(is_gone.then_some(Unusable::Expired))?))
+                Some((
+                    task,
+                    state.unusable(&stored, spec.constraints.tier).or(is_gone.then_some(Unusable::Expired))?,
+                ))
             };
             (
                 checks.into_iter().filter_map(of_check).collect(),
@@ -389,7 +396,20 @@ impl<'a> Lookup<'a> {
         let contradicted: BTreeSet<TaskId> = contradicted.into_iter().filter_map(of_hit).collect();
         let contradicted = origins.into_iter().filter(|(_, origin)| contradicted.contains(origin));
         unusable.extend(contradicted.map(|(task, _)| (task, Unusable::Contradicted)));
+        for task in unverified {
+            unusable.entry(task).or_insert(Unusable::NotReproduced);
+        }
         Ok(unusable)
+    }
+
+    /// Nothing checks a hit, so a task with `verify` needs a result that has passed its check already.
+    fn meets_verify(&self, stored: &StoredResult, spec: &TaskSpec) -> bool {
+        let Some(required) = spec.options.reexecutions else { return true };
+        let verdicts = self.node.records.verdicts_about(stored.origin, &mut Unjudged::default());
+        let mut reproduced = verdicts.iter().flatten().filter(|leaf| leaf.verdict == Verdict::Reproduced);
+        // The history of earlier levels has no verdicts.
+        self.node.membership().feature_level < TRUST_LEVEL
+            || reproduced.any(|leaf| leaf.findings.reexecutions >= required)
     }
 
     /// The hit of a task on the successful attempt of `holder`, unless its content is gone.

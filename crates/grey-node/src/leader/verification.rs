@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::{Duration, Instant};
 
-use grey_api::{ErrorCode, Problem};
+use grey_api::{ErrorCode, Problem, VERIFIES_LABEL};
 use grey_core::{
     AbandonVerification, CheckBatch, Command, Flow, GroupSubmission, JobId, OpenDeferred, Submit, TaskId,
     TaskRange, TenantId, limits,
 };
 use grey_replica::Replica;
 
-use crate::accounting::VERIFIES_LABEL;
 use crate::auth::Scope;
 use crate::clock::wall_ms;
 use crate::history::reports::Results;

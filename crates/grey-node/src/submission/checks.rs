@@ -56,7 +56,7 @@ pub(crate) async fn must_have_workers(
     };
     let problem = Problem::new(ErrorCode::Conflict, detail).field(field).limit(found as u64);
     Err(problem
-        .hint("`grey node list` shows the workers, and those of one owner count once; add one, loosen the task's constraints, or verify less"))
+        .hint("`grey node list` shows the workers, and those of one owner count once; add one, loosen the task's constraints or `grey tenant owners`, or verify less"))
 }
 
 /// Blobs that are looked up at the same time, which can take a request to another server or to the bucket.

@@ -7,7 +7,6 @@ pub(crate) mod flow;
 pub(crate) mod outputs;
 pub(crate) mod rerun_spec;
 mod source_tasks;
-pub(crate) mod task_ranges;
 pub(crate) mod uploads;
 pub(crate) mod webhook;
 

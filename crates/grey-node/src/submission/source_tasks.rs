@@ -7,12 +7,12 @@ use grey_core::{Broken, Content, JobId, Source, Submit, TaskId, TaskRange, Tenan
 use grey_request::{TaskGroup, earlier_job};
 
 use super::flow::without;
-use super::task_ranges;
 use crate::auth::Scope;
 use crate::history::reports::{LastReport, Results};
 use crate::node::Node;
 use crate::problems::unreadable;
 use crate::retention::Class;
+use crate::task_ranges;
 use crate::views;
 
 /// The most tasks of earlier jobs whose output files a submission can use.
@@ -209,7 +209,7 @@ async fn succeeded_tasks(
         }
     }
     let mut results = Results::new(node.records.clone());
-    let check = tokio::task::spawn_blocking(move || {
+    let check = crate::memory::read_history(move || {
         for task in ranges.iter().flat_map(|range| range.tasks()) {
             if results.success(task)?.is_none() {
                 let detail =
@@ -219,5 +219,5 @@ async fn succeeded_tasks(
         }
         Ok(ranges)
     });
-    check.await.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?
+    check.await?
 }

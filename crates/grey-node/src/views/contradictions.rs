@@ -1,15 +1,16 @@
-//! The results of a job that re-executions have contradicted. A cache hit shares the fate of the result that it took.
+//! The contradicted results that a job has, or on which it builds. A cache hit shares the fate of the result that it
+//! took.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use grey_api::{Contradiction, ContradictionList, ErrorCode, Problem, TaskVerification, VerifiedResult};
+use grey_api::{Contradiction, ContradictionList, Problem, TaskVerification, VerifiedResult};
 use grey_core::{JobId, TaskId, TaskRange, Verdict};
 
 use super::jobs::{self, TaskIds};
 use super::task_facts::TASKS_READ;
 use super::task_filter::SEARCH_TIME;
-use super::verdicts;
+use super::{upstream, verdicts};
 use crate::history::reports::Results;
 use crate::node::Node;
 
@@ -51,7 +52,7 @@ async fn described(node: &Node, task: TaskId, verified: TaskId) -> Result<Contra
 /// The cache hits among some tasks, each with the task that computed its result.
 async fn origins(node: &Node, tasks: TaskRange) -> Result<BTreeMap<TaskId, TaskId>, Problem> {
     let mut results = Results::new(node.records.clone());
-    let read = tokio::task::spawn_blocking(move || {
+    let read = crate::memory::read_history(move || {
         let mut origins = BTreeMap::new();
         for task in tasks.tasks() {
             origins
@@ -59,10 +60,10 @@ async fn origins(node: &Node, tasks: TaskRange) -> Result<BTreeMap<TaskId, TaskI
         }
         Ok(origins)
     });
-    read.await.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?
+    read.await?
 }
 
-/// The contradicted results among the tasks `from..=last` of a job, at most `limit`.
+/// The contradicted results among the tasks `from..=last` of a job and of those upstream of it, at most `limit`.
 pub(crate) async fn page(
     node: &Node,
     job: JobId,
@@ -70,9 +71,13 @@ pub(crate) async fn page(
     limit: usize,
 ) -> Result<ContradictionList, Problem> {
     let (has_hits, (ids, _)) = (jobs::job(node, job).await?.cached.is_some(), TaskIds::of(node, job).await?);
-    // Reading the origins of hits takes long, and most clusters have no contradiction at all.
-    let reads_origins =
-        has_hits && node.control.read_local(|replica| replica.state().has_contradictions()).await?;
+    let first_own = ids.starting_at(TaskId(0)).next().map_or(from, |own| own.first);
+    // Reading other jobs and the origins of hits takes long, and most clusters have no contradiction at all.
+    let has_any = node.control.read_local(|replica| replica.state().has_contradictions()).await?;
+    let earlier =
+        if has_any && from < first_own { upstream::of_job(node, job, first_own).await? } else { Vec::new() };
+    let reads_origins = has_any && (has_hits || !earlier.is_empty());
+    let ids = ids.after(earlier);
     let most = if reads_origins { TASKS_READ as u64 } else { u64::MAX };
     let part_at = |from| {
         let left = ids.starting_at(from).next()?;
@@ -91,7 +96,11 @@ pub(crate) async fn page(
             if contradictions.len() >= limit {
                 return Ok(ContradictionList { contradictions, next: Some(task.to_string()) });
             }
-            contradictions.push(described(node, task, verified).await?);
+            let mut contradiction = described(node, task, verified).await?;
+            if task < first_own {
+                contradiction.detail = format!("{job} builds on its files, but {}", contradiction.detail);
+            }
+            contradictions.push(contradiction);
         }
         from = part.end();
         if begun.elapsed() >= SEARCH_TIME {

@@ -262,6 +262,11 @@ impl TaskIds {
         Ok((TaskIds(stages.iter().map(|stage| stage.tasks).collect()), counts))
     }
 
+    /// These tasks, preceded by the ascending ones of earlier jobs.
+    pub(super) fn after(self, earlier: Vec<TaskRange>) -> TaskIds {
+        TaskIds([earlier, self.0].concat())
+    }
+
     /// The ranges of the tasks from one on.
     pub(crate) fn starting_at(&self, from: TaskId) -> impl Iterator<Item = TaskRange> {
         self.0.iter().filter_map(move |range| TaskRange::between(range.first.max(from), range.end()))

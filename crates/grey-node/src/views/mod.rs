@@ -18,6 +18,7 @@ mod task_facts;
 pub(crate) mod task_filter;
 pub(crate) mod task_item;
 mod unfinished;
+mod upstream;
 pub(crate) mod verdicts;
 mod waiting_reason;
 pub(crate) mod webhook;

@@ -5,14 +5,13 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use grey_api::{ErrorCode, Problem, SignedResult};
+use grey_api::{ErrorCode, Problem, SignedResult, VERIFIES_LABEL};
 use grey_core::{AttemptPointer, JobId, Outcome, ReportRecord, TaskId, TaskRange, Verdict};
 use grey_proof::Digest;
 use tokio::runtime::Handle;
 
 use super::jobs::groups;
 use super::task_filter::SEARCH_TIME;
-use crate::accounting::VERIFIES_LABEL;
 use crate::history::records::LastBlock;
 use crate::node::Node;
 use crate::problems::unreadable;

@@ -473,7 +473,12 @@ async fn result(
     }
     let state = state.as_ref().map(|state| segment(state)).transpose()?;
     if *csv {
-        return print_csv(client, selection, state, output).await.map(|()| 0);
+        print_csv(client, selection, state, output).await?;
+        if status.is_some_and(|status| status.content_deleted) {
+            output.line_on_stderr(&format!("the output of {job} is deleted, so the table lacks it"));
+            return Ok(ANSWER_IS_NO);
+        }
+        return Ok(0);
     }
     let (mut tasks, expired) = (TaskPrinter::new(output), Expired::default());
     if let Some(results) = &results {
@@ -741,6 +746,7 @@ async fn wait_and_show(
     output.progress("");
     show(&status)?;
     report_cache(client, &status, output).await;
+    verdicts::warn_of_job(client, &status, output).await;
     if status.counts.failed > 0 {
         for task in causes(client, job, status.counts.failed, output).await? {
             print_error(client, &task, output).await;

@@ -459,7 +459,7 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
 async fn show(client: &Client, task: &str, output: &Output) -> Result<u8, CliError> {
     let status = client.call(calls::get_task(task)).await?;
     output.result(&status, || status_text(&status))?;
-    if status.verification.is_some() || status.result.is_some_and(|result| result.cached_from.is_some()) {
+    if status.result.is_some() {
         warn_of_task(client, &status.job, task, output).await;
     }
     Ok(0)

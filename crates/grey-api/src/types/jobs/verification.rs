@@ -123,6 +123,9 @@ pub struct VerificationsRequested {
     pub refused: BTreeMap<String, String>,
 }
 
+/// The label of a re-execution's job, beside those of the verified job. Its value is the verified task.
+pub const VERIFIES_LABEL: &str = "verifies";
+
 /// A page of the contradicted results of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ContradictionList {
@@ -137,7 +140,7 @@ pub struct ContradictionList {
 /// A result that a re-execution has contradicted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Contradiction {
-    /// The task that has the result.
+    /// The task that has the result. It can belong to an earlier job, whose files have reached this one.
     #[schema(pattern = "^t(0|[1-9][0-9]*)$")]
     pub task: String,
     /// The workers and owners that disagree, in words.

@@ -9,7 +9,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use files::Files;
 use futures_util::{StreamExt, stream};
-use grey_api::{ContentDeleted, ErrorCode, Problem};
+use grey_api::{ContentDeleted, ErrorCode, Problem, VERIFIES_LABEL};
 use grey_core::{
     Cancel, Command, DeleteContent, DeleteFields, INPUTS_LEVEL, JobId, JobInfo, JobInputs, JobRecord,
     Rejection, StoredBytes, Target, TaskId, TenantId,
@@ -17,7 +17,6 @@ use grey_core::{
 use grey_request::rejected;
 
 use super::filter::{JobFilter, LabelFilter};
-use crate::accounting::VERIFIES_LABEL;
 use crate::auth::Scope;
 use crate::clock::wall_ms;
 use crate::history::records::Records;

@@ -10,7 +10,7 @@ use super::submit::refuse;
 use crate::history::reports::LastReport;
 use crate::http::reply::Refusal;
 use crate::node::Node;
-use crate::submission::task_ranges;
+use crate::task_ranges;
 use crate::views::{self, task_filter};
 
 /// Tasks that are read at once.

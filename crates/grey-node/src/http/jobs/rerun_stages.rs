@@ -10,7 +10,7 @@ use grey_core::{
 };
 
 use crate::submission::flow::without;
-use crate::submission::task_ranges::disjoint;
+use crate::task_ranges::disjoint;
 
 /// The most notes of a rerun.
 const MAX_NOTES: usize = 10;

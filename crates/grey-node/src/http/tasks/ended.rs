@@ -21,7 +21,7 @@ use crate::http::query::{Parameters, wait};
 use crate::http::reply::{Refusal, json, parse, whole};
 use crate::node::Node;
 use crate::submission::outputs::note_shown;
-use crate::submission::task_ranges;
+use crate::task_ranges;
 use crate::views;
 
 pub(crate) const PATH: &str = "/v1/tasks/ended";

@@ -52,8 +52,10 @@ async fn request(
     }
     let except = Some((first.node, about.owner.clone()));
     must_have_workers(node, "workers", (facts.info.tenant, &facts.spec), except, reexecutions.into()).await?;
+    // The cache hit of a task with `verify` counts without a verdict of its own.
+    let of_hit = about.origin.and(facts.spec.options.reexecutions).map(|_| grey_core::Verdict::Reproduced);
     let added = match node.membership().feature_level >= TRUST_LEVEL {
-        true => VerifyFields { facts: Some(about), earlier: counted(node, task)? },
+        true => VerifyFields { facts: Some(about), earlier: counted(node, task)?.or(of_hit) },
         false => VerifyFields::default(),
     };
     Ok(VerifyTask {

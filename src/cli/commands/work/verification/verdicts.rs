@@ -61,7 +61,7 @@ pub fn line(status: &JobStatus) -> String {
 
 /// The first contradicted results of a job.
 async fn first_of_job(client: &Client, job: &JobStatus, most: usize) -> Result<Vec<Contradiction>, CliError> {
-    let (mut found, mut next) = (Vec::new(), Some(job.first_task.clone()));
+    let (mut found, mut next) = (Vec::new(), Some("t0".to_owned()));
     while let Some(from) = next.filter(|_| found.len() < most) {
         let list = calls::list_contradictions(&job.id).from(from.as_str()).limit((most - found.len()) as u64);
         let page = client.call(list).await?;
@@ -130,6 +130,9 @@ pub async fn of_job(
     if !output.is_for_programs() {
         output.line(&summary(&status))?;
     }
+    if status.counts.cancelled > 0 {
+        output.note(&format!("{} task(s) were cancelled, and have no verdict", status.counts.cancelled));
+    }
     if (is_contradicted || output.is_for_programs())
         && paging::print(client, calls::list_contradictions(job), arguments.limit, output).await?.is_some()
     {
@@ -137,7 +140,7 @@ pub async fn of_job(
     }
     Ok(match status.verification {
         _ if is_contradicted => ANSWER_IS_NO,
-        Some(counts) if counts.inconclusive == 0 && !is_open(&status) => 0,
+        Some(counts) if counts.inconclusive == 0 && status.counts.cancelled == 0 && !is_open(&status) => 0,
         _ => REFUSED,
     })
 }

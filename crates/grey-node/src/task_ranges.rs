@@ -1,4 +1,4 @@
-//! Ranges of tasks in a request, which may overlap.
+//! Ranges of tasks that may overlap.
 
 use std::collections::BTreeSet;
 
