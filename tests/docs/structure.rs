@@ -81,7 +81,7 @@ fn upgrade_page_has_the_newest_feature_level() {
 
 #[test]
 fn changelog_has_a_section_for_each_release_with_security_first() {
-    let changelog = read("CHANGELOG.md");
+    let changelog = read("CHANGELOG.md") + &read("docs/reference/earlier-releases.md");
     let releases: Vec<&str> = changelog.split("\n## ").skip(1).collect();
     assert!(releases.len() >= 3 && releases[0].starts_with(env!("CARGO_PKG_VERSION")), "{releases:?}");
     for release in releases {
