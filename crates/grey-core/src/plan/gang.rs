@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::reservation::{Reservation, Timeline};
 use super::room::Run;
 use super::service_share::Planner;
-use crate::model::{JobId, Placement, TaskId, TaskRange, TaskSpec, WorkerId, limits, times_fitting};
+use crate::model::{
+    JobId, Placement, SITE_LABEL, TaskId, TaskRange, TaskSpec, WorkerId, label_value, limits, times_fitting,
+};
+use crate::state::State;
 use crate::workers::FreeCapacity;
 
 /// Workers and attempts that a plan checks for all gangs together. Further gangs wait for the next plans.
@@ -14,32 +17,69 @@ const MAX_CHECKED: usize = 2 * limits::WORKERS;
 /// The workers that are compared for the reservation of a gang, beyond 1 for each member.
 const FURTHER_WORKERS: usize = 32;
 
+/// A value of [`SITE_LABEL`]. The workers without that label are a site, too.
+pub(super) type Site<'a> = Option<&'a str>;
+
+/// Workers of 1 site on which members could start at once.
+#[derive(Default)]
+pub(super) struct Seats {
+    /// Each with its number of members.
+    pub(super) workers: Vec<(FreeCapacity, u32)>,
+    pub(super) members: u32,
+}
+
+impl State {
+    /// The site of a worker, as far as it matters to a task.
+    pub(super) fn site_for(&self, spec: &TaskSpec, worker: WorkerId) -> Site<'_> {
+        spec.options.gang?;
+        label_value(&self.workers.get(&worker)?.labels, SITE_LABEL)
+    }
+
+    /// The most members of a gang that fit at 1 site of these suitable workers, when they are empty.
+    pub fn most_members_together(&self, spec: &TaskSpec, workers: impl Iterator<Item = WorkerId>) -> u32 {
+        let mut sites = BTreeMap::<Site<'_>, u32>::new();
+        for worker in workers {
+            let sum = sites.entry(self.site_for(spec, worker)).or_default();
+            *sum = sum.saturating_add(self.workers.get(&worker).map_or(0, |row| row.most_members(spec)));
+            if *sum >= spec.members() {
+                return spec.members();
+            }
+        }
+        sites.into_values().max().unwrap_or(0)
+    }
+}
+
 impl<'a> Planner<'a> {
-    /// Workers on which a task, or members of its gang, could start at once, each with their number. The members are
-    /// fewer than the gang has if it does not fit.
-    pub(super) fn seats_for(&mut self, spec: &TaskSpec) -> Vec<(FreeCapacity, u32)> {
+    /// The free room for a task, or for members of its gang. The search ends when a site has room for all of them.
+    pub(super) fn seats_for(&mut self, spec: &TaskSpec) -> BTreeMap<Site<'a>, Seats> {
+        let state = self.room.state;
         self.room.settle();
         let (room, from) = (&self.room, (spec.resources.cpu_millicores, 0, WorkerId(0)));
         let unchanged =
             room.of_state().by_free_resources.range(from..).filter(|key| !room.moved.contains_key(&key.2));
-        let (mut seats, mut left) = (Vec::new(), spec.members());
+        let mut sites = BTreeMap::<Site<'a>, Seats>::new();
         for (.., worker) in room.seats.by_free_resources.range(from..).chain(unchanged) {
-            if left == 0 || self.checked_for_gangs >= MAX_CHECKED {
+            if self.checked_for_gangs >= MAX_CHECKED {
                 break;
             }
             self.checked_for_gangs += 1;
             let Some(seat) = room.suitable(spec, *worker).filter(|seat| room.fits_now(spec, seat)) else {
                 continue;
             };
+            let seats = sites.entry(state.site_for(spec, *worker)).or_default();
+            let left = spec.members() - seats.members;
             // A reservation admits 1 task at a time.
             let admitted = if room.reserved.contains_key(worker) { 1 } else { seat.slots_free };
             let limits =
                 [left, admitted, room.times_devices_free(spec, *worker), room.probes_left(spec, *worker)];
             let count = limits.into_iter().fold(times_fitting(&spec.resources, &seat.free), u32::min);
-            left -= count;
-            seats.push((seat, count));
+            seats.members += count;
+            seats.workers.push((seat, count));
+            if count == left {
+                break;
+            }
         }
-        seats
+        sites
     }
 
     /// Places all members, if the plan has room for that many placements.
@@ -70,9 +110,9 @@ impl<'a> Planner<'a> {
         spec: &TaskSpec,
     ) -> Option<Vec<(WorkerId, Reservation)>> {
         let (state, members) = (self.room.state, spec.members() as usize);
-        let (mut timelines, mut openings) = (BTreeMap::new(), Vec::new());
+        let (mut timelines, mut sites) = (BTreeMap::new(), BTreeMap::<Site<'a>, (usize, Vec<_>)>::new());
         for (_, worker) in &state.seats.by_load {
-            if timelines.len() >= members + FURTHER_WORKERS || self.checked_for_gangs >= MAX_CHECKED {
+            if self.checked_for_gangs >= MAX_CHECKED {
                 break;
             }
             self.checked_for_gangs += 1;
@@ -81,12 +121,18 @@ impl<'a> Planner<'a> {
             let seat = is_free.then(|| self.room.suitable_to_wait(spec, *worker)).flatten();
             if let Some(timeline) = seat.and_then(|_| Timeline::of(state, *worker, group)) {
                 self.checked_for_gangs += timeline.attempts();
+                let (compared, openings) = sites.entry(state.site_for(spec, *worker)).or_default();
                 openings.extend(timeline.openings(spec).into_iter().map(|at_ms| (at_ms, *worker)));
                 timelines.insert(*worker, timeline);
+                *compared += 1;
+                if *compared >= members + FURTHER_WORKERS {
+                    break;
+                }
             }
         }
-        openings.sort_unstable();
-        let first = openings.get(..members)?;
+        sites.values_mut().for_each(|(_, openings)| openings.sort_unstable());
+        let whole = sites.values().filter_map(|(_, openings)| openings.get(..members));
+        let first = whole.min_by_key(|first| first.last().copied())?;
         let mut counts = BTreeMap::<WorkerId, u32>::new();
         first.iter().for_each(|(_, worker)| *counts.entry(*worker).or_default() += 1);
         let (starts_ms, _) = *first.last()?;

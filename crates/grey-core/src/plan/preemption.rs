@@ -8,6 +8,7 @@ use core::cmp::Reverse;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
+use super::gang::Seats;
 use super::holdings::{Account, Holdings};
 use super::room::Run;
 use super::service_share::Planner;
@@ -313,14 +314,37 @@ impl<'a> Search<'a> {
         Some(space)
     }
 
-    /// Gives each member a worker: one with free room, or else the one whose victims lose the least work.
+    /// Gives all members workers at 1 site. The site with the most free room goes first, as it needs the fewest victims.
     fn find_workers(&mut self, claimant: &mut Claimant<'a>) -> Option<()> {
-        let (spec, members) = (claimant.spec, claimant.spec.members());
-        let free = if claimant.lacks_quota { Vec::new() } else { self.planner.seats_for(spec) };
-        for (seat, count) in free {
+        let (state, spec) = (self.state, claimant.spec);
+        let free = if claimant.lacks_quota { BTreeMap::new() } else { self.planner.seats_for(spec) };
+        let mut sites: BTreeMap<_, _> =
+            free.into_iter().map(|(site, free)| (site, (free, Vec::new()))).collect();
+        for (place, (worker, _)) in self.candidates.iter().enumerate().rev() {
+            sites.entry(state.site_for(spec, *worker)).or_default().1.push(place);
+        }
+        let mut sites = Vec::from_iter(sites.into_values());
+        sites.sort_by_key(|(free, _)| Reverse(free.members));
+        for (free, open) in sites {
+            if self.find_at_site(claimant, free, open).is_some() {
+                return Some(());
+            }
+            claimant.victims.drain(..).for_each(|victim| self.set_stopped(&victim, false));
+            claimant.workers.clear();
+            claimant.spaces.clear();
+            if self.steps >= MAX_STEPS {
+                break;
+            }
+        }
+        None
+    }
+
+    /// Gives each member a worker: one with free room, or else the candidate in `open` whose victims lose the least work.
+    fn find_at_site(&mut self, claimant: &mut Claimant<'a>, free: Seats, mut open: Vec<usize>) -> Option<()> {
+        let members = claimant.spec.members();
+        for (seat, count) in free.workers {
             (0..count).try_for_each(|_| self.take(claimant, seat.worker, Vec::new()))?;
         }
-        let mut open: Vec<usize> = (0..self.candidates.len()).rev().collect();
         while claimant.workers.len() < members as usize {
             let mut options = Vec::new();
             while options.len() < (COMPARED_WORKERS / members).max(1) as usize

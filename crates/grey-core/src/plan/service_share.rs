@@ -536,11 +536,10 @@ impl<'a> Planner<'a> {
         }
         if spec.options.gang.is_some() {
             self.room.end = self.end_of(group, expected_us);
-            let seats = self.seats_for(spec);
-            return match seats.iter().map(|(_, count)| count).sum::<u32>() == spec.members() {
-                true => Some(Choice::PlaceGang(seats)),
-                false if self.room.reserved.len() >= RESERVATIONS => None,
-                false => self.reserve_for_gang(group, spec).map(Choice::ReserveGang),
+            return match self.seats_for(spec).into_values().find(|seats| seats.members == spec.members()) {
+                Some(seats) => Some(Choice::PlaceGang(seats.workers)),
+                None if self.room.reserved.len() >= RESERVATIONS => None,
+                None => self.reserve_for_gang(group, spec).map(Choice::ReserveGang),
             };
         }
         // Only a worker on which the task starts at once is preferred, so nothing waits for one.

@@ -48,6 +48,12 @@ struct Cluster {
 impl Cluster {
     /// Workers with these numbers of cores and cards.
     fn new(workers: &[(u64, u32)]) -> Cluster {
+        Cluster::at_sites(workers, &[])
+    }
+
+    /// The first workers have these sites.
+    fn at_sites(workers: &[(u64, u32)], sites: &[&str]) -> Cluster {
+        let mut sites = sites.iter().map(|site| (grey_core::SITE_LABEL.to_owned(), (*site).to_owned()));
         let mut cluster = Cluster { state: founded_at_newest().0, effects: Vec::new() };
         let defaults = cluster.state.tenants()[&TenantId(1)].defaults;
         for name in ["c", "d", "e"].map(str::to_owned) {
@@ -58,6 +64,8 @@ impl Cluster {
         for (node, (cores, cards)) in (1..).zip(workers) {
             let Command::RegisterWorker(mut body) = register(node, 1, 64, Vec::new()) else { panic!() };
             (body.capacity.cpu_millicores, body.devices) = (1_000 * cores, gpus(*cards));
+            body.labels.extend(sites.next());
+            body.labels.sort();
             body.abilities =
                 Abilities::for_all_options().with([Ability::Interruption, Ability::TrackEntering]);
             cluster.apply(Command::RegisterWorker(body)).unwrap();

@@ -77,11 +77,7 @@ fn is_feasible(state: &State, task: TaskId) -> Option<bool> {
         .workers()
         .iter()
         .filter(|(id, worker)| worker.suits(spec) && state.exclusion(**id, applicant).is_none());
-    let mut fitting = suited.scan(0u32, |sum, (_, worker)| {
-        *sum = sum.saturating_add(worker.most_members(spec));
-        Some(*sum)
-    });
-    Some(fitting.any(|members| members >= spec.members()))
+    Some(state.most_members_together(spec, suited.map(|(id, _)| *id)) >= spec.members())
 }
 
 /// How many tasks of its tenant are ahead of a waiting one in the queue, and whether that is only a lower bound. Tasks

@@ -77,8 +77,7 @@ pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: 
         return format!("{most} task(s) of its job run, which is the limit of the job");
     }
     if state.group_of(task).is_some_and(|(_, group)| state.has_parked(group.job)) {
-        return "the output of another task of its job waits for room on the servers, or for the bucket"
-            .to_owned();
+        return "another task of its job waits for room on the servers, or for the bucket".to_owned();
     }
     if let Some(reason) = secrets_reason(state, spec).or_else(|| exclusion_reason(state, task, spec)) {
         return reason;
@@ -189,6 +188,12 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
         {
             most if most < members.into() => {
                 format!("its gang has {members} members, and all workers together fit {most}")
+            }
+            _ if state.most_members_together(spec, suited(state, spec).map(|(id, _)| *id)) < members => {
+                format!(
+                    "its gang has {members} members, and no site fits them all; a gang stays on workers with the same \
+                 label `grey.site`"
+                )
             }
             _ => format!("its gang waits until all {members} members have room"),
         };

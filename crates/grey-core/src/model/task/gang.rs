@@ -8,6 +8,9 @@ use crate::model::ids::TaskId;
 /// The label in which a worker announces the address at which other workers reach it.
 pub const ADDRESS_LABEL: &str = "grey.address";
 
+/// The label that workers share if they reach each other. The members of a gang stay within 1 of its values.
+pub const SITE_LABEL: &str = "grey.site";
+
 /// The place at which the members of a gang find each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rendezvous {

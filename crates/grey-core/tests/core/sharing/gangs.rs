@@ -2,6 +2,7 @@
 
 use grey_core::{
     Cancel, Command, Effect, EventKind, LoseWorker, Outcome, Retries, Target, TaskId, TaskSpec, TenantId,
+    WorkerId,
 };
 
 use super::{Cluster, MINUTE_MS, SECOND_MS, task, with};
@@ -104,4 +105,50 @@ fn gang_preempts_for_all_members_and_is_preempted_as_a_whole() {
     assert_eq!(cluster.running(), [2, 2, 0, 0, 0]);
     [newcomer, TaskId(newcomer.0 + 1)].into_iter().for_each(|task| cluster.end(task, Outcome::Exited(0)));
     assert_eq!(cluster.running()[0], 4);
+}
+
+/// The workers that hold the tasks from `first` on.
+fn workers_from(cluster: &Cluster, first: TaskId) -> Vec<WorkerId> {
+    let held = cluster.held().into_iter().filter(|(_, attempt)| attempt.task >= first);
+    let mut workers: Vec<WorkerId> = held.map(|(worker, _)| worker).collect();
+    workers.sort();
+    workers
+}
+
+#[test]
+fn gang_stays_at_1_site_and_workers_without_the_label_are_one() {
+    let mut cluster = Cluster::at_sites(&[(1, 0); 5], &["a", "b", "a"]);
+    cluster.submit(1, gang(3, 1), 3);
+    assert_eq!(cluster.held(), []);
+    assert_eq!(cluster.state.most_members_together(&gang(3, 1), (1..=5).map(WorkerId)), 2);
+    for workers in [[1, 3], [4, 5]] {
+        let first = cluster.submit(1, gang(2, 1), 2);
+        assert_eq!(workers_from(&cluster, first), workers.map(WorkerId));
+    }
+}
+
+#[test]
+fn gang_reserves_workers_at_a_site_that_fits_it() {
+    let mut cluster = Cluster::at_sites(&[(2, 0); 4], &["a", "b", "c", "c"]);
+    cluster.submit(1, task(1), 100_000);
+    let first = cluster.submit(2, gang(2, 2), 2);
+    for _ in 0..30 {
+        cluster.wait(10 * SECOND_MS);
+        let mut held = cluster.held().into_iter().map(|(_, attempt)| attempt.task);
+        cluster.end(held.find(|task| cluster.runs(*task)).unwrap(), Outcome::Exited(0));
+    }
+    assert_eq!(workers_from(&cluster, first), [3, 4].map(WorkerId));
+}
+
+#[test]
+fn gang_preempts_only_at_a_site_that_fits_it() {
+    let mut cluster = Cluster::at_sites(&[(1, 0); 5], &["a", "b", "d", "c", "d"]).preempting();
+    cluster.submit(1, task(1), 5);
+    let first = cluster.submit(2, gang(2, 1), 2);
+    cluster.wait(2 * MINUTE_MS);
+    cluster.obey();
+    assert_eq!(
+        (cluster.interrupted().len(), workers_from(&cluster, first)),
+        (2, [3, 5].map(WorkerId).into())
+    );
 }
