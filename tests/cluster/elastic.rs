@@ -142,3 +142,29 @@ fn autoscaler_backs_off_and_keeps_its_machines_through_a_kill() {
     wait_until("both machines are stopped", || lines("stopped").len() == 2);
     assert_eq!((lines("started"), cluster.workers()), (lines("stopped"), 0));
 }
+
+#[test]
+fn autoscaler_asks_the_slurm_cluster_of_its_pool_without_the_filters_of_the_shell() {
+    let cluster = TestCluster::founded(1);
+    let pool =
+        "[pool]\nname = 'a'\ncpus = 1\nmemory = '1GiB'\nmin = 1\nmax = 1\ntime = '1h'\nslurm = ['-M', 'gpu']";
+    std::fs::write(cluster.path("pools.toml"), pool).unwrap();
+    // This Slurm forgets each job at once.
+    let install = r#"mkdir bin; for name in sbatch squeue scancel; do
+        printf '#!/bin/sh\necho "$0 $*$SQUEUE_PARTITION$SCANCEL_STATE" >> calls' > bin/$name; chmod +x bin/$name; done"#;
+    assert!(cluster.command_of("sh".as_ref(), &["-ec", install]).status().unwrap().success());
+    let mut autoscaler = cluster.command(&["autoscale", "--config", "pools.toml"]);
+    autoscaler
+        .env("PATH", cluster.path("bin"))
+        .envs([("SQUEUE_PARTITION", "other"), ("SCANCEL_STATE", "PENDING")]);
+    cluster.spawn("autoscaler", autoscaler);
+    wait_until("the machine is given up", || cluster.said("autoscaler").contains("is stopped"));
+    let calls = std::fs::read_to_string(cluster.path("calls")).unwrap();
+    for name in ["bin/squeue", "bin/scancel"] {
+        assert!(
+            calls.lines().any(|call| call.contains(name) && call.ends_with(" --clusters=gpu")),
+            "{calls}"
+        );
+    }
+    assert!(cluster.grey(&["doctor"]).text.contains("pool_failing"));
+}

@@ -133,6 +133,9 @@ pub struct MachinePool {
     pub available: u32,
     /// The number of its machines that are starting.
     pub starting: u32,
+    /// Why its machines fail, if they do. The cluster's health shows the first 1,000 characters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
 }
 
 /// The pools of an autoscaler. Earlier ones get the waiting tasks first.

@@ -45,6 +45,8 @@ pub struct Pool {
     /// The time for which a machine exists.
     pub time_ms: Option<u64>,
     start_timeout_ms: Option<u64>,
+    /// The time for which a worker with tasks may be lost before its machine is stopped.
+    pub lost_timeout_ms: u64,
     /// The command of a worker, without the options that follow from the pool.
     pub worker: Vec<String>,
     /// Further options of `sbatch`, if the machines are allocations of Slurm.
@@ -83,6 +85,7 @@ impl Pool {
             idle_ms: table.decimal("idle", units::duration_ms),
             time_ms: table.decimal("time", units::duration_ms),
             start_timeout_ms: table.decimal("start_timeout", units::duration_ms),
+            lost_timeout_ms: table.decimal("lost_timeout", units::duration_ms).unwrap_or(5 * MINUTE_MS),
             worker: if table.has("worker") { worker } else { ["grey", "worker"].map(str::to_owned).into() },
             slurm: table.has("slurm").then_some(slurm),
             start: table.words("start"),
@@ -128,8 +131,8 @@ impl Pool {
             (self.min <= self.max, "`min` must not exceed `max`"),
             ((1..=256).contains(&self.max_starting), "`max_starting` must be from 1 to 256"),
             (
-                self.idle_ms() >= 1_000 && self.start_timeout_ms() >= 1_000,
-                "`idle` and `start_timeout` must be at least 1s",
+                self.idle_ms() >= 1_000 && self.start_timeout_ms() >= 1_000 && self.lost_timeout_ms >= 1_000,
+                "`idle`, `start_timeout` and `lost_timeout` must be at least 1s",
             ),
             (self.time_ms.is_none_or(|time_ms| time_ms >= 2 * RETURN_MS), "`time` must be at least 2m"),
             (!self.worker.is_empty(), "`worker` must be a command, such as [\"grey\", \"worker\"]"),
@@ -194,6 +197,14 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Pool {
+        /// A pool with these further keys.
+        pub fn with(keys: &str) -> Pool {
+            let text = format!("[[pool]]\nname = 'a'\ncpus = 4\nmemory = '8GiB'\nmax = 10\n{keys}");
+            Config::parse(&text).unwrap().pools.remove(0)
+        }
+    }
 
     #[test]
     fn file_is_as_lenient_as_a_task_file() {

@@ -1,5 +1,5 @@
 //! The machines of an autoscaler. Each has a join token of its own, so the cluster tells its phase: it starts while the
-//! token exists, and it runs while the node does. It is stopped only once both are gone, when it cannot have a task.
+//! token exists, and it runs while the node does. It is stopped once both are gone, or when it has vanished.
 
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use grey_api::{JoinTokenStatus, NodeStatus};
 use serde::{Deserialize, Serialize};
 
+use super::config::Pool;
 use crate::cli::error::CliError;
 use crate::cli::files::atomic_file::write_whole;
 use crate::cli::system::create_private_directory;
@@ -29,9 +30,22 @@ pub struct Machine {
     /// Whether its worker was seen in the cluster.
     #[serde(skip)]
     pub has_joined: bool,
+    /// Whether the log has said that its worker is lost with tasks.
+    #[serde(skip)]
+    pub is_missed: bool,
     /// The time of the next try, after its stop has failed.
     #[serde(skip)]
     pub stop_again_at: Option<Instant>,
+}
+
+/// The state of a machine in Slurm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Allocation {
+    Exists,
+    /// Its node has confirmed that its processes are gone.
+    Ended,
+    /// Slurm has lost its node, or has forgotten it. Its processes may still run.
+    Abandoned,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,22 +59,40 @@ pub enum Phase {
     Taken,
     /// This node is lost without tasks, and is to be removed.
     Lost(String),
+    /// This node is lost with tasks. Its machine is to be stopped, and then declared off.
+    Vanished(String),
     Gone,
+}
+
+/// Whether the cluster waits for the tasks of a worker that no operator has blocked.
+pub fn is_lost_with_tasks(node: &NodeStatus) -> bool {
+    node.presence.as_deref() == Some("lost") && node.held > Some(0) && node.standing != "blocked"
 }
 
 impl Machine {
     pub fn new(name: String, pool: String, token: String, stays: bool) -> Machine {
-        Machine { name, pool, token, stays, lost_since: None, has_joined: false, stop_again_at: None }
+        Machine {
+            name,
+            pool,
+            token,
+            stays,
+            lost_since: None,
+            has_joined: false,
+            is_missed: false,
+            stop_again_at: None,
+        }
     }
 
-    /// `has_ended` if Slurm says so.
+    /// `allocation` is absent unless Slurm was just asked.
     pub fn phase(
         &mut self,
+        pool: &Pool,
         token: Option<&JoinTokenStatus>,
         node: Option<&NodeStatus>,
-        has_ended: bool,
+        allocation: Option<Allocation>,
         now: Instant,
     ) -> Phase {
+        let has_ended = allocation.is_some_and(|allocation| allocation != Allocation::Exists);
         let Some(node) = node else {
             return match token {
                 None => Phase::Gone,
@@ -71,6 +103,13 @@ impl Machine {
                 Some(_) => Phase::Starting,
             };
         };
+        if is_lost_with_tasks(node) {
+            let lost_for = now.duration_since(*self.lost_since.get_or_insert(now));
+            // Its tasks must not run twice at once. Only a `stop` makes sure of that; `scancel` merely asks.
+            let is_overdue = !pool.stop.is_empty() && lost_for >= Duration::from_millis(pool.lost_timeout_ms);
+            let has_vanished = is_overdue || allocation == Some(Allocation::Ended);
+            return if has_vanished { Phase::Vanished(node.id.clone()) } else { Phase::Taken };
+        }
         // An operator decides about a blocked worker.
         let is_free = node.standing == "admitted" && node.held.unwrap_or(0) == 0;
         if node.presence.as_deref() == Some("present") || !is_free {
@@ -136,8 +175,29 @@ mod tests {
     }
 
     #[test]
+    fn machine_with_tasks_has_vanished_only_if_it_can_be_known_to_be_off() {
+        let (stops, slurm) = ("start = ['x']\nstop = ['y']", "slurm = []\ntime = '1h'");
+        for (keys, standing, allocation, lost_s, has_vanished) in [
+            (stops, "admitted", None, 299, false),
+            (stops, "admitted", None, 300, true),
+            (stops, "blocked", None, 300, false),
+            ("start = ['x']", "admitted", None, 9_000, false),
+            (slurm, "admitted", Some(Allocation::Exists), 9_000, false),
+            (slurm, "admitted", Some(Allocation::Abandoned), 9_000, false),
+            (slurm, "admitted", Some(Allocation::Ended), 0, true),
+        ] {
+            let (pool, node, now) = (Pool::with(keys), node("lost", standing, 1), Instant::now());
+            let mut machine = Machine::new(String::new(), String::new(), String::new(), false);
+            assert_eq!(machine.phase(&pool, None, Some(&node), None, now), Phase::Taken);
+            let later =
+                machine.phase(&pool, None, Some(&node), allocation, now + Duration::from_secs(lost_s));
+            assert_eq!(matches!(later, Phase::Vanished(_)), has_vanished, "{keys} {standing} {allocation:?}");
+        }
+    }
+
+    #[test]
     fn only_a_lost_worker_without_tasks_or_block_is_given_up() {
-        let now = Instant::now();
+        let (pool, now) = (Pool::with("start = ['x']"), Instant::now());
         for (node, later) in [
             (node("present", "admitted", 0), Phase::Idle),
             (node("present", "admitted", 1), Phase::Taken),
@@ -146,9 +206,9 @@ mod tests {
             (node("lost", "admitted", 0), Phase::Lost(String::new())),
         ] {
             let mut machine = Machine::new(String::new(), String::new(), String::new(), false);
-            assert!(matches!(machine.phase(None, Some(&node), false, now), Phase::Idle | Phase::Taken));
-            assert_eq!(machine.phase(None, Some(&node), false, now + LOST_TIMEOUT), later, "{node:?}");
-            assert_eq!(machine.phase(None, None, false, now), Phase::Gone);
+            assert!(matches!(machine.phase(&pool, None, Some(&node), None, now), Phase::Idle | Phase::Taken));
+            assert_eq!(machine.phase(&pool, None, Some(&node), None, now + LOST_TIMEOUT), later, "{node:?}");
+            assert_eq!(machine.phase(&pool, None, None, None, now), Phase::Gone);
         }
     }
 }

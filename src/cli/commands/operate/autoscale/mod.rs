@@ -3,8 +3,9 @@
 mod config;
 mod machines;
 mod provider;
+mod record;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,8 @@ use grey_api::{
 };
 
 use self::config::{Config, Pool};
-use self::machines::{Machine, Machines, Phase};
+use self::machines::{Allocation, Machine, Machines, Phase, is_lost_with_tasks};
+use self::record::{Record, lack};
 use crate::cli::clock::wall_ms;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
@@ -25,9 +27,6 @@ use crate::cli::units;
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// Slurm asks its users not to poll it more often.
 const SLURM_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause of a pool after a failure. It doubles with each further one.
-const FIRST_PAUSE: Duration = Duration::from_secs(10);
-const MAX_PAUSE: Duration = Duration::from_secs(10 * 60);
 const STOP_RETRY: Duration = Duration::from_secs(30);
 /// The most machines that a round stops.
 const MAX_STOPS: usize = 16;
@@ -56,32 +55,6 @@ pub struct AutoscaleArguments {
     config: PathBuf,
 }
 
-/// The failures of a pool since one of its machines has joined.
-#[derive(Default)]
-struct Backoff {
-    failures: u32,
-    until: Option<Instant>,
-}
-
-impl Backoff {
-    /// Machines that fail during a pause do not prolong it.
-    fn fail(&mut self, now: Instant) -> Duration {
-        if self.until.is_none_or(|until| until <= now) {
-            self.until = Some(now + FIRST_PAUSE.saturating_mul(1 << self.failures.min(16)).min(MAX_PAUSE));
-            self.failures += 1;
-        }
-        self.until.map_or(Duration::ZERO, |until| until - now)
-    }
-
-    /// The most machines that may be starting. After a pause, a single one tries.
-    fn most_starting(&self, pool: &Pool, now: Instant) -> u32 {
-        match self.until {
-            None => pool.max_starting,
-            Some(until) => (until <= now).into(),
-        }
-    }
-}
-
 /// The numbers of a pool's machines.
 #[derive(Debug, Clone, Copy, Default)]
 struct Census {
@@ -104,7 +77,7 @@ struct Autoscaler<'a> {
     client: Client,
     output: &'a Output,
     machines: Machines,
-    backoffs: BTreeMap<String, Backoff>,
+    records: BTreeMap<String, Record>,
     slurm_asked: Option<Instant>,
 }
 
@@ -128,66 +101,107 @@ impl<'a> Autoscaler<'a> {
         self.config.pools.iter().find(|pool| pool.name == machine.pool)
     }
 
-    /// The allocations that exist, if it is time to ask and Slurm answers.
-    fn allocations(&mut self) -> Option<BTreeSet<String>> {
-        let has_any = self
-            .machines
-            .all
-            .iter()
-            .filter_map(|machine| self.pool_of(machine))
-            .any(|pool| pool.slurm.is_some());
-        if !has_any || self.slurm_asked.is_some_and(|asked| asked.elapsed() < SLURM_INTERVAL) {
-            return None;
+    fn record(&mut self, pool: &str) -> &mut Record {
+        self.records.entry(pool.to_owned()).or_default()
+    }
+
+    /// The allocations of machines by their names, if it is time to ask, and as far as Slurm answers.
+    fn allocations(&mut self) -> BTreeMap<String, Allocation> {
+        let (mut clusters, mut found) = (BTreeMap::new(), BTreeMap::new());
+        if self.slurm_asked.is_some_and(|asked| asked.elapsed() < SLURM_INTERVAL) {
+            return found;
         }
-        self.slurm_asked = Some(Instant::now());
-        provider::allocations().inspect_err(|error| self.log(error)).ok()
+        for machine in &self.machines.all {
+            let Some(pool) = self.pool_of(machine).filter(|pool| pool.slurm.is_some()) else { continue };
+            self.slurm_asked = Some(Instant::now());
+            let listed = clusters.entry(provider::cluster_option(pool)).or_insert_with_key(|option| {
+                provider::allocations(option.clone()).inspect_err(|error| self.log(error))
+            });
+            if let Ok(listed) = listed {
+                found.insert(
+                    machine.name.clone(),
+                    listed.get(&machine.name).copied().unwrap_or(Allocation::Abandoned),
+                );
+            }
+        }
+        found
+    }
+
+    /// Notes that the worker of a machine has joined, or is lost with its tasks. `before` is from the last round.
+    fn note_change(&mut self, pool: &Pool, before: &Machine, node: &NodeStatus) {
+        let name = &before.name;
+        if let Some(offer) = node.shape.as_ref().filter(|_| !before.has_joined) {
+            self.log(&format!("{name} has joined"));
+            if let Some((lack, pause)) = self.record(&pool.name).has_joined(pool, offer, Instant::now()) {
+                let pause = units::shown_span(pause.as_secs() * 1_000);
+                self.log(&format!(
+                    "{name} has only {lack}; for {pause}, the pool starts no machine for tasks that need more"
+                ));
+            }
+        }
+        if is_lost_with_tasks(node) && !before.is_missed {
+            let next = match pool.stop.is_empty() {
+                true => format!("if it is off, `grey node declare-off {name}` lets them run elsewhere"),
+                false => format!("it has {} to return", units::shown_span(pool.lost_timeout_ms)),
+            };
+            self.log(&format!("{name} is lost with its tasks; {next}"));
+        }
     }
 
     async fn round(&mut self) -> Result<(), CliError> {
-        let allocations = self.allocations();
+        let (config, allocations) = (self.config, self.allocations());
         // A node replaces its token in 1 step. In this order, a machine that joins meanwhile is in at least 1 list.
-        let JoinTokenList { tokens } = self.client.call(calls::list_join_tokens()).await?;
-        let NodeList { nodes } = self.client.call(calls::list_nodes()).await?;
+        let listed = async {
+            let tokens = self.client.call(calls::list_join_tokens()).await?;
+            Ok::<_, CliError>((tokens, self.client.call(calls::list_nodes()).await?))
+        };
+        let listed = listed.await;
+        if listed.is_err() {
+            // No worker can return while the servers are away.
+            self.machines.all.iter_mut().for_each(|machine| machine.lost_since = None);
+        }
+        let (JoinTokenList { tokens }, NodeList { nodes }) = listed?;
         let by_token: BTreeMap<&str, &NodeStatus> =
             nodes.iter().filter_map(|node| Some((node.join_token.as_deref()?, node))).collect();
-        let (mut censuses, mut seen) = (BTreeMap::<String, Census>::new(), Vec::new());
+        let (mut seen, now) = (Vec::new(), Instant::now());
         for machine in &mut self.machines.all {
-            let is_allocation =
-                self.config.pools.iter().any(|pool| pool.name == machine.pool && pool.slurm.is_some());
-            let has_ended =
-                is_allocation && allocations.as_ref().is_some_and(|names| !names.contains(&machine.name));
-            let (token, node) =
-                (tokens.iter().find(|token| token.id == machine.token), by_token.get(machine.token.as_str()));
-            let phase = machine.phase(token, node.copied(), has_ended, Instant::now());
-            let has_just_joined = matches!(phase, Phase::Idle | Phase::Taken)
-                && !std::mem::replace(&mut machine.has_joined, true);
-            let census = censuses.entry(machine.pool.clone()).or_default();
-            census.all += 1;
-            census.starting += u32::from(phase == Phase::Starting);
-            census.idle += u32::from(phase == Phase::Idle);
-            census.staying += u32::from(machine.stays);
-            seen.push((machine.clone(), phase, has_just_joined));
+            let Some(pool) = config.pools.iter().find(|pool| pool.name == machine.pool) else { continue };
+            let token = tokens.iter().find(|token| token.id == machine.token);
+            let node = by_token.get(machine.token.as_str()).copied();
+            let phase = machine.phase(pool, token, node, allocations.get(&machine.name).copied(), now);
+            seen.push((pool, machine.clone(), node, phase));
+            machine.has_joined |= node.is_some_and(|node| node.shape.is_some());
+            machine.is_missed = node.is_some_and(is_lost_with_tasks);
         }
-        let mut gone = Vec::new();
-        for (machine, phase, has_just_joined) in seen {
+        for (pool, machine, node, _) in &seen {
+            node.iter().for_each(|node| self.note_change(pool, machine, node));
+        }
+        let (mut censuses, mut stops) = (BTreeMap::<String, Census>::new(), Vec::new());
+        for (pool, machine, node, phase) in seen {
+            let census = censuses.entry(pool.name.clone()).or_default();
+            census.all += 1;
+            census.staying += u32::from(machine.stays);
             match phase {
+                Phase::Starting => census.starting += 1,
+                Phase::Idle => {
+                    // A worker with less than the next one would have cannot stand in for it.
+                    let expected = self.record(&pool.name).expected(pool, now);
+                    census.idle +=
+                        u32::from(node.and_then(|node| lack(&expected, node.shape.as_ref()?)).is_none());
+                }
+                Phase::Taken => {}
                 Phase::Failed(reason) => self.give_up(&machine, reason).await?,
                 Phase::Lost(node) => {
                     self.log(&format!("{} is lost", machine.name));
                     self.client.call(calls::remove_node(&node)).await?;
                 }
-                Phase::Gone if machine.stop_again_at.is_none_or(|at| at <= Instant::now()) => {
-                    gone.push(machine)
-                }
-                _ if has_just_joined => {
-                    self.log(&format!("{} has joined", machine.name));
-                    self.backoffs.remove(&machine.pool);
-                }
-                _ => {}
+                _ if machine.stop_again_at.is_some_and(|at| now < at) => {}
+                Phase::Vanished(node) => stops.push((pool, machine.name, Some(node))),
+                Phase::Gone => stops.push((pool, machine.name, None)),
             }
         }
-        gone.truncate(MAX_STOPS);
-        self.stop(&gone)?;
+        stops.truncate(MAX_STOPS);
+        self.stop(&stops).await?;
         let mut servers = self.config.servers.clone();
         if servers.is_empty() {
             servers.extend(nodes.iter().filter_map(|node| node.address.clone()));
@@ -197,23 +211,28 @@ impl<'a> Autoscaler<'a> {
 
     /// Revokes the token of a machine that has not joined. The next round stops it, unless it has joined meanwhile.
     async fn give_up(&mut self, machine: &Machine, reason: &str) -> Result<(), CliError> {
-        let pause = self.backoffs.entry(machine.pool.clone()).or_default().fail(Instant::now());
-        let pause = units::shown_span(pause.as_secs() * 1_000);
-        self.log(&format!("{} has not started: {reason}; the pool pauses for {pause}", machine.name));
+        let failure = format!("{} has not started: {reason}", machine.name);
+        let pause = self.record(&machine.pool).has_not_started(failure.clone(), Instant::now());
+        self.log(&format!("{failure}; the pool pauses for {}", units::shown_span(pause.as_secs() * 1_000)));
         match self.client.call(calls::revoke_join_token(&machine.token)).await {
             Err(error) if error.problem().is_none_or(|problem| problem.status != 404) => Err(error.into()),
             _ => Ok(()),
         }
     }
 
-    fn stop(&mut self, gone: &[Machine]) -> Result<(), CliError> {
-        let stops: Vec<(&Pool, &str)> =
-            gone.iter().filter_map(|machine| Some((self.pool_of(machine)?, machine.name.as_str()))).collect();
-        for ((_, name), outcome) in
-            stops.iter().zip(at_once(&stops, |(pool, name)| provider::stop(pool, name)))
-        {
-            match outcome {
-                Ok(()) => {
+    /// Stops machines by their names. One that still has a node stays in the list until that is gone.
+    async fn stop(&mut self, stops: &[(&Pool, String, Option<String>)]) -> Result<(), CliError> {
+        let outcomes = at_once(stops, |(pool, name, _)| provider::stop(pool, name));
+        for ((_, name, node), outcome) in stops.iter().zip(outcomes) {
+            match outcome.map(|()| node) {
+                Ok(Some(node)) => {
+                    let off = self.client.call(calls::declare_node_off(node)).await?;
+                    self.log(&format!("{name} is declared off; its tasks can run elsewhere"));
+                    if off.standing == "admitted" {
+                        self.client.call(calls::remove_node(node)).await?;
+                    }
+                }
+                Ok(None) => {
                     self.log(&format!("{name} is stopped"));
                     self.machines.all.retain(|machine| machine.name != *name);
                 }
@@ -238,24 +257,28 @@ impl<'a> Autoscaler<'a> {
         let offer = |pool: &Pool| {
             let Census { all, starting, idle, .. } = census_of(pool);
             // While a pool pauses, later ones get its tasks.
-            let is_paused =
-                self.backoffs.get(&pool.name).is_some_and(|backoff| backoff.most_starting(pool, now) == 0);
+            let record = self.record(&pool.name);
+            let is_paused = record.most_starting(pool, now) == 0;
             let new = if is_paused { 0 } else { pool.max.saturating_sub(all) };
             MachinePool {
                 name: pool.name.clone(),
-                shape: pool.shape(),
+                shape: record.expected(pool, now),
                 owner: pool.owner.clone(),
                 available: new.saturating_add(starting + idle),
                 starting,
+                failure: record.failure(starting, now),
             }
         };
-        let request = MachinePools { pools: config.pools.iter().map(offer).collect() };
-        let wanted = self.client.call(calls::report_pools(&request)).await?;
-        for (pool, wanted) in config.pools.iter().zip(wanted.machines) {
-            let most_starting = self
-                .backoffs
-                .get(&pool.name)
-                .map_or(pool.max_starting, |backoff| backoff.most_starting(pool, now));
+        let mut request = MachinePools { pools: config.pools.iter().map(offer).collect() };
+        let mut wanted = self.client.call(calls::report_pools(&request)).await;
+        // Servers of 0.3.0 refuse the field.
+        if wanted.as_ref().is_err_and(|error| error.problem().is_some())
+            && request.pools.iter_mut().filter_map(|pool| pool.failure.take()).count() > 0
+        {
+            wanted = self.client.call(calls::report_pools(&request)).await;
+        }
+        for (pool, wanted) in config.pools.iter().zip(wanted?.machines) {
+            let most_starting = self.record(&pool.name).most_starting(pool, now);
             let census = census_of(pool);
             self.start(pool, census.to_start(pool, wanted, most_starting), census.staying, servers).await?;
         }
@@ -319,7 +342,7 @@ pub fn autoscale(arguments: &AutoscaleArguments, target: &Target, output: &Outpu
             client,
             output,
             machines,
-            backoffs: BTreeMap::new(),
+            records: BTreeMap::new(),
             slurm_asked: None,
         };
         // A wrong token or tenant ends the command at its start. Later errors pass.
@@ -340,11 +363,6 @@ pub fn autoscale(arguments: &AutoscaleArguments, target: &Target, output: &Outpu
 mod tests {
     use super::*;
 
-    fn pool() -> Pool {
-        let text = "[[pool]]\nname = 'a'\ncpus = 4\nmemory = '8GiB'\nmin = 1\nmax = 10\nstart = ['x']";
-        Config::parse(text).unwrap().pools.remove(0)
-    }
-
     #[test]
     fn starting_and_idle_machines_count_for_the_demand_within_the_limits() {
         for ([all, starting, idle, staying], wanted, expected) in [
@@ -355,18 +373,11 @@ mod tests {
             ([3, 3, 0, 1], 9, 1),
         ] {
             let census = Census { all, starting, idle, staying };
-            assert_eq!(census.to_start(&pool(), wanted, 4), expected, "{census:?}");
-        }
-    }
-
-    #[test]
-    fn pause_doubles_up_to_its_limit_and_then_a_single_machine_tries() {
-        let (mut backoff, mut now) = (Backoff::default(), Instant::now());
-        for seconds in [10, 20, 40, 80, 160, 320, 600, 600] {
-            assert_eq!([backoff.fail(now).as_secs(), backoff.fail(now).as_secs()], [seconds; 2]);
-            assert_eq!(backoff.most_starting(&pool(), now), 0);
-            now += Duration::from_secs(seconds);
-            assert_eq!(backoff.most_starting(&pool(), now), 1);
+            assert_eq!(
+                census.to_start(&Pool::with("min = 1\nstart = ['x']"), wanted, 4),
+                expected,
+                "{census:?}"
+            );
         }
     }
 }
