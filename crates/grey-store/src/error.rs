@@ -11,6 +11,18 @@ pub enum StoreError {
         /// Id of the process, from the lock file.
         process: String,
     },
+    /// A process on another machine uses the directory, or may do so.
+    #[error(
+        "{directory} is in use on the host {host}; use Grey there, or give this host a directory of its own in GREY_DATA \
+         or --data-dir. If Grey no longer runs there, remove {directory}/lock.host"
+    )]
+    OnOtherHost { directory: String, host: String },
+    /// The file system lacks something that a node needs.
+    #[error(
+        "the file system of {directory} has no {lacks}: {source}; name a directory on a local disk in GREY_DATA or \
+         --data-dir"
+    )]
+    Unsuitable { directory: String, lacks: &'static str, source: std::io::Error },
     /// A file of another format version.
     #[error("{file} has format version {found}; this version reads {supported}")]
     Version {

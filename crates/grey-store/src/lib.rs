@@ -14,6 +14,7 @@ mod history;
 mod history_backfill;
 mod incoming;
 mod journal;
+mod lock;
 mod log;
 mod removed_segments;
 mod rewrite;
@@ -31,11 +32,10 @@ pub use history::{HistoryReader, HistoryWriter, RecordKey, RecordKind};
 pub use history_backfill::Backfill;
 pub use incoming::{Incoming, IncomingPosition};
 pub use journal::{JOURNAL_FILE, Journal};
+pub use lock::{DirectoryLock, HOST_FILE};
 pub use log::{LOG_FILE, LogStore, LogStoreReader};
 pub use removed_segments::Horizons;
 pub use rewrite::Rewritten;
 pub use snapshot::{Frozen, Restoring, SnapshotFacts, SnapshotPart, SnapshotReader, SnapshotWriter};
-pub use storage::{
-    DirectoryLock, HistoryStorage, Storage, StorageOptions, clear, free_bytes, lacks_inodes, total_bytes,
-};
+pub use storage::{HistoryStorage, Storage, StorageOptions, clear, free_bytes, lacks_inodes, total_bytes};
 pub use tree::TreeFile;

@@ -1,8 +1,5 @@
-//! The data directory of one node: its lock, its content, and the recovery at start.
+//! The data directory of one node: its content, and the recovery at start.
 
-use std::fs::{File, OpenOptions};
-use std::io::{Read, Seek, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,14 +9,12 @@ use grey_replica::{
 
 use crate::audit::{AUDIT_RECORDS, AuditDisk};
 use crate::checkpoint::{AuditPosition, CheckpointStore, SideFacts, SidePosition};
-use crate::disk::{DirectoryDisk, Disk};
+use crate::disk::Disk;
 use crate::error::StoreError;
 use crate::history::{HistoryWriter, MAGIC, RecordKey};
 use crate::log::LogStore;
 use crate::snapshot::Frozen;
 use crate::tree::TreeFile;
-
-const LOCK_FILE: &str = "lock";
 
 #[derive(Debug, Clone, Copy)]
 pub struct StorageOptions {
@@ -30,41 +25,6 @@ pub struct StorageOptions {
 impl Default for StorageOptions {
     fn default() -> StorageOptions {
         StorageOptions { segment_bytes: 16 * 1024 * 1024 }
-    }
-}
-
-/// Locks a data directory for this process. The system releases the lock when the process ends, even after a crash.
-#[derive(Debug)]
-pub struct DirectoryLock {
-    _file: File,
-}
-
-impl DirectoryLock {
-    /// Locks the directory, and creates it if needed. The error names the process that has the lock.
-    pub fn take(directory: &Path) -> Result<DirectoryLock, StoreError> {
-        let shown = directory.display().to_string();
-        DirectoryDisk::open(directory).map_err(|error| StoreError::io(&shown, "create", error))?;
-        let path = directory.join(LOCK_FILE);
-        let mut file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600)
-            .open(&path)
-            .map_err(|error| StoreError::io(&shown, "lock", error))?;
-        if rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive).is_err() {
-            let mut process = String::new();
-            // Only for the message: the directory is locked even if the process cannot be named.
-            drop(file.read_to_string(&mut process));
-            return Err(StoreError::Locked { directory: shown, process: process.trim().to_owned() });
-        }
-        let written = file
-            .set_len(0)
-            .and_then(|()| file.rewind())
-            .and_then(|()| writeln!(file, "{}", std::process::id()));
-        written.map_err(|error| StoreError::io(&shown, "lock", error))?;
-        Ok(DirectoryLock { _file: file })
     }
 }
 

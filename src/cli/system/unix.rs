@@ -125,8 +125,9 @@ pub fn home() -> Option<PathBuf> {
 
 /// Whether a process has locked the data directory.
 pub fn is_locked(directory: &Path) -> bool {
-    File::open(directory.join("lock"))
-        .is_ok_and(|file| flock(&file, FlockOperation::NonBlockingLockShared).is_err())
+    File::open(directory.join("lock")).is_ok_and(|file| {
+        flock(&file, FlockOperation::NonBlockingLockShared) == Err(rustix::io::Errno::WOULDBLOCK)
+    })
 }
 
 /// Whether terminals take escape codes, such as those of colours.

@@ -10,8 +10,8 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use grey_core::{AttemptId, Epoch, TaskId};
@@ -76,6 +76,9 @@ pub(crate) struct WorkDirectory {
     descriptor: OwnedFd,
     /// Numbers the directories that are being removed.
     removals: AtomicU64,
+    /// Directories that are not empty after the removal of their files: NFS and FUSE keep an open file under another
+    /// name until it is closed. The removal of the next attempt tries them again.
+    postponed: Mutex<BTreeSet<CString>>,
     spares: Spares,
 }
 
@@ -108,7 +111,13 @@ impl WorkDirectory {
             Err(Errno::WOULDBLOCK) => return Err(ExecError::WorkDirectoryInUse { path }),
             result => result.map_err(io::Error::from).map_err(unusable)?,
         }
-        Ok(WorkDirectory { path, descriptor, removals: AtomicU64::new(0), spares: Spares::default() })
+        Ok(WorkDirectory {
+            path,
+            descriptor,
+            removals: AtomicU64::new(0),
+            postponed: Mutex::default(),
+            spares: Spares::default(),
+        })
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -150,8 +159,7 @@ impl WorkDirectory {
 
     fn use_again(&self, name: &str, tenant: &str) -> io::Result<Option<OwnedFd>> {
         let Some(number) = self.spares.take(tenant) else { return Ok(None) };
-        let spare = format!("{REMOVING}{number}");
-        rustix::fs::renameat_with(&self.descriptor, &spare, &self.descriptor, name, RenameFlags::NOREPLACE)?;
+        self.rename(&self.descriptor, &CString::new(format!("{REMOVING}{number}"))?, name)?;
         Ok(Some(rustix::fs::openat(&self.descriptor, name, OPEN_DIRECTORY, Mode::empty())?))
     }
 
@@ -194,6 +202,11 @@ impl WorkDirectory {
 
     /// Removes an attempt's directory, or keeps it for reuse. A missing one is no error.
     pub(crate) fn remove(&self, attempt: AttemptId) -> io::Result<()> {
+        let postponed = std::mem::take(&mut *self.postponed());
+        for name in postponed {
+            // Otherwise the next sweep removes it.
+            drop(self.remove_entry(&name));
+        }
         let (name, tenant) = (CString::new(name_of(attempt))?, self.spares.ended(attempt));
         match self.remove_entry(&CString::new(name_of(attempt) + LAYERS_SUFFIX)?) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -249,7 +262,11 @@ impl WorkDirectory {
 
     fn remove_all_but(&self, kept: &BTreeSet<Vec<u8>>) -> io::Result<()> {
         loop {
-            let goes = |name: &CStr| is_ours(name.to_bytes()) && !kept.contains(name.to_bytes());
+            let goes = |name: &CStr| {
+                is_ours(name.to_bytes())
+                    && !kept.contains(name.to_bytes())
+                    && !self.postponed().contains(name)
+            };
             let names: Vec<CString> = names_in(&self.descriptor, goes)?;
             if names.is_empty() {
                 return Ok(());
@@ -292,7 +309,10 @@ impl WorkDirectory {
         while let Some(number) = waiting.pop() {
             let name = CString::new(format!("{REMOVING}{number}"))?;
             self.empty(&name, &mut waiting)?;
-            rustix::fs::unlinkat(&self.descriptor, &name, AtFlags::REMOVEDIR)?;
+            match rustix::fs::unlinkat(&self.descriptor, &name, AtFlags::REMOVEDIR) {
+                Err(Errno::NOTEMPTY | Errno::EXIST) => self.postponed().extend([name]),
+                result => result?,
+            }
         }
         Ok(())
     }
@@ -311,17 +331,22 @@ impl WorkDirectory {
     /// Empties a directory below the work directory. Adds the directories within to `waiting`.
     fn empty(&self, name: &CStr, waiting: &mut Vec<u64>) -> io::Result<()> {
         let directory = open_writable(&self.descriptor, name)?;
-        loop {
-            let names = names_in(&directory, |_| true)?;
-            if names.is_empty() {
-                return Ok(());
+        for entry in Dir::read_from(&directory)? {
+            let entry = entry?;
+            let name = entry.file_name();
+            if name == c"." || name == c".." {
+                continue;
             }
-            for name in names {
-                if !self.remove_simple(&directory, &name)? {
-                    waiting.push(self.move_up(&directory, &name)?);
-                }
+            match self.remove_simple(&directory, name) {
+                Ok(true) => {}
+                Ok(false) => waiting.push(self.move_up(&directory, name)?),
+                // The other name of an open file cannot be removed, and goes by itself.
+                Err(error)
+                    if matches!(error.kind(), io::ErrorKind::ResourceBusy | io::ErrorKind::NotFound) => {}
+                Err(error) => return Err(error),
             }
         }
+        Ok(())
     }
 
     /// Removes a file or an empty directory. Returns false for a directory that is not empty.
@@ -337,13 +362,30 @@ impl WorkDirectory {
         }
     }
 
+    /// Gives a directory a name in the work directory that is not in use.
+    fn rename(&self, parent: &OwnedFd, name: &CStr, target: &str) -> rustix::io::Result<()> {
+        match rustix::fs::renameat_with(parent, name, &self.descriptor, target, RenameFlags::NOREPLACE) {
+            // NFS takes no flags. Only this executor gives names here, and never the same one in 2 threads.
+            Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {}
+            result => return result,
+        }
+        match rustix::fs::statat(&self.descriptor, target, AtFlags::SYMLINK_NOFOLLOW) {
+            Err(Errno::NOENT) => rustix::fs::renameat(parent, name, &self.descriptor, target),
+            found => found.and(Err(Errno::EXIST)),
+        }
+    }
+
+    fn postponed(&self) -> MutexGuard<'_, BTreeSet<CString>> {
+        self.postponed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn move_up(&self, parent: &OwnedFd, name: &CStr) -> io::Result<u64> {
         // Moving a directory changes its `..`, so it must be writable.
         drop(open_writable(parent, name)?);
         loop {
             let number = self.removals.fetch_add(1, Ordering::Relaxed);
             let target = format!("{REMOVING}{number}");
-            match rustix::fs::renameat_with(parent, name, &self.descriptor, &target, RenameFlags::NOREPLACE) {
+            match self.rename(parent, name, &target) {
                 Err(Errno::EXIST) => {}
                 result => return result.map(|()| number).map_err(io::Error::from),
             }

@@ -157,7 +157,9 @@ pub fn restore(
 /// The entries of a directory, except for the lock file and the `lost+found` of a new file system.
 fn contents(directory: &Path) -> Result<Vec<PathBuf>, NodeError> {
     let held = std::fs::read_dir(directory).map_err(NodeError::io("read", directory.display()))?;
-    let is_content = |entry: &DirEntry| entry.file_name() != "lock" && entry.file_name() != "lost+found";
+    let is_content = |entry: &DirEntry| {
+        ["lock", grey_store::HOST_FILE, "lost+found"].iter().all(|name| entry.file_name() != *name)
+    };
     Ok(held.flatten().filter(is_content).map(|entry| entry.path()).collect())
 }
 

@@ -10,6 +10,7 @@ use grey_api::{ErrorCode, Problem};
 use grey_blob::Margins;
 use grey_store::StoreError;
 use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
 
 /// The free space that new work must leave: 5 % of the disk, within these limits.
 const MIN_FLOOR_BYTES: u64 = 4 * 1024 * 1024;
@@ -31,6 +32,8 @@ pub(crate) struct DiskRoom {
     /// Half of the floor, because other programs can fill the disk between two checks.
     reserve_bytes: u64,
     holds_reserve: AtomicBool,
+    /// Whether the file system can allocate space in advance. NFS before version 4.2 cannot.
+    can_reserve: AtomicBool,
 }
 
 impl DiskRoom {
@@ -40,8 +43,14 @@ impl DiskRoom {
         let reserve = directory.join(RESERVE_FILE);
         // An earlier process may have left a reserve of another size.
         let holds_reserve = AtomicBool::new(reserve.exists());
-        let room =
-            DiskRoom { directory, floor_bytes, reserve, reserve_bytes: floor_bytes / 2, holds_reserve };
+        let room = DiskRoom {
+            directory,
+            floor_bytes,
+            reserve,
+            reserve_bytes: floor_bytes / 2,
+            holds_reserve,
+            can_reserve: true.into(),
+        };
         room.give_up();
         room.look();
         Ok(room)
@@ -96,9 +105,19 @@ impl DiskRoom {
                 "the disk is nearly full; releasing the reserve for accepted work"
             );
             self.give_up();
-        } else if !holds && free >= self.floor_bytes.saturating_add(self.reserve_bytes) {
+        } else if !holds
+            && self.can_reserve.load(Ordering::Relaxed)
+            && free >= self.floor_bytes.saturating_add(self.reserve_bytes)
+        {
             match take(&self.reserve, self.reserve_bytes) {
                 Ok(()) => self.holds_reserve.store(true, Ordering::Relaxed),
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::OPNOTSUPP) => {
+                    tracing::info!(
+                        "the file system cannot reserve space, so a full disk may stop accepted work"
+                    );
+                    self.can_reserve.store(false, Ordering::Relaxed);
+                    self.give_up();
+                }
                 Err(error) => {
                     tracing::warn!(%error, "the disk reserve cannot be created");
                     self.give_up();
