@@ -198,7 +198,7 @@ fn test_software_attestation() {
     // Then: the status names the nodes that had joined before, because the server's certificate will expire.
     wait_until("doctor names both", || {
         let doctor = cluster.grey(&["doctor"]);
-        let names = ["the trust policy refuses s1", "1 without new tasks: refused by the trust policy"];
+        let names = ["the trust policy refuses s1", "takes no tasks: refused by the trust policy"];
         doctor.status == 1 && names.iter().all(|text| doctor.text.contains(text))
     });
 }

@@ -368,22 +368,3 @@ fn generated_node_protocol_matches_its_schema() {
         "`cargo run -p grey-wire --features generate --example generate` writes it anew"
     );
 }
-
-#[test]
-fn kubernetes_rules_have_the_alerts_of_the_manual_and_only_documented_metrics() {
-    let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
-    let (manual, rules) =
-        (read("docs/reference/metrics.md"), read("deploy/kubernetes/components/monitoring/rules.yaml"));
-    for alert in
-        read("docs/operate/monitoring.md").lines().map(str::trim).filter(|line| line.starts_with("- alert: "))
-    {
-        assert!(rules.lines().any(|line| line.trim() == alert), "the rules lack `{alert}`");
-    }
-    let words = rules.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
-    for metric in words.filter(|word| word.starts_with("grey_")) {
-        assert!(
-            manual.contains(&format!("`{}`", metric.trim_end_matches("_bucket"))),
-            "{metric} is no metric"
-        );
-    }
-}

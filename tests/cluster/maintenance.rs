@@ -424,7 +424,7 @@ fn doctor_names_a_leaving_worker_and_drain_gives_up_at_a_server_that_hangs() {
     let removed = cluster.grey(&["node", "remove", "w1"]);
     assert!(removed.status == 0 && removed.errors.contains("leaves once its attempts"), "{}", removed.errors);
     let doctor = cluster.grey(&["doctor"]).text;
-    assert!(doctor.contains("leaving (w1)"), "{doctor}");
+    assert!(doctor.contains("w1 takes no tasks: leaving"), "{doctor}");
     kill(cluster.process_id("s1"), "STOP");
     let drained = cluster.grey(&["node", "drain", "w1", "--wait", "1s"]);
     kill(cluster.process_id("s1"), "CONT");

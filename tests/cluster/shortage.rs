@@ -78,7 +78,7 @@ fn worker_with_full_disk_returns_its_tasks_and_takes_others_when_it_has_room() {
         cluster.grey(&["task", "explain", "t1"]).text.contains("full disk")
     });
     let doctor = cluster.grey(&["doctor"]);
-    let finding = "1 without new tasks: disk full (w1)";
+    let finding = "w1 takes no tasks: disk full [worker_disk_full]";
     assert!(doctor.status == 1 && doctor.text.contains(finding), "{}", doctor.text);
     cluster.start_worker("w2");
     let waited = cluster.grey(&["job", "wait", "j1"]);
@@ -105,7 +105,9 @@ fn worker_without_inodes_takes_no_tasks() {
     let cluster = TestCluster::founded(1);
     let Some(disk) = on_small_disk(&cluster) else { return };
     disk.use_up_inodes();
-    wait_until("the doctor names the worker", || cluster.grey(&["doctor"]).text.contains("disk full (w1)"));
+    wait_until("the doctor names the worker", || {
+        cluster.grey(&["doctor"]).text.contains("w1 takes no tasks: disk full")
+    });
     cluster.kill_9("w1");
 }
 
@@ -223,7 +225,10 @@ fn leader_with_full_disk_hands_over_to_server_with_room() {
     wait_until("the server with room leads", || leader(&cluster).as_deref() == Some("s1"));
     assert_eq!(cluster.grey(&["tenant", "create", "red"]).status, 0);
     wait_until("the log names the cause", || {
-        cluster.said("s2").contains("the disk is full; another server takes")
+        cluster
+            .said("s2")
+            .lines()
+            .any(|line| line.contains("another server takes") && line.contains("disk_full"))
     });
     // The new leader shows the full disk, and does not hand over to that server.
     wait_until("the status names it", || {

@@ -36,7 +36,10 @@ fn unplaceable_task_shows_reason_while_it_waits() {
     assert!(shown.contains("every worker that could run it is lost"), "{shown}");
     assert!(shown.contains("estimate  unknown"), "{shown}");
     let doctor = cluster.grey(&["doctor"]).text;
-    assert!(doctor.contains("BAD  workers   0 present, 1 lost; unfinished jobs wait for one"), "{doctor}");
+    assert!(
+        doctor.contains("BAD  workers   0 present, 1 lost") && doctor.contains("[no_workers]"),
+        "{doctor}"
+    );
 }
 
 #[test]
@@ -51,9 +54,13 @@ fn status_and_doctor_name_cordoned_and_quarantined_workers() {
     assert!(status.contains("present, cordoned") && status.contains("present, quarantined"), "{status}");
     let finding = || {
         let doctor = cluster.grey(&["doctor"]).text;
-        doctor.lines().find(|line| line.contains(" workers ")).unwrap().to_owned()
+        doctor.lines().filter(|line| line.contains(" workers ")).collect::<String>()
     };
-    assert!(finding().starts_with("ok") && finding().contains("cordoned (w1)"), "{}", finding());
+    assert!(
+        finding().starts_with("ok") && finding().contains("w1 takes no tasks: cordoned"),
+        "{}",
+        finding()
+    );
     assert_eq!(cluster.grey(&["submit", cluster.task_file("waits", "true").to_str().unwrap()]).status, 0);
     assert!(finding().starts_with("BAD") && finding().contains("no worker takes tasks"), "{}", finding());
     let fairness = cluster.grey(&["tenant", "fairness", "--over", "1h"]).text;

@@ -58,7 +58,15 @@ impl Drop for Watched {
 
 /// The heading of the nodes that expose a metric. A test of a cluster checks it on servers and workers.
 fn heading_of(name: &str) -> &'static str {
-    let of_every_node = ["grey_build_", "grey_process_", "grey_disk_free_", "grey_disk_size_", "grey_trace_"];
+    let of_every_node = [
+        "grey_build_",
+        "grey_certificate_expires_",
+        "grey_process_",
+        "grey_disk_free_",
+        "grey_disk_size_",
+        "grey_trace_",
+        "grey_transfer_",
+    ];
     if of_every_node.iter().any(|start| name.starts_with(start)) {
         "Every node"
     } else if name.starts_with("grey_worker_") {

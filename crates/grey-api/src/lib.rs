@@ -5,8 +5,10 @@ mod bucket_parts;
 mod call;
 mod client;
 mod code_login;
+mod diagnosis;
 mod exec;
 mod form;
+pub mod health;
 mod next_task;
 mod openapi;
 mod problem;
@@ -19,6 +21,8 @@ mod system;
 #[cfg(windows)]
 #[path = "system/windows.rs"]
 mod system;
+#[doc(hidden)]
+pub mod tcp;
 mod types;
 
 pub use bucket_parts::{PartClient, PartError};
@@ -52,6 +56,8 @@ pub use types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing
 pub use types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
 pub use types::cluster::backup::BackupStatus;
 pub use types::cluster::capacity::{Capacity, EqualWorkers};
+pub use types::cluster::clock::{AcceptClockRequest, ClockStatus, ServerClock};
+pub use types::cluster::health::{HealthFinding, HealthStatus};
 pub use types::cluster::preemption::Preemption;
 pub use types::cluster::sampling::{
     OutvotedTask, ReputationList, SamplingRequest, SamplingStatus, WorkerReputation,
@@ -107,6 +113,6 @@ pub use types::webhooks::WebhookStatus;
 pub use types::words::{
     AttemptOutcome, AuditOutcomeName, ClosureName, EstimateSource, EventName, ExecutorName, HealthName,
     JobState, MissedRunsRule, NetworkName, NodeRoleName, OverlapRule, PresenceName, PressureLevel,
-    ReplicationName, RequiredTier, RerunChoice, RootClassName, SandboxName, StageState, StandingName,
-    TaskState, TierName, VerdictName, VerifyPolicy, WebhookStateName,
+    ReplicationName, RequiredTier, RerunChoice, RootClassName, SandboxName, SeverityName, StageState,
+    StandingName, TaskState, TierName, VerdictName, VerifyPolicy, WebhookStateName,
 };

@@ -21,6 +21,7 @@ mod followers;
 mod format;
 #[doc(hidden)]
 pub mod fuzzing;
+mod health;
 mod history;
 mod http;
 mod leader;
@@ -49,11 +50,13 @@ mod startup;
 mod submission;
 mod task_ranges;
 mod traces;
+mod troubles;
 mod views;
 mod webhooks;
 mod worker;
 
 pub use backup::{SnapshotSummary, check_snapshot};
+pub use blobs::{BucketKeys, KeySource};
 pub use cluster::{
     BucketAccess, Founded, Moved, Recovery, Restored, ServerReady, WorkerReady, found, move_content, recover,
     restore, run_server, run_worker,

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use grey_agent::Executor;
 use grey_api::Problem;
+use grey_api::health::Condition;
 use grey_blob::BlobStore;
 use grey_core::{Resources, TenantId};
 use grey_exec::ProcessExecutor;
@@ -26,9 +27,10 @@ use crate::confirmations::Confirmations;
 use crate::control_client::ControlClient;
 use crate::credentials::{Issuing, Signing};
 use crate::error::NodeError;
+use crate::health::{Peers, ServerHealth};
 use crate::history::cache_index::Index;
 use crate::history::records::Records;
-use crate::membership::{MembershipView, ServerPlace};
+use crate::membership::MembershipView;
 use crate::messages::Role;
 use crate::metrics::Meters;
 use crate::node_client::ClusterLink;
@@ -39,10 +41,10 @@ use crate::retention::RetentionState;
 use crate::samples::{OverTime, RunningSeries};
 use crate::secrets::{Keyring, Vault};
 use crate::server::machine_pools::StartingPools;
-use crate::server::successors::Successors;
 use crate::server::worker_versions::WorkerVersions;
 use crate::server::{DiskRoom, EndRate, EventLog, Pressure, ServerThreads, SnapshotSource};
 use crate::traces::{SpanSource, Traces};
+use crate::troubles::Troubles;
 use crate::webhooks::Webhooks;
 use crate::worker::{Gatherer, ItemLists};
 
@@ -122,8 +124,9 @@ pub(crate) struct Node {
     pub(crate) webhooks: Arc<Webhooks>,
     /// The identity providers whose users can log in.
     pub(crate) providers: Providers,
-    /// The other servers of a cluster; `None` in a local cluster.
-    pub(crate) successors: Option<Successors>,
+    pub(crate) health: Arc<ServerHealth>,
+    /// The conditions that this server sees of itself. The worker of a local cluster shares them.
+    pub(crate) troubles: Troubles,
     pub(crate) pressure: Arc<Pressure>,
     pub(crate) meters: Arc<Meters>,
     /// Exports traces, if they are on.
@@ -227,15 +230,32 @@ pub(crate) struct ServerParts<'a> {
     pub(crate) client_trust: grey_api::Trust,
 }
 
+impl NodeKind<'_> {
+    fn troubles(&self) -> Troubles {
+        match self {
+            NodeKind::Local(_) => Troubles::default(),
+            NodeKind::Server(parts) => parts.link.troubles.clone(),
+        }
+    }
+}
+
+impl ServerParts<'_> {
+    fn for_health(&self, server: u64) -> (Peers, grey_trust::IdentityHandle) {
+        (Peers::new(server, self.link.servers(), self.client_trust.clone()), self.link.identity.clone())
+    }
+}
+
 impl Node {
     /// Connects the parts with the threads of the server. `startup::start_node` also starts its loops.
     pub(crate) fn new(threads: &ServerThreads, options: NodeOptions<'_>) -> Result<Node, NodeError> {
         let (server, data_dir) = (options.server, options.data_dir.to_path_buf());
+        let troubles = options.kind.troubles();
         let disk = Arc::new(options.blobs.leaving(threads.room.margins()));
         let (blobs, local, cluster) = match options.kind {
             NodeKind::Local(parts) => (Blobs::alone(disk), Some(parts), None),
             NodeKind::Server(mut parts) => {
-                let blobs = Blobs::among(disk, parts.link.servers(), Some(server));
+                let blobs =
+                    Blobs::among(disk, parts.link.servers(), Some(server)).with_troubles(troubles.clone());
                 (blobs.with_bucket(parts.bucket.take()), None, Some(parts))
             }
         };
@@ -245,6 +265,7 @@ impl Node {
         let issuing = cluster.map(|cluster| cluster.issuing.clone());
         let retention = Arc::new(RetentionState::new(options.retention, threads.retention.clone()));
         let prover = Arc::new(Prover {
+            records: threads.records.clone(),
             control: threads.control_client(),
             membership: threads.membership.clone(),
             signing: signing.clone(),
@@ -258,6 +279,9 @@ impl Node {
             threads.membership.clone(),
             cluster.map(|cluster| (cluster.link.servers(), server)),
         );
+        let others = cluster.map(|cluster| cluster.for_health(server));
+        let health =
+            ServerHealth::new(threads, troubles.clone(), data_dir.clone(), blobs.local.clone(), others);
         Ok(Node {
             control: threads.control_client(),
             snapshots: ClusterSnapshots {
@@ -309,7 +333,8 @@ impl Node {
             prices: config.and_then(|config| config.prices.clone()),
             webhooks: Arc::new(Webhooks::new(options.webhooks.clone())),
             providers: Providers::new(config.map(|config| config.oidc.clone()).unwrap_or_default()),
-            successors: cluster.map(|cluster| Successors::new(cluster.client_trust.clone())),
+            health: Arc::new(health),
+            troubles,
             pressure: threads.pressure.clone(),
             meters: threads.meters.clone(),
             traces: Traces::start(options.traces, &options.span_source, threads.meters.clone())?,
@@ -355,19 +380,11 @@ impl Node {
         self.is_local || self.role.borrow().leads
     }
 
-    /// The numbers of the other servers that can lead, and have room on their disks.
-    pub(crate) async fn ready_successors(&self) -> Vec<u64> {
-        let Some(successors) = &self.successors else { return Vec::new() };
-        let mut others: Vec<ServerPlace> = self.membership().servers().collect();
-        others.retain(|place| place.number != self.server);
-        successors.ready(&others).await
-    }
-
     /// The servers with a full disk. Only the leader knows those of the others.
     pub(crate) fn full_servers(&self) -> BTreeSet<u64> {
-        let mut full = self.successors.as_ref().map(|others| others.full().clone()).unwrap_or_default();
-        full.extend(self.disk.refusal().map(|_| self.server));
-        full
+        let mut others = self.health.others();
+        others.retain(|_, peer| peer.troubles.iter().any(|one| one.condition == Condition::DiskFull));
+        others.into_keys().chain(self.disk.refusal().map(|_| self.server)).collect()
     }
 
     /// The name of a worker by its identity, while it belongs to the cluster.

@@ -15,8 +15,9 @@ use crate::error::NodeError;
 use crate::format::until_directory_is_gone;
 use crate::http::metrics_listener::{self, MetricsListener};
 use crate::leader::billing::keep_books;
-use crate::leader::disk_handover::{hand_over_when_full, watch_other_disks};
+use crate::leader::date::confirm_time;
 use crate::leader::gates::open_gates;
+use crate::leader::handover::watch_health;
 use crate::leader::over_time::record_over_time;
 use crate::leader::schedules::run_schedules;
 use crate::leader::uploads::expire_uploads;
@@ -67,6 +68,7 @@ pub(crate) async fn start_node(
     let source = metrics_listener::Source {
         meters: node.meters.clone(),
         data_dir: node.data_dir.clone(),
+        identity: node.health.identity.clone(),
         server: Some(node.clone()),
         worker: node.is_local.then(|| threads.worker.0.clone()),
     };
@@ -82,6 +84,7 @@ fn start_loops(node: &Arc<Node>) {
     let (control, cluster) = (&node.control, node.signing.cluster);
     spawn_task("audit", record_refusals(Arc::downgrade(&node.refusals), control.clone()));
     spawn_task("secrets", node.keyring.clone().follow(control.clone(), cluster, node.role.clone()));
+    spawn_task("date", confirm_time(weak()));
     spawn_task("gates", open_gates(weak()));
     spawn_task("schedules", run_schedules(weak()));
     spawn_task("webhooks", deliver_webhooks(weak()));
@@ -91,8 +94,7 @@ fn start_loops(node: &Arc<Node>) {
     // These need another worker or another server.
     if !node.is_local {
         spawn_task("verify", start_requested(weak()));
-        spawn_task("disk", hand_over_when_full(weak()));
-        spawn_task("disks", watch_other_disks(weak()));
+        spawn_task("health", watch_health(weak()));
     }
 }
 

@@ -229,7 +229,7 @@ async fn cluster_page(session: Session) -> Result<Response, Failure> {
     let chrome = Chrome::new("Cluster", "cluster", user).live(format!("/ui/live?every={REFRESH_S}"));
     Ok(page(&ClusterPage {
         chrome,
-        attention: attention::of(&status, &nodes),
+        attention: attention::of(&status.diagnosis(now_ms())),
         suspects: reputations
             .into_iter()
             .filter(|one| one.suspected && !one.blocked)

@@ -26,9 +26,10 @@ pub use generated::node_plane_client::NodePlaneClient;
 pub use generated::node_plane_server::{NodePlane, NodePlaneServer};
 pub use generated::{
     AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CheckRequest, CosignReply, CosignRequest,
-    ExecPiece, ExecRequest, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage,
-    KeepAuthorityReply, KeepAuthorityRequest, NamedSecretsKeyRequest, PartAddress, ReadPartRequest,
-    ReceiptsReply, ReceiptsRequest, ReplicateReply, ReplicateRequest, SecretValue, SecretsKeyReply,
+    ExecPiece, ExecRequest, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, HealthReply,
+    HealthRequest, Hello, JoinMessage, KeepAuthorityReply, KeepAuthorityRequest, NamedSecretsKeyRequest,
+    NodeTrouble, PartAddress, ReadPartRequest, ReceiptsReply, ReceiptsRequest, RelayPiece, ReplicateReply,
+    ReplicateRequest, ReportTroublesReply, ReportTroublesRequest, SecretValue, SecretsKeyReply,
     SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress, ServersReply, ServersRequest,
     SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash, StateHashesReply,
     StateHashesRequest, StoreBlobReply, StreamPiece, StreamRequest, WorkReply, WorkRequest,

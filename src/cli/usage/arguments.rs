@@ -23,7 +23,7 @@ Examples:
   grey ui                                    jobs, tasks and the cluster in a browser
   grey events                                what happens to jobs, as it happens
   grey context list                          the clusters that are known by name
-  grey doctor                                what is enforced on this machine
+  grey doctor                                the health of the cluster and this machine
 
 Short forms: `grey ps` lists tasks, `grey jobs` lists jobs, and `grey logs`, `status`, `wait`, `cancel` and `stop`
 take a task or a job, such as t1 or j1.
@@ -126,7 +126,7 @@ pub enum Command {
     Context(context::ContextCommand),
     /// Log in to a cluster by an identity provider, and store the token in a context
     Login(login::LoginArguments),
-    /// Show which limits and sandboxes this machine enforces, and why others are missing
+    /// Check the cluster's health, and the limits and sandboxes of this machine
     Doctor,
     /// Benchmark this machine with a temporary cluster, or a given cluster
     Bench(bench::BenchArguments),

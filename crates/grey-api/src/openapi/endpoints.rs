@@ -444,6 +444,11 @@ endpoints! {
     set_retention() = post "/v1/cluster/retention",
         ChangeNodes, takes RetentionTimes, gives RetentionTimes, repeat Always,
         "Change retention times. Omitted ones stay";
+    get_clock() = get "/v1/cluster/clock", ReadCluster, gives ClockStatus,
+        "Get the confirmed date and the offsets of the servers' clocks";
+    accept_clock() = post "/v1/cluster/clock",
+        ChangeNodes, takes AcceptClockRequest, gives ClockStatus, repeat Always,
+        "Accept the leader's clock, and remove the data that has expired by it";
     get_trust_policy() = get "/v1/cluster/trust-policy", ReadCluster, gives TrustPolicyStatus,
         "Get the trust policy";
     set_trust_policy() = post "/v1/cluster/trust-policy",

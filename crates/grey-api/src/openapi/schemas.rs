@@ -15,6 +15,7 @@ use crate::types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMiss
 use crate::types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
 use crate::types::cluster::backup::BackupStatus;
 use crate::types::cluster::capacity::Capacity;
+use crate::types::cluster::clock::{AcceptClockRequest, ClockStatus, ServerClock};
 use crate::types::cluster::preemption::Preemption;
 use crate::types::cluster::sampling::{
     OutvotedTask, ReputationList, SamplingRequest, SamplingStatus, WorkerReputation,
@@ -109,6 +110,9 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     Problem,
     RetentionStatus,
     RetentionTimes,
+    ClockStatus,
+    ServerClock,
+    AcceptClockRequest,
     NodeAppraisalStatus,
     TrustPolicyChange,
     TrustPolicyStatus,

@@ -124,6 +124,8 @@ words! {
     ClosureName = "stopping" | "disk_full";
     /// Health of a worker.
     HealthName = "active" | "suspect" | "quarantined" | "probation";
+    /// Urgency of a health condition. A `notice` may be intended, or pass by itself.
+    SeverityName = "critical" | "warning" | "notice";
     /// Pressure level of admission control.
     PressureLevel = "normal" | "warning" | "critical" | "blocked";
     /// Source of an estimate.

@@ -4,4 +4,5 @@
 mod bucket_parts;
 mod calls;
 mod files;
+mod health;
 mod https;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use grey_agent::Executor;
 use grey_blob::BlobStore;
-use grey_core::{ADDRESS_LABEL, CertifiedTier, NodeRole, Signer, Tier, certified_tier, limits, validate};
+use grey_core::{CertifiedTier, NodeRole, Signer, Tier, certified_tier, validate};
 use grey_exec::{NetworkOptions, ProcessExecutor};
 use grey_proof::{Digest, Envelope};
 use grey_store::DirectoryDisk;
@@ -33,6 +33,7 @@ use crate::credentials::{
 use crate::error::NodeError;
 use crate::files::lock_after_predecessor;
 use crate::format::{check_node_directory, until_directory_is_gone};
+use crate::health::report_troubles;
 use crate::http::metrics_listener;
 use crate::membership::RenewalCall;
 use crate::messages::WorkerMessage;
@@ -43,16 +44,19 @@ use crate::startup::runtime;
 use crate::traces::{SpanSource, Traces};
 use crate::worker::devices::cards::{Offer, offer};
 use crate::worker::{
-    BlobCache, Executors, Here, LocalLogs, WorkerKind, WorkerOptions, find_servers, follow_renewal_calls,
-    link_to_leader, own_address, process_options, start_worker,
+    BlobCache, Executors, Here, LocalLogs, OwnAddress, WorkerKind, WorkerOptions, find_servers,
+    follow_renewal_calls, link_to_leader, process_options, start_worker,
 };
 
 /// The socket of the shim that holds the running attempts, in the data directory.
 const SHIM_SOCKET_FILE: &str = "shim.sock";
+/// The time after which the log says that no leader has accepted the worker.
+const REGISTRATION_WARNING: Duration = Duration::from_secs(10);
+const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long background tasks may take to end at a shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
-/// The facts that a worker reports once it runs.
+/// The facts that a worker reports once the leader has accepted it.
 #[derive(Debug, Clone)]
 pub struct WorkerReady {
     pub cluster: Digest,
@@ -74,11 +78,12 @@ pub fn run_worker(
     on_ready: Box<dyn FnOnce(&WorkerReady) + '_>,
 ) -> Result<(), NodeError> {
     let deadline = config.deadline.map(|time| Instant::now() + time);
-    let (mut labels, devices) = offer(&config.labels, &config.devices, config.finds_cards)?;
+    let (labels, devices) = offer(&config.labels, &config.devices, config.finds_cards)?;
     validate::worker(&crate::config::all_labels(&config.mounts, &labels), &devices)
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
     let directory = config.data_dir.as_path();
-    let _lock = lock_after_predecessor(directory)?;
+    let lock = lock_after_predecessor(directory)?;
+    lock.check_sockets()?;
     check_node_directory(directory)?;
     let secret = node_secret(directory)?;
     let joining = Joining {
@@ -96,12 +101,6 @@ pub fn run_worker(
     let join = || Join { servers: config.servers.clone(), token: config.token.clone() };
     let join = (!config.servers.is_empty()).then(join);
     let credentials = open_or_join(&runtime, directory, &joining, join.as_ref())?;
-    let has_room = crate::config::all_labels(&config.mounts, &labels).len() < limits::LABELS;
-    if let Err(place) = labels.binary_search_by(|(key, _)| key.as_str().cmp(ADDRESS_LABEL))
-        && let Some(address) = own_address(&credentials.servers()).filter(|_| has_room)
-    {
-        labels.insert(place, (ADDRESS_LABEL.to_owned(), address.to_string()));
-    }
     let served =
         runtime.block_on(work(config, credentials, joining, launcher, (labels, devices), deadline, on_ready));
     runtime.shutdown_timeout(SHUTDOWN_GRACE);
@@ -152,7 +151,7 @@ fn start_blob_cache(
 ) -> Result<Arc<Blobs>, NodeError> {
     let local = Arc::new(BlobStore::open(&config.data_dir.join("blobs"))?);
     spawn_task("blob-cache", BlobCache { blobs: local.clone(), worker, max_age: config.cache_time }.run());
-    Ok(Arc::new(Blobs::among(local, link.servers(), None)))
+    Ok(Arc::new(Blobs::among(local, link.servers(), None).with_troubles(link.troubles.clone())))
 }
 
 /// The parts of the worker that the leader's requests reach.
@@ -197,6 +196,22 @@ fn tell_certificate(worker: &Sender<WorkerMessage>, credentials: &NodeCredential
     }
 }
 
+/// Calls `on_ready` once the leader has accepted the worker. A join alone does not show that the worker reaches it.
+async fn when_registered(has_registered: &AtomicBool, on_ready: impl FnOnce()) -> std::convert::Infallible {
+    let mut warns_at = Some(Instant::now() + REGISTRATION_WARNING);
+    while !has_registered.load(Ordering::Relaxed) {
+        if warns_at.take_if(|at| *at <= Instant::now()).is_some() {
+            tracing::warn!(
+                "no leader has accepted this worker yet, so it gets no tasks; check that it reaches a server, directly \
+                 or through a TCP proxy"
+            );
+        }
+        tokio::time::sleep(REGISTRATION_POLL_INTERVAL).await;
+    }
+    on_ready();
+    std::future::pending().await
+}
+
 fn ready(signer: &Signer, process: &ProcessExecutor) -> WorkerReady {
     let capabilities = process.capabilities();
     let highest = capabilities.highest();
@@ -221,6 +236,7 @@ async fn work(
     let disk = DirectoryDisk::open(data_dir).map_err(NodeError::io("open", data_dir.display()))?;
     let (signer, tls_key) = (signer_of(&credentials)?, tls_key_of_seed(&joining.tls_seed));
     let (link, found) = ClusterLink::new(signer.cluster, &credentials.tls, credentials.servers())?;
+    let link = link.with_detours(&config.servers)?;
     let (worker, messages) = channel();
     let executors = start_executors(config, launcher, &link, worker.clone()).await?;
     let process = executors.process.clone();
@@ -247,10 +263,12 @@ async fn work(
         blobs: blobs.clone(),
         items: Arc::default(),
         traces: traces.clone(),
+        troubles: link.troubles.clone(),
         ended: ended.clone(),
         kind: WorkerKind::Remote {
             leader,
             is_successor: place.is_unchanged(),
+            address: OwnAddress::new(link.places.clone(), &config.servers),
             deadline,
             on_registration: on_registration(place.clone(), has_registered.clone()),
             is_appraised: first.as_ref().map(|first| first.is_appraised.clone()),
@@ -260,25 +278,31 @@ async fn work(
 
     let (servers, doubt, seed) = (Arc::new(link.servers()), RemovalCheck::default(), crate::random::seed()?);
     let configured = config.servers.iter().map(ToString::to_string).collect();
-    spawn_task("find-servers", find_servers(configured, link.dialler.clone(), found.clone(), has_registered));
+    spawn_task(
+        "find-servers",
+        find_servers(configured, link.dialler.clone(), found.clone(), has_registered.clone()),
+    );
     let here = here(&process, blobs, worker.clone(), doubt.clone());
+    crate::worker::date::follow_cluster_time(link.troubles.clone());
     spawn_task("link", link_to_leader(servers.clone(), signer.cluster, found, said, here, seed));
     let ((calls, call), told) = (watch::channel(RenewalCall::default()), worker.clone());
     spawn_task("follow-renewal-calls", follow_renewal_calls(servers, calls));
     let on_renewal = Box::new(move |credentials: &NodeCredentials| tell_certificate(&told, credentials));
     spawn_task("renew", Renewal::new(credentials, joining, link.clone(), on_renewal).run(call, first));
+    spawn_task("health", report_troubles(link.clone(), data_dir.into()));
     let source = metrics_listener::Source {
         meters,
         data_dir: data_dir.into(),
+        identity: Some(link.identity.clone()),
         server: None,
         worker: Some(worker.clone()),
     };
     let _metrics = metrics_listener::listen_if_configured(config.metrics_listen, source).await?;
-    on_ready(&ready(&signer, &process));
 
     let asked = link.servers_without_certificate()?;
     let told = tokio::select! {
         told = until_end(&ended, &worker, config, deadline) => told,
+        never = when_registered(&has_registered, || on_ready(&ready(&signer, &process))) => match never {},
         gone = until_directory_is_gone(data_dir) => Err(gone),
         removed = doubt.until_removed(&asked, &tls_key, Asker::Worker { incarnation }, data_dir) => {
             // No worker will adopt the attempts, and the cluster takes no result of them.

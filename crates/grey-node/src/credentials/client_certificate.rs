@@ -2,8 +2,9 @@
 
 use std::io::Read;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use grey_api::health::Condition;
 use grey_trust::{ClientCertificate, TrustError};
 use zeroize::Zeroizing;
 
@@ -11,12 +12,12 @@ use crate::clock::wall_ms;
 use crate::config::CertificateFiles;
 use crate::error::NodeError;
 use crate::spawn::spawn_task;
+use crate::troubles::Troubles;
 
 /// How often the files are read.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
-/// The log warns this long before the certificate expires, and repeats that at the interval.
+/// The operator is told this long before the certificate expires.
 const EXPIRY_WARNING_MS: u64 = 7 * 24 * 3_600 * 1_000;
-const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// The largest file that is read, in bytes. A chain has a few KiB.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
@@ -49,21 +50,22 @@ fn refused(files: &CertificateFiles, error: &TrustError) -> NodeError {
 }
 
 /// The certificate of the files. New content replaces it within `RELOAD_INTERVAL`.
-pub(crate) fn follow_certificate(files: CertificateFiles) -> Result<ClientCertificate, NodeError> {
+pub(crate) fn follow_certificate(
+    files: CertificateFiles,
+    troubles: Troubles,
+) -> Result<ClientCertificate, NodeError> {
     let mut current = content(&files)?;
     let certificate = ClientCertificate::from_pem(&current.certificate, &current.key)
         .map_err(|error| refused(&files, &error))?;
     let shown = certificate.clone();
     spawn_task("certificate", async move {
-        let (mut is_refused, mut warned) = (false, None::<Instant>);
+        let mut is_refused = false;
         loop {
-            if shown.has_expired(wall_ms() + EXPIRY_WARNING_MS)
-                && warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
-            {
-                warned = Some(Instant::now());
+            let expiring = shown.has_expired(wall_ms() + EXPIRY_WARNING_MS).then(|| {
                 let file = files.certificate.display();
-                tracing::warn!(%file, "the certificate for clients expires within 7 days, or has expired; replace it");
-            }
+                format!("the certificate for clients expires within 7 days, or has expired: {file}")
+            });
+            troubles.set(Condition::OwnCertificateExpiring, expiring);
             tokio::time::sleep(RELOAD_INTERVAL).await;
             let replaced = content(&files).and_then(|next| {
                 if next != current {

@@ -104,11 +104,11 @@ fn unusable_certificate_for_clients_is_named() {
     let directory = tempfile::tempdir().unwrap();
     let files =
         CertificateFiles { certificate: directory.path().join("a.pem"), key: directory.path().join("a.key") };
-    assert_refused(follow_certificate(files.clone()), "cannot read");
+    assert_refused(follow_certificate(files.clone(), Default::default()), "cannot read");
     fs::write(&files.key, "no key").unwrap();
     for (bytes, reason) in [(1024 * 1024, "cannot be used"), (1024 * 1024 + 1, "more than 1048576 bytes")] {
         fs::write(&files.certificate, vec![b'a'; bytes]).unwrap();
-        assert_refused(follow_certificate(files.clone()), reason);
+        assert_refused(follow_certificate(files.clone(), Default::default()), reason);
     }
 }
 

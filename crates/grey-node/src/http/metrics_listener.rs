@@ -21,6 +21,7 @@ use crate::error::NodeError;
 use crate::messages::{Message, WorkerMessage};
 use crate::metrics::{Exposition, Meters, encoded_for, process};
 use crate::node::Node;
+use crate::node_client::{RECEIVED, SENT};
 
 const PATH: &str = "/metrics";
 /// Connections at once; more wait in the system's queue.
@@ -36,6 +37,8 @@ const SCRAPE_CACHE_TIME: Duration = Duration::from_millis(250);
 pub(crate) struct Source {
     pub(crate) meters: Arc<Meters>,
     pub(crate) data_dir: PathBuf,
+    /// The node's certificate; a local cluster has none.
+    pub(crate) identity: Option<grey_trust::IdentityHandle>,
     /// The server of this process, where it has one.
     pub(crate) server: Option<Arc<Node>>,
     /// The worker of this process, where it has one.
@@ -169,12 +172,25 @@ impl Source {
         let mut exposition = Exposition::new();
         self.meters.expose_start(&mut exposition);
         process::expose(&mut exposition, &self.data_dir);
+        exposition.totals(
+            "transfer_bytes",
+            "Bytes of files and snapshots exchanged with other nodes",
+            [("sent", &SENT), ("received", &RECEIVED)]
+                .map(|(way, traffic)| (vec![("direction", way.to_owned())], traffic.bytes())),
+        );
+        exposition.gauge(
+            "certificate_expires_seconds",
+            "Expiry of the node's certificate, since 1970; 0 if there is none",
+            self.identity.as_ref().map_or(0, |identity| identity.expires_ms() / 1_000),
+        );
         if let Some(node) = &self.server {
             let (reply, sample) = oneshot::channel();
             node.control.sender.send(Message::CollectMetrics(reply)).ok()?;
             sample.await.ok()?.expose(&mut exposition);
             self.meters.expose(&mut exposition);
             expose_node(node, &mut exposition);
+            let status = super::cluster::status(node, crate::auth::Scope::Nothing, true).await.ok()?;
+            crate::metrics::health::expose(&status.health?, node.leads(), &mut exposition);
         }
         if let Some(worker) = &self.worker {
             let (reply, sample) = oneshot::channel();
@@ -187,6 +203,16 @@ impl Source {
 
 /// Exposes a server's metrics that do not come from its control thread.
 fn expose_node(node: &Node, exposition: &mut Exposition) {
+    exposition.gauge(
+        "missing_copies",
+        "Files that this server should have, and could not copy",
+        node.blobs.missing.count(),
+    );
+    exposition.totals(
+        "bucket_requests",
+        "Requests of this server to the bucket, by operation and outcome",
+        node.blobs.bucket_requests(),
+    );
     exposition.gauge(
         "history_kept_index",
         "Index of the last entry whose history is stored",

@@ -189,6 +189,7 @@ fn cluster_routes(router: Routes) -> Routes {
         .route("/v1/cluster/load", get(cluster::load))
         .route("/v1/cluster/trust-policy", get(trust::show).post(trust::change))
         .route("/v1/cluster/caps", post(quota::set_caps))
+        .route("/v1/cluster/clock", get(cluster::clock::show).post(cluster::clock::accept))
         .route("/v1/cluster/retention", get(retention::show).post(retention::change))
         .route("/v1/cluster/quota", get(quota::show_default).post(quota::change_default))
         .route("/v1/cluster/authority/request", post(authority::request))
@@ -211,7 +212,16 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .fallback(|| async { Refusal(Problem::new(ErrorCode::NotFound, "there is no such endpoint")) })
         .layer(DefaultBodyLimit::max(grey_api::MAX_REQUEST_BYTES))
         .with_state(node.clone());
-    let state = Arc::new(MiddlewareState { entrance, node, forwarder, confirmed: SharedCheck::default() });
+    let leader_wait = forwarder
+        .is_some()
+        .then(|| middleware::leader_wait::LeaderWait::start(node.role.clone(), node.server));
+    let state = Arc::new(MiddlewareState {
+        entrance,
+        node,
+        forwarder,
+        leader_wait,
+        confirmed: SharedCheck::default(),
+    });
     let guarded = axum::middleware::from_fn_with_state(state.clone(), guard);
     let api = api.layer(guarded).layer(axum::middleware::map_request(drain_body::linger));
     #[cfg(feature = "remote-execution")]

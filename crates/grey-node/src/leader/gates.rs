@@ -178,8 +178,13 @@ impl Gates {
         questions.ask(node);
         let findings =
             findings.into_iter().filter(|found| !found.hits.is_empty() || !found.misses.is_empty());
-        let answers =
-            join_all(findings.map(|found| node.control.propose(Command::ResolveTasks(found)))).await;
+        let proposals = findings.map(|found| async move {
+            let (hits, misses) =
+                (found.hits.iter().map(|report| report.hits.len()).sum(), found.misses.len());
+            let answer = node.control.propose(Command::ResolveTasks(found)).await;
+            answer.inspect(|_| node.meters.looked_up(hits, misses))
+        });
+        let answers = join_all(proposals).await;
         Ok(match answers.iter().any(Result::is_ok) {
             true => Turn::Progress,
             false if has_waiting => Turn::Waiting,

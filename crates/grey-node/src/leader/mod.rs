@@ -2,9 +2,10 @@
 //! that the next leader continues it.
 
 pub(crate) mod billing;
-pub(crate) mod disk_handover;
+pub(crate) mod date;
 mod expansion;
 pub(crate) mod gates;
+pub(crate) mod handover;
 pub(crate) mod over_time;
 pub(crate) mod schedules;
 pub(crate) mod transfer;

@@ -59,9 +59,14 @@ pub(crate) async fn transfer(node: &Node, to: Option<u64>) -> Result<u64, Proble
         .hint("`grey node list` shows which server leads and which nodes can be reached"))
 }
 
-/// Transfers leadership to a server that is ready, which includes room on its disk. Returns the new leader, if any.
+/// Transfers leadership to a server that is fit and in step. Returns the new leader, if any.
 pub(crate) async fn transfer_to_ready(node: &Node) -> Option<u64> {
-    for number in node.ready_successors().await {
+    transfer_to_one_of(node, node.health.fit_servers().await).await
+}
+
+/// Transfers leadership to the first of these servers that can lead, and returns the new leader.
+pub(super) async fn transfer_to_one_of(node: &Node, servers: Vec<u64>) -> Option<u64> {
+    for number in servers {
         match transfer(node, Some(number)).await {
             Ok(leader) => return Some(leader),
             Err(problem) => {
@@ -78,9 +83,13 @@ pub(crate) async fn hand_over(node: &Node) {
         return;
     }
     let handed = async {
-        // A server that does not answer would delay `transfer_to_ready`, so only a full disk is worth it.
-        let is_one_full = node.full_servers().iter().any(|server| *server != node.server);
-        (is_one_full && transfer_to_ready(node).await.is_some()) || transfer(node, None).await.is_ok()
+        // A server that does not answer would delay `transfer_to_ready`, so only an unfit one is worth it.
+        let is_one_unfit = node
+            .health
+            .others()
+            .values()
+            .any(|peer| peer.troubles.iter().any(|one| one.condition.makes_unfit()));
+        (is_one_unfit && transfer_to_ready(node).await.is_some()) || transfer(node, None).await.is_ok()
     };
     if tokio::time::timeout(HAND_OVER_TIMEOUT, handed).await != Ok(true) {
         tracing::info!("no other server took over leadership before this one ended");

@@ -110,9 +110,11 @@ pub fn run_local(options: &LocalOptions, on_ready: Box<dyn FnOnce(&Ready) + '_>)
     validate::worker(&crate::config::all_labels(&options.mounts, &offered.0), &offered.1)
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
     check_local_directory(&options.data_dir)?;
-    let _lock = DirectoryLock::take(&options.data_dir)?;
+    let lock = DirectoryLock::take(&options.data_dir)?;
+    lock.check_sockets()?;
     check_format(&options.data_dir)?;
     let admission = options.intake.admission()?;
+    crate::clock::stay_on_machine(&crate::config::host_name());
     let identity = Identity::open(&options.data_dir, wall_ms())?;
     let disk: Arc<dyn Disk> = Arc::new(
         DirectoryDisk::open(&options.data_dir).map_err(NodeError::io("open", options.data_dir.display()))?,
@@ -302,6 +304,7 @@ async fn start(
         blobs: node.blobs.clone(),
         items: node.items.clone(),
         traces: node.traces.clone(),
+        troubles: node.troubles.clone(),
         ended: threads.ended.clone(),
         kind: WorkerKind::Local {
             control: threads.control.clone(),

@@ -62,6 +62,8 @@ pub(crate) struct Meters {
     answers: Histogram,
     refusals: Fixed<1>,
     spans: Fixed<1>,
+    cache_hits: Counter,
+    cache_misses: Counter,
 }
 
 impl Meters {
@@ -87,6 +89,8 @@ impl Meters {
             answers: durations(),
             refusals,
             spans,
+            cache_hits: Counter::default(),
+            cache_misses: Counter::default(),
         }
     }
 
@@ -148,6 +152,12 @@ impl Meters {
         self.refusals.get_or_create(&[("code", code.name())]).inc();
     }
 
+    /// Counts the tasks of one batch of lookups in the result cache.
+    pub(crate) fn looked_up(&self, hits: usize, misses: usize) {
+        self.cache_hits.inc_by(hits as u64);
+        self.cache_misses.inc_by(misses as u64);
+    }
+
     /// Counts finished spans by the outcome of their export.
     pub(crate) fn spans(&self, fate: SpanFate, count: u64) {
         self.spans.get_or_create(&[("fate", fate.name())]).inc_by(count);
@@ -193,6 +203,12 @@ impl Meters {
             "Longest turn of the control thread since the last scrape",
             Duration::from_micros(self.stall_us.swap(0, Ordering::Relaxed)).as_secs_f64(),
         );
+        exposition.metric(
+            "cache_hits",
+            "Tasks whose result this server found in the cache",
+            self.cache_hits.clone(),
+        );
+        exposition.metric("cache_misses", "Tasks for which it found none", self.cache_misses.clone());
         exposition.metric("http_requests", "Answered requests of the client API", self.requests.clone());
         exposition.durations(
             "http_request_duration",

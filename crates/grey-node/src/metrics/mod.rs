@@ -7,6 +7,7 @@
 
 mod exposition;
 mod followers;
+pub(crate) mod health;
 mod media_type;
 mod meters;
 pub(crate) mod process;

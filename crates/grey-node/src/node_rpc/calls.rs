@@ -70,8 +70,10 @@ calls! {
     Standing:        Anybody,        Cluster,    SMALL;
     Renew:           Members,        Itself,     MEDIUM;
     Servers:         Members,        Cluster,    SMALL;
+    Relay:           Members,        Cluster,    MEDIUM;
     FetchBlob:       Nodes,          Input,      SMALL;
     StoreBlob:       Nodes,          Output,     MEDIUM;
+    ReportTroubles:  Nodes,          Itself,     crate::health::REPORT_BYTES;
     Work:            Workers,        Messages,   limits::ENTRY_BYTES;
     Exec:            Workers,        Itself,     MEDIUM;
     ReadPart:        Workers,        InputPart,  SMALL;
@@ -82,6 +84,7 @@ calls! {
     Replicate:       Servers,        Cluster,    MESSAGE_BYTES;
     Snapshot:        Servers,        Cluster,    MEDIUM;
     StateHashes:     Servers,        Cluster,    SMALL;
+    Health:          Servers,        Cluster,    SMALL;
     Cosign:          Servers,        Cluster,    SMALL;
     Receipts:        Servers,        Cluster,    MESSAGE_BYTES;
     Authority:       StayingServers, Cluster,    SMALL;

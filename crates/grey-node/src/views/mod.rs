@@ -4,6 +4,7 @@ pub(crate) mod contradictions;
 pub(crate) mod disconnect;
 mod estimate;
 mod explanation;
+pub(crate) mod health;
 mod jobs;
 pub(crate) mod quota_caps;
 mod quota_wait;
@@ -29,7 +30,8 @@ pub(crate) use jobs::{
     tenant_of_ended_job, tenant_of_job, tenant_of_task,
 };
 pub(crate) use results::{
-    add_running_times, ended_attempt, status_and_attempt, stopped_attempt, task_result, task_status,
+    add_running_times, dropped_checkpoint, ended_attempt, status_and_attempt, stopped_attempt, task_result,
+    task_status,
 };
 pub(crate) use task_facts::{
     TASKS_READ, TaskFacts, facts, facts_of_ended, facts_of_job, facts_of_live, facts_of_running,

@@ -5,11 +5,8 @@ use grey_api::BackupStatus;
 use crate::cli::output::harmless;
 use crate::cli::units;
 
-/// The last backup and the schedule, in one sentence. A warning replaces it.
+/// The last backup and the schedule, in one sentence.
 pub fn shown(backup: &BackupStatus) -> String {
-    if let Some(warning) = &backup.warning {
-        return harmless(warning);
-    }
     let last = match (backup.last_ms.and_then(grey_proof::utc), backup.last_bytes) {
         (Some(taken), Some(bytes)) => format!("the last is of {taken}, {}", units::shown_size(bytes)),
         _ => "none yet".to_owned(),
@@ -23,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn backup_status_shows_warning_first() {
+    fn backup_status_shows_the_last_backup_and_the_schedule() {
         let mut backup = BackupStatus {
             to: "/b".to_owned(),
             every_ms: 21_600_000,
@@ -40,7 +37,5 @@ mod tests {
             "{}",
             shown(&backup)
         );
-        backup.warning = Some("the last backup is old\u{7}".to_owned());
-        assert!(shown(&backup).starts_with("the last backup is old") && !shown(&backup).contains('\u{7}'));
     }
 }

@@ -1,24 +1,19 @@
-//! `grey doctor`: shows which limits and sandboxes this machine enforces, and why others are missing.
+//! `grey doctor`: the health of the cluster, and the limits and sandboxes that this machine enforces.
 
-use std::time::Duration;
-
-use grey_api::{ClientError, ClusterStatus, calls};
+use grey_api::health::Condition;
+use grey_api::{ClientError, ClusterStatus, HealthStatus};
 use grey_request::NEWEST_FEATURE_LEVEL;
 
 use super::cluster::EARLIER_LOCAL;
-use super::status::{RETRIES, kept, secrets_key, takes_no_tasks, uncapped, unisolated, within};
-use super::{backup, servers};
+use super::status::{RETRIES, best_known, clocks, kept, secrets_key};
+use super::{backup, sampling, servers};
+use crate::cli::clock::wall_ms;
 use crate::cli::connection::session::Target;
 use crate::cli::error::{ANSWER_IS_NO, CliError};
 use crate::cli::hosting::{OFF, look_at_directory, look_at_sandbox};
-use crate::cli::output::finding::{Finding, finding};
-use crate::cli::output::{Output, harmless};
+use crate::cli::output::Output;
+use crate::cli::output::finding::{Finding, finding, in_lines, of_health};
 use crate::cli::system::block_on;
-
-/// The most names of workers in a finding.
-const NAMES_SHOWN: usize = 5;
-/// A cluster that gives no status within this time hangs. It is longer than the retries of a request.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Checks the machine, the data directory and the cluster. Starts nothing.
 pub fn doctor(target: Result<&Target, &CliError>, output: &Output) -> Result<u8, CliError> {
@@ -34,95 +29,63 @@ pub fn doctor(target: Result<&Target, &CliError>, output: &Output) -> Result<u8,
     }
     look_at_sandbox(&mut findings);
     let well = findings.iter().all(|finding| finding.well);
-    output.result(&findings, || {
-        let line = |finding: &Finding| {
-            let mark = if finding.well { "ok  " } else { "BAD " };
-            format!("{mark} {:9} {}\n", finding.subject, harmless(&finding.says))
-        };
-        findings.iter().map(line).collect()
-    })?;
+    output.result(&findings, || in_lines(&findings))?;
     Ok(if well { 0 } else { ANSWER_IS_NO })
 }
 
-/// Whether workers can take tasks.
-fn workers(status: &ClusterStatus) -> Finding {
+fn workers(status: &ClusterStatus) -> String {
     let admitted = || status.workers.iter().filter(|worker| !worker.blocked);
     let present = admitted().filter(|worker| worker.presence == "present").count();
     let lost = admitted().count() - present;
-    let blocked = match status.workers.len() - present - lost {
-        0 => String::new(),
-        blocked => format!(", {blocked} blocked"),
-    };
-    let mut closed = std::collections::BTreeMap::<(&str, bool), Vec<String>>::new();
-    for worker in admitted() {
-        if let Some(why) = takes_no_tasks(worker) {
-            closed.entry(why).or_default().push(harmless(&worker.name));
-        }
+    match status.workers.len() - present - lost {
+        0 => format!("{present} present, {lost} lost"),
+        blocked => format!("{present} present, {lost} lost, {blocked} blocked"),
     }
-    let is_stuck = status.jobs_live > 0 && closed.values().map(Vec::len).sum::<usize>() == present;
-    let waiting = match (is_stuck, present) {
-        (false, _) => "",
-        (true, 0) => "; unfinished jobs wait for one",
-        (true, _) => "; jobs are unfinished, and no worker takes tasks",
-    };
-    // A cluster without work needs no workers.
-    let is_well = !is_stuck && (present > 0 || status.workers.is_empty());
-    let mut says = format!("{present} present, {lost} lost{blocked}{waiting}");
-    says.extend(closed.iter().map(|((why, _), names)| {
-        let shown = names.get(..NAMES_SHOWN).filter(|_| names.len() > NAMES_SHOWN);
-        let listed =
-            shown.map_or_else(|| names.join(", "), |shown| format!("{} and others", shown.join(", ")));
-        format!("; {} without new tasks: {why} ({listed})", names.len())
-    }));
-    finding("workers", is_well && closed.keys().all(|(_, is_fault)| !is_fault), says)
+}
+
+/// A line about each part of the cluster. A part is well unless a condition says otherwise.
+fn parts(status: &ClusterStatus, health: &HealthStatus) -> Vec<Finding> {
+    let ((history, blobs), has_nodes) = (kept(&status.retention), !status.servers.is_empty());
+    let parts = [
+        ("kept", Some(history)),
+        ("kept", Some(blobs)),
+        ("backup", status.backup.as_ref().map(backup::shown)),
+        ("secrets", status.secrets.as_ref().map(|key| secrets_key(key, status.leader.is_some()))),
+        ("sampling", status.sampling.as_ref().map(sampling::setting)),
+        ("workers", has_nodes.then(|| workers(status))),
+        ("servers", has_nodes.then(|| servers::in_lines(status).join("; "))),
+        ("clocks", clocks(health)),
+        ("cluster", Some(format!("process {} runs cluster {}", status.process_id, status.cluster))),
+    ];
+    let is_ill =
+        |subject: &str| health.findings.iter().any(|one| one.subject == subject && one.needs_attention());
+    parts.into_iter().filter_map(|(subject, says)| Some(finding(subject, !is_ill(subject), says?))).collect()
+}
+
+/// The conditions that keep a client from asking, because the server's certificate is not of this machine's date.
+fn behind_certificate_error(error: &str) -> HealthStatus {
+    let mut health = HealthStatus::default();
+    if error.contains("certificate not valid yet") {
+        health.add(Condition::ClockSkew, None, "the server's clock is ahead, or this machine's is behind");
+    } else if error.contains("certificate expired") {
+        let detail =
+            "the server's clock is behind or this machine's is ahead, unless the issuing key has expired";
+        health.add(Condition::ClockSkew, None, detail);
+    }
+    health
 }
 
 fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>) -> Result<(), CliError> {
     let client = target.client(output).with_retries(Some(RETRIES));
-    let status =
-        block_on(async { Ok(within(&client, ANSWER_TIMEOUT, client.call(calls::get_cluster())).await) })?;
-    if let Ok(status) = &status {
-        if matches!(target, Target::Local(_)) && status.understood_by_all < NEWEST_FEATURE_LEVEL {
-            findings.push(finding("version", true, EARLIER_LOCAL));
-        }
-        let (history, blobs) = kept(&status.retention);
-        findings.push(finding("kept", true, history));
-        findings.push(finding("kept", true, blobs));
-        if let Some(backup) = &status.backup {
-            findings.push(finding("backup", backup.warning.is_none(), backup::shown(backup)));
-        }
-        if let Some(warning) = status.issuing_key.as_ref().and_then(|key| key.warning.clone()) {
-            findings.push(finding("issuing", false, warning));
-        }
-        if let Some((well, says)) =
-            status.secrets.as_ref().map(|key| secrets_key(key, status.leader.is_some()))
-        {
-            findings.push(finding("secrets", well, says));
-        }
-        if let Some(warning) = unisolated(status) {
-            // It is no failure: the operator may trust all tenants.
-            findings.push(finding("tenants", true, warning));
-        }
-        findings.extend(uncapped(status).map(|warning| finding("quotas", true, warning)));
-        findings.extend(status.guarantee_warning.clone().map(|warning| finding("quotas", true, warning)));
-        let sampled = status.sampling.iter().flat_map(super::sampling::findings);
-        findings.extend(sampled.map(|(well, says)| finding("sampling", well, says)));
-        if !status.servers.is_empty() {
-            findings.push(workers(status));
-            findings.push(finding(
-                "servers",
-                servers::are_well(status),
-                servers::in_lines(status).join("; "),
-            ));
-        }
-    }
-    findings.push(match (status, target) {
-        (Ok(status), _) => {
-            let says = format!("process {} runs cluster {}", status.process_id, status.cluster);
-            match status.refusing {
-                None => finding("cluster", true, says),
-                Some(why) => finding("cluster", false, format!("{says} and accepts no new work: {why}")),
+    let known = block_on(async { Ok(best_known(&client).await) })?;
+    let instead = match (known, target) {
+        (Ok((status, _)), _) => {
+            if matches!(target, Target::Local(_)) && status.understood_by_all < NEWEST_FEATURE_LEVEL {
+                findings.push(finding("version", true, EARLIER_LOCAL));
             }
+            let health = status.diagnosis(wall_ms());
+            findings.extend(parts(&status, &health).into_iter().chain(of_health(&health)));
+            return Ok(());
         }
         (Err(ClientError::Unreachable { .. }), Target::Local(_)) => finding("cluster", true, OFF),
         (Err(ClientError::Refused(problem)), _) if problem.code == grey_api::ErrorCode::Forbidden => finding(
@@ -130,7 +93,11 @@ fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>
             false,
             "it answers, but its health was not checked: that needs the token of an operator or an auditor",
         ),
-        (Err(error), _) => finding("cluster", false, error.to_string()),
-    });
+        (Err(error), _) => {
+            findings.extend(of_health(&behind_certificate_error(&error.to_string())));
+            finding("cluster", false, error.to_string())
+        }
+    };
+    findings.push(instead);
     Ok(())
 }

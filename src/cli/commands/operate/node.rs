@@ -133,7 +133,7 @@ pub fn doing(node: &NodeStatus) -> String {
     };
     match (node.standing.as_str(), node.cordoned) {
         ("admitted", false) if node.slots == Some(0) && node.presence.as_deref() == Some("present") => {
-            format!("{does}, {}", super::status::closed(node.closure.as_deref()).0)
+            format!("{does}, {}", grey_api::WorkerStatus::closure_in_words(node.closure.as_deref()).1)
         }
         ("admitted", false) => does,
         ("admitted", true) => format!("{does}, cordoned"),

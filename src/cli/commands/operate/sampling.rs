@@ -4,6 +4,7 @@ use grey_api::{Client, SamplingRequest, SamplingStatus, WorkerReputation, calls}
 
 use crate::cli::error::CliError;
 use crate::cli::keys::SHOWN_DIGITS;
+use crate::cli::output::finding::{in_lines, of_health};
 use crate::cli::output::{Output, harmless, table};
 
 /// Millionths in 1 %.
@@ -42,26 +43,20 @@ fn percent(ppm: u32) -> String {
     format!("{} %", f64::from(ppm) / PERCENT_PPM)
 }
 
-/// The setting and its warnings, each with whether all is well.
-pub fn findings(status: &SamplingStatus) -> Vec<(bool, String)> {
-    let setting = match status.floor_ppm {
+/// The setting in words.
+pub fn setting(status: &SamplingStatus) -> String {
+    match status.floor_ppm {
         Some(floor_ppm) => {
             format!("on, for at least {} of each worker's reproducible results", percent(floor_ppm))
         }
         None => "off".to_owned(),
-    };
-    let mut found = vec![(true, setting)];
-    // With 2 or 3 owners, wrong results are still found.
-    found.extend(status.warning.as_deref().map(|warning| (status.owners > 1, harmless(warning))));
-    if status.suspected > 0 {
-        let count = status.suspected;
-        found.push((false, format!("{count} worker(s) were outvoted; `grey node checks` has the evidence")));
     }
-    found
 }
 
-pub fn lines(status: &SamplingStatus) -> String {
-    findings(status).into_iter().map(|(_, says)| format!("sampling  {says}\n")).collect()
+fn lines(status: &SamplingStatus) -> String {
+    let mut health = grey_api::HealthStatus::default();
+    status.diagnose(&mut health);
+    format!("sampling  {}\n{}", setting(status), in_lines(&of_health(&health)))
 }
 
 /// Runs `grey cluster sampling`.

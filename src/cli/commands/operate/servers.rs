@@ -5,16 +5,6 @@ use grey_api::{ClusterStatus, ReplicationStatus, ServerStatus, losses_in_words};
 use crate::cli::clock::wall_ms;
 use crate::cli::output::harmless;
 
-/// A rounded time.
-fn about(time_ms: u64) -> String {
-    match time_ms / 1_000 {
-        seconds @ 0..120 => format!("{seconds} s"),
-        seconds @ 120..7_200 => format!("{} min", seconds / 60),
-        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
-        seconds => format!("{} d", seconds / 86_400),
-    }
-}
-
 /// Replication state of a server in words.
 pub fn keeps_up(replication: Option<&ReplicationStatus>) -> String {
     let Some(found) = replication else { return "follows".to_owned() };
@@ -23,14 +13,6 @@ pub fn keeps_up(replication: Option<&ReplicationStatus>) -> String {
 }
 
 fn replicates(found: &ReplicationStatus) -> String {
-    let so_far = found
-        .since_ms
-        .map_or_else(String::new, |since_ms| format!(" for {}", about(wall_ms().saturating_sub(since_ms))));
-    let lacks = match found.behind_entries {
-        0 => String::new(),
-        1 => ", 1 entry behind".to_owned(),
-        entries => format!(", {entries} entries behind"),
-    };
     let state = match found.state.as_str() {
         "leads" => return "leads".to_owned(),
         "in_step" if found.spare => return "spare".to_owned(),
@@ -39,25 +21,19 @@ fn replicates(found: &ReplicationStatus) -> String {
         other => harmless(other),
     };
     let spare = if found.spare { "spare, " } else { "" };
-    format!("{spare}{state}{so_far}{lacks}")
+    format!("{spare}{state}{}", found.lag_in_words(wall_ms()))
 }
 
 fn is_troubled(server: &ServerStatus) -> bool {
     !matches!(server.replication.state.as_str(), "leads" | "in_step")
 }
 
-/// One line per server that does not keep up, then the spares and the number of losses that the cluster tolerates.
+/// One line per server that catches up or leaves, then the spares and the number of losses that the cluster tolerates.
 pub fn in_lines(status: &ClusterStatus) -> Vec<String> {
-    let troubled = status.servers.iter().filter(|server| is_troubled(server));
-    let mut lines: Vec<String> = troubled
+    let catching_up = status.servers.iter().filter(|server| server.replication.state == "snapshot");
+    let mut lines: Vec<String> = catching_up
         .map(|server| format!("{} is {}", harmless(&server.name), replicates(&server.replication)))
         .collect();
-    let full = status.servers.iter().filter(|server| server.replication.disk_full);
-    lines.extend(full.map(|server| format!("the disk of {} is full", harmless(&server.name))));
-    lines.extend(status.servers.iter().filter(|server| server.refused).map(|server| {
-        let name = harmless(&server.name);
-        format!("the trust policy refuses {name}, so its certificate expires within 1 h; see `grey node show {name}`")
-    }));
     let leaving = status.servers.iter().filter(|server| server.leaving);
     lines.extend(leaving.map(|server| {
         stalled_removal(server, &status.servers)
@@ -92,13 +68,6 @@ fn spares(servers: &[ServerStatus]) -> Option<String> {
         (ready, false) => Some(format!("spare: {}", ready.join(", "))),
         (ready, true) => Some(format!("spare: {}, for a server that stays lost", ready.join(", "))),
     }
-}
-
-/// Whether no server is lost, behind, refused or without room. A server that catches up by a snapshot needs nothing but time.
-pub fn are_well(status: &ClusterStatus) -> bool {
-    let is_ill =
-        |found: &ReplicationStatus| found.disk_full || matches!(found.state.as_str(), "lost" | "behind");
-    !status.servers.iter().any(|server| server.refused || is_ill(&server.replication))
 }
 
 #[cfg(test)]

@@ -3,17 +3,20 @@
 
 use std::time::Duration;
 
+use grey_api::health::Condition;
 use grey_api::{
-    Client, ClientError, ClusterStatus, ErrorCode, RetentionStatus, RetryOptions, SecretsKeyStatus,
-    StorageStatus, calls,
+    Client, ClientError, ClusterStatus, ErrorCode, HealthStatus, IssuingKeyStatus, RetentionStatus,
+    RetryOptions, SecretsKeyStatus, StorageStatus, calls,
 };
 use serde::Serialize;
 
 use super::cluster::{isolated, networked};
 use super::preemption::preemption_text;
 use super::{backup, servers};
+use crate::cli::clock::wall_ms;
 use crate::cli::error::{CliError, UNREACHABLE};
 use crate::cli::keys::issuing_key;
+use crate::cli::output::finding::{in_lines, of_health};
 use crate::cli::output::{Output, harmless, table};
 use crate::cli::units;
 
@@ -83,30 +86,37 @@ pub async fn status(client: Client, here: bool, output: &Output) -> Result<u8, C
         output.result(&shown, || text(&shown))?;
         return Ok(0);
     }
-    let error = match of_leader(&client).await {
-        Ok(status) => {
-            let shown = Shown { agreed: true, instead: None, status };
-            output.result(&shown, || text(&shown))?;
-            return Ok(0);
-        }
-        Err(error) if is_without_leader(&error) => error,
-        Err(error) => return Err(error.into()),
+    let (status, error) = best_known(&client).await?;
+    let Some(error) = error else {
+        let shown = Shown { agreed: true, instead: None, status };
+        output.result(&shown, || text(&shown))?;
+        return Ok(0);
     };
-    let status = match of_server(&client).await {
-        Ok(status) => status,
-        // The server refuses this client, and not because it lacks a leader.
-        Err(refused) if !is_without_leader(&refused) && refused.problem().is_some() => {
-            return Err(refused.into());
-        }
-        Err(_) => return Err(error.into()),
-    };
-    let has_expired =
-        status.issuing_key.as_ref().is_some_and(|key| key.not_after_ms <= crate::cli::clock::wall_ms());
+    let has_expired = status.issuing_key.as_ref().is_some_and(|key| key.not_after_ms <= wall_ms());
     let instead = Instead { asked: client.address().to_string(), trouble: error.to_string(), has_expired };
     output.note(&instead.says());
     let shown = Shown { agreed: false, instead: Some(instead), status };
     output.result(&shown, || text(&shown))?;
     Ok(UNREACHABLE)
+}
+
+/// The leader's status, or else one server's own, with the reason why no leader answered.
+pub async fn best_known(client: &Client) -> Result<(ClusterStatus, Option<ClientError>), ClientError> {
+    let error = match of_leader(client).await {
+        Ok(status) => return Ok((status, None)),
+        Err(error) if is_without_leader(&error) => error,
+        Err(error) => return Err(error),
+    };
+    let status = match of_server(client).await {
+        Ok(status) => status,
+        // The server refuses this client, and not because it lacks a leader.
+        Err(refused) if !is_without_leader(&refused) && refused.problem().is_some() => return Err(refused),
+        Err(_) => return Err(error),
+    };
+    // The server may still believe in a leader.
+    let mut health = status.diagnosis(wall_ms());
+    health.add(Condition::NoLeader, None, format_args!("no leader answers: {error}"));
+    Ok((ClusterStatus { health: Some(health), ..status }, Some(error)))
 }
 
 async fn of_leader(client: &Client) -> Result<ClusterStatus, ClientError> {
@@ -118,7 +128,7 @@ async fn of_server(client: &Client) -> Result<ClusterStatus, ClientError> {
 }
 
 /// Ends the wait for an answer after `longest`.
-pub async fn within<T>(
+async fn within<T>(
     client: &Client,
     longest: Duration,
     answer: impl Future<Output = Result<T, ClientError>>,
@@ -143,7 +153,6 @@ fn storage(storage: &StorageStatus) -> String {
     let bucket = storage.bucket.iter().map(|bucket| format!("content   in {}\n", harmless(bucket)));
     let mut text: String = bucket.collect();
     if storage.holds_back {
-        text.push_str("storage   nearly full: large inputs are refused, and large outputs wait; `grey job delete` makes room\n");
         for (kind, users) in [("tenants", &storage.largest_tenants), ("jobs", &storage.largest_jobs)] {
             let named = users
                 .iter()
@@ -166,9 +175,7 @@ pub fn kept(retention: &RetentionStatus) -> (String, String) {
     );
     let takes = match (retention.blobs, retention.blob_bytes) {
         (Some(blobs), Some(bytes)) => {
-            let age_s = retention
-                .looked_at_ms
-                .map(|at_ms| crate::cli::clock::wall_ms().saturating_sub(at_ms) / 1_000);
+            let age_s = retention.looked_at_ms.map(|at_ms| wall_ms().saturating_sub(at_ms) / 1_000);
             let age = age_s.map(|age_s| format!(", measured {age_s} s ago")).unwrap_or_default();
             format!("{} in {blobs} blob(s){age}", units::shown_size(bytes))
         }
@@ -202,15 +209,11 @@ fn keeping_up(status: &ClusterStatus) -> String {
     if lines.is_empty() { String::new() } else { format!("servers   {}\n", lines.join("\n          ")) }
 }
 
-/// The feature level in force, and the newer one that all servers understand.
-fn level(status: &ClusterStatus) -> String {
-    if status.understood_by_all > status.feature_level {
-        return format!(
-            "{}; every server understands {}: `grey cluster upgrade` puts it in force",
-            status.feature_level, status.understood_by_all
-        );
-    }
-    status.feature_level.to_string()
+/// The offsets of the servers' clocks, if they are known.
+pub fn clocks(health: &HealthStatus) -> Option<String> {
+    let offsets =
+        health.clock_offsets_ms.iter().map(|(name, ms)| format!("{name} {:+.3} s", *ms as f64 / 1e3));
+    (offsets.len() > 1).then(|| harmless(&format!("offsets: {}", offsets.collect::<Vec<_>>().join(", "))))
 }
 
 /// Half-life of tenants' past service, in words.
@@ -221,65 +224,20 @@ pub fn faded(half_life_ms: Option<u64>) -> String {
     }
 }
 
-/// Words for the `closure` of a worker without slots, and whether that may be a fault.
-pub fn closed(closure: Option<&str>) -> (&'static str, bool) {
-    match closure {
-        Some("stopping") => ("stopping", false),
-        Some("disk_full") => ("disk full", true),
-        _ => ("disk full or stopping", true),
-    }
-}
-
-/// The reason why a present worker gets no tasks, and whether that is a fault. A cordon is an operator's order, and a
-/// quarantine ends by itself.
-pub fn takes_no_tasks(worker: &grey_api::WorkerStatus) -> Option<(&'static str, bool)> {
-    match worker {
-        _ if worker.presence != "present" => None,
-        _ if worker.tier == "none" => Some(("refused by the trust policy", true)),
-        _ if worker.tier == "blocked" && !worker.blocked => Some(("leaving", false)),
-        _ if worker.slots == 0 => Some(closed(worker.closure.as_deref())),
-        _ if worker.cordoned => Some(("cordoned", false)),
-        _ => worker.quarantined.then_some(("quarantined", false)),
-    }
-}
-
 fn worker_state(worker: &grey_api::WorkerStatus) -> String {
-    match takes_no_tasks(worker) {
+    match worker.takes_no_tasks() {
         _ if worker.blocked => "blocked".to_owned(),
-        Some((why, _)) => format!("present, {why}"),
+        Some((_, why)) => format!("present, {why}"),
         None if worker.on_probation && worker.presence == "present" => "present, on probation".to_owned(),
         None => worker.presence.clone(),
     }
 }
 
-/// A warning about tenants that share workers without the sandbox level `full`.
-pub fn unisolated(status: &ClusterStatus) -> Option<String> {
-    status.unisolated_tenants.map(|tenants| {
-        format!(
-            "tasks of {tenants} tenant(s) may read files of other tenants; `grey cluster isolation full` separates them"
-        )
-    })
-}
-
-/// A warning about tenants whose quota counts only reservations.
-pub fn uncapped(status: &ClusterStatus) -> Option<String> {
-    status.uncapped_tenants.map(|tenants| {
-        format!("tasks of {tenants} tenant(s) can use more than their quota; `grey tenant show NAME` has the remedy")
-    })
-}
-
-/// Whether the servers have the key of the secrets, and the words for it.
-pub fn secrets_key(key: &SecretsKeyStatus, has_leader: bool) -> (bool, String) {
-    let problem =
-        key.problem.as_deref().map(|problem| format!("; {}", harmless(problem))).unwrap_or_default();
-    if key.locked {
-        let text = "no server has their key, so tasks with secrets wait; start a server with the key's file";
-        return (false, format!("{text}{problem}"));
-    }
+/// The number of secrets, and the state of their key.
+pub fn secrets_key(key: &SecretsKeyStatus, has_leader: bool) -> String {
     let left = key.remaining.map(|left| format!("; {left} of them wait for the next key"));
-    let left = left.unwrap_or_default();
-    let holder = if has_leader { ", and the leader has their key" } else { "" };
-    (key.problem.is_none(), format!("{} secret(s){holder}{left}{problem}", key.secrets))
+    let holder = if has_leader && !key.locked { ", and the leader has their key" } else { "" };
+    format!("{} secret(s){holder}{}", key.secrets, left.unwrap_or_default())
 }
 
 fn text(shown: &Shown) -> String {
@@ -297,7 +255,7 @@ fn text(shown: &Shown) -> String {
         status.process_id,
         members(status),
         keeping_up(status),
-        level(status),
+        status.feature_level,
         status.applied_index,
         status.state_hash,
         status.jobs_live,
@@ -311,8 +269,9 @@ fn text(shown: &Shown) -> String {
         text.push_str(&format!("sharing   {}\n", faded(status.service_half_life_ms)));
     }
     text.extend(status.preemption.iter().map(|setting| format!("sharing   {}\n", preemption_text(setting))));
-    text.extend(status.guarantee_warning.iter().map(|warning| format!("quotas    {}\n", harmless(warning))));
-    text.extend(status.sampling.iter().map(super::sampling::lines));
+    text.extend(
+        status.sampling.iter().map(|found| format!("sampling  {}\n", super::sampling::setting(found))),
+    );
     if status.least_isolation.is_some() {
         text.push_str(&format!("sandbox   {}\n", isolated(status.least_isolation.as_deref())));
     }
@@ -320,24 +279,22 @@ fn text(shown: &Shown) -> String {
     if status.widest_network.is_some() {
         text.push_str(&format!("network   {}\n", networked(status.widest_network.as_deref())));
     }
-    if let Some(warning) = unisolated(status) {
-        text.push_str(&format!("tenants   {warning}\n"));
-    }
-    if let Some(warning) = uncapped(status) {
-        text.push_str(&format!("quotas    {warning}\n"));
-    }
     if let Some(key) = &status.issuing_key {
-        text.push_str(&format!("issuing   key {}\n", issuing_key(key)));
+        // Its warning is among the conditions below.
+        let key = IssuingKeyStatus { warning: None, ..key.clone() };
+        text.push_str(&format!("issuing   key {}\n", issuing_key(&key)));
     }
     if let Some(key) = &status.secrets {
-        text.push_str(&format!("secrets   {}\n", secrets_key(key, status.leader.is_some()).1));
+        text.push_str(&format!("secrets   {}\n", secrets_key(key, status.leader.is_some())));
     }
     if let Some(backup) = &status.backup {
         text.push_str(&format!("backup    {}\n", backup::shown(backup)));
     }
     text.push_str(&status.storage.as_ref().map(storage).unwrap_or_default());
-    if let Some(refusing) = &status.refusing {
-        text.push_str(&format!("refusing  new work: {}\n", harmless(refusing)));
+    let health = status.diagnosis(wall_ms());
+    text.extend(clocks(&health).map(|offsets| format!("clocks    {offsets}\n")));
+    if !health.findings.is_empty() {
+        text.push_str(&format!("\n{}", in_lines(&of_health(&health))));
     }
     let rows: Vec<Vec<String>> = status
         .workers

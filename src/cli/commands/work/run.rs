@@ -216,7 +216,7 @@ async fn wait(
                     let reason = status.reason.filter(|_| !cancelling);
                     if reason.is_some() && reason != said {
                         let why = harmless(reason.as_deref().unwrap_or_default());
-                        let waits = if status.disconnected.is_some() { "" } else { " waits" };
+                        let waits = if status.disconnected.is_some() || status.state == "running" { "" } else { " waits" };
                         output.note(&format!("{task}{waits}: {why}"));
                         if said.is_none() && status.state != "running" {
                             note_queue(client, task, output).await;

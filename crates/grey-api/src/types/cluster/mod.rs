@@ -3,6 +3,8 @@
 pub(crate) mod authority;
 pub(crate) mod backup;
 pub(crate) mod capacity;
+pub(crate) mod clock;
+pub(crate) mod health;
 pub(crate) mod preemption;
 pub(crate) mod sampling;
 pub(crate) mod scaling;
@@ -16,6 +18,7 @@ use utoipa::ToSchema;
 
 use self::authority::IssuingKeyStatus;
 use self::backup::BackupStatus;
+use self::health::HealthStatus;
 use self::preemption::Preemption;
 use self::sampling::SamplingStatus;
 use self::servers::ServerStatus;
@@ -218,6 +221,9 @@ pub struct ClusterStatus {
     /// The reason why this server refuses new work; absent when it accepts work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusing: Option<String>,
+    /// The health conditions that hold. Older servers do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<HealthStatus>,
     /// Retention of ended jobs, and its disk usage.
     pub retention: RetentionStatus,
     /// Its workers.

@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod authority;
+pub(crate) mod clock;
 pub(crate) mod demand;
 pub(crate) mod join_tokens;
 pub(crate) mod nodes;
@@ -19,24 +20,20 @@ use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Query, State};
 use axum::response::Response;
-use grey_api::{ClusterStatus, DeviceStatus, ErrorCode, Preemption, Problem, ServiceHalfLife, WorkerStatus};
+use grey_api::{ClusterStatus, DeviceStatus, Preemption, Problem, ServiceHalfLife, WorkerStatus};
 use grey_core::{
-    ADDRESS_LABEL, Command, SandboxLevel, SetPreemption, SetServiceHalfLife, TenantId, WorkerDevices,
-    label_value,
+    ADDRESS_LABEL, Command, SandboxLevel, SetPreemption, SetServiceHalfLife, TenantId, Worker, WorkerDevices,
+    WorkerId, label_value,
 };
 use grey_replica::Replica;
 
 use super::query::Parameters;
 use super::reply::{Refusal, json, parse, typed, value, whole};
-use crate::auth::Principal;
+use crate::auth::{Principal, Scope};
 use crate::followers;
-use crate::messages::Role;
 use crate::metrics::{known_workers, sampling_status};
 use crate::node::Node;
 use crate::views::sharing;
-
-/// The most committed entries that a ready server may still have to apply.
-const READY_BEHIND: u64 = 1_000;
 
 fn devices(kind: &WorkerDevices) -> (String, DeviceStatus) {
     (kind.name.clone(), DeviceStatus { count: kind.count, asked_for: kind.charged })
@@ -51,6 +48,33 @@ fn unisolated_tenants(state: &grey_core::State) -> Option<u64> {
     Some(count).filter(|count| *count > 0 && tenants().nth(1).is_some())
 }
 
+fn worker_status(state: &grey_core::State, id: WorkerId, worker: &Worker) -> WorkerStatus {
+    WorkerStatus {
+        id: id.to_string(),
+        node: worker.node.to_string(),
+        name: worker.name.as_ref().to_owned(),
+        sandbox: worker.isolation().name().to_owned(),
+        presence: worker.presence.name().to_owned(),
+        cordoned: worker.cordoned,
+        quarantined: matches!(worker.quarantine.standing, grey_core::WorkerHealth::Quarantined { .. }),
+        on_probation: matches!(worker.quarantine.standing, grey_core::WorkerHealth::Probation { .. }),
+        blocked: state.node(&worker.node).is_some_and(|row| row.standing == grey_core::NodeStanding::Blocked),
+        held: worker.held,
+        running: Some(state.running_on(id)),
+        slots: worker.slots,
+        closure: worker.abilities.closure().map(|closure| closure.name().to_owned()),
+        cpu_millicores: worker.capacity.cpu_millicores,
+        memory_bytes: worker.capacity.memory_bytes,
+        asked_cpu_millicores: worker.charged.cpu_millicores,
+        asked_memory_bytes: worker.charged.memory_bytes,
+        tier: worker.tier.name().to_owned(),
+        owner: worker.owner().map(str::to_owned),
+        labels: worker.listed_labels().filter(|(key, _)| key != ADDRESS_LABEL).cloned().collect(),
+        address: label_value(&worker.labels, ADDRESS_LABEL).map(str::to_owned),
+        devices: worker.devices.iter().map(devices).collect(),
+    }
+}
+
 /// `GET /v1/cluster`.
 pub(crate) async fn show(
     State(node): State<Arc<Node>>,
@@ -58,6 +82,11 @@ pub(crate) async fn show(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let stale = query.get("stale").map(|text| value::<bool>("stale", text)).transpose()?.unwrap_or(false);
+    json(&status(&node, principal.scope(), stale).await?)
+}
+
+/// The status as the leader knows it, or with `stale` as this server does.
+pub(crate) async fn status(node: &Node, scope: Scope, stale: bool) -> Result<ClusterStatus, Problem> {
     let identity = (node.signing.cluster, node.signing.root.class.name());
     let data_dir = node.data_dir.display().to_string();
     let refusing = node.disk.refusal().map(|problem| problem.detail);
@@ -67,7 +96,8 @@ pub(crate) async fn show(
     let commit_times = node.meters.commit_times();
     let backup = node.backups.as_ref().map(|backups| backups.status());
     let (secrets, full) = (node.keyring.status(), node.full_servers());
-    let storage = crate::views::storage::status(&node, principal.scope());
+    let storage = crate::views::storage::status(node, scope);
+    let health = crate::views::health::of_cluster(node);
     let read = move |replica: &Replica| {
         let state = replica.state();
         let mut membership = replica.membership();
@@ -76,33 +106,8 @@ pub(crate) async fn show(
         let meta = state.meta();
         // A local cluster is a single process without nodes: it has no other servers to list or to lose.
         let has_nodes = state.nodes().next().is_some();
-        let workers = known_workers(state).map(|(id, worker)| WorkerStatus {
-            id: id.to_string(),
-            node: worker.node.to_string(),
-            name: worker.name.as_ref().to_owned(),
-            sandbox: worker.isolation().name().to_owned(),
-            presence: worker.presence.name().to_owned(),
-            cordoned: worker.cordoned,
-            quarantined: matches!(worker.quarantine.standing, grey_core::WorkerHealth::Quarantined { .. }),
-            on_probation: matches!(worker.quarantine.standing, grey_core::WorkerHealth::Probation { .. }),
-            blocked: state
-                .node(&worker.node)
-                .is_some_and(|row| row.standing == grey_core::NodeStanding::Blocked),
-            held: worker.held,
-            running: Some(state.running_on(*id)),
-            slots: worker.slots,
-            closure: worker.abilities.closure().map(|closure| closure.name().to_owned()),
-            cpu_millicores: worker.capacity.cpu_millicores,
-            memory_bytes: worker.capacity.memory_bytes,
-            asked_cpu_millicores: worker.charged.cpu_millicores,
-            asked_memory_bytes: worker.charged.memory_bytes,
-            tier: worker.tier.name().to_owned(),
-            owner: worker.owner().map(str::to_owned),
-            labels: worker.listed_labels().filter(|(key, _)| key != ADDRESS_LABEL).cloned().collect(),
-            address: label_value(&worker.labels, ADDRESS_LABEL).map(str::to_owned),
-            devices: worker.devices.iter().map(devices).collect(),
-        });
-        ClusterStatus {
+        let workers = known_workers(state).map(|(id, worker)| worker_status(state, *id, worker));
+        let status = ClusterStatus {
             cluster: identity.0.to_string(),
             class: identity.1.to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -146,13 +151,11 @@ pub(crate) async fn show(
             workers: workers.collect(),
             data_dir,
             process_id: std::process::id(),
-        }
+            health: None,
+        };
+        ClusterStatus { health: Some(health(state, &status)), ..status }
     };
-    json(&if stale {
-        node.control.read_local(read).await?
-    } else {
-        node.control.read_linearizable(read).await?
-    })
+    if stale { node.control.read_local(read).await } else { node.control.read_linearizable(read).await }
 }
 
 /// `POST /v1/cluster/preemption`.
@@ -201,53 +204,11 @@ pub(crate) async fn live() -> Response {
 
 /// `GET /health/ready`: whether this server answers requests. A follower forwards them to the leader.
 pub(crate) async fn ready(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    let role = *node.role.borrow();
-    let read = |replica: &grey_replica::Replica| {
-        (replica.state().applied_index(), replica.commit_index(), replica.is_leader_silent())
-    };
-    let (applied, committed, is_leader_silent) = node.control.read_local(read).await?;
-    let role = if is_leader_silent { Role { leader: 0, ..role } } else { role };
-    not_ready(role, applied, committed).map_or(Ok(()), Err)?;
-    match node.disk.refusal() {
-        Some(problem) => Err(Refusal(problem)),
-        None => Ok(typed("text/plain", "ready\n")),
-    }
-}
-
-/// The reason why a server is not ready, if it is not.
-fn not_ready(role: Role, applied_index: u64, commit_index: u64) -> Option<Refusal> {
-    let unavailable =
-        |detail: String| Some(Refusal(Problem::new(ErrorCode::Unavailable, detail).retry_after_ms(200)));
-    if !role.leads && role.leader == 0 {
-        return unavailable("this server knows no leader".to_owned());
-    }
-    let behind = commit_index.saturating_sub(applied_index);
-    if behind > READY_BEHIND {
-        return unavailable(format!("this server is {behind} entries behind; the limit is {READY_BEHIND}"));
-    }
-    None
+    node.health.readiness().await?;
+    Ok(typed("text/plain", "ready\n"))
 }
 
 /// `GET /v1/cluster/load`.
 pub(crate) async fn load(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
     json(&node.over_time.load())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn server_is_ready_when_it_leads_or_follows_closely() {
-        let role = |leads, leader| Role { leads, leader };
-        for (role, applied_index, commit_index, ready) in [
-            (role(true, 1), 10, 10, true),
-            (role(false, 2), 10, 10, true),
-            (role(false, 2), 10, 10 + READY_BEHIND, true),
-            (role(false, 2), 10, 11 + READY_BEHIND, false),
-            (role(false, 0), 10, 10, false),
-        ] {
-            assert_eq!(not_ready(role, applied_index, commit_index).is_none(), ready, "{role:?}");
-        }
-    }
 }

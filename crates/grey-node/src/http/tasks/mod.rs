@@ -93,7 +93,9 @@ pub(crate) async fn show(
     let (mut status, attempt) = views::status_and_attempt(&node, &facts, &mut LastReport::default())?;
     status.verification = verdicts::of_task(&node, id).await?;
     status.resources = Some(resources(&facts.spec));
+    status.dropped_checkpoint = views::dropped_checkpoint(&node, &facts)?;
     status.item = TaskItems::default().of(&node, &facts).await;
+    views::health::add_to_reason(&node, id, &mut status.reason).await?;
     if status.state == "running" {
         let tolerance = node
             .control
@@ -113,7 +115,8 @@ pub(crate) async fn explain(
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
-    let explanation = views::explanation(&node, id).await?;
+    let mut explanation = views::explanation(&node, id).await?;
+    views::health::add_to_reason(&node, id, &mut explanation.reason).await?;
     json(&TaskExplanation { cache: crate::cache::explanation(&node, id).await?, ..explanation })
 }
 

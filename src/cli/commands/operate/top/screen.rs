@@ -7,6 +7,7 @@ use crate::cli::units::{shown_cores, shown_size, shown_time};
 /// Number of digits of the cluster's identity in the view, enough to identify it.
 const SHOWN_DIGITS: usize = 12;
 const BAR_WIDTH: u64 = 10;
+const CONDITIONS_SHOWN: usize = 3;
 
 /// Columns and lines of a terminal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,9 +72,11 @@ fn head(snapshot: &Snapshot, note: Option<&str>, is_live: bool) -> Vec<String> {
             if is_live { "; q ends this view" } else { "" }
         ),
     ];
-    if let Some(refusing) = &snapshot.refusing {
-        lines.push(format!("refusing  new work: {}", harmless(refusing)));
+    let mut conditions = snapshot.health.summary().filter(|(first, _)| first.needs_attention());
+    for (first, cases) in conditions.by_ref().take(CONDITIONS_SHOWN) {
+        lines.push(harmless(&format!("BAD       {}: {}", first.condition, cases.join("; "))));
     }
+    lines.extend(conditions.next().map(|_| "BAD       `grey doctor` has more".to_owned()));
     if let Some(note) = note {
         lines.push(format!("STALE     {}", harmless(note)));
     }
@@ -293,6 +296,7 @@ mod tests {
             applied_index: 4_711,
             pressure: "warning".to_owned(),
             refusing: None,
+            health: grey_api::HealthStatus::default(),
             jobs_live: 5,
             attempts_ended_in_last_minute: 100,
             jobs: vec![job("compress", 2, None), job("train", 0, Some("no worker has 4 device(s) `gpu`"))],
@@ -334,9 +338,11 @@ w1    worker  present  24/64       [##########]  125%  [#.........]    1%
 
     #[test]
     fn screen_shows_refusal_reason_and_stale_data() {
-        let refusing = Snapshot { refusing: Some("the disk is full".to_owned()), leader: None, ..snapshot() };
+        let mut refusing = Snapshot { leader: None, ..snapshot() };
+        refusing.health.add(grey_api::health::Condition::DiskFull, None, "the disk is full");
         let text = screen(&refusing, None, Some("9 s old: nobody answers"));
-        for said in ["refusing  new work: the disk is full", "STALE     9 s old: nobody answers", "no leader"]
+        for said in
+            ["BAD       disk_full: the disk is full", "STALE     9 s old: nobody answers", "no leader"]
         {
             assert!(text.contains(said), "`{said}` is missing in {text}");
         }

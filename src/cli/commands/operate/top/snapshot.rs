@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use grey_api::{
-    Client, ClientError, ClusterStatus, ErrorCode, JobStatus, NodeStatus, TaskStatus, TenantStatus,
-    UsageSample, WorkerStatus, calls,
+    Client, ClientError, ClusterStatus, ErrorCode, HealthStatus, JobStatus, NodeStatus, TaskStatus,
+    TenantStatus, UsageSample, WorkerStatus, calls,
 };
 use serde::Serialize;
 
@@ -29,6 +29,7 @@ pub struct Snapshot {
     /// The reason why the leader refuses new work, if it does.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusing: Option<String>,
+    pub health: HealthStatus,
     /// Jobs that have not ended.
     pub jobs_live: u64,
     pub attempts_ended_in_last_minute: u64,
@@ -253,6 +254,7 @@ impl Snapshot {
             tasks: Vec::new(),
             tenants: tenants(&cluster, of_tenants),
             nodes: nodes(&cluster, listed),
+            health: cluster.diagnosis(crate::cli::clock::wall_ms()),
             cluster: cluster.cluster,
             leader: cluster.leader,
             term: cluster.term,

@@ -1,0 +1,51 @@
+//! Troubles that no failure announces, so that a node has to look for them. Each function returns the detail.
+
+use std::path::Path;
+
+use grey_trust::IdentityHandle;
+
+use crate::clock::wall_ms;
+use crate::server::disk_floor_bytes;
+
+/// A certificate lasts 1 h, and its renewal begins when 30 minutes are left.
+const CERTIFICATE_WARNING_MS: u64 = 15 * 60_000;
+
+/// The free space below which a server warns. It refuses large files at twice the floor, so the warning has to come
+/// earlier, and on a large disk much earlier.
+pub(super) fn server_margin_bytes(total_bytes: u64) -> u64 {
+    (4 * disk_floor_bytes(total_bytes)).max(total_bytes / 50)
+}
+
+pub(super) fn worker_margin_bytes(total_bytes: u64) -> u64 {
+    total_bytes / 20
+}
+
+pub(super) fn low_space(directory: &Path, margin_bytes: fn(u64) -> u64) -> Option<String> {
+    let (free, total) = (grey_store::free_bytes(directory).ok()?, grey_store::total_bytes(directory).ok()?);
+    (free < margin_bytes(total))
+        .then(|| format!("only {} of {} MiB are free on its disk", free >> 20, total >> 20))
+}
+
+pub(super) fn expiring_certificate(identity: &IdentityHandle) -> Option<String> {
+    expiry(identity.expires_ms().saturating_sub(wall_ms()))
+}
+
+fn expiry(left_ms: u64) -> Option<String> {
+    match left_ms {
+        0 => Some("its certificate has expired, by its own clock".to_owned()),
+        CERTIFICATE_WARNING_MS.. => None,
+        _ => Some(format!("its certificate expires in {} min", left_ms.div_ceil(60_000))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificate_is_named_only_long_after_its_renewal_was_due() {
+        assert_eq!(expiry(29 * 60_000), None);
+        assert_eq!(expiry(61_000).as_deref(), Some("its certificate expires in 2 min"));
+        assert!(expiry(0).unwrap().contains("has expired"));
+    }
+}
