@@ -43,7 +43,7 @@ mod usage;
 pub use attempt::shortage::OUTPUT_FILLS_DISK;
 pub use error::ExecError;
 pub use exec::{ExecNews, ExecReports, ExecStreams, resize};
-pub use noop::NoopExecutor;
+pub use noop::{NoopExecutor, date_attempts_by};
 pub use os::clock::boot_ns;
 pub use os::machine::machine_resources;
 pub use os::system::{close_on_exec, raise_descriptors};

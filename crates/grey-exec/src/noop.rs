@@ -22,8 +22,18 @@ impl NoopExecutor {
     }
 }
 
+static CLOCK: std::sync::OnceLock<fn() -> u64> = std::sync::OnceLock::new();
+
+/// Dates all later attempts of this process by this clock, which gives milliseconds since 1970.
+pub fn date_attempts_by(clock: fn() -> u64) {
+    CLOCK.get_or_init(|| clock);
+}
+
 /// Milliseconds since 1970 by the wall clock; zero before that.
 pub(crate) fn wall_clock_ms() -> u64 {
+    if let Some(clock) = CLOCK.get() {
+        return clock();
+    }
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |elapsed| u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))

@@ -306,9 +306,26 @@ fn upload_command(tenant: TenantId, bytes: &mut Bytes<'_>) -> Command {
     Command::RecordBlobs(RecordBlobs { tenant, blobs, origin, pooled, wall_ms })
 }
 
+/// A command about the date.
+fn date_command(tenant: TenantId, bytes: &mut Bytes<'_>) -> Command {
+    use grey_core::{AcceptTime, ConfirmTime, RewindSchedule, Uptime};
+    let machine = (bytes.below(2) == 0).then_some(Digest::ZERO);
+    let uptime = Uptime { machine, boot: bytes.below(2).into(), elapsed_ms: bytes.near(1_000) };
+    let wall_ms = bytes.near(WALL_MS);
+    match bytes.below(5) {
+        0 => Command::AcceptTime(AcceptTime { wall_ms, uptime }),
+        1 => {
+            let (name, expected_ms) = ("a".to_owned(), bytes.near(WALL_MS));
+            Command::RewindSchedule(RewindSchedule { tenant, name, expected_ms, next_ms: wall_ms })
+        }
+        kind => Command::ConfirmTime(ConfirmTime { wall_ms, is_agreed: kind == 2, uptime }),
+    }
+}
+
 /// A command about stored data.
 fn storage_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
     match kind {
+        24 if seed > 1 => date_command(TenantId(seed.into()), bytes),
         24 => Command::SetRetention(SetRetention { times_ms: times(bytes) }),
         25 if seed > 0 && bytes.below(2) == 0 => upload_command(TenantId(seed.into()), bytes),
         25 if seed > 1 => Command::RecordUpload(RecordUpload {

@@ -67,7 +67,7 @@ faults! {
     Skew = "skew",
     /// Monotonic clocks run at different rates.
     Drift = "drift",
-    /// A wall clock jumps.
+    /// A wall clock jumps days ahead or behind, or is corrected.
     ClockJump = "clock-jump",
     /// A timer fires late.
     LateTick = "late-tick",

@@ -17,4 +17,6 @@ pub enum NodeMutant {
     RenewChallenge,
     /// Servers sign any checkpoint of the log that another one shows.
     SignAnything,
+    /// The leader ends retention by its own clock, without confirmed time.
+    ReleaseByOwnClock,
 }

@@ -109,7 +109,7 @@ impl World {
         }
         identity.node_mutant = self.node_mutant;
         let Some(node) = self.nodes.get_mut(index) else { return };
-        let wall_ms = WALL_MS + node.wall_offset_ms + now_us / 1_000;
+        let wall_ms = WALL_MS.saturating_add_signed(node.wall_offset_ms) + now_us / 1_000;
         let mut shim = identity.shim.take().unwrap_or_default();
         shim.rebase(node.clock.local_us(now_us));
         match Worker::start(&node.disk, identity, shim, (servers, wall_ms), self.cost, &self.plan.limits) {

@@ -94,9 +94,9 @@ impl World {
         let mut commands: Vec<Command> = Vec::new();
         let stored = total(state);
         if stored > if self.calm { 0 } else { MAX_STORED } {
-            // Wall clocks jump by up to 12 days, so this is later than the end of every job. Each release has another
+            // Wall clocks jump by up to 62 days, so this is later than the end of every job. Each release has another
             // time, so that checkers see it.
-            let until_ms = WALL_MS + 60 * DAY_MS + self.now_us / 1_000;
+            let until_ms = WALL_MS + 90 * DAY_MS + self.now_us / 1_000;
             let retained = [Retained::Logs, Retained::Results, Retained::Inputs];
             let until_ms = retained.into_iter().map(|retained| (retained, until_ms)).collect();
             commands.push(Command::ReleaseStorage(ReleaseStorage { until_ms }));

@@ -389,16 +389,7 @@ impl World {
                 let slow = (now_us + chance.between(500_000, 5_000_000), chance.between(500, 20_000));
                 self.nodes.get_mut(victim).into_iter().for_each(|node| node.slow = slow);
             }
-            Fault::ClockJump => {
-                let victim = chance.index(self.nodes.len());
-                let to_ms = chance.below(1_000_000_000);
-                if let Some(node) = self.nodes.get_mut(victim) {
-                    node.wall_offset_ms = to_ms;
-                    if let Process::Client(client) = &mut node.process {
-                        client.set_wall_offset(to_ms);
-                    }
-                }
-            }
+            Fault::ClockJump => self.jump_clock(chance),
             Fault::LateTick => {
                 // Counted at each late tick.
                 let until_us = now_us + chance.between(500_000, 5_000_000);

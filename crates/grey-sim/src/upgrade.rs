@@ -76,7 +76,7 @@ impl World {
 
     /// Whether a fault of this run needs changes of the feature level.
     pub fn has_levels(&self) -> bool {
-        [Fault::Upgrade, Fault::QuotaChange, Fault::BrokenExecutor, Fault::MixedTenants]
+        [Fault::Upgrade, Fault::QuotaChange, Fault::BrokenExecutor, Fault::MixedTenants, Fault::ClockJump]
             .into_iter()
             .any(|fault| self.plan.has(fault))
     }
@@ -135,6 +135,9 @@ impl World {
         let mut of_tenants = if has_mixed { self.storage_commands(index) } else { Vec::new() };
         if has_mixed {
             of_tenants.extend(self.schedule_commands(index));
+        } else if self.plan.has(Fault::ClockJump) {
+            // The operator of mixed tenants releases data ahead of time, which confirmed time would prevent.
+            of_tenants.extend(self.retention_commands(index).unwrap_or_default());
         }
         let Some(Process::Server(server)) = self.nodes.get_mut(index).map(|node| &mut node.process) else {
             return Ok(());
@@ -152,8 +155,8 @@ impl World {
         }
         if has_mixed {
             commands.extend(self.plan.mixed.missing(state, DEFAULTS, calm));
-            commands.extend(of_tenants);
         }
+        commands.extend(of_tenants);
         self.upgrade.quotas.retain(|_, wanted| !calm && now_us < wanted.until_us);
         for tenant in (1..=TENANTS).map(TenantId) {
             let present = state.quota(tenant).map(|row| row.quota).unwrap_or_default();

@@ -92,7 +92,7 @@ pub struct Client {
     hurry: VecDeque<u64>,
     pub leader: u64,
     servers: u64,
-    wall_offset_ms: u64,
+    wall_offset_ms: i64,
     /// Capacity of the largest worker at the start of the run.
     pub largest_millicores: u64,
 }
@@ -190,7 +190,7 @@ impl Client {
         self.hurry.extend(0..operations);
     }
 
-    pub fn set_wall_offset(&mut self, offset_ms: u64) {
+    pub fn set_wall_offset(&mut self, offset_ms: i64) {
         self.wall_offset_ms = offset_ms;
     }
 
@@ -340,7 +340,7 @@ impl Client {
     }
 
     fn wall_ms(&self) -> u64 {
-        WALL_MS.saturating_add(self.wall_offset_ms)
+        WALL_MS.saturating_add_signed(self.wall_offset_ms)
     }
 
     fn submission(&self, operation: u64, chance: &mut Stream, plan: &Plan, counters: &mut Counters) -> Wish {

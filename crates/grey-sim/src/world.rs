@@ -72,7 +72,7 @@ pub struct Node {
     pub stays_down: bool,
     /// One of its writes is or will be misdirected.
     pub at_risk: bool,
-    pub wall_offset_ms: u64,
+    pub wall_offset_ms: i64,
     busy_until_us: u64,
     inbox: VecDeque<Input>,
     last_ms: u64,
@@ -258,7 +258,7 @@ impl World {
             }
             let mut node = Node::new(Clock { drift_ppm, started_us: 0 });
             if plan.has(Fault::Skew) {
-                node.wall_offset_ms = chance.clock.below(3_600_000);
+                node.wall_offset_ms = chance.clock.below(3_600_000) as i64;
                 counters.count(Fault::Skew);
             }
             if let Some(client) = number.checked_sub(servers + workers) {

@@ -62,10 +62,14 @@ impl TlsIdentity {
         }
     }
 
-    /// Whether at least half of the validity is over, or the time of issue lies in the future.
+    /// Whether at least half of the validity is over, or a wrong clock has dated the certificate.
     pub fn needs_renewal(&self, wall_ms: u64) -> bool {
         let half = self.issued_ms.saturating_add(self.expires_ms.saturating_sub(self.issued_ms) / 2);
-        wall_ms >= half || wall_ms < self.issued_ms
+        let has_expired = |place: usize| {
+            self.chain.get(place).is_some_and(|der| crate::peer::has_expired(der, wall_ms).unwrap_or(false))
+        };
+        // A leader whose clock is behind issues expired certificates. No renewal helps if the issuing key has expired.
+        wall_ms >= half || wall_ms < self.issued_ms || (has_expired(0) && !has_expired(1))
     }
 
     /// The node's own certificate, in DER.
@@ -93,9 +97,9 @@ impl fmt::Debug for TlsIdentity {
     }
 }
 
-/// The current identity, which new connections present.
+/// The current identity, which new connections present, and its expiry.
 #[derive(Debug, Clone)]
-pub struct IdentityHandle(Arc<RwLock<Arc<CertifiedKey>>>);
+pub struct IdentityHandle(Arc<RwLock<(Arc<CertifiedKey>, u64)>>);
 
 impl IdentityHandle {
     /// Presents `identity` on new connections.
@@ -103,7 +107,7 @@ impl IdentityHandle {
     /// # Errors
     /// [`TrustError::Tls`] when the key cannot be used.
     pub fn new(identity: &TlsIdentity) -> Result<IdentityHandle, TrustError> {
-        Ok(IdentityHandle(Arc::new(RwLock::new(Arc::new(identity.certified()?)))))
+        Ok(IdentityHandle(Arc::new(RwLock::new((Arc::new(identity.certified()?), identity.expires_ms)))))
     }
 
     /// Replaces the identity for new connections.
@@ -111,12 +115,18 @@ impl IdentityHandle {
     /// # Errors
     /// [`TrustError::Tls`] when the key cannot be used.
     pub fn replace(&self, identity: &TlsIdentity) -> Result<(), TrustError> {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(identity.certified()?);
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) =
+            (Arc::new(identity.certified()?), identity.expires_ms);
         Ok(())
     }
 
+    /// The expiry of the current certificate by the local wall clock, in milliseconds since 1970.
+    pub fn expires_ms(&self) -> u64 {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).1
+    }
+
     fn shown(&self) -> Arc<CertifiedKey> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().unwrap_or_else(PoisonError::into_inner).0.clone()
     }
 }
 

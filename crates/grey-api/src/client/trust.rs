@@ -6,7 +6,8 @@ use std::sync::Arc;
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, TrustAnchor};
+use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
+use rustls::time_provider::TimeProvider;
 use rustls::{ClientConfig, RootCertStore, SignatureScheme};
 
 use super::expired_certificate::AcceptsExpired;
@@ -36,6 +37,16 @@ fn only_ed25519(known: WebPkiSupportedAlgorithms) -> Option<WebPkiSupportedAlgor
     let mapping = known.mapping.get(place..=place)?;
     let (_, all) = mapping.first()?;
     Some(WebPkiSupportedAlgorithms { all, mapping })
+}
+
+/// Gives milliseconds since 1970.
+#[derive(Debug)]
+struct Clock(fn() -> u64);
+
+impl TimeProvider for Clock {
+    fn current_time(&self) -> Option<UnixTime> {
+        Some(UnixTime::since_unix_epoch(core::time::Duration::from_millis(self.0())))
+    }
 }
 
 /// Root certificates that a server's certificate must lead to, over TLS 1.3.
@@ -116,6 +127,13 @@ impl Trust {
     pub fn accepting_expired(self) -> Trust {
         let mut config = ClientConfig::clone(&self.config);
         config.dangerous().set_certificate_verifier(Arc::new(AcceptsExpired(self.verifier.clone())));
+        Trust { config: Arc::new(config), ..self }
+    }
+
+    /// The same trust, which checks dates by this clock instead of the machine's. It gives milliseconds since 1970.
+    pub fn with_clock(self, now_ms: fn() -> u64) -> Trust {
+        let mut config = ClientConfig::clone(&self.config);
+        config.time_provider = Arc::new(Clock(now_ms));
         Trust { config: Arc::new(config), ..self }
     }
 

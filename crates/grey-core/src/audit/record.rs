@@ -33,7 +33,10 @@ impl Transaction<'_> {
     fn record_of(&self, requester: Option<&Requester>) -> Result<AuditRecord, Stop> {
         let now_ms = self.rows.meta.wall_ms.max(self.rows.meta.founded_at_ms);
         let at_ms = requester.map(|requester| requester.wall_ms).filter(|at_ms| utc(*at_ms).is_some());
-        let mut record = AuditRecord::at(at_ms.unwrap_or(now_ms))
+        // Retention counts from this time, so a clock that is far behind must not set it.
+        let confirmed_ms = self.read_time().map_or(0, |time| time.confirmed_ms());
+        let earliest_ms = confirmed_ms.saturating_sub(crate::model::MAX_CLOCK_SKEW_MS);
+        let mut record = AuditRecord::at(at_ms.unwrap_or(now_ms).max(earliest_ms))
             .map_err(|_| Stop::Bug("the state's wall clock is out of range"))?;
         let Some(requester) = requester else {
             record.actor = CLUSTER_ACTOR.to_owned();

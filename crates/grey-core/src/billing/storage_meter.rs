@@ -9,6 +9,8 @@ use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 use crate::table::numbered_keys;
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
+/// The longest time that one measurement charges for, which is 3 times their interval.
+const MAX_METERED_MS: u64 = 15 * 60_000;
 
 /// The number of a day in UTC, and that of a tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,9 +86,10 @@ impl Transaction<'_> {
         let base = self.rows.base;
         let last_ms = base.storage_metered_ms();
         self.rows.cluster.insert(ClusterKey::StorageMeter, ClusterRow::StorageMeter(wall_ms));
-        // The bound keeps a clock that is wrong for a moment from charging for years.
+        // The bound keeps a clock that is wrong for a moment from charging for time that never passed.
+        let longest_ms = if base.read_time().is_some() { MAX_METERED_MS } else { DAY_MS };
         let since_ms = last_ms.filter(|last_ms| base.meters_storage(*last_ms));
-        let elapsed_ms = since_ms.map_or(0, |since_ms| wall_ms.saturating_sub(since_ms).min(DAY_MS));
+        let elapsed_ms = since_ms.map_or(0, |since_ms| wall_ms.saturating_sub(since_ms).min(longest_ms));
         for tenant in base.tenants.keys() {
             let byte_ms = u128::from(base.stored_by(*tenant).total()) * u128::from(elapsed_ms);
             if byte_ms > 0 {

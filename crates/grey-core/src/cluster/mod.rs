@@ -2,6 +2,8 @@
 
 mod authority;
 mod bootstrap;
+mod certificates;
+mod date;
 mod expiry;
 mod join_tokens;
 mod meta;
@@ -16,6 +18,7 @@ mod worker_tokens;
 
 pub use authority::*;
 pub use bootstrap::*;
+pub use date::*;
 pub use expiry::*;
 pub use join_tokens::*;
 pub use meta::*;

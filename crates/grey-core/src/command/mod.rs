@@ -66,6 +66,7 @@ declare_commands! {
         SetSampling = 106, since TRUST_LEVEL => set_sampling;
         ClearSuspicion = 107, since TRUST_LEVEL => clear_suspicion;
         PruneUploads = 117, since TRUST_LEVEL => prune_uploads;
+        AcceptTime = 119, since RESILIENCE_LEVEL => accept_time;
     }
     unaudited {
         Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;
@@ -105,5 +106,7 @@ declare_commands! {
         RecordBlobs = 116, since TRUST_LEVEL => record_blobs;
         StartChecks(Box) = 108, since TRUST_LEVEL => start_checks;
         OpenDeferred = 109, since TRUST_LEVEL => open_deferred;
+        ConfirmTime = 118, since RESILIENCE_LEVEL => confirm_time;
+        RewindSchedule = 120, since RESILIENCE_LEVEL => rewind_schedule;
     }
 }

@@ -31,7 +31,7 @@ impl Audited for SetRetention {
 }
 
 /// Ends the retention of the content of all jobs that ended at or before these times. Servers remove content only once
-/// this is applied. The times only grow.
+/// this is applied. The times only grow, and no further than the confirmed time allows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseStorage {
     /// Wall clock, milliseconds since 1970.
@@ -146,8 +146,9 @@ impl Transaction<'_> {
     pub(crate) fn release_storage(&mut self, body: ReleaseStorage) -> Result<Answer, Stop> {
         let Some(mut row) = self.retention().cloned() else { return Ok(Answer::Done) };
         for (retained, until_ms) in &body.until_ms {
+            let allowed_ms = self.read_time().map_or(u64::MAX, |time| time.ago(row.time_ms(*retained)));
             let released_ms = row.released_until_ms.entry(*retained).or_default();
-            *released_ms = (*released_ms).max(*until_ms);
+            *released_ms = (*released_ms).max(allowed_ms.min(*until_ms));
         }
         let latest_ms = row.released_until_ms.values().copied().max().unwrap_or(0);
         let latest_s = u32::try_from(latest_ms / 1_000).unwrap_or(u32::MAX);

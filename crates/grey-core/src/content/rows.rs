@@ -9,10 +9,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::charges::SetRetention;
+use super::charges::{ReleaseStorage, SetRetention};
 use crate::model::{AttemptResult, JobId, Rejection, STORAGE_LEVEL, TaskId, TaskRange, TenantId, limits};
 use crate::state::{ClusterKey, ClusterRow, State};
 use crate::table::numbered_keys;
+
+/// A release is due when it moves a time by this part of the retention time.
+const RELEASES_PER_RETENTION: u64 = 64;
 
 /// Data with a retention time of its own. It is stored with a tag that never changes its meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -130,6 +133,18 @@ impl RetentionRow {
     /// The time up to which retention has ended; 0 if nothing was released yet.
     pub fn released_until_ms(&self, retained: Retained) -> u64 {
         self.released_until_ms.get(&retained).copied().unwrap_or(0)
+    }
+
+    /// The release that is due, if one of its times moves far enough. `ago` gives the latest date of an age.
+    pub fn due_release(&self, ago: impl Fn(u64) -> u64) -> Option<ReleaseStorage> {
+        // Audit records belong to no job, and need no release.
+        let of_jobs = [Retained::Logs, Retained::Results, Retained::Inputs, Retained::History];
+        let until_ms = of_jobs.map(|retained| (retained, ago(self.time_ms(retained))));
+        let is_due = until_ms.iter().any(|&(retained, until_ms)| {
+            until_ms.saturating_sub(self.released_until_ms(retained))
+                > self.time_ms(retained) / RELEASES_PER_RETENTION
+        });
+        is_due.then(|| ReleaseStorage { until_ms: until_ms.into() })
     }
 
     /// The time at which the charge for a job that ended at `ended_at_ms` is released with others, in seconds. Few

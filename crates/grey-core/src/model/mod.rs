@@ -4,6 +4,7 @@
 pub mod amount;
 mod attempt;
 mod certified_tier;
+mod confirmed_time;
 mod effect;
 mod entering;
 mod history;
@@ -24,6 +25,7 @@ mod verdict;
 
 pub use attempt::*;
 pub use certified_tier::*;
+pub use confirmed_time::*;
 pub use effect::*;
 pub use entering::*;
 pub use history::*;

@@ -23,7 +23,7 @@ pub(crate) use refusals::*;
 pub use transaction::*;
 
 use crate::billing::{MeteredDay, PriceLists, TenantDay};
-use crate::cluster::{Drafts, Meta};
+use crate::cluster::{DateRow, Drafts, Meta};
 use crate::content::{
     DeletedContent, DiscardedBlob, DiscardedByTime, InputIndex, InputKey, InputRow, ReservedUploads,
     StorageExpiry, StoredBytes, UploadReservation, UploadSums,
@@ -147,6 +147,12 @@ declare::declare_state! {
         reserved_uploads: KeyedTable<InputKey, UploadReservation, ReservedUploads> = 87;
         upload_sums: Table<TenantId, UploadSums> = 88;
         discarded: KeyedTable<DiscardedBlob, u64, DiscardedByTime> = 89;
+        /// Only the cluster has a row, with the number 0.
+        date: Table<TenantId, DateRow> = 90;
+        /// The tasks whose attempts have asked for a tolerance before their start.
+        fetching: Table<TaskId, bool> = 92;
+        /// The live tasks whose newest checkpoint was dropped, each with the worker that had it.
+        dropped_checkpoints: Table<TaskId, Arc<str>> = 93;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

@@ -10,9 +10,19 @@ impl State {
         self.cluster.index.nonces
     }
 
-    /// Tokens and nonces that have expired at this time, at most `most`.
+    /// Tokens and nonces that have expired at this time, at most `most`. A token stays until its expiry is confirmed,
+    /// unless its room is needed. Nonces cannot wait, because every renewal of a certificate adds one.
     pub(crate) fn expired_identities(&self, wall_ms: u64, most: usize) -> Vec<ClusterKey> {
         let expired = self.cluster.index.expiring.iter().take_while(|(expires, _)| *expires < wall_ms);
+        let confirmed_ms = self.read_time().map_or(u64::MAX, |time| time.confirmed_ms());
+        let join_tokens = self.join_tokens().count();
+        let tokens =
+            self.cluster.index.expiring.len().saturating_sub(self.used_nonces()).saturating_sub(join_tokens);
+        let expired = expired.filter(|(expires, key)| match key {
+            ClusterKey::JoinToken(_) => *expires < confirmed_ms || join_tokens >= limits::JOIN_TOKENS,
+            ClusterKey::Token(_) => *expires < confirmed_ms || tokens >= limits::TOKENS,
+            _ => true,
+        });
         expired.take(most).map(|(_, key)| key.clone()).collect()
     }
 }

@@ -37,6 +37,18 @@ pub enum WebhookOutcome {
 }
 
 impl Transaction<'_> {
+    /// A retry that a wrong clock has planned would wait until that date.
+    pub(crate) fn retry_webhooks_tried_after(&mut self, future_ms: u64) {
+        let base = self.rows.base;
+        for (job, _) in base.webhooks.iter().filter(|(_, row)| row.tried_wall_ms > future_ms) {
+            if let Some(WebhookState::Due { next_wall_ms, .. }) =
+                self.rows.webhooks.get_mut(job).map(|row| &mut row.state)
+            {
+                *next_wall_ms = 0;
+            }
+        }
+    }
+
     /// Refuses a webhook whose secret the tenant does not have, unless it is the default one.
     pub(crate) fn check_webhook(&self, body: &Submit) -> Result<(), Stop> {
         let webhook = body.groups.first().and_then(|group| group.spec.job_settings().webhook);

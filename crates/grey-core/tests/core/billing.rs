@@ -65,6 +65,17 @@ fn stored_content_is_metered_by_day_while_it_has_a_price() {
     assert!(mib_s(0, 2 * DAY_MS, Some("another")).is_empty());
 }
 
+#[test]
+fn jump_of_the_clock_bills_storage_for_15_minutes() {
+    let mut state = founded_at_newest().0;
+    crate::clocks::read(&mut state, crate::clocks::agreed(DAY_MS));
+    let with_input = TaskSpec { stdin: Some(blob(1, MIB)), ..spec("a") };
+    applied(&mut state, Command::Submit(submit(vec![(with_input, 1)]))).answer.unwrap();
+    set_prices(&mut state, (DAY_MS, DAY_MS), "storage_gib_month", 1).unwrap();
+    applied(&mut state, Command::MeterStorage(MeterStorage { wall_ms: 41 * DAY_MS })).answer.unwrap();
+    assert_eq!(state.storage_days(0, 99 * DAY_MS, None).iter().map(|day| day.mib_s).sum::<u64>(), 900);
+}
+
 /// The record of a report that ends a cancelled task and another one.
 fn report_after_cancel(mut state: State, outcome: Outcome) -> ReportRecord {
     applied(&mut state, register(1, 1, 64, Vec::new())).answer.unwrap();

@@ -8,6 +8,7 @@ mod authority;
 mod billing;
 mod breaker;
 mod choice;
+mod clocks;
 mod disconnection;
 mod elastic;
 mod exec;

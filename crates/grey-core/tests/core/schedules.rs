@@ -20,7 +20,7 @@ fn encoded(job: Submit) -> Vec<u8> {
     Entry { time_ms: 0, command: Command::Submit(job) }.encode().unwrap()
 }
 
-fn definition(job: Submit, overlap: Overlap) -> ScheduleDefinition {
+pub(crate) fn definition(job: Submit, overlap: Overlap) -> ScheduleDefinition {
     ScheduleDefinition {
         cron: "* * * * *".to_owned(),
         zone: "UTC".to_owned(),
@@ -93,6 +93,28 @@ fn finish(state: &mut State, task: u64, outcome: Outcome) {
     let body = report(state, WorkerId(1), vec![], vec![run]);
     applied(state, Command::Report(body)).answer.unwrap();
     applied(state, Command::Tick);
+}
+
+#[test]
+fn schedule_is_rewound_only_if_it_has_run_ahead_of_the_date() {
+    const EARLIER_MS: u64 = DUE_MS - 40 * 86_400_000;
+    for (confirmed_ms, has_run, is_rewound) in
+        [(EARLIER_MS, true, true), (EARLIER_MS, false, false), (DUE_MS, true, false)]
+    {
+        let mut state = scheduled(Overlap::Allow);
+        if has_run {
+            started(applied(&mut state, fire(0, false)).answer);
+        }
+        for wall_ms in [confirmed_ms, EARLIER_MS] {
+            crate::clocks::read(&mut state, crate::clocks::agreed(wall_ms));
+        }
+        let (expected_ms, due_ms) = (progress(&state).next_due_ms, EARLIER_MS + PERIOD_MS);
+        let rewind =
+            grey_core::RewindSchedule { tenant: TENANT, name: "a".to_owned(), expected_ms, next_ms: due_ms };
+        assert_eq!(applied(&mut state, Command::RewindSchedule(rewind)).answer.is_ok(), is_rewound);
+        let due = DueRun { expected_ms: due_ms, due_ms, next_ms: due_ms + PERIOD_MS, waits: false };
+        assert_eq!(applied(&mut state, demanded(Some(due))).answer.is_ok(), is_rewound);
+    }
 }
 
 #[test]

@@ -108,7 +108,7 @@ fn named(
     let Needed { blobs: mut named, mut lists, tasks, .. } = live;
     let needed =
         snapshots.records.jobs_of(&tasks, || Ok(())).map_err(|error: StoreError| error.to_string())?;
-    let cutoffs = snapshots.retention.cutoffs_at(wall_ms()).past_horizon(&snapshots.records);
+    let cutoffs = snapshots.retention.current_cutoffs().past_horizon(&snapshots.records);
     let view = snapshots.retention.applied.view();
     for kept in gathered.blobs().filter(|kept| kept.is_wanted(&cutoffs, &view, &needed)) {
         named.insert(kept.blob.digest);

@@ -4,8 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
-use grey_core::{BlobReference, Content, JobId, ReportRecord, RetentionRow, STORAGE_LEVEL, State};
+use grey_core::{
+    BlobReference, ConfirmedTime, Content, JobId, ReportRecord, Retained, RetentionRow, STORAGE_LEVEL, State,
+};
 use grey_proof::Digest;
+use grey_store::Horizons;
+
+use crate::clock::{reading, wall_ms};
 
 /// The assumed age of the deletions in the state with which a process starts. Content that came within this time may
 /// wait for its report.
@@ -29,6 +34,9 @@ pub(crate) struct RetentionView {
     pub(crate) last_discard_ms: Option<u64>,
     /// Wall clock, milliseconds since 1970.
     pub(crate) founded_at_ms: u64,
+    /// Unset at feature levels that go by the clock alone.
+    pub(crate) time: Option<ConfirmedTime>,
+    pub(crate) has_revoked_release: bool,
 }
 
 impl RetentionView {
@@ -40,6 +48,22 @@ impl RetentionView {
             deleted_at: BTreeMap::new(),
             last_discard_ms: state.last_discard_ms(),
             founded_at_ms: state.meta().founded_at_ms,
+            time: state.confirmed_time(),
+            has_revoked_release: state.has_revoked_release(),
+        }
+    }
+
+    /// The time up to which the cluster has ended a retention.
+    pub(crate) fn released_ms(&self, retained: Retained) -> u64 {
+        self.row.as_ref().map_or(0, |row| row.released_until_ms(retained))
+    }
+
+    /// The part of some horizons that the cluster has released.
+    pub(crate) fn released_of(&self, horizons: Horizons) -> Horizons {
+        Horizons {
+            logs_ms: horizons.logs_ms.min(self.released_ms(Retained::Logs)),
+            results_ms: horizons.results_ms.min(self.released_ms(Retained::Results)),
+            history_ms: horizons.history_ms.min(self.released_ms(Retained::History)),
         }
     }
 }
@@ -55,6 +79,24 @@ pub(crate) struct AppliedRetention {
 impl AppliedRetention {
     pub(crate) fn view(&self) -> Arc<RetentionView> {
         self.view.read().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default()
+    }
+
+    /// The latest date that surely has this age now. Everything that removes data because of its age asks here.
+    pub(crate) fn ago(&self, age_ms: u64) -> u64 {
+        let (view, reading) = (self.view(), reading());
+        let by_clock_ms = reading.wall_ms.saturating_sub(age_ms);
+        match &view.time {
+            Some(time) => time.after(&reading).ago(age_ms).min(by_clock_ms),
+            // This server has not applied its log yet.
+            None if view.founded_at_ms == 0 => 0,
+            None => by_clock_ms,
+        }
+    }
+
+    /// The time by which data of this age looks older by the clock.
+    pub(crate) fn delay(&self, age: Duration) -> Duration {
+        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        Duration::from_millis(wall_ms().saturating_sub(age_ms).saturating_sub(self.ago(age_ms)))
     }
 
     pub(crate) fn publish(&self, mut view: RetentionView) {

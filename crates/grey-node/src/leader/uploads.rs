@@ -27,9 +27,10 @@ pub(crate) async fn expire_uploads(node: Weak<Node>) {
         let read = move |replica: &Replica| -> BTreeSet<TenantId> {
             replica.state().tenants_of_idle_uploads(until_ms).take(RESERVATIONS_READ).collect()
         };
+        let pause = MAX_UPLOAD_PAUSE + node.retention.applied.delay(MAX_UPLOAD_PAUSE);
         for tenant in node.control.read_local(read).await.unwrap_or_default() {
             // After a failure, the next turn or the next leader tries again.
-            drop(end_idle(&node, tenant, MAX_UPLOAD_PAUSE).await);
+            drop(end_idle(&node, tenant, pause).await);
         }
     }
 }

@@ -1,10 +1,14 @@
 //! The leader's metrics about the replication to each server. There are few servers, so each has a label.
 
+use std::sync::atomic::AtomicU64;
+
 use grey_api::ServerStatus;
 use grey_replica::{FollowerState, Replica};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 
-use super::exposition::{Exposition, label};
-use crate::clock::wall_ms;
+use super::exposition::{Exposition, Labels, label};
+use crate::clock::{offsets_ms, wall_ms};
 use crate::followers::servers;
 
 /// The servers at one moment.
@@ -54,6 +58,17 @@ impl FollowersSample {
             "Committed entries that a server has not stored yet",
             each(|server, _| server.replication.behind_entries),
         );
+        let (offsets_ms, offsets) = (offsets_ms(), Family::<Labels, Gauge<f64, AtomicU64>>::default());
+        for server in &self.servers {
+            // A single server measures nothing, and its clock is the cluster's time.
+            if let Some(offset_ms) =
+                offsets_ms.get(&server.server).or((self.servers.len() == 1).then_some(&0))
+            {
+                offsets.get_or_create(&label("server", &*server.name)).set(*offset_ms as f64 / 1_000.0);
+            }
+        }
+        let help = "Time by which a server's clock is ahead of the cluster's; negative if it is behind";
+        exposition.times("server_clock_offset", help, offsets);
         exposition.gauge(
             "losses_tolerated",
             "Servers that can still be lost before the cluster stops",

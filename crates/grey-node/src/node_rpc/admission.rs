@@ -482,7 +482,9 @@ impl Admission {
         let last: Option<Envelope> = known.last.as_ref().and_then(|last| serde_json::from_slice(last).ok());
         let issued = self.issuing.with(known.issuer, |authority| {
             let issuer = authority.issuer().clone();
-            match last.as_ref().filter(|last| authority.vouches_for(last, tier)) {
+            match last.as_ref().filter(|last| {
+                authority.vouches_for(last, tier) && !authority.is_dated_ahead(last, wall_ms())
+            }) {
                 Some(last) => Ok((last.clone(), issuer, false)),
                 None => {
                     let made = authority.issue_proof_after(

@@ -5,16 +5,14 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Instant;
 
-use grey_core::{Command, ReleaseStorage, Retained, RetentionRow, SetRetention};
+use grey_core::{Command, Retained, SetRetention};
 use tokio::sync::{oneshot, watch};
 
 use super::stop::Stop;
+use crate::clock::reading;
 use crate::config::Retention;
-use crate::history::applied_retention::{AppliedRetention, RetentionView};
+use crate::history::applied_retention::AppliedRetention;
 use crate::messages::{Message, ProposalOutcome, Role};
-
-/// A release is proposed when it moves a time by this part of the retention time.
-const RELEASES_PER_RETENTION: u64 = 64;
 
 /// Proposes retention times and releases while this server leads.
 pub(crate) struct Agreement {
@@ -63,15 +61,18 @@ impl Agreement {
     }
 
     /// Ends the retention of jobs that ended long enough ago.
-    pub(super) fn release(&self, now_ms: u64) -> Result<(), Stop> {
+    pub(super) fn release(&self) -> Result<(), Stop> {
         let view = self.applied.view();
         if !self.role.borrow().leads {
             return Ok(());
         }
-        match due_release(&view, now_ms) {
-            Some(release) => self.propose(Command::ReleaseStorage(release)).map(drop),
-            None => Ok(()),
+        let due = view.row.as_ref().and_then(|row| row.due_release(|age_ms| self.applied.ago(age_ms)));
+        let Some(release) = due else { return Ok(()) };
+        // The state releases no more than its last reading allows.
+        if view.time.is_some() && !self.propose(Command::ConfirmTime(reading()))? {
+            return Ok(());
         }
+        self.propose(Command::ReleaseStorage(release)).map(drop)
     }
 
     /// Returns whether the command is applied. If not, the next call proposes it again.
@@ -87,24 +88,12 @@ impl Agreement {
     }
 }
 
-/// The release that is due, if one of its times moves far enough.
-fn due_release(view: &RetentionView, now_ms: u64) -> Option<ReleaseStorage> {
-    let row: &RetentionRow = view.row.as_ref()?;
-    let until_ms = |retained| now_ms.saturating_sub(row.time_ms(retained));
-    let is_due = |retained: &Retained| {
-        let moved_ms = until_ms(*retained).saturating_sub(row.released_until_ms(*retained));
-        moved_ms > row.time_ms(*retained) / RELEASES_PER_RETENTION
-    };
-    // Servers remove audit records by their own time, because these belong to no job.
-    let of_jobs = [Retained::Logs, Retained::Results, Retained::Inputs, Retained::History];
-    of_jobs.iter().any(is_due).then(|| ReleaseStorage {
-        until_ms: of_jobs.into_iter().map(|retained| (retained, until_ms(retained))).collect(),
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use grey_core::RetentionRow;
+
     use super::*;
+    use crate::history::applied_retention::RetentionView;
 
     #[test]
     fn change_by_operator_stays_in_local_cluster_that_started_with_its_configuration() {
@@ -138,15 +127,12 @@ mod tests {
     fn release_is_due_after_part_of_retention_time() {
         let times_ms = Retained::ALL.into_iter().map(|retained| (retained, 64_000)).collect();
         let mut row = RetentionRow { times_ms, ..RetentionRow::default() };
-        let due = |row: &RetentionRow, now_ms| {
-            due_release(&RetentionView { row: Some(row.clone()), ..RetentionView::default() }, now_ms)
-        };
+        let due = |row: &RetentionRow, now_ms: u64| row.due_release(|age_ms| now_ms - age_ms);
         assert_eq!(due(&row, 65_000), None);
         let release = due(&row, 65_001).unwrap();
         assert_eq!(release.until_ms.values().copied().collect::<Vec<_>>(), [1_001; 4]);
         row.released_until_ms = release.until_ms;
         assert_eq!(due(&row, 66_001), None);
         assert!(due(&row, 66_002).is_some());
-        assert_eq!(due_release(&RetentionView::default(), u64::MAX), None, "the cluster has no times yet");
     }
 }

@@ -267,12 +267,12 @@ impl Collector {
         (self.servers, self.lacks_copies) = (self.admitted_servers(), false);
         let is_urgent = self.has_blobs_to_discard();
         self.read_discarded()?;
-        self.wiring.agreement.release(wall_ms())?;
+        self.wiring.agreement.release()?;
         self.lacked_history = self.lacks_history();
         // A promise that ends during the scan may have led to a job that the marks lack.
-        let mut sweep = self.wiring.blobs.begin_sweep().up_to(SystemTime::now());
+        let mut sweep = self.wiring.blobs.begin_sweep().up_to(self.wiring.retention.promises_ended_until());
         let begin = self.begin_bucket_sweep(is_urgent);
-        let cutoffs = self.wiring.retention.announce(wall_ms()).past_horizon(&self.records);
+        let cutoffs = self.wiring.retention.announce().past_horizon(&self.records);
         let begun = SystemTime::now();
         let dropped_states = core::mem::take(&mut *self.wiring.retention.applied.dropped_states());
         let (marks, lists, over, Needed { oldest_started_ms, live, .. }) = loop {
@@ -297,6 +297,7 @@ impl Collector {
         {
             blobs.set_copied_among(self.servers.clone());
         }
+        self.wiring.among_others.iter().for_each(|blobs| blobs.missing.end_scan());
         let largest = core::mem::take(&mut self.job_sizes).largest(JOBS_REMEMBERED);
         *self.wiring.retention.largest_jobs.lock().unwrap_or_else(PoisonError::into_inner) = largest;
         let (segments, mut in_bucket) = (self.remove_segments(&over)?, None);
@@ -489,6 +490,7 @@ impl Collector {
         if !blobs.lacks_own_copy(digest) {
             return Ok(());
         }
+        blobs.missing.confirm(digest);
         let Err(error) = self.wiring.references.runtime.block_on(blobs.copy_here(digest)) else {
             // A copy waits for the network and the disk. A rest after each would make a new server wait 10 times as long.
             self.working_since = Stopwatch::start();
@@ -496,7 +498,8 @@ impl Collector {
         };
         tracing::debug!(%digest, %error, "a copy did not come; it is tried again at the next look");
         // A blob that no server has must not prevent all removals of servers.
-        self.lacks_copies |= !matches!(error, BlobsError::Elsewhere { .. }) && !error.is_damage();
+        self.lacks_copies |= blobs.local.continue_download(*digest).incoming.is_some()
+            || (!matches!(error, BlobsError::Elsewhere { .. }) && !error.is_damage());
         self.rest()
     }
 
@@ -573,7 +576,8 @@ impl Collector {
 
     fn remove_audit_records(&mut self) -> Result<(), Stop> {
         let (audit, retain_ms) = (self.wiring.audit.clone(), self.wiring.retention.policy().audit_ms);
-        let expired = remove_expired(&audit, retain_ms, wall_ms(), || self.rest())?;
+        let now_ms = self.wiring.retention.applied.ago(retain_ms).saturating_add(retain_ms).min(wall_ms());
+        let expired = remove_expired(&audit, retain_ms, now_ms, || self.rest())?;
         if let Some(number) = expired.seal {
             self.wiring.side.send(HistoryRequest::SealAudit(number)).map_err(|_| Stop::Ended)?;
         }

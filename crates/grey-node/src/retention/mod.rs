@@ -29,7 +29,8 @@ pub(crate) use live::{LiveReferences, Needed};
 pub(crate) use note::Gathered;
 pub(crate) use required::required_blobs;
 
-use crate::clock::wall_ms;
+use crate::blobs::UPLOAD_GRACE;
+use crate::clock::{system_time, wall_ms};
 use crate::config::{Retention, SECOND_MS, shown};
 use crate::history::applied_retention::{AppliedRetention, RetentionView};
 use crate::history::records::Records;
@@ -55,9 +56,13 @@ impl Retention {
         self.history_ms / SCANS_PER_RETENTION
     }
 
-    /// The cutoffs of a scan at `now_ms`.
+    /// The latest cutoffs that a scan at `now_ms` can have.
     fn cutoffs(&self, now_ms: u64) -> Cutoffs {
-        let ago = |kept_ms| now_ms.saturating_sub(kept_ms);
+        self.cutoffs_by(|kept_ms| now_ms.saturating_sub(kept_ms))
+    }
+
+    /// `ago` gives the latest date of an age.
+    fn cutoffs_by(&self, ago: impl Fn(u64) -> u64) -> Cutoffs {
         Cutoffs {
             horizons: Horizons {
                 logs_ms: ago(self.logs_ms),
@@ -90,13 +95,8 @@ impl Cutoffs {
         if !view.is_in_force {
             return self;
         }
-        let released = |retained| view.row.as_ref().map_or(0, |row| row.released_until_ms(retained));
-        let horizons = Horizons {
-            logs_ms: self.horizons.logs_ms.min(released(Retained::Logs)),
-            results_ms: self.horizons.results_ms.min(released(Retained::Results)),
-            history_ms: self.horizons.history_ms.min(released(Retained::History)),
-        };
-        Cutoffs { horizons, inputs_ms: self.inputs_ms.min(released(Retained::Inputs)) }
+        let inputs_ms = self.inputs_ms.min(view.released_ms(Retained::Inputs));
+        Cutoffs { horizons: view.released_of(self.horizons), inputs_ms }
     }
 }
 
@@ -141,15 +141,15 @@ impl RetentionState {
         self.applied.view().row.as_ref().map_or(self.configured, Retention::of)
     }
 
-    /// The cutoffs up to which this server may remove data at `now_ms`.
-    pub(crate) fn cutoffs_at(&self, now_ms: u64) -> Cutoffs {
-        self.policy().cutoffs(now_ms).agreed(&self.applied.view())
+    /// The cutoffs up to which this server may remove data.
+    pub(crate) fn current_cutoffs(&self) -> Cutoffs {
+        self.policy().cutoffs_by(|kept_ms| self.applied.ago(kept_ms)).agreed(&self.applied.view())
     }
 
     /// Publishes the cutoffs of a scan, and waits for submissions that were checked against the previous
     /// ones. Blocks the thread.
-    fn announce(&self, now_ms: u64) -> Cutoffs {
-        let cutoffs = self.cutoffs_at(now_ms);
+    fn announce(&self) -> Cutoffs {
+        let cutoffs = self.current_cutoffs();
         *self.cutoffs.lock().unwrap_or_else(PoisonError::into_inner) = cutoffs;
         drop(self.naming.blocking_write());
         cutoffs
@@ -170,7 +170,16 @@ impl RetentionState {
 
     /// The time until which a blob stays if a client is told at this moment that it is present.
     pub(crate) fn promised_until(&self) -> SystemTime {
-        SystemTime::now() + Duration::from_millis(self.policy().inputs_ms)
+        let confirmed_ms = self.applied.view().time.as_ref().map_or(0, |time| time.confirmed_ms());
+        system_time(wall_ms().max(confirmed_ms)) + Duration::from_millis(self.policy().inputs_ms)
+    }
+
+    /// Promises up to this time have surely run out. A blob's file has only the end of its promise, so this assumes the
+    /// longest one.
+    fn promises_ended_until(&self) -> SystemTime {
+        let longest = Duration::from_millis(self.policy().inputs_ms).max(UPLOAD_GRACE);
+        let began_ms = self.applied.ago(u64::try_from(longest.as_millis()).unwrap_or(u64::MAX));
+        (system_time(began_ms) + longest).min(SystemTime::now())
     }
 
     /// Must be held from the check of an earlier job's tasks until the new job that refers to them exists.
@@ -180,12 +189,12 @@ impl RetentionState {
 
     /// Whether a new job can use the output files of a job that ended at `ended_at_ms`. Small files are in its records.
     pub(crate) fn may_be_named(&self, records: &Records, ended_at_ms: u64, are_small: bool) -> bool {
-        let cutoffs = self.cutoffs.lock().unwrap_or_else(PoisonError::into_inner).horizons;
+        let view = self.applied.view();
+        let cutoffs = self.cutoffs.lock().unwrap_or_else(PoisonError::into_inner).agreed(&view).horizons;
         let Horizons { results_ms, history_ms, .. } = cutoffs.later(records.horizons());
         // Other servers may have removed what the cluster has released, before this one's next scan.
-        let view = self.applied.view();
-        let released_ms = view.row.as_ref().map_or(0, |row| row.released_until_ms(Retained::History));
-        // A leader whose clock was far ahead has released jobs that have not even begun.
+        let released_ms = view.released_ms(Retained::History);
+        // Without confirmed time, a leader whose clock was far ahead has released jobs that have not even begun.
         let released_ms =
             released_ms.min(self.policy().cutoffs(wall_ms() + CLOCK_SKEW_MS).horizons.history_ms);
         ended_at_ms > history_ms.max(released_ms) && (are_small || ended_at_ms > results_ms)
@@ -199,7 +208,7 @@ impl RetentionState {
             _ => (horizons.results_ms, policy.results_ms),
         };
         // A server that has just joined has not moved its own horizon yet.
-        let horizon_ms = horizon_ms.max(wall_ms().saturating_sub(kept_ms));
+        let horizon_ms = horizon_ms.max(self.applied.ago(kept_ms));
         ended_at_ms.is_some_and(|ended_at_ms| ended_at_ms <= horizon_ms)
     }
 
@@ -230,7 +239,7 @@ impl RetentionState {
             Class::Inputs => ("inputs are", Retained::Inputs),
         };
         let (flag, kept_ms) = (retained.name(), self.policy().time_ms(retained));
-        let released_ms = self.applied.view().row.as_ref().map_or(0, |row| row.released_until_ms(retained));
+        let released_ms = self.applied.view().released_ms(retained);
         let was_shorter = released_ms.saturating_add(kept_ms) > wall_ms().saturating_add(CLOCK_SKEW_MS);
         let time = shown(kept_ms);
         let detail = if was_shorter {

@@ -16,6 +16,7 @@ mod leadership;
 mod leases;
 mod linearizability;
 mod quotas;
+pub(crate) mod retention;
 mod separation;
 mod service;
 mod starts;
@@ -67,6 +68,8 @@ impl Checkers {
             Box::new(quotas::Quotas::default()),
             Box::new(held_quotas::HeldQuotas::default()),
             Box::new(charges::Charges::default()),
+            Box::new(retention::Cache),
+            Box::new(retention::Retention::default()),
             Box::new(separation::Separation),
             Box::new(forgeries::Forgeries),
             Box::new(service::Service::default()),

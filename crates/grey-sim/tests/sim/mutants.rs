@@ -95,6 +95,29 @@ mutants! { makes, NodeMutant:
     a_signature_under_a_forked_history_is_seen: SignAnything within 5 breaks ["forgeries-are-refused"],
 }
 
+#[test]
+fn retention_by_one_clock_is_seen_in_runs_that_confirmed_time_survives() {
+    let mut unseen = vec!["results-are-retained", "cache-takes-new-results"];
+    // The first 2 seeds break one promise each, until a change of the simulator moves their events.
+    for seed in [1, 13].into_iter().chain(14..80) {
+        let broken = |node_mutant| {
+            let faults = Some([Fault::ClockJump].into());
+            run(&Options { seconds: 15, node_mutant, faults, ..Options::new(seed) }, None).unwrap().broken
+        };
+        let promise = broken(Some(NodeMutant::ReleaseByOwnClock)).map(|broken| broken.promise);
+        if let Some(place) = unseen.iter().position(|unseen| Some(*unseen) == promise) {
+            println!("{} in seed {seed}", unseen.remove(place));
+            if unseen.is_empty() || grey_testkit::is_thorough() {
+                assert_eq!(broken(None), None, "seed {seed}");
+            }
+        }
+        if unseen.is_empty() {
+            return;
+        }
+    }
+    panic!("no seed breaks {unseen:?}");
+}
+
 #[cfg(feature = "mutants")]
 mod shrinking {
     use super::*;

@@ -109,6 +109,18 @@ fn proof_certificates_verify_under_their_issuing_key_despite_clock_skew() {
 }
 
 #[test]
+fn proof_certificate_from_a_clock_that_was_ahead_is_replaced_once() {
+    let (authority, key) = (first(), SigningKey::from_seed([9; 32]).verifying_key());
+    let issue =
+        |last, wall_ms| authority.issue_proof_after(last, (&key, NodeRole::Worker), "software", 7, wall_ms);
+    let ahead = issue(None, now_ms() + 86_400_000).unwrap();
+    assert!(authority.is_dated_ahead(&ahead, now_ms()));
+    for wall_ms in [now_ms(), 0] {
+        assert!(!authority.is_dated_ahead(&issue(Some(&ahead), wall_ms).unwrap(), wall_ms));
+    }
+}
+
+#[test]
 fn foreign_root_key_cannot_certify_issuing_key() {
     let (stranger, key) = (SigningKey::from_seed([7; 32]), SigningKey::from_seed(NEXT_SEED).verifying_key());
     let refused = certify_issuer(&stranger, first().root(), &key, None, 2, now_ms()).unwrap_err();

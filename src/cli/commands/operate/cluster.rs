@@ -9,6 +9,7 @@ use grey_api::{
 };
 use grey_request::NEWEST_FEATURE_LEVEL;
 
+use super::clock::{ClockArguments, clock};
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
 use super::entering::{Permission, entering_line};
 use super::preemption::{PREEMPTION_EXAMPLES, PreemptionArguments, preemption_text};
@@ -271,6 +272,8 @@ pub enum ClusterCommand {
     /// Show or change the retention times of the cluster's data. Omitted times stay
     #[command(after_help = RETENTION_EXAMPLES)]
     Retention(RetentionArguments),
+    /// Show the clocks of the servers, or accept a jump of the date
+    Clock(ClockArguments),
     /// Show or change the limits of tenants that have none of their own
     #[command(after_help = CLUSTER_QUOTA_EXAMPLES)]
     Quota(LimitArguments),
@@ -398,8 +401,8 @@ impl ClusterCommand {
     /// Whether its result is a setting, which has no name.
     fn prints_setting(&self) -> bool {
         use ClusterCommand::{
-            Caps, Disconnect, Entering, HalfLife, Isolation, Network, Preemption, Prices, Quota, Retention,
-            Sampling, Upgrade,
+            Caps, Clock, Disconnect, Entering, HalfLife, Isolation, Network, Preemption, Prices, Quota,
+            Retention, Sampling, Upgrade,
         };
         matches!(
             self,
@@ -412,6 +415,7 @@ impl ClusterCommand {
                 | Preemption(_)
                 | Sampling(_)
                 | Retention(_)
+                | Clock(_)
                 | Quota(_)
                 | Caps { .. }
                 | Prices(_)
@@ -485,6 +489,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                 output.result(&now, || format!("{}\n", preemption_text(&now)))?;
             }
             ClusterCommand::Sampling(arguments) => sampling(&client, arguments, output).await?,
+            ClusterCommand::Clock(arguments) => clock(&client, arguments, output).await?,
             ClusterCommand::Retention(arguments) => retention(&client, arguments, target, output).await?,
             ClusterCommand::Quota(arguments) => {
                 let request = arguments.request()?;

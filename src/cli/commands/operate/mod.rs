@@ -3,6 +3,7 @@
 pub mod autoscale;
 mod backup;
 pub mod bench;
+mod clock;
 pub mod cluster;
 mod disconnect;
 pub mod doctor;

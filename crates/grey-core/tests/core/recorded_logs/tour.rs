@@ -45,6 +45,7 @@ pub fn log_of_tour() -> Vec<Vec<u8>> {
     tour.check_results();
     tour.lose_worker();
     tour.add_spare();
+    tour.correct_clock();
     tour.log
 }
 
@@ -81,6 +82,35 @@ impl Tour {
         self.state.check().unwrap();
         self.log.push(bytes);
         answer.unwrap_or_else(|rejection| panic!("{rejection}: {entry:?}"))
+    }
+
+    /// A clock jumps ahead, gets a schedule, and is corrected.
+    fn correct_clock(&mut self) {
+        use grey_core::{AcceptTime, ConfirmTime, RewindSchedule, Uptime};
+        let (ahead_ms, uptime) =
+            (NOW + 40 * 86_400_000, Uptime { machine: Some(Digest::ZERO), boot: 1, elapsed_ms: 5 });
+        for (wall_ms, is_agreed) in [(NOW, true), (ahead_ms, false)] {
+            self.accept(Command::ConfirmTime(ConfirmTime { wall_ms, is_agreed, uptime }));
+        }
+        let mut definition =
+            crate::schedules::definition(submit(vec![(spec("tour"), 1)]), grey_core::Overlap::Skip);
+        definition.changed_wall_ms = ahead_ms;
+        let (tenant, name) = (TENANT, "ahead".to_owned());
+        let set = grey_core::SetSchedule {
+            tenant,
+            name: name.clone(),
+            definition,
+            next_due_ms: ahead_ms,
+            replaces: false,
+        };
+        self.accept(Command::SetSchedule(Box::new(set)));
+        self.accept(Command::AcceptTime(AcceptTime { wall_ms: NOW, uptime }));
+        self.accept(Command::RewindSchedule(RewindSchedule {
+            tenant,
+            name,
+            expected_ms: ahead_ms,
+            next_ms: NOW + 1,
+        }));
     }
 
     fn submit(&mut self, spec: TaskSpec, count: u32) -> (JobId, TaskRange) {

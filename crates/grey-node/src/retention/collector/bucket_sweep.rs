@@ -10,6 +10,8 @@ use grey_proof::Digest;
 
 use super::{CHECK_INTERVAL, Collector};
 use crate::blobs::{Blobs, Garbage, Sender, UPLOAD_GRACE};
+use crate::clock::system_time;
+use crate::history::applied_retention::AppliedRetention;
 use crate::retention::live::LiveReferences;
 use crate::retention::marks::Marks;
 use crate::retention::stop::Stop;
@@ -41,6 +43,7 @@ struct Scan<'a> {
     discarded: &'a BTreeMap<Digest, u64>,
     unreported_since: SystemTime,
     input_time: Duration,
+    applied: &'a AppliedRetention,
     references: &'a LiveReferences,
 }
 
@@ -55,7 +58,8 @@ impl Garbage for Scan<'_> {
     }
 
     fn written_before(&self, digest: &Digest, sender: Sender) -> SystemTime {
-        let ago = |time| SystemTime::now().checked_sub(time).unwrap_or(SystemTime::UNIX_EPOCH);
+        let ago =
+            |age: Duration| system_time(self.applied.ago(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)));
         match (sender, self.deleted.get(digest)) {
             (Sender::Server, Some(deleted_at)) => {
                 self.unreported_since.min(*deleted_at).max(ago(UPLOAD_GRACE))
@@ -113,8 +117,18 @@ impl Collector {
         let (references, deleted, deleted_jobs) =
             (&self.wiring.references, &self.deleted_blobs, begin.deleted_jobs);
         let input_time = Duration::from_millis(self.wiring.retention.policy().inputs_ms);
-        let discarded = &self.discarded.blobs;
-        let scan = Scan { begin, marks, live, deleted, discarded, unreported_since, input_time, references };
+        let (discarded, applied) = (&self.discarded.blobs, &*self.wiring.retention.applied);
+        let scan = Scan {
+            begin,
+            marks,
+            live,
+            deleted,
+            discarded,
+            unreported_since,
+            input_time,
+            applied,
+            references,
+        };
         let has_parts = self.bucket_sweeps.parts_at.is_none_or(|at| at.elapsed() >= PARTS_INTERVAL);
         let swept = references.runtime.block_on(async {
             tokio::select! {

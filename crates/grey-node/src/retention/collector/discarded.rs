@@ -65,7 +65,7 @@ impl Collector {
                 continue;
             }
             let deletion = Deletion { at, unreported_since, longest_promise: UPLOAD_GRACE };
-            let until = SystemTime::now() + SUBMISSION_GRACE;
+            let until = self.wiring.retention.promises_ended_until() + SUBMISSION_GRACE;
             if self.wiring.blobs.shorten_promise(&digest, deletion, STORED_AGAIN_GRACE, until)? {
                 self.discarded.due = Some(Instant::now() + SUBMISSION_GRACE);
             }
