@@ -90,3 +90,51 @@ fn list_of_a_tenant_holds_for_its_tasks_and_its_cache_and_only_its_admin_sets_it
     assert_eq!(output("t3"), of_lab);
     assert!(succeeds(&cluster, "audit list").contains("tenant.owners"));
 }
+
+#[test]
+fn results_of_workers_that_have_left_keep_their_proof_owner_and_cache_hit_on_new_and_restored_servers() {
+    let cluster = TestCluster::founded(3);
+    succeeds(&cluster, "tenant owners default lab");
+    let run = |format: &str| {
+        let job = json!({ "version": 1, "task": [{ "command": ["date", format], "cache": "always" }] });
+        std::fs::write(cluster.path("job.json"), job.to_string()).unwrap();
+        let task = cluster.json(&["submit", "job.json"]).unwrap()["first_task"].as_str().unwrap().to_owned();
+        wait_until("the task completes", || {
+            cluster.json(&["task", "status", &task]).unwrap_or_default()["state"] == "completed"
+        });
+        std::fs::write(cluster.path("proof.json"), succeeds(&cluster, &format!("task proof {task}")))
+            .unwrap();
+        assert!(succeeds(&cluster, "verify --root root.json proof.json").contains("lab"));
+        succeeds(&cluster, &format!("task logs {task}"))
+    };
+    let run_on_passing_worker = |name: &str, format: &str| {
+        let token = succeeds(&cluster, "cluster token --role worker --owner lab");
+        let mut command = cluster.worker_command(name, Some(&token));
+        command.arg("--ephemeral");
+        cluster.spawn(name, command);
+        let output = run(format);
+        cluster.terminate(name);
+        wait_until("the worker has left", || cluster.node(name).is_none());
+        output
+    };
+    std::fs::write(cluster.path("root.json"), succeeds(&cluster, "cluster root")).unwrap();
+    let outputs = [run_on_passing_worker("w1", "+a%N"), run_on_passing_worker("w2", "+b%N")];
+    // The join of w2 has moved the first certificate to history. The next join or restore moves the second one.
+    succeeds(&cluster, "cluster snapshot backup");
+    cluster.start_new_server(2, &cluster.token("server"));
+    wait_until("the new server leads", || cluster.grey(&["cluster", "transfer", "s2"]).status == 0);
+    assert_eq!(["+a%N", "+b%N"].map(run), outputs);
+
+    cluster.kill_9("s1");
+    cluster.kill_9("s2");
+    let mut restore =
+        cluster.command(&["cluster", "restore", "backup", "--root-key", "root.key", "--name", "s3"]);
+    restore
+        .env("GREY_DATA", cluster.path("s3"))
+        .env("GREY_LISTEN", cluster.address(3).trim_start_matches("https://"));
+    let restored = Ran::of(restore.output().unwrap());
+    assert_eq!(restored.status, 0, "{restored:?}");
+    cluster.start_server("s3");
+    wait_until("the restored server answers", || cluster.node("s3").is_some());
+    assert_eq!(["+a%N", "+b%N"].map(run), outputs);
+}

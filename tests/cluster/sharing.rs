@@ -285,3 +285,22 @@ fn worker_finds_its_cards_and_tasks_ask_for_models_and_parts() {
     let other = submit(&cluster, "default", json!({ "command": ["true"], "gpu_model": "H100" }));
     assert!(status(&cluster, &other)["reason"].as_str().unwrap().contains("cards of the model `H100`"));
 }
+
+#[test]
+fn worker_keeps_neither_replaced_checkpoints_nor_all_that_it_cannot_store() {
+    let cluster = with_workers(&["w1"]);
+    let script = r#"cd "$GREY_STATE"
+        save() { head -c 100000 /dev/urandom >new; mv new $1.done; }
+        for step in 1 2 3 4; do save $step; while test -e $step.done; do sleep 0.1; done; done
+        touch "$1/saved"; until test -e "$1/away"; do sleep 0.1; done
+        for step in 5 6; do save $step-a; save $step-b; while test -e $step-a.done; do sleep 0.1; done; done
+        touch "$1/pruned""#;
+    let command = json!(["sh", "-ec", script, "sh", cluster.path("")]);
+    submit(&cluster, "default", json!({ "command": command, "resume": true, "disconnect": "5m" }));
+    wait_until("3 checkpoints are saved", || cluster.path("saved").exists());
+    wait_until("the worker has the blobs of only 1", || cluster.blobs("w1") <= 3);
+    cluster.kill_9("s1");
+    std::fs::write(cluster.path("away"), "").unwrap();
+    wait_until("replaced checkpoints disappear without a server", || cluster.path("pruned").exists());
+    cluster.kill_9("w1");
+}

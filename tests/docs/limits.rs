@@ -129,7 +129,7 @@ fn cluster() -> Vec<Row> {
         ("validity of a token for many workers", time(limits::WORKER_TOKEN_MS)),
         ("tenants that such a token names", count(limits::WORKER_TOKEN_TENANTS)),
         ("name of an owner of workers", size(limits::OWNER_BYTES)),
-        ("certificates, including those of removed nodes", count(limits::CERTIFICATES)),
+        ("certificates of the present nodes", count(limits::CERTIFICATES)),
         ("tasks that wait for the room of their victims", count(limits::CLAIMS)),
         ("size of all secrets", size(limits::ALL_SECRET_BYTES)),
         ("size of the different `secret_env` of all live jobs", size(limits::ALL_SECRET_ENV_BYTES)),

@@ -60,7 +60,7 @@ pub(crate) struct Held {
     pub(crate) phase: HeldPhase,
     /// Whether other attempts have its resources already.
     pub(crate) is_parked: bool,
-    /// Set once its program runs, if the worker has a lease.
+    /// Set while it fetches its inputs and once its program runs, if the worker has a lease.
     pub(crate) age: Option<Box<Age>>,
     /// Set once it has its inputs.
     pub(crate) manifest: Option<Box<ManifestDigests>>,
@@ -108,6 +108,8 @@ pub struct Agent {
     statements: StatementVersion,
     /// Whether it may ask for tolerances in this session.
     may_extend: bool,
+    /// Whether it has got [`WorkerMessage::OfferReturns`]. Only a restore lowers the level, and that removes all workers.
+    may_return: bool,
     sampled: Sampled,
     lease: Option<Lease>,
     pub(crate) held: BTreeMap<AttemptId, Held>,
@@ -158,6 +160,7 @@ impl Agent {
             due_number: 0,
             statements: StatementVersion::V1,
             may_extend: false,
+            may_return: false,
             sampled: Sampled::default(),
             lease: options.lease.clone().map(Lease::new).transpose()?,
             held: BTreeMap::new(),
@@ -330,6 +333,7 @@ impl Agent {
             WorkerMessage::Unavailable { .. } | WorkerMessage::Saved(..) => {}
             WorkerMessage::SignVersion2 => self.statements = StatementVersion::V2,
             WorkerMessage::OfferTolerances => self.may_extend = true,
+            WorkerMessage::OfferReturns => self.may_return = true,
             WorkerMessage::OfferSamples => self.sampled.is_offered = true,
             WorkerMessage::Tolerate(tolerances) => self.tolerate(&tolerances),
         }
@@ -555,7 +559,7 @@ impl Agent {
     }
 
     /// Reports the end of an attempt. Its outputs are either in `result` or durable elsewhere.
-    pub fn finished(&mut self, attempt: AttemptId, result: AttemptResult, usage: Usage) {
+    pub fn finished(&mut self, attempt: AttemptId, mut result: AttemptResult, usage: Usage) {
         let Some(mut held) = self.held.remove(&attempt) else {
             self.outputs.push_back(Output::Release(vec![attempt]));
             return;
@@ -563,7 +567,13 @@ impl Agent {
         self.started.remove(&attempt);
         self.free(&mut held);
         self.prefetch.completed(1);
-        let is_returned = held.phase == HeldPhase::GivenBack && result.outcome == Outcome::Infrastructure;
+        let mut is_returned = held.phase == HeldPhase::GivenBack && result.outcome == Outcome::Infrastructure;
+        if is_returned && self.may_return && result.dropped_checkpoint().is_some() {
+            // Only a result reaches the task's history.
+            result.message.insert_str(0, AttemptResult::RETURNED);
+            result.message.truncate(result.message.floor_char_boundary(limits::MESSAGE_BYTES));
+            is_returned = false;
+        }
         if let Some(drain) = self.drain.as_mut().filter(|_| is_returned) {
             drain.ended_early.push(attempt);
         }

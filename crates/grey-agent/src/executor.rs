@@ -252,6 +252,10 @@ pub trait Executor: Send + Sync {
         Ok(None)
     }
 
+    /// Removes the complete states that a newer one has replaced, but not the one that was taken. It must not overlap with
+    /// [`Executor::take_state`].
+    fn prune_states(&self, _attempt: AttemptId) {}
+
     /// Removes the state that was taken last.
     fn drop_state(&self, _attempt: AttemptId) {}
 

@@ -343,6 +343,12 @@ impl Executor for ProcessExecutor {
         state::take(&self.shared.work, attempt, spec)
     }
 
+    fn prune_states(&self, attempt: AttemptId) {
+        if let Err(error) = state::prune(&self.shared.work, attempt) {
+            tracing::debug!(task = %attempt.task, %error, "replaced checkpoints were not removed");
+        }
+    }
+
     fn drop_state(&self, attempt: AttemptId) {
         if let Err(error) = state::remove_taken(&self.shared.work, attempt) {
             tracing::warn!(task = %attempt.task, epoch = %attempt.epoch, %error, "a saved state was not removed");
@@ -502,6 +508,7 @@ fn abilities(
         .with(shim_client.takes_sockets().then_some(Ability::Port))
         .with(shim_client.takes_grace().then_some(Ability::TrackEntering))
         .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Tolerance))
+        .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Return))
         .with(shim_client.takes_grace().then_some(Ability::Interruption))
         .with([Ability::Samples, Ability::Architecture(Architecture::named(std::env::consts::ARCH))])
 }

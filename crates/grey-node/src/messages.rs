@@ -189,8 +189,6 @@ pub(crate) enum WorkerMessage {
     Prepared(Box<Execution>, Result<Received, GatherError>),
     /// An attempt's outputs are stored.
     Stored(AttemptId, Box<AttemptResult>, Usage),
-    /// The outputs of an attempt still wait for room on the servers, or for the bucket.
-    Park(AttemptId),
     /// A state of an attempt is durable. The task has completed it this long ago.
     SaveState(AttemptId, Box<DirectoryReference>, Duration),
     /// The last change to the outbox is durable.
@@ -202,7 +200,9 @@ pub(crate) enum WorkerMessage {
     /// Collect the worker's metrics.
     CollectMetrics(oneshot::Sender<WorkerSample>),
     /// Take no more tasks. Return those that have not ended after this time, and answer once nothing is left.
-    Drain(Duration, oneshot::Sender<()>),
+    Drain { time: Duration, upload_timeout: Duration, drained: oneshot::Sender<()> },
+    /// Give up the uploads of a drain, and answer once the leader knows of the dropped checkpoints.
+    AbortDrain(oneshot::Sender<()>),
     /// Take no more tasks. Return those that have not started, and answer once the leader has them.
     Leave(oneshot::Sender<()>),
     /// Answer once the worker has held no task for this time.

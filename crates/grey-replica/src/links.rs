@@ -160,6 +160,7 @@ fn size_bytes(message: &WorkerMessage) -> u64 {
         | WorkerMessage::Unavailable { .. }
         | WorkerMessage::OfferTolerances
         | WorkerMessage::OfferSamples
+        | WorkerMessage::OfferReturns
         | WorkerMessage::SignVersion2 => SMALL,
     }
 }
@@ -174,6 +175,7 @@ fn class(message: &WorkerMessage) -> Class {
         | WorkerMessage::Registered { .. }
         | WorkerMessage::OfferTolerances
         | WorkerMessage::OfferSamples
+        | WorkerMessage::OfferReturns
         | WorkerMessage::Tolerate(_)
         | WorkerMessage::SignVersion2 => Class::Ending,
         WorkerMessage::Assign(_) | WorkerMessage::ChangeTimeout(..) | WorkerMessage::Revoke(_) => {

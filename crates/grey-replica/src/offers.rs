@@ -28,6 +28,11 @@ impl Offer {
                 message: WorkerMessage::OfferTolerances,
             },
             Offer { ability: Ability::Samples, level: USAGE_LEVEL, message: WorkerMessage::OfferSamples },
+            Offer {
+                ability: Ability::Return,
+                level: grey_core::RESILIENCE_LEVEL,
+                message: WorkerMessage::OfferReturns,
+            },
         ];
         all.into_iter().filter(|offer| abilities.has(offer.ability)).collect()
     }

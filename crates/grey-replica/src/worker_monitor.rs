@@ -54,6 +54,7 @@ impl Endings {
             match run.result.outcome {
                 // The worker had no leader to talk to.
                 _ if run.result.is_lease_expiry() => {}
+                _ if run.result.is_return() => {}
                 Outcome::Infrastructure => endings.failed += attempts,
                 // These may never have run.
                 Outcome::Cancelled | Outcome::InputRefused => {}

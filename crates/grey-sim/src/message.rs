@@ -140,6 +140,7 @@ fn describe(message: &WorkerMessage) -> String {
         WorkerMessage::SignVersion2 => "sign version 2".to_owned(),
         WorkerMessage::OfferTolerances => "tolerances are offered".to_owned(),
         WorkerMessage::OfferSamples => "samples are taken".to_owned(),
+        WorkerMessage::OfferReturns => "returns are taken".to_owned(),
         WorkerMessage::Tolerate(tolerances) => format!("tolerate {tolerances:?}"),
     }
 }

@@ -225,6 +225,7 @@ mod tests {
                 running_ms: None,
                 item: None,
                 tolerance_ms: None,
+                dropped_checkpoint: None,
                 disconnected: None,
                 usage: None,
             };

@@ -5,7 +5,10 @@ use grey_core::{AttemptId, ExtendLease, FromWorker, Heartbeat, Tolerance, Worker
 use super::{Agent, HeldPhase, Link, Output};
 use crate::executor::StopReason;
 
-/// The age of a running attempt, and the tolerance that it was granted for it.
+/// An attempt that has its inputs sooner costs no entry in the log for them, in milliseconds.
+const MIN_FETCH_MS: u64 = 250;
+
+/// The time for which an attempt has fetched its inputs or has run, and the tolerance that it was granted for it.
 #[derive(Debug)]
 pub(crate) struct Age {
     /// The agent's clock when the attempt had the age `before_ms`, in microseconds.
@@ -14,6 +17,8 @@ pub(crate) struct Age {
     tolerance: Tolerance,
     /// Whether the executor may have a tolerance, and so ends the attempt by itself.
     may_outlive_lease: bool,
+    /// Whether it fetches its inputs. It then has no process that could run beside another attempt.
+    is_fetching: bool,
 }
 
 impl Age {
@@ -23,6 +28,7 @@ impl Age {
             before_ms: 0,
             tolerance: Tolerance::LEASE,
             may_outlive_lease: false,
+            is_fetching: false,
         })
     }
 
@@ -33,6 +39,7 @@ impl Age {
             before_ms: age_ms,
             tolerance: Tolerance::LEASE,
             may_outlive_lease: true,
+            is_fetching: false,
         })
     }
 
@@ -50,6 +57,30 @@ impl Agent {
     /// Whether this worker may start attempts now.
     pub fn has_lease(&self) -> bool {
         self.lease.as_ref().is_none_or(|lease| !lease.is_over())
+    }
+
+    /// Reports that an attempt fetches its inputs. The end of the lease does not stop that.
+    pub fn fetches(&mut self, attempt: AttemptId) {
+        if let Some(held) = self.held.get_mut(&attempt).filter(|_| self.lease.is_some()) {
+            // It outgrows this early, so that the log knows of it before a link can fail for long.
+            let tolerance = Tolerance { longest_ms: MIN_FETCH_MS, ..Tolerance::LEASE };
+            let age = Age {
+                since_us: self.now_us,
+                before_ms: 0,
+                tolerance,
+                may_outlive_lease: true,
+                is_fetching: true,
+            };
+            held.age = Some(Box::new(age));
+        }
+    }
+
+    /// Reports that an attempt has its inputs, and returns whether it may start. If not, a leader has yet to confirm that
+    /// this worker still holds it: call this again, until [`Output::Stop`] names the attempt.
+    pub fn has_fetched(&mut self, attempt: AttemptId) -> bool {
+        let has_lease = self.has_lease();
+        let held = self.held.get_mut(&attempt).filter(|held| has_lease && held.phase == HeldPhase::Running);
+        held.map(|held| held.age = None).is_some()
     }
 
     /// Sends due heartbeats, detects late answers, and stops the attempts without a tolerance when the lease ends.
@@ -97,7 +128,7 @@ impl Agent {
         }
         let running = self.held.iter().filter(|(_, held)| held.phase == HeldPhase::Running);
         let outgrown = running.filter_map(|(attempt, held)| {
-            let age = held.age.as_ref()?;
+            let age = held.age.as_ref().filter(|age| self.may_return || !age.is_fetching)?;
             let age_ms = age.at(self.now_us);
             age.tolerance.is_outgrown(age_ms).then_some((*attempt, age_ms))
         });
@@ -118,7 +149,7 @@ impl Agent {
         for (attempt, tolerance) in tolerances {
             let Some(age) = self.held.get_mut(attempt).and_then(|held| held.age.as_mut()) else { continue };
             age.tolerance = *tolerance;
-            if tolerance.wait_ms() > 0 {
+            if tolerance.wait_ms() > 0 && !age.is_fetching {
                 age.may_outlive_lease = true;
                 self.outputs.push_back(Output::Tolerate(*attempt, *tolerance));
             }

@@ -14,6 +14,18 @@ impl Agent {
         }
     }
 
+    /// Like [`Agent::park`], for an attempt whose inputs wait. If it [is parked](Agent::is_parked), it has to be returned.
+    pub fn park_unstarted(&mut self, attempt: AttemptId) {
+        if self.may_return {
+            self.park(attempt);
+        }
+    }
+
+    /// Whether other attempts have its resources, so that it must not start.
+    pub fn is_parked(&self, attempt: &AttemptId) -> bool {
+        self.held.get(attempt).is_some_and(|held| held.is_parked)
+    }
+
     /// Reports that the output of an attempt waits. Call this again while it does, because the message can get lost.
     pub fn park(&mut self, attempt: AttemptId) {
         let Link::Up(worker) = self.link else { return };

@@ -241,7 +241,7 @@ impl Transaction<'_> {
             }
         };
         let (certificate, bytes) = new.certificate;
-        self.keep_certificate(new.node, certificate, bytes)?;
+        self.keep_node_certificate(new.node, certificate, bytes)?;
         let row = NodeRow {
             node: new.node,
             public_key: new.public_key,
@@ -262,8 +262,28 @@ impl Transaction<'_> {
         Ok(server)
     }
 
-    /// Stores a certificate. It stays when its node is forgotten, because proofs of the node's results need it.
-    pub(crate) fn keep_certificate(&mut self, node: Digest, id: Digest, bytes: Vec<u8>) -> Result<(), Stop> {
+    fn keep_node_certificate(&mut self, node: Digest, id: Digest, bytes: Vec<u8>) -> Result<(), Stop> {
+        let archived = self.archive_certificates();
+        self.store_certificate(node, (id, bytes), archived)
+    }
+
+    /// Stores the certificate of an issuing key.
+    pub(crate) fn keep_certificate(
+        &mut self,
+        cluster: Digest,
+        id: Digest,
+        bytes: Vec<u8>,
+    ) -> Result<(), Stop> {
+        self.store_certificate(cluster, (id, bytes), 0)
+    }
+
+    /// This entry has removed `archived` others.
+    fn store_certificate(
+        &mut self,
+        node: Digest,
+        (id, bytes): (Digest, Vec<u8>),
+        archived: usize,
+    ) -> Result<(), Stop> {
         check_certificate(&bytes)?;
         let key = ClusterKey::Certificate(id);
         match self.rows.cluster.get(&key) {
@@ -271,7 +291,7 @@ impl Transaction<'_> {
             Some(_) => return not_admitted("the certificate belongs to another node"),
             None => {}
         }
-        if self.rows.base.certificates_kept() >= limits::CERTIFICATES {
+        if self.rows.base.certificates_kept() >= limits::CERTIFICATES + archived {
             return Err(too_many("certificates", limits::CERTIFICATES as u64));
         }
         self.rows.cluster.insert(key, ClusterRow::Certificate(node, bytes));
@@ -314,7 +334,7 @@ impl Transaction<'_> {
             self.set_worker_tier(&body.node, body.tier)?;
         }
         if let Some((certificate, bytes)) = body.certificate {
-            self.keep_certificate(body.node, certificate, bytes)?;
+            self.keep_node_certificate(body.node, certificate, bytes)?;
             let row = self.node_row(body.node)?;
             if !row.certificates.contains(&certificate) {
                 row.certificates.push(certificate);
@@ -322,7 +342,8 @@ impl Transaction<'_> {
             let excess = row.certificates.len().saturating_sub(limits::NODE_CERTIFICATES);
             let replaced: Vec<Digest> = row.certificates.drain(..excess).collect();
             // The other half of the limit is for the latest certificates of all nodes.
-            let has_room = self.rows.base.certificates_kept() < limits::CERTIFICATES / 2;
+            let has_room = self.rows.base.certificates_kept() < limits::CERTIFICATES / 2
+                || !self.old_rules().keeps_certificates_in_state();
             if !has_room || self.old_rules().drops_replaced_certificates() {
                 for old in replaced {
                     self.rows.cluster.remove(&ClusterKey::Certificate(old));
@@ -406,7 +427,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// Removes a worker's rows. Its certificates stay, because proofs of its results need them. A worker that joins
+    /// Removes a worker's rows. Its certificates move to history later, for the proofs of its results. A worker that joins
     /// again gets a new number.
     pub(crate) fn forget_worker(&mut self, node: &Digest) -> Result<(), Stop> {
         let mut workers = self.rows.base.workers.iter();

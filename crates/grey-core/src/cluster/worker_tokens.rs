@@ -124,6 +124,7 @@ impl State {
     }
 
     /// The owner of the worker that had this certificate, also if it has left or has joined again under another owner.
+    /// `None` also for a certificate that has moved to history.
     pub fn owner_of_certificate(&self, certificate: &Digest) -> Option<String> {
         let (node, envelope) = self.certificate(certificate)?;
         match self.node(node).is_some_and(|row| row.certificates.contains(certificate)) {

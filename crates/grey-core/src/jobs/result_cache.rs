@@ -1,7 +1,7 @@
 //! The result cache. The leader looks tasks up in an index on its disk, and proposes its findings. A hit ends its task
 //! with a copy of the earlier attempt's record, so it outlives the job that computed the result.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::content::Retained;
 use crate::model::{
-    Ability, Answer, Architecture, AttemptPointer, AttemptResult, CacheKeys, Circumstances, Effect, Entered,
-    Epoch, Event, EventKind, Finished, HistoryRecord, JobId, ListedManifests, Origin, Rejection,
-    ReportFields, ReportRecord, ReportedRun, Reused, RunContext, Selection, SignedRoot, StatementVersion,
-    TaskId, TaskRange, TaskSecrets, TaskSpec, TenantId, Tier, Usage, Verdict, certified_tier, limits,
+    Ability, Answer, Architecture, AttemptPointer, AttemptResult, CacheKeys, CertifiedTier, Circumstances,
+    Effect, Entered, Epoch, Event, EventKind, Finished, HistoryRecord, JobId, ListedManifests, Origin,
+    RESILIENCE_LEVEL, Rejection, ReportFields, ReportRecord, ReportedRun, Reused, RunContext, Selection,
+    SignedRoot, StatementVersion, TaskId, TaskRange, TaskSecrets, TaskSpec, TenantId, Tier, Usage, Verdict,
+    certified_tier, limits, tagged_fields, tail,
 };
 use crate::state::{State, Stop, Transaction};
 
@@ -26,6 +27,15 @@ pub struct ResolveTasks {
     pub hits: Vec<ReusedReport>,
     /// Wall clock of the leader, milliseconds since 1970.
     pub wall_ms: u64,
+    #[serde(with = "tail")]
+    pub added: ResolveFields,
+}
+
+tagged_fields! {
+    pub struct ResolveFields ends ResolveTasks.added {
+        /// The [`CertifiedTier`] of each certificate of the hits, which may have moved to history.
+        tiers: BTreeMap<Digest, String> = 1, since RESILIENCE_LEVEL;
+    }
 }
 
 /// A report as its [`ReportRecord`] has it, with hits in place of its runs.
@@ -83,6 +93,8 @@ pub struct StoredResult {
     pub tenant: std::sync::Arc<str>,
     pub node: Digest,
     pub certificate: Digest,
+    /// The tier and the owner in the certificate. They count only if the state does not have it.
+    pub certified: Option<CertifiedTier>,
     /// As in [`Hit`].
     pub holder: TaskId,
     pub holder_ended_at_ms: Option<u64>,
@@ -98,6 +110,7 @@ impl Hit {
             tenant: self.context.tenant.clone(),
             node,
             certificate,
+            certified: None,
             holder: self.holder,
             holder_ended_at_ms: self.holder_ended_at_ms,
             origin: self.origin.attempt.task,
@@ -142,15 +155,20 @@ impl State {
     /// The reason why a task that demands `tier` cannot take a stored result, if there is one.
     pub fn unusable(&self, stored: &StoredResult, tier: Tier) -> Option<Unusable> {
         let is_released = |retained| {
-            let until_ms = self.retention().map_or(0, |row| row.released_until_ms(retained));
+            let until_ms = self.ever_released_ms(retained, stored.holder);
             stored.holder_ended_at_ms.is_some_and(|ended_at_ms| ended_at_ms <= until_ms)
         };
+        let envelope = self.certificate(&stored.certificate).map(|(_, bytes)| bytes);
+        let archived = stored.certified.filter(|_| envelope.is_none());
+        let owner = || match archived {
+            Some(certified) => certified.owner().map(str::to_owned),
+            None => self.owner_of_certificate(&stored.certificate),
+        };
         let has_tier = || {
-            let envelope = self.certificate(&stored.certificate).map(|(_, bytes)| bytes);
-            // Only the worker of a local cluster has a certificate outside of the state.
-            let is_known = envelope.is_some() || self.node(&stored.node).is_none();
-            let is_certified =
-                |high: &Tier| certified_tier(envelope).name().trim_start_matches("lab-") == high.name();
+            // The worker of a local cluster is no node, and keeps its certificate itself.
+            let is_known = envelope.is_some() || archived.is_some() || self.node(&stored.node).is_none();
+            let certified = || archived.unwrap_or_else(|| certified_tier(envelope));
+            let is_certified = |high: &Tier| certified().name().trim_start_matches("lab-") == high.name();
             is_known
                 && (tier <= Tier::Software
                     || Tier::ASKED_FOR.iter().filter(|high| **high >= tier).any(is_certified))
@@ -163,7 +181,7 @@ impl State {
             Some(Unusable::Contradicted)
         } else if self.is_blocked(&stored.node) || self.has_left_under_suspicion(&stored.node) {
             Some(Unusable::BlockedWorker)
-        } else if !self.permits_result(&stored.tenant, &stored.certificate) {
+        } else if !self.permits_result(&stored.tenant, owner) {
             Some(Unusable::Owner)
         } else {
             (!has_tier()).then_some(Unusable::Tier)
@@ -189,7 +207,8 @@ impl Transaction<'_> {
             keys.extend(key.map(|key| (task, key)));
         }
         for report in body.hits {
-            self.reuse(job, report, &mut keys)?;
+            let tier = body.added.tiers.as_ref().and_then(|tiers| tiers.get(&report.certificate));
+            self.reuse(job, report, tier.map(|tier| tier.as_str().into()), &mut keys)?;
         }
         if !keys.is_empty() {
             self.effects.push(Effect::History(HistoryRecord::CacheKeys(self.index, CacheKeys { job, keys })));
@@ -205,10 +224,16 @@ impl Transaction<'_> {
     }
 
     /// The group of a hit, if the state confirms it.
-    fn confirmed(&self, job: JobId, report: &ReusedReport, hit: &Hit) -> Option<TaskId> {
+    fn confirmed(
+        &self,
+        job: JobId,
+        report: &ReusedReport,
+        certified: Option<CertifiedTier>,
+        hit: &Hit,
+    ) -> Option<TaskId> {
         let group = self.due_group(job, hit.task)?;
         let tenant = self.rows.tenants.get(&self.rows.jobs.get(&job)?.info.tenant)?;
-        let stored = hit.stored(report.node, report.certificate);
+        let stored = StoredResult { certified, ..hit.stored(report.node, report.certificate) };
         let is_valid = hit.result.outcome.is_success()
             && hit.result.entered() != Entered::Yes
             && hit.context.tenant == tenant.name
@@ -225,11 +250,12 @@ impl Transaction<'_> {
         &mut self,
         job: JobId,
         mut report: ReusedReport,
+        certified: Option<CertifiedTier>,
         keys: &mut Vec<(TaskId, Digest)>,
     ) -> Result<(), Stop> {
         let (mut runs, mut origins, mut pointers) = (Vec::new(), Vec::new(), Vec::<(TaskRange, u32)>::new());
         for hit in core::mem::take(&mut report.hits) {
-            let Some(group) = self.confirmed(job, &report, &hit) else { continue };
+            let Some(group) = self.confirmed(job, &report, certified, &hit) else { continue };
             let (task, tasks) = (hit.task, TaskRange::single(hit.task));
             self.take_from_gate(job, tasks);
             self.gate_mut(job)?.cached += 1;

@@ -1,10 +1,14 @@
 //! The states that tasks save, so that their next attempt resumes instead of beginning again.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::rows::{LiveTask, Phase};
 use crate::content::StoredBytes;
-use crate::model::{Answer, AttemptId, DirectoryReference, Effect, JobId, TaskId, TaskSpec, WorkerId};
+use crate::model::{
+    Answer, AttemptId, DirectoryReference, Effect, JobId, RESILIENCE_LEVEL, TaskId, TaskSpec, WorkerId,
+};
 use crate::state::{State, Stop, Transaction};
 use crate::table::Table;
 
@@ -55,8 +59,19 @@ impl State {
         self.saved_states.get(&owner_of_state(task, group, self.specs.get(&group)?))
     }
 
+    /// The tasks that repeat work because a checkpoint was dropped, until they save the next one, each with the name of the
+    /// worker that dropped it.
+    pub fn dropped_checkpoints(&self) -> &Table<TaskId, Arc<str>> {
+        &self.dropped_checkpoints
+    }
+
     pub(crate) fn check_saved_states(&self) -> Result<(), String> {
-        match self.saved_states.keys().find(|task| !self.live.contains_key(task)) {
+        match self
+            .saved_states
+            .keys()
+            .chain(self.dropped_checkpoints.keys())
+            .find(|task| !self.live.contains_key(task))
+        {
             Some(task) => Err(format!("the saved state of {task} has outlived it")),
             None => Ok(()),
         }
@@ -79,8 +94,24 @@ impl Transaction<'_> {
             let state =
                 SavedState { content, saved_ms: self.rows.meta.time_ms.saturating_sub(age_ms), began_with };
             self.set_saved_state(owner, self.job_and_tenant(live.group)?.0, Some(state))?;
+            self.forget_dropped_checkpoint(attempt.task);
         }
         Ok(Answer::Done)
+    }
+
+    pub(crate) fn note_dropped_checkpoint(&mut self, worker: WorkerId, task: TaskId, group: TaskId) {
+        if self.rows.meta.feature_level >= RESILIENCE_LEVEL
+            && self.rows.specs.get(&group).is_some_and(|spec| spec.options.resume.is_some())
+            && let Some(row) = self.rows.workers.get(&worker)
+        {
+            self.rows.dropped_checkpoints.insert(task, row.name.clone());
+        }
+    }
+
+    fn forget_dropped_checkpoint(&mut self, task: TaskId) {
+        if self.rows.dropped_checkpoints.contains(&task) {
+            self.rows.dropped_checkpoints.remove(&task);
+        }
     }
 
     /// Replaces the row of a task, and its tenant's charge for it.
@@ -115,6 +146,7 @@ impl Transaction<'_> {
     }
 
     pub(crate) fn drop_saved_state(&mut self, task: TaskId, job: JobId) -> Result<(), Stop> {
+        self.forget_dropped_checkpoint(task);
         if self.rows.saved_states.contains(&task) { self.set_saved_state(task, job, None) } else { Ok(()) }
     }
 

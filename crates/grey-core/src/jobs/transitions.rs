@@ -123,6 +123,9 @@ impl Transaction<'_> {
         self.settle_service(job, tenant, &spec, ran)?;
         self.release_from_worker(worker, task, &spec)?;
         self.executor_released(worker, spec.executor, task);
+        if self.rows.fetching.contains(&task) {
+            self.rows.fetching.remove(&task);
+        }
         if self.rows.tolerances.contains(&task) {
             self.rows.tolerances.remove(&task);
             self.end_wait(worker, task);
@@ -146,6 +149,10 @@ impl Transaction<'_> {
         if live.epoch != attempt.epoch {
             return Ok(());
         }
+        // A reported failure counts, or a task whose input is gone would never fail.
+        let was_fetching = outcome.is_none()
+            && matches!(live.phase, Phase::Assigned { .. })
+            && self.rows.fetching.contains(&attempt.task);
         self.release(worker, attempt.task, live.group, ran)?;
         let (job, _) = self.job_and_tenant(live.group)?;
         if let Phase::Stopping { .. } = live.phase {
@@ -156,7 +163,7 @@ impl Transaction<'_> {
             return Ok(());
         }
         let is_victim = self.interruption_of(attempt).is_some_and(|order| order.is_preemption());
-        let setback = if is_victim { Setback::Returned } else { Setback::Lost };
+        let setback = if is_victim || was_fetching { Setback::Returned } else { Setback::Lost };
         self.after_attempt((job, attempt), &live, outcome, Some((setback, waiting)))
     }
 
@@ -316,7 +323,8 @@ impl Transaction<'_> {
         // No report has the end of a job that is cancelled while it waits. Retention counts from this time, so it must
         // not lie before the cancel.
         let at_least_ms = self.rows.meta.wall_ms.max(row.info.created_at_ms);
-        let ended_at_ms = wall_ms.max(at_least_ms);
+        // A clock that is behind must not make a new result look old.
+        let ended_at_ms = wall_ms.max(at_least_ms).max(self.read_time().map_or(0, |time| time.date_ms()));
         self.let_go_of_inputs(row.info.tenant, Some(job), &inputs, ended_at_ms);
         let stored = self.rows.job_storage.get(&job).map(|stored| (stored.logs, stored.results));
         if let Some(((_, first), stored)) = groups.first_mut().zip(stored)

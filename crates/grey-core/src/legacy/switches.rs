@@ -114,4 +114,8 @@ old_rules! {
     blames_expired_leases: below 35;
     /// A verdict stays in the row of its verification, and counts against the limits from the task's submission on.
     keeps_verdicts_in_rows: below 36;
+    /// The certificates of removed nodes stay in the state, and count against their limit.
+    keeps_certificates_in_state: below 36;
+    /// An attempt uses a retry if it is lost while it fetches its inputs, or if its result says that it was returned.
+    blames_transfers: below 36;
 }

@@ -263,6 +263,21 @@ impl AttemptResult {
     /// The start of the message of an attempt that its worker has ended for lack of contact. Workers of all releases
     /// write it.
     pub const LEASE_EXPIRED: &str = "the worker's lease expired";
+    /// The start of the message of an attempt that its worker returns to the queue. The reason follows.
+    pub const RETURNED: &str = "its worker returned it: ";
+    /// The start of a message, or of such a reason, about a checkpoint that has not reached the cluster.
+    pub const CHECKPOINT_DROPPED: &str = "its last checkpoint was dropped";
+
+    /// Whether the worker returns the attempt, as with [`Revoked`](crate::Revoked), but with a reason that history keeps.
+    pub fn is_return(&self) -> bool {
+        self.outcome == Outcome::Infrastructure && self.message.starts_with(AttemptResult::RETURNED)
+    }
+
+    /// The message about its last checkpoint, if that was dropped.
+    pub fn dropped_checkpoint(&self) -> Option<&str> {
+        let reason = self.message.strip_prefix(AttemptResult::RETURNED).unwrap_or(&self.message);
+        reason.starts_with(AttemptResult::CHECKPOINT_DROPPED).then_some(reason)
+    }
 
     /// Whether the worker has ended the attempt because no leader answered. If the cluster still holds the attempt, no
     /// leader has missed the worker either: the servers were away, and neither task nor worker is at fault.

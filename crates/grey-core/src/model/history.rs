@@ -270,6 +270,16 @@ pub enum HistoryRecord {
     /// The keys that the entry with this index has.
     CacheKeys(u64, CacheKeys),
     Verdict(Box<VerdictLeaf>),
+    Certificate(Box<CertificateRecord>),
+}
+
+/// A certificate that has left the state, because it was replaced or its node was removed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateRecord {
+    pub id: Digest,
+    pub node: Digest,
+    /// Its envelope, as a verifier reads it.
+    pub bytes: Vec<u8>,
 }
 
 /// The use of resources by an attempt that has ended.

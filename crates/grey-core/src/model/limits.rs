@@ -144,7 +144,7 @@ pub const CERTIFICATE_BYTES: usize = 4 * 1024;
 /// Stored certificates of a node's proof key.
 pub const NODE_CERTIFICATES: usize = 8;
 
-/// Stored certificates of proof keys, including those of removed nodes: twice as many as a full cluster has.
+/// Stored certificates of proof keys, without those in history: twice as many as a full cluster has.
 pub const CERTIFICATES: usize = 2 * NODE_CERTIFICATES * (WORKERS + SERVERS);
 
 /// Valid join tokens.

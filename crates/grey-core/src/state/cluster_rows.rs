@@ -99,6 +99,8 @@ pub(crate) struct ClusterIndex {
     pub(crate) expiring: BTreeSet<(u64, ClusterKey)>,
     pub(crate) nonces: usize,
     pub(crate) certificates: usize,
+    /// The certificates that no node's row lists.
+    pub(crate) unlisted_certificates: BTreeSet<Digest>,
 }
 
 pub(crate) const FIRST: Digest = Digest([0; 32]);
@@ -131,6 +133,17 @@ fn expires_wall_ms(row: &ClusterRow) -> Option<u64> {
 
 impl RowIndex<ClusterKey, ClusterRow> for ClusterIndex {
     fn set(&mut self, key: &ClusterKey, row: &ClusterRow, present: bool) {
+        let named = match (key, row) {
+            (ClusterKey::Certificate(id), _) => core::slice::from_ref(id),
+            (_, ClusterRow::Node(row)) => row.certificates.as_slice(),
+            _ => &[],
+        };
+        // A listed certificate is in 2 rows and an unlisted one in 1, so toggling works in any order of the rows.
+        for id in named {
+            if !self.unlisted_certificates.remove(id) {
+                self.unlisted_certificates.insert(*id);
+            }
+        }
         if let ClusterRow::Node(row) = row {
             if present {
                 self.by_tls_key.insert(row.tls_key, row.node);

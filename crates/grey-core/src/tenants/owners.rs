@@ -1,6 +1,5 @@
 //! The owners whose workers may run a tenant's tasks.
 
-use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
@@ -48,11 +47,11 @@ impl State {
         self.tenant_owners.get(&tenant).is_none_or(|owners| owners == self.permitted_owners(other))
     }
 
-    /// Whether the tenant of this name takes a result that was signed under a certificate.
-    pub(crate) fn permits_result(&self, tenant: &str, certificate: &Digest) -> bool {
+    /// Whether the tenant of this name takes a result from a worker of this owner.
+    pub(crate) fn permits_result(&self, tenant: &str, owner: impl FnOnce() -> Option<String>) -> bool {
         let has_name = |id: &TenantId| self.tenants.get(id).is_some_and(|row| &*row.name == tenant);
         let list = self.tenant_owners.iter().find(|(id, _)| has_name(id));
-        list.is_none_or(|(_, owners)| is_permitted(owners, self.owner_of_certificate(certificate).as_deref()))
+        list.is_none_or(|(_, owners)| is_permitted(owners, owner().as_deref()))
     }
 }
 

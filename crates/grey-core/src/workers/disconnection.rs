@@ -77,7 +77,9 @@ impl State {
 
     pub(crate) fn check_disconnections(&self) -> Result<(), String> {
         let holder = |task: &TaskId| self.live.get(task).and_then(|live| live.phase.worker());
-        if let Some(task) = self.tolerances.keys().find(|task| holder(task).is_none()) {
+        if let Some(task) =
+            self.tolerances.keys().chain(self.fetching.keys()).find(|task| holder(task).is_none())
+        {
             return Err(format!("{task} has a tolerance and no attempt"));
         }
         for (worker, row) in &self.disconnections {

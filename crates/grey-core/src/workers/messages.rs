@@ -100,6 +100,9 @@ pub enum WorkerMessage {
     Interrupt(AttemptId, u64),
     /// The answer to [`FromWorker::Save`] of the state with this digest.
     Saved(AttemptId, Digest),
+    /// The worker may ask for tolerances before a start, and report results that [return](crate::AttemptResult::RETURNED)
+    /// their attempts. Only for workers that announced [`crate::Ability::Return`].
+    OfferReturns,
 }
 
 /// The cluster's answer to a report.

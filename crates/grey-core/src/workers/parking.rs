@@ -1,5 +1,5 @@
-//! Attempts whose process has ended, and whose output waits for room on the servers or for the bucket. They are *parked*:
-//! other jobs get their resources, and their own job starts no further task, whose output would wait as well.
+//! Attempts without a process, whose files wait for room on the servers or for the bucket. They are *parked*: other jobs
+//! get their resources, and their own job starts no further task, which would wait as well. A parked attempt never starts.
 
 use std::collections::BTreeMap;
 

@@ -159,6 +159,10 @@ impl Transaction<'_> {
             } else if !is_gone && self.disconnect(worker, task, holder, limits::FORMER_LEASE_MS) {
                 // A copy of the worker's disk has started, and the original may run the attempt.
             } else if same_life && matches!(live.phase, Phase::Assigned { .. }) {
+                // The attempt can start now, so the end of a wait for it must not hand its task to another worker.
+                if !self.old_rules().blames_transfers() {
+                    self.end_wait(worker, task);
+                }
                 self.assign_again(worker, attempt, &live)?;
                 self.interrupt_again(worker, attempt);
             } else {

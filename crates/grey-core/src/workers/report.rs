@@ -322,11 +322,16 @@ impl Transaction<'_> {
         if has_run && matches!(live.phase, Phase::Assigned { .. }) {
             self.note_started(job, attempt);
         }
+        if result.dropped_checkpoint().is_some() {
+            self.note_dropped_checkpoint(worker, attempt.task, live.group);
+        }
         let returned = Some((Setback::Returned, Phase::Ready));
         let (ran, setback) = if let Some(interrupted) = interrupted {
             self.note_preemption(job, attempt, &interrupted);
             (Ran::Stopped(duration_us.saturating_sub(interrupted.free_us())), returned)
-        } else if result.is_lease_expiry() && !self.old_rules().blames_expired_leases() {
+        } else if (result.is_lease_expiry() && !self.old_rules().blames_expired_leases())
+            || (result.is_return() && !self.old_rules().blames_transfers())
+        {
             (Ran::Not, returned)
         } else {
             self.executor_ended(worker, executor, live, outcome)?;

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::jobs::Phase;
 use crate::model::{
     Ability, Answer, AttemptId, Effect, TOLERANCE_LEVEL, TaskId, Tolerance, WorkerId, limits,
 };
@@ -41,6 +42,9 @@ impl Transaction<'_> {
             let Some(live) = self.held_attempt(body.worker, attempt) else { continue };
             // The wait for a disconnected attempt was computed from its present tolerance.
             if !self.is_disconnected(body.worker, attempt.task) {
+                if matches!(live.phase, Phase::Assigned { .. }) && !self.old_rules().blames_transfers() {
+                    self.rows.fetching.insert(attempt.task, true);
+                }
                 let due = self.tolerance_due(live.group, age_ms)?;
                 tolerances.push((attempt, self.grant(attempt.task, due)));
             }

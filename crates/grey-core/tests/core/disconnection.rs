@@ -233,3 +233,40 @@ fn series_is_stored_only_for_an_attempt_that_its_sender_holds() {
         assert_eq!(stored.count(), expected);
     }
 }
+
+/// An attempt without retries that has fetched its inputs for this long.
+fn fetching(mut spec: TaskSpec, age_ms: u64) -> State {
+    let mut state = idle();
+    spec.retries.infrastructure = 0;
+    applied(&mut state, Command::Submit(submit(vec![(spec, 1)]))).answer.unwrap();
+    let planned = plan(&state, 10);
+    applied(&mut state, Command::Plan(planned)).answer.unwrap();
+    extend(&mut state, age_ms);
+    state
+}
+
+#[test]
+fn loss_uses_no_retry_while_inputs_are_fetched_but_a_failure_or_a_later_loss_does() {
+    let failure = finished(TaskRange::single(ATTEMPT.task), Epoch(1), Outcome::Infrastructure);
+    for (started, ended, expected) in
+        [(vec![], vec![], Some(Phase::Ready)), (vec![ATTEMPT], vec![], None), (vec![], vec![failure], None)]
+    {
+        let mut state = fetching(spec("a"), 300);
+        let reported = report(&state, WORKER, started, ended);
+        applied(&mut state, Command::Report(reported)).answer.unwrap();
+        lose(&mut state);
+        assert_eq!(phase(&state, 1), expected);
+    }
+}
+
+#[test]
+fn wait_for_a_fetching_attempt_ends_when_its_worker_can_start_it() {
+    for holding in [&[ATTEMPT][..], &[]] {
+        let mut state = fetching(fixed(HOUR_MS), 300);
+        lose(&mut state);
+        assert!(state.disconnected(ATTEMPT.task).unwrap().0.left_ms >= HOUR_MS - limits::LEASE_MS);
+        register(&mut state, (1, 2), holding, &[Ability::Tolerance]);
+        assert_eq!(phase(&state, 1), Some(Phase::Assigned { worker: WORKER }));
+        assert_eq!(state.disconnected(ATTEMPT.task), None);
+    }
+}

@@ -148,7 +148,7 @@ fn removal_by_token_and_expiry_lift_no_block_and_keep_certificates() {
 }
 
 #[test]
-fn twenty_thousand_workers_that_came_and_went_leave_only_their_certificates() {
+fn twenty_thousand_workers_that_came_and_went_leave_only_the_last_certificate() {
     let mut state = with_token(
         None,
         WorkerTerms {
@@ -192,8 +192,8 @@ fn twenty_thousand_workers_that_came_and_went_leave_only_their_certificates() {
         }
     }
     state.check().unwrap();
-    // A plan reads no certificate. The last nonce has the place of the founder's token, which has expired.
-    assert_eq!((state.all_rows().len(), state.workers().len()), (rows_before + 20_000, 0));
+    // The last nonce has the place of the founder's token, which has expired.
+    assert_eq!((state.all_rows().len(), state.workers().len()), (rows_before + 1, 0));
 }
 
 #[test]

@@ -106,6 +106,7 @@ pub fn miss(task: TaskId) -> Command {
         job: JOB,
         misses: vec![(task, Some(Digest::ZERO))],
         hits: vec![],
+        added: Default::default(),
         wall_ms: 3_000,
     })
 }
@@ -151,7 +152,13 @@ pub fn hit(task: TaskId, change: impl FnOnce(&mut Hit)) -> Command {
         leaves: vec![digest],
         hits: vec![hit],
     };
-    Command::ResolveTasks(ResolveTasks { job: JOB, misses: vec![], hits: vec![report], wall_ms: 6_000 })
+    Command::ResolveTasks(ResolveTasks {
+        job: JOB,
+        misses: vec![],
+        hits: vec![report],
+        wall_ms: 6_000,
+        added: Default::default(),
+    })
 }
 
 fn after_item(stage: u32) -> Step {

@@ -45,6 +45,7 @@ fn encoded_record(record: &HistoryRecord) -> Vec<u8> {
         HistoryRecord::CacheKeys(index, keys) => encoded(&(index, keys)),
         HistoryRecord::Lost(task, attempt) => encoded(&(task, attempt)),
         HistoryRecord::Verdict(leaf) => encoded(leaf),
+        HistoryRecord::Certificate(record) => encoded(record),
     }
 }
 

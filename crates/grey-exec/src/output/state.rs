@@ -75,6 +75,11 @@ pub(crate) fn remove_taken(work: &WorkDirectory, attempt: AttemptId) -> io::Resu
         .try_for_each(|name| work.remove_from(&directory, &CString::new(name)?))
 }
 
+/// See [`grey_agent::Executor::prune_states`].
+pub(crate) fn prune(work: &WorkDirectory, attempt: AttemptId) -> io::Result<()> {
+    keep_newest(work, &folder(&work.reopen(attempt)?, STATE)?).map(drop)
+}
+
 /// The note for a file in `$GREY_STATE` that no further attempt gets.
 pub(crate) fn left_behind(directory: &AttemptDirectory) -> Option<String> {
     let is_left = |name: &CStr| name != LAST && !name.to_bytes().ends_with(DONE);
@@ -85,27 +90,32 @@ pub(crate) fn left_behind(directory: &AttemptDirectory) -> Option<String> {
     ))
 }
 
-/// Moves the newest complete state, and removes the others. Returns the time at which the task has completed it.
-fn move_newest(work: &WorkDirectory, directory: &AttemptDirectory) -> io::Result<Option<Duration>> {
-    // The task has not begun, or has removed its directory.
-    let Ok(states) = folder(directory, STATE) else { return Ok(None) };
+/// Removes all complete states but the newest. Returns the time at which the task has completed that one, and its name.
+fn keep_newest(work: &WorkDirectory, states: &OwnedFd) -> io::Result<Option<(Duration, CString)>> {
     let mut newest: Option<([Duration; 2], usize, CString)> = None;
     loop {
         let is_other = |name: &CStr| newest.as_ref().is_none_or(|(.., kept)| **kept != *name);
-        let names = names_in(&states, |name| name.to_bytes().ends_with(DONE) && is_other(name))?;
+        let names = names_in(states, |name| name.to_bytes().ends_with(DONE) && is_other(name))?;
         let is_all = names.len() < NAMES;
         for name in names {
-            let Ok(stat) = rustix::fs::statat(&states, &name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
+            let Ok(stat) = rustix::fs::statat(states, &name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
             // The clock of files is coarse. Among equal times, a longer name has the higher number.
             let found = Some((times(&stat), name.count_bytes(), name));
             let older = if found > newest { std::mem::replace(&mut newest, found) } else { found };
-            older.map_or(Ok(()), |(.., name)| work.remove_from(&states, &name))?;
+            older.map_or(Ok(()), |(.., name)| work.remove_from(states, &name))?;
         }
         if is_all {
             break;
         }
     }
-    let Some(([completed, _], _, name)) = newest else { return Ok(None) };
+    Ok(newest.map(|([completed, _], _, name)| (completed, name)))
+}
+
+/// Moves the newest complete state, and removes the others. Returns the time at which the task has completed it.
+fn move_newest(work: &WorkDirectory, directory: &AttemptDirectory) -> io::Result<Option<Duration>> {
+    // The task has not begun, or has removed its directory.
+    let Ok(states) = folder(directory, STATE) else { return Ok(None) };
+    let Some((completed, name)) = keep_newest(work, &states)? else { return Ok(None) };
     match rustix::fs::mkdirat(directory.descriptor(), TAKEN_STATE, Mode::RWXU) {
         Err(Errno::EXIST) => {}
         created => created?,

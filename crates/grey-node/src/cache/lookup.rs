@@ -11,9 +11,9 @@ use std::time::Instant;
 
 use grey_api::Problem;
 use grey_core::{
-    AttemptId, CacheUse, Definition, Epoch, Hit, JobId, Origin, Reads, ResolveTasks, ReusedReport,
-    RunContext, Signer, Stage, State, StoredResult, TRUST_LEVEL, TaskId, TaskSpec, TenantId, Unusable,
-    Verdict,
+    AttemptId, CacheUse, Definition, Epoch, Hit, JobId, Origin, RESILIENCE_LEVEL, Reads, ResolveTasks,
+    ReusedReport, RunContext, Signer, Stage, State, StoredResult, TRUST_LEVEL, TaskId, TaskSpec, TenantId,
+    Unusable, Verdict,
 };
 use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
@@ -286,7 +286,13 @@ impl<'a> Lookup<'a> {
     /// The findings for tasks of a job. A task that waits for an equal one or for a worker is in neither list. History
     /// must have the entries of the tasks.
     pub(crate) fn resolve(&mut self, job: JobId, groups: Vec<DueGroup>) -> Result<ResolveTasks, Problem> {
-        let mut found = ResolveTasks { job, misses: Vec::new(), hits: Vec::new(), wall_ms: wall_ms() };
+        let mut found = ResolveTasks {
+            job,
+            misses: Vec::new(),
+            hits: Vec::new(),
+            wall_ms: wall_ms(),
+            added: Default::default(),
+        };
         let (mut keyed, mut results) = (Vec::new(), Results::new(self.node.records.clone()));
         for DueGroup { first, spec, stage, selections, tasks } in groups {
             if let CacheUse::Unproved(key) = spec.policy().cache {
@@ -355,6 +361,11 @@ impl<'a> Lookup<'a> {
             );
         }
         found.hits.extend(reports.into_values().filter(|report| !report.hits.is_empty()));
+        if !found.hits.is_empty() && self.node.membership().feature_level >= RESILIENCE_LEVEL {
+            let signers = found.hits.iter().filter_map(|report| *self.signers.get(&report.certificate)?);
+            found.added.tiers =
+                Some(signers.map(|signer| (signer.certificate, String::from(&*signer.tier))).collect());
+        }
         found.misses.extend(
             misses
                 .into_iter()
@@ -366,11 +377,14 @@ impl<'a> Lookup<'a> {
 
     /// The reasons why tasks cannot take stored results.
     pub(super) fn unusable(
-        &self,
-        checks: Vec<(TaskId, StoredResult, Arc<TaskSpec>)>,
+        &mut self,
+        mut checks: Vec<(TaskId, StoredResult, Arc<TaskSpec>)>,
     ) -> Result<BTreeMap<TaskId, Unusable>, Problem> {
         if checks.is_empty() {
             return Ok(BTreeMap::new());
+        }
+        for (_, stored, _) in &mut checks {
+            stored.certified = self.signer(stored.node, stored.certificate).map(|signer| signer.tier);
         }
         let unverified = checks.iter().filter(|(_, stored, spec)| !self.meets_verify(stored, spec));
         let unverified: Vec<TaskId> = unverified.map(|(task, ..)| *task).collect();
@@ -474,12 +488,16 @@ impl<'a> Lookup<'a> {
         })
     }
 
+    fn signer(&mut self, node: Digest, certificate: Digest) -> Option<Signer> {
+        let found =
+            || Some(Handle::current().block_on(certified(&self.node.prover, node, certificate)).ok()?.0);
+        *self.signers.entry(certificate).or_insert_with(found)
+    }
+
     /// The parts of an attempt's report that a proof needs. `None` if no proof can be built any more.
     fn reused(&mut self, attempt: &Attempt) -> Option<ReusedReport> {
-        let (report, prover) = (&attempt.report, &self.node.prover);
-        let signer = self.signers.entry(report.certificate).or_insert_with(|| {
-            Some(Handle::current().block_on(certified(prover, report.node, report.certificate)).ok()?.0)
-        });
+        let report = &attempt.report;
+        let signer = self.signer(report.node, report.certificate);
         Some(ReusedReport {
             position: report.position,
             node: report.node,

@@ -19,6 +19,8 @@ use crate::messages::WorkerMessage;
 
 /// How long a drained worker waits for its removal. Without an answer it expires later.
 const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a worker takes after a second signal to report the checkpoints that it drops.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The membership of a worker after its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +67,12 @@ pub(super) async fn until_end(
             drain_for_s = time.as_secs(),
             "draining before the end; a second signal ends the worker at once"
         );
-        let is_drained = ask(worker, |drained| WorkerMessage::Drain(time, drained)).await;
+        let is_drained = ask(worker, |drained| WorkerMessage::Drain {
+            time,
+            upload_timeout: config.upload_timeout,
+            drained,
+        })
+        .await;
         if is_drained
             && config.is_ephemeral
             && timeout(DEREGISTER_TIMEOUT, ask(worker, WorkerMessage::Deregister)).await == Ok(true)
@@ -74,12 +81,14 @@ pub(super) async fn until_end(
         }
         Membership::Kept
     };
-    Ok(tokio::select! {
-        membership = leave => membership,
-        () = ended.notified() => Membership::Kept,
-        _ = terminated.recv() => Membership::Kept,
-        _ = interrupted.recv() => Membership::Kept,
-    })
+    tokio::select! {
+        membership = leave => return Ok(membership),
+        () = ended.notified() => return Ok(Membership::Kept),
+        _ = terminated.recv() => {}
+        _ = interrupted.recv() => {}
+    }
+    let _ = timeout(ABORT_TIMEOUT, ask(worker, WorkerMessage::AbortDrain)).await;
+    Ok(Membership::Kept)
 }
 
 /// Sends a request to the worker's thread, and returns whether that has answered.

@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::applied_retention::{AppliedRetention, redact};
+use super::certificates::certificate_key;
 use crate::audit::encode_leaf;
 use crate::problems::unreadable;
 
@@ -39,6 +40,8 @@ const HITS: RecordKind = RecordKind(10);
 const CACHE_KEYS: RecordKind = RecordKind(11);
 /// Verdicts, by the verified task, and again by each other task in whose proofs they belong.
 const VERDICTS: RecordKind = RecordKind(12);
+/// Certificates that have left the state.
+pub(super) const CERTIFICATES: RecordKind = RecordKind(13);
 /// Attempts are stored in blocks of 64 tasks. A record lies within one block.
 const BLOCK_BITS: u32 = 6;
 const BLOCK_TASKS: u64 = 1 << BLOCK_BITS;
@@ -172,6 +175,7 @@ pub(crate) fn encoded(record: &HistoryRecord, out: &mut Vec<(RecordKey, Vec<u8>)
         HistoryRecord::CacheKeys(index, keys) => {
             out.push((RecordKey { kind: CACHE_KEYS, key: *index, subkey: 0 }, encode(keys)));
         }
+        HistoryRecord::Certificate(record) => out.push((certificate_key(&record.id), encode(record))),
         HistoryRecord::Audit(leaf) => out.push(encode_leaf(leaf)),
         HistoryRecord::Lost(task, lost) => {
             out.push((RecordKey { kind: LOST_ATTEMPT, key: task.0, subkey: 0 }, encode(lost)));
@@ -191,8 +195,9 @@ pub(crate) fn encoded(record: &HistoryRecord, out: &mut Vec<(RecordKey, Vec<u8>)
     }
 }
 
-pub(crate) fn is_verdict(key: RecordKey) -> bool {
-    key.kind == VERDICTS
+/// Whether the proofs of results in other segments can need a record.
+pub(crate) fn is_evidence(key: RecordKey) -> bool {
+    matches!(key.kind, VERDICTS | CERTIFICATES)
 }
 
 fn series_key(attempt: AttemptId) -> RecordKey {
@@ -239,6 +244,7 @@ pub(crate) enum Record {
         job: JobId,
         computed_by: JobId,
     },
+    Certificate(grey_proof::Digest),
     /// Only refers to another record.
     Pointer,
 }
@@ -256,6 +262,7 @@ pub(crate) fn decoded(key: RecordKey, bytes: &[u8]) -> Result<Record, StoreError
             let leaf: VerdictLeaf = decode(bytes)?;
             Record::Verdict { job: leaf.job, computed_by: JobId(leaf.record().job) }
         }
+        CERTIFICATES => Record::Certificate(decode::<grey_core::CertificateRecord>(bytes)?.id),
         _ => Record::Pointer,
     })
 }
@@ -263,12 +270,12 @@ pub(crate) fn decoded(key: RecordKey, bytes: &[u8]) -> Result<Record, StoreError
 /// Reads history in the core's types.
 #[derive(Debug, Clone)]
 pub(crate) struct Records {
-    reader: HistoryReader,
+    pub(super) reader: HistoryReader,
     /// Deleted content is left out from the moment at which its deletion is applied, before it is removed from the disk.
     retention: Arc<AppliedRetention>,
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreError> {
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreError> {
     postcard::from_bytes(bytes).map_err(|_| undecodable())
 }
 
@@ -307,7 +314,9 @@ impl Records {
 
     /// The retention horizons. Data of jobs that ended at or before these times may be missing.
     pub(crate) fn horizons(&self) -> Horizons {
-        self.reader.horizons()
+        let (stored, view) = (self.reader.horizons(), self.retention.view());
+        // The stored times only grow, also beyond a release that was taken back.
+        if view.has_revoked_release { view.released_of(stored) } else { stored }
     }
 
     /// The time up to which records of ended jobs may be missing; 0 if all are there. A server that began with a snapshot

@@ -35,17 +35,23 @@ pub(crate) struct WorkerSample {
     held: u64,
     running: u64,
     unreported: u64,
+    checkpoint_age_s: u64,
     ended: BTreeMap<&'static str, u64>,
 }
 
 impl WorkerSample {
     /// Samples an agent. `ended` has the attempts that ended since the process started, by the class of their outcome.
-    pub(crate) fn of(agent: &Agent, ended: &BTreeMap<&'static str, u64>) -> WorkerSample {
+    pub(crate) fn of(
+        agent: &Agent,
+        ended: &BTreeMap<&'static str, u64>,
+        checkpoint_age_s: u64,
+    ) -> WorkerSample {
         WorkerSample {
             is_registered: agent.is_registered(),
             held: agent.held() as u64,
             running: agent.running().into(),
             unreported: agent.unreported() as u64,
+            checkpoint_age_s,
             ended: ended.clone(),
         }
     }
@@ -66,6 +72,11 @@ impl WorkerSample {
             "worker_unreported_results",
             "Results that no leader has accepted yet",
             self.unreported,
+        );
+        exposition.gauge(
+            "worker_unsaved_checkpoint_age_seconds",
+            "Age of the oldest checkpoint that waits to be stored, or 0",
+            self.checkpoint_age_s,
         );
         let ended =
             classes().map(|class| (label("outcome", class), self.ended.get(class).copied().unwrap_or(0)));

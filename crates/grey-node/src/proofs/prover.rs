@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use grey_api::{ErrorCode, Problem};
 use grey_core::{
-    ReportRecord, Signer, StatementVersion, VerdictLeaf, certified_tier, leaves, report_header, statement,
+    ReportRecord, Signer, State, StatementVersion, VerdictLeaf, certified_tier, leaves, report_header,
+    statement,
 };
 use grey_proof::provenance::ManifestSalts;
 use grey_proof::{
@@ -18,6 +19,7 @@ use tokio::sync::watch;
 use super::cosign_client::{Checkpoint, Cosigners, alone, current_log};
 use crate::control_client::ControlClient;
 use crate::credentials::{Issuing, Signing};
+use crate::history::records::Records;
 use crate::history::reports::run_of;
 use crate::membership::MembershipView;
 use crate::problems::unreadable;
@@ -30,6 +32,7 @@ pub(crate) struct Prover {
     /// Issues certificates; `None` in a local cluster.
     pub(crate) issuing: Option<Arc<Issuing>>,
     pub(crate) tree: TreeFile,
+    pub(crate) records: Records,
     /// The servers that sign the log's checkpoints with this one; `None` in a local cluster.
     pub(crate) cosigners: Option<Cosigners>,
 }
@@ -85,10 +88,13 @@ pub(crate) async fn certified(
             Err(broken("the report names a certificate that this node does not have"))
         };
     }
-    let found = prover.control.read_linearizable(move |replica| {
-        replica.state().certificate(&id).filter(|(whose, _)| **whose == by).map(|(_, bytes)| bytes.to_vec())
-    });
-    let bytes = found.await?.ok_or_else(|| broken("the cluster no longer has the report's certificate"))?;
+    let in_state = move |state: &State| state.certificate(&id).map(|(node, bytes)| (*node, bytes.to_vec()));
+    let found = match prover.control.find_live(in_state).await? {
+        None => prover.records.certificate(&id)?.map(|record| (record.node, record.bytes)),
+        found => found,
+    };
+    let found = found.filter(|(node, _)| *node == by);
+    let (_, bytes) = found.ok_or_else(|| broken("the cluster no longer has the report's certificate"))?;
     let certificate = serde_json::from_slice(&bytes).map_err(|error| broken(&error.to_string()))?;
     Ok((
         Signer {

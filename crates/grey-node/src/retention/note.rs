@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use super::Cutoffs;
 use super::verdicts::VerdictFacts;
 use crate::history::applied_retention::RetentionView;
-use crate::history::records::{Record, decoded, is_verdict};
+use crate::history::records::{Record, decoded, is_evidence};
 
 /// Version of the encoding. A note of another version is computed again.
-const VERSION: u8 = 4;
+const VERSION: u8 = 5;
 
 /// The role of a blob in the job that refers to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,7 +126,7 @@ pub(crate) struct Gathered {
 impl Gathered {
     /// Adds a record of the segment.
     pub(crate) fn add(&mut self, key: RecordKey, bytes: &[u8]) -> Result<(), StoreError> {
-        self.verdicts.has_other_records |= !is_verdict(key);
+        self.verdicts.has_other_records |= !is_evidence(key);
         match decoded(key, bytes)? {
             Record::Report(report) => self.report(&report),
             Record::Job(job, record) => self.job(job.0, &record),
@@ -136,6 +136,7 @@ impl Gathered {
                 self.jobs.entry(job.0).or_insert(None);
                 self.verdicts.judged.insert(computed_by.0);
             }
+            Record::Certificate(id) => drop(self.verdicts.certificates.insert(id)),
             // A pointer was appended together with the record that it refers to.
             Record::Pointer => {}
         }
@@ -143,6 +144,7 @@ impl Gathered {
     }
 
     fn report(&mut self, report: &ReportRecord) {
+        self.verdicts.signed_under.insert(report.certificate);
         let origins = report.added.reused.iter().flat_map(|reused| &reused.origins);
         self.verdicts.reused.extend(origins.map(|origin| origin.job.0));
         for run in &report.runs {

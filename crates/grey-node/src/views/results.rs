@@ -13,6 +13,9 @@ use crate::node::Node;
 use crate::problems::unreadable;
 use crate::retention::Class;
 
+/// The latest attempts of a task that are searched for a dropped checkpoint.
+const MAX_SEARCHED_ATTEMPTS: usize = 64;
+
 /// All reported attempts of a task, or an error if some may be missing.
 fn attempts(node: &Node, facts: &TaskFacts) -> Result<Vec<FoundAttempt>, Problem> {
     let attempts = node.records.attempts(facts.task).map_err(|error| unreadable(&error))?;
@@ -133,10 +136,26 @@ pub(crate) fn status_and_attempt(
         resources: None,
         running_ms: None,
         tolerance_ms: None,
+        dropped_checkpoint: None,
         disconnected: facts.disconnected,
         usage,
     };
     Ok((status, latest))
+}
+
+/// Describes the latest checkpoint of a task that was dropped.
+pub(crate) fn dropped_checkpoint(node: &Node, facts: &TaskFacts) -> Result<Option<String>, Problem> {
+    if facts.spec.options.resume.is_none() {
+        return Ok(None);
+    }
+    let mut reports = LastReport::default();
+    for found in attempts(node, facts)?.into_iter().rev().take(MAX_SEARCHED_ATTEMPTS) {
+        let attempt = reports.attempt(&node.records, found)?;
+        if let Some(message) = attempt.result().and_then(grey_core::AttemptResult::dropped_checkpoint) {
+            return Ok(Some(format!("attempt {}: {message}", found.epoch)));
+        }
+    }
+    Ok(None)
 }
 
 /// Adds the time since their start to those tasks that run.

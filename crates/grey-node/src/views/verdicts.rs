@@ -35,19 +35,37 @@ fn shown(node: &Node, task: TaskId, verdict: Option<Verdict>, found: &Findings) 
     }
 }
 
+/// The owners that these certificates name.
+async fn owners(node: &Node, certificates: BTreeSet<Digest>) -> Result<BTreeMap<Digest, String>, Problem> {
+    let read = node.control.read_local(move |replica| {
+        let state = replica.state();
+        let (kept, archived): (Vec<Digest>, Vec<Digest>) =
+            certificates.into_iter().partition(|id| state.certificate(id).is_some());
+        let owners = kept.into_iter().filter_map(|id| Some((id, state.owner_of_certificate(&id)?)));
+        (owners.collect::<BTreeMap<_, _>>(), archived, state.applied_index())
+    });
+    let (mut owners, archived, index) = read.await?;
+    if !archived.is_empty() {
+        node.control.wait_for_history(index).await?;
+        node.control.wait_for_missing_history().await?;
+    }
+    for id in archived {
+        let envelope = node.records.certificate(&id)?.map(|record| record.bytes);
+        owners.extend(
+            grey_core::certified_tier(envelope.as_deref()).owner().map(|owner| (id, owner.to_owned())),
+        );
+    }
+    Ok(owners)
+}
+
 /// The results of tasks in the group of `facts`, as their verifications compare them.
 pub(crate) async fn compared(
     node: &Node,
     facts: &TaskFacts,
     attempts: Vec<(TaskId, Attempt)>,
 ) -> Result<Vec<(ComparedResult, ResultFacts)>, Problem> {
-    let certificates: BTreeSet<Digest> =
-        attempts.iter().map(|(_, attempt)| attempt.report.certificate).collect();
-    let read = move |replica: &grey_replica::Replica| {
-        let owner_of = |certificate| Some((certificate, replica.state().owner_of_certificate(&certificate)?));
-        certificates.into_iter().filter_map(owner_of).collect::<BTreeMap<_, _>>()
-    };
-    let owners = node.control.read_local(read).await?;
+    let owners =
+        owners(node, attempts.iter().map(|(_, attempt)| attempt.report.certificate).collect()).await?;
     let of_attempt = |(task, attempt): (TaskId, Attempt)| {
         let result = attempt.result()?;
         let first = ComparedResult {

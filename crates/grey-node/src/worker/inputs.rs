@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_agent::SecretValues;
@@ -17,7 +18,7 @@ use super::items::ItemLists;
 use super::mounts::Mounts;
 use super::room_wait::{RoomWait, could_hold, waits_after};
 use super::trees::Trees;
-use crate::blobs::{Blobs, directories};
+use crate::blobs::{Blobs, BlobsError, directories};
 use crate::error::GatherError;
 use crate::node_client::Gathered;
 use crate::secrets::{Vault, forbid_core_dumps};
@@ -26,6 +27,10 @@ use crate::secrets::{Vault, forbid_core_dumps};
 const SECRETS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Inputs of an attempt that are fetched at the same time.
 const CONCURRENT_FETCHES: usize = 8;
+/// The pause before a transfer that broke off continues.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The time for which attempts keep their resources while their inputs wait for the bucket.
+pub(super) const MAX_BUCKET_WAIT: Duration = Duration::from_secs(5);
 
 /// The sources of an attempt's inputs.
 #[derive(Clone)]
@@ -42,6 +47,11 @@ pub(crate) struct Inputs {
     pub(crate) gatherer: Option<Gatherer>,
     /// Decrypts secrets for the worker on this node. Without it, a server is asked for them.
     pub(crate) vault: Option<(Vault, Digest)>,
+    /// The task for which this copy fetches.
+    pub(crate) task: Option<TaskId>,
+    /// Set whenever an input has waited too long for the bucket. All attempts share it, because they also wait for each
+    /// other's downloads.
+    pub(crate) waits_for_bucket: Arc<AtomicBool>,
 }
 
 impl Inputs {
@@ -145,16 +155,27 @@ impl Inputs {
         path.map_err(|error| GatherError::Failed(error.to_string()))
     }
 
-    /// Fetches a missing blob that the caller holds. It waits for the bucket, and for disk space unless the disk is too small for the blob.
+    /// Fetches a missing blob that the caller holds. It waits for the link and the bucket, and for disk space unless the disk
+    /// is too small for the blob.
     async fn fetch(&self, blob: &BlobReference) -> Result<(), GatherError> {
-        let mut room = RoomWait::new();
-        while let Err(error) = self.blobs.ensure(&blob.digest).await {
-            if !could_hold(self.blobs.local.directory(), blob.size_bytes) || !waits_after(&error) {
-                return Err(GatherError::Failed(error.to_string()));
+        let fetching = async {
+            let (mut room, mut advanced_at) = (RoomWait::new(), Instant::now());
+            while let Err(error) = self.blobs.ensure(&blob.digest).await {
+                advanced_at = advanced_at.max(self.blobs.advanced_at(&blob.digest).unwrap_or(advanced_at));
+                if matches!(error, BlobsError::Bucket(_)) && advanced_at.elapsed() >= MAX_BUCKET_WAIT {
+                    self.waits_for_bucket.store(true, Ordering::Relaxed);
+                }
+                if error.is_interrupted() {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                } else if could_hold(self.blobs.local.directory(), blob.size_bytes) && waits_after(&error) {
+                    room.wait().await;
+                } else {
+                    return Err(GatherError::Failed(error.to_string()));
+                }
             }
-            room.wait().await;
-        }
-        Ok(())
+            Ok(())
+        };
+        self.blobs.watched(self.task, blob.digest, fetching).await
     }
 
     /// The item of one task of an array.

@@ -1,16 +1,19 @@
 //! Stores the outputs of attempts: small ones inside of their results, large ones as blobs.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_agent::{Captured, CapturedFile, Executed};
 use grey_blob::{BlobError, Hold};
 use grey_core::{AttemptResult, BlobReference, Content, Outcome, OutputFile, ResultFields, TaskId, limits};
 use grey_proof::Digest;
 
 use super::contact::Contact;
+use super::progress::Progress;
 use super::room_wait::{RoomWait, could_hold, waits_after, waits_for_room};
 use crate::blobs::{Blobs, BlobsError, Sender};
 
@@ -19,6 +22,8 @@ const SPREAD_TIMEOUT: Duration = Duration::from_secs(120);
 const SPREAD_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The most bytes of an attempt's files that travel inside its report; the rest goes to blobs.
 const INLINE_FILES_BYTES: usize = 64 * 1024;
+/// Blobs of an attempt that are stored at the same time. Small ones mostly wait for disk syncs and round trips.
+const CONCURRENT_BLOBS: usize = 16;
 
 /// The result with all contents inline. If they are too large for that, the execution is returned.
 pub(super) fn inline(executed: Executed) -> Result<AttemptResult, Box<Executed>> {
@@ -57,12 +62,12 @@ pub(super) fn inline(executed: Executed) -> Result<AttemptResult, Box<Executed>>
 }
 
 /// Stores the large outputs of an attempt here and on the servers. A cancelled attempt does not wait for disk space,
-/// because its end frees some. `park` is called again and again while the outputs wait for the cluster.
+/// because its end frees some.
 pub(super) async fn keep(
-    (blobs, mut contact): (&Blobs, Contact),
+    (blobs, contact): (&Blobs, &Contact),
     hold: &mut Hold,
     executed: Executed,
-    (is_cancelled, park): (&AtomicBool, impl Fn()),
+    (is_cancelled, progress): (&AtomicBool, &Progress),
 ) -> AttemptResult {
     let parts = executed.files.iter().flat_map(|file| match &file.content {
         Captured::Directory(_, blobs) => blobs.as_slice(),
@@ -70,11 +75,11 @@ pub(super) async fn keep(
     });
     let parts =
         parts.filter_map(|part| if let Captured::File { digest, .. } = part { Some(*digest) } else { None });
-    let (mut named, task): (Vec<Digest>, _) = (parts.collect(), executed.attempt.task);
-    let result = store(hold, executed, is_cancelled).await;
+    let (mut named, task): (BTreeSet<Digest>, _) = (parts.collect(), executed.attempt.task);
+    let result = store(blobs, hold, executed, is_cancelled).await;
     named.retain(|_| result.directory().is_some());
     named.extend(result.blobs().map(|(_, blob)| blob.digest));
-    let mut result = match spread((blobs, &mut contact), (task, named), (is_cancelled, park)).await {
+    let mut result = match spread((blobs, contact), (task, named), (is_cancelled, progress)).await {
         Ok(()) => result,
         Err(error) => {
             tracing::error!(%error, "storing an attempt's outputs in the cluster failed");
@@ -87,45 +92,58 @@ pub(super) async fn keep(
     result
 }
 
-/// Copies the blobs of a task's state, and makes them durable.
-pub(super) async fn keep_state(
-    (blobs, contact): (&Blobs, &mut Contact),
-    hold: &mut Hold,
-    (task, parts): (TaskId, Vec<Captured>),
-) -> Result<(), BlobsError> {
-    let (mut named, is_cancelled) = (Vec::new(), AtomicBool::new(false));
+/// Copies the blobs of a task's state into this worker's store.
+pub(super) async fn copy_state(hold: &mut Hold, parts: Vec<Captured>) -> Result<BTreeSet<Digest>, BlobError> {
+    let (mut named, is_cancelled) = (BTreeSet::new(), AtomicBool::new(false));
     for part in parts {
         if let Content::Blob(blob) = store_one(hold, part, Part::Stream, &is_cancelled).await? {
-            named.push(blob.digest);
+            named.insert(blob.digest);
         }
     }
-    spread((blobs, contact), (task, named), (&is_cancelled, || ())).await
+    Ok(named)
 }
 
-/// Makes the blobs of a task durable, before the cluster learns of them. Failures are retried for `SPREAD_TIMEOUT`, and
-/// without limit while a disk is full or the servers or the bucket are away, because nobody could read blobs that only this
-/// worker has.
-async fn spread(
-    (blobs, contact): (&Blobs, &mut Contact),
-    (task, named): (TaskId, Vec<Digest>),
-    (is_cancelled, park): (&AtomicBool, impl Fn()),
+/// Makes the blobs of a task durable, before the cluster learns of them.
+pub(super) async fn spread(
+    (blobs, contact): (&Blobs, &Contact),
+    (task, named): (TaskId, BTreeSet<Digest>),
+    (is_cancelled, progress): (&AtomicBool, &Progress),
 ) -> Result<(), BlobsError> {
-    for digest in named {
-        let (mut begun, mut session, mut room) = (Instant::now(), contact.session(), RoomWait::new());
-        while let Err(error) = blobs.spread(&digest, Sender::Task(task, 0)).await {
-            let is_waiting = waits_after(&error);
-            if is_waiting {
-                park();
-                begun = Instant::now();
-            } else if contact.was_interrupted(session).await {
-                (begun, session) = (Instant::now(), contact.session());
-            }
-            if begun.elapsed() >= SPREAD_TIMEOUT || (is_waiting && is_cancelled.load(Ordering::Relaxed)) {
-                return Err(error);
-            }
-            if is_waiting { room.wait().await } else { tokio::time::sleep(SPREAD_RETRY_INTERVAL).await }
+    let one = |digest| {
+        blobs.watched(
+            Some(task),
+            digest,
+            spread_one((blobs, contact.clone()), (task, digest), (is_cancelled, progress)),
+        )
+    };
+    let outcome = stream::iter(named).map(Ok).try_for_each_concurrent(CONCURRENT_BLOBS, one).await;
+    progress.facts().sending.clear();
+    outcome
+}
+
+/// Failures are retried for `SPREAD_TIMEOUT`, and without limit while a disk is full or the servers or the bucket are away,
+/// because nobody could read a blob that only this worker has.
+async fn spread_one(
+    (blobs, mut contact): (&Blobs, Contact),
+    (task, digest): (TaskId, Digest),
+    (is_cancelled, progress): (&AtomicBool, &Progress),
+) -> Result<(), BlobsError> {
+    let (mut begun, mut session, mut room) = (Instant::now(), contact.session(), RoomWait::new());
+    progress.facts().sending.insert(digest);
+    while let Err(error) = blobs.spread(&digest, Sender::Task(task, 0)).await {
+        let is_refused = waits_after(&error);
+        progress.facts().is_refused = is_refused;
+        progress.facts().error = Some(error.to_string());
+        let is_waiting = is_refused || error.is_interrupted();
+        if is_waiting || contact.was_interrupted(session).await {
+            (begun, session) = (Instant::now(), contact.session());
         }
+        if begun.elapsed() >= SPREAD_TIMEOUT || (is_waiting && is_cancelled.load(Ordering::Relaxed)) {
+            return Err(error);
+        }
+        if is_refused { room.wait().await } else { tokio::time::sleep(SPREAD_RETRY_INTERVAL).await }
     }
+    progress.facts().stored(&digest);
     Ok(())
 }
 
@@ -148,9 +166,14 @@ fn lost(result: &AttemptResult, message: &str) -> AttemptResult {
 
 /// Stores large contents in blobs, durably. If that fails, the outcome is an infrastructure error, unless the task has
 /// changed the files or printed more than the disk can store: that must not count against the worker.
-async fn store(hold: &mut Hold, executed: Executed, is_cancelled: &AtomicBool) -> AttemptResult {
+async fn store(
+    blobs: &Blobs,
+    hold: &mut Hold,
+    executed: Executed,
+    is_cancelled: &AtomicBool,
+) -> AttemptResult {
     let (outcome, sandbox, usage_source) = (executed.outcome, executed.sandbox, executed.usage_source);
-    match store_contents(hold, executed, is_cancelled).await {
+    match store_contents(blobs, hold, executed, is_cancelled).await {
         Ok(result) => result,
         Err(error) => {
             let is_changed = matches!(error, BlobError::Unavailable { .. } | BlobError::Mismatch { .. });
@@ -178,21 +201,14 @@ async fn store(hold: &mut Hold, executed: Executed, is_cancelled: &AtomicBool) -
 }
 
 async fn store_contents(
+    blobs: &Blobs,
     hold: &mut Hold,
     executed: Executed,
     is_cancelled: &AtomicBool,
 ) -> Result<AttemptResult, BlobError> {
     let stdout = store_one(hold, executed.stdout, Part::Stream, is_cancelled).await?;
     let stderr = store_one(hold, executed.stderr, Part::Stream, is_cancelled).await?;
-    let mut files = Vec::with_capacity(executed.files.len());
-    let mut room = INLINE_FILES_BYTES;
-    for file in executed.files {
-        let content = store_one(hold, file.content, Part::File { room_bytes: room }, is_cancelled).await?;
-        if let Content::Inline(bytes) = &content {
-            room = room.saturating_sub(bytes.len());
-        }
-        files.push(OutputFile { path: file.path, executable: file.executable, content });
-    }
+    let files = store_files(blobs, hold, executed.files, is_cancelled).await?;
     let Executed { outcome, sandbox, usage_source, message, mut added, .. } = executed;
     if let Some(reads) = &mut added.reads
         && let Content::Inline(list) = &mut reads.list
@@ -201,6 +217,36 @@ async fn store_contents(
             store_one(hold, Captured::Inline(core::mem::take(list)), Part::Stream, is_cancelled).await?;
     }
     Ok(AttemptResult { outcome, sandbox, usage_source, stdout, stderr, files, message, added })
+}
+
+async fn store_files(
+    blobs: &Blobs,
+    hold: &mut Hold,
+    files: Vec<CapturedFile>,
+    is_cancelled: &AtomicBool,
+) -> Result<Vec<OutputFile>, BlobError> {
+    let (mut room_bytes, mut writes) = (INLINE_FILES_BYTES, Vec::with_capacity(files.len()));
+    for CapturedFile { path, executable, content } in files {
+        let part = Part::File { room_bytes };
+        match &content {
+            Captured::Inline(bytes) if bytes.len() <= part.inline_bytes() => room_bytes -= bytes.len(),
+            // The hold of a write ends with it.
+            large => hold_all(hold, large),
+        }
+        writes.push(async move {
+            let content = store_one(&mut blobs.local.hold(), content, part, is_cancelled).await;
+            content.map(|content| OutputFile { path, executable, content })
+        });
+    }
+    stream::iter(writes).buffered(CONCURRENT_BLOBS).try_collect().await
+}
+
+fn hold_all(hold: &mut Hold, captured: &Captured) {
+    match captured {
+        Captured::Inline(bytes) => hold.add(Digest::of(bytes)),
+        Captured::File { digest, .. } => hold.add(*digest),
+        Captured::Directory(_, blobs) => blobs.iter().for_each(|blob| hold_all(hold, blob)),
+    }
 }
 
 /// Waits for disk space, longer each time. Returns the error if it has another cause, or if the disk can never hold the
@@ -233,6 +279,16 @@ enum Part {
     File { room_bytes: usize },
 }
 
+impl Part {
+    /// The size up to which it travels inside the report.
+    fn inline_bytes(self) -> usize {
+        match self {
+            Part::Stream => limits::INLINE_OUTPUT_BYTES,
+            Part::File { room_bytes } => room_bytes.min(limits::INLINE_OUTPUT_BYTES),
+        }
+    }
+}
+
 async fn store_one(
     hold: &mut Hold,
     captured: Captured,
@@ -240,10 +296,6 @@ async fn store_one(
     is_cancelled: &AtomicBool,
 ) -> Result<Content, BlobError> {
     let mut room = RoomWait::new();
-    let inline_bytes = match part {
-        Part::Stream => limits::INLINE_OUTPUT_BYTES,
-        Part::File { room_bytes } => room_bytes.min(limits::INLINE_OUTPUT_BYTES),
-    };
     match captured {
         Captured::Directory(directory, blobs) => {
             for blob in blobs {
@@ -251,7 +303,7 @@ async fn store_one(
             }
             Ok(Content::Directory(directory))
         }
-        Captured::Inline(bytes) if bytes.len() <= inline_bytes => Ok(Content::Inline(bytes)),
+        Captured::Inline(bytes) if bytes.len() <= part.inline_bytes() => Ok(Content::Inline(bytes)),
         Captured::Inline(bytes) => {
             let size_bytes = bytes.len() as u64;
             let bytes = Bytes::from(bytes);

@@ -1,5 +1,8 @@
 //! Saves the states of a resumable attempt in the cluster, one after the other, and the last one before its result.
 
+use std::collections::BTreeSet;
+use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
@@ -13,7 +16,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::contact::Contact;
-use super::outputs::keep_state;
+use super::outputs::{copy_state, spread};
+use super::progress::{Progress, dropped_checkpoint};
 use crate::blobs::Blobs;
 use crate::messages::WorkerMessage;
 
@@ -26,11 +30,14 @@ pub(super) struct Saving {
     pub(super) blobs: Arc<Blobs>,
     pub(super) contact: Contact,
     pub(super) worker: Sender<WorkerMessage>,
+    pub(super) progress: Progress,
+    /// The blobs of the latest state in this worker's store.
+    pub(super) cached: BTreeSet<Digest>,
 }
 
 /// The saving of an attempt's states. It ends when this is dropped.
 pub(super) struct Saver {
-    /// Has the 1 task, whose error is a fault of the attempt.
+    /// Has the 1 task, whose error is a refusal, or the failure to save the last state.
     task: JoinSet<Result<(), StateError>>,
     /// Dropped when the attempt has ended.
     running: oneshot::Sender<()>,
@@ -57,8 +64,12 @@ impl Saver {
                         saving.executor.stop(attempt, StopReason::Infrastructure);
                         return Err(refusal);
                     }
-                    Err(error) => {
-                        tracing::warn!(task = %attempt.task, %error, "a task's state was not saved")
+                    Err(error) if is_last => return Err(error),
+                    Err(StateError::Failed(error)) => {
+                        tracing::warn!(task = %attempt.task, %error, "a task's state was not saved");
+                        let mut facts = saving.progress.facts();
+                        (facts.has_failed, facts.error) = (true, Some(error.to_string()));
+                        facts.unsaved_since.get_or_insert_with(Instant::now);
                     }
                     Ok(()) => {}
                 }
@@ -71,22 +82,31 @@ impl Saver {
         (Saver { task, running, is_member: spec.options.gang.is_some() }, answers)
     }
 
-    /// Saves the last state of an attempt that has ended, unless its task ends with it. A state that cannot be saved fails
-    /// the attempt, because the task would otherwise go on in the belief that its work is safe.
-    pub(super) async fn finish(self, executed: &mut Executed, is_cancelled: &AtomicBool) {
+    /// Saves the last state of an attempt that has ended, unless its task ends with it. A state that is refused fails the
+    /// attempt, because the task would otherwise go on in the belief that its work is safe. Returns the message about one that
+    /// is dropped for another reason.
+    pub(super) async fn finish(self, executed: &mut Executed, is_cancelled: &AtomicBool) -> Option<String> {
         let Saver { mut task, running, is_member } = self;
         if executed.outcome == Outcome::Exited(0) && !is_member {
-            return;
+            task.shutdown().await;
+            return None;
         }
         drop(running);
         while !is_cancelled.load(Ordering::Relaxed) {
             let Ok(ended) = tokio::time::timeout(INTERVAL, task.join_next()).await else { continue };
-            if let Some(Ok(Err(refusal))) = ended {
-                (executed.outcome, executed.message) = (Outcome::OutputRefused, refusal.to_string());
-                executed.message.truncate(executed.message.floor_char_boundary(limits::MESSAGE_BYTES));
+            match ended?.ok()?.err()? {
+                StateError::Failed(error) => {
+                    return Some(dropped_checkpoint(executed.attempt.task, &error.to_string()));
+                }
+                refusal @ StateError::Refused(_) => {
+                    (executed.outcome, executed.message) = (Outcome::OutputRefused, refusal.to_string());
+                    executed.message.truncate(executed.message.floor_char_boundary(limits::MESSAGE_BYTES));
+                    break;
+                }
             }
-            return;
         }
+        task.shutdown().await;
+        None
     }
 }
 
@@ -100,12 +120,51 @@ impl Saving {
     ) -> Result<(), StateError> {
         let executor = self.executor.clone();
         let taken = tokio::task::spawn_blocking(move || executor.take_state(attempt, &spec)).await;
-        let Some(CompleteState { content, blobs, age }) = taken.map_err(std::io::Error::other)?? else {
-            return Ok(());
-        };
+        if let Some(state) = taken.map_err(io::Error::other)?? {
+            let executor = self.executor.clone();
+            let mut storing = pin!(self.store(attempt, state, answered));
+            // The task completes further states meanwhile, of which only the newest will be stored.
+            while tokio::time::timeout(INTERVAL, &mut storing).await.ok().transpose()?.is_none() {
+                let executor = executor.clone();
+                tokio::task::spawn_blocking(move || executor.prune_states(attempt))
+                    .await
+                    .map_err(io::Error::other)?;
+            }
+            tokio::task::spawn_blocking(move || executor.drop_state(attempt))
+                .await
+                .map_err(io::Error::other)?;
+        }
+        self.progress.reset();
+        Ok(())
+    }
+
+    /// Removes the blobs of the state before. The latest one stays, because the task may resume on this worker.
+    async fn replace_cached(&mut self, latest: BTreeSet<Digest>) {
+        let (replaced, local) = (&self.cached - &latest, self.blobs.local.clone());
+        self.cached = latest;
+        // The worker of a local cluster shares its store with the server.
+        if self.blobs.servers().is_some() {
+            // A blob that cannot be removed now expires later.
+            let discard = move || replaced.iter().for_each(|digest| drop(local.discard(digest)));
+            drop(tokio::task::spawn_blocking(discard).await);
+        }
+    }
+
+    async fn store(
+        &mut self,
+        attempt: AttemptId,
+        CompleteState { content, blobs, age }: CompleteState,
+        answered: &mut watch::Receiver<Option<Digest>>,
+    ) -> io::Result<()> {
         let (taken_at, mut hold) = (Instant::now(), self.blobs.local.hold());
-        let kept = keep_state((&self.blobs, &mut self.contact), &mut hold, (attempt.task, blobs)).await;
-        kept.map_err(std::io::Error::other)?;
+        self.progress.facts().unsaved_since.get_or_insert(taken_at.checked_sub(age).unwrap_or(taken_at));
+        let named = copy_state(&mut hold, blobs).await.map_err(io::Error::other)?;
+        self.replace_cached(named.clone()).await;
+        let watchers = (&AtomicBool::new(false), &self.progress);
+        spread((&self.blobs, &self.contact), (attempt.task, named), watchers)
+            .await
+            .map_err(io::Error::other)?;
+        self.progress.facts().awaits_leader = true;
         answered.mark_unchanged();
         loop {
             drop(self.worker.send(WorkerMessage::SaveState(
@@ -115,12 +174,9 @@ impl Saving {
             )));
             let has_answer = tokio::time::timeout(INTERVAL, answered.changed()).await.is_ok();
             if has_answer && *answered.borrow() == Some(content.digest) || answered.has_changed().is_err() {
-                break;
+                self.progress.reset();
+                return Ok(());
             }
         }
-        let executor = self.executor.clone();
-        Ok(tokio::task::spawn_blocking(move || executor.drop_state(attempt))
-            .await
-            .map_err(std::io::Error::other)?)
     }
 }

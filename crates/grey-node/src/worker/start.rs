@@ -23,7 +23,8 @@ use super::disk_pause::DiskPause;
 use super::gather::Gatherer;
 use super::inputs::Inputs;
 use super::items::ItemLists;
-use super::mounts::{self, Mounts};
+use super::labels::{OwnAddress, follow_labels};
+use super::mounts::Mounts;
 use super::thread::{Leader, Worker, WorkerWiring};
 use super::trees::Trees;
 use crate::blobs::Blobs;
@@ -34,6 +35,7 @@ use crate::random::random;
 use crate::secrets::Vault;
 use crate::spawn::spawn;
 use crate::traces::Traces;
+use crate::troubles::Troubles;
 
 /// Attempts that the worker gives to its executors at once; their resources bound them further.
 const MAX_ATTEMPTS: u32 = 1_024;
@@ -91,6 +93,7 @@ pub(crate) struct WorkerOptions<'a> {
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) items: Arc<ItemLists>,
     pub(crate) traces: Option<Arc<Traces>>,
+    pub(crate) troubles: Troubles,
     /// Notified when the thread ends.
     pub(crate) ended: Arc<Notify>,
     pub(crate) kind: WorkerKind,
@@ -105,6 +108,7 @@ pub(crate) enum WorkerKind {
         leader: UnboundedSender<FromWorker>,
         /// Whether the previous process ran on this machine and in this directory.
         is_successor: bool,
+        address: OwnAddress,
         deadline: Option<Instant>,
         on_registration: Box<dyn FnOnce() + Send>,
         /// See [`WorkerWiring::is_appraised`].
@@ -122,7 +126,9 @@ pub(crate) fn start_worker(
     let Executors { process, noop, worker } = executors;
     let capabilities = process.capabilities();
     let mounts = Arc::new(Mounts::start(options.mounts, data_dir)?);
-    mounts::follow(mounts.clone(), labels.clone(), worker.clone())?;
+    let address =
+        if let WorkerKind::Remote { address, .. } = &options.kind { Some(address.clone()) } else { None };
+    let labels = follow_labels(labels, (options.mounts, mounts.clone()), address, worker.clone())?;
     let mut agent_options = AgentOptions {
         signer,
         name: options.name,
@@ -132,7 +138,7 @@ pub(crate) fn start_worker(
         capacity: capabilities.resources,
         sandbox: capabilities.sandbox,
         abilities: capabilities.abilities.clone(),
-        labels: mounts.labels(&labels),
+        labels,
         devices,
         parallel: MAX_ATTEMPTS,
         salt_seed: random()?,
@@ -145,6 +151,8 @@ pub(crate) fn start_worker(
         cdi_directories: cdi::directories(options.cdi_dirs),
         gatherer: None,
         vault: None,
+        task: None,
+        waits_for_bucket: Arc::default(),
     };
     let journal = Journal::open(options.disk)?;
     let outbox = journal.entries().iter().map(|(key, bytes)| (*key, bytes.as_slice()));
@@ -158,6 +166,7 @@ pub(crate) fn start_worker(
         on_registration: None,
         is_appraised: None,
         traces: options.traces,
+        troubles: options.troubles.clone(),
         runtime: tokio::runtime::Handle::current(),
     };
     let (agent, wiring) = match options.kind {
@@ -165,7 +174,7 @@ pub(crate) fn start_worker(
             (inputs.gatherer, inputs.vault) = (Some(gatherer), Some((vault, signer.node)));
             (Agent::new(agent_options, options.key, outbox, &[])?, wiring(Leader::Here(control), inputs))
         }
-        WorkerKind::Remote { leader, is_successor, deadline, on_registration, is_appraised } => {
+        WorkerKind::Remote { leader, is_successor, address: _, deadline, on_registration, is_appraised } => {
             let adoptable = process.adoptable();
             if !adoptable.is_empty() {
                 tracing::info!(

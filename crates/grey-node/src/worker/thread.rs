@@ -1,5 +1,7 @@
 //! The worker's thread. It owns the agent and its outbox, and executes the agent's outputs.
 
+mod storing;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,8 +10,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use grey_agent::{
-    Agent, Executed, Execution, Executor, ExecutorEvent, Output, SecretValues, Start, StopReason,
-    Surroundings, stopped_before_start, unstarted,
+    Agent, Execution, Executor, ExecutorEvent, Output, SecretValues, Start, StopReason, Surroundings,
+    stopped_before_start, unstarted,
 };
 use grey_core::{
     AttemptId, AttemptResult, ExecutorKind, FromWorker, GPU, InputDirectory, InputFile, Items, Outcome,
@@ -21,35 +23,36 @@ use grey_store::Journal;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Notify, oneshot, watch};
-use tokio::task::AbortHandle;
-use tracing::Instrument;
 
+use self::storing::{Resumable, Storing};
 use super::contact::Contact;
 use super::devices::cards::show_cards;
 use super::devices::cdi;
 use super::disk_pause::DiskPause;
-use super::inputs::Inputs;
+use super::inputs::{Inputs, MAX_BUCKET_WAIT};
 use super::outbox::Outbox;
-use super::outputs::{inline, keep};
 use super::own_binary;
-use super::saver::{Answers, Saver, Saving};
 use crate::blobs::item_lists;
 use crate::clock::wall_ms;
 use crate::error::{GatherError, NodeError};
 use crate::messages::{Message, Received, WorkerMessage};
 use crate::metrics::WorkerSample;
 use crate::traces::Traces;
+use crate::troubles::Troubles;
 
 /// How many messages are handled before the agent's outputs are executed.
 const MESSAGES_PER_TURN: usize = 4_096;
 /// How often a connected worker announces itself until a server accepts it.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a draining worker waits for its ended tasks and for the leader, before it leaves its tasks to its lease.
+/// Uploads extend this.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest stop grace at the end of a drain. The rest of [`RETURN_TIMEOUT`] remains to return the attempts.
 const MAX_DRAIN_GRACE: Duration = Duration::from_secs(RETURN_TIMEOUT.as_secs() / 2);
 /// How long a worker that ends without a drain waits for the leader to take back the tasks that have not started.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The interval between checks of the attempts that wait for transfers.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest that the thread sleeps.
 const MAX_SLEEP: Duration = Duration::from_millis(50);
 
@@ -68,6 +71,7 @@ pub(crate) struct WorkerWiring {
     pub(crate) is_appraised: Option<Arc<AtomicBool>>,
     /// Exports traces, if they are on.
     pub(crate) traces: Option<Arc<Traces>>,
+    pub(crate) troubles: Troubles,
     pub(crate) runtime: Handle,
 }
 
@@ -86,6 +90,7 @@ struct PendingControl {
     timeout_ms: Option<u64>,
     /// Ends the preparation of its inputs, which may wait for disk space.
     stopped: Arc<Notify>,
+    begun: Option<Instant>,
 }
 
 /// The end of a draining worker.
@@ -94,7 +99,9 @@ struct Drain {
     give_back_at: Option<Instant>,
     /// When the stop grace of these attempts ends.
     kill_at: Option<Instant>,
-    /// When the worker leaves in any case.
+    /// The time from which uploads without progress count, and how long the worker waits for them.
+    upload_timeout: Option<(Instant, Duration)>,
+    /// When the worker leaves, unless it still waits for uploads.
     end_at: Instant,
     /// Whether running attempts stay with the shim, for the next worker process.
     keeps_running: bool,
@@ -107,10 +114,11 @@ pub(crate) struct Worker {
     wiring: WorkerWiring,
     /// Attempts whose inputs are being prepared, and the requests for them.
     preparing: BTreeMap<AttemptId, PendingControl>,
-    /// Attempts whose outputs are being stored, whether they were cancelled, and the task that stores them.
-    storing: BTreeMap<AttemptId, (Arc<AtomicBool>, AbortHandle)>,
-    /// Resumable attempts until they have a result. The saver of an ended one is with its outputs.
-    resumable: BTreeMap<AttemptId, (Option<Saver>, Answers)>,
+    /// Those of them that have their inputs. They wait here while the worker has no lease.
+    fetched: Vec<(Execution, Received)>,
+    storing: BTreeMap<AttemptId, Storing>,
+    resumable: BTreeMap<AttemptId, Resumable>,
+    transfers_checked: Instant,
     /// The end of the lease as last sent to the executor, in microseconds of the agent's clock.
     lease_end_us: Option<u64>,
     /// The sending side of each [`Contact`].
@@ -136,6 +144,8 @@ impl Worker {
             outbox: Outbox::start(journal, wiring.itself.clone())?,
             wiring,
             preparing: BTreeMap::new(),
+            fetched: Vec::new(),
+            transfers_checked: now,
             storing: BTreeMap::new(),
             resumable: BTreeMap::new(),
             lease_end_us: None,
@@ -163,6 +173,7 @@ impl Worker {
             self.agent.pause(None, |_| false);
         }
         loop {
+            self.check_transfers();
             self.end_drain();
             self.answer_waiters();
             self.check_pause();
@@ -216,6 +227,23 @@ impl Worker {
         }
     }
 
+    fn check_transfers(&mut self) {
+        if self.transfers_checked.elapsed() < CHECK_INTERVAL {
+            return;
+        }
+        self.transfers_checked = Instant::now();
+        if self.wiring.inputs.waits_for_bucket.swap(false, Ordering::Relaxed) {
+            for (attempt, pending) in &self.preparing {
+                if pending.begun.is_some_and(|begun| begun.elapsed() >= MAX_BUCKET_WAIT) {
+                    self.agent.park_unstarted(*attempt);
+                }
+            }
+        }
+        self.park_stalled();
+        self.name_old_checkpoints();
+        self.wait_for_uploads();
+    }
+
     /// Returns the running attempts of a draining worker when their time is over, and says when nothing is left.
     fn end_drain(&mut self) {
         let Some(drain) = &mut self.drain else { return };
@@ -234,6 +262,9 @@ impl Worker {
         let is_done =
             if drain.keeps_running { self.agent.holds_only_running() } else { self.agent.is_drained() };
         if is_done || drain.end_at <= now {
+            if !drain.keeps_running {
+                self.log_unstored();
+            }
             let drain = self.drain.take();
             // The receiver is gone after a second signal.
             let _ = drain.map(|drain| drain.drained.send(()));
@@ -250,7 +281,7 @@ impl Worker {
         match message {
             WorkerMessage::FromLeader(message) => {
                 if let grey_core::WorkerMessage::Saved(attempt, digest) = &message.message
-                    && let Some((_, answers)) = self.resumable.get(attempt)
+                    && let Some(Resumable { answers, .. }) = self.resumable.get(attempt)
                 {
                     answers.send_replace(Some(*digest));
                 }
@@ -279,13 +310,13 @@ impl Worker {
             WorkerMessage::Event(ExecutorEvent::Abilities(abilities)) => self.agent.set_abilities(abilities),
             WorkerMessage::Event(ExecutorEvent::Sampled(samples)) => self.agent.sampled(&samples),
             WorkerMessage::Labels(labels) => self.agent.has_labels(labels),
-            WorkerMessage::Prepared(execution, outcome) => self.prepared(*execution, outcome),
+            WorkerMessage::Prepared(execution, Ok(received)) => self.fetched.push((*execution, received)),
+            WorkerMessage::Prepared(execution, failure) => self.prepared(*execution, failure),
             WorkerMessage::Stored(attempt, result, usage) => {
                 if self.storing.remove(&attempt).is_some() {
                     self.has_result(attempt, *result, usage);
                 }
             }
-            WorkerMessage::Park(attempt) => self.agent.park(attempt),
             WorkerMessage::Persisted => self.agent.persisted(),
             WorkerMessage::Certified(certificate, tier) => self.agent.certified(certificate, *tier),
             WorkerMessage::Unreported(reply) => {
@@ -308,26 +339,24 @@ impl Worker {
                 });
             }
             WorkerMessage::CollectMetrics(reply) => {
-                drop(reply.send(WorkerSample::of(&self.agent, &self.ended)))
+                drop(reply.send(WorkerSample::of(&self.agent, &self.ended, self.checkpoint_age_s())))
             }
-            WorkerMessage::Drain(time, drained) => {
-                let give_back_at = Instant::now() + time;
-                let end_at = give_back_at + RETURN_TIMEOUT;
-                self.drain = Some(Drain {
-                    give_back_at: Some(give_back_at),
-                    kill_at: Some(give_back_at + MAX_DRAIN_GRACE),
-                    end_at,
-                    keeps_running: false,
-                    drained,
-                });
-                self.agent.drain();
+            WorkerMessage::Drain { time, upload_timeout, drained } => {
+                self.begin_drain(time, upload_timeout, drained)
             }
+            WorkerMessage::AbortDrain(reported) => self.abort_drain(reported),
             // The next worker process would not know such tasks, and each would lose a retry. A worker without a
             // connection also waits, because the servers may be electing a leader.
             WorkerMessage::Leave(drained) if self.connected || self.agent.held() > 0 => {
                 let end_at = Instant::now() + LEAVE_TIMEOUT;
-                self.drain =
-                    Some(Drain { give_back_at: None, kill_at: None, end_at, keeps_running: true, drained });
+                self.drain = Some(Drain {
+                    give_back_at: None,
+                    kill_at: None,
+                    upload_timeout: None,
+                    end_at,
+                    keeps_running: true,
+                    drained,
+                });
                 self.agent.drain();
                 self.agent.give_back_where(|attempt| self.preparing.contains_key(attempt));
             }
@@ -340,60 +369,21 @@ impl Worker {
         }
     }
 
-    fn finished(&mut self, executed: Executed) {
-        let (attempt, usage) = (executed.attempt, executed.usage);
-        tracing::debug!(task = %attempt.task, epoch = %attempt.epoch, outcome = ?executed.outcome, "an attempt has ended");
-        let saver = self.resumable.get_mut(&attempt).and_then(|(saver, _)| saver.take());
-        match if saver.is_none() { inline(executed) } else { Err(Box::new(executed)) } {
-            Ok(result) => self.has_result(attempt, result, usage),
-            Err(_) if self.agent.is_unwanted(&attempt) => self.drop_outputs(attempt),
-            Err(mut executed) => {
-                let (blobs, itself) = (self.wiring.inputs.blobs.clone(), self.wiring.itself.clone());
-                let is_cancelled = Arc::new(AtomicBool::new(executed.outcome == Outcome::Cancelled));
-                let (contact, flag) = (self.contact(), is_cancelled.clone());
-                let task = self.wiring.runtime.spawn(async move {
-                    if let Some(saver) = saver {
-                        saver.finish(&mut executed, &is_cancelled).await;
-                    }
-                    let mut hold = blobs.local.hold();
-                    let park = || drop(itself.send(WorkerMessage::Park(attempt)));
-                    // A result whose outputs cannot be stored is replaced, and still has to say that it was entered.
-                    let influences = executed.added.influences;
-                    let retention = keep((&blobs, contact), &mut hold, *executed, (&is_cancelled, park));
-                    let span = tracing::info_span!("attempt", task = %attempt.task, epoch = %attempt.epoch);
-                    let mut result = retention.instrument(span).await;
-                    result.added.influences = influences;
-                    drop(itself.send(WorkerMessage::Stored(attempt, Box::new(result), usage)));
-                    // From here on, the agent lists these blobs as in use.
-                    drop(hold);
-                });
-                self.storing.insert(attempt, (flag, task.abort_handle()));
-            }
-        }
-    }
-
-    /// Ends an attempt that the cluster has given up. Servers refuse its outputs, and retries would keep its resources.
-    fn drop_outputs(&mut self, attempt: AttemptId) {
-        if let Some((_, task)) = self.storing.remove(&attempt) {
-            task.abort();
-        }
-        let (result, usage) =
-            unstarted(Outcome::Infrastructure, "the cluster has given up the attempt", wall_ms());
-        self.has_result(attempt, result, usage);
+    fn begin_drain(&mut self, time: Duration, upload_timeout: Duration, drained: oneshot::Sender<()>) {
+        let give_back_at = Instant::now() + time;
+        self.drain = Some(Drain {
+            give_back_at: Some(give_back_at),
+            kill_at: Some(give_back_at + MAX_DRAIN_GRACE),
+            upload_timeout: Some((give_back_at, upload_timeout)),
+            end_at: give_back_at + RETURN_TIMEOUT,
+            keeps_running: false,
+            drained,
+        });
+        self.agent.drain();
     }
 
     fn contact(&self) -> Contact {
         Contact::new(matches!(self.wiring.leader, Leader::Elsewhere(_)).then(|| self.renewals.subscribe()))
-    }
-
-    fn save_states(&mut self, Execution { attempt, spec, .. }: &Execution) {
-        if spec.options.resume.is_some() {
-            let WorkerWiring { process, inputs, itself, runtime, .. } = &self.wiring;
-            let (executor, blobs) = (process.clone(), inputs.blobs.clone());
-            let saving = Saving { executor, blobs, contact: self.contact(), worker: itself.clone() };
-            let (saver, answers) = Saver::start(saving, (*attempt, spec), runtime);
-            self.resumable.insert(*attempt, (Some(saver), answers));
-        }
     }
 
     fn waits_no_more(&mut self, attempt: &AttemptId) {
@@ -448,7 +438,7 @@ impl Worker {
         loop {
             self.tell_lease();
             let outputs: Vec<Output> = self.agent.outputs().collect();
-            if outputs.is_empty() {
+            if outputs.is_empty() && !self.start_fetched() {
                 return Ok(());
             }
             for output in outputs {
@@ -485,7 +475,7 @@ impl Worker {
                 }
                 None => match self.storing.get(&attempt) {
                     Some(_) if self.agent.is_unwanted(&attempt) => self.drop_outputs(attempt),
-                    Some((is_cancelled, _)) if reason == StopReason::Cancelled => {
+                    Some(Storing { is_cancelled, .. }) if reason == StopReason::Cancelled => {
                         is_cancelled.store(true, Ordering::Relaxed)
                     }
                     _ => self.wiring.process.stop(attempt, reason),
@@ -520,10 +510,12 @@ impl Worker {
             }
             ExecutorKind::Process => {}
         }
-        let pending = PendingControl::default();
+        self.agent.fetches(execution.attempt);
+        let pending = PendingControl { begun: Some(Instant::now()), ..PendingControl::default() };
         let stopped = pending.stopped.clone();
         self.preparing.insert(execution.attempt, pending);
-        let (inputs, itself) = (self.wiring.inputs.clone(), self.wiring.itself.clone());
+        let inputs = Inputs { task: Some(execution.attempt.task), ..self.wiring.inputs.clone() };
+        let itself = self.wiring.itself.clone();
         let mut contact = self.contact();
         self.wiring.runtime.spawn(async move {
             let preparation = async {
@@ -556,12 +548,31 @@ impl Worker {
         }
     }
 
+    /// Starts or ends the attempts that have their inputs and need not wait for a lease. Returns whether there were any.
+    fn start_fetched(&mut self) -> bool {
+        let waiting = self.fetched.len();
+        for (execution, received) in core::mem::take(&mut self.fetched) {
+            let is_stopped =
+                self.preparing.get(&execution.attempt).is_some_and(|pending| pending.stop.is_some());
+            if is_stopped || self.agent.has_fetched(execution.attempt) {
+                self.prepared(execution, Ok(received));
+            } else {
+                self.fetched.push((execution, received));
+            }
+        }
+        self.fetched.len() < waiting
+    }
+
     fn prepared(&mut self, mut execution: Execution, outcome: Result<Received, GatherError>) {
         let pending = self.preparing.remove(&execution.attempt).unwrap_or_default();
         if let Some(timeout_ms) = pending.timeout_ms {
             Arc::make_mut(&mut execution.spec).timeout_ms = timeout_ms;
         }
         let (result, usage) = match (pending.stop, outcome) {
+            (None, Ok(_)) if self.agent.is_parked(&execution.attempt) => {
+                let reason = "it gave up its CPUs while its inputs waited for the bucket";
+                unstarted(Outcome::Infrastructure, &[AttemptResult::RETURNED, reason].concat(), wall_ms())
+            }
             (None, Ok(Received { item, gathered })) => {
                 if let Some(record) = self.agent.received(execution.attempt, item.as_ref(), &gathered) {
                     execution.record = record;

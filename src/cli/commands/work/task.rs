@@ -286,6 +286,7 @@ fn status_text(status: &TaskStatus) -> String {
         let tolerance = units::shown_time(tolerance_ms.saturating_mul(1_000));
         text.push_str(&format!("outages   it goes on for up to {tolerance} without contact\n"));
     }
+    text.extend(status.dropped_checkpoint.iter().map(|dropped| format!("lost work {}\n", harmless(dropped))));
     if let Some(wait) = status.disconnected {
         let left = units::shown_time(wait.given_up_at_ms.saturating_sub(wall_ms()).saturating_mul(1_000));
         text.push_str(&format!("contact   lost; the cluster waits another {left} for the attempt\n"));

@@ -598,6 +598,9 @@ pub struct TaskStatus {
     /// lease of 3 s. Lists of tasks do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tolerance_ms: Option<u64>,
+    /// Names the latest attempt whose last checkpoint did not reach the cluster, and the reason. Lists of tasks do not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped_checkpoint: Option<String>,
     /// Present while the cluster waits for an attempt whose worker has lost contact.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disconnected: Option<DisconnectedAttempt>,

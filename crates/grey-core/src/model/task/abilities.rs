@@ -100,6 +100,8 @@ abilities! {
     Interruption = 0xf504,
     /// It is drained, and asks to be removed from the cluster.
     Deregister = 0xf505,
+    /// It asks for tolerances while it fetches inputs, and returns attempts with a reason.
+    Return = 0xf50a,
     /// Its statements name the owner that its certificate names.
     SignOwner = 0xf701,
     ;

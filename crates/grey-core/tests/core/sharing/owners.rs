@@ -174,3 +174,27 @@ fn odd_names_long_lists_and_owned_workers_of_earlier_versions_are_refused() {
     );
     join(&mut cluster, 3, None, false).unwrap();
 }
+
+#[test]
+fn certificates_of_workers_that_have_left_move_to_history_when_the_next_one_joins() {
+    let mut cluster = owned_by(&[None]);
+    let id = |seed| new_node(seed, NodeRole::Worker).certificate.0;
+    for seed in 3..=20 {
+        join(&mut cluster, seed, Some("lab"), true).unwrap();
+        let node = new_node(seed, NodeRole::Worker).node;
+        cluster
+            .apply(Command::SetNodeStanding(SetNodeStanding { node, standing: NodeStanding::Leaving }))
+            .unwrap();
+        cluster.apply(Command::ForgetNode(ForgetNode { node })).unwrap();
+    }
+    let kept = (1..=20).filter(|seed| cluster.state.certificate(&id(*seed)).is_some());
+    assert_eq!(Vec::from_iter(kept), [1, 2, 20]);
+    let moved = cluster.effects.iter().filter_map(|effect| match effect {
+        Effect::History(grey_core::HistoryRecord::Certificate(record)) => {
+            Some((record.id, record.bytes.clone()))
+        }
+        _ => None,
+    });
+    assert!(moved.eq((3..20).map(|seed| (id(seed), certificate(Some("lab"))))));
+    assert_rows_are_all(&cluster.state);
+}
