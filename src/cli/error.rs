@@ -110,7 +110,9 @@ fn certificate_hint(message: &str) -> Option<&'static str> {
     } else if message.contains("ProtocolVersion") {
         Some("`grey` needs TLS 1.3, also from a proxy; for nginx, write `ssl_protocols TLSv1.2 TLSv1.3;`")
     } else if message.contains("not valid for name") {
-        Some("write the host as in the server's `--advertise`: its certificate has only that name")
+        Some(
+            "write the host as in the server's `--advertise`, or give the servers this one as `--certificate-name`",
+        )
     } else if has(["Expired", "certificate expired"]) {
         Some(
             "compare the clocks of this machine and of the server; if they agree, an operator renews the server's own \

@@ -81,3 +81,18 @@ fn wrong_certificate_at_the_first_start_costs_no_feature_level() {
     let level = || cluster.json(&["cluster", "status"]).map(|status| status["feature_level"].clone());
     wait_until("the level is the newest", || level() == Some(grey_core::NEWEST_FEATURE_LEVEL.into()));
 }
+
+#[test]
+fn certificate_has_further_names_beside_the_advertised_one() {
+    let cluster = TestCluster::new(1);
+    cluster.set_variables(vec![("GREY_CERTIFICATE_NAMES", "::1, localhost:443".to_owned())]);
+    cluster.init();
+    let cluster = cluster.led();
+    cluster.start_worker("w1");
+    wait_until("a node accepts the server", || cluster.workers() == 1);
+    let port = cluster.address(1).rsplit(':').next().unwrap().to_owned();
+    for host in ["localhost", "127.0.0.1"] {
+        let ran = cluster.grey(&["node", "list", "--addr", &format!("https://{host}:{port}")]);
+        assert_eq!(ran.status, 0, "{host}: {}", ran.errors);
+    }
+}

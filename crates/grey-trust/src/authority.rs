@@ -304,6 +304,13 @@ impl Authority {
         opened.is_ok_and(|certificate| certificate.tier == tier)
     }
 
+    /// Whether a certificate of a proof key begins in the future, and a new one would begin earlier.
+    pub fn is_dated_ahead(&self, envelope: &Envelope, wall_ms: u64) -> bool {
+        let earliest_ms = wall_ms.max(self.certificate.not_before_ms);
+        Certificate::decode(&envelope.payload)
+            .is_ok_and(|certificate| certificate.not_before_ms > earliest_ms)
+    }
+
     /// The issuing key's certificate for proofs.
     pub fn issuer(&self) -> &Envelope {
         &self.issuer
@@ -339,6 +346,25 @@ impl Authority {
             addresses,
             dates,
         )?)
+    }
+
+    /// Issues a server's certificate for the other clients, with a new key. It names no node, so no node accepts it.
+    pub(crate) fn issue_ed25519(
+        &self,
+        addresses: &[String],
+        wall_ms: u64,
+    ) -> Result<CertifiedKey, TrustError> {
+        let dates = self.dates(wall_ms, DAY_MS, P256_MS);
+        let params = server_params(&format!("server {}", short(&self.cluster)), addresses, dates)?;
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519)?;
+        let issuing_key = SigningKey::from_seed(*self.issuing_seed);
+        let issuer = Issuer::from_ca_cert_der(&self.issuing.as_slice().into(), Signing::new(&issuing_key))?;
+        let chain = vec![
+            params.signed_by(&key, &issuer)?.der().clone(),
+            self.issuing.clone().into(),
+            self.root.clone().into(),
+        ];
+        Ok(CertifiedKey::new(chain, rustls::crypto::ring::sign::any_eddsa_type(&key.serialize_der().into())?))
     }
 
     /// The validity of a certificate that is issued now. It stays within the issuing key's, even if the clock is far

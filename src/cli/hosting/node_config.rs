@@ -194,6 +194,15 @@ pub struct ServerArguments {
         help_heading = "Node"
     )]
     certificate_key: Option<PathBuf>,
+    /// Further name or IP address in the cluster's certificate for clients, such as that of a TCP proxy; may be repeated
+    #[arg(
+        long = "certificate-name",
+        env = "GREY_CERTIFICATE_NAMES",
+        value_delimiter = ',',
+        value_name = "HOST",
+        help_heading = "Node"
+    )]
+    certificate_names: Vec<String>,
     /// Retention of large output streams after the end of their job [default: 30d]
     #[arg(long, env = "GREY_RETAIN_LOGS", value_name = "TIME", help_heading = "Retention")]
     retain_logs: Option<String>,
@@ -250,6 +259,10 @@ pub struct ServerArguments {
     /// keys [default: the servers' disks]
     #[arg(long, env = "GREY_CONTENT_STORE", value_name = "URL", help_heading = "Node")]
     content_store: Option<String>,
+    /// Source of the bucket's credentials: keys (variables or a profile), web-identity, container or instance
+    /// [default: keys]
+    #[arg(long, env = "GREY_CONTENT_CREDENTIALS", value_name = "SOURCE", help_heading = "Node")]
+    content_credentials: Option<String>,
     /// Directory for automatic backups of the cluster [default: no backups]
     #[arg(long, env = "GREY_BACKUP_TO", value_name = "DIRECTORY", help_heading = "Backups")]
     backup_to: Option<String>,
@@ -319,6 +332,9 @@ pub struct WorkerArguments {
     /// SIGTERM means a restart, and tasks continue]
     #[arg(long, env = "GREY_DRAIN_ON_TERM", value_name = "TIME", help_heading = "Node")]
     drain_on_term: Option<String>,
+    /// How long a leaving worker waits for a checkpoint or an output whose upload makes no progress [default: 1m]
+    #[arg(long, env = "GREY_UPLOAD_TIMEOUT", value_name = "TIME", help_heading = "Node")]
+    upload_timeout: Option<String>,
     /// Leave the cluster at the end, and join as a new worker at the next start
     #[arg(long, env = "GREY_EPHEMERAL", value_parser = clap::builder::BoolishValueParser::new(), help_heading = "Node")]
     ephemeral: bool,
@@ -434,6 +450,7 @@ impl ServerArguments {
             (&["server", "failure_detector"], &self.failure_detector),
             (&["server", "heartbeat_timeout"], &self.heartbeat_timeout),
             (&["content", "store"], &self.content_store),
+            (&["content", "credentials"], &self.content_credentials),
             (&["backup", "to"], &self.backup_to),
             (&["backup", "every"], &self.backup_every),
         ] {
@@ -460,6 +477,9 @@ impl ServerArguments {
             if let Some(path) = path {
                 configuration.set(&["server", name], absolute(path)?);
             }
+        }
+        if !self.certificate_names.is_empty() {
+            configuration.set(&["server", "certificate_names"], self.certificate_names.clone());
         }
         if let Some(path) = &self.secrets_key_file {
             configuration.set(&["secrets", "key_file"], absolute(path)?);
@@ -514,6 +534,7 @@ impl WorkerArguments {
         for (key, value) in [
             ("memory", &self.memory),
             ("drain_on_term", &self.drain_on_term),
+            ("upload_timeout", &self.upload_timeout),
             ("idle_exit", &self.idle_exit),
             ("deadline", &self.deadline),
         ] {

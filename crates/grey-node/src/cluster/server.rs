@@ -50,6 +50,7 @@ use crate::node_rpc::{
 use crate::proofs::Cosigner;
 use crate::remote_logs::RemoteLogs;
 use crate::server::agreement::{must_not_have_diverged, until_diverged};
+use crate::server::clocks::compare_clocks;
 use crate::server::refusal_recorder::record_last_refusals;
 use crate::server::{
     FOUNDER, Peers, ServerThreads, ServerThreadsOptions, SnapshotSource, end, own_version, raise,
@@ -292,6 +293,7 @@ async fn serve(
         "dial",
         dial_servers(link.dialler.clone(), hello, orders.dial, threads.control.clone(), doubt.clone()),
     );
+    spawn_task("clocks", compare_clocks(link.servers(), own, link.troubles.clone()));
     watch_membership(config, threads, itself, doubt.clone());
 
     let issuing = Arc::new(Issuing::open(&credentials, threads.membership.clone(), link.servers())?);
@@ -317,6 +319,7 @@ async fn serve(
         })),
     };
     let (node, _metrics) = start_node(threads, options).await?;
+    spawn_task("watch-bucket", node.blobs.clone().watch_bucket(node.troubles.clone()));
     spawn_task("copy", copy(node.blobs.clone(), orders.copies));
     let node_plane = node_plane(&node, &credentials, &link, issuing.clone(), remote_logs);
     let client_plane = http::for_cluster(node.clone(), http::Forwarder::new(client_trust));
@@ -377,7 +380,8 @@ fn watch_membership(config: &ServerConfig, threads: &ServerThreads, itself: Dige
 
 /// The trust with which this server calls the API of the others.
 fn client_trust(config: &ServerConfig, issuing: &Issuing) -> Result<grey_api::Trust, NodeError> {
-    grey_api::Trust::from_pem(pem(issuing.root()).as_bytes()).map_err(|error| NodeError::Damaged {
+    let trust = grey_api::Trust::from_pem(pem(issuing.root()).as_bytes());
+    trust.map(|trust| trust.with_clock(crate::clock::wall_ms)).map_err(|error| NodeError::Damaged {
         file: config.data_dir.join("tls.chain").display().to_string(),
         reason: error.to_string(),
     })
@@ -425,11 +429,13 @@ fn node_plane(
             kept: node.control.kept.clone(),
         },
         vault: node.vault(),
+        health: node.health.clone(),
         worker_addresses: WorkerAddresses::default(),
         worker_versions: node.worker_versions.clone(),
         standings: Semaphore::new(MAX_STANDING_REQUESTS),
         servers: link.servers(),
         gate: Arc::new(gate),
+        relays: Default::default(),
     };
     plane.into_router()
 }
@@ -452,18 +458,18 @@ async fn listener_tls(
     link: &ClusterLink,
     issuing: &Arc<Issuing>,
 ) -> Result<ListenerTls, NodeError> {
-    let (for_clients, shown): (Arc<dyn ResolvesServerCert>, _) = match &config.certificate {
-        Some(files) => (Arc::new(follow_certificate(files.clone())?), None),
-        None => {
-            let shown = ClusterCertificate::new(link.identity.clone());
-            (Arc::new(shown.clone()), Some((shown, vec![config.advertise.host.clone()])))
-        }
+    let shown = ClusterCertificate::new(link.identity.clone());
+    let for_clients: Arc<dyn ResolvesServerCert> = match &config.certificate {
+        Some(files) => Arc::new(follow_certificate(files.clone(), link.troubles.clone())?),
+        None => Arc::new(shown.clone()),
     };
-    ClientRoots::start(issuing.clone(), shown).await;
-    Ok(ListenerTls {
-        nodes: Arc::new(server_config(&link.trust, &link.identity)?),
-        clients: Arc::new(client_plane_config(for_clients)?),
-    })
+    // With the cluster's root, `grey` shakes hands like a node.
+    let mut for_nodes = server_config(&link.trust, &link.identity)?;
+    for_nodes.cert_resolver = Arc::new(shown.clone());
+    let names = [&config.advertise.host].into_iter().chain(&config.certificate_names).cloned();
+    let is_needed = config.certificate.is_none() || !config.certificate_names.is_empty();
+    ClientRoots::start(issuing.clone(), is_needed.then(|| (shown, names.collect()))).await;
+    Ok(ListenerTls { nodes: Arc::new(for_nodes), clients: Arc::new(client_plane_config(for_clients)?) })
 }
 
 /// Founds the cluster if this is its first server. The channel closes when the server may accept connections. Until

@@ -4,10 +4,12 @@ use std::fmt;
 use std::str::FromStr;
 
 use grey_api::{Address, DEFAULT_PORT};
+use grey_taskfile::document::Section;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 /// The longest name of a host, in bytes (RFC 1035).
 const MAX_HOST_BYTES: usize = 253;
+const MAX_CERTIFICATE_NAMES: usize = 64;
 
 /// A host and a port at which others reach a server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,4 +57,17 @@ impl FromStr for HostPort {
         }
         Ok(HostPort { host, port })
     }
+}
+
+/// The further hosts under which clients reach a server. A certificate has no ports.
+pub(super) fn certificate_names(section: &mut Section<'_>) -> Vec<String> {
+    const KEY: &str = "certificate_names";
+    let names = section.list(KEY, |text| match text.trim().parse::<std::net::Ipv6Addr>() {
+        Ok(address) => Ok(address.to_string()),
+        Err(_) => text.trim().parse().map(|HostPort { host, .. }| host.trim_end_matches('.').to_owned()),
+    });
+    if names.len() > MAX_CERTIFICATE_NAMES {
+        section.wrong(KEY, format!("it has {} names; the limit is {MAX_CERTIFICATE_NAMES}", names.len()));
+    }
+    names
 }

@@ -26,6 +26,7 @@ use std::time::Duration;
 
 pub use attestation::AttestationConfig;
 pub use backup::{BackupConfig, BackupPlace};
+pub use content::KeyProvider;
 use grey_api::DEFAULT_PORT;
 use grey_core::{Devices, GPU, OLDEST_FEATURE_LEVEL, TaskLimits, validate};
 use grey_exec::AddressRange;
@@ -57,6 +58,7 @@ const MAX_TOKEN_BYTES: u64 = 4 * 1024;
 const MAX_NAME_BYTES: usize = 64;
 /// The default of `WorkerConfig::cache_time`.
 const CACHE_TIME: Duration = Duration::from_secs(3_600);
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Log after which a checkpoint is due, in bytes.
 pub(crate) const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
 /// The limits for the size of the log after which a checkpoint is written.
@@ -145,6 +147,8 @@ pub struct ServerConfig {
     pub retention: Retention,
     /// The operator's own certificate for clients; unset, they get the node's.
     pub certificate: Option<CertificateFiles>,
+    /// Further names and addresses in the cluster's certificates for clients.
+    pub certificate_names: Vec<String>,
     /// The cluster's first prices.
     pub prices: Option<PriceList>,
     /// Limits for submissions.
@@ -170,6 +174,8 @@ pub struct ServerConfig {
     pub backup: Option<BackupConfig>,
     /// The bucket with the cluster's content; unset, the servers' disks have it.
     pub content_store: Option<Location>,
+    /// The provider of its keys; unset, variables or a profile have them.
+    pub content_credentials: Option<KeyProvider>,
     /// The file with the key of the tenants' secrets; unset, Grey keeps one in the data directory.
     pub secrets_key_file: Option<PathBuf>,
     /// The hosts to which webhooks may go.
@@ -212,6 +218,8 @@ pub struct WorkerConfig {
     pub network_allow: Vec<AddressRange>,
     /// How long its tasks may go on after SIGTERM, before it returns them and ends; unset, a restart is expected.
     pub drain_on_term: Option<Duration>,
+    /// How long it waits at its end for a checkpoint or an output that makes no progress.
+    pub upload_timeout: Duration,
     /// The time without tasks after which it ends.
     pub idle_exit: Option<Duration>,
     /// The time after its start at which it ends.
@@ -328,11 +336,12 @@ impl Configuration {
             let config = server(root.section("server"), log, traces);
             let secrets_key_file = secrets::key_file(root.section("secrets"));
             let webhooks = webhooks::hosts(root.section("webhooks"));
-            let content_store = content::store(root.section("content"));
+            let (content_store, content_credentials) = content::store(root.section("content"));
             let oidc = oidc::providers(root.section("oidc"));
             let config = config.map(|config| ServerConfig {
                 backup,
                 content_store,
+                content_credentials,
                 secrets_key_file,
                 webhooks,
                 oidc,
@@ -438,6 +447,7 @@ fn server(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
     let join = join(section.section("join"));
     let retention = retention(section.section("retention"));
     let certificate = certificate(&mut section);
+    let certificate_names = host_port::certificate_names(&mut section);
     let prices = prices::prices(section.section("prices"));
     let intake = intake(section.section("intake"));
     let checkpoint_bytes = section.parsed("checkpoint_every", checkpoint_bytes).unwrap_or(CHECKPOINT_BYTES);
@@ -464,6 +474,7 @@ fn server(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
         advertise: advertise?,
         join,
         certificate,
+        certificate_names,
         retention,
         prices,
         intake,
@@ -478,6 +489,7 @@ fn server(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
         traces,
         backup: None,
         content_store: None,
+        content_credentials: None,
         secrets_key_file: None,
         webhooks: WebhookHosts::default(),
         oidc: Vec::new(),
@@ -566,6 +578,7 @@ fn worker(
     let default_limits = limits::default_limits(section.section("limits"));
     let network_allow = network_allow(section.section("network"));
     let drain_on_term = section.parsed("drain_on_term", duration_ms).map(Duration::from_millis);
+    let upload_timeout = section.parsed("upload_timeout", lifetime).unwrap_or(UPLOAD_TIMEOUT);
     let [idle_exit, deadline] = ["idle_exit", "deadline"].map(|key| section.parsed(key, lifetime));
     let is_ephemeral = section.flag("ephemeral").unwrap_or(false) || idle_exit.or(deadline).is_some();
     let cpus = section.number("cpus");
@@ -601,6 +614,7 @@ fn worker(
         default_limits,
         network_allow,
         drain_on_term,
+        upload_timeout,
         idle_exit,
         deadline,
         is_ephemeral,

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::Sender;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
@@ -16,7 +15,6 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxAttributes, Stat
 
 use crate::config::MountConfig;
 use crate::error::{GatherError, NodeError};
-use crate::messages::WorkerMessage;
 use crate::spawn::spawn;
 
 /// The interval between 2 looks at a directory.
@@ -219,30 +217,6 @@ impl Mounts {
         });
         shown.collect()
     }
-}
-
-/// Tells the worker's thread when a directory vanishes or returns, until that thread has ended.
-pub(crate) fn follow(
-    mounts: Arc<Mounts>,
-    own: Vec<(String, String)>,
-    worker: Sender<WorkerMessage>,
-) -> Result<(), NodeError> {
-    if mounts.0.is_empty() {
-        return Ok(());
-    }
-    let mut told = mounts.labels(&own);
-    spawn("mounts", move || {
-        loop {
-            std::thread::sleep(LOOK_INTERVAL);
-            let labels = mounts.labels(&own);
-            let is_new = labels != told;
-            told = labels;
-            if is_new && worker.send(WorkerMessage::Labels(told.clone())).is_err() {
-                return;
-            }
-        }
-    })
-    .map(drop)
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! A worker's list of the servers. It must be current when the leader fails, because any server may lead next.
 
 use std::convert::Infallible;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,6 +9,7 @@ use grey_wire::{NodePlaneClient, ServersReply, ServersRequest};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
+use crate::clock::{set_agreed, uptime_ms};
 use crate::membership::ServerPlace;
 use crate::node_client::Dialler;
 
@@ -18,20 +18,6 @@ const FIND_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a worker asks the leader for the servers.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The address from which this machine reaches the servers. Other workers most likely reach it there. Sends nothing.
-pub(crate) fn own_address(servers: &[ServerPlace]) -> Option<IpAddr> {
-    let source = |server: SocketAddr| {
-        let any =
-            if server.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
-        let socket = UdpSocket::bind((any, 0)).ok()?;
-        socket.connect(server).and_then(|()| socket.local_addr()).ok().map(|address| address.ip())
-    };
-    let resolved = servers.iter().filter_map(|server| server.address.to_socket_addrs().ok()).flatten();
-    let mut sources = resolved.filter_map(source).peekable();
-    let first = sources.peek().copied();
-    sources.find(|source| !source.is_loopback()).or(first)
-}
 
 /// Replaces the list with that of an answer. Returns false if the answer has no servers.
 pub(super) fn adopt(answer: ServersReply, places: &watch::Sender<Vec<ServerPlace>>) -> bool {
@@ -43,12 +29,13 @@ pub(super) fn adopt(answer: ServersReply, places: &watch::Sender<Vec<ServerPlace
     true
 }
 
-/// Asks a server for all servers. Returns the reason if it names none.
+/// Asks a server for all servers and the cluster's time. Returns the reason if it names none.
 pub(super) async fn learn_servers(
     client: &mut NodePlaneClient<Channel>,
     places: &watch::Sender<Vec<ServerPlace>>,
 ) -> Result<(), String> {
     let answer = client.servers(ServersRequest {}).await.map_err(|status| status.message().to_owned())?;
+    set_agreed(Some(answer.get_ref().time_ms).filter(|time_ms| *time_ms > 0), uptime_ms());
     adopt(answer.into_inner(), places).then_some(()).ok_or_else(|| "it knows no servers".to_owned())
 }
 
