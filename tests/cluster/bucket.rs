@@ -1,5 +1,8 @@
 //! Content in a bucket of a real store.
 
+mod mock;
+mod stores;
+
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -121,9 +124,13 @@ fn tenant_gets_no_content_for_a_digest_alone_and_a_damaged_copy_is_sent_again() 
     let Some(bucket) = TestBucket::start() else { return };
     let cluster = founded(&bucket, 1);
     let [red, blue] = ["red", "blue"].map(|name| tenant(&cluster, name));
-    std::fs::write(cluster.path("secret"), "the secret").unwrap();
+    // A smaller file would go through the server.
+    let padded = |text: &str| format!("{text}{}", " ".repeat(1 << 20));
+    let (secret, wrong) = (padded("the secret"), format!("@{}", cluster.path("wrong").display()));
+    std::fs::write(cluster.path("secret"), &secret).unwrap();
+    std::fs::write(cluster.path("wrong"), padded("wrong text")).unwrap();
     let run = || {
-        let mut command = cluster.command(&["run", "--in", "secret", "--", "cat", "secret"]);
+        let mut command = cluster.command(&["run", "--in", "secret", "--", "head", "-c10", "secret"]);
         command.env("GREY_TOKEN", &red).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     };
     let first = run();
@@ -132,7 +139,8 @@ fn tenant_gets_no_content_for_a_digest_alone_and_a_damaged_copy_is_sent_again() 
     let trust = Trust::from_pem(&std::fs::read(cluster.path("ca.pem")).unwrap()).unwrap();
     let (client, runtime) =
         (Client::new(cluster.address(1).parse().unwrap(), Some(blue)).with_trust(trust), runtime());
-    let blob = BlobRequest { digest: Digest::of(b"the secret").to_string(), size_bytes: 10 };
+    let blob =
+        BlobRequest { digest: Digest::of(secret.as_bytes()).to_string(), size_bytes: secret.len() as u64 };
     let next = || runtime.block_on(client.post::<_, BlobParts>("/v1/blobs/parts", &blob, None));
     let url = next().unwrap().parts.remove(0).url;
     let put = |url: &str| {
@@ -146,7 +154,7 @@ fn tenant_gets_no_content_for_a_digest_alone_and_a_damaged_copy_is_sent_again() 
             "--header",
             "content-type:",
             "--data-binary",
-            "wrong text",
+            &wrong,
             url,
         ];
         Command::new("curl").args(arguments).output().unwrap().status.success()
@@ -158,7 +166,7 @@ fn tenant_gets_no_content_for_a_digest_alone_and_a_damaged_copy_is_sent_again() 
     );
     // Then: it can name the content neither directly nor in a list.
     assert_eq!(code(&next().unwrap_err()), ErrorCode::InvalidRequest);
-    let file = serde_json::json!({ "path": "a", "digest": blob.digest, "size_bytes": 10 });
+    let file = serde_json::json!({ "path": "a", "digest": blob.digest, "size_bytes": blob.size_bytes });
     let list = runtime.block_on(client.post_blob(file.to_string().into())).unwrap();
     for task in [serde_json::json!({ "inputs": [file] }), serde_json::json!({ "count": 1, "items": list })] {
         let mut job = serde_json::json!({ "tasks": [task] });
@@ -168,7 +176,7 @@ fn tenant_gets_no_content_for_a_digest_alone_and_a_damaged_copy_is_sent_again() 
         assert!(refused.to_string().contains("was not sent"), "{refused}");
     }
     // When: the store damages the real copy. Then: no task sees it, and the next run sends the file again.
-    assert!(bucket.write(&bucket.keys_with(&format!("parts/{}", blob.digest))[0], "bad secret"));
+    assert!(bucket.write(&bucket.keys_with(&format!("parts/{}", blob.digest))[0], &wrong));
     start_worker(&cluster);
     let first = finish(first);
     assert!(first.status != 0 && first.text.is_empty(), "{first:?}");

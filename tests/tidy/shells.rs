@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{files, is_test, root, sources};
 
 /// The only production files that start a process.
-const START_PROCESSES: [&str; 10] = [
+const START_PROCESSES: [&str; 11] = [
     // This binary.
     "crates/grey-exec/src/shim_client/mod.rs",
     // The tools that list graphics cards.
@@ -24,6 +24,8 @@ const START_PROCESSES: [&str; 10] = [
     "src/cli/connection/start.rs",
     // The credential helper of the user's Docker.
     "src/cli/files/registry/credentials.rs",
+    // The `credential_process` of the operator's profile, as it stands there.
+    "src/cli/hosting/content/credential_process.rs",
     // The user's browser.
     "src/cli/system/unix.rs",
     "src/cli/system/windows.rs",

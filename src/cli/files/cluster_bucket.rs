@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 use std::io::{Read, Seek, SeekFrom};
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,10 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
 use grey_api::{BlobPart, BlobParts, BlobRequest, Client, FileStatus, PartClient, TaskResult, calls};
-use grey_proof::StreamDigest;
+use grey_proof::{Digest, StreamDigest};
 use grey_taskfile::inputs::Upload;
+use tokio::sync::OnceCell;
 
 use crate::cli::error::CliError;
+use crate::cli::system::cache_directory;
 
 /// Parts of a blob that are transferred at the same time.
 const CONCURRENT_PARTS: usize = 3;
@@ -24,15 +27,62 @@ const TRIES: usize = 3;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PART_TIMEOUT: Duration = Duration::from_secs(600);
-/// A smaller output file is not worth a request for its addresses.
+/// A smaller file goes through a server, which takes fewer requests.
 const MIN_DIRECT_BYTES: u64 = 1 << 20;
+/// For this time after a probe has failed, later commands probe only for a file of this size. The Python package has the
+/// same rule and the same notes.
+const NOTE_LIFETIME: Duration = Duration::from_secs(3_600);
+const WORTH_A_PROBE_BYTES: u64 = 64 << 20;
 
 /// Set once transfers have failed although the leader reaches the bucket.
 static IS_OUT_OF_REACH: AtomicBool = AtomicBool::new(false);
 
-/// Whether content has to go through a server.
-pub fn is_out_of_reach() -> bool {
+/// Set once an input that is meant for the bucket has gone to a server.
+static HAS_RELAYED: AtomicBool = AtomicBool::new(false);
+
+/// Whether this machine has failed to write an input to the bucket.
+pub fn has_relayed() -> bool {
+    HAS_RELAYED.load(Ordering::Relaxed)
+}
+
+fn is_out_of_reach() -> bool {
     IS_OUT_OF_REACH.load(Ordering::Relaxed)
+}
+
+/// The file that notes a failed probe of a URL's host.
+fn note_of(url: &str) -> Option<PathBuf> {
+    Some(
+        cache_directory()?
+            .join("silent-buckets")
+            .join(Digest::of(url.split('/').nth(2)?.as_bytes()).to_string()),
+    )
+}
+
+/// Whether this machine reaches the bucket, which has just answered the leader. A firewall that drops packets would
+/// otherwise cost each command several timeouts.
+async fn has_way(url: &str, size_bytes: u64) -> bool {
+    static HAS_WAY: OnceCell<bool> = OnceCell::const_new();
+    let note = note_of(url);
+    let age = note.as_ref().and_then(|note| note.metadata().ok()?.modified().ok()?.elapsed().ok());
+    if size_bytes < WORTH_A_PROBE_BYTES && age.is_some_and(|age| age < NOTE_LIFETIME) {
+        return false;
+    }
+    let probe = async {
+        let Some(client) = part_client() else { return false };
+        let has_way = client.reaches(url).await;
+        // A failure here costs only time.
+        match &note {
+            Some(note) if has_way => drop(std::fs::remove_file(note)),
+            Some(note) => {
+                drop(note.parent().map(std::fs::create_dir_all));
+                drop(std::fs::write(note, "\n"));
+            }
+            None => {}
+        }
+        IS_OUT_OF_REACH.fetch_or(!has_way, Ordering::Relaxed);
+        has_way
+    };
+    *HAS_WAY.get_or_init(|| probe).await
 }
 
 fn part_client() -> Option<&'static PartClient> {
@@ -70,6 +120,9 @@ pub async fn upload(
     upload: &Upload,
     sent_bytes: &Cell<u64>,
 ) -> Result<bool, CliError> {
+    if blob.size_bytes < MIN_DIRECT_BYTES {
+        return Ok(false);
+    }
     let unreadable = |error| CliError::io("read", "an input", &error);
     let start = if let Upload::File(file, _) = upload {
         Seek::stream_position(&mut &*file).map_err(unreadable)?
@@ -82,6 +135,11 @@ pub async fn upload(
         let next = client.call(calls::upload_blob_parts(blob)).await?;
         if next.size_bytes == blob.size_bytes {
             return Ok(true);
+        }
+        if let Some(part) = next.parts.first()
+            && !has_way(&part.url, blob.size_bytes).await
+        {
+            break;
         }
         tries = if next.size_bytes == checked_bytes { tries + 1 } else { 1 };
         checked_bytes = next.size_bytes;
@@ -102,6 +160,7 @@ pub async fn upload(
     if let Upload::File(file, _) = upload {
         Seek::seek(&mut &*file, SeekFrom::Start(start)).map_err(unreadable)?;
     }
+    HAS_RELAYED.store(true, Ordering::Relaxed);
     Ok(false)
 }
 
@@ -117,7 +176,11 @@ pub async fn download<'a>(
     }
     let urls = calls::get_task_output_parts(&result.task, file.number.into()).attempt(result.attempt);
     // An earlier version does not know the path.
-    let first = client.call(urls.clone()).await.ok().filter(|first| !first.parts.is_empty())?;
+    let first = client.call(urls.clone()).await.ok()?;
+    if !has_way(&first.parts.first()?.url, file.size_bytes).await {
+        return None;
+    }
+    let renewal = urls.clone();
     let failed = || CliError::unreachable("the download from the cluster's bucket failed");
     let batches = stream::try_unfold((Some(first), 0), move |(known, offset): (Option<BlobParts>, u64)| {
         let urls = urls.clone().offset(offset);
@@ -134,7 +197,16 @@ pub async fn download<'a>(
             Ok::<_, CliError>(Some((stream::iter(parts).map(Ok::<_, CliError>), (None, end))))
         }
     });
-    let read = move |part: BlobPart| async move { get(&part).await.ok_or_else(failed) };
+    let read = move |part: BlobPart| {
+        let renewal = renewal.clone().offset(part.offset);
+        async move {
+            if let Some(piece) = get(&part).await {
+                return Ok(piece);
+            }
+            // The URL or its keys may have expired.
+            get(client.call(renewal).await?.parts.first().ok_or_else(failed)?).await.ok_or_else(failed)
+        }
+    };
     let (mut hash, mut left_bytes) = (StreamDigest::new(), file.size_bytes);
     let checked = batches.try_flatten().map_ok(read).try_buffered(CONCURRENT_PARTS).map(move |piece| {
         let piece = piece.inspect_err(|_| IS_OUT_OF_REACH.store(true, Ordering::Relaxed))?;

@@ -85,7 +85,7 @@ pub async fn send(inputs: &Inputs, client: &Client, output: &Output) -> Result<(
 async fn send_blobs(inputs: &Inputs, client: &Client, output: &Output) -> Result<(), CliError> {
     let sent = Sent::default();
     let count = output.during_changing(|| sent.shown(), send_missing(inputs, client, &sent)).await?;
-    if cluster_bucket::is_out_of_reach() {
+    if cluster_bucket::has_relayed() {
         output.note("this machine cannot write to the cluster's bucket, so a server has relayed the inputs");
     }
     if count > 0 {

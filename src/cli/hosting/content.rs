@@ -1,16 +1,21 @@
 //! `grey cluster move-content`, and the keys with which a server reaches its bucket.
 
-use std::path::Path;
+mod credential_process;
 
-use grey_node::BucketAccess;
+use std::path::Path;
+use std::sync::Arc;
+
 use grey_node::config::ServerConfig;
+use grey_node::{BucketAccess, BucketKeys, KeySource};
+use object_store::aws::AwsCredential;
 use serde::Serialize;
 
 use super::node_config::ServerArguments;
 use crate::cli::error::CliError;
 use crate::cli::files::object_storage::Bucket;
+use crate::cli::files::object_storage::settings::{KeysFrom, Settings};
 use crate::cli::output::Output;
-use crate::cli::units;
+use crate::cli::{outside, units};
 
 /// Result of `grey cluster move-content`.
 #[derive(Serialize)]
@@ -21,9 +26,34 @@ struct Moved {
     damaged_blobs: u64,
 }
 
+/// The keys that the variables or the profile have now.
+fn current_keys() -> Result<BucketKeys, String> {
+    let settings = Settings::read(KeysFrom::ProfileOrProcess).map_err(|error| error.message)?;
+    let credential = match (settings.credential, settings.process) {
+        (Some(credential), _) => credential,
+        (None, Some(command)) => return credential_process::run(&command),
+        (None, None) => AwsCredential { key_id: String::new(), secret_key: String::new(), token: None },
+    };
+    Ok(BucketKeys { credential: Arc::new(credential), lifetime: None })
+}
+
 /// The way to the bucket of a server, if it has one.
 pub(super) fn access(config: &ServerConfig) -> Result<Option<BucketAccess>, CliError> {
-    config.content_store.as_ref().map(Bucket::access).transpose()
+    let Some(location) = &config.content_store else { return Ok(None) };
+    let (settings, keys) = match config.content_credentials {
+        None => (Settings::read(KeysFrom::ProfileOrProcess)?, KeySource::blocking(current_keys)),
+        Some(provider) => {
+            let settings = Settings::read(KeysFrom::Provider)?;
+            let variable = |name: &str| {
+                Some(std::env::var(name).ok()?.trim().to_owned()).filter(|value| !value.is_empty())
+            };
+            let keys =
+                KeySource::of_provider(provider, settings.region.as_deref().unwrap_or("us-east-1"), variable);
+            (settings, keys.map_err(CliError::usage)?)
+        }
+    };
+    let options = outside::object_storage().with_allow_http(settings.allow_http);
+    Ok(Some(BucketAccess { place: Bucket::access(location, settings), options, keys }))
 }
 
 /// Moves the content of a stopped server into its bucket.

@@ -7,7 +7,7 @@ use grey_proof::Digest;
 use grey_wire::{PartAddress, ReadPartRequest, WritePartRequest, decode_digest};
 use tonic::Status;
 
-use super::bucket::{BlobCopy, Bucket, BucketError, Progress, Sender, part_count};
+use super::bucket::{BAD_PARTS, BlobCopy, Bucket, BucketError, Progress, Sender, part_count};
 use super::cluster_blobs::Blobs;
 
 /// Shorter than the timeout of workers, which would take a silent bucket for a silent server and give up the attempt.
@@ -39,10 +39,10 @@ impl Blobs {
                 Progress::Checked(_) => {}
                 Progress::Whole => return Ok(()),
                 Progress::Lacks(part) => {
-                    return Err(BucketError(format!("part {part} of an output is missing")));
+                    return Err(BucketError(format!("part {part} {BAD_PARTS} is missing")));
                 }
                 Progress::Mismatch => {
-                    return Err(BucketError("the parts of an output have another digest".to_owned()));
+                    return Err(BucketError(format!("the parts {BAD_PARTS} have another digest")));
                 }
             }
         }

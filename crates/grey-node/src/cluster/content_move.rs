@@ -4,8 +4,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_blob::{BlobError, BlobStore};
 use grey_proof::Digest;
 use grey_store::DirectoryLock;
-use object_store::aws::AmazonS3Builder;
 
+pub use crate::blobs::BucketAccess;
 use crate::blobs::{Bucket, PutError, Sender, record_place};
 use crate::config::ServerConfig;
 use crate::credentials::NodeCredentials;
@@ -15,9 +15,6 @@ use crate::startup::runtime;
 
 /// Blobs that are moved at the same time.
 const CONCURRENT_MOVES: usize = 8;
-
-/// The address and the keys of the bucket that [`ServerConfig::content_store`] names.
-pub type BucketAccess = AmazonS3Builder;
 
 /// The outcome of a move.
 #[derive(Debug, Clone, Copy, Default)]
@@ -40,7 +37,7 @@ pub(super) fn open_bucket(
     access: Option<BucketAccess>,
     cluster: Digest,
 ) -> Result<Option<Bucket>, NodeError> {
-    let open = |(access, location)| Bucket::open(access, location, cluster).map_err(failed);
+    let open = |(access, location)| Bucket::open(access, location, cluster, &config.name).map_err(failed);
     access.zip(config.content_store.as_ref()).map(open).transpose()
 }
 
@@ -61,8 +58,11 @@ pub fn move_content(config: &ServerConfig, access: Option<BucketAccess>) -> Resu
     let bucket = open_bucket(config, access, credentials.cluster())?;
     let bucket = &bucket.ok_or_else(|| failed("name the bucket with `content.store` or --content-store"))?;
     let (local, runtime) = (&BlobStore::open(&directory.join("blobs"))?, runtime()?);
-    // A wrong address or key must not go unnoticed on a server without content.
-    runtime.block_on(bucket.is_empty()).map_err(failed)?;
+    // The disk is emptied below, so the bucket must be known to return its objects.
+    let lacks = runtime.block_on(bucket.check());
+    if let Some(text) = lacks.text().filter(|_| lacks.is_vital) {
+        return Err(failed(format!("{}: {}", bucket.location(), bucket.failure_of_keys().unwrap_or(text))));
+    }
     let copy = async |digest: Digest| match bucket.find(digest, |_| true).await? {
         Some(_) => Ok(Moved { present: 1, ..Moved::default() }),
         None => match bucket.put(local, digest, Sender::Server).await {

@@ -5,16 +5,43 @@ use std::path::Path;
 use grey_taskfile::document::Section;
 use grey_taskfile::inputs::Location;
 
+/// A service of a cloud that gives a server the keys of its bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyProvider {
+    WebIdentity,
+    Container,
+    Instance,
+}
+
+impl KeyProvider {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            KeyProvider::WebIdentity => "web-identity",
+            KeyProvider::Container => "container",
+            KeyProvider::Instance => "instance",
+        }
+    }
+
+    fn named(name: &str) -> Result<Option<KeyProvider>, String> {
+        let all = [KeyProvider::WebIdentity, KeyProvider::Container, KeyProvider::Instance];
+        match all.into_iter().find(|provider| provider.name() == name) {
+            None if name != "keys" => Err("it must be keys, web-identity, container or instance".to_owned()),
+            found => Ok(found),
+        }
+    }
+}
+
 /// Reads the table `[content]`; without it, the servers' disks have the content.
-pub(super) fn store(mut section: Section<'_>) -> Option<Location> {
+pub(super) fn store(mut section: Section<'_>) -> (Option<Location>, Option<KeyProvider>) {
     if !section.exists() {
-        return None;
+        return (None, None);
     }
     let store = section.required("store", "\"s3://grey/content\"", |text| {
         let location = Location::of(Path::new(text)).ok().flatten();
         let location = location.ok_or("it must be s3://BUCKET or s3://BUCKET/PREFIX; without the key, the servers' disks have the content")?;
         Ok(Location { key: location.key.trim_end_matches('/').to_owned(), ..location })
     });
+    let provider = section.parsed("credentials", KeyProvider::named).flatten();
     section.end();
-    store
+    (store, provider)
 }

@@ -13,7 +13,7 @@ use object_store::{
     Error, GetOptions, GetRange, ObjectMeta, ObjectStore, RetryConfig, StaticCredentialProvider,
 };
 
-use super::settings::Settings;
+use super::settings::{KeysFrom, Settings};
 use super::upload::Parts;
 use crate::cli::error::CliError;
 use crate::cli::output::harmless;
@@ -102,18 +102,16 @@ fn refused(location: &Location, action: &str, error: &Error) -> CliError {
 impl Bucket {
     /// The bucket of a location, with the settings of the environment. Sends nothing.
     pub fn open(location: &Location) -> Result<Bucket, CliError> {
-        let store = with_checksums(Bucket::access(location)?).build();
+        let store = with_checksums(Bucket::access(location, Settings::read(KeysFrom::Profile)?)).build();
         let store = store.map_err(|error| refused(location, "use", &error))?;
         Ok(Bucket { store: Arc::new(store) })
     }
 
-    /// The address and the keys of a location's bucket, from the environment.
-    pub fn access(location: &Location) -> Result<AmazonS3Builder, CliError> {
-        let settings = Settings::read()?;
+    /// The address and the keys of a location's bucket.
+    pub fn access(location: &Location, settings: Settings) -> AmazonS3Builder {
         // The library asks a cloud's metadata service when it has no credentials. So it always gets some, and does not use
         // them for requests without a signature.
         let none = || AwsCredential { key_id: String::new(), secret_key: String::new(), token: None };
-        let is_unsigned = settings.credential.is_none();
         let credential = settings.credential.unwrap_or_else(none);
         // The bucket is a part of the host's name at AWS. A name with dots would not match AWS's certificate.
         let is_host = settings.endpoint.is_none() && !location.bucket.contains('.');
@@ -121,7 +119,7 @@ impl Bucket {
             .with_client_options(outside::object_storage())
             .with_bucket_name(&location.bucket)
             .with_credentials(Arc::new(StaticCredentialProvider::new(credential)))
-            .with_skip_signature(is_unsigned)
+            .with_skip_signature(settings.is_unsigned)
             .with_virtual_hosted_style_request(is_host)
             .with_allow_http(settings.allow_http)
             .with_retry(RetryConfig {
@@ -135,7 +133,7 @@ impl Bucket {
         if let Some(endpoint) = settings.endpoint {
             builder = builder.with_endpoint(endpoint);
         }
-        Ok(builder)
+        builder
     }
 
     /// Facts about an object. The error for a missing one names the prefix or the bucket, if that is the cause.

@@ -3,7 +3,7 @@
 
 mod bucket;
 mod inputs;
-mod settings;
+pub mod settings;
 mod upload;
 
 use std::path::Path;

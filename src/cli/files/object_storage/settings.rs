@@ -1,6 +1,4 @@
 //! Credentials and addresses of object storage: the usual variables, then the usual profile files.
-//!
-//! Nothing else has credentials: Grey asks no metadata service of a cloud.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,15 +11,34 @@ use crate::cli::system::home;
 
 /// Maximum size of a profile file.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
+/// Exported keys would expire under a server.
+const SERVER_HINT: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to permanent keys, use a profile with \
+    `credential_process`, or set `content.credentials` to web-identity, container or instance";
 
 /// How requests reach a server, and who sends them.
 pub struct Settings {
-    /// `None` for requests without a signature.
+    /// `None` for requests without a signature, and for a server whose keys have another source.
     pub credential: Option<AwsCredential>,
+    /// The profile's `credential_process`.
+    #[cfg_attr(not(feature = "hosting"), allow(dead_code, reason = "only servers run it"))]
+    pub process: Option<String>,
+    pub is_unsigned: bool,
     pub region: Option<String>,
     /// `None` for the address of AWS in the region.
     pub endpoint: Option<String>,
     pub allow_http: bool,
+}
+
+/// The places where keys may be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(not(feature = "hosting"), allow(dead_code, reason = "only servers have further places"))]
+pub enum KeysFrom {
+    /// Variables, or else the profile.
+    Profile,
+    /// The same, or else the program that the profile names.
+    ProfileOrProcess,
+    /// A provider of a cloud, so keys of the environment do not count.
+    Provider,
 }
 
 /// The keys of a profile.
@@ -106,11 +123,11 @@ fn is_on(name: &str, value: Option<String>) -> Result<bool, CliError> {
 
 impl Settings {
     /// The settings of this process's environment.
-    pub fn read() -> Result<Settings, CliError> {
-        Settings::of(|name| std::env::var(name).ok())
+    pub fn read(from: KeysFrom) -> Result<Settings, CliError> {
+        Settings::of(from, |name| std::env::var(name).ok())
     }
 
-    fn of(variable: impl Fn(&str) -> Option<String>) -> Result<Settings, CliError> {
+    fn of(from: KeysFrom, variable: impl Fn(&str) -> Option<String>) -> Result<Settings, CliError> {
         // Secrets of CI systems and `.env` files often end with a line end.
         let set = |name: &str| {
             variable(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
@@ -119,8 +136,10 @@ impl Settings {
         let allow_http = is_on("AWS_ALLOW_HTTP", set("AWS_ALLOW_HTTP"))?;
         let profile = profile(&set)?;
         let kept = |key: &str| profile.get(key).filter(|value| !value.is_empty()).cloned();
+        let process =
+            kept("credential_process").filter(|_| from == KeysFrom::ProfileOrProcess && !is_unsigned);
         let credential = match (set("AWS_ACCESS_KEY_ID"), set("AWS_SECRET_ACCESS_KEY")) {
-            _ if is_unsigned => None,
+            _ if is_unsigned || from == KeysFrom::Provider => None,
             (Some(key_id), Some(secret_key)) => {
                 Some(AwsCredential { key_id, secret_key, token: set("AWS_SESSION_TOKEN") })
             }
@@ -134,7 +153,9 @@ impl Settings {
                 (Some(key_id), Some(secret_key)) => {
                     Some(AwsCredential { key_id, secret_key, token: kept("aws_session_token") })
                 }
-                _ => return Err(without_credentials(&profile)),
+                _ if process.is_some() => None,
+                _ if from == KeysFrom::Profile => return Err(without_credentials(&profile)),
+                _ => return Err(without_credentials(&profile).hint(SERVER_HINT)),
             },
         };
         let endpoint = set("AWS_ENDPOINT_URL_S3").or_else(|| set("AWS_ENDPOINT_URL"));
@@ -151,7 +172,7 @@ impl Settings {
             }
         }
         let region = set("AWS_REGION").or_else(|| set("AWS_DEFAULT_REGION")).or_else(|| kept("region"));
-        Settings { credential, region, endpoint, allow_http }.checked()
+        Settings { credential, process, is_unsigned, region, endpoint, allow_http }.checked()
     }
 
     /// Refuses values that no request can have, because the library panics at them.
@@ -188,7 +209,7 @@ fn without_credentials(profile: &Profile) -> CliError {
     let indirect = ["sso_session", "sso_start_url", "role_arn", "credential_process", "login_session"];
     if let Some(key) = indirect.iter().find(|key| profile.contains_key(**key)) {
         return CliError::usage(format!(
-            "the profile gets its keys by `{key}`, which only the tools of AWS follow"
+            "the profile gets its keys by `{key}`, which this command does not follow"
         ))
         .hint("put them into variables: eval \"$(aws configure export-credentials --format env)\"");
     }
@@ -204,7 +225,7 @@ mod tests {
 
     /// The settings that `variables` make, with profile files of a directory.
     fn settings(directory: &std::path::Path, variables: &[(&str, &str)]) -> Result<Settings, CliError> {
-        Settings::of(|name| match name {
+        Settings::of(KeysFrom::Profile, |name| match name {
             "AWS_SHARED_CREDENTIALS_FILE" => Some(directory.join("credentials").display().to_string()),
             "AWS_CONFIG_FILE" => Some(directory.join("config").display().to_string()),
             name => variables.iter().find(|(set, _)| *set == name).map(|(_, value)| (*value).to_owned()),

@@ -1,12 +1,14 @@
 //! Transfers of a worker to and from the bucket, at addresses that a server signs for each part.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::PartClient;
+use grey_api::{PartClient, PartError};
 use grey_blob::{BlobError, BlobStore};
 use grey_core::TaskId;
 use grey_proof::Digest;
@@ -22,10 +24,18 @@ const PARTS_OF_ALL: usize = 12;
 /// Tries of a part, and the pause between them.
 const TRIES: u32 = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PART_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long servers relay content after a sign that there is no bucket, or that this worker cannot reach it.
+/// How long servers relay content after a sign that there is no bucket.
 const RELAY_TIME: Duration = Duration::from_secs(30);
+/// The interval of probes while this worker cannot use the bucket. It doubles each time that a probe gets an answer and
+/// transfers still fail, as behind a proxy that refuses them.
+const PROBE_INTERVAL: Duration = Duration::from_secs(15);
+const MAX_DOUBLINGS: u32 = 7;
+/// The most uploads that can continue. A forgotten one begins again.
+const MAX_BROKEN_UPLOADS: usize = 4_096;
+/// Words with which servers of all versions say that an upload must begin again.
+pub(crate) const BAD_PARTS: &str = "of an output";
 
 /// The reason why a direct transfer failed.
 #[derive(Debug, thiserror::Error)]
@@ -41,8 +51,14 @@ pub(crate) enum DirectError {
 }
 
 pub(crate) struct DirectTransfers {
-    client: OnceLock<Option<PartClient>>,
+    client: OnceLock<Option<Arc<PartClient>>>,
+    /// Set while the bucket works only for servers.
+    is_cut_off: Arc<AtomicBool>,
+    /// How often that has begun since the last good transfer.
+    cuts: AtomicU32,
     parts: Semaphore,
+    /// How many parts of each unfinished output are in the bucket.
+    sent: Mutex<BTreeMap<(TaskId, Digest), u64>>,
     relayed_since: Mutex<Option<Instant>>,
 }
 
@@ -50,7 +66,10 @@ impl Default for DirectTransfers {
     fn default() -> DirectTransfers {
         DirectTransfers {
             client: OnceLock::new(),
+            is_cut_off: Arc::default(),
+            cuts: AtomicU32::new(0),
             parts: Semaphore::new(PARTS_OF_ALL),
+            sent: Mutex::default(),
             relayed_since: Mutex::default(),
         }
     }
@@ -60,6 +79,29 @@ impl DirectTransfers {
     fn relay_for_a_while(&self) -> DirectError {
         *self.relayed_since.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         DirectError::Relay
+    }
+
+    /// Lets servers relay until a probe in the background reaches the bucket, so that no task waits for one.
+    fn cut_off(&self, client: Arc<PartClient>, url: String, reason: &PartError) -> DirectError {
+        if !self.is_cut_off.swap(true, Ordering::Relaxed) {
+            tracing::warn!(%reason, "a transfer with the bucket fails on this worker; a server relays the content");
+            let interval =
+                PROBE_INTERVAL * (1 << self.cuts.fetch_add(1, Ordering::Relaxed).min(MAX_DOUBLINGS));
+            let is_cut_off = self.is_cut_off.clone();
+            tokio::spawn(async move {
+                tokio::time::sleep(interval).await;
+                while !client.reaches(&url).await {
+                    tokio::time::sleep(interval).await;
+                }
+                is_cut_off.store(false, Ordering::Relaxed);
+                tracing::info!("the bucket answers this worker again");
+            });
+        }
+        DirectError::Relay
+    }
+
+    fn check_way(&self) -> Result<(), DirectError> {
+        if self.is_cut_off.load(Ordering::Relaxed) { Err(DirectError::Relay) } else { Ok(()) }
     }
 
     /// The answer of a server, if it has a bucket that works.
@@ -93,27 +135,37 @@ impl DirectTransfers {
         written: Option<Bytes>,
         length: u64,
     ) -> Result<Bytes, DirectError> {
-        let build = || PartClient::new(CONNECT_TIMEOUT, PART_TIMEOUT).ok();
+        let build = || PartClient::new(CONNECT_TIMEOUT, PART_TIMEOUT).ok().map(Arc::new);
         let client = self.client.get_or_init(build).as_ref().ok_or(DirectError::Relay)?;
-        let mut reason = String::new();
-        for tries in 0..TRIES {
-            let url = self.asked(address(tries > 0)).await?.url;
+        let (mut url, mut retries) = (self.asked(address(false)).await?.url, 1..TRIES);
+        loop {
+            self.check_way()?;
             let exchanged = match &written {
                 Some(part) => client.write(&url, part.clone()).await.map(|()| Bytes::new()),
                 None => client.read(&url, length).await,
             };
-            match exchanged {
-                Ok(read) => return Ok(read),
-                Err(error) => reason = error.to_string(),
-            }
+            let error = match exchanged {
+                Ok(read) => {
+                    self.cuts.store(0, Ordering::Relaxed);
+                    return Ok(read);
+                }
+                Err(error) => error,
+            };
             tokio::time::sleep(RETRY_PAUSE).await;
+            // The new URL also has new keys, if the old ones have expired.
+            url = self.asked(address(true)).await?.url;
+            let is_silent = match error {
+                // This copy is damaged, and the server removes it.
+                PartError::Length | PartError::Status(404) if written.is_none() => {
+                    return Err(DirectError::Relay);
+                }
+                PartError::Request(_) => !client.reaches(&url).await,
+                _ => false,
+            };
+            if is_silent || retries.next().is_none() {
+                return Err(self.cut_off(client.clone(), url, &error));
+            }
         }
-        self.asked(address(true)).await?;
-        tracing::warn!(
-            reason,
-            "a transfer with the bucket fails on this worker; a server relays the content"
-        );
-        Err(self.relay_for_a_while())
     }
 
     /// Fetches a blob into the local store.
@@ -122,6 +174,7 @@ impl DirectTransfers {
         (servers, local): (&Servers, &BlobStore),
         digest: Digest,
         until: SystemTime,
+        on_part: &(dyn Fn(u64) + Sync),
     ) -> Result<(), DirectError> {
         let request =
             ReadPartRequest { digest: Bytes::copy_from_slice(&digest.0), ..ReadPartRequest::default() };
@@ -130,20 +183,41 @@ impl DirectTransfers {
         if copy.is_empty() {
             return Err(DirectError::Relay);
         }
+        // Only now, so that the attempt learns of a bucket that fails for everybody.
+        self.check_way()?;
         let (_place, request) = (self.place(size_bytes).await, &ReadPartRequest { copy, ..request });
         let part = |part| {
             let address = move |probe| servers.read_part(ReadPartRequest { part, probe, ..request.clone() });
-            self.part(address, None, part_bytes(size_bytes, part))
+            let length = part_bytes(size_bytes, part);
+            async move { self.part(address, None, length).await.inspect(|_| on_part(length)) }
         };
-        let parts = stream::iter(0..part_count(size_bytes)).map(part).buffered(PARTS_OF_ONE as usize);
-        match local.put_stream(Box::pin(parts), size_bytes, until).await {
-            Ok((found, _)) if found == digest => Ok(()),
-            // The server finds the damage, too, and removes the copy.
-            Ok(_) => Err(DirectError::Relay),
-            Err(BlobError::Io { action, what, source }) => Err(source
-                .downcast::<DirectError>()
-                .map_or_else(|source| BlobError::Io { action, what, source }.into(), |error| *error)),
-            Err(error) => Err(error.into()),
+        // Another copy, or a server, may have sent the start. The digest decides on the whole.
+        let mut download = local.continue_download(digest);
+        let begun = match download.incoming.take().filter(|begun| begun.length_bytes() <= size_bytes) {
+            Some(begun) => begun,
+            None => local.begin(false).await?,
+        };
+        let incoming = download.incoming.insert(begun);
+        let numbers = incoming.length_bytes() / PART_BYTES..part_count(size_bytes);
+        let mut parts = Box::pin(stream::iter(numbers).map(part).buffered(PARTS_OF_ONE as usize));
+        while let Some(part) = parts.try_next().await? {
+            let rest = part.slice(part.len().min((incoming.length_bytes() % PART_BYTES) as usize)..);
+            local.append(incoming, stream::iter([Ok::<_, BlobError>(rest)]), size_bytes).await?;
+        }
+        let found = local.finish(download.incoming.take().ok_or(DirectError::Relay)?, digest, until).await?;
+        // The server finds the damage, too, and removes the copy.
+        if found == digest { Ok(()) } else { Err(DirectError::Relay) }
+    }
+
+    fn sent(&self) -> MutexGuard<'_, BTreeMap<(TaskId, Digest), u64>> {
+        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_sent(&self, output: (TaskId, Digest), parts: u64) {
+        let mut sent = self.sent();
+        sent.insert(output, parts);
+        if sent.len() > MAX_BROKEN_UPLOADS {
+            sent.pop_first();
         }
     }
 
@@ -153,7 +227,9 @@ impl DirectTransfers {
         (servers, local): (&Servers, &BlobStore),
         digest: Digest,
         task: TaskId,
+        on_part: &(dyn Fn(u64) + Sync),
     ) -> Result<(), DirectError> {
+        self.check_way()?;
         let size_bytes = local.size_bytes(&digest).await?.ok_or(BlobError::NotFound { digest })?;
         let request = &WritePartRequest {
             digest: Bytes::copy_from_slice(&digest.0),
@@ -174,10 +250,22 @@ impl DirectTransfers {
                 file.read_exact_at(&mut bytes, part * PART_BYTES).map(|()| bytes)
             });
             let bytes = read.await.map_err(std::io::Error::other).flatten().map_err(unreadable)?;
-            self.part(|probe| address(part, probe), Some(bytes.into()), 0).await.map(drop)
+            self.part(|probe| address(part, probe), Some(bytes.into()), 0)
+                .await
+                .map(|_| on_part(part_bytes(size_bytes, part)))
         };
-        let parts = part_count(size_bytes);
-        stream::iter(0..parts).map(Ok).try_for_each_concurrent(PARTS_OF_ONE as usize, send).await?;
-        self.asked(address(parts, false)).await.map(drop)
+        let (parts, output) = (part_count(size_bytes), (task, digest));
+        let mut sent = self.sent().get(&output).copied().unwrap_or(0);
+        let mut sending = Box::pin(stream::iter(sent..parts).map(send).buffered(PARTS_OF_ONE as usize));
+        while sending.try_next().await?.is_some() {
+            sent += 1;
+            self.note_sent(output, sent);
+        }
+        let finished = self.asked(address(parts, false)).await.map(drop);
+        if !matches!(&finished, Err(DirectError::Bucket(BucketError(reason))) if !reason.contains(BAD_PARTS))
+        {
+            self.sent().remove(&output);
+        }
+        finished
     }
 }

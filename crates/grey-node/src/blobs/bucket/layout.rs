@@ -3,6 +3,7 @@
 //! ```text
 //! parts/DIGEST/SENDER.SIZE.NUMBER   8 MiB of a copy
 //! copies/DIGEST/SENDER.SIZE         empty; written last, it says that the copy is whole
+//! checks/RANDOM                     exists while a server checks the store
 //! ```
 
 use core::fmt;
@@ -14,6 +15,7 @@ use object_store::path::Path;
 /// The size of a part. A broken transfer repeats only one, and no object is too large for a single request.
 pub(crate) const PART_BYTES: u64 = 8 << 20;
 
+pub(super) const CHECKS: &str = "checks";
 pub(super) const COPIES: &str = "copies";
 pub(super) const PARTS: &str = "parts";
 

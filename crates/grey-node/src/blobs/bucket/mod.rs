@@ -1,40 +1,47 @@
 //! Content in an S3-compatible bucket, as a server uses it. Decision 63 has the reasons for this design.
 
+mod check;
 mod direct;
+mod keys;
 mod layout;
 mod place;
+mod providers;
+mod reach;
+mod refusal;
+mod requests;
 mod server_copy;
 mod signature;
+mod store;
 mod sweep;
 mod uploads;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-pub(crate) use direct::{DirectError, DirectTransfers};
+pub(crate) use direct::{BAD_PARTS, DirectError, DirectTransfers};
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use grey_blob::{BlobError, BlobStore, Pieces, hashed};
 use grey_proof::{Digest, StreamDigest};
 use grey_taskfile::inputs::Location;
+pub use keys::{BucketKeys, KeySource};
 pub(crate) use layout::{BlobCopy, PART_BYTES, Sender, part_bytes, part_count};
-use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path;
-use object_store::signer::Signer;
-use object_store::{BackoffConfig, ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
+use object_store::{ObjectMeta, PutPayload};
 pub(crate) use place::{check_place, record_place, until_another_has_a_bucket};
+pub(crate) use refusal::BucketError;
+pub(crate) use requests::RequestCounts;
 use reqwest::Method;
+pub(crate) use store::ADDRESS_LIFETIME;
+pub use store::BucketAccess;
+use store::Store;
 pub(crate) use sweep::Garbage;
 use tokio::sync::Semaphore;
 pub(crate) use uploads::Progress;
 
-/// How long a signed address is valid.
-pub(crate) const ADDRESS_LIFETIME: Duration = Duration::from_secs(15 * 60);
 /// How long a deleted blob stays after a client was told that it is there: twice the deadline of a submission.
 pub(crate) const SUBMISSION_GRACE: Duration = Duration::from_secs(120);
-/// How long a failed request is repeated. Callers have retries of their own, and requests of clients a deadline.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a blob stays after a client was told that it is there.
 const PROMISE: Duration = Duration::from_secs(24 * 3_600);
 /// The most promises, of about 80 bytes each. When they are dropped, everything stays for `ADDRESS_LIFETIME`.
@@ -45,24 +52,6 @@ const MAX_COPIES: usize = 10_000;
 const CONCURRENT_WRITES: usize = 8;
 /// The digits of the cluster's id in the name of its folder.
 const CLUSTER_DIGITS: usize = 16;
-
-/// The reason why a request to the bucket failed. It may succeed later.
-#[derive(Debug, thiserror::Error)]
-#[error("the bucket of the cluster's content fails: {0}")]
-pub(crate) struct BucketError(pub(crate) String);
-
-impl From<object_store::Error> for BucketError {
-    fn from(error: object_store::Error) -> BucketError {
-        // The start of the library's message has the request's address, which can name the copy of another tenant.
-        let text = error.to_string();
-        let cause = text.rsplit_once(" - ").map_or(text.as_str(), |(_, cause)| cause);
-        let code =
-            cause.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<')).map(|(code, _)| code);
-        let cause =
-            if cause.contains("error sending request") { "no server answers at its address" } else { cause };
-        BucketError(code.unwrap_or(cause).chars().take(300).collect())
-    }
-}
 
 /// The reason why a blob cannot be written to the bucket.
 #[derive(Debug, thiserror::Error)]
@@ -83,7 +72,11 @@ struct Promises {
 
 /// The folder of a cluster in a bucket.
 pub(crate) struct Bucket {
-    store: AmazonS3,
+    store: Store,
+    probes: Store,
+    /// The name of this server, and that of the object of its checks.
+    server: String,
+    check_name: String,
     location: Location,
     root: Path,
     promises: Mutex<Promises>,
@@ -93,25 +86,23 @@ pub(crate) struct Bucket {
     writes: Semaphore,
 }
 
-fn is_absent(error: &object_store::Error) -> bool {
-    matches!(error, object_store::Error::NotFound { .. }) && !error.to_string().contains("NoSuchBucket")
-}
-
 impl Bucket {
-    /// Sends nothing. `access` has the bucket's name, address and keys.
+    /// Sends nothing.
     pub(crate) fn open(
-        access: AmazonS3Builder,
+        access: BucketAccess,
         location: &Location,
         cluster: Digest,
+        server: &str,
     ) -> Result<Bucket, BucketError> {
-        let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
-        let store = access
-            .with_retry(RetryConfig { backoff, max_retries: 6, retry_timeout: RETRY_TIMEOUT })
-            .build()?;
+        let (store, probes) = Store::open(access)?;
+        let seed = crate::random::seed().map_err(|error| BucketError(error.to_string()))?;
         // Clusters that share a prefix would remove each other's objects.
         let folder: String = cluster.to_string().chars().take(CLUSTER_DIGITS).collect();
         Ok(Bucket {
             store,
+            probes,
+            server: server.to_owned(),
+            check_name: format!("{seed:016x}"),
             location: location.clone(),
             root: Path::from(location.key.as_str()).join(folder),
             promises: Mutex::default(),
@@ -126,7 +117,13 @@ impl Bucket {
     }
 
     pub(crate) async fn is_empty(&self) -> Result<bool, BucketError> {
-        Ok(self.store.list(Some(&self.root)).try_next().await?.is_none())
+        let checks = self.root.clone().join(layout::CHECKS);
+        let is_of_check = |object: ObjectMeta| future::ready(object.location.prefix_matches(&checks));
+        Ok(self.store.list(Some(&self.root)).try_all(is_of_check).await?)
+    }
+
+    pub(crate) fn request_counts(&self) -> BTreeMap<[&'static str; 2], u64> {
+        self.store.requests.counts.all()
     }
 
     fn promises(&self) -> MutexGuard<'_, Promises> {
@@ -180,28 +177,22 @@ impl Bucket {
 
     pub(crate) async fn is_whole(&self, copy: &BlobCopy) -> Result<bool, BucketError> {
         // Unlike the answer to HEAD, this one tells a missing object from a missing bucket.
-        match self.store.get(&copy.mark(&self.root)).await {
-            Err(error) if is_absent(&error) => Ok(false),
-            found => Ok(found.map(|_| true)?),
-        }
+        Ok(self.store.read(&copy.mark(&self.root)).await?.is_some())
     }
 
     /// Declares that all parts of a copy are written.
     pub(crate) async fn finish(&self, copy: &BlobCopy) -> Result<(), BucketError> {
-        Ok(self.store.put(&copy.mark(&self.root), PutPayload::new()).await.map(drop)?)
+        Ok(self.store.put(&copy.mark(&self.root), PutPayload::new()).await?)
     }
 
     /// An address at which its holder can read one part.
     pub(crate) async fn read_address(&self, copy: &BlobCopy, part: u64) -> Result<String, BucketError> {
-        Ok(self.store.signed_url(Method::GET, &copy.part(&self.root, part), ADDRESS_LIFETIME).await?.into())
+        Ok(self.store.signed_url(Method::GET, &copy.part(&self.root, part)).await?.into())
     }
 
     /// An address at which its holder can write one part, with exactly its length.
     pub(crate) async fn write_address(&self, copy: &BlobCopy, part: u64) -> Result<String, BucketError> {
-        let url = self.store.signed_url(Method::PUT, &copy.part(&self.root, part), ADDRESS_LIFETIME).await?;
-        let keys = self.store.credentials().get_credential().await?;
-        signature::with_length(url, &keys, part_bytes(copy.size_bytes, part))
-            .ok_or_else(|| BucketError("its URLs have no signature of version 4".to_owned()))
+        Ok(self.store.url_to_write(&copy.part(&self.root, part), part_bytes(copy.size_bytes, part)).await?)
     }
 
     /// Writes a blob of this server's disk as the copy of a sender. Returns its size.
@@ -235,11 +226,7 @@ impl Bucket {
     }
 
     async fn delete(&self, paths: Vec<Path>) -> Result<(), BucketError> {
-        let mut deleted = self.store.delete_stream(stream::iter(paths).map(Ok).boxed());
-        while let Some(outcome) = deleted.next().await {
-            outcome.map(drop).or_else(|error| if is_absent(&error) { Ok(()) } else { Err(error) })?;
-        }
-        Ok(())
+        Ok(self.store.delete(paths).await?)
     }
 
     /// Removes a copy. Its mark goes first, so that a crash leaves no mark without parts.
@@ -253,14 +240,18 @@ impl Bucket {
     /// The content of a copy from `offset` on. The last piece comes only after the whole content is verified. A damaged
     /// copy is removed, so that the next read takes another one, and a client can send the blob again.
     pub(crate) fn reader(self: &Arc<Bucket>, copy: BlobCopy, offset: u64) -> Pieces {
-        let reading = Reading {
-            bucket: self.clone(),
-            copy,
-            next_part: 0,
-            pieces: stream::empty().boxed(),
-            hash: StreamDigest::new(),
-            read_bytes: 0,
-        };
+        self.read_from(copy, offset, Some(StreamDigest::new()))
+    }
+
+    /// The same without the earlier parts, for a receiver that checks the digest itself.
+    pub(crate) fn unchecked_reader(self: &Arc<Bucket>, copy: BlobCopy, offset: u64) -> Pieces {
+        self.read_from(copy, offset, None)
+    }
+
+    fn read_from(self: &Arc<Bucket>, copy: BlobCopy, offset: u64, hash: Option<StreamDigest>) -> Pieces {
+        let next_part = if hash.is_some() { 0 } else { offset / PART_BYTES };
+        let (pieces, read_bytes) = (stream::empty().boxed(), next_part * PART_BYTES);
+        let reading = Reading { bucket: self.clone(), copy, next_part, pieces, hash, read_bytes };
         let next = move |mut reading: Reading| async move {
             while reading.read_bytes < reading.copy.size_bytes {
                 let skipped = offset.saturating_sub(reading.read_bytes);
@@ -282,7 +273,7 @@ struct Reading {
     copy: BlobCopy,
     next_part: u64,
     pieces: stream::BoxStream<'static, object_store::Result<Bytes>>,
-    hash: StreamDigest,
+    hash: Option<StreamDigest>,
     read_bytes: u64,
 }
 
@@ -296,24 +287,33 @@ impl Reading {
         };
         loop {
             if let Some(piece) = self.pieces.try_next().await.map_err(failed)? {
-                self.hash = hashed(self.hash.clone(), vec![piece.clone()]).await?;
                 self.read_bytes += piece.len() as u64;
-                if self.read_bytes < size_bytes || self.hash.clone().finish() == (size_bytes, digest) {
+                let Some(hash) = &mut self.hash else { return Ok(piece) };
+                *hash = hashed(hash.clone(), vec![piece.clone()]).await?;
+                if self.read_bytes < size_bytes || hash.clone().finish() == (size_bytes, digest) {
                     return Ok(piece);
                 }
                 break;
             }
-            match self.bucket.store.get(&self.copy.part(&self.bucket.root, self.next_part)).await {
-                Ok(part) if part.meta.size == part_bytes(size_bytes, self.next_part) => {
+            match self
+                .bucket
+                .store
+                .read(&self.copy.part(&self.bucket.root, self.next_part))
+                .await
+                .map_err(failed)?
+            {
+                Some(part) if part.meta.size == part_bytes(size_bytes, self.next_part) => {
                     self.pieces = part.into_stream()
                 }
-                Err(error) if !is_absent(&error) => return Err(failed(error)),
                 _ => break,
             }
             self.next_part += 1;
         }
         tracing::warn!(blob = %digest, copy = self.copy.name(), "removing a damaged copy from the bucket");
         drop(self.bucket.remove(&self.copy).await);
-        Err(BlobError::Damaged { digest, found: self.hash.clone().finish().1 })
+        Err(BlobError::Damaged {
+            digest,
+            found: self.hash.take().map_or(Digest::ZERO, |hash| hash.finish().1),
+        })
     }
 }

@@ -3,23 +3,25 @@
 
 use grey_proof::{Digest, StreamDigest};
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt};
+use object_store::{GetResult, ObjectStore, ObjectStoreExt};
 
-use super::{BlobCopy, Bucket, BucketError, Sender, is_absent, part_bytes, part_count};
+use super::{BlobCopy, Bucket, BucketError, Sender, part_bytes, part_count};
 
 /// Writes the parts of `to`. Returns false if `from` is damaged.
 ///
 /// It reads twice and writes only checked parts: the sender may change `from` meanwhile, and a server that relays the
 /// same blob may finish `to`. It hashes on the calling thread.
-async fn copy_parts(
+async fn copy_parts<Found: Future<Output = object_store::Result<Option<GetResult>>>>(
     (store, root): (&impl ObjectStore, &Path),
+    find: &impl Fn(Path) -> Found,
     from: &BlobCopy,
     to: &BlobCopy,
 ) -> object_store::Result<bool> {
     let read = |number| async move {
-        match store.get(&from.part(root, number)).await {
-            Ok(part) if part.meta.size == part_bytes(from.size_bytes, number) => part.bytes().await.map(Some),
-            Err(error) if !is_absent(&error) => Err(error),
+        match find(from.part(root, number)).await? {
+            Some(part) if part.meta.size == part_bytes(from.size_bytes, number) => {
+                part.bytes().await.map(Some)
+            }
             _ => Ok(None),
         }
     };
@@ -45,7 +47,8 @@ impl Bucket {
     /// Makes the servers' copy from another one. Like any reader, it removes a damaged one instead.
     pub(super) async fn make_server_copy(&self, from: &BlobCopy) -> Result<Option<BlobCopy>, BucketError> {
         let to = BlobCopy { sender: Sender::Server, ..*from };
-        if copy_parts((&self.store, &self.root), from, &to).await? {
+        let find = |path: Path| async move { self.store.read(&path).await };
+        if copy_parts((&self.store.s3, &self.root), &find, from, &to).await? {
             return self.finish(&to).await.map(|()| Some(to));
         }
         tracing::warn!(blob = %from.digest, copy = from.name(), "removing a damaged copy from the bucket");
@@ -61,16 +64,17 @@ mod tests {
 
     #[tokio::test]
     async fn server_copy_gets_no_byte_of_a_damaged_copy() {
-        let (store, root) = (InMemory::new(), Path::from("grey"));
+        let (store, root) = (&InMemory::new(), Path::from("grey"));
+        let find = |path: Path| async move { Ok(store.get(&path).await.ok()) };
         let [from, to] = [Sender::Operator, Sender::Server].map(|sender| BlobCopy {
             digest: Digest::of(b"good"),
             sender,
             size_bytes: 4,
         });
-        assert!(!copy_parts((&store, &root), &from, &to).await.unwrap());
+        assert!(!copy_parts((store, &root), &find, &from, &to).await.unwrap());
         for content in ["good", "evil", "longer"] {
             store.put(&from.part(&root, 0), content.into()).await.unwrap();
-            assert_eq!(copy_parts((&store, &root), &from, &to).await.unwrap(), content == "good");
+            assert_eq!(copy_parts((store, &root), &find, &from, &to).await.unwrap(), content == "good");
             assert_eq!(store.get(&to.part(&root, 0)).await.unwrap().bytes().await.unwrap(), "good");
         }
     }

@@ -6,7 +6,6 @@ use futures_util::TryStreamExt;
 use grey_blob::Swept;
 use grey_core::TaskId;
 use grey_proof::Digest;
-use object_store::ObjectStore;
 
 use super::layout::{COPIES, PARTS};
 use super::{ADDRESS_LIFETIME, BlobCopy, Bucket, BucketError, PROMISE, SUBMISSION_GRACE, Sender};

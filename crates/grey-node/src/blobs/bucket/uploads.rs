@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 use futures_util::TryStreamExt;
 use grey_blob::hashed;
 use grey_proof::StreamDigest;
-use object_store::{ObjectStore, ObjectStoreExt};
 
 use super::layout::PARTS;
-use super::{BlobCopy, Bucket, BucketError, Sender, is_absent, part_bytes, part_count};
+use super::{BlobCopy, Bucket, BucketError, Sender, part_bytes, part_count};
 
 /// The most uploads whose check is remembered. A forgotten one is checked again from its start.
 const MAX_UPLOADS: usize = 4_096;
@@ -85,9 +84,8 @@ impl Bucket {
             if begun.elapsed() >= CHECK_TIME {
                 return Ok(Progress::Checked(parts));
             }
-            let mut pieces = match self.store.get(&copy.part(&self.root, parts)).await {
-                Ok(part) if part.meta.size == part_bytes(copy.size_bytes, parts) => part.into_stream(),
-                Err(error) if !is_absent(&error) => return Err(error.into()),
+            let mut pieces = match self.store.read(&copy.part(&self.root, parts)).await? {
+                Some(part) if part.meta.size == part_bytes(copy.size_bytes, parts) => part.into_stream(),
                 _ => return Ok(Progress::Lacks(parts)),
             };
             while let Some(piece) = pieces.try_next().await? {

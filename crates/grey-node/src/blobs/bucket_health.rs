@@ -1,0 +1,25 @@
+//! Tells the operator how the bucket does.
+
+use std::sync::Arc;
+
+use super::bucket::RequestCounts;
+use super::cluster_blobs::Blobs;
+use crate::troubles::Troubles;
+
+impl Blobs {
+    /// Checks and probes the bucket of a server, if it has one.
+    pub(crate) async fn watch_bucket(self: Arc<Blobs>, troubles: Troubles) {
+        if let Some(bucket) = self.bucket() {
+            bucket.watch(&troubles).await;
+        }
+    }
+
+    /// The requests of this server to the bucket, by the labels of their metric.
+    pub(crate) fn bucket_requests(&self) -> impl Iterator<Item = (Vec<(&'static str, String)>, u64)> {
+        let counts =
+            self.bucket().map_or_else(|| RequestCounts::default().all(), |bucket| bucket.request_counts());
+        counts.into_iter().map(|([operation, outcome], count)| {
+            (vec![("operation", operation.to_owned()), ("outcome", outcome.to_owned())], count)
+        })
+    }
+}
