@@ -195,8 +195,11 @@ impl Rogue {
     }
 
     fn fetch(&self, server: usize, digest: Digest, anywhere: bool) -> Result<Vec<u8>, Status> {
-        let pieces =
-            self.wait(self.to(server).fetch_blob(FetchBlobRequest { digest: bytes(digest), anywhere }))?;
+        let pieces = self.wait(self.to(server).fetch_blob(FetchBlobRequest {
+            digest: bytes(digest),
+            anywhere,
+            ..FetchBlobRequest::default()
+        }))?;
         self.wait(pieces.into_inner().map_ok(|piece| piece.data.to_vec()).try_concat())
     }
 
@@ -219,7 +222,12 @@ impl Rogue {
     }
 
     fn store(&self, server: usize, digest: Digest, data: &[u8]) -> Result<(), Status> {
-        let piece = BlobPiece { digest: bytes(digest), data: Bytes::copy_from_slice(data), replicate: true };
+        let piece = BlobPiece {
+            digest: bytes(digest),
+            data: Bytes::copy_from_slice(data),
+            replicate: true,
+            ..BlobPiece::default()
+        };
         self.wait(self.to(server).store_blob(stream::iter([piece]))).map(drop)
     }
 
@@ -334,9 +342,32 @@ fn reads_only_its_inputs(rogue: &Rogue, held: &Assignment) {
     }
 }
 
+/// Leaves the start of an upload behind, which must not take the room of later ones.
+fn continues_only_the_blob_that_it_has_begun(rogue: &Rogue, server: usize, content: &[u8]) {
+    let (digest, size_bytes) = (bytes(Digest::of(content)), Some(content.len() as u64));
+    let send = |transfer, digest: &Bytes, offset: usize, data: &[u8]| {
+        let (digest, offset, data) = (digest.clone(), offset as u64, Bytes::copy_from_slice(data));
+        let piece = BlobPiece { digest, data, replicate: true, transfer, offset, size_bytes };
+        let reply = rogue.wait(rogue.to(server).store_blob(stream::iter([piece])));
+        reply.map(|reply| reply.get_ref().received_bytes as usize)
+    };
+    let (start, rest) = content.split_at(content.len() - 1);
+    let begin = |transfer| assert_eq!(send(transfer, &digest, 0, start).unwrap(), start.len());
+    refused(send(1, &Bytes::new(), 0, start), "the same digest");
+    begin(1);
+    assert_eq!(send(1, &digest, 5, rest).unwrap(), start.len(), "data at another offset is ignored");
+    refused(send(1, &bytes(Digest::ZERO), start.len(), rest), "the same digest");
+    begin(1);
+    refused(send(1, &digest, start.len(), b"x"), "with digest");
+    begin(1);
+    begin(2);
+    assert_eq!(send(1, &digest, start.len(), rest).unwrap(), 0, "2 starts exceed the limit");
+}
+
 fn writes_only_within_its_limit(rogue: &Rogue, task: TaskId) {
     let [first, second] = [1, 2].map(|byte| vec![byte; OUTPUT_LIMIT_BYTES * 2 / 3]);
     for server in SERVERS {
+        continues_only_the_blob_that_it_has_begun(rogue, server, &second);
         refused(rogue.store(server, blob("private").digest, &second), "with digest");
         for _retry in 0..2 {
             rogue.store(server, Digest::of(&first), &first).unwrap();
@@ -432,4 +463,20 @@ fn worker_gets_only_what_its_attempts_need_from_disks() {
 fn worker_gets_only_what_its_attempts_need_from_a_bucket() {
     let Some(bucket) = TestBucket::start() else { return };
     asks_for_everything(Some(&bucket));
+}
+
+#[test]
+fn relay_leads_only_to_servers_and_ends_when_its_worker_is_blocked() {
+    let rogue = Rogue::start(None);
+    let relay = |tls_key| {
+        let opening = stream::iter([grey_wire::RelayPiece { tls_key, data: Bytes::new() }]);
+        rogue.wait(rogue.clients[1].clone().relay(futures_util::StreamExt::chain(opening, stream::pending())))
+    };
+    refused(relay(bytes(rogue.id)), "no server of the cluster has this key");
+    let listed = rogue.wait(rogue.clients[1].clone().servers(grey_wire::ServersRequest {})).unwrap();
+    let key = listed.into_inner().servers.remove(0).tls_key;
+    let mut open = relay(key.clone()).unwrap().into_inner();
+    assert_eq!(rogue.cluster.grey(&["node", "block", "w1"]).status, 0);
+    assert!(!matches!(rogue.wait(open.message()), Ok(Some(_))));
+    refused(relay(key), "the node is blocked");
 }

@@ -10,25 +10,33 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::stream::{Stream, StreamExt};
 use grey_proof::{Digest, StreamDigest};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::error::BlobError;
+use crate::growing::{Growing, Written};
 
 /// Bytes that are written at once, while the next ones are hashed.
 const WRITE_BYTES: usize = 4 << 20;
 /// The disk gets this much at a time, so that the last sync is short and other files do not wait behind it.
 const SYNC_BYTES: u64 = 8 << 20;
-/// The most uploads that wait for their next part, and the longest wait.
+/// The most transfers that wait for their next part.
 const MAX_WAITING: usize = 256;
-const MAX_WAIT: Duration = Duration::from_secs(6 * 3_600);
+/// The longest wait of a client's upload, and of a download, whose user tries again far sooner.
+pub(crate) const MAX_UPLOAD_WAIT: Duration = Duration::from_secs(6 * 3_600);
+pub(crate) const MAX_DOWNLOAD_WAIT: Duration = Duration::from_secs(600);
 
 /// A file with the start of a blob. It is removed unless it becomes the blob.
 #[derive(Debug)]
-pub(crate) struct Incoming {
+pub struct Incoming {
     pub(crate) path: PathBuf,
     pub(crate) file: Arc<File>,
     hash: StreamDigest,
     pub(crate) length_bytes: u64,
+    synced_bytes: u64,
+    pub(crate) written: watch::Sender<Written>,
+    /// Learns of this content once it turns out to be large.
+    observer: Option<mpsc::Sender<Growing>>,
 }
 
 impl Drop for Incoming {
@@ -56,15 +64,31 @@ async fn done(writing: &mut Writing) -> Result<(), BlobError> {
 }
 
 impl Incoming {
-    pub(crate) async fn create(path: PathBuf) -> Result<Incoming, BlobError> {
-        let file =
-            tokio::fs::File::create(&path).await.map_err(BlobError::failed("write", "incoming content"))?;
+    pub(crate) async fn create(
+        path: PathBuf,
+        observer: Option<mpsc::Sender<Growing>>,
+    ) -> Result<Incoming, BlobError> {
+        let mut options = tokio::fs::File::options();
+        let file = options.read(true).write(true).create(true).truncate(true).open(&path).await;
+        let file = file.map_err(BlobError::failed("write", "incoming content"))?;
         Ok(Incoming {
             path,
             file: Arc::new(file.into_std().await),
             hash: StreamDigest::new(),
             length_bytes: 0,
+            synced_bytes: 0,
+            written: watch::Sender::default(),
+            observer,
         })
+    }
+
+    pub fn length_bytes(&self) -> u64 {
+        self.length_bytes
+    }
+
+    /// A reader of the bytes that have arrived.
+    pub fn growing(&self) -> Growing {
+        Growing { file: self.file.clone(), written: self.written.subscribe() }
     }
 
     pub(crate) fn digest(&self) -> Digest {
@@ -79,7 +103,7 @@ impl Incoming {
         has_room: impl Fn(u64, u64) -> bool,
     ) -> Result<(), BlobError> {
         let (mut hash, mut written_bytes, mut synced_bytes) =
-            (self.hash.clone(), self.length_bytes, self.length_bytes);
+            (self.hash.clone(), self.length_bytes, self.synced_bytes);
         let (mut writing, mut syncing): (Writing, Writing) = (None, None);
         let appended = async {
             let mut has_ended = false;
@@ -109,18 +133,24 @@ impl Incoming {
                         (Some(tokio::task::spawn_blocking(move || file.sync_data())), written_bytes);
                 }
                 written_bytes += batch_bytes as u64;
+                if let Some(observer) = self.observer.take_if(|_| !has_ended) {
+                    drop(observer.try_send(self.growing()));
+                }
+                let written = self.written.clone();
                 writing = Some(tokio::task::spawn_blocking(move || {
-                    batch.iter().try_for_each(|piece| {
+                    for piece in batch {
+                        file.write_all_at(&piece, offset)?;
                         offset += piece.len() as u64;
-                        file.write_all_at(piece, offset - piece.len() as u64)
-                    })
+                    }
+                    written.send_modify(|written| written.bytes = written.bytes.max(offset));
+                    Ok(())
                 }));
             }
             Ok(())
         }
         .await;
         appended.and(done(&mut writing).await).and(done(&mut syncing).await)?;
-        (self.hash, self.length_bytes) = (hash, written_bytes);
+        (self.hash, self.length_bytes, self.synced_bytes) = (hash, written_bytes, synced_bytes);
         Ok(())
     }
 }
@@ -165,20 +195,22 @@ impl Waiting {
     }
 
     /// Removes the uploads that their senders have given up.
-    pub(crate) fn expire(&self) {
-        self.uploads().retain(|_, (since, _)| since.elapsed() < MAX_WAIT);
+    pub(crate) fn expire(&self, max_wait: Duration) {
+        self.uploads().retain(|_, (since, _)| since.elapsed() < max_wait);
     }
 }
 
-/// An upload while a part arrives. It waits again if the request ends early, also by a cancel.
-pub(crate) struct Continued<'a> {
+/// A transfer while a part arrives. It waits again if it ends early, also by a cancel.
+pub struct Continued<'a> {
     pub(crate) waiting: &'a Waiting,
     pub(crate) key: UploadKey,
-    pub(crate) incoming: Option<Incoming>,
+    pub incoming: Option<Incoming>,
 }
 
 impl Drop for Continued<'_> {
     fn drop(&mut self) {
-        self.incoming.take().into_iter().for_each(|incoming| self.waiting.keep(self.key, incoming));
+        if let Some(incoming) = self.incoming.take().filter(|incoming| incoming.length_bytes > 0) {
+            self.waiting.keep(self.key, incoming);
+        }
     }
 }

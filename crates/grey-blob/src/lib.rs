@@ -3,6 +3,7 @@
 mod checked;
 mod damage;
 mod error;
+mod growing;
 mod incoming;
 mod reuse;
 mod room;
@@ -10,7 +11,8 @@ mod store;
 mod sweep;
 
 pub use error::BlobError;
-pub use incoming::{Received, UploadKey, hashed};
+pub use growing::Growing;
+pub use incoming::{Continued, Incoming, Received, UploadKey, hashed};
 pub use room::Margins;
 pub use store::{BlobStore, Pieces};
 pub use sweep::{Deletion, FOLDERS, Hold, Sweep, Swept};

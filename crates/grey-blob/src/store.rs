@@ -7,11 +7,12 @@
 //! a blob, or ask for one that exists, get this promise. The time has no other meaning.
 
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -21,16 +22,18 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path as Location;
 use object_store::{GetResult, GetResultPayload, ObjectStoreExt, WriteMultipart};
 use tokio::io::AsyncReadExt;
+use tokio::sync::mpsc;
 
 use crate::error::BlobError;
-use crate::incoming::{Continued, Incoming, Received, UploadKey, Waiting};
+use crate::growing::{Growing, READ_BYTES, read_range};
+use crate::incoming::{
+    Continued, Incoming, MAX_DOWNLOAD_WAIT, MAX_UPLOAD_WAIT, Received, UploadKey, Waiting,
+};
 use crate::room::{Margins, Room};
 use crate::sweep::Watch;
 
 /// How much of a file is read and written at once, in bytes.
 const PIECE_BYTES: usize = 4 * 1024 * 1024;
-/// How much of a blob is read and hashed at once, in bytes.
-const READ_BYTES: usize = 256 * 1024;
 /// Pieces that may be written at the same time.
 const MAX_PIECES: usize = 4;
 
@@ -47,6 +50,8 @@ pub struct BlobStore {
     room: Room,
     pub(crate) watch: Arc<Watch>,
     pub(crate) waiting: Waiting,
+    downloads: Waiting,
+    observer: OnceLock<mpsc::Sender<Growing>>,
 }
 
 /// The folder of incomplete content. A start removes the content of an earlier process.
@@ -88,6 +93,8 @@ impl BlobStore {
             room: Room::default(),
             watch: Arc::default(),
             waiting: Waiting::default(),
+            downloads: Waiting::default(),
+            observer: OnceLock::new(),
         })
     }
 
@@ -103,7 +110,8 @@ impl BlobStore {
         self.room.holds_back(&self.directory)
     }
 
-    fn has_room(&self, more_bytes: u64, size_bytes: u64) -> bool {
+    /// Whether `more_bytes` fit, with which the content has `size_bytes`.
+    pub fn has_room(&self, more_bytes: u64, size_bytes: u64) -> bool {
         self.room.takes(&self.directory, more_bytes, size_bytes)
     }
 
@@ -199,11 +207,10 @@ impl BlobStore {
     where
         E: std::error::Error + Send + Sync + 'static,
     {
-        let mut incoming = Incoming::create(self.next_incoming().1).await?;
-        incoming.append(pieces, limit_bytes, |more, all| self.has_room(more, all)).await?;
-        let digest = incoming.digest();
-        self.settle(incoming.path.clone(), digest, Some(retained_until)).await?;
-        Ok((digest, incoming.length_bytes))
+        let mut incoming = self.begin(true).await?;
+        self.append(&mut incoming, pieces, limit_bytes).await?;
+        let (digest, size_bytes) = (incoming.digest(), incoming.length_bytes);
+        Ok((self.finish(incoming, digest, retained_until).await?, size_bytes))
     }
 
     /// Like [`BlobStore::put_stream`], but it stores nothing if the digest that it returns is not the expected one.
@@ -214,13 +221,61 @@ impl BlobStore {
         limit_bytes: u64,
         retained_until: SystemTime,
     ) -> Result<Digest, BlobError> {
-        let mut incoming = Incoming::create(self.next_incoming().1).await?;
-        incoming.append(pieces, limit_bytes, |more, all| self.has_room(more, all)).await?;
+        let mut incoming = self.begin(false).await?;
+        self.append(&mut incoming, pieces, limit_bytes).await?;
+        self.finish(incoming, expected, retained_until).await
+    }
+
+    /// Announces large uploads while they arrive, unless the channel is full. A store has at most 1 observer.
+    pub fn observe(&self, observer: mpsc::Sender<Growing>) {
+        drop(self.observer.set(observer));
+    }
+
+    /// Begins content that can arrive in several streams. `is_observed` is for [`BlobStore::observe`].
+    pub async fn begin(&self, is_observed: bool) -> Result<Incoming, BlobError> {
+        Incoming::create(self.next_incoming().1, self.observer.get().filter(|_| is_observed).cloned()).await
+    }
+
+    /// Appends a stream, up to a whole length of `limit_bytes`. After an error or a cancel, the length is that from
+    /// before. A write can outlast a cancel, so only the same bytes may follow one.
+    pub async fn append<E: std::error::Error + Send + Sync + 'static>(
+        &self,
+        incoming: &mut Incoming,
+        pieces: impl Stream<Item = Result<Bytes, E>> + Unpin,
+        limit_bytes: u64,
+    ) -> Result<(), BlobError> {
+        incoming.append(pieces, limit_bytes, |more, all| self.has_room(more, all)).await
+    }
+
+    /// Returns the digest of the content, and stores it durably if that is the expected one.
+    pub async fn finish(
+        &self,
+        incoming: Incoming,
+        expected: Digest,
+        retained_until: SystemTime,
+    ) -> Result<Digest, BlobError> {
         let digest = incoming.digest();
         if digest == expected {
+            // A broken part of another length may have left bytes behind the end.
+            incoming
+                .file
+                .set_len(incoming.length_bytes)
+                .map_err(BlobError::failed("write", "incoming content"))?;
             self.settle(incoming.path.clone(), digest, Some(retained_until)).await?;
+            incoming.written.send_modify(|written| written.stored_as = Some(digest));
         }
         Ok(digest)
+    }
+
+    /// The start of a blob that an earlier download has left, if any.
+    pub fn continue_download(&self, digest: Digest) -> Continued<'_> {
+        let key = (0, digest);
+        Continued { waiting: &self.downloads, key, incoming: self.downloads.take(&key) }
+    }
+
+    pub(crate) fn expire_unfinished(&self) {
+        self.waiting.expire(MAX_UPLOAD_WAIT);
+        self.downloads.expire(MAX_DOWNLOAD_WAIT);
     }
 
     /// The bytes of an upload in parts that have arrived.
@@ -239,7 +294,7 @@ impl BlobStore {
     ) -> Result<Received, BlobError> {
         let mut upload = Continued { waiting: &self.waiting, key, incoming: self.waiting.take(&key) };
         if offset == 0 {
-            upload.incoming = Some(Incoming::create(self.next_incoming().1).await?);
+            upload.incoming = Some(self.begin(true).await?);
         }
         let Some(incoming) = upload.incoming.as_mut().filter(|incoming| incoming.length_bytes == offset)
         else {
@@ -247,10 +302,10 @@ impl BlobStore {
             while let Some(Ok(_)) = pieces.next().await {}
             return Ok(Received::Bytes(upload.incoming.as_ref().map_or(0, |incoming| incoming.length_bytes)));
         };
-        incoming.append(pieces, size_bytes, |more, all| self.has_room(more, all)).await?;
+        self.append(incoming, pieces, size_bytes).await?;
         let received_bytes = incoming.length_bytes;
         if let Some(whole) = upload.incoming.take_if(|_| received_bytes == size_bytes) {
-            let (digest, found) = (key.1, whole.digest());
+            let (digest, found) = (key.1, self.finish(whole, key.1, retained_until).await?);
             if found != digest {
                 let what = "the upload".to_owned();
                 return Err(BlobError::Mismatch {
@@ -261,9 +316,6 @@ impl BlobStore {
                     found,
                 });
             }
-            // A broken part of another length may have left bytes behind the end.
-            whole.file.set_len(size_bytes).map_err(BlobError::failed("write", "incoming content"))?;
-            self.settle(whole.path.clone(), digest, Some(retained_until)).await?;
             return Ok(Received::Whole);
         }
         Ok(Received::Bytes(received_bytes))
@@ -440,6 +492,18 @@ impl BlobStore {
             held: None,
         };
         Ok((size_bytes, stream::unfold(reading, Reading::next).boxed()))
+    }
+
+    /// A blob's length, and its content within a range. Only a range with the whole blob is verified.
+    pub async fn range(&self, digest: &Digest, range: Range<u64>) -> Result<(u64, Pieces), BlobError> {
+        self.damage(digest).map_or(Ok(()), Err)?;
+        let (size_bytes, whole) = self.reader(digest, 0).await?;
+        if range.start == 0 && range.end >= size_bytes {
+            return Ok((size_bytes, whole));
+        }
+        let file = tokio::fs::File::open(self.path_of(digest)).await;
+        let file = file.map_err(BlobError::failed("open", format!("blob {digest}")))?.into_std().await;
+        Ok((size_bytes, read_range(Arc::new(file), range.start..range.end.min(size_bytes))))
     }
 
     /// The digests of blobs that are absent.

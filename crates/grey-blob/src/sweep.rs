@@ -326,7 +326,7 @@ impl BlobStore {
 
     /// Begins a sweep, and records held blobs from then on.
     pub fn begin_sweep(self: &Arc<Self>) -> Sweep {
-        self.waiting.expire();
+        self.expire_unfinished();
         let mut held = self.watch.held();
         held.since = Some(held.now.keys().copied().collect());
         Sweep { store: self.clone(), cutoff: None, swept: Swept::default() }

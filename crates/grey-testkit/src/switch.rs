@@ -38,6 +38,9 @@ pub enum Transfer {
 #[derive(Default)]
 struct Holds {
     wanted: Vec<Transfer>,
+    /// A connection breaks when it has carried this much in one direction.
+    breaks_after_bytes: Option<usize>,
+    breaks: usize,
     /// The transfers that stand still, each with the node that its connection leads to.
     held: Vec<(Transfer, usize)>,
 }
@@ -79,11 +82,14 @@ fn caller(accepted: &TcpStream) -> Option<String> {
 impl Flow {
     /// Carries bytes until either end is gone.
     fn carry(mut self, mut chance: u64) {
-        let (mut bytes, mut carried) = (vec![0; 16 * 1024], 0);
+        let (mut bytes, mut carried, mut total) = (vec![0; 16 * 1024], 0, 0);
         while let Ok(read @ 1..) = self.from.read(&mut bytes) {
             carried += read;
             if carried >= TRANSFER_BYTES {
-                carried = 0;
+                total += std::mem::take(&mut carried);
+                if self.breaks_at(total) {
+                    break;
+                }
                 self.wait_for_release();
             }
             loop {
@@ -102,6 +108,13 @@ impl Flow {
         }
         drop(self.from.shutdown(Shutdown::Both));
         drop(self.to.shutdown(Shutdown::Both));
+    }
+
+    fn breaks_at(&self, total_bytes: usize) -> bool {
+        let mut holds = self.holds.lock().unwrap();
+        let breaks = holds.breaks_after_bytes.is_some_and(|limit| total_bytes >= limit);
+        holds.breaks += usize::from(breaks);
+        breaks
     }
 
     /// Stands still while the test holds transfers of this kind.
@@ -159,6 +172,16 @@ impl Switch {
     /// Sets the faults of a link. `node` counts from 1.
     pub fn set(&self, node: usize, weather: Weather) {
         *self.links[node - 1].lock().unwrap() = weather;
+    }
+
+    /// Closes each connection when it has carried so many MiB in one direction.
+    pub fn break_after(&self, mib: usize) {
+        self.holds.lock().unwrap().breaks_after_bytes = Some(mib << 20);
+    }
+
+    /// The connections that were closed in this way since the last call.
+    pub fn take_breaks(&self) -> usize {
+        std::mem::take(&mut self.holds.lock().unwrap().breaks)
     }
 
     /// Stops all transfers of these kinds in their middle, until their release.

@@ -1,20 +1,22 @@
 //! Blobs of a cluster: on this node, and on other servers or in a bucket. With a bucket, a server's disk has only the
 //! lists that it reads, and content on its way.
 
-use std::collections::BTreeMap;
-use std::io;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use grey_api::health::Condition;
 use grey_blob::{BlobError, BlobStore, Pieces, Swept};
-use grey_core::limits;
+use grey_core::TaskId;
 use grey_proof::Digest;
 
 use super::bucket::{Bucket, BucketError, DirectError, DirectTransfers, Garbage, PutError, Sender};
-use crate::membership::ServerPlace;
-use crate::node_client::{Servers, content_of};
+use super::downloads::Downloads;
+use super::missing_copies::MissingCopies;
+use super::replication::Unfinished;
+use crate::node_client::{PerBlob, RECEIVED, SENT, Servers};
+use crate::troubles::Troubles;
 
 /// How long content from another node stays without a record that names it. Records arrive far sooner.
 pub(crate) const UPLOAD_GRACE: Duration = Duration::from_secs(48 * 3_600);
@@ -29,6 +31,10 @@ const MAX_LEFT_BYTES: u64 = 1 << 20;
 
 /// Blobs that are looked up at the same time.
 const CONCURRENT_CHECKS: usize = 16;
+
+/// A transfer without progress for this long is reported as stuck.
+const STUCK_AFTER: Duration = Duration::from_secs(10);
+const STUCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How far a server looks for a blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,8 +57,9 @@ pub(crate) enum BlobsError {
     #[error("this node does not have blob {digest}, and no server sent it: {reason}")]
     Elsewhere {
         digest: Digest,
-        /// The last error.
+        /// The last error of each server.
         reason: String,
+        is_interrupted: bool,
     },
     /// Too few servers stored the blob.
     #[error("only {servers} of {needed} required servers have stored blob {digest}: {reason}")]
@@ -62,8 +69,9 @@ pub(crate) enum BlobsError {
         servers: u32,
         /// Servers that must have it.
         needed: u32,
-        /// The last error.
+        /// The last error of each server.
         reason: String,
+        is_interrupted: bool,
     },
 }
 
@@ -92,6 +100,15 @@ impl BlobsError {
         matches!(self, BlobsError::Elsewhere { .. } | BlobsError::Local(BlobError::NotFound { .. }))
     }
 
+    /// Whether a link broke or a server was unavailable. The next try continues the transfer.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        matches!(
+            self,
+            BlobsError::Elsewhere { is_interrupted: true, .. }
+                | BlobsError::TooFew { is_interrupted: true, .. }
+        )
+    }
+
     /// Whether a disk is full, which is a temporary condition.
     pub(crate) fn is_full(&self) -> bool {
         matches!(self, BlobsError::Local(BlobError::Full { .. }))
@@ -103,8 +120,9 @@ impl BlobsError {
     }
 }
 
-/// Held during a fetch. It has the time and the reason of the last failure to find the blob on a server.
-type FetchLock = tokio::sync::Mutex<Option<(Instant, String)>>;
+/// Held during a fetch. It has the last failure to get the blob from a server: time, reason, and whether it was an
+/// interruption.
+type FetchLock = tokio::sync::Mutex<Option<(Instant, String, bool)>>;
 
 /// The blobs of the cluster as one node reaches them. A server's *own copy* of a blob is on its disk, or in the bucket if
 /// the cluster has one.
@@ -115,7 +133,11 @@ pub(crate) struct Blobs {
     /// See [`Blobs::copied_among`].
     copied_among: Mutex<Vec<u64>>,
     /// A lock for each blob that is being fetched, so that the attempts of an array share 1 download.
-    fetches: Mutex<BTreeMap<Digest, Weak<FetchLock>>>,
+    fetches: PerBlob<FetchLock>,
+    pub(super) downloads: Downloads,
+    pub(super) unfinished: Unfinished,
+    pub(crate) missing: MissingCopies,
+    pub(crate) troubles: Troubles,
 }
 
 struct Others {
@@ -131,16 +153,61 @@ struct Others {
 impl Blobs {
     /// Blobs of a cluster of one process.
     pub(crate) fn alone(local: Arc<BlobStore>) -> Blobs {
-        Blobs { local, others: None, copied_among: Mutex::default(), fetches: Mutex::default() }
+        Blobs {
+            local,
+            others: None,
+            copied_among: Mutex::default(),
+            fetches: PerBlob::default(),
+            downloads: Downloads::default(),
+            unfinished: Unfinished::default(),
+            missing: MissingCopies::default(),
+            troubles: Troubles::default(),
+        }
     }
 
     /// Blobs of one node of several. `own` is the node's number if it is a server.
     pub(crate) fn among(local: Arc<BlobStore>, servers: Servers, own: Option<u64>) -> Blobs {
         Blobs {
-            local,
             others: Some(Others { servers, own, bucket: None, direct: DirectTransfers::default() }),
-            copied_among: Mutex::default(),
-            fetches: Mutex::default(),
+            ..Blobs::alone(local)
+        }
+    }
+
+    pub(crate) fn with_troubles(self, troubles: Troubles) -> Blobs {
+        Blobs { missing: MissingCopies::new(troubles.clone()), troubles, ..self }
+    }
+
+    /// The servers, and the number of this node among them.
+    pub(super) fn peers(&self) -> Option<(&Servers, Option<u64>)> {
+        self.others.as_ref().map(|others| (&others.servers, others.own))
+    }
+
+    /// The last progress of a transfer that is in flight or [watched](Blobs::watched).
+    pub(crate) fn advanced_at(&self, digest: &Digest) -> Option<Instant> {
+        self.servers()?.progress.of(*digest).advanced_at()
+    }
+
+    /// Runs all tries of a blob's transfer, and raises `transfer_stuck` while they make no progress.
+    pub(crate) async fn watched<T>(
+        &self,
+        task: Option<TaskId>,
+        digest: Digest,
+        tries: impl Future<Output = T>,
+    ) -> T {
+        let Some(servers) = self.servers() else { return tries.await };
+        let (progress, mut tries, mut raised) = (servers.progress.of(digest), Box::pin(tries), None);
+        loop {
+            if let Ok(outcome) = tokio::time::timeout(STUCK_POLL_INTERVAL, &mut tries).await {
+                return outcome;
+            }
+            raised = progress.stuck_for(STUCK_AFTER).map(|reason| {
+                if raised.is_none() {
+                    tracing::warn!(blob = %digest, reason, "a transfer makes no progress; it keeps trying");
+                }
+                let detail =
+                    format!("a file has not advanced for over {} s: {reason}", STUCK_AFTER.as_secs());
+                self.troubles.raise(Condition::TransferStuck, task, detail)
+            });
         }
     }
 
@@ -242,12 +309,6 @@ impl Blobs {
         self.bucket().is_none() && !self.local.path_of(digest).exists()
     }
 
-    /// The length and the content of the copy on this node.
-    pub(crate) async fn own_reader(&self, digest: &Digest) -> Result<(u64, Pieces), BlobError> {
-        self.local.damage(digest).map_or(Ok(()), Err)?;
-        self.local.reader(digest, 0).await
-    }
-
     /// The length of a blob, wherever it is, and its content from `offset` on. Content from a bucket passes no disk.
     pub(crate) async fn reader(&self, digest: &Digest, offset: u64) -> Result<(u64, Pieces), BlobsError> {
         match self.bucket() {
@@ -308,25 +369,24 @@ impl Blobs {
         if self.bucket().is_some() {
             return Ok(());
         }
-        self.fetch(digest, SystemTime::now() + SWEEP_GRACE).await
+        let copied = self.watched(None, *digest, self.fetch(digest, SystemTime::now() + SWEEP_GRACE)).await;
+        self.missing.note(*digest, copied.as_ref().err());
+        copied
     }
 
     pub(super) fn fetch_lock(&self, digest: Digest) -> Arc<FetchLock> {
-        let mut fetches = self.fetches.lock().unwrap_or_else(PoisonError::into_inner);
-        fetches.retain(|_, lock| lock.strong_count() > 0);
-        let lock = fetches.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
-        fetches.insert(digest, Arc::downgrade(&lock));
-        lock
+        self.fetches.of(digest)
     }
 
     async fn fetch(&self, digest: &Digest, until: SystemTime) -> Result<(), BlobsError> {
         if self.local.size_bytes(digest).await?.is_some() {
             return Ok(());
         }
-        let elsewhere = |reason: String| {
+        let elsewhere = |reason: String, is_interrupted: bool| {
             self.local
                 .damage(digest)
-                .map_or(BlobsError::Elsewhere { digest: *digest, reason }, BlobsError::Local)
+                .filter(|_| !is_interrupted || self.peers().is_some_and(|(_, own)| own.is_some()))
+                .map_or(BlobsError::Elsewhere { digest: *digest, reason, is_interrupted }, BlobsError::Local)
         };
         let Some(Others { servers, own, bucket, direct }) = &self.others else {
             return Err(self.local.damage(digest).unwrap_or(BlobError::NotFound { digest: *digest }).into());
@@ -337,46 +397,40 @@ impl Blobs {
             return Ok(());
         }
         // Each search can take seconds, so those that have waited for a failed one do not repeat it in turn.
-        if let Some((_, reason)) = failure.as_ref().filter(|(failed, _)| *failed > asked) {
-            return Err(elsewhere(reason.clone()));
+        if let Some((_, reason, is_interrupted)) = failure.as_ref().filter(|(failed, ..)| *failed > asked) {
+            return Err(elsewhere(reason.clone(), *is_interrupted));
         }
         if let Some(bucket) = bucket {
             // The first read removes a damaged copy.
             let mut tries = 0..2;
             loop {
                 let copy = bucket.find(*digest, |_| true).await?;
-                let copy = copy.ok_or_else(|| elsewhere("the bucket has no copy".to_owned()))?;
+                let copy = copy.ok_or_else(|| elsewhere("the bucket has no copy".to_owned(), false))?;
                 let kept = self.keep_until(*digest, bucket.reader(copy, 0), copy.size_bytes, until).await;
                 if kept.is_ok() || tries.next().is_none() {
                     return kept;
                 }
             }
         }
+        let progress = servers.progress.of(*digest);
+        let on_part = |bytes| progress.part_done(&RECEIVED, bytes);
         if own.is_none()
-            && let Some(outcome) = directly(direct.fetch((servers, &self.local), *digest, until).await)
+            && let Some(outcome) =
+                directly(direct.fetch((servers, &self.local), *digest, until, &on_part).await)
         {
+            progress.rest();
             return outcome;
         }
-        // A server asks each other server for its own copy. A worker asks one server, which asks the others.
-        let content = match own {
-            Some(_) => servers.fetch(digest, false).await,
-            None => servers.fetch(digest, true).await,
-        };
-        let content = content.map_err(|error| {
-            *failure = Some((Instant::now(), error.to_string()));
-            elsewhere(error.to_string())
-        })?;
-        self.keep_until(*digest, content, limits::OUTPUT_LIMIT_BYTES, until).await
-    }
-
-    /// Stores content from another node. Content with another digest is an error.
-    pub(crate) async fn keep<E: core::error::Error + Send + Sync + 'static>(
-        &self,
-        digest: Digest,
-        content: impl Stream<Item = Result<Bytes, E>> + Unpin + Send,
-        limit_bytes: u64,
-    ) -> Result<(), BlobsError> {
-        self.keep_until(digest, content, limit_bytes, SystemTime::now() + UPLOAD_GRACE).await
+        match self.download((servers, *own), *digest, until).await {
+            Err(BlobsError::Elsewhere { reason, is_interrupted, .. }) => {
+                *failure = Some((Instant::now(), reason.clone(), is_interrupted));
+                Err(elsewhere(reason, is_interrupted))
+            }
+            outcome => {
+                progress.rest();
+                outcome
+            }
+        }
     }
 
     async fn keep_until<E: core::error::Error + Send + Sync + 'static>(
@@ -388,13 +442,13 @@ impl Blobs {
     ) -> Result<(), BlobsError> {
         let found = self.local.put_expected(digest, content, limit_bytes, self.kept_here(until)).await?;
         if found != digest {
-            let reason = format!("the server sent content with digest {found}");
-            return Err(BlobsError::Elsewhere { digest, reason });
+            let reason = format!("the bucket sent content with digest {found}");
+            return Err(BlobsError::Elsewhere { digest, reason, is_interrupted: false });
         }
         Ok(())
     }
 
-    /// Makes a blob that was passed to [`Blobs::keep`] this server's own copy, and with `replicate` durable. Returns how
+    /// Makes a blob from another node this server's own copy, and with `replicate` durable. Returns how
     /// many servers have it.
     pub(crate) async fn finish_transfer(&self, digest: &Digest, replicate: bool) -> Result<u32, BlobsError> {
         if replicate || self.is_disk_a_cache() { self.spread(digest, Sender::Server).await } else { Ok(1) }
@@ -413,49 +467,19 @@ impl Blobs {
             }
             return Ok(1);
         }
-        let Some(own) = own else {
-            if let Sender::Task(task, _) = sender
-                && let Some(outcome) = directly(direct.store((servers, &self.local), *digest, task).await)
-            {
-                return outcome.map(|()| 1);
-            }
-            let stored = servers.store(*digest, &self.local).await;
-            return stored.map(|()| 1).map_err(|error| match error.kind() {
-                io::ErrorKind::StorageFull => {
-                    BlobError::Full { what: format!("blob {digest} on a server") }.into()
-                }
-                _ => {
-                    let reason = error.to_string();
-                    BlobsError::TooFew { digest: *digest, servers: 0, needed: 1, reason }
-                }
-            });
-        };
-        let places = servers.places();
-        let needed = u32::try_from(places.len() / 2 + 1).unwrap_or(u32::MAX);
-        let (mut have, mut reason, mut full) = (1, String::new(), Vec::new());
-        let mut untried: Vec<ServerPlace> = places.into_iter().filter(|place| place.number != *own).collect();
-        while have < needed
-            && let Some(place) = servers.next_to_try(&mut untried).await
+        let task = if let Sender::Task(task, _) = sender { Some(task) } else { None };
+        let progress = servers.progress.of(*digest);
+        let on_part = |bytes| progress.part_done(&SENT, bytes);
+        if let (None, Some(task)) = (own, task)
+            && let Some(outcome) =
+                directly(direct.store((servers, &self.local), *digest, task, &on_part).await)
         {
-            let stored = match content_of(&self.local, digest).await {
-                Ok(content) => servers.store_at(&place, *digest, content, false).await,
-                Err(error) => Err(error),
-            };
-            match stored {
-                Ok(_) => have += 1,
-                Err(error) => {
-                    full.extend((error.kind() == io::ErrorKind::StorageFull).then_some(place.address));
-                    reason = error.to_string();
-                }
-            }
+            progress.rest();
+            return outcome.map(|()| 1);
         }
-        if have < needed && !full.is_empty() {
-            return Err(BlobError::Full { what: format!("blob {digest} on {}", full.join(" and ")) }.into());
-        }
-        if have < needed {
-            return Err(BlobsError::TooFew { digest: *digest, servers: have, needed, reason });
-        }
-        Ok(have)
+        let sent = self.replicate((servers, *own), (*digest, task), &progress);
+        // A worker watches all of its tries together.
+        if own.is_some() { self.watched(None, *digest, sent).await } else { sent.await }
     }
 }
 

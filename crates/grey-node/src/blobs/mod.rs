@@ -3,10 +3,13 @@
 
 mod access;
 mod bucket;
+mod bucket_health;
 mod client_parts;
 mod cluster_blobs;
 pub(crate) mod directories;
+mod downloads;
 pub(crate) mod item_lists;
+mod missing_copies;
 mod replication;
 mod shown_outputs;
 mod worker_parts;
@@ -16,6 +19,7 @@ pub(crate) use bucket::{
     ADDRESS_LIFETIME, Bucket, Garbage, PutError, SUBMISSION_GRACE, Sender, check_place, record_place,
     until_another_has_a_bucket,
 };
+pub use bucket::{BucketAccess, BucketKeys, KeySource};
 pub(crate) use client_parts::Upload;
 pub(crate) use cluster_blobs::{Blobs, BlobsError, Search, UPLOAD_GRACE};
 pub(crate) use replication::copy;

@@ -58,7 +58,7 @@ async fn fetch(
         state_only: true,
         index: position.index,
         after: position.after.into(),
-        history_only: false,
+        ..SnapshotRequest::default()
     };
     read_from(servers, place, request, move |reader| Ok(incoming.receive(reader)?)).await
 }

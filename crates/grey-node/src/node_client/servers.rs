@@ -1,75 +1,45 @@
 //! Requests to the servers of the cluster. A connection is reused until it fails.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use grey_agent::SecretValues;
-use grey_blob::BlobStore;
 use grey_core::{AttemptId, BlobReference, InputDirectory, InputFile, Stage};
 use grey_proof::Digest;
 use grey_replica::StateHash;
 use grey_wire::{
-    AuthorityRequest, BlobPiece, CosignReply, CosignRequest, FetchBlobRequest, GatherRequest,
-    KeepAuthorityRequest, NamedSecretsKeyRequest, NodePlaneClient, PIECE_BYTES, PartAddress, ReadPartRequest,
-    ReceiptsReply, ReceiptsRequest, SecretsKeyRequest, SecretsRequest, ServersReply, ServersRequest,
-    SnapshotRequest, Standing, StandingRequest, StateHashesRequest, WorkerAddressesRequest, WritePartRequest,
-    decode_digest, encode_stage,
+    AuthorityRequest, CosignReply, CosignRequest, GatherRequest, KeepAuthorityRequest,
+    NamedSecretsKeyRequest, NodePlaneClient, PartAddress, ReadPartRequest, ReceiptsReply, ReceiptsRequest,
+    SecretsKeyRequest, SecretsRequest, ServersReply, ServersRequest, Standing, StandingRequest,
+    StateHashesRequest, WorkerAddressesRequest, WritePartRequest, decode_digest, encode_stage,
 };
-use tokio::sync::mpsc::channel;
 use tokio::sync::watch;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 use tonic::transport::Channel;
 
-use super::dial::{Dialler, root_of};
-use super::responsive::Responsive;
+use super::dial::{Dialled, Dialler, root_of};
+use super::failure::{Failure, Failures, Fault, is_of_the_connection};
+use super::progress::{PerBlob, Progress};
+use super::responsive::{Responsive, Turn};
 use crate::error::GatherError;
 use crate::membership::{RenewalCall, ServerPlace};
 
 /// Timeout for answers that need no transfer of content.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for the start of a snapshot: the server may have to write a checkpoint first.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(90);
-/// Pieces of content that wait to be sent.
-const PIECES_WAITING: usize = 4;
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest pause between 2 pieces of content.
-const NEXT_PIECE: Duration = Duration::from_secs(30);
-/// Timeouts for content that is sent to a server.
-const TRANSFER_TIMEOUTS: TransferTimeouts = TransferTimeouts {
-    a_piece: NEXT_PIECE,
-    kept: ANSWER_TIMEOUT,
-    spread: Duration::from_secs(120),
-    least_bytes_a_second: 1024 * 1024,
-};
-
-/// A stream of content, piece by piece.
-pub(crate) type Content = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
-
-/// Timeouts for a server that stores content.
-#[derive(Debug, Clone, Copy)]
-struct TransferTimeouts {
-    /// For room for the next piece.
-    a_piece: Duration,
-    /// For its answer after the last piece: most of the content is on its disk by then.
-    kept: Duration,
-    /// For its answer where it replicates the content, to one server after the other. Some may not answer.
-    spread: Duration,
-    /// The slowest rate at which it writes or forwards content. The timeout of the answer grows with the size.
-    least_bytes_a_second: u64,
-}
-
-impl TransferTimeouts {
-    /// The timeout of the answer after so many bytes.
-    fn answer_within(&self, bytes: u64, replicate: bool) -> Duration {
-        let at_once = if replicate { self.spread } else { self.kept };
-        at_once.saturating_add(Duration::from_secs(bytes / self.least_bytes_a_second.max(1)))
-    }
-}
+pub(super) const NEXT_PIECE: Duration = Duration::from_secs(30);
+/// The pause before a broken transfer continues.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const GATHER_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest wait for the only server that can continue a transfer, before another one begins anew.
+pub(crate) const MAX_PATIENCE: Duration = Duration::from_secs(60);
+/// A blob up to this size travels in one call.
+pub(super) const SMALL_BYTES: u64 = 512 << 10;
 
 /// The outputs of other tasks that an attempt gets.
 #[derive(Debug, Default)]
@@ -80,40 +50,36 @@ pub(crate) struct Gathered {
 
 /// Connections to the servers.
 pub(crate) struct Servers {
-    dialler: Dialler,
+    pub(crate) dialler: Dialler,
     places: watch::Receiver<Vec<ServerPlace>>,
-    connected: Mutex<Vec<(u64, NodePlaneClient<Channel>)>>,
-    responsive: Responsive,
+    connected: Mutex<Vec<(u64, Dialled)>>,
+    pub(super) responsive: Responsive,
+    pub(crate) progress: PerBlob<Progress>,
 }
 
-/// The pieces that a server sends. A pause of more than `NEXT_PIECE` is an error.
-fn pieces(stream: Streaming<BlobPiece>) -> Content {
-    let stream = futures_util::stream::unfold(stream, |mut stream| async move {
-        let piece = match tokio::time::timeout(NEXT_PIECE, stream.message()).await {
-            Ok(Ok(piece)) => piece.map(|piece| Ok(piece.data)),
-            Ok(Err(status)) => Some(Err(io::Error::other(status.message().to_owned()))),
-            Err(_) => Some(Err(io::Error::new(io::ErrorKind::TimedOut, "the server sent nothing for 30 s"))),
-        };
-        piece.map(|piece| (piece, stream))
-    });
-    stream.boxed()
+/// A number that differs between calls and processes, and is never 0. It is no secret.
+pub(super) fn random_number() -> u64 {
+    RandomState::new().hash_one(0_u8).max(1)
 }
 
-/// Whether a status concerns the connection, so that a new one can help. A broken connection has a source error or the
-/// code `Unknown`. `Unauthenticated` and `PermissionDenied` refuse the certificate of the connection, which another
-/// certificate may change. Any other status is the server's answer, and a new connection would get the same.
-fn is_of_the_connection(status: &tonic::Status) -> bool {
-    let is_broken = core::error::Error::source(status).is_some();
-    is_broken
-        || matches!(
-            status.code(),
-            tonic::Code::Unknown | tonic::Code::Unauthenticated | tonic::Code::PermissionDenied
-        )
+/// Waits for a server's answer, or for its next message.
+pub(super) async fn within<T>(
+    timeout: Duration,
+    asked: impl Future<Output = Result<T, tonic::Status>>,
+) -> Result<T, Failure> {
+    let answer = tokio::time::timeout(timeout, asked).await;
+    Ok(answer.map_err(|_| Fault::Link.because(format!("no answer within {} s", timeout.as_secs())))??)
 }
 
 impl Servers {
     pub(crate) fn new(dialler: Dialler, places: watch::Receiver<Vec<ServerPlace>>) -> Servers {
-        Servers { dialler, places, connected: Mutex::new(Vec::new()), responsive: Responsive::default() }
+        Servers {
+            dialler,
+            places,
+            connected: Mutex::new(Vec::new()),
+            responsive: Responsive::new(random_number()),
+            progress: PerBlob::default(),
+        }
     }
 
     /// The servers that are known here.
@@ -121,21 +87,52 @@ impl Servers {
         self.places.borrow().clone()
     }
 
+    /// The servers without the one that has this number.
+    pub(super) fn others(&self, own: Option<u64>) -> Vec<ServerPlace> {
+        self.places().into_iter().filter(|place| Some(place.number) != own).collect()
+    }
+
+    pub(super) async fn reach(&self, place: &ServerPlace) -> Result<NodePlaneClient<Channel>, Failure> {
+        self.to(place).await.map_err(|error| Fault::Link.because(root_of(&error)))
+    }
+
+    /// Drops a broken connection, and prefers other servers for a while. A refusal costs little, and may only mean
+    /// that a follower lags.
+    pub(super) fn blame(&self, place: &ServerPlace, failure: &Failure) {
+        if failure.fault == Fault::Link {
+            self.failed(place.number);
+        }
+        if !matches!(failure.fault, Fault::Refused | Fault::Local) {
+            self.responsive.avoid(place.number);
+        }
+    }
+
+    /// Like [`Servers::blame`], for a failure that holds up a transfer.
+    pub(super) fn note(&self, place: &ServerPlace, failure: &Failure, progress: &Progress) {
+        self.blame(place, failure);
+        progress.fail(failure.at(place));
+    }
+
     /// A client for one server, on the open connection or a new one.
     pub(crate) async fn to(&self, place: &ServerPlace) -> io::Result<NodePlaneClient<Channel>> {
-        let found = self
-            .locked()
-            .iter()
-            .find(|(number, _)| *number == place.number)
-            .map(|(_, client)| client.clone());
-        if let Some(client) = found {
-            return Ok(client);
+        Ok(self.connection(place).await?.client)
+    }
+
+    pub(crate) async fn connection(&self, place: &ServerPlace) -> io::Result<Dialled> {
+        let found = self.locked().iter().find(|(number, _)| *number == place.number).cloned();
+        if let Some((_, dialled)) = found.filter(|(_, dialled)| dialled.is_current()) {
+            return Ok(dialled);
         }
-        let client = self.unshared(place).await?;
+        let dialled = self.dialler.dial(&place.address, Some(place.tls_key)).await?;
+        self.replace(place.number, dialled.clone());
+        Ok(dialled)
+    }
+
+    /// Sets the connection for later calls to a server.
+    pub(crate) fn replace(&self, number: u64, dialled: Dialled) {
         let mut connected = self.locked();
-        connected.retain(|(number, _)| *number != place.number);
-        connected.push((place.number, client.clone()));
-        Ok(client)
+        connected.retain(|(other, _)| *other != number);
+        connected.push((number, dialled));
     }
 
     /// A new connection, for a call whose reader may pause. Its unread data would fill the window of a shared one.
@@ -143,7 +140,7 @@ impl Servers {
         Ok(self.dialler.dial(&place.address, Some(place.tls_key)).await?.client)
     }
 
-    fn locked(&self) -> std::sync::MutexGuard<'_, Vec<(u64, NodePlaneClient<Channel>)>> {
+    fn locked(&self) -> std::sync::MutexGuard<'_, Vec<(u64, Dialled)>> {
         self.connected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -258,8 +255,22 @@ impl Servers {
     /// Removes the server to try next from `untried`: one that answers now, if there is one. A request to a server
     /// that hangs would fail only after seconds.
     pub(crate) async fn next_to_try(&self, untried: &mut Vec<ServerPlace>) -> Option<ServerPlace> {
+        self.take_turn(untried, Turn::Home).await
+    }
+
+    pub(super) async fn any_answers(&self, places: &[ServerPlace]) -> bool {
+        let mut probes: FuturesUnordered<_> = places.iter().map(|place| self.membership(place)).collect();
+        while let Some(answer) = probes.next().await {
+            if answer.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+
+    pub(super) async fn take_turn(&self, untried: &mut Vec<ServerPlace>, turn: Turn) -> Option<ServerPlace> {
         let answers = |place: ServerPlace| async move { self.membership(&place).await.is_ok() };
-        let position = self.responsive.choose(untried, answers).await?;
+        let position = self.responsive.choose(untried, turn, answers).await?;
         Some(untried.remove(position))
     }
 
@@ -312,14 +323,18 @@ impl Servers {
         answer.map_err(|error| io::Error::new(kind, error))
     }
 
-    /// The first answer of a server about its bucket. An earlier version has none.
+    /// The answer of the first server whose bucket works, or else the failures of all. An earlier version has no bucket.
     async fn part_address<Asking: Future<Output = Result<tonic::Response<PartAddress>, tonic::Status>>>(
         &self,
+        digest: &[u8],
         ask: impl Fn(NodePlaneClient<Channel>) -> Asking,
     ) -> Option<PartAddress> {
-        let mut untried = self.places();
+        let (mut untried, mut failures) = (self.places(), Failures::default());
+        let progress = self.progress.of(decode_digest(digest).unwrap_or_default());
         while let Some(place) = self.next_to_try(&mut untried).await {
-            let Ok(client) = self.to(&place).await else { continue };
+            let client =
+                self.reach(&place).await.inspect_err(|failure| self.note(&place, failure, &progress));
+            let Ok(client) = client else { continue };
             let asking = ask(client);
             let asked = async {
                 asking.await.or_else(|status| match status.code() {
@@ -327,112 +342,60 @@ impl Servers {
                     _ => Err(status),
                 })
             };
-            if let Ok(answer) = self.answered(&place, asked).await {
+            let Ok(answer) = self.answered(&place, asked).await else { continue };
+            if answer.has_bucket {
+                progress.rest();
+            }
+            if answer.failure.is_empty() {
                 return Some(answer);
             }
+            self.responsive.avoid(place.number);
+            failures.add(&place, Fault::Unavailable.because(answer.failure));
         }
-        None
+        let failed =
+            || PartAddress { has_bucket: true, failure: failures.to_string(), ..PartAddress::default() };
+        failures.is_interrupted().then(failed)
     }
 
     pub(crate) async fn read_part(&self, request: ReadPartRequest) -> Option<PartAddress> {
         let request = &request;
-        self.part_address(|mut client| async move { client.read_part(request.clone()).await }).await
+        self.part_address(
+            &request.digest,
+            |mut client| async move { client.read_part(request.clone()).await },
+        )
+        .await
     }
 
     pub(crate) async fn write_part(&self, request: WritePartRequest) -> Option<PartAddress> {
         let request = &request;
-        self.part_address(|mut client| async move { client.write_part(request.clone()).await }).await
+        self.part_address(
+            &request.digest,
+            |mut client| async move { client.write_part(request.clone()).await },
+        )
+        .await
     }
 
-    /// The content of a blob from one server.
-    async fn fetch_from(&self, place: &ServerPlace, digest: &Digest, anywhere: bool) -> io::Result<Content> {
-        let mut client = self.to(place).await?;
-        let request = FetchBlobRequest { digest: Bytes::copy_from_slice(&digest.0), anywhere };
-        let asked = tokio::time::timeout(ANSWER_TIMEOUT, client.fetch_blob(request)).await;
-        let stream = match asked {
-            Ok(Ok(answer)) => answer.into_inner(),
-            Ok(Err(status)) => {
-                self.refused(place.number, &status);
-                return Err(io::Error::other(status.message().to_owned()));
+    /// The answer of any server. It waits while one cannot be reached, because a broken link must not fail an attempt.
+    async fn gathered(&self, request: GatherRequest) -> Result<grey_wire::GatherReply, Failures> {
+        loop {
+            let (mut untried, mut failures, mut is_cut_off) = (self.places(), Failures::default(), false);
+            while let Some(place) = self.next_to_try(&mut untried).await {
+                let asked =
+                    async { within(ANSWER_TIMEOUT, self.reach(&place).await?.gather(request.clone())).await };
+                match asked.await {
+                    Ok(answer) => return Ok(answer.into_inner()),
+                    Err(failure) => {
+                        self.blame(&place, &failure);
+                        is_cut_off |= failure.fault == Fault::Link;
+                        failures.add(&place, failure);
+                    }
+                }
             }
-            Err(_) => {
-                self.failed(place.number);
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "no answer within 30 s"));
+            if !is_cut_off {
+                return Err(failures);
             }
-        };
-        Ok(pieces(stream))
-    }
-
-    /// A snapshot of a server, or the part of it that is requested.
-    pub(crate) async fn snapshot(
-        &self,
-        place: &ServerPlace,
-        request: SnapshotRequest,
-    ) -> io::Result<Content> {
-        let mut client = self.to(place).await?;
-        let asked = tokio::time::timeout(SNAPSHOT_TIMEOUT, client.snapshot(request)).await;
-        match asked {
-            Ok(Ok(answer)) => Ok(pieces(answer.into_inner())),
-            Ok(Err(status)) => {
-                self.refused(place.number, &status);
-                Err(io::Error::other(status.message().to_owned()))
-            }
-            Err(_) => {
-                self.failed(place.number);
-                Err(io::Error::new(io::ErrorKind::TimedOut, "no answer within 90 s"))
-            }
+            tokio::time::sleep(GATHER_RETRY_INTERVAL).await;
         }
-    }
-
-    /// The content of a blob from the first server that has it. With `anywhere`, a server also asks the others.
-    pub(crate) async fn fetch(&self, digest: &Digest, anywhere: bool) -> io::Result<Content> {
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "no server is known");
-        let mut untried = self.places();
-        while let Some(place) = self.next_to_try(&mut untried).await {
-            match self.fetch_from(&place, digest, anywhere).await {
-                Ok(pieces) => return Ok(pieces),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
-    }
-
-    /// Has one server keep a blob durably; returns how many servers have it.
-    pub(crate) async fn store_at(
-        &self,
-        place: &ServerPlace,
-        digest: Digest,
-        content: Content,
-        replicate: bool,
-    ) -> io::Result<u32> {
-        let client = self.to(place).await?;
-        match stored(client, digest, content, replicate, TRANSFER_TIMEOUTS).await {
-            Ok(servers) => Ok(servers),
-            Err(NotStored::Refused(status)) => {
-                self.refused(place.number, &status);
-                let is_full = status.code() == tonic::Code::ResourceExhausted;
-                let kind = if is_full { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
-                Err(io::Error::new(kind, status.message().to_owned()))
-            }
-            Err(NotStored::Late(late)) => {
-                self.failed(place.number);
-                Err(io::Error::new(io::ErrorKind::TimedOut, late))
-            }
-            Err(NotStored::Unread(error)) => Err(error),
-        }
-    }
-
-    /// Has a server store a blob on a majority of the servers.
-    pub(crate) async fn store(&self, digest: Digest, local: &BlobStore) -> io::Result<()> {
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "no server is known");
-        let mut untried = self.places();
-        while let Some(place) = self.next_to_try(&mut untried).await {
-            match self.store_at(&place, digest, content_of(local, &digest).await?, true).await {
-                Ok(_) => return Ok(()),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
     }
 
     /// The output files that a stage's tasks get as inputs, as a server finds them.
@@ -442,143 +405,55 @@ impl Servers {
         index: u64,
         taken: &[String],
     ) -> Result<Gathered, GatherError> {
-        let mut last = "no server is known".to_owned();
-        let mut untried = self.places();
-        while let Some(place) = self.next_to_try(&mut untried).await {
-            let mut client = match self.to(&place).await {
-                Ok(client) => client,
-                Err(error) => {
-                    last = root_of(&error);
-                    continue;
-                }
-            };
-            let request =
-                GatherRequest { stage: encode_stage(stage), index, taken: taken.to_vec(), skips_failures };
-            let answer = match tokio::time::timeout(ANSWER_TIMEOUT, client.gather(request)).await {
-                Ok(Ok(answer)) => answer.into_inner(),
-                Ok(Err(status)) => {
-                    self.refused(place.number, &status);
-                    last = status.message().to_owned();
-                    continue;
-                }
-                Err(_) => {
-                    self.failed(place.number);
-                    last = "no answer within 30 s".to_owned();
-                    continue;
-                }
-            };
-            if !answer.refused.is_empty() {
-                return Err(GatherError::Refused(answer.refused));
-            }
-            let (mut gathered, failed) =
-                (Gathered::default(), |error: grey_wire::WireError| GatherError::Failed(error.to_string()));
-            for file in answer.files {
-                if file.directory.is_empty() {
-                    let blob = BlobReference {
-                        digest: decode_digest(&file.digest).map_err(failed)?,
-                        size_bytes: file.size_bytes,
-                    };
-                    gathered.files.push(InputFile { path: file.path, blob, executable: file.executable });
-                } else {
-                    let content = grey_wire::decode_directory(&file.directory).map_err(failed)?;
-                    gathered.directories.push(InputDirectory { path: file.path, content });
-                }
-            }
-            return Ok(gathered);
+        let request =
+            GatherRequest { stage: encode_stage(stage), index, taken: taken.to_vec(), skips_failures };
+        let answer =
+            self.gathered(request).await.map_err(|failures| GatherError::Failed(failures.to_string()))?;
+        if !answer.refused.is_empty() {
+            return Err(GatherError::Refused(answer.refused));
         }
-        Err(GatherError::Failed(last))
+        let (mut gathered, failed) =
+            (Gathered::default(), |error: grey_wire::WireError| GatherError::Failed(error.to_string()));
+        for file in answer.files {
+            if file.directory.is_empty() {
+                let blob = BlobReference {
+                    digest: decode_digest(&file.digest).map_err(failed)?,
+                    size_bytes: file.size_bytes,
+                };
+                gathered.files.push(InputFile { path: file.path, blob, executable: file.executable });
+            } else {
+                let content = grey_wire::decode_directory(&file.directory).map_err(failed)?;
+                gathered.directories.push(InputDirectory { path: file.path, content });
+            }
+        }
+        Ok(gathered)
     }
-}
-
-/// The reason why a server did not store content.
-#[derive(Debug)]
-enum NotStored {
-    /// The server refused it, or the connection broke.
-    Refused(tonic::Status),
-    /// It took too long.
-    Late(&'static str),
-    /// The local content cannot be read.
-    Unread(io::Error),
-}
-
-/// Sends content to a server that stores it. Returns how many servers have it.
-async fn stored(
-    mut client: NodePlaneClient<Channel>,
-    digest: Digest,
-    mut content: Content,
-    replicate: bool,
-    patience: TransferTimeouts,
-) -> Result<u32, NotStored> {
-    let (sender, received) = channel(PIECES_WAITING);
-    let sent = async move {
-        let opening = BlobPiece { digest: Bytes::copy_from_slice(&digest.0), data: Bytes::new(), replicate };
-        let (mut next, mut bytes) = (vec![opening], 0_u64);
-        loop {
-            for piece in next {
-                bytes = bytes.saturating_add(piece.data.len() as u64);
-                match tokio::time::timeout(patience.a_piece, sender.send(piece)).await {
-                    Ok(Ok(())) => {}
-                    // The server reads no more: its answer is there, or about to be.
-                    Ok(Err(_)) => return Ok(bytes),
-                    Err(_) => {
-                        return Err(NotStored::Late("the server accepted no more of the content for 30 s"));
-                    }
-                }
-            }
-            // Pieces from the disk can be larger than `PIECE_BYTES`.
-            next = match content.next().await {
-                Some(Ok(piece)) => pieces_of(piece),
-                Some(Err(error)) => return Err(NotStored::Unread(error)),
-                None => return Ok(bytes),
-            };
-        }
-    };
-    let answered = client.store_blob(ReceiverStream::new(received));
-    tokio::pin!(sent, answered);
-    let answer = tokio::select! {
-        answer = &mut answered => answer,
-        sent = &mut sent => {
-            let within = patience.answer_within(sent?, replicate);
-            let answer = tokio::time::timeout(within, answered).await;
-            answer.map_err(|_| NotStored::Late("the server did not confirm the content in time"))?
-        }
-    };
-    answer.map(|answer| answer.into_inner().servers).map_err(NotStored::Refused)
-}
-
-/// The content of a local blob, for sending.
-pub(crate) async fn content_of(local: &BlobStore, digest: &Digest) -> io::Result<Content> {
-    let (_, pieces) = local.reader(digest, 0).await.map_err(io::Error::other)?;
-    Ok(pieces.map(|piece| piece.map_err(io::Error::other)).boxed())
-}
-
-/// Splits a piece into messages.
-pub(crate) fn pieces_of(mut piece: Bytes) -> Vec<BlobPiece> {
-    let mut pieces = Vec::with_capacity(piece.len().div_ceil(PIECE_BYTES));
-    while !piece.is_empty() {
-        let data = piece.split_to(piece.len().min(PIECE_BYTES));
-        pieces.push(BlobPiece { digest: Bytes::new(), data, replicate: false });
-    }
-    pieces
 }
 
 #[cfg(test)]
 impl Servers {
     /// A client for one server, on this connection.
     pub(crate) fn by(client: NodePlaneClient<Channel>) -> Servers {
+        Servers::of([client])
+    }
+
+    /// A client for servers with numbers from 1 on.
+    pub(crate) fn of(clients: impl IntoIterator<Item = NodePlaneClient<Channel>>) -> Servers {
         use tokio_rustls::rustls::{ClientConfig, RootCertStore};
         let nobody = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
         let dialler = Dialler::new(std::sync::Arc::new(nobody.with_no_client_auth()));
-        let place = ServerPlace { number: 1, address: "127.0.0.1:1".to_owned(), tls_key: Digest::of(b"key") };
-        let servers = Servers::new(dialler, watch::channel(vec![place]).1);
-        servers.locked().push((1, client));
+        let clients: Vec<_> = (1..).zip(clients.into_iter().map(Dialled::of)).collect();
+        let place =
+            |number| ServerPlace { number, address: "127.0.0.1:1".to_owned(), tls_key: Digest::of(b"key") };
+        let servers =
+            Servers::new(dialler, watch::channel((1..=clients.len() as u64).map(place).collect()).1);
+        *servers.locked() = clients;
         servers
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use http_body_util::BodyExt;
     use tonic::Status;
 
     use super::super::test_server::{answering, canned_response};
@@ -617,70 +492,28 @@ mod tests {
         assert!(is_of_the_connection(&status), "{status:?}");
     }
 
-    const TIGHT: TransferTimeouts = TransferTimeouts {
-        a_piece: Duration::from_millis(200),
-        kept: Duration::from_millis(200),
-        spread: Duration::from_millis(200),
-        least_bytes_a_second: u64::MAX,
-    };
-
-    /// Content of so many pieces. 32 are more than the buffers on the way to a stalled server hold.
-    fn content(pieces: usize) -> Content {
-        let piece = |_| Ok(Bytes::from(vec![7; PIECE_BYTES]));
-        futures_util::stream::iter((0..pieces).map(piece)).boxed()
-    }
-
     #[tokio::test]
-    async fn upload_times_out_when_server_stops_reading_or_never_answers() {
-        // A server that reads no content, and one that reads all of it and does not answer.
-        for (takes, said) in [(false, "no more of the content"), (true, "in time")] {
-            let client = answering(move |request| async move {
-                let mut body = request.into_body();
-                while takes && body.frame().await.is_some() {}
-                // Unread content stays in flight.
-                let _body = body;
-                core::future::pending().await
-            });
-            for replicate in [false, true] {
-                let storing = stored(client.clone(), Digest::of(b"x"), content(32), replicate, TIGHT);
-                let stored = tokio::time::timeout(Duration::from_secs(30), storing).await.unwrap();
-                assert!(matches!(&stored, Err(NotStored::Late(late)) if late.contains(said)), "{stored:?}");
-            }
-        }
-    }
-
-    #[tokio::test]
-    async fn upload_to_slow_server_continues_while_it_reads() {
-        let client = answering(|request| async move {
-            let mut body = request.into_body();
-            while body.frame().await.is_some() {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-            // The answer: 2 servers have the content.
-            canned_response(&[&[0x08, 2]])
-        });
-        let patient =
-            TransferTimeouts { a_piece: Duration::from_secs(20), kept: Duration::from_secs(20), ..TIGHT };
-        let stored = stored(client, Digest::of(b"x"), content(32), false, patient).await;
-        assert_eq!(stored.unwrap(), 2);
-    }
-
-    #[tokio::test]
-    async fn unreadable_local_content_is_not_blamed_on_server() {
-        let client = answering(|request| async move {
-            let mut body = request.into_body();
-            while body.frame().await.is_some() {}
-            core::future::pending().await
-        });
-        let broken = content(1).chain(futures_util::stream::iter([Err(io::Error::other("a bad sector"))]));
-        let stored = stored(client, Digest::of(b"x"), broken.boxed(), false, TRANSFER_TIMEOUTS).await;
-        assert!(matches!(&stored, Err(NotStored::Unread(error)) if error.to_string() == "a bad sector"));
-    }
-
-    #[test]
-    fn answer_timeout_grows_with_sent_bytes() {
-        assert_eq!(TRANSFER_TIMEOUTS.answer_within(0, false), Duration::from_secs(30));
-        assert_eq!(TRANSFER_TIMEOUTS.answer_within(1 << 30, false), Duration::from_secs(30 + 1_024));
-        assert_eq!(TRANSFER_TIMEOUTS.answer_within(1 << 30, true), Duration::from_secs(120 + 1_024));
+    async fn server_without_its_bucket_is_passed_over_and_named() {
+        let server = |failure: &'static str| {
+            answering(move |request| async move {
+                let answer =
+                    PartAddress { has_bucket: true, failure: failure.into(), ..PartAddress::default() };
+                let is_probe = request.uri().path().ends_with("/Servers");
+                canned_response(&[&if is_probe {
+                    Vec::new()
+                } else {
+                    prost::Message::encode_to_vec(&answer)
+                }])
+            })
+        };
+        let servers = Servers::of(["no key", ""].map(server));
+        servers.responsive.avoid(2);
+        assert_eq!(servers.write_part(WritePartRequest::default()).await.unwrap().failure, "");
+        let answer =
+            Servers::of(["no key", "no route"].map(server)).read_part(ReadPartRequest::default()).await;
+        assert_eq!(
+            answer.unwrap().failure,
+            "server 1 at 127.0.0.1:1: no key; server 2 at 127.0.0.1:1: no route"
+        );
     }
 }

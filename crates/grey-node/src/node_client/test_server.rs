@@ -48,3 +48,9 @@ pub(crate) fn canned_response(messages: &[&[u8]]) -> Response<Body> {
     let answer = Response::builder().header("content-type", "application/grpc");
     answer.body(Body::new(StreamBody::new(stream::iter(frames)))).unwrap()
 }
+
+/// The message of a call that has only one.
+pub(super) async fn only_message<T: prost::Message + Default>(request: Request<Incoming>) -> T {
+    let body = http_body_util::BodyExt::collect(request.into_body()).await.unwrap();
+    T::decode(body.to_bytes().slice(5..)).unwrap()
+}

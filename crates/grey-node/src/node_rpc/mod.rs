@@ -6,6 +6,7 @@ mod calls;
 mod frames;
 mod gate;
 mod listener;
+mod relay;
 mod rights;
 mod server_links;
 mod service;

@@ -13,9 +13,10 @@ use grey_proof::{Digest, VerifyingKey};
 use grey_replica::Peer;
 use grey_wire::{
     AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CosignReply, CosignRequest, ExecPiece,
-    FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage, KeepAuthorityReply,
-    KeepAuthorityRequest, MESSAGE_BYTES, NamedSecretsKeyRequest, NodePlane, NodePlaneServer, PartAddress,
-    ReadPartRequest, ReceiptsReply, ReceiptsRequest, ReplicateReply, ReplicateRequest, STREAMS_VERSION,
+    FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, HealthReply, HealthRequest, Hello,
+    JoinMessage, KeepAuthorityReply, KeepAuthorityRequest, MESSAGE_BYTES, NamedSecretsKeyRequest, NodePlane,
+    NodePlaneServer, PartAddress, ReadPartRequest, ReceiptsReply, ReceiptsRequest, RelayPiece,
+    ReplicateReply, ReplicateRequest, ReportTroublesReply, ReportTroublesRequest, STREAMS_VERSION,
     SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress,
     ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash,
     StateHashesReply, StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest, WorkerAddressesReply,
@@ -30,6 +31,8 @@ use tonic::{Request, Response, Status, Streaming};
 use super::admission::Admission;
 use super::gate::{Caller, Gate, guard};
 use super::listener::Connection;
+use super::relay::Relays;
+use super::rights::Uploader;
 use super::server_links::next_connection;
 use super::session::Session;
 use super::transfers;
@@ -37,9 +40,10 @@ use super::worker_addresses::WorkerAddresses;
 use crate::blobs::Blobs;
 use crate::credentials::Issuing;
 use crate::error::GatherError;
+use crate::health::ServerHealth;
 use crate::membership::{MembershipView, RenewalCall};
 use crate::messages::{Message, PeerEvent, Role};
-use crate::node_client::{Servers, say};
+use crate::node_client::{SENT, Servers, say};
 use crate::proofs::Cosigner;
 use crate::remote_logs::RemoteLogs;
 use crate::secrets::Vault;
@@ -72,6 +76,7 @@ pub(crate) struct Plane {
     pub(crate) issuing: Arc<Issuing>,
     pub(crate) cosigner: Cosigner,
     pub(crate) vault: Vault,
+    pub(crate) health: Arc<ServerHealth>,
     /// The addresses of connected workers.
     pub(crate) worker_addresses: WorkerAddresses,
     pub(crate) worker_versions: WorkerVersions,
@@ -79,6 +84,7 @@ pub(crate) struct Plane {
     pub(crate) standings: Semaphore,
     pub(crate) servers: Servers,
     pub(crate) gate: Arc<Gate>,
+    pub(crate) relays: Relays,
 }
 
 /// A fact that the listener or the gate has added to a request.
@@ -261,6 +267,18 @@ impl NodePlane for Served {
         Ok(Response::new(Box::pin(pieces)))
     }
 
+    type RelayStream = Outgoing<RelayPiece>;
+
+    async fn relay(&self, request: Request<Streaming<RelayPiece>>) -> Answer<Self::RelayStream> {
+        let worker = worker(&request).map_err(|_| Status::permission_denied("only workers are relayed"))?;
+        let from = self.0.worker_addresses.connected(connection(&request)?.remote.ip());
+        let refused = self.0.until_refused(&request)?;
+        let mut stream = request.into_inner();
+        let opening = first(&mut stream).await?;
+        let membership = self.0.membership.borrow().clone();
+        self.0.relays.open(&membership, (worker, from), (opening, stream), refused).await.map(Response::new)
+    }
+
     type JoinStream = Outgoing<JoinMessage>;
 
     async fn join(&self, request: Request<Streaming<JoinMessage>>) -> Answer<Self::JoinStream> {
@@ -297,6 +315,7 @@ impl NodePlane for Served {
             issuer,
             appraisal_outdated,
             blob_scan,
+            time_ms: crate::clock::for_workers_ms().unwrap_or(0),
             content_store: self.0.blobs.store_url().unwrap_or_default(),
         }))
     }
@@ -346,6 +365,16 @@ impl NodePlane for Served {
         Ok(Response::new(StandingReply { standing: standing.into() }))
     }
 
+    async fn health(&self, _: Request<HealthRequest>) -> Answer<HealthReply> {
+        Ok(Response::new(self.0.health.reply().await))
+    }
+
+    async fn report_troubles(&self, request: Request<ReportTroublesRequest>) -> Answer<ReportTroublesReply> {
+        let caller = if server(&request).is_ok() { None } else { Some(worker(&request)?) };
+        self.0.health.take_report(caller, request.into_inner()).await?;
+        Ok(Response::new(ReportTroublesReply {}))
+    }
+
     async fn cosign(&self, request: Request<CosignRequest>) -> Answer<CosignReply> {
         self.0.cosigner.cosign(request.get_ref()).await.map(Response::new)
     }
@@ -355,7 +384,7 @@ impl NodePlane for Served {
         let hashes = hashes.ok_or_else(|| Status::unavailable("the node is stopping"))?.into_iter();
         let hashes =
             hashes.map(|(index, hash)| StateHash { index, hash: Bytes::copy_from_slice(&hash.0) }).collect();
-        Ok(Response::new(StateHashesReply { hashes }))
+        Ok(Response::new(StateHashesReply { hashes, clock_ms: crate::clock::machine_ms() }))
     }
 
     type SnapshotStream = Outgoing<BlobPiece>;
@@ -370,8 +399,20 @@ impl NodePlane for Served {
         let ending = || unavailable("the node is stopping".to_owned());
         self.0.control.send(Message::ReadLocal(read)).map_err(|_| ending())?;
         let index = answer.await.map_err(|_| ending())?;
-        let SnapshotRequest { state_only, index: resumed, after, history_only } = request.into_inner();
-        let source = &self.0.snapshots;
+        let (caller, source) = (server(&request)?, &self.0.snapshots);
+        let SnapshotRequest { state_only, index: resumed, after, history_only, transfer, offset } =
+            request.into_inner();
+        let message = move |piece: std::io::Result<Bytes>| {
+            let data = piece.map_err(|error| Status::data_loss(error.to_string()))?;
+            SENT.count(&data);
+            Ok(BlobPiece { data, transfer, ..BlobPiece::default() })
+        };
+        if offset > 0 {
+            let rest = source.replays.resume((caller, transfer), offset);
+            let rest =
+                rest.ok_or_else(|| Status::not_found("this server no longer has the broken snapshot"))?;
+            return Ok(Response::new(rest.map(message).boxed()));
+        }
         let held = if state_only { source.resume(resumed) } else { Ok(None) };
         let taken = match held.map_err(|problem| unavailable(problem.detail))? {
             Some(held) => held,
@@ -398,11 +439,7 @@ impl NodePlane for Served {
                 written.and_then(|()| writer.end()).map(drop).map_err(|error| error.to_string())
             })
         };
-        let pieces = ReceiverStream::new(pieces).map(|piece| match piece {
-            Ok(data) => Ok(BlobPiece { data, ..BlobPiece::default() }),
-            Err(error) => Err(Status::data_loss(error.to_string())),
-        });
-        Ok(Response::new(Box::pin(pieces)))
+        Ok(Response::new(source.replays.begin((caller, transfer), pieces).map(message).boxed()))
     }
 
     type FetchBlobStream = Outgoing<BlobPiece>;
@@ -414,17 +451,19 @@ impl NodePlane for Served {
     }
 
     async fn store_blob(&self, request: Request<Streaming<BlobPiece>>) -> Answer<StoreBlobReply> {
-        let uploader = match fact(&request)? {
-            Caller::Worker(node) => Some((node, fact(&request)?)),
-            Caller::Server(_) | Caller::Stranger => None,
+        let (sender, allowance) = match fact(&request)? {
+            Caller::Worker(node) => (Uploader::Worker(node), Some(fact(&request)?)),
+            Caller::Server(_) | Caller::Stranger => (Uploader::Server(server(&request)?), None),
         };
         let (plane, refused) = (self.0.clone(), self.0.until_refused(&request)?);
         let mut stream = request.into_inner();
         let opening = first(&mut stream).await?;
         // A caller that cancels at the right moment must not leave a blob that does not count.
         let stored = tokio::spawn(async move {
+            let receiver =
+                transfers::Receiver { blobs: &plane.blobs, rights: &plane.gate.rights, sender, allowance };
             tokio::select! {
-                stored = transfers::store((&plane.blobs, &plane.gate.rights), uploader, (opening, stream)) => stored,
+                stored = receiver.store(opening, stream) => stored,
                 status = refused => Err(status),
             }
         });

@@ -1,6 +1,7 @@
 //! The threads of a server: control, log and history, and the data that they publish.
 
 pub(crate) mod agreement;
+pub(crate) mod clocks;
 mod control;
 mod disk_room;
 mod end_rate;
@@ -11,8 +12,8 @@ mod peers;
 mod pressure;
 pub(crate) mod refusal_recorder;
 mod report_checkers;
+mod snapshot_replay;
 mod snapshot_source;
-pub(crate) mod successors;
 mod threads;
 mod turn;
 pub(crate) mod worker_versions;

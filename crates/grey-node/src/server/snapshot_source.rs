@@ -11,6 +11,7 @@ use grey_store::{Frozen, SnapshotWriter};
 use tokio::sync::mpsc::{Receiver, Sender as Channel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use super::snapshot_replay::Replays;
 use crate::messages::{HistoryRequest, Message};
 
 /// The timeout for a checkpoint that has everything acknowledged before.
@@ -36,7 +37,8 @@ pub(crate) struct SnapshotSource {
     control: Sender<Message>,
     side: SyncSender<HistoryRequest>,
     gate: Arc<Semaphore>,
-    interrupted: Arc<Mutex<Option<Arc<Frozen>>>>,
+    interrupted: Arc<Mutex<Option<(Arc<Frozen>, Instant)>>>,
+    pub(crate) replays: Arc<Replays>,
 }
 
 /// This server's data as of a checkpoint, with the permit to read it.
@@ -52,6 +54,7 @@ impl SnapshotSource {
             side,
             gate: Arc::new(Semaphore::new(MAX_SNAPSHOTS)),
             interrupted: Arc::default(),
+            replays: Arc::default(),
         }
     }
 
@@ -80,19 +83,20 @@ impl SnapshotSource {
     /// The snapshot of an interrupted transfer, if it is as of this entry and still held.
     pub(crate) fn resume(&self, index: u64) -> Result<Option<Taken>, Problem> {
         let held = self.interrupted.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let held = held.filter(|frozen| frozen.facts().index == index);
+        let held = held.map(|(frozen, _)| frozen).filter(|frozen| frozen.facts().index == index);
         held.map(|frozen| Ok(Taken { frozen, _permit: self.permit()? })).transpose()
     }
 
     /// Holds the snapshot of an interrupted transfer for `RESUME_TIMEOUT`.
     pub(crate) fn hold(&self, frozen: &Arc<Frozen>) {
         let slot = self.interrupted.clone();
-        let held = Arc::downgrade(frozen);
-        *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(frozen.clone());
+        let held_at = Instant::now();
+        *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some((frozen.clone(), held_at));
         tokio::runtime::Handle::current().spawn(async move {
             tokio::time::sleep(RESUME_TIMEOUT).await;
             let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
-            if slot.as_ref().is_some_and(|frozen| held.as_ptr() == Arc::as_ptr(frozen)) {
+            // A later interruption of the same snapshot has its own time.
+            if slot.as_ref().is_some_and(|(_, at)| *at == held_at) {
                 *slot = None;
             }
         });

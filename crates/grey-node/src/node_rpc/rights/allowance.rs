@@ -108,10 +108,10 @@ impl Allowance {
     }
 }
 
-/// An upload in flight. It counts no more if it is dropped unfinished, because nothing is stored then.
+/// An upload that has begun. It counts no more if it is dropped unfinished, because nothing is stored then.
 pub(crate) struct Transfer {
     allowance: Allowance,
-    digest: Digest,
+    pub(crate) digest: Digest,
     paid_bytes: u64,
     reserved_bytes: u64,
 }

@@ -6,19 +6,22 @@ mod holdings;
 mod inputs;
 mod listings;
 mod named;
+mod open_uploads;
 mod receipt_files;
 mod receipts;
 mod refusal;
 
 use std::sync::Arc;
 
-pub(super) use allowance::Allowance;
 use allowance::Allowances;
+pub(super) use allowance::{Allowance, Transfer};
 use grey_core::TaskId;
 use grey_proof::Digest;
 use holdings::{Holdings, View};
 use listings::Listings;
 pub(super) use named::Named;
+use open_uploads::OpenUploads;
+pub(super) use open_uploads::{Arrived, Uploader};
 use receipts::Receipts;
 use refusal::Refusal;
 
@@ -30,6 +33,7 @@ pub(crate) struct Rights {
     holdings: Holdings,
     listings: Arc<Listings>,
     allowances: Allowances,
+    pub(super) uploads: Arc<OpenUploads>,
     pub(super) receipts: Receipts,
     questions: Arc<RemoteLogs>,
 }
@@ -40,6 +44,7 @@ impl Rights {
             holdings: Holdings::new(node.control.clone()),
             listings: Arc::new(Listings::new(node.blobs.clone(), node.gatherer())),
             allowances: Allowances::default(),
+            uploads: Arc::default(),
             receipts: Receipts::new(node, servers),
             questions,
         }
