@@ -46,6 +46,7 @@ fn has_resumed(directory: &Path) -> bool {
 fn preempted_task_gives_up_its_cpu_while_its_checkpoint_waits_for_the_bucket() {
     let Some((hosts, _bucket)) = with_bucket(&[]) else { return };
     hosts.ok(&["tenant", "create", "ada"]);
+    hosts.ok(&["tenant", "quota", "ada", "--guarantee", "cpu=1"]);
     hosts.ok(&["cluster", "preemption", "on", "--wait", "1s", "--min-run", "0s", "--max-grace", "5s"]);
     let (job, directory) = start_resumable(&hosts, 1_000_000);
     hosts.network.cut(STORE, &["s1", "w1"]);
@@ -114,6 +115,10 @@ fn leaving_worker_reports_the_checkpoint_that_it_drops() {
         wait_until("the worker exits", || hosts.has_exited("w1"));
         assert!(hosts.log("w1").contains("the last checkpoint of a task is dropped"));
         hosts.doctor_names("checkpoint_dropped", &task);
+        if timeout == "1h" {
+            // A second signal leaves it no time to deregister.
+            hosts.ok(&["node", "remove", "w1"]);
+        }
         hosts.network.heal();
         hosts.add_worker("w2", &[]);
         hosts.succeeds(&job);
