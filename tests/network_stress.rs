@@ -7,7 +7,10 @@ use std::collections::BTreeSet;
 
 use grey_health::{AdmissionPolicyOptions, Amount, BreakerState, CapacityOptions, Level};
 use grey_replica::AdmissionOptions;
-use grey_sim::{LinkOptions, LoadOptions, LoadReport, Scenario, ScenarioOptions, links};
+use grey_sim::{
+    CLIENT_BACKOFF_US, DEFAULT_RETRANSMIT_US, LinkOptions, LoadOptions, LoadReport, Scenario,
+    ScenarioOptions, TUNED_RETRANSMIT_US, links,
+};
 
 /// In microseconds.
 const MS: u64 = 1_000;
@@ -19,14 +22,7 @@ const PERCENT: u64 = 10_000;
 const SYNC_US: u64 = 800;
 
 fn load(per_second: u64, lasts_ms: u64) -> LoadOptions {
-    LoadOptions {
-        per_second,
-        lasts_ms,
-        again_ms: 10_000,
-        patience_ms: 30_000,
-        attempt_us: 10 * MS,
-        obeys: false,
-    }
+    LoadOptions { per_second, lasts_ms, patience_ms: 30_000, attempt_us: 10 * MS, obeys: false }
 }
 
 /// Admission control with room for so many proposals.
@@ -37,16 +33,15 @@ fn small_door(proposals: u64) -> AdmissionOptions {
     AdmissionOptions { policy, ..AdmissionOptions::default() }
 }
 
-/// Links that lose nothing and keep the order, as connections do.
-fn ordered(shortest_us: u64, longest_us: u64) -> LinkOptions {
-    LinkOptions { reorder: false, ..links(shortest_us, longest_us, 0) }
+fn lossless(shortest_us: u64, longest_us: u64) -> LinkOptions {
+    links(shortest_us, longest_us, 0)
 }
 
 /// Disks that take two milliseconds for each entry: a capacity of five hundred entries a second; and links of
 /// one to two milliseconds.
 fn narrow(seed: u64, admission: AdmissionOptions) -> Scenario {
     let options =
-        ScenarioOptions { admission, entry_us: 2 * MS, ..ScenarioOptions::new(seed, ordered(MS, 2 * MS)) };
+        ScenarioOptions { admission, entry_us: 2 * MS, ..ScenarioOptions::new(seed, lossless(MS, 2 * MS)) };
     Scenario::start(&options).unwrap()
 }
 
@@ -78,7 +73,7 @@ fn percentiles(report: &LoadReport) -> String {
 #[test]
 fn test_normal_network_operation() {
     // Given: links of 5 to 10 ms. When: 50 submissions a second for ten seconds.
-    let mut scenario = Scenario::start(&ScenarioOptions::new(1, ordered(5 * MS, 10 * MS))).unwrap();
+    let mut scenario = Scenario::start(&ScenarioOptions::new(1, lossless(5 * MS, 10 * MS))).unwrap();
     let term = scenario.term(0);
     scenario.load(0, load(50, 10_000));
     scenario.run_ms(10_000).unwrap();
@@ -96,9 +91,7 @@ fn test_normal_network_operation() {
 
 #[test]
 fn test_packet_loss_handling() {
-    // Given: links of 10 to 60 ms, 0.5 ms of disk time per entry, and clients that retry every 70 ms, with the
-    // same key.
-    let hasty = |per_second, lasts_ms| LoadOptions { again_ms: 70, ..load(per_second, lasts_ms) };
+    // Given: links of 10 to 60 ms, and 0.5 ms of disk time per entry.
     let scenario = |loss: u64| {
         let options =
             ScenarioOptions { entry_us: MS / 2, ..ScenarioOptions::new(2, links(10 * MS, 60 * MS, loss)) };
@@ -106,11 +99,13 @@ fn test_packet_loss_handling() {
     };
     let rates = [200, 300, 400, 500, 600];
     let capacity =
-        rates.map(|rate| goodput(&mut scenario(0), hasty(rate, 6_000)).1).into_iter().max().unwrap();
-    for loss in [0, PERCENT, 10 * PERCENT] {
+        rates.map(|rate| goodput(&mut scenario(0), load(rate, 6_000)).1).into_iter().max().unwrap();
+    // Each retransmission costs a round trip, so TCP cannot stay below 500 ms on these links at 10 %.
+    for (loss, limit_ms) in [(0, 500), (PERCENT, 500), (10 * PERCENT, 1_000)] {
         // When: they submit at half the capacity.
         let mut scenario = scenario(loss);
-        scenario.load(0, hasty(capacity / 2, 20_000));
+        let term = scenario.term(scenario.leader().unwrap());
+        scenario.load(0, load(capacity / 2, 20_000));
         scenario.run_ms(20_000).unwrap();
         let took_ms = finish(&mut scenario, 3);
         let report = scenario.report(0);
@@ -122,12 +117,36 @@ fn test_packet_loss_handling() {
             report.acknowledged.len(),
             report.begun,
         );
-        // Then: nearly all are acknowledged, nearly all of them soon. The checkers verify that nothing is lost
-        // or doubled.
-        assert!(report.acknowledged.len() as u64 * 100 >= report.begun * 99);
-        assert_eq!(report.refusals(), 0);
-        assert!(report.latency_us(999) < 500 * MS);
+        // Then: the leader stays, and no request fails. The checkers verify that nothing is lost or doubled.
+        assert_eq!((report.acknowledged.len() as u64, report.retries), (report.begun, 0));
+        assert_eq!(scenario.term(0), term);
+        assert!(report.latency_us(999) < limit_ms * MS);
     }
+}
+
+#[test]
+fn loss_costs_no_election_and_no_worker_with_slow_retransmissions() {
+    let lossy = ScenarioOptions::new(10, links(100, 500, 10 * PERCENT));
+    let mut scenario =
+        Scenario::start(&ScenarioOptions { retransmit_us: DEFAULT_RETRANSMIT_US, ..lossy }).unwrap();
+    let term = scenario.term(scenario.leader().unwrap());
+    scenario.load(0, load(1, 120_000));
+    for _ in 0..240 {
+        scenario.run_ms(500).unwrap();
+        assert_eq!((scenario.term(0), scenario.present_workers()), (term, 4));
+    }
+    finish(&mut scenario, 3);
+    let report = scenario.report(0);
+    assert_eq!((report.acknowledged.len() as u64, report.retries), (report.begun, 0));
+}
+
+#[test]
+fn simulator_has_the_timeouts_of_the_real_client() {
+    let real = grey_api::RetryOptions::default();
+    assert_eq!(
+        [CLIENT_BACKOFF_US.0, CLIENT_BACKOFF_US.1, TUNED_RETRANSMIT_US].map(std::time::Duration::from_micros),
+        [real.first_wait, real.longest_wait, grey_api::tcp::MIN_RETRANSMIT_TIMEOUT]
+    );
 }
 
 #[test]
@@ -157,7 +176,7 @@ fn test_network_partition() {
     // Given: 5 servers, and a client on each side of the later partition.
     let options = ScenarioOptions { servers: 5, ..ScenarioOptions::new(4, links(5 * MS, 20 * MS, 0)) };
     let mut scenario = Scenario::start(&options).unwrap();
-    let patient = LoadOptions { again_ms: 250, ..load(40, 12_000) };
+    let patient = load(40, 12_000);
     scenario.load(0, patient);
     scenario.load(1, patient);
     scenario.run_ms(2_000).unwrap();

@@ -27,7 +27,7 @@ pub fn near() -> LinkOptions {
 
 /// Submissions at a steady rate of tasks that take so long.
 pub fn load(per_second: u64, lasts_ms: u64, attempt_us: u64) -> LoadOptions {
-    LoadOptions { per_second, lasts_ms, again_ms: 250, patience_ms: 60_000, attempt_us, obeys: false }
+    LoadOptions { per_second, lasts_ms, patience_ms: 60_000, attempt_us, obeys: false }
 }
 
 /// A simulated cluster that checks its invariants after every event.

@@ -30,6 +30,7 @@ mod reports;
 mod revocations;
 mod server;
 mod spares;
+mod stalls;
 mod transfer;
 mod worker_monitor;
 

@@ -20,6 +20,7 @@ use crate::output::Output;
 use crate::ports::{HardState, LogReader, Membership, PersistBatch, Recovered};
 use crate::raft_log::{RaftLog, from_entry, snapshot_without_data};
 use crate::raft_snapshot::{Installing, RaftSnapshot};
+use crate::stalls::Stalls;
 use crate::transfer::{Transfers, names_snapshot};
 
 /// One tick of the engine, and the heartbeat between servers, in milliseconds.
@@ -162,6 +163,7 @@ pub struct Replica {
     since_steal_ms: u64,
     pub(crate) installing: Option<Installing>,
     pub(crate) followers: Followers,
+    pub(crate) stalls: Stalls,
     hashes: Hashes,
     pub(crate) invariants: Invariants,
     pub(crate) transfers: Transfers,
@@ -267,6 +269,7 @@ impl Replica {
             since_steal_ms: 0,
             installing: None,
             followers: Followers::default(),
+            stalls: Stalls::default(),
             hashes: Hashes::default(),
             invariants: Invariants::new(limits.entries_per_check, (checkpoint_index, checkpoint_term)),
             transfers: Transfers::default(),
@@ -364,9 +367,10 @@ impl Replica {
         self.tend_transfers(elapsed_ms);
         self.too_large_for_ms = self.too_large_for_ms.saturating_sub(elapsed_ms);
         self.since_tick_ms = self.since_tick_ms.saturating_add(elapsed_ms).min(2 * TICK_MS);
+        self.stalls.elapse(elapsed_ms.min(2 * TICK_MS));
         while self.since_tick_ms >= TICK_MS {
             self.since_tick_ms -= TICK_MS;
-            self.engine.tick();
+            self.stalls.tick(&mut self.engine);
             // Seed between ticks, too: the second tick must already count against the seeded timeout.
             self.seed_election();
         }
@@ -411,6 +415,7 @@ impl Replica {
         }
         message_validation::validate(&message, &self.engine)
             .map_err(|what| ReplicaError::Refused { from: message.from, what })?;
+        self.stalls.heard(&message);
         if names_snapshot(&message) && self.must_fetch(&message) {
             return self.fetch(message);
         }

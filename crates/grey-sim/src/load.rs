@@ -2,6 +2,9 @@
 //!
 //! Waiting for each answer would hide the effect of a queue on later requests ("coordinated omission"). So latency
 //! counts from the time at which a submission was due until its acknowledgement, retries included.
+//!
+//! It retries as the client of `grey-api` does: after a refusal or a broken connection, and never because an answer is
+//! merely late. It reports refusals by admission control instead, and follows a follower's hint in place of forwarding.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,10 +22,16 @@ use crate::network::NodeIndex;
 use crate::workload::{TENANTS, WALL_MS};
 use crate::world::{Input, Process, World};
 
-/// Retry interval after an answer that is not final, in microseconds.
-const SOON_US: u64 = 80_000;
-/// The client prefers another server after this time without an answer, in microseconds.
-const FAILOVER_AFTER_US: u64 = 400_000;
+/// The first and the last ceiling of the random wait before a retry, in microseconds.
+pub const CLIENT_BACKOFF_US: (u64, u64) = (100_000, 5_000_000);
+/// The wait that a server without a leader asks for, in microseconds.
+const RETRY_AFTER_US: u64 = 500_000;
+/// The wait for a connection before the client tries the next server, in microseconds.
+const NEXT_SERVER_AFTER_US: u64 = 250_000;
+/// The client leaves a server that hangs after this time, in microseconds.
+const HANG_TIMEOUT_US: u64 = 8_000_000;
+/// The interval at which a request checks its connection, in microseconds.
+const POLL_INTERVAL_US: u64 = 100_000;
 
 /// Options of a load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,8 +39,6 @@ pub struct LoadOptions {
     /// Number of submissions a second, with 1 task each; at least 1.
     pub per_second: u64,
     pub lasts_ms: u64,
-    /// Timeout after which a request is sent again with the same key, in milliseconds; at least 1.
-    pub again_ms: u64,
     /// Time without an answer after which the outcome of a submission is unknown, in milliseconds.
     pub patience_ms: u64,
     /// Minimum duration of an attempt, in microseconds. The maximum is 1.5 times as long.
@@ -66,6 +73,8 @@ pub struct LoadReport {
     pub acknowledged: Vec<(u64, u64)>,
     /// Refusals by admission control, by code.
     pub refused: BTreeMap<&'static str, Refused>,
+    /// Number of failed requests that were sent again.
+    pub retries: u64,
     /// Number of submissions with an unknown outcome.
     pub unknown: u64,
     /// Number of submissions without an answer so far.
@@ -110,6 +119,16 @@ struct Open {
     wish: Wish,
     due_us: u64,
     asked: u64,
+    backoff_us: u64,
+    in_flight: Option<InFlight>,
+}
+
+#[derive(Clone, Copy)]
+struct InFlight {
+    server: NodeIndex,
+    /// The process of that server. Its end breaks the connection.
+    life: Option<u64>,
+    since_us: u64,
 }
 
 pub struct Load {
@@ -118,7 +137,6 @@ pub struct Load {
     options: LoadOptions,
     until_us: u64,
     target: NodeIndex,
-    heard_us: u64,
     quiet_until_us: u64,
     permille: u64,
     next: u64,
@@ -132,21 +150,14 @@ pub struct Load {
 impl Load {
     /// A client without a load.
     pub fn new(client: usize, servers: usize) -> Load {
-        let idle = LoadOptions {
-            per_second: 1,
-            lasts_ms: 0,
-            again_ms: 200,
-            patience_ms: 10_000,
-            attempt_us: 1,
-            obeys: false,
-        };
+        let idle =
+            LoadOptions { per_second: 1, lasts_ms: 0, patience_ms: 10_000, attempt_us: 1, obeys: false };
         Load {
             client,
             servers,
             options: idle,
             until_us: 0,
             target: client % servers.max(1),
-            heard_us: 0,
             quiet_until_us: 0,
             permille: 1_000,
             next: 0,
@@ -161,7 +172,7 @@ impl Load {
     pub fn begin(&mut self, options: LoadOptions, now_us: u64) {
         self.until_us = now_us + options.lasts_ms * 1_000;
         self.options = options;
-        (self.permille, self.quiet_until_us, self.heard_us) = (1_000, 0, now_us);
+        (self.permille, self.quiet_until_us) = (1_000, 0);
         self.report = LoadReport { lowest_permille: 1_000, ..LoadReport::default() };
     }
 
@@ -253,13 +264,10 @@ impl World {
                 self.later(next_us, index, Input::Next);
                 self.load_wish(index, wish);
             }
-            Input::TimeOut(number) => self.load_again(index, number),
+            Input::TimeOut(number) => self.load_poll(index, number),
             Input::Again(number) => self.load_ask(index, number),
             Input::Packet(from, packet) => {
                 let Packet::Reply { number, told, advice } = *packet else { return };
-                if from == load.target {
-                    load.heard_us = now_us;
-                }
                 load.heed(advice, now_us);
                 if let Some(answer) = load.questions.get_mut(&number) {
                     *answer = Some(told);
@@ -302,34 +310,71 @@ impl World {
         let Some(load) = self.load(index) else { return };
         let (client, number) = (load.client, load.next);
         load.next += 1;
-        load.open.insert(number, Open { wish: wish.clone(), due_us: now_us, asked: 0 });
+        load.open.insert(
+            number,
+            Open {
+                wish: wish.clone(),
+                due_us: now_us,
+                asked: 0,
+                backoff_us: CLIENT_BACKOFF_US.0,
+                in_flight: None,
+            },
+        );
         self.tell(&Fact::Asked { client, operation: number, wish: &wish });
-        self.load_again(index, number);
+        self.later(now_us + POLL_INTERVAL_US, index, Input::TimeOut(number));
+        self.load_ask(index, number);
     }
 
-    /// Sends a request, for the first time or again, until `patience_ms` has passed.
-    fn load_again(&mut self, index: NodeIndex, number: u64) {
+    /// `None` while the server is down.
+    fn life_of(&self, server: NodeIndex) -> Option<u64> {
+        self.nodes.get(server).filter(|_| self.is_up(server)).map(|node| u64::from(node.life))
+    }
+
+    /// Retries a request whose connection has broken or hangs, until `patience_ms` has passed.
+    fn load_poll(&mut self, index: NodeIndex, number: u64) {
         let now_us = self.now_us;
         let Some(load) = self.load(index) else { return };
         let Some(open) = load.open.get(&number) else { return };
-        let again_us = load.options.again_ms.max(1) * 1_000;
         if now_us >= open.due_us + load.options.patience_ms * 1_000 {
             load.open.remove(&number);
             load.report.unknown += u64::from(!load.cancels.contains(&number));
             return;
         }
-        if open.asked > 0 && now_us >= load.heard_us + FAILOVER_AFTER_US {
-            load.target = (load.target + 1) % load.servers.max(1);
-            load.heard_us = now_us;
+        if let Some(InFlight { server, life, since_us }) = open.in_flight
+            && (self.life_of(server) != life || now_us >= since_us + HANG_TIMEOUT_US)
+        {
+            self.load_retry(index, number, server, 0);
         }
-        self.later(now_us + again_us, index, Input::TimeOut(number));
-        self.load_ask(index, number);
+        self.later(now_us + POLL_INTERVAL_US, index, Input::TimeOut(number));
+    }
+
+    /// Leaves the server that has failed, and sends a request again after `after_us` and a random wait.
+    fn load_retry(&mut self, index: NodeIndex, number: u64, failed: NodeIndex, after_us: u64) {
+        let Some(load) = self.load(index) else { return };
+        let Some(open) = load.open.get_mut(&number) else { return };
+        if load.target == failed {
+            load.target = (failed + 1) % load.servers.max(1);
+        }
+        load.report.retries += 1;
+        let ceiling_us = open.backoff_us;
+        (open.backoff_us, open.in_flight) = ((2 * ceiling_us).min(CLIENT_BACKOFF_US.1), None);
+        let at_us = self.now_us + after_us + self.chance.network.below(ceiling_us);
+        self.later(at_us, index, Input::Again(number));
     }
 
     fn load_ask(&mut self, index: NodeIndex, number: u64) {
+        let Some((first, servers)) = self.load(index).map(|load| (load.target, load.servers)) else { return };
+        // A server that is down refuses the connection at once, and one that is cut off does not answer.
+        let target = (first..servers).chain(0..first).find(|server| self.is_up(*server)).unwrap_or(first);
+        let (now_us, life) = (self.now_us, self.life_of(target));
+        let connects = life.is_some() && !self.network.is_cut(now_us, index, target);
         let Some(load) = self.load(index) else { return };
-        let target = load.target;
         let Some(open) = load.open.get_mut(&number) else { return };
+        open.in_flight = connects.then_some(InFlight { server: target, life, since_us: now_us });
+        load.target = if connects { target } else { (target + 1) % servers.max(1) };
+        if !connects {
+            return self.later(now_us + NEXT_SERVER_AFTER_US, index, Input::Again(number));
+        }
         open.asked += 1;
         let command = match &open.wish {
             Wish::Submit { body, .. } => Command::Submit(body.as_ref().clone()),
@@ -348,19 +393,21 @@ impl World {
                 // The server did not propose it, so that request does not count.
                 open.asked = open.asked.saturating_sub(1);
                 let hint = usize::try_from(leader).unwrap_or(0).checked_sub(1);
-                match hint.filter(|hint| *hint != from) {
-                    Some(leader) => (load.target, load.heard_us) = (leader, now_us),
-                    None => load.target = (from + 1) % load.servers.max(1),
-                }
-                match hint {
-                    Some(_) => self.load_ask(index, number),
-                    None => self.later(now_us + SOON_US, index, Input::Again(number)),
+                match hint.filter(|hint| *hint != from && self.is_up(*hint)) {
+                    Some(leader) => {
+                        self.load(index).into_iter().for_each(|load| load.target = leader);
+                        self.load_ask(index, number);
+                    }
+                    None => self.load_retry(index, number, from, RETRY_AFTER_US),
                 }
             }
-            Told::Overloaded(Some(refusal)) => load.refused(number, &refusal),
-            Told::Unknown | Told::Overloaded(None) => {
-                self.later(now_us + SOON_US, index, Input::Again(number))
+            Told::Overloaded(Some(refusal)) => {
+                load.refused(number, &refusal);
+                let after_us =
+                    refusal.refusal.retry_after_ms.map_or(RETRY_AFTER_US, |after_ms| after_ms * 1_000);
+                self.load_retry(index, number, from, after_us);
             }
+            Told::Unknown | Told::Overloaded(None) => self.load_retry(index, number, from, RETRY_AFTER_US),
             Told::Read(_) => {}
             Told::Applied(result) => {
                 let Some(open) = load.open.remove(&number) else { return };

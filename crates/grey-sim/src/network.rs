@@ -1,7 +1,5 @@
 //! Links between nodes. Each direction has its own delay, loss, duplication, clogs, cuts, flapping and limited rate.
 
-use std::ops::Range;
-
 use crate::faults::{Counters, Fault};
 use crate::random::Stream;
 
@@ -23,7 +21,8 @@ pub struct LinkOptions {
     pub delay: u64,
     /// Maximum of that additional delay, in microseconds.
     pub delay_us: u64,
-    /// Whether messages of a link may overtake one another.
+    /// Whether messages of a link may overtake one another. Links that neither reorder nor duplicate are TCP
+    /// connections: they retransmit a lost message, and hold back those behind it.
     pub reorder: bool,
     /// Lost answers to clients of a million.
     pub answer_lost: u64,
@@ -55,6 +54,8 @@ struct Link {
     congested: (u64, u64),
     /// Time at which the last byte leaves the queue.
     free_at_us: u64,
+    /// Departure of the last message.
+    last_sent_us: u64,
     /// Arrival of the last message.
     last_arrival_us: u64,
     /// Bytes of messages that no cut, flapping or loss has dropped.
@@ -64,9 +65,22 @@ struct Link {
 /// Length of a congested link's queue, as the time that it takes to drain, in microseconds.
 const QUEUE_US: u64 = 400_000;
 
-/// Delay of a message that a connection retransmits, in microseconds: the minimum retransmission timeout of TCP on
-/// Linux.
-const REPEATED_US: u64 = 200_000;
+/// The minimum retransmission timeout that Grey sets, and that of kernels which lack the option, in microseconds.
+pub const TUNED_RETRANSMIT_US: u64 = 50_000;
+pub const DEFAULT_RETRANSMIT_US: u64 = 200_000;
+/// Retransmissions after which the timeout begins to double, as with `TCP_THIN_LINEAR_TIMEOUTS`.
+const LINEAR_RETRANSMITS: u32 = 6;
+const MAX_RETRANSMITS: u32 = 15;
+
+/// The time until TCP has repaired a loss. A message that follows after `next_after_us` reveals the loss before the
+/// timeout does. The model has no congestion window, and loses no acknowledgements.
+fn repair_us(options: &LinkOptions, min_timeout_us: u64, next_after_us: u64, chance: &mut Stream) -> u64 {
+    let round_trip_us = options.shortest_us + options.longest_us;
+    let timeout_us = round_trip_us + min_timeout_us;
+    let again = (1..MAX_RETRANSMITS).take_while(|_| chance.chance(options.loss));
+    let again_us: u64 = again.map(|count| timeout_us << count.saturating_sub(LINEAR_RETRANSMITS)).sum();
+    next_after_us.saturating_add(round_trip_us * 5 / 4).min(timeout_us) + again_us
+}
 
 /// The links between all nodes.
 #[derive(Debug)]
@@ -75,12 +89,22 @@ pub struct Network {
     links: Vec<Link>,
     options: LinkOptions,
     healed: bool,
-    streams: Range<NodeIndex>,
+    /// Nodes from here on have a connection for each open request, so a lost message holds back no other.
+    pub first_client: NodeIndex,
+    /// The minimum retransmission timeout, in microseconds.
+    pub retransmit_us: u64,
 }
 
 impl Network {
     pub fn new(nodes: usize, options: LinkOptions) -> Network {
-        Network { nodes, links: vec![Link::default(); nodes * nodes], options, healed: false, streams: 0..0 }
+        Network {
+            nodes,
+            links: vec![Link::default(); nodes * nodes],
+            options,
+            healed: false,
+            first_client: nodes,
+            retransmit_us: TUNED_RETRANSMIT_US,
+        }
     }
 
     fn link(&mut self, from: NodeIndex, to: NodeIndex) -> Option<&mut Link> {
@@ -99,7 +123,8 @@ impl Network {
     ) -> [Option<u64>; 2] {
         let (options, healed) = (self.options, self.healed);
         let may_mix = traffic != Traffic::Worker || options.unordered_workers;
-        let is_stream = self.streams.contains(&from) || self.streams.contains(&to);
+        let is_stream = !options.reorder && options.duplicate == 0;
+        let (is_shared, retransmit_us) = (from.max(to) < self.first_client, self.retransmit_us);
         let mut took_us = chance.between(options.shortest_us, options.longest_us);
         let Some(link) = self.link(from, to) else { return [None, None] };
         if now_us < link.cut_until_us {
@@ -110,14 +135,18 @@ impl Network {
             counters.count(Fault::Flap);
             return [None, None];
         }
+        // The pause before a message stands in for the one after it, which is not known yet.
+        let pause_us = now_us.saturating_sub(core::mem::replace(&mut link.last_sent_us, now_us));
+        let mut own_delay_us = 0;
         if !healed && chance.chance(options.loss) {
             counters.count(Fault::Loss);
             if !is_stream {
                 return [None, None];
             }
-            took_us += REPEATED_US;
-            while chance.chance(options.loss) {
-                took_us += REPEATED_US;
+            if is_shared {
+                took_us += repair_us(&options, retransmit_us, pause_us, chance);
+            } else {
+                own_delay_us = repair_us(&options, retransmit_us, u64::MAX, chance);
             }
         }
         if !healed && traffic == Traffic::Answer && chance.chance(options.answer_lost) {
@@ -142,7 +171,7 @@ impl Network {
         }
         let mut arrives_us = (leaves_us + took_us).max(link.clogged_until_us);
         if arrives_us < link.last_arrival_us {
-            if options.reorder && may_mix && !healed && !is_stream {
+            if options.reorder && may_mix && !healed {
                 counters.count(Fault::Reorder);
             } else {
                 arrives_us = link.last_arrival_us;
@@ -154,7 +183,7 @@ impl Network {
             let again_us = arrives_us + chance.between(options.shortest_us, options.delay_us.max(50_000));
             return [Some(arrives_us), Some(again_us)];
         }
-        [Some(arrives_us), None]
+        [Some(arrives_us + own_delay_us), None]
     }
 
     /// Cuts one direction until a time.
@@ -181,12 +210,6 @@ impl Network {
     /// dropped.
     pub fn taken_bytes(&self, from: NodeIndex, to: NodeIndex) -> u64 {
         self.links.get(from * self.nodes + to).map_or(0, |link| link.taken_bytes)
-    }
-
-    /// Sets the nodes whose messages all travel on connections. These retransmit lost messages, which delays all
-    /// messages behind them.
-    pub fn set_streams(&mut self, nodes: Range<NodeIndex>) {
-        self.streams = nodes;
     }
 
     /// Ends the cut of one direction.
@@ -286,8 +309,21 @@ mod tests {
     }
 
     #[test]
+    fn connection_delivers_lost_messages_late_and_holds_back_later_ones() {
+        for (first_client, is_ordered) in [(2, true), (1, false)] {
+            let lossy = Network::new(2, LinkOptions { loss: 100_000, ..options() });
+            let (mut network, mut chance) = (Network { first_client, ..lossy }, Stream::new(1, 1));
+            let times = (0..10_000).map(|count| count * 10_000);
+            let arrivals: Vec<u64> =
+                times.clone().filter_map(|at| sent(&mut network, at, (0, 1), &mut chance)).collect();
+            assert_eq!((arrivals.len(), arrivals.is_sorted()), (10_000, is_ordered));
+            assert!(times.zip(arrivals).any(|(at, arrival)| arrival - at > 2 * TUNED_RETRANSMIT_US));
+        }
+    }
+
+    #[test]
     fn link_loses_messages_at_configured_rate() {
-        let lossy = LinkOptions { loss: 100_000, ..options() };
+        let lossy = LinkOptions { loss: 100_000, reorder: true, ..options() };
         let (mut network, mut chance) = (Network::new(2, lossy), Stream::new(1, 1));
         let lost = (0..10_000).filter(|at| sent(&mut network, *at, (0, 1), &mut chance).is_none()).count();
         assert!((900..1_100).contains(&lost), "{lost} of 10,000");

@@ -13,7 +13,7 @@ use grey_replica::{AdmissionOptions, LinkOptions as PeerOptions, MonitorOptions,
 
 use crate::checkers::Broken;
 use crate::load::{Load, LoadOptions, LoadReport};
-use crate::network::{LinkOptions, NodeIndex};
+use crate::network::{LinkOptions, NodeIndex, TUNED_RETRANSMIT_US};
 use crate::server::Server;
 use crate::swarm::{Limits, Plan};
 use crate::trace::Trace;
@@ -39,6 +39,8 @@ pub struct ScenarioOptions {
     pub clients: usize,
     /// Options of all links.
     pub links: LinkOptions,
+    /// The minimum retransmission timeout of all connections, in microseconds.
+    pub retransmit_us: u64,
     /// Options of the servers' admission control.
     pub admission: AdmissionOptions,
     /// Time that each entry adds to a sync of a server's disk, in microseconds. It limits the capacity of the cluster.
@@ -59,6 +61,7 @@ impl ScenarioOptions {
             workers: 4,
             clients: 2,
             links,
+            retransmit_us: TUNED_RETRANSMIT_US,
             admission: AdmissionOptions::default(),
             entry_us: 0,
             first_alone: false,
@@ -67,10 +70,7 @@ impl ScenarioOptions {
     }
 }
 
-/// Links with a delay between the two times, in microseconds, and `loss` lost messages of a million. Between servers,
-/// and to and from clients, lost messages are not sent again and messages may be reordered, which is worse than a real
-/// connection. Between servers and workers, the connection keeps the order and retransmits lost messages, because their
-/// sessions need every message.
+/// TCP connections with a delay between the two times, in microseconds, and `loss` lost packets of a million.
 pub fn links(shortest_us: u64, longest_us: u64, loss: u64) -> LinkOptions {
     LinkOptions {
         shortest_us,
@@ -79,7 +79,7 @@ pub fn links(shortest_us: u64, longest_us: u64, loss: u64) -> LinkOptions {
         duplicate: 0,
         delay: 0,
         delay_us: 0,
-        reorder: longest_us > shortest_us,
+        reorder: false,
         answer_lost: 0,
         unordered_workers: false,
     }
@@ -145,7 +145,8 @@ impl Scenario {
                 Some(client) => node.process = Process::Load(Box::new(Load::new(client, servers))),
             }
         }
-        world.network.set_streams(servers..servers + workers);
+        (world.network.first_client, world.network.retransmit_us) =
+            (servers + workers, options.retransmit_us);
         if options.first_alone {
             world.founders = 1;
             world.nodes.iter_mut().take(servers + workers).skip(1).for_each(|node| node.stays_down = true);
@@ -400,9 +401,9 @@ mod tests {
         let run = |seed: u64| {
             let mut scenario =
                 Scenario::start(&ScenarioOptions::new(seed, links(1_000, 20_000, 50_000))).unwrap();
-            let (per_second, lasts_ms, again_ms, patience_ms) = (40, 1_000, 100, 20_000);
+            let (per_second, lasts_ms, patience_ms) = (40, 1_000, 20_000);
             let attempt_us = 5_000;
-            let load = LoadOptions { per_second, lasts_ms, again_ms, patience_ms, attempt_us, obeys: false };
+            let load = LoadOptions { per_second, lasts_ms, patience_ms, attempt_us, obeys: false };
             scenario.load(0, load);
             scenario.cut(&[0], &[1]);
             scenario.run_ms(1_000).unwrap();

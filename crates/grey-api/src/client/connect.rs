@@ -75,8 +75,7 @@ fn without_tls(address: &Address) -> io::Error {
 }
 
 async fn connect_tcp(host: &str, port: u16, backlog: Backlog) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect((host, port)).await?;
-    stream.set_nodelay(true)?;
+    let stream = crate::tcp::connect(host, port).await?;
     let keepalive =
         TcpKeepalive::new().with_time(ASK_AFTER).with_interval(ASK_INTERVAL).with_retries(ASK_TIMES);
     SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;

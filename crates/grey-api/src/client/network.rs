@@ -1,7 +1,7 @@
 //! The transport over few connections: HTTP/1.1 on a unix socket, on the loopback interface, or over TLS.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -18,6 +18,7 @@ use super::connect::{self, Backlog};
 use super::failover::{Alternatives, Watched};
 use super::retry::Retries;
 use super::trust::Trust;
+use crate::tcp::MAX_IDLE_TIME;
 
 /// Timeouts of a connection attempt: to the only node, and to one of several nodes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,6 +33,7 @@ struct Open {
     sender: SendRequest<HttpBody>,
     /// Its position among the client's addresses.
     number: usize,
+    last_used: Instant,
 }
 
 async fn handshake(to: Alternatives, backlog: Backlog) -> Result<SendRequest<HttpBody>, String> {
@@ -125,7 +127,7 @@ impl Network {
                 Ok(Some(Ok((number, Ok(sender))))) => {
                     self.current.store(number, Ordering::Relaxed);
                     self.asked.store(number, Ordering::Relaxed);
-                    return Ok(Open { sender, number });
+                    return Ok(Open { sender, number, last_used: Instant::now() });
                 }
                 Ok(Some(Ok((number, Err(reason))))) => reasons.push((number, reason)),
                 Ok(Some(Err(error))) => reasons.push((first, error.to_string())),
@@ -172,7 +174,11 @@ impl Network {
         body: Bytes,
         retries: &Retries,
     ) -> Result<Response<HttpBody>, ClientError> {
-        let open = self.idle.lock().await.pop();
+        let open = {
+            let mut idle = self.idle.lock().await;
+            idle.retain(|open| open.last_used.elapsed() < MAX_IDLE_TIME);
+            idle.pop()
+        };
         let open = match open {
             Some(mut open) if !open.sender.is_closed() => open.sender.ready().await.is_ok().then_some(open),
             _ => None,
@@ -197,7 +203,7 @@ impl Network {
             Err(error) if error.is_parse() => return Err(self.not_http(open.number)),
             Err(error) => return Err(self.broken(error)),
         };
-        self.idle.lock().await.push(open);
+        self.idle.lock().await.push(Open { last_used: Instant::now(), ..open });
         Ok(response.map(boxed))
     }
 

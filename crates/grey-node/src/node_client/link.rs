@@ -6,10 +6,12 @@ use grey_proof::Digest;
 use grey_trust::{IdentityHandle, TlsIdentity, Trust, client_config};
 use tokio::sync::watch;
 
+use super::detours::Detours;
 use super::dial::Dialler;
 use super::servers::Servers;
 use crate::error::NodeError;
 use crate::membership::ServerPlace;
+use crate::troubles::Troubles;
 
 /// Everything that a node needs to call the servers.
 #[derive(Clone)]
@@ -19,6 +21,8 @@ pub(crate) struct ClusterLink {
     pub(crate) identity: IdentityHandle,
     pub(crate) dialler: Dialler,
     pub(crate) places: watch::Receiver<Vec<ServerPlace>>,
+    /// The conditions that the node sees of itself.
+    pub(crate) troubles: Troubles,
 }
 
 impl ClusterLink {
@@ -33,7 +37,15 @@ impl ClusterLink {
         let identity = IdentityHandle::new(tls)?;
         let dialler = Dialler::new(Arc::new(client_config(&trust, Some(&identity))?));
         let (found, places) = watch::channel(known);
-        Ok((ClusterLink { trust, identity, dialler, places }, found))
+        Ok((ClusterLink { trust, identity, troubles: dialler.troubles.clone(), dialler, places }, found))
+    }
+
+    /// Lets a worker reach a server through the other servers, or through its `configured` addresses.
+    pub(crate) fn with_detours(mut self, configured: &[impl ToString]) -> Result<ClusterLink, NodeError> {
+        let configured = configured.iter().map(ToString::to_string).collect();
+        let rotation = usize::try_from(crate::random::seed()? >> 32).unwrap_or(0);
+        self.dialler.detours = Some(Arc::new(Detours::new(self.places.clone(), configured, rotation)));
+        Ok(self)
     }
 
     /// A client with connections of its own.
@@ -43,7 +55,8 @@ impl ClusterLink {
 
     /// A client that shows no certificate, so that it also works after the node's has expired.
     pub(crate) fn servers_without_certificate(&self) -> Result<Servers, NodeError> {
-        let dialler = Dialler::new(Arc::new(client_config(&self.trust, None)?));
+        let detours = self.dialler.detours.as_ref().map(|detours| Arc::new(detours.without_failures()));
+        let dialler = Dialler { detours, ..Dialler::new(Arc::new(client_config(&self.trust, None)?)) };
         Ok(Servers::new(dialler, self.places.clone()))
     }
 }

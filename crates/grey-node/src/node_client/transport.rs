@@ -3,6 +3,7 @@
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use axum::http::Uri;
 use grey_trust::JOIN_EXPORTER_LABEL;
 use tokio::net::TcpStream;
 
@@ -14,9 +15,26 @@ const UNACKNOWLEDGED_MS: u32 = 4_000;
 
 /// Sets the socket options of a connection.
 pub(crate) fn prepare(stream: &TcpStream) -> std::io::Result<()> {
-    stream.set_nodelay(true)?;
+    grey_api::tcp::tune(stream)?;
     rustix::net::sockopt::set_tcp_user_timeout(stream.as_fd(), UNACKNOWLEDGED_MS)?;
     Ok(())
+}
+
+/// Opens a TCP connection to a server's host and port.
+pub(crate) async fn open_socket(address: &str) -> std::io::Result<TcpStream> {
+    let (host, port) = host_and_port(address)?;
+    let stream = grey_api::tcp::connect(&host, port).await?;
+    prepare(&stream).map(|()| stream)
+}
+
+pub(super) fn uri_of(address: &str) -> std::io::Result<Uri> {
+    format!("http://{address}").parse().map_err(std::io::Error::other)
+}
+
+pub(super) fn host_and_port(address: &str) -> std::io::Result<(String, u16)> {
+    let uri = uri_of(address)?;
+    let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
+    Ok((host.to_owned(), uri.port_u16().unwrap_or(grey_api::DEFAULT_PORT)))
 }
 
 /// The secret of a connection that a join is bound to.

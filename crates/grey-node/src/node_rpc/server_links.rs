@@ -1,5 +1,6 @@
 //! One server's messages to the others.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::Duration;
@@ -7,14 +8,21 @@ use std::time::Duration;
 use grey_core::NodeVersion;
 use grey_proof::Digest;
 use grey_replica::{OutgoingMessage, Peer, PeerMessage};
-use grey_wire::{ReplicateRequest, hello, replicate_request};
+use grey_wire::{ReplicateRequest, ServersRequest, hello, replicate_request};
+use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::task::JoinSet;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 
 use crate::membership::ServerPlace;
 use crate::messages::{Message, PeerEvent};
 use crate::node_client::{Dialler, RemovalCheck};
+
+/// The spare connections to each server. At 10 % of loss, 1 probe in 4 stalls too.
+const SPARE_CONNECTIONS: usize = 3;
+const SPARE_DIAL_INTERVAL: Duration = Duration::from_millis(500);
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The next connection number. Servers and workers share the sequence.
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
@@ -77,6 +85,21 @@ fn messages(
     tokio_stream::once(first).chain(rest)
 }
 
+/// Keeps a spare connection to a server, and probes it on request. A new connection would need too many packets.
+async fn probe(dialler: Dialler, place: ServerPlace, wanted: Arc<Notify>, control: Sender<Message>) {
+    loop {
+        tokio::time::sleep(SPARE_DIAL_INTERVAL).await;
+        let Ok(mut spare) = dialler.dial(&place.address, Some(place.tls_key)).await else { continue };
+        loop {
+            wanted.notified().await;
+            let Ok(answer) = spare.client.servers(ServersRequest {}).await else { break };
+            let event = PeerEvent::Probed { server: place.number, leader: answer.get_ref().leader };
+            drop(control.send(Message::Peer(event)));
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        }
+    }
+}
+
 /// Sends a server its messages until the connection ends. The error says why there was no connection.
 async fn send_to(
     dialler: &Dialler,
@@ -91,6 +114,14 @@ async fn send_to(
     let (parcels, written) = unbounded_channel();
     let messages = messages(own, written, peer, connection, control.clone());
     drop(control.send(Message::Peer(PeerEvent::Connected { peer, connection, parcels })));
+    let wanted = Arc::new(Notify::new());
+    drop(
+        control
+            .send(Message::Peer(PeerEvent::Probes { server: place.number, wanted: Arc::downgrade(&wanted) })),
+    );
+    let _probes: JoinSet<()> = (0..SPARE_CONNECTIONS)
+        .map(|_| probe(dialler.clone(), place.clone(), wanted.clone(), control.clone()))
+        .collect();
     if let Err(status) = client.replicate(messages).await {
         let reason = status.message();
         tracing::debug!(server = place.number, reason, code = ?status.code(), "a connection to a server ended");

@@ -1,8 +1,10 @@
 //! The connections of a server, as its control thread sees them: messages to send, and servers to dial.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
 
 use grey_replica::{OutgoingMessage, Peer, Server};
+use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::error::NodeError;
@@ -20,6 +22,7 @@ pub(crate) struct Peers {
     dial: UnboundedSender<ServerPlace>,
     connections: BTreeMap<Peer, Connection>,
     dialling: BTreeSet<u64>,
+    probes: BTreeMap<u64, Weak<Notify>>,
     /// Servers that have sent a message to this one.
     heard: BTreeSet<u64>,
     /// The addresses of servers at the last start of this one.
@@ -34,6 +37,7 @@ impl Peers {
             dial,
             connections: BTreeMap::new(),
             dialling: BTreeSet::new(),
+            probes: BTreeMap::new(),
             heard: BTreeSet::new(),
             known,
         }
@@ -71,6 +75,11 @@ impl Peers {
                 }
             }
             PeerEvent::Version { server: number, version } => server.heard_version(number, version),
+            PeerEvent::Probes { server: number, wanted } => {
+                self.probes.retain(|_, wanted| wanted.strong_count() > 0);
+                self.probes.insert(number, wanted);
+            }
+            PeerEvent::Probed { server: number, leader } => server.replica_mut().probed(number, leader),
             PeerEvent::Unreachable(number) => {
                 self.dialling.remove(&number);
                 server.disconnected(Peer::Server(number));
@@ -102,6 +111,8 @@ impl Peers {
             self.connections.remove(&peer);
             server.disconnected(peer);
         }
+        let silent = self.probes.iter().filter(|(number, _)| server.replica().wants_probe(**number));
+        silent.filter_map(|(_, wanted)| wanted.upgrade()).for_each(|wanted| wanted.notify_waiters());
         self.dial(server);
     }
 

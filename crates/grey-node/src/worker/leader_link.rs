@@ -23,12 +23,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::local_logs::LocalLogs;
 use super::programs::attend;
 use super::read_check;
+use super::reroute::better_connection;
 use super::server_list::{follow_servers, learn_servers};
 use super::silence::Silence;
 use crate::blobs::Blobs;
 use crate::membership::{RenewalCall, ServerPlace};
 use crate::messages::WorkerMessage;
-use crate::node_client::{NotTaken, RemovalCheck, Servers, say};
+use crate::node_client::{Dialled, NotTaken, RemovalCheck, Servers, say};
 
 /// Messages that wait to be sent. A worker has few in flight at once.
 const QUEUE_LENGTH: usize = 256;
@@ -55,6 +56,8 @@ enum Ended {
     Stopping,
     /// The server does not lead. The number is that of the leader, 0 if it is not known.
     Elsewhere(u64),
+    /// There is a better connection to the same server.
+    Rerouted,
     /// It broke, or the server refuses the worker.
     Broken(String),
 }
@@ -135,8 +138,23 @@ pub(crate) async fn link_to_leader(
         };
         let silence = Silence::new();
         let state = (&mut backoff, &mut log, &silence);
+        let conversation = async {
+            let present = match servers.connection(&place).await {
+                Ok(present) => present,
+                Err(error) => return Ended::Broken(error.to_string()),
+            };
+            tokio::select! {
+                ended = converse(&servers, cluster, (&place, &present), &places, &mut messages, &here, state) => ended,
+                better = better_connection(&servers.dialler, &place, &present, &silence) => {
+                    let is_direct = better.detour().is_none();
+                    tracing::info!(server = place.number, is_direct, "switching to a better connection to the server");
+                    servers.replace(place.number, better);
+                    Ended::Rerouted
+                }
+            }
+        };
         let ended = tokio::select! {
-            ended = converse(&servers, cluster, &place, &places, &mut messages, &here, state) => ended,
+            ended = conversation => ended,
             successor = silence.successor(&servers, &place, &places) => {
                 servers.failed(place.number);
                 tracing::info!(server = place.number, successor, "the server is silent, and another one leads");
@@ -150,6 +168,7 @@ pub(crate) async fn link_to_leader(
         }
         match ended {
             Ended::Stopping => return,
+            Ended::Rerouted => leader = place.number,
             Ended::Elsewhere(number) if number != 0 && number != place.number => {
                 let is_gone = gone.is_some_and(|(one, at)| one == number && at.elapsed() < GONE_FOR);
                 leader = if is_gone { 0 } else { number };
@@ -207,16 +226,13 @@ pub(crate) async fn follow_renewal_calls(servers: Arc<Servers>, call: watch::Sen
 async fn converse(
     servers: &Arc<Servers>,
     cluster: Digest,
-    place: &ServerPlace,
+    (place, connection): (&ServerPlace, &Dialled),
     places: &watch::Sender<Vec<ServerPlace>>,
     messages: &mut UnboundedReceiver<FromWorker>,
     here: &Here,
     (backoff, log, silence): (&mut Backoff, &mut LinkLog, &Silence),
 ) -> Ended {
-    let mut client = match servers.to(place).await {
-        Ok(client) => client,
-        Err(error) => return Ended::Broken(error.to_string()),
-    };
+    let (mut client, mut lister) = (connection.client.clone(), connection.client.clone());
     let (sender, receiver) = channel(QUEUE_LENGTH);
     let (pieces, read) = channel(PIECES_WAITING);
     let runs = NodeVersion::newest(env!("CARGO_PKG_VERSION"));
@@ -224,7 +240,9 @@ async fn converse(
     if sender.send(first).await.is_err() {
         return Ended::Broken("the connection broke".to_owned());
     }
-    let begun = tokio::time::timeout(BEGIN_TIMEOUT, client.work(said_first(receiver, read))).await;
+    let begun = tokio::time::timeout(BEGIN_TIMEOUT, client.work(said_first(receiver, read)));
+    let (begun, _) =
+        tokio::join!(begun, tokio::time::timeout(BEGIN_TIMEOUT, learn_servers(&mut lister, places)));
     let mut answers = match begun {
         Ok(Ok(answers)) => answers.into_inner(),
         Ok(Err(status)) => {
@@ -236,11 +254,10 @@ async fn converse(
             return Ended::Broken("no answer within 5 s".to_owned());
         }
     };
-    drop(learn_servers(&mut client, places).await);
     if here.worker.send(WorkerMessage::Connected).is_err() {
         return Ended::Stopping;
     }
-    let mut following = core::pin::pin!(follow_servers(client.clone(), places));
+    let mut following = core::pin::pin!(follow_servers(lister, places));
     loop {
         tokio::select! {
             never = &mut following => match never {},

@@ -39,8 +39,12 @@ impl Silence {
         *self.since.lock().unwrap_or_else(PoisonError::into_inner) + MAX_SILENCE
     }
 
-    async fn until_too_long(&self) {
-        while Instant::now() < self.too_long_at() {
+    pub(super) fn is_too_long(&self) -> bool {
+        Instant::now() >= self.too_long_at()
+    }
+
+    pub(super) async fn until_too_long(&self) {
+        while !self.is_too_long() {
             sleep_until(self.too_long_at()).await;
         }
     }
@@ -78,10 +82,9 @@ impl Silence {
         place: ServerPlace,
         places: &watch::Sender<Vec<ServerPlace>>,
     ) -> Option<u64> {
-        let is_silent = || Instant::now() >= self.too_long_at();
-        while is_silent() {
+        while self.is_too_long() {
             if let Ok(answer) = servers.membership(&place).await {
-                if answer.leader == place.number && is_silent() {
+                if answer.leader == place.number && self.is_too_long() {
                     return Some(place.number);
                 }
                 // The new leader may have joined a moment ago.

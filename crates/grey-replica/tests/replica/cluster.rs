@@ -162,6 +162,49 @@ fn a_leader_cut_off_from_the_others_serves_no_read() {
     assert!(!cluster.replica(leader).leads(), "it steps down without a quorum");
 }
 
+/// Cuts the leader off for a time. Returns whether it still leads in the same term afterwards.
+fn survives_silence(cluster: &mut Cluster, silence_ms: u64) -> bool {
+    let leader = cluster.leader();
+    let term = cluster.replica(leader).term();
+    cluster.cut.insert(leader);
+    cluster.elapse(silence_ms);
+    cluster.cut.clear();
+    cluster.elapse(200);
+    cluster.replica(leader).leads() && cluster.replica(leader).term() == term
+}
+
+#[test]
+fn stalls_lengthen_the_election_timeout_up_to_a_limit_and_for_a_while() {
+    for (calm_ms, silence_ms, survives) in [(0, 1_600, true), (0, 2_800, false), (30_000, 1_000, false)] {
+        let mut cluster = Cluster::new(3);
+        for stall_ms in [200, 400, 800, 1_500] {
+            assert!(survives_silence(&mut cluster, stall_ms), "{stall_ms}");
+        }
+        cluster.elapse(calm_ms);
+        assert_eq!(survives_silence(&mut cluster, silence_ms), survives, "{calm_ms}, {silence_ms}");
+    }
+}
+
+#[test]
+fn first_stall_costs_no_election_if_the_leader_answers_probes_as_the_leader() {
+    for (names_leader, silence_ms, survives) in
+        [(true, 1_250, true), (true, 2_800, false), (false, 1_250, false)]
+    {
+        let mut cluster = Cluster::new(3);
+        let leader = cluster.leader();
+        let (follower, named) = (1 + leader % 3, if names_leader { leader } else { 0 });
+        let term = cluster.replica(leader).term();
+        assert!(!cluster.replica(follower).wants_probe(leader));
+        cluster.cut.insert(leader);
+        cluster.elapse(150);
+        cluster.replica(follower).probed(leader, named);
+        cluster.replica(leader).probed(follower, named);
+        cluster.elapse(silence_ms);
+        let stays = (cluster.replica(leader).leads(), cluster.replica(follower).term() == term);
+        assert_eq!(stays, (survives, survives), "{names_leader}, {silence_ms}");
+    }
+}
+
 #[test]
 fn a_pause_of_the_process_starts_no_election() {
     let mut cluster = Cluster::new(3);

@@ -1,12 +1,13 @@
 //! Forwards requests to the leader. Request and response bodies are streamed.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use axum::response::{IntoResponse, Response};
+use grey_api::tcp::MAX_IDLE_TIME;
 use grey_api::{Address, ErrorCode, Problem, Trust};
 use http_body_util::BodyExt;
 use hyper::client::conn::http1::SendRequest;
@@ -48,7 +49,7 @@ const OF_THE_HOP: [HeaderName; 9] = [
 /// Time for the old leader to answer a forwarded request after another server has become leader.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
 /// Time without a leader after which a forwarded request fails. It is longer than an election.
-const NOBODY_LEADS: Duration = Duration::from_secs(3);
+pub(super) const NOBODY_LEADS: Duration = Duration::from_secs(3);
 /// After a change of leader, an upload to the old leader fails when its body has not moved for this time.
 /// Clients may pause for as long.
 const STANDS_STILL: Duration = NEXT_PIECE;
@@ -56,7 +57,8 @@ const STANDS_STILL: Duration = NEXT_PIECE;
 /// Forwards requests to the leader and reuses connections.
 pub(crate) struct Forwarder {
     trust: Trust,
-    idle: Mutex<Vec<(Address, SendRequest<Body>)>>,
+    /// Connections with the time of their last response.
+    idle: Mutex<Vec<(Address, SendRequest<Body>, Instant)>>,
     prober: Arc<Prober>,
 }
 
@@ -148,10 +150,10 @@ impl Forwarder {
         response: hyper::Response<hyper::body::Incoming>,
     ) -> Response {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.retain(|(address, sender)| address == leader && !sender.is_closed());
+        idle.retain(|(address, sender, _)| address == leader && !sender.is_closed());
         if idle.len() < IDLE_CONNECTIONS {
             // `take` skips this connection until the response has been read to its end.
-            idle.push((leader.clone(), sender));
+            idle.push((leader.clone(), sender, Instant::now()));
         }
         let (mut head, body) = response.into_parts();
         OF_THE_HOP.iter().for_each(|name| drop(head.headers.remove(name)));
@@ -160,7 +162,8 @@ impl Forwarder {
 
     fn take(&self, leader: &Address) -> Option<SendRequest<Body>> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = idle.iter().position(|(address, sender)| address == leader && sender.is_ready())?;
+        idle.retain(|(.., used)| used.elapsed() < MAX_IDLE_TIME);
+        let place = idle.iter().position(|(address, sender, _)| address == leader && sender.is_ready())?;
         Some(idle.swap_remove(place).1)
     }
 
@@ -439,7 +442,7 @@ mod tests {
             let body = axum::body::to_bytes(response.into_body(), 16).await.unwrap();
             assert_eq!(&body[..], b"ok");
             // The connection is ready again once its task has read the end of the response.
-            while !forwarder.idle.lock().unwrap().iter().all(|(_, sender)| sender.is_ready()) {
+            while !forwarder.idle.lock().unwrap().iter().all(|(_, sender, _)| sender.is_ready()) {
                 tokio::task::yield_now().await;
             }
         }
@@ -465,12 +468,12 @@ mod tests {
             tokio::time::sleep(longest / 7).await;
         }
         assert!(!waiting.is_finished());
-        let stood_since = std::time::Instant::now();
+        let stood_since = Instant::now();
         waiting.await.unwrap();
         assert!(stood_since.elapsed() >= longest / 2);
         let (request, moves) = watched(Request::new(Body::from("all")));
         drop(request);
-        let sent_since = std::time::Instant::now();
+        let sent_since = Instant::now();
         stands_still(moves.unwrap(), longest).await;
         assert!(sent_since.elapsed() >= longest);
     }
@@ -492,7 +495,7 @@ mod tests {
                 tokio::time::sleep(ANSWER_TIMEOUT * 2).await;
                 assert!(!waiting.is_finished(), "{leader}");
             }
-            let since = std::time::Instant::now();
+            let since = Instant::now();
             says.send(then).unwrap();
             assert_eq!(waiting.await.unwrap(), why);
             assert!(since.elapsed() >= least, "{why}");

@@ -3,6 +3,7 @@
 pub(crate) mod drain_body;
 mod former_leader;
 pub(crate) mod forward;
+pub(crate) mod leader_wait;
 mod request_id;
 pub(crate) mod shared_check;
 
@@ -52,6 +53,7 @@ pub(crate) struct MiddlewareState {
     pub(crate) node: Arc<Node>,
     /// Forwards requests to the leader; `None` in a local cluster.
     pub(crate) forwarder: Option<Forwarder>,
+    pub(crate) leader_wait: Option<leader_wait::LeaderWait>,
     /// Confirms that a token is unknown. Anybody can send such tokens, so they must not cost a read of the cluster each.
     pub(crate) confirmed: SharedCheck,
 }
@@ -151,6 +153,11 @@ async fn handle_request(state: &MiddlewareState, request: Request, next: Next) -
     let deadline = deadline(request.uri().path(), request.uri().query().unwrap_or_default());
     let (request, received) = counted(request);
     let answering = async {
+        if let Some(wait) = &state.leader_wait
+            && leader_route(state, &request).is_some()
+        {
+            wait.pass().await;
+        }
         match leader_route(state, &request) {
             // Only the leader's state is certain to be current, so the leader authorizes the request.
             Some(forwarder) => {
