@@ -92,6 +92,14 @@ groups:
         annotations:
           summary: "A server lacks its copies of stored files, so they survive fewer failures."
           description: "`grey doctor` has the details. Give it disk space and a connection to the other servers. It then fetches the files by itself."
+      - alert: GreyFilesAreDamaged
+        expr: >-
+          max by (namespace) (grey_health_condition{condition="files_damaged"}) > 0
+        for: 10m
+        labels: { severity: critical, condition: files_damaged }
+        annotations:
+          summary: "A server has read a damaged file from its disk or the bucket, and has not got a good copy of it."
+          description: "`grey doctor` has the details. Check that storage. If no good copy is left, restore a backup, or delete the job and submit it again."
       - alert: GreyBucketIsUnreachable
         expr: >-
           max by (namespace) (grey_health_condition{condition="bucket_unreachable"}) > 0

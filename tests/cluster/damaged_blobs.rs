@@ -49,4 +49,14 @@ fn worker_and_server_replace_damaged_copies() {
     assert_eq!(saved.status, 0, "{}", saved.errors);
     assert!(std::fs::read_to_string(results.join("t1/stdout")).unwrap() == content);
     assert!(cluster.grey(&["task", "logs", "t1"]).text == content);
+
+    for server in ["s1", "s2"] {
+        damage_keeping_time(&blob(&cluster, server, &content));
+    }
+    assert_ne!(cluster.grey(&["task", "logs", "t1"]).status, 0);
+    let doctor = cluster.grey(&["doctor"]);
+    assert!(doctor.status == 1 && doctor.text.contains("[files_damaged]"), "{}", doctor.text);
+    // The client sends the input again.
+    run();
+    wait_until("both copies are good", || !cluster.grey(&["doctor"]).text.contains("files_damaged"));
 }

@@ -60,9 +60,13 @@ fn server_with_a_refused_key_stalls_nobody() {
 #[test]
 fn outputs_wait_for_a_bucket_that_nobody_reaches() {
     let Some((hosts, _bucket)) = with_bucket(1) else { return };
+    hosts.network.narrow("w1", 40_000);
+    let result = hosts.submit_writer(30_000_000, json!({}));
+    wait_until("the upload has begun", || hosts.network.sent_bytes("w1") > 5_000_000);
     hosts.network.mute(STORE);
-    let result = hosts.submit_writer(2_000_000, json!({}));
     hosts.doctor_names("bucket_unreachable", "");
+    let task = hosts.task_of(&result.job);
+    wait_until("the task names its wait", || hosts.ok(&["task", "status", &task]).contains("bucket"));
     assert_eq!(hosts.ok(&["run", "--", "echo", "hi"]), "hi\n");
     hosts.network.heal();
     result.assert_whole();

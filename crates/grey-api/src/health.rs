@@ -122,6 +122,9 @@ conditions! {
     MissingCopies = "missing_copies", "storage", Warning, Servers, Some(("GreyCopiesAreMissing", 600)),
         "A server lacks its copies of stored files, so they survive fewer failures.",
         "Give it disk space and a connection to the other servers. It then fetches the files by itself.";
+    FilesDamaged = "files_damaged", "storage", Critical, Servers, Some(("GreyFilesAreDamaged", 600)),
+        "A server has read a damaged file from its disk or the bucket, and has not got a good copy of it.",
+        "Check that storage. If no good copy is left, restore a backup, or delete the job and submit it again.";
     BucketUnreachable = "bucket_unreachable", "bucket", Critical, Servers, Some(("GreyBucketIsUnreachable", 60)),
         "A server cannot use the bucket. If no server can, tasks with files wait.",
         "Check the store, the network between that server and the store, and the server's credentials.";

@@ -30,6 +30,10 @@ impl Damage {
         }
     }
 
+    pub(crate) fn digests(&self) -> Vec<Digest> {
+        self.all().keys().copied().collect()
+    }
+
     pub(crate) fn found(&self, digest: &Digest) -> Option<Digest> {
         self.all().get(digest).copied()
     }

@@ -372,6 +372,11 @@ impl BlobStore {
         Ok(path)
     }
 
+    /// The blobs that reads have found damaged, and that were neither replaced nor removed since.
+    pub fn damaged(&self) -> Vec<Digest> {
+        self.watch.damage.digests().into_iter().filter(|digest| self.path_of(digest).exists()).collect()
+    }
+
     /// The error of a blob that a read has found damaged, until the blob is stored again.
     pub fn damage(&self, digest: &Digest) -> Option<BlobError> {
         self.watch.damage.found(digest).map(|found| BlobError::Damaged { digest: *digest, found })

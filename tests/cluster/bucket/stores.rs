@@ -86,12 +86,16 @@ fn store_that_hides_missing_keys_lacks_bulk_deletion_and_drops_a_request_works()
     let begun = std::time::Instant::now();
     assert_eq!(cluster.grey(&["run", "--in", "small", "--", "cat", "small"]).text, "small");
     assert!(store.state().hangs.1 == 0 && begun.elapsed().as_secs() < 120);
-    // The refusal of an object that exists must not pass for damage, which would remove it.
-    store.state().refusals.push(("/parts/", 403, DENIED));
+    // No bad answer costs the only copy.
     let (client, runtime) = (cluster.client(1).with_retries(None), runtime());
-    assert!(runtime.block_on(client.get_bytes("/v1/tasks/t1/outputs/0")).is_err());
-    store.state().refusals.clear();
-    assert_eq!(runtime.block_on(client.get_bytes("/v1/tasks/t1/outputs/0")).unwrap().len(), (1 << 20) + 1);
+    let read = || runtime.block_on(client.get_bytes("/v1/tasks/t1/outputs/0"));
+    for (status, body) in [(403, DENIED), (404, "<Code>NoSuchKey</Code>"), (200, "other bytes")] {
+        store.state().refusals.push(("/parts/", status, body));
+        assert!(read().is_err() && read().is_err());
+        assert_eq!(cluster.grey(&["doctor"]).text.contains("[files_damaged]"), status != 403);
+        store.state().refusals.clear();
+        assert_eq!(read().unwrap().len(), (1 << 20) + 1);
+    }
     assert!(store.has("/task-") && cluster.grey(&["job", "delete", "j1"]).status == 0);
     wait_until("the output and the object of the check are gone", || {
         !store.has("/task-") && !store.has("/checks/")

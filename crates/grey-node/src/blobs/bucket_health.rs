@@ -10,6 +10,7 @@ impl Blobs {
     /// Checks and probes the bucket of a server, if it has one.
     pub(crate) async fn watch_bucket(self: Arc<Blobs>, troubles: Troubles) {
         if let Some(bucket) = self.bucket() {
+            bucket.report_damage_to(&troubles);
             bucket.watch(&troubles).await;
         }
     }

@@ -306,7 +306,8 @@ impl Blobs {
 
     /// Whether this server has to fetch its own copy of a blob from another one.
     pub(crate) fn lacks_own_copy(&self, digest: &Digest) -> bool {
-        self.bucket().is_none() && !self.local.path_of(digest).exists()
+        self.bucket().is_none()
+            && (!self.local.path_of(digest).exists() || self.local.damage(digest).is_some())
     }
 
     /// The length of a blob, wherever it is, and its content from `offset` on. Content from a bucket passes no disk.
@@ -401,7 +402,7 @@ impl Blobs {
             return Err(elsewhere(reason.clone(), *is_interrupted));
         }
         if let Some(bucket) = bucket {
-            // The first read removes a damaged copy.
+            // After a damaged copy, the next try takes another one or reads it again.
             let mut tries = 0..2;
             loop {
                 let copy = bucket.find(*digest, |_| true).await?;
@@ -418,7 +419,7 @@ impl Blobs {
             && let Some(outcome) =
                 directly(direct.fetch((servers, &self.local), *digest, until, &on_part).await)
         {
-            progress.rest();
+            progress.end_try(&outcome);
             return outcome;
         }
         match self.download((servers, *own), *digest, until).await {
@@ -474,7 +475,7 @@ impl Blobs {
             && let Some(outcome) =
                 directly(direct.store((servers, &self.local), *digest, task, &on_part).await)
         {
-            progress.rest();
+            progress.end_try(&outcome);
             return outcome.map(|()| 1);
         }
         let sent = self.replicate((servers, *own), (*digest, task), &progress);

@@ -26,6 +26,12 @@ pub(super) fn low_space(directory: &Path, margin_bytes: fn(u64) -> u64) -> Optio
         .then(|| format!("only {} of {} MiB are free on its disk", free >> 20, total >> 20))
 }
 
+pub(super) fn damaged_files(blobs: &grey_blob::BlobStore) -> Option<String> {
+    let damaged = blobs.damaged();
+    let first = blobs.path_of(damaged.first()?);
+    Some(format!("{} damaged file(s), such as {}", damaged.len(), first.display()))
+}
+
 pub(super) fn expiring_certificate(identity: &IdentityHandle) -> Option<String> {
     expiry(identity.expires_ms().saturating_sub(wall_ms()))
 }

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::fitness::{Defects, RecentDefects, defects, is_fitter};
-use super::observations::{expiring_certificate, low_space, server_margin_bytes};
+use super::observations::{damaged_files, expiring_certificate, low_space, server_margin_bytes};
 use super::peers::{Peer, Peers};
 use super::wire;
 use super::workers::{WorkerReports, send};
@@ -70,6 +70,7 @@ impl ServerHealth {
         let full = self.disk.refusal().map(|problem| problem.detail);
         let refuses = || self.blobs.holds_back().then(|| "its disk has no room for a large file".to_owned());
         let filling = low_space(&self.data_dir, server_margin_bytes).or_else(refuses);
+        self.troubles.set(Condition::FilesDamaged, damaged_files(&self.blobs));
         self.troubles.set(Condition::DiskFull, full);
         self.troubles.set(Condition::DiskFilling, filling);
         self.troubles

@@ -76,7 +76,14 @@ impl Progress {
         state.failure = Some(failure);
     }
 
-    /// Notes that no link holds the transfer up. A full disk and the bucket have conditions of their own.
+    pub(crate) fn end_try(&self, outcome: &Result<(), impl ToString>) {
+        match outcome {
+            Ok(()) => self.rest(),
+            Err(error) => self.fail(error.to_string()),
+        }
+    }
+
+    /// Notes that neither a link nor the bucket holds the transfer up. A full disk has a condition of its own.
     pub(crate) fn rest(&self) {
         self.state().due_since = None;
     }

@@ -343,7 +343,7 @@ impl Servers {
                 })
             };
             let Ok(answer) = self.answered(&place, asked).await else { continue };
-            if answer.has_bucket {
+            if answer.has_bucket && answer.failure.is_empty() {
                 progress.rest();
             }
             if answer.failure.is_empty() {

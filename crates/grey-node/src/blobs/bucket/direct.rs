@@ -26,6 +26,7 @@ const TRIES: u32 = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PART_TIMEOUT: Duration = Duration::from_secs(300);
+const OUTAGE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How long servers relay content after a sign that there is no bucket.
 const RELAY_TIME: Duration = Duration::from_secs(30);
 /// The interval of probes while this worker cannot use the bucket. It doubles each time that a probe gets an answer and
@@ -127,6 +128,19 @@ impl DirectTransfers {
             .ok()
     }
 
+    /// Waits until the bucket fails for all servers. A worker alone cannot tell a hanging bucket from a slow link.
+    async fn outage<Asking: Future<Output = Option<PartAddress>>>(
+        &self,
+        address: &impl Fn(bool) -> Asking,
+    ) -> DirectError {
+        loop {
+            tokio::time::sleep(OUTAGE_POLL_INTERVAL).await;
+            if let Err(outage @ DirectError::Bucket(_)) = self.asked(address(false)).await {
+                return outage;
+            }
+        }
+    }
+
     /// Transfers a part. `address` is told whether the server must try the bucket itself, which tells a failure of the
     /// bucket from one of the way to it.
     async fn part<Asking: Future<Output = Option<PartAddress>>>(
@@ -140,9 +154,15 @@ impl DirectTransfers {
         let (mut url, mut retries) = (self.asked(address(false)).await?.url, 1..TRIES);
         loop {
             self.check_way()?;
-            let exchanged = match &written {
-                Some(part) => client.write(&url, part.clone()).await.map(|()| Bytes::new()),
-                None => client.read(&url, length).await,
+            let exchange = async {
+                match &written {
+                    Some(part) => client.write(&url, part.clone()).await.map(|()| Bytes::new()),
+                    None => client.read(&url, length).await,
+                }
+            };
+            let exchanged = tokio::select! {
+                exchanged = exchange => exchanged,
+                outage = self.outage(&address) => return Err(outage),
             };
             let error = match exchanged {
                 Ok(read) => {
@@ -155,7 +175,7 @@ impl DirectTransfers {
             // The new URL also has new keys, if the old ones have expired.
             url = self.asked(address(true)).await?.url;
             let is_silent = match error {
-                // This copy is damaged, and the server removes it.
+                // The server checks whether this copy is damaged.
                 PartError::Length | PartError::Status(404) if written.is_none() => {
                     return Err(DirectError::Relay);
                 }
@@ -205,7 +225,7 @@ impl DirectTransfers {
             local.append(incoming, stream::iter([Ok::<_, BlobError>(rest)]), size_bytes).await?;
         }
         let found = local.finish(download.incoming.take().ok_or(DirectError::Relay)?, digest, until).await?;
-        // The server finds the damage, too, and removes the copy.
+        // The server checks whether this copy is damaged.
         if found == digest { Ok(()) } else { Err(DirectError::Relay) }
     }
 

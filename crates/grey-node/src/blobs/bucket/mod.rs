@@ -1,6 +1,7 @@
 //! Content in an S3-compatible bucket, as a server uses it. Decision 63 has the reasons for this design.
 
 mod check;
+mod damage;
 mod direct;
 mod keys;
 mod layout;
@@ -83,6 +84,7 @@ pub(crate) struct Bucket {
     /// Held for a promise or a removal. The digest's last byte selects the lock.
     turns: [tokio::sync::Mutex<()>; 64],
     uploads: uploads::Uploads,
+    damage: damage::Damage,
     writes: Semaphore,
 }
 
@@ -108,6 +110,7 @@ impl Bucket {
             promises: Mutex::default(),
             turns: core::array::from_fn(|_| tokio::sync::Mutex::default()),
             uploads: uploads::Uploads::default(),
+            damage: damage::Damage::default(),
             writes: Semaphore::new(CONCURRENT_WRITES),
         })
     }
@@ -157,12 +160,13 @@ impl Bucket {
         if let Some(size_bytes) = self.promise(digest).await {
             return Ok(Some(size_bytes));
         }
-        let size_bytes = self.find(digest, |_| true).await?.map(|copy| copy.size_bytes);
+        let copy = self.find(digest, |_| true).await?.filter(|copy| !self.damage.has(copy));
+        let size_bytes = copy.map(|copy| copy.size_bytes);
         self.note_size(digest, size_bytes);
         Ok(size_bytes)
     }
 
-    /// The first whole copy of a blob whose sender `is_wanted`.
+    /// The first whole copy of a blob whose sender `is_wanted`. A damaged one is the last resort.
     pub(crate) async fn find(
         &self,
         digest: Digest,
@@ -172,7 +176,14 @@ impl Bucket {
         let wanted =
             |mark: ObjectMeta| BlobCopy::of_object(&mark.location).filter(|copy| is_wanted(copy.sender));
         let marks = self.store.list(Some(&folder)).take(MAX_COPIES);
-        Ok(marks.try_filter_map(|mark| future::ok(wanted(mark))).try_next().await?)
+        let (mut copies, mut damaged) = (marks.try_filter_map(|mark| future::ok(wanted(mark))), None);
+        while let Some(copy) = copies.try_next().await? {
+            if !self.damage.has(&copy) {
+                return Ok(Some(copy));
+            }
+            damaged = Some(copy);
+        }
+        Ok(damaged)
     }
 
     pub(crate) async fn is_whole(&self, copy: &BlobCopy) -> Result<bool, BucketError> {
@@ -182,6 +193,7 @@ impl Bucket {
 
     /// Declares that all parts of a copy are written.
     pub(crate) async fn finish(&self, copy: &BlobCopy) -> Result<(), BucketError> {
+        self.damage.forget(copy);
         Ok(self.store.put(&copy.mark(&self.root), PutPayload::new()).await?)
     }
 
@@ -231,14 +243,14 @@ impl Bucket {
 
     /// Removes a copy. Its mark goes first, so that a crash leaves no mark without parts.
     async fn remove(&self, copy: &BlobCopy) -> Result<(), BucketError> {
+        self.damage.forget(copy);
         self.note_size(copy.digest, None);
         self.delete(vec![copy.mark(&self.root)]).await?;
         self.delete((0..part_count(copy.size_bytes)).map(|number| copy.part(&self.root, number)).collect())
             .await
     }
 
-    /// The content of a copy from `offset` on. The last piece comes only after the whole content is verified. A damaged
-    /// copy is removed, so that the next read takes another one, and a client can send the blob again.
+    /// The content of a copy from `offset` on. The last piece comes only after the whole content is verified.
     pub(crate) fn reader(self: &Arc<Bucket>, copy: BlobCopy, offset: u64) -> Pieces {
         self.read_from(copy, offset, Some(StreamDigest::new()))
     }
@@ -290,7 +302,11 @@ impl Reading {
                 self.read_bytes += piece.len() as u64;
                 let Some(hash) = &mut self.hash else { return Ok(piece) };
                 *hash = hashed(hash.clone(), vec![piece.clone()]).await?;
-                if self.read_bytes < size_bytes || hash.clone().finish() == (size_bytes, digest) {
+                if self.read_bytes < size_bytes {
+                    return Ok(piece);
+                }
+                if hash.clone().finish() == (size_bytes, digest) {
+                    self.bucket.damage.forget(&self.copy);
                     return Ok(piece);
                 }
                 break;
@@ -309,8 +325,7 @@ impl Reading {
             }
             self.next_part += 1;
         }
-        tracing::warn!(blob = %digest, copy = self.copy.name(), "removing a damaged copy from the bucket");
-        drop(self.bucket.remove(&self.copy).await);
+        self.bucket.note_damage(self.copy);
         Err(BlobError::Damaged {
             digest,
             found: self.hash.take().map_or(Digest::ZERO, |hash| hash.finish().1),

@@ -96,7 +96,9 @@ impl Bucket {
         }
         self.uploads.locked().remove(&copy);
         if hash.finish() != (copy.size_bytes, copy.digest) {
-            return self.remove(&copy).await.map(|()| Progress::Mismatch);
+            // The parts of a copy that was whole are not this sender's fault, and it has the file to replace them.
+            let next = if self.is_whole(&copy).await? { Progress::Lacks(0) } else { Progress::Mismatch };
+            return self.remove(&copy).await.map(|()| next);
         }
         self.finish(&copy).await?;
         self.note_size(copy.digest, Some(copy.size_bytes));

@@ -173,8 +173,9 @@ pub(super) async fn serve(
     offset: u64,
 ) -> Result<Response, Refusal> {
     const MEDIA_TYPE: &str = "application/octet-stream";
-    const MISSING_BLOB: &str = "no server that answers has it; if all servers run, a disk or a restored backup has lost \
-                                it, and `grey job rerun --task` runs the task again";
+    const MISSING_BLOB: &str = "no server that answers has it; if all servers run, a disk, the bucket or a restored backup \
+                                has lost it. `grey job rerun --task` runs the task again; a cached task needs a \
+                                new submission with `--cache=refresh`";
     let what = if class == Class::Logs { "the log" } else { "the output file" };
     node.retention.must_not_be_deleted(facts.job, format_args!("{what} of task {}", facts.task))?;
     match content {
