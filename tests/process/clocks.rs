@@ -16,10 +16,12 @@ fn grey_at(home: &Home, shift: &str, arguments: &[&str]) -> Ran {
     Ran::of(command.env("GREY_RETAIN_LOGS", "2s").output().unwrap())
 }
 
-/// Restarts the cluster, and waits for a scan.
+/// Restarts the cluster, checks the proof of a new task, and waits for a scan.
 fn restart_at(home: &Home, shift: &str) {
     assert_eq!(home.grey(&["down"]).status, 0);
-    assert_eq!(grey_at(home, shift, &["run", "--", "true"]).status, 0);
+    assert_eq!(grey_at(home, shift, &["run", "--proof", "proof.json", "--", "true"]).status, 0);
+    let verified = home.grey(&["verify", "proof.json"]);
+    assert_eq!(verified.status, 0, "{shift}: {}{}", verified.text, verified.errors);
     wait_until("a scan has ended", || retention(home)["looked_at_ms"].is_u64());
 }
 

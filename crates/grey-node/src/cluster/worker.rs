@@ -188,6 +188,7 @@ fn on_registration(place: Arc<Place>, has_registered: Arc<AtomicBool>) -> Box<dy
 
 /// Tells the worker's thread of a renewed certificate.
 fn tell_certificate(worker: &Sender<WorkerMessage>, credentials: &NodeCredentials) {
+    crate::worker::date::date_attempts_under(credentials.certificate());
     match signer_of(credentials) {
         Ok(Signer { certificate, tier, .. }) => {
             drop(worker.send(WorkerMessage::Certified(certificate, Box::new(tier))))
@@ -234,6 +235,7 @@ async fn work(
 ) -> Result<Membership, NodeError> {
     let data_dir = config.data_dir.as_path();
     let disk = DirectoryDisk::open(data_dir).map_err(NodeError::io("open", data_dir.display()))?;
+    crate::worker::date::date_attempts_under(credentials.certificate());
     let (signer, tls_key) = (signer_of(&credentials)?, tls_key_of_seed(&joining.tls_seed));
     let (link, found) = ClusterLink::new(signer.cluster, &credentials.tls, credentials.servers())?;
     let link = link.with_detours(&config.servers)?;
@@ -283,7 +285,7 @@ async fn work(
         find_servers(configured, link.dialler.clone(), found.clone(), has_registered.clone()),
     );
     let here = here(&process, blobs, worker.clone(), doubt.clone());
-    crate::worker::date::follow_cluster_time(link.troubles.clone());
+    crate::worker::date::watch_clock(link.troubles.clone());
     spawn_task("link", link_to_leader(servers.clone(), signer.cluster, found, said, here, seed));
     let ((calls, call), told) = (watch::channel(RenewalCall::default()), worker.clone());
     spawn_task("follow-renewal-calls", follow_renewal_calls(servers, calls));

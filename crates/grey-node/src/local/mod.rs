@@ -276,6 +276,7 @@ async fn start(
     processes.network.allow.clone_from(&options.network_allow);
     let executors = Executors::start(processes, threads.worker.0.clone())?;
     let sandbox = executors.process.capabilities().sandbox.name().to_owned();
+    crate::worker::date::date_attempts_under(&identity.worker_certificate);
     let node_options = NodeOptions {
         server: SERVER,
         data_dir,

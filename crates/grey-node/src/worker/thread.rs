@@ -33,12 +33,12 @@ use super::inputs::{Inputs, MAX_BUCKET_WAIT};
 use super::outbox::Outbox;
 use super::own_binary;
 use crate::blobs::item_lists;
-use crate::clock::wall_ms;
 use crate::error::{GatherError, NodeError};
 use crate::messages::{Message, Received, WorkerMessage};
 use crate::metrics::WorkerSample;
 use crate::traces::Traces;
 use crate::troubles::Troubles;
+use crate::worker::date::attempt_date_ms;
 
 /// How many messages are handled before the agent's outputs are executed.
 const MESSAGES_PER_TURN: usize = 4_096;
@@ -285,7 +285,7 @@ impl Worker {
                 {
                     answers.send_replace(Some(*digest));
                 }
-                self.agent.receive(message, wall_ms());
+                self.agent.receive(message, attempt_date_ms());
             }
             WorkerMessage::SaveState(attempt, content, age) => {
                 self.agent.save_state(attempt, *content, u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
@@ -571,7 +571,11 @@ impl Worker {
         let (result, usage) = match (pending.stop, outcome) {
             (None, Ok(_)) if self.agent.is_parked(&execution.attempt) => {
                 let reason = "it gave up its CPUs while its inputs waited for the bucket";
-                unstarted(Outcome::Infrastructure, &[AttemptResult::RETURNED, reason].concat(), wall_ms())
+                unstarted(
+                    Outcome::Infrastructure,
+                    &[AttemptResult::RETURNED, reason].concat(),
+                    attempt_date_ms(),
+                )
             }
             (None, Ok(Received { item, gathered })) => {
                 if let Some(record) = self.agent.received(execution.attempt, item.as_ref(), &gathered) {
@@ -580,14 +584,18 @@ impl Worker {
                 self.save_states(&execution);
                 return self.wiring.process.start(execution);
             }
-            (Some(reason), _) => stopped_before_start(reason, wall_ms()),
-            (None, Err(GatherError::Refused(reason))) => unstarted(Outcome::InputRefused, &reason, wall_ms()),
+            (Some(reason), _) => stopped_before_start(reason, attempt_date_ms()),
+            (None, Err(GatherError::Refused(reason))) => {
+                unstarted(Outcome::InputRefused, &reason, attempt_date_ms())
+            }
             (None, Err(GatherError::Absent(reason))) => {
-                unstarted(Outcome::Infrastructure, &reason, wall_ms())
+                unstarted(Outcome::Infrastructure, &reason, attempt_date_ms())
             }
-            (None, Err(GatherError::Failed(reason))) => {
-                unstarted(Outcome::Infrastructure, &format!("an input cannot be read: {reason}"), wall_ms())
-            }
+            (None, Err(GatherError::Failed(reason))) => unstarted(
+                Outcome::Infrastructure,
+                &format!("an input cannot be read: {reason}"),
+                attempt_date_ms(),
+            ),
         };
         self.has_result(execution.attempt, result, usage);
     }

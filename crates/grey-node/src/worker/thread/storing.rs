@@ -13,9 +13,9 @@ use tokio::task::AbortHandle;
 use tracing::Instrument;
 
 use super::{Drain, LEAVE_TIMEOUT, Worker, WorkerWiring};
-use crate::clock::wall_ms;
 use crate::messages::WorkerMessage;
 use crate::troubles::Raised;
+use crate::worker::date::attempt_date_ms;
 use crate::worker::outputs::{inline, keep};
 use crate::worker::progress::{Progress, dropped_checkpoint};
 use crate::worker::saver::{Answers, Saver, Saving};
@@ -119,7 +119,7 @@ impl Worker {
     }
 
     fn end_unstored(&mut self, attempt: AttemptId, message: &str) {
-        let (mut result, usage) = unstarted(Outcome::Infrastructure, message, wall_ms());
+        let (mut result, usage) = unstarted(Outcome::Infrastructure, message, attempt_date_ms());
         if let Some(storing) = self.storing.remove(&attempt) {
             storing.task.abort();
             result.added.influences = storing.influences;
