@@ -4,7 +4,7 @@
 use grey_core::{AttemptId, Devices, Phase, Resources, State, TaskId, TaskRange, TaskSpec, expected_wait_us};
 use grey_store::StoreError;
 
-use super::quota_wait::waits_for_removal;
+use super::quota::wait::waits_for_removal;
 use super::waiting_reason::closed_reason;
 use crate::clock::wall_ms;
 use crate::history::records::Records;

@@ -67,8 +67,8 @@ pub(crate) fn guarantee_warning(state: &State) -> Option<String> {
             _ => row.capacity.cpu_millicores,
         });
         let offered = offered.fold(0, u64::saturating_add);
-        let [guaranteed, has] = [*sum, offered].map(|amount| super::quota_wait::amount(limited, amount));
-        let what = super::quota_wait::resource(limited);
+        let [guaranteed, has] = [*sum, offered].map(|amount| super::quota::wait::amount(limited, amount));
+        let what = super::quota::wait::resource(limited);
         (*sum > offered).then(|| {
             format!("the guarantees of all tenants are {guaranteed}{what}, and the workers have {has}")
         })

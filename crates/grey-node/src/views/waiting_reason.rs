@@ -8,7 +8,7 @@ use grey_core::{
     WorkerId, amount, has_mount,
 };
 
-use super::quota_wait;
+use super::quota;
 use crate::node::Node;
 use crate::worker::is_waiting_for_room;
 
@@ -85,7 +85,7 @@ pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: 
     // A task that no worker takes waits for a worker first.
     let is_feasible =
         state.workers().values().any(|worker| worker.suits(spec)) && closed_reason(state, spec).is_none();
-    let quota = is_feasible.then(|| quota_wait::waits_for(state, task)).flatten();
+    let quota = is_feasible.then(|| quota::wait::waits_for(state, task)).flatten();
     quota
         .or_else(|| quota_reserved(state, task, spec))
         .or_else(|| owners_reason(state, job, spec))

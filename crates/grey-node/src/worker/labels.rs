@@ -9,7 +9,7 @@ use std::time::Duration;
 use grey_core::{ADDRESS_LABEL, label_value, limits};
 use tokio::sync::watch;
 
-use super::mounts::Mounts;
+use super::inputs::mounts::Mounts;
 use crate::config::{HostPort, MountConfig, all_labels};
 use crate::error::NodeError;
 use crate::membership::ServerPlace;

@@ -128,7 +128,7 @@ pub(crate) async fn status(node: &Node, scope: Scope, stale: bool) -> Result<Clu
             guarantee_warning: sharing::guarantee_warning(state),
             sampling: Some(sampling_status(state)).filter(|status| status.on || status.suspected > 0),
             unisolated_tenants: unisolated_tenants(state),
-            uncapped_tenants: crate::views::quota_caps::uncapped_tenants(state),
+            uncapped_tenants: crate::views::quota::caps::uncapped_tenants(state),
             understood_by_all: state.understood_by_all(),
             service_half_life_ms: state.service_half_life_ms(),
             issuing_key: issuing.as_ref().and_then(|issuing| issuing.status()),

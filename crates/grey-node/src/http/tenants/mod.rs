@@ -65,7 +65,7 @@ fn status(
             unused_uploads_bytes: Some(state.unused_upload_bytes(id)).filter(|bytes| *bytes > 0),
         }),
         quota: quota::shown(state, id, tenant, rate),
-        quota_parts: crate::views::quota_caps::of_tenant(state, id),
+        quota_parts: crate::views::quota::caps::of_tenant(state, id),
         least_isolation: state.isolation_setting(Some(id)).map(|least| least.name().to_owned()),
         widest_network: state.network_setting(Some(id)).map(|widest| widest.name().to_owned()),
         disconnect: crate::views::disconnect::setting(state, Some(id)),

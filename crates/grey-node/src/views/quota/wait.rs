@@ -3,7 +3,7 @@
 use grey_core::{LimitUsage, QuotaResource, State as Replicated, TaskId, TenantId};
 
 /// An amount with its unit.
-pub(super) fn amount(limited: &QuotaResource, amount: u64) -> String {
+pub(in crate::views) fn amount(limited: &QuotaResource, amount: u64) -> String {
     match limited {
         QuotaResource::Memory | QuotaResource::GuaranteedMemory | QuotaResource::Storage => {
             grey_core::amount::size(amount)
@@ -15,7 +15,7 @@ pub(super) fn amount(limited: &QuotaResource, amount: u64) -> String {
     }
 }
 
-pub(super) fn resource(limited: &QuotaResource) -> String {
+pub(in crate::views) fn resource(limited: &QuotaResource) -> String {
     match limited {
         QuotaResource::Memory | QuotaResource::GuaranteedMemory => " of memory".to_owned(),
         QuotaResource::Storage => " of storage".to_owned(),

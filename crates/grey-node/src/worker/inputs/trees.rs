@@ -9,9 +9,9 @@ use grey_core::{BlobReference, TaskSpec, TaskTree};
 use grey_image::{ImageSettings, Tree, TreeCache, TreeError};
 use grey_proof::{Digest, DigestBuilder};
 
-use super::inputs::Inputs;
-use super::room_wait::{RoomWait, waits_for_room};
+use super::Inputs;
 use crate::error::{GatherError, NodeError};
+use crate::worker::room_wait::{RoomWait, waits_for_room};
 
 /// The directory of unpacked trees, in the data directory.
 const DIRECTORY: &str = "trees";

@@ -1,5 +1,10 @@
 //! Fetches the inputs of an attempt.
 
+pub(super) mod gather;
+pub(super) mod items;
+pub(super) mod mounts;
+pub(super) mod trees;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,11 +18,11 @@ use grey_core::{AttemptId, BlobReference, DirectoryReference, InputFile, Stage, 
 use grey_proof::Digest;
 use grey_request::ListedItem;
 
-use super::gather::Gatherer;
-use super::items::ItemLists;
-use super::mounts::Mounts;
+use self::gather::Gatherer;
+use self::items::ItemLists;
+use self::mounts::Mounts;
+use self::trees::Trees;
 use super::room_wait::{RoomWait, could_hold, waits_after};
-use super::trees::Trees;
 use crate::blobs::{Blobs, BlobsError, directories};
 use crate::error::GatherError;
 use crate::node_client::Gathered;
