@@ -315,7 +315,7 @@ impl Chaos {
                 let (network, name) = (self.cluster.network(), self.a_leader());
                 network.mute(&name);
                 std::thread::sleep(2 * LASTS);
-                network.unmute(&name);
+                network.heal();
             }
             Fault::NarrowCables => {
                 let network = self.cluster.network();

@@ -36,6 +36,7 @@ mod sharing;
 mod shortage;
 mod token_renewal;
 mod traces;
+mod transfers;
 mod unplaceable_tasks;
 mod upgrade;
 mod uploads;
@@ -44,6 +45,7 @@ mod waiting_times;
 mod webhooks;
 mod weights;
 mod worker_rights;
+mod worker_troubles;
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;

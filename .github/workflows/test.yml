@@ -105,7 +105,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [upgrade, large, chaos, load, seeds, more-seeds, mutants, plain-copy, limits, containers, deployment, install, git-oracle, cache-model, verdict, interop]
+        part: [upgrade, large, hosts, chaos, load, seeds, more-seeds, mutants, plain-copy, limits, containers, deployment, install, git-oracle, cache-model, verdict, interop]
     name: nightly ${{ matrix.part }}
     runs-on: ubuntu-latest
     timeout-minutes: 120

@@ -320,7 +320,8 @@ fn run_and_exec_succeed_during_transfers() {
             command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
         };
         let running: Vec<_> = (0..6).map(|_| start()).collect();
-        assert_eq!(cluster.grey(&["cluster", "transfer"]).status, 0);
+        let transferred = cluster.grey(&["cluster", "transfer"]);
+        assert_eq!(transferred.status, 0, "{}", transferred.errors);
         let inside = cluster.grey(&["task", "exec", "t1", "--", "echo", "hi"]);
         // On a busy machine, the lease can end first.
         let has_restarted =

@@ -27,7 +27,8 @@ fn clippy() -> Result<(), String> {
     run(cargo().args(["clippy", "--locked", "--workspace", "--all-targets"]).args(lints))?;
     // With the same packages, the dependencies keep their features and are not checked again.
     run(cargo()
-        .args(["clippy", "--locked", "--workspace", "--test=upgrade", "--test=large", "--test=interop"])
+        .args(["clippy", "--locked", "--workspace"])
+        .args(["--test=upgrade", "--test=large", "--test=hosts", "--test=interop"])
         .args(lints))
 }
 

@@ -30,7 +30,7 @@ const NEW_SEEDS: Step = Step {
     words: &["test", "--test", "sim", "seeds::", "--", "--nocapture"],
 };
 
-pub const PARTS: [Part; 20] = [
+pub const PARTS: [Part; 21] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
     Part {
         name: "large",
@@ -51,6 +51,7 @@ pub const PARTS: [Part; 20] = [
             },
         ],
     },
+    Part { name: "hosts", steps: &[step(&["test", "--test", "hosts", "--", "--nocapture"])] },
     Part {
         name: "chaos",
         steps: &[

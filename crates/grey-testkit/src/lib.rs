@@ -22,6 +22,8 @@ pub mod forwarding;
 #[cfg(feature = "nodes")]
 mod home;
 #[cfg(feature = "nodes")]
+pub mod hosts;
+#[cfg(feature = "nodes")]
 pub mod machine;
 pub mod manual;
 #[cfg(feature = "nodes")]
@@ -30,6 +32,8 @@ pub mod metrics;
 pub mod network;
 #[cfg(feature = "nodes")]
 mod poll;
+#[cfg(feature = "nodes")]
+pub mod prometheus;
 #[cfg(feature = "nodes")]
 pub mod provider;
 #[cfg(feature = "nodes")]
