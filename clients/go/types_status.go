@@ -89,6 +89,8 @@ type ClusterStatus struct {
 	ForbidsEntering bool `json:"forbids_entering"`
 	// The reason why the cluster cannot keep the guarantees of its tenants, if there is one.
 	GuaranteeWarning string `json:"guarantee_warning"`
+	// The health conditions that hold. Older servers do not send it.
+	Health *HealthStatus `json:"health"`
 	// The key that issues certificates; absent in a local cluster, which has none.
 	IssuingKey *IssuingKeyStatus `json:"issuing_key"`
 	// The leader's number; null when this server knows no leader. Older servers send 0 instead.
@@ -192,6 +194,9 @@ type TaskStatus struct {
 	Command []string `json:"command"`
 	// Present while the cluster waits for an attempt whose worker has lost contact.
 	Disconnected *DisconnectedAttempt `json:"disconnected"`
+	// Names the latest attempt whose last checkpoint did not reach the cluster, and the reason. Lists of tasks do not
+	// have it.
+	DroppedCheckpoint string `json:"dropped_checkpoint"`
 	// Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
 	Index *uint32 `json:"index"`
 	// Its item in its array, as in `GREY_ITEM`,.
@@ -331,6 +336,16 @@ type DisconnectSetting struct {
 	DefaultMS *uint64 `json:"default_ms"`
 	// The cap of every tolerance, in milliseconds; null for none. The lower one of tenant and cluster counts.
 	LongestMS *uint64 `json:"longest_ms"`
+}
+
+// HealthStatus is the health of a cluster. A server that does not lead knows only its own part.
+type HealthStatus struct {
+	// At most 20 findings of each condition, the most urgent first.
+	Findings []HealthFinding `json:"findings"`
+	// The number of all findings of each condition that holds.
+	Counts map[string]uint64 `json:"counts"`
+	// Milliseconds by which the clock of each server is ahead of the cluster's time, by name.
+	ClockOffsetsMS map[string]int64 `json:"clock_offsets_ms"`
 }
 
 // IssuingKeyStatus is the key that issues the cluster's certificates. Times are milliseconds since 1970.
@@ -601,6 +616,26 @@ type DeviceStatus struct {
 	Count uint32 `json:"count"`
 	// Number that the held attempts ask for. It exceeds `count` when some attempts wait for others.
 	AskedFor uint64 `json:"asked_for"`
+}
+
+// HealthFinding describes one case of a health condition.
+type HealthFinding struct {
+	// The name of the condition, such as `worker_lost`. Later versions may add names.
+	Condition string `json:"condition"`
+	// How urgent it is.
+	Severity string `json:"severity"`
+	// The part of the cluster that it concerns, such as `workers`.
+	Subject string `json:"subject"`
+	// This case in one line. It may quote a worker.
+	Detail string `json:"detail"`
+	// The cause and the consequence of the condition.
+	Cause string `json:"cause"`
+	// The operator's next step.
+	Remedy string `json:"remedy"`
+	// The name of the affected node.
+	Node string `json:"node"`
+	// The affected task.
+	Task string `json:"task"`
 }
 
 // StorageUser is a tenant or a job with much content.

@@ -87,6 +87,10 @@ pub(crate) struct Role {
 /// An event that the task of a connection reports.
 #[derive(Debug)]
 pub(crate) enum PeerEvent {
+    /// Spare connections to a server probe it when `wanted` is notified.
+    Probes { server: u64, wanted: std::sync::Weak<tokio::sync::Notify> },
+    /// A server has answered a probe with the leader that it knows.
+    Probed { server: u64, leader: u64 },
     /// A connection is open. Parcels for the peer go into the channel, which the window of the peer's outbox bounds.
     Connected {
         peer: Peer,

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from os import PathLike
 
     from .types import (
+        AcceptClockRequest,
         AuditList,
         BlobCreated,
         BlobParts,
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
         CacheSettings,
         CancelResponse,
         Capacity,
+        ClockStatus,
         ClusterLoad,
         ClusterStatus,
         ContentDeleted,
@@ -521,6 +523,14 @@ class AsyncClient:
     async def set_quota_caps(self, body: QuotaCaps) -> QuotaCaps:
         """Set whether quotas of memory and processors cap tasks."""
         return await self._run(self.client.set_quota_caps, body)
+
+    async def get_clock(self) -> ClockStatus:
+        """Get the confirmed date and the offsets of the servers' clocks."""
+        return await self._run(self.client.get_clock)
+
+    async def accept_clock(self, body: AcceptClockRequest) -> ClockStatus:
+        """Accept the leader's clock, and remove the data that has expired by it."""
+        return await self._run(self.client.accept_clock, body)
 
     async def get_demand(self) -> DemandList:
         """Get the tasks that wait only for a worker, by kind."""

@@ -7,11 +7,13 @@ from urllib.parse import quote
 
 if TYPE_CHECKING:
     from .types import (
+        AcceptClockRequest,
         AuditList,
         BlobParts,
         BlobRequest,
         CacheSettings,
         Capacity,
+        ClockStatus,
         ClusterLoad,
         ContradictionList,
         DemandList,
@@ -198,6 +200,14 @@ class Operations:
     def set_quota_caps(self, body: QuotaCaps) -> QuotaCaps:
         """Set whether quotas of memory and processors cap tasks."""
         return cast("QuotaCaps", self.request("POST", "/v1/cluster/caps", json=body, repeatable=True))
+
+    def get_clock(self) -> ClockStatus:
+        """Get the confirmed date and the offsets of the servers' clocks."""
+        return cast("ClockStatus", self.request("GET", "/v1/cluster/clock"))
+
+    def accept_clock(self, body: AcceptClockRequest) -> ClockStatus:
+        """Accept the leader's clock, and remove the data that has expired by it."""
+        return cast("ClockStatus", self.request("POST", "/v1/cluster/clock", json=body))
 
     def get_demand(self) -> DemandList:
         """Get the tasks that wait only for a worker, by kind."""

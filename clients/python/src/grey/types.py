@@ -99,6 +99,10 @@ Role: TypeAlias = str
 SandboxName: TypeAlias = str
 
 
+# Urgency of a health condition. A `notice` may be intended, or pass by itself.
+SeverityName: TypeAlias = str
+
+
 # State of a stage: `waiting` for other stages, `active`, or one of the states of an ended job.
 StageState: TypeAlias = str
 
@@ -134,6 +138,13 @@ WarningSignal: TypeAlias = str
 
 # State of the delivery of a webhook.
 WebhookStateName: TypeAlias = str
+
+
+class AcceptClockRequest(TypedDict):
+    """Vouches for the leader's clock."""
+
+    # The caller's time, in milliseconds since 1970. It must be within 5 minutes of the leader's.
+    time_ms: int
 
 
 class AuditEntry(TypedDict):
@@ -270,6 +281,24 @@ class Capacity(TypedDict):
     workers: list[EqualWorkers]
 
 
+class _ClockStatus(TypedDict):
+    # Whether this is the time of a majority of several servers.
+    agreed: bool
+    # The time by which output files now outlive their retention time, because only one clock has seen it pass.
+    retention_delay_ms: int
+    # The servers that have answered. A local cluster lists none.
+    servers: list[ServerClock]
+    # The leader's time, in milliseconds since 1970.
+    time_ms: int
+
+
+class ClockStatus(_ClockStatus, total=False):
+    """The cluster's view of the date."""
+
+    # A date that has surely passed, in milliseconds since 1970. Absent until `grey cluster upgrade`.
+    confirmed_ms: int | None
+
+
 class ClusterLoad(TypedDict):
     """The load of the cluster over the last hour, or since the start of the server that answers."""
 
@@ -326,6 +355,7 @@ class ClusterStatus(_ClusterStatus, total=False):
     forbids_entering: bool
     # The reason why the cluster cannot keep the guarantees of its tenants, if there is one.
     guarantee_warning: str | None
+    health: HealthStatus | None
     issuing_key: IssuingKeyStatus | None
     # The leader's number; null when this server knows no leader. Older servers send 0 instead.
     leader: int | None
@@ -778,6 +808,44 @@ class GuaranteeRequest(TypedDict, total=False):
     memory_bytes: int | None
 
 
+class _HealthFinding(TypedDict):
+    # The cause and the consequence of the condition.
+    cause: str
+    # The name of the condition, such as `worker_lost`. Later versions may add names.
+    condition: str
+    # This case in one line. It may quote a worker.
+    detail: str
+    # The operator's next step.
+    remedy: str
+    # How urgent it is.
+    severity: SeverityName
+    # The part of the cluster that it concerns, such as `workers`.
+    subject: str
+
+
+class HealthFinding(_HealthFinding, total=False):
+    """One case of a health condition."""
+
+    # The name of the affected node.
+    node: str | None
+    # The affected task.
+    task: str | None
+
+
+class _HealthStatus(TypedDict):
+    # The number of all findings of each condition that holds.
+    counts: dict[str, int]
+    # At most 20 findings of each condition, the most urgent first.
+    findings: list[HealthFinding]
+
+
+class HealthStatus(_HealthStatus, total=False):
+    """The health of a cluster. A server that does not lead knows only its own part."""
+
+    # Milliseconds by which the clock of each server is ahead of the cluster's time, by name.
+    clock_offsets_ms: dict[str, int]
+
+
 class _Identity(TypedDict):
     # Name of the token, or `owner` for requests over the node's own socket.
     name: str
@@ -1173,6 +1241,8 @@ class _MachinePool(TypedDict):
 class MachinePool(_MachinePool, total=False):
     """A pool of machines that an autoscaler can start."""
 
+    # Why its machines fail, if they do. The cluster's health shows the first 1,000 characters.
+    failure: str | None
     # The owner of its workers.
     owner: str | None
 
@@ -1854,6 +1924,15 @@ class SecretsKeyStatus(_SecretsKeyStatus, total=False):
     remaining: int | None
 
 
+class ServerClock(TypedDict):
+    """The clock of one server's machine."""
+
+    # The server's name.
+    name: str
+    # The milliseconds by which it is ahead of `time_ms`; negative if it is behind.
+    offset_ms: int
+
+
 class _ServerStatus(TypedDict):
     # Number of committed entries that it lacks. If it has not answered the current leader, only entries since the
     # election count.
@@ -2312,6 +2391,9 @@ class TaskStatus(_TaskStatus, total=False):
     """A task."""
 
     disconnected: DisconnectedAttempt | None
+    # Names the latest attempt whose last checkpoint did not reach the cluster, and the reason. Lists of tasks do not
+    # have it.
+    dropped_checkpoint: str | None
     # Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
     index: int | None
     # Its item in its array, as in `GREY_ITEM`,.

@@ -27,7 +27,7 @@ pub const NEWEST_FEATURE_LEVEL: u16 = OPEN_LEVEL;
 pub const fn draft_of(level: u16) -> Option<u32> {
     match level {
         35 => Some(4),
-        36 => Some(3),
+        36 => Some(4),
         _ => None,
     }
 }
@@ -163,3 +163,6 @@ pub const ENTERING_LEVEL: u16 = OPEN_LEVEL;
 
 /// Introduces owners of workers, Unix users of tenants, charges of uploads, samples, and verdicts in the log.
 pub const TRUST_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces confirmed time, a tolerance while inputs are fetched, and the removal of expired certificates.
+pub const RESILIENCE_LEVEL: u16 = OPEN_LEVEL;
