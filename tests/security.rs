@@ -425,7 +425,9 @@ fn security_module_raises_tier_until_its_registers_change() {
     );
     // When: other software is measured, and the worker renews its certificate. Then: it loses the tier.
     module.extend_register(16);
-    cluster.clock().set("w1", HOUR_S * 3 / 4);
+    for machine in ["operator", "s1", "w1"] {
+        cluster.clock().set(machine, HOUR_S * 3 / 4);
+    }
     wait_until("the tier falls", || cluster.node("w1").unwrap()["tier"] == "none");
     let note = cluster.node("w1").unwrap()["appraisal"]["note"].as_str().unwrap().to_owned();
     assert!(note.contains("measurement_not_allowed"), "{note}");
