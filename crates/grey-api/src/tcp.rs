@@ -11,7 +11,7 @@ use tokio::time::timeout;
 /// The shortest wait before a retransmission, in place of Linux's 200 ms. Peers delay acknowledgements by 40 ms.
 pub const MIN_RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(50);
 /// The idle time after which an HTTP/1.1 connection is not used again. Servers close it after 30 s. If that packet is
-/// lost or under way, a request on it fails with an unknown outcome.
+/// lost or in flight, a request on it fails with an unknown outcome.
 pub const MAX_IDLE_TIME: Duration = Duration::from_secs(20);
 /// The kernel repeats a lost SYN only after 1 s, so further sockets fill that second.
 const NEXT_SOCKET_AFTER: Duration = Duration::from_millis(200);
