@@ -62,6 +62,7 @@ fn tasks() -> Vec<Row> {
         ("restarts, after which it cannot requeue itself", count(limits::RESTARTS)),
         ("`mounts`, also of a worker", count(limits::MOUNTS)),
         ("`trees`", count(limits::TREES)),
+        ("`environment_layers`", count(limits::ENVIRONMENT_LAYERS)),
         ("layers of an image from a registry", count(limits::IMAGE_LAYERS)),
         ("path of a mount or a tree", size(limits::PLACE_BYTES)),
         ("lowest cap on memory", size(limits::MIN_MEMORY_CAP_BYTES)),

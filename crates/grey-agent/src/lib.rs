@@ -20,4 +20,4 @@ pub use executor::{
     ExecutorEvent, OutputStream, SecretValues, StateError, StopReason, Tail,
 };
 pub use lease::WorkerLeaseOptions;
-pub use surroundings::{SharedDirectory, ShownDevice, ShownFile, ShownTree, Surroundings};
+pub use surroundings::{SharedDirectory, ShownDevice, ShownFile, ShownLayer, ShownTree, Surroundings};

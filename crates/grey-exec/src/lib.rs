@@ -19,6 +19,7 @@ mod attempt;
 mod cgroup;
 mod directory;
 mod encoding;
+mod environment;
 mod error;
 mod exec;
 #[doc(hidden)]

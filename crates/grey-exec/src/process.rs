@@ -494,6 +494,7 @@ fn abilities(
         Ability::Secrets => shim_client.takes_secrets(),
         Ability::ArrayPart => true,
         Ability::Workdir => shim_client.takes_workdirs(),
+        Ability::EnvironmentLayers => shim_client.takes_environments(),
         Ability::Warning => shim_client.takes_warnings(),
         _ => shim_client.takes_grace(),
     };

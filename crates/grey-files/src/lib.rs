@@ -7,6 +7,7 @@ mod error;
 mod exclusions;
 mod git;
 mod ignore;
+pub mod layer;
 mod links;
 mod paths;
 mod remark;

@@ -1,17 +1,19 @@
 //! Unpacked trees of a worker, by the digests of their archives.
 
 use std::collections::BTreeMap;
-use std::fs::{DirBuilder, File};
+use std::fs::{DirBuilder, File, Permissions};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
+use grey_files::layer::stamp_of_layer;
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::{Layers, unpack_archive};
+use crate::environment::{LayerPlace, LayerSettings, change_modes, install};
 use crate::error::TreeError;
 use crate::image::ImageSettings;
 
@@ -28,6 +30,7 @@ const MAX_REFUSED: usize = 256;
 struct Facts {
     size_bytes: u64,
     image: Option<ImageSettings>,
+    layer: Option<Arc<LayerSettings>>,
 }
 
 /// A tree in use. It stays until this value is dropped.
@@ -39,6 +42,8 @@ pub struct Tree {
     pub root: PathBuf,
     /// The settings of the image, if it is one.
     pub image: Option<ImageSettings>,
+    /// The settings of the layer of an environment, if it is one.
+    pub layer: Option<Arc<LayerSettings>>,
     state: Arc<Mutex<State>>,
 }
 
@@ -75,6 +80,26 @@ fn locked(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Removes a directory, also one with a layer that has lost the permission to write.
+fn remove(directory: &Path) -> io::Result<()> {
+    match std::fs::remove_dir_all(directory) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            // The removal reports an entry that has kept its mode.
+            drop(change_modes(directory, |mode| mode | 0o700));
+            std::fs::remove_dir_all(directory)
+        }
+        removed => removed,
+    }
+}
+
+impl Tree {
+    /// Whether it still has the files that were unpacked. For an exposed layer, this looks at each file.
+    pub fn is_intact(&self) -> bool {
+        let stamp = self.layer.as_ref().and_then(|layer| layer.stamp);
+        stamp.is_none_or(|stamp| stamp_of_layer(&self.root).is_ok_and(|now| now == stamp))
+    }
+}
+
 impl Drop for Tree {
     fn drop(&mut self) {
         if let Some(kept) = locked(&self.state).trees.get_mut(&self.digest) {
@@ -91,11 +116,15 @@ fn find(directory: &Path) -> io::Result<Vec<(SystemTime, Digest, Facts)>> {
         let digest = path.file_name().and_then(|name| name.to_str()?.parse::<Digest>().ok());
         let facts = File::open(path.join(FACTS)).and_then(|file| {
             let used = file.metadata()?.modified()?;
-            Ok((used, serde_json::from_reader::<_, Facts>(file)?))
+            Ok((used, serde_json::from_reader::<_, Facts>(io::BufReader::new(file))?))
         });
         match (digest, facts) {
-            (Some(digest), Ok((used, facts))) => found.push((used, digest, facts)),
-            _ if path.is_dir() => std::fs::remove_dir_all(&path)?,
+            (Some(digest), Ok((used, facts)))
+                if !facts.layer.as_ref().is_some_and(|layer| layer.is_of_earlier_boot()) =>
+            {
+                found.push((used, digest, facts))
+            }
+            _ if path.is_dir() => remove(&path)?,
             _ => std::fs::remove_file(&path)?,
         }
     }
@@ -127,6 +156,26 @@ impl TreeCache {
         (state.trees.len(), state.trees.values().map(|kept| kept.facts.size_bytes).sum())
     }
 
+    /// The directory that has the files of a tree once it is unpacked.
+    pub fn root_of(&self, digest: &Digest) -> PathBuf {
+        self.directory.join(digest.to_string()).join(ROOT)
+    }
+
+    /// Removes a tree. Returns false if it stays, because others use it.
+    ///
+    /// # Errors
+    /// The errors of the system.
+    pub fn discard(&self, tree: Tree) -> Result<bool, TreeError> {
+        let digest = tree.digest;
+        drop(tree);
+        let state = locked(&self.state);
+        match state.trees.get(&digest).map(|kept| kept.users) {
+            None => Ok(true),
+            Some(0) => self.evict(state, &digest).map(|()| true),
+            Some(_) => Ok(false),
+        }
+    }
+
     /// A tree that was unpacked before.
     pub fn get(&self, digest: &Digest) -> Option<Tree> {
         let mut state = locked(&self.state);
@@ -138,19 +187,20 @@ impl TreeCache {
             // An operator has freed disk space. Remaining files would block the next unpacking.
             state.trees.remove(digest);
             drop(state);
-            drop(std::fs::remove_dir_all(&directory));
+            drop(remove(&directory));
             return None;
         }
         (kept.used, kept.users) = (uses, kept.users + 1);
         // The next process evicts trees in the order of these times.
         let touched = File::options().append(true).open(directory.join(FACTS));
         drop(touched.and_then(|facts| facts.set_modified(SystemTime::now())));
-        let Facts { size_bytes, image } = kept.facts.clone();
+        let Facts { size_bytes, image, layer } = kept.facts.clone();
         Some(Tree {
             digest: *digest,
             size_bytes,
             root: directory.join(ROOT),
             image,
+            layer,
             state: self.state.clone(),
         })
     }
@@ -174,6 +224,21 @@ impl TreeCache {
         archive: (&Path, &Layers),
         others: &[Tree],
     ) -> Result<Tree, TreeError> {
+        self.unpack_as(digest, archive, None, others)
+    }
+
+    /// Like [`TreeCache::unpack_beside`]. With a `place`, the archive is a layer of an environment, and `digest` must
+    /// depend on that place.
+    ///
+    /// # Errors
+    /// Also [`TreeError::Refused`] if the layer's manifest is wrong.
+    pub fn unpack_as(
+        &self,
+        digest: &Digest,
+        archive: (&Path, &Layers),
+        place: Option<&LayerPlace>,
+        others: &[Tree],
+    ) -> Result<Tree, TreeError> {
         if let Some(tree) = self.get(digest) {
             return Ok(tree);
         }
@@ -183,7 +248,7 @@ impl TreeCache {
         let unfinished = self.unfinished();
         let (mut reserved_bytes, mut may_fit_alone) = (0_u64, false);
         let others_bytes = others.iter().fold(0, |sum: u64, tree| sum.saturating_add(tree.size_bytes));
-        let unpacked = self.write(&unfinished, archive, &mut |more| {
+        let unpacked = self.write(&unfinished, archive, place, &mut |more| {
             self.check_size(reserved_bytes.saturating_add(more), others_bytes)
                 .inspect_err(|_| may_fit_alone = others_bytes > 0)?;
             self.reserve(more)?;
@@ -212,7 +277,7 @@ impl TreeCache {
                 }
                 drop(state);
                 // The next start removes what is left.
-                drop(std::fs::remove_dir_all(&unfinished));
+                drop(remove(&unfinished));
                 Err(error)
             }
         }
@@ -228,6 +293,7 @@ impl TreeCache {
         &self,
         directory: &Path,
         (archive, layers): (&Path, &Layers),
+        place: Option<&LayerPlace>,
         reserve: &mut dyn FnMut(u64) -> Result<(), TreeError>,
     ) -> Result<Facts, TreeError> {
         let root = directory.join(ROOT);
@@ -236,11 +302,17 @@ impl TreeCache {
             .mode(0o755)
             .create(&root)
             .map_err(TreeError::io("create", root.display()))?;
-        let (size_bytes, image) = unpack_archive(archive, layers, directory, &root, reserve)?;
-        let facts = Facts { size_bytes, image };
+        std::fs::set_permissions(&root, Permissions::from_mode(0o755))
+            .map_err(TreeError::io("create", root.display()))?;
+        let (mut size_bytes, image) = unpack_archive(archive, layers, directory, &root, reserve)?;
+        let mut grow = |more_bytes| reserve(more_bytes).map(|()| size_bytes += more_bytes);
+        let layer = place.map(|place| install(&root, place, &mut grow).map(Arc::new)).transpose()?;
+        let facts = Facts { size_bytes, image, layer };
         let written = || -> io::Result<()> {
-            use std::os::unix::fs::PermissionsExt;
-            std::fs::set_permissions(&root, std::fs::Permissions::from_mode(0o755))?;
+            if facts.layer.is_some() {
+                // `find` removes it after a power cut.
+                return std::fs::write(directory.join(FACTS), serde_json::to_vec(&facts)?);
+            }
             // After a power cut, a tree with its facts must be complete.
             rustix::fs::syncfs(File::open(&root)?)?;
             let file = File::create_new(directory.join(FACTS))?;
@@ -275,17 +347,21 @@ impl TreeCache {
             }
             let unused = state.trees.iter().filter(|(_, kept)| kept.users == 0);
             let digest = unused.min_by_key(|(_, kept)| kept.used).map(|(digest, _)| *digest);
-            let digest = digest.ok_or(TreeError::NoRoom)?;
-            state.trees.remove(&digest);
-            state.next += 1;
-            let (place, removed) = (
-                self.directory.join(digest.to_string()),
-                self.directory.join(format!("{UNFINISHED}{}", state.next)),
-            );
-            // Under the lock, so that nobody unpacks the same archive before the old tree has moved.
-            std::fs::rename(&place, &removed).map_err(TreeError::io("remove", place.display()))?;
-            drop(state);
-            std::fs::remove_dir_all(&removed).map_err(TreeError::io("remove", removed.display()))?;
+            self.evict(state, &digest.ok_or(TreeError::NoRoom)?)?;
         }
+    }
+
+    /// Removes a tree that nobody uses.
+    fn evict(&self, mut state: MutexGuard<'_, State>, digest: &Digest) -> Result<(), TreeError> {
+        state.trees.remove(digest);
+        state.next += 1;
+        let (place, removed) = (
+            self.directory.join(digest.to_string()),
+            self.directory.join(format!("{UNFINISHED}{}", state.next)),
+        );
+        // Under the lock, so that nobody unpacks the same archive before the old tree has moved.
+        std::fs::rename(&place, &removed).map_err(TreeError::io("remove", place.display()))?;
+        drop(state);
+        remove(&removed).map_err(TreeError::io("remove", removed.display()))
     }
 }

@@ -22,7 +22,7 @@ pub use devices::devices;
 pub use grey_core::{
     Change, Definition, InputDifference, InputRole, Items, NEWEST_FEATURE_LEVEL, ProgramDifference,
     SandboxLevel, Source, StageSubmission, Submit, TaskSpec, Tier, amount, input_differences, input_role,
-    is_place, limits, program_differences,
+    is_environment_layer, is_place, limits, program_differences,
 };
 pub use items::{INDEX_VARIABLE, ListedItem, MAX_ITEM_LINE_BYTES, names_index, parse_item};
 pub use parse::{named, ranges, refuse, value};

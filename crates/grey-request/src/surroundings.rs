@@ -30,10 +30,10 @@ pub(crate) fn mounts(mut requests: Vec<MountRequest>, tenant: &str) -> Result<Op
     Ok((!mounts.is_empty()).then(|| TaskMounts { tenant: tenant.to_owned(), mounts }))
 }
 
-/// The layers of an image that are blobs of their own.
-pub(crate) fn layers(requests: &[BlobRequest]) -> Result<Option<Vec<BlobReference>>, Problem> {
+/// The layers of an image or an environment.
+pub(crate) fn layers(field: &str, requests: &[BlobRequest]) -> Result<Option<Vec<BlobReference>>, Problem> {
     let blob = |layer: &BlobRequest| {
-        Ok(BlobReference { digest: value("image_layers", &layer.digest)?, size_bytes: layer.size_bytes })
+        Ok(BlobReference { digest: value(field, &layer.digest)?, size_bytes: layer.size_bytes })
     };
     (!requests.is_empty()).then(|| requests.iter().map(blob).collect()).transpose()
 }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use super::pool::{Pool, PoolUse, pools_of};
 use crate::model::{
-    CardPart, Constraints, Devices, ExecutorKind, GpuNeeds, JobId, RequiredOptions, Resources, TaskId,
-    TaskMounts, TaskSpec, TenantId, WorkerChoice,
+    Ability, Architecture, CardPart, Constraints, Devices, ExecutorKind, GpuNeeds, JobId, RequiredOptions,
+    Resources, TaskId, TaskMounts, TaskSpec, TenantId, WorkerChoice,
 };
 use crate::state::State;
 
@@ -24,7 +24,7 @@ pub(crate) struct TaskKind {
     output_limit_bytes: u64,
     devices: Vec<Devices>,
     constraints: Constraints,
-    /// The tags of the task's options.
+    /// The numbers of the abilities that the task needs.
     options: Vec<u16>,
     /// The directories of workers that the task names.
     mounts: Option<TaskMounts>,
@@ -36,14 +36,18 @@ pub(crate) struct TaskKind {
     limited_by: Option<JobId>,
 }
 
-fn tags(options: RequiredOptions) -> impl Iterator<Item = u16> {
-    options.iter().map(|(_, ability)| ability.number())
+fn tags(options: RequiredOptions, architecture: Option<Architecture>) -> impl Iterator<Item = u16> {
+    options
+        .iter()
+        .map(|(_, ability)| ability)
+        .chain(architecture.map(Ability::Architecture))
+        .map(Ability::number)
 }
 
 impl TaskKind {
     /// The kind of a task. `limited_by` is its job, if that has a limit or its tasks avoid nodes.
     pub(crate) fn of(spec: &TaskSpec, limited_by: Option<JobId>) -> TaskKind {
-        let WorkerChoice { options, devices, gpu, constraints, mounts, avoided_nodes: _ } =
+        let WorkerChoice { options, devices, gpu, constraints, architecture, mounts, avoided_nodes: _ } =
             spec.worker_choice();
         let GpuNeeds { part, model, memory_bytes } = gpu;
         TaskKind {
@@ -54,7 +58,7 @@ impl TaskKind {
             output_limit_bytes: spec.output_limit_bytes,
             devices: devices.to_vec(),
             constraints: constraints.clone(),
-            options: tags(options).collect(),
+            options: tags(options, architecture).collect(),
             mounts: mounts.cloned(),
             limited_by,
         }
@@ -62,14 +66,14 @@ impl TaskKind {
 
     /// Whether this is the kind of a task, as [`TaskKind::of`] returns it.
     fn is_of(&self, spec: &TaskSpec, limited_by: Option<JobId>) -> bool {
-        let WorkerChoice { options, devices, gpu, constraints, mounts, avoided_nodes: _ } =
+        let WorkerChoice { options, devices, gpu, constraints, architecture, mounts, avoided_nodes: _ } =
             spec.worker_choice();
         self.resources == spec.resources
             && self.output_limit_bytes == spec.output_limit_bytes
             && self.executor == spec.executor
             && self.devices == devices
             && self.constraints == *constraints
-            && self.options.iter().copied().eq(tags(options))
+            && self.options.iter().copied().eq(tags(options, architecture))
             && self.mounts.as_ref() == mounts
             && gpu
                 == GpuNeeds { part: self.cards.0, model: self.cards.1.as_deref(), memory_bytes: self.cards.2 }

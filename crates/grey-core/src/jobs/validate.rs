@@ -239,6 +239,7 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     }
     let has_note = spec.options.was_empty.or(spec.options.retimed).is_some()
         || spec.options.entered.is_some()
+        || spec.options.tally.is_some()
         || spec.options.user.is_some();
     if spec.is_of_one_attempt() || spec.options.gang_end.is_some() || has_note {
         return refuse("options", "have a value that only the cluster sets", 0);
@@ -307,6 +308,11 @@ fn surroundings(spec: &TaskSpec) -> Result<(), Rejection> {
         if !trees.iter().flatten().any(TaskTree::is_root) {
             return refuse("image_layers", "need an `image`", 0);
         }
+    }
+    if let Some(layers) = &spec.options.environment_layers
+        && !(1..=limits::ENVIRONMENT_LAYERS).contains(&layers.len())
+    {
+        return refuse("environment_layers", "are none or too many", limits::ENVIRONMENT_LAYERS as u64);
     }
     let field = match (mounts, trees) {
         (None, None) => return Ok(()),

@@ -204,6 +204,9 @@ pub const LISTED_BLOBS: usize = 4_096;
 /// Layers of an image that are blobs of their own.
 pub const IMAGE_LAYERS: usize = 256;
 
+/// Layers of a task's environment.
+pub const ENVIRONMENT_LAYERS: usize = 4;
+
 /// Re-executions that verify one result, each on another worker.
 pub const REEXECUTIONS: usize = 8;
 

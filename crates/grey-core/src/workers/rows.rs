@@ -9,8 +9,8 @@ use super::cards::SharedCards;
 use super::quarantine::{Quarantine, QuarantineOptions, WorkerHealth};
 use crate::jobs::Sums;
 use crate::model::{
-    Abilities, Ability, Constraints, Devices, GPU, Resources, SandboxLevel, TaskSpec, Tier, WorkerChoice,
-    WorkerId, multiplied, tail,
+    Abilities, Ability, Architecture, Constraints, Devices, GPU, Resources, SandboxLevel, TaskSpec, Tier,
+    WorkerChoice, WorkerId, multiplied, tail,
 };
 use crate::state::{State, Stop, Transaction};
 use crate::table::Table;
@@ -97,14 +97,23 @@ impl Worker {
 
     /// Whether the worker meets a task's requirements, apart from its resources.
     pub(crate) fn is_of_kind(&self, spec: &TaskSpec) -> bool {
-        let WorkerChoice { options, devices, gpu, constraints, mounts, avoided_nodes } = spec.worker_choice();
+        let WorkerChoice { options, devices, gpu, constraints, architecture, mounts, avoided_nodes } =
+            spec.worker_choice();
         self.meets(constraints)
             && self.has(devices)
             && options.iter().all(|(_, ability)| self.abilities.has(ability))
+            && architecture.is_none_or(|wanted| self.architecture() == Some(wanted))
             && mounts.is_none_or(|mounts| mounts.are_granted_by(&self.labels))
             && avoided_nodes.is_none_or(|nodes| !self.is_among(nodes))
             && gpu.accepts_model(&self.labels)
             && gpu.accepts_memory(&self.labels)
+    }
+
+    /// `None` for a worker of a release that did not announce it.
+    pub fn architecture(&self) -> Option<Architecture> {
+        self.abilities
+            .iter()
+            .find_map(|one| if let Ability::Architecture(own) = one { Some(own) } else { None })
     }
 
     /// The isolation that the worker can enforce.

@@ -1,8 +1,8 @@
 //! Directories of workers that tasks name.
 
 use grey_core::{
-    Abilities, BlobReference, Command, DeclaredMount, Entry, MOUNTS_LEVEL, RegisterWorker, Rejection, State,
-    TREES_LEVEL, TaskId, TaskOptions, TaskSpec, TaskTree, WorkerId, plan,
+    Abilities, Ability, Architecture, BlobReference, Command, DeclaredMount, Entry, MOUNTS_LEVEL,
+    RegisterWorker, Rejection, State, TREES_LEVEL, TaskId, TaskOptions, TaskSpec, TaskTree, WorkerId, plan,
 };
 use grey_proof::Digest;
 
@@ -144,4 +144,69 @@ fn published_form_of_archives_stays() {
     let expected = [&[1, 9, 38, 1, 2, b'/', b'e'][..], &[7; 32], &[0xac, 2]].concat();
     assert_eq!(postcard::to_allocvec(&options).unwrap(), expected);
     assert_eq!(options.feature_level(), TREES_LEVEL);
+}
+
+fn with_layers(seeds: &[u8]) -> TaskSpec {
+    let blob = |seed: &u8| BlobReference { digest: Digest([*seed; 32]), size_bytes: 300 };
+    let mut wanted = spec("a");
+    wanted.options.environment_layers = Some(seeds.iter().map(blob).collect());
+    wanted
+}
+
+#[test]
+fn layers_of_an_environment_are_ordered_inputs_and_need_no_isolation() {
+    let (mut state, _) = founded_at_newest();
+    let [one, other] = [[1, 2], [2, 1]].map(|seeds| with_layers(&seeds));
+    assert_eq!(one.blobs().count(), 2);
+    assert_ne!(one.exec_key(None), other.exec_key(None));
+    assert_ne!(
+        grey_core::Definition::of(&one, false).digests(),
+        grey_core::Definition::of(&other, false).digests()
+    );
+    for (seeds, is_valid) in
+        [(&[][..], false), (&[1], true), (&[1, 2, 3, 4], true), (&[1, 2, 3, 4, 5], false)]
+    {
+        let answer = applied(&mut state, Command::Submit(submit(vec![(with_layers(seeds), 1)]))).answer;
+        assert_eq!(answer.is_ok(), is_valid, "{answer:?}");
+    }
+}
+
+#[test]
+fn task_waits_for_its_architecture_and_does_not_hold_up_others() {
+    let (mut state, _) = founded_at_newest();
+    let join = |state: &mut State, node, name| {
+        let Command::RegisterWorker(body) = register(node, 1, 10, Vec::new()) else {
+            panic!("no registration")
+        };
+        let abilities = Abilities::for_all_options().with([Ability::Architecture(Architecture::named(name))]);
+        applied(state, Command::RegisterWorker(RegisterWorker { abilities, ..body })).answer.unwrap();
+    };
+    let groups = ["aarch64", "x86_64"].map(|name| {
+        let mut wanted = spec(name);
+        wanted.options.architecture = Some(Architecture::named(name));
+        (wanted, 1)
+    });
+    applied(&mut state, Command::Submit(submit(groups.to_vec()))).answer.unwrap();
+    join(&mut state, 1, "x86_64");
+    assert_eq!(placed(&state), [(WorkerId(1), TaskId(2))]);
+    join(&mut state, 2, "aarch64");
+    assert!(placed(&state).contains(&(WorkerId(2), TaskId(1))));
+}
+
+#[test]
+fn only_the_build_of_an_environment_keeps_its_cache_key_with_other_secret_variables() {
+    for (own_binary, argument, is_equal) in [
+        (Some(()), "build-environment", true),
+        (None, "build-environment", false),
+        (Some(()), "other", false),
+    ] {
+        let [one, other] = [1, 2].map(|seed| {
+            let mut build = TaskSpec { command: vec!["@grey".to_owned(), argument.to_owned()], ..spec("a") };
+            build.options.own_binary = own_binary;
+            build.options.read_check = Some(grey_core::ReadCheck::Off);
+            build.options.secret_env = Some(Digest([seed; 32]));
+            grey_core::Selection::of(&build)
+        });
+        assert_eq!(one.differences(&other).is_empty(), is_equal, "{own_binary:?} {argument}");
+    }
 }

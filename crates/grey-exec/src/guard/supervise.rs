@@ -39,8 +39,11 @@ pub(crate) fn supervise(
 ) -> Result<(), Failure> {
     let process = || Failure::at(Stage::Process);
     let signals = system::child_signals().map_err(process())?;
-    let tracer =
-        plan.is_watched.then(|| Tracer::start(thread, &plan.directory)).transpose().map_err(process())?;
+    let tracer = plan
+        .is_watched
+        .then(|| Tracer::start(thread, &plan.directory, &plan.layers))
+        .transpose()
+        .map_err(process())?;
     let (verdict, answer) =
         rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(io::Error::from).map_err(process())?;
     let isolated = plan.fence != Fence::Subreaper;

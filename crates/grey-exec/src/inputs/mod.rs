@@ -14,6 +14,7 @@ use grey_core::{DirectoryReference, InputDirectory, TaskSpec, UnixUser};
 use grey_directory::{
     Blob, DirectoryError, Entry, Index, LARGE_FILE_BYTES, Merkle, Order, Summary, entries_of,
 };
+use grey_files::layer::PROJECT_DIRECTORY;
 use overlay::Layers;
 use placer::Placer;
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
@@ -120,7 +121,8 @@ impl Inputs {
         let files = &execution.spec.inputs;
         let mut directories: Vec<_> = execution.spec.options.directories.iter().flatten().collect();
         let outputs = execution.spec.options.output_paths.as_deref().unwrap_or_default();
-        if files.is_empty() && directories.is_empty() && outputs.is_empty() {
+        let environment = &execution.surroundings.layers;
+        if files.is_empty() && directories.is_empty() && outputs.is_empty() && environment.is_empty() {
             return Ok(());
         }
         if files.len() != execution.inputs.len() {
@@ -145,13 +147,19 @@ impl Inputs {
         for (file, source) in files.iter().zip(&execution.inputs) {
             placer.listed(file, source).map_err(|fault| fault.at(&file.path))?;
         }
+        // The first file at a path stays, so those of the environment go before the project, the last layer first.
+        let mut generated = environment.iter().rev().map(|layer| layer.tree.files.join(PROJECT_DIRECTORY));
         for directory in directories {
+            if directory.is_project() {
+                generated.try_for_each(|source| placer.generated(&source))?;
+            }
             let index = &first.take().map_or_else(|| index_of(execution, directory), Ok)?;
             placer.begin(directory)?;
             self.each_entry(execution, directory, index, &mut |entry, source| {
                 placer.entry(directory, entry, source)
             })?;
         }
+        generated.try_for_each(|source| placer.generated(&source))?;
         outputs
             .iter()
             .filter_map(|path| path.rsplit_once('/'))

@@ -6,7 +6,8 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use grey_core::{InputDirectory, InputFile};
 use grey_directory::{Blob, Entry, Kind, LARGE_FILE_BYTES};
@@ -18,9 +19,12 @@ use super::baseline::NewBaseline;
 use super::overlay::Layers;
 use super::{NotPlaced, Placement};
 use crate::directory::{AttemptDirectory, OPEN_DIRECTORY};
+use crate::reading::digest_of;
 
 /// Bytes that are copied between 2 checks for a stop.
 const COPY_BYTES: u64 = 16 << 20;
+/// The most bytes that a layer adds to the inputs. With hard links, they can be far more than the layer has.
+const MAX_GENERATED_BYTES: u64 = 4 << 30;
 
 /// The content of a file.
 #[derive(Clone, Copy)]
@@ -28,6 +32,8 @@ enum Content<'a> {
     Bytes(&'a [u8]),
     /// A blob, and its place on this machine.
     Stored(Blob, &'a Path),
+    /// A file that is no blob of the cluster, and so is never shared.
+    Copied(Blob, &'a Path),
 }
 
 pub(super) struct Placer<'a> {
@@ -126,6 +132,47 @@ impl<'a> Placer<'a> {
         Ok(())
     }
 
+    /// Copies the files that a layer has for the project, except where an input is in their way.
+    pub(super) fn generated(&mut self, root: &Path) -> Result<(), NotPlaced> {
+        match root.symlink_metadata() {
+            Ok(facts) if facts.is_dir() => {}
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
+            _ => return Ok(()),
+        }
+        let (mut open, mut size_bytes) = (vec![PathBuf::new()], 0u64);
+        while let Some(directory) = open.pop() {
+            for entry in root.join(&directory).read_dir()? {
+                let entry = entry?;
+                let (source, below, facts) =
+                    (entry.path(), directory.join(entry.file_name()), entry.metadata()?);
+                let path = below.as_os_str().as_bytes();
+                size_bytes = size_bytes.saturating_add(facts.len());
+                if size_bytes > MAX_GENERATED_BYTES {
+                    return Err(NotPlaced::Refused(format!(
+                        "a layer of the environment adds more than {} GiB to the project; send large files as inputs",
+                        MAX_GENERATED_BYTES >> 30
+                    )));
+                }
+                let placed = if source.as_os_str().len() >= libc::PATH_MAX as usize {
+                    Err(Errno::NAMETOOLONG)
+                } else if facts.is_dir() {
+                    self.directory(path).map(|()| open.push(below.clone()))
+                } else if facts.is_symlink() {
+                    rustix::fs::symlinkat(source.read_link()?, &self.root, path)
+                        .and_then(|()| self.adopt(path))
+                } else {
+                    let blob = digest_of(File::open(&source)?, io::sink())?;
+                    self.file(path, facts.mode() & 0o100 != 0, Content::Copied(blob, &source))?
+                };
+                match placed {
+                    Ok(()) | Err(Errno::EXIST) => {}
+                    Err(error) => return Err(failure(path, error)),
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Makes the files that follow newer than all inputs, as those of the task itself are.
     pub(super) fn after_inputs(mut self) -> Placer<'a> {
         self.baseline.advance_time();
@@ -199,6 +246,7 @@ impl<'a> Placer<'a> {
         match content {
             Content::Bytes(bytes) => file.write_all(bytes)?,
             Content::Stored(blob, source) => self.fill(&mut file, blob, source)?,
+            Content::Copied(_, source) => io::copy(&mut File::open(source)?, &mut file).map(drop)?,
         }
         if let Some((user, group)) = self.owner() {
             rustix::fs::fchown(&file, user, group).map_err(io::Error::from)?;
@@ -206,7 +254,7 @@ impl<'a> Placer<'a> {
         file.set_modified(self.baseline.time())?;
         self.baseline.add_file(path, &rustix::fs::fstat(&file).map_err(io::Error::from)?, || match content {
             Content::Bytes(bytes) => Blob::of(bytes),
-            Content::Stored(blob, _) => blob,
+            Content::Stored(blob, _) | Content::Copied(blob, _) => blob,
         });
         Ok(Ok(()))
     }

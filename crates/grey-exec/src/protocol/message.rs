@@ -189,6 +189,8 @@ pub(crate) const WORKDIR_TAG: u8 = b'w';
 pub(crate) const WATCH_TAG: u8 = b'v';
 /// Listed by a shim whose guards take a group beside the user, and expect that attempts share users.
 pub(crate) const USERS_TAG: u8 = b'u';
+/// Listed by a shim whose guards take the layers of an environment.
+pub(crate) const ENVIRONMENT_TAG: u8 = b'e';
 
 /// Tags of the messages that this version's shim accepts beyond those of [`PROTOCOL`]. The shim lists them in a file
 /// that it sends with its first message. A shim that sends no file accepts none.
@@ -212,6 +214,7 @@ pub(crate) const ADDED_TAGS: &[u8] = &[
     WATCH_TAG,
     USERS_TAG,
     CONNECTION_TAG,
+    ENVIRONMENT_TAG,
 ];
 
 struct Writer(Vec<u8>);

@@ -37,6 +37,8 @@ const WORKDIR_MARK: [u8; 4] = [0xfe; 4];
 const WATCH_MARK: [u8; 4] = [0xfd; 4];
 /// Stands before [`WATCH_MARK`] in a plan whose task has a channel.
 const CHANNEL_MARK: [u8; 4] = [0xfc; 4];
+/// Precedes the layers of a plan, before [`CHANNEL_MARK`].
+const LAYERS_MARK: [u8; 4] = [0xf0; 4];
 /// With the number of a signal added, asks a guard whose task runs to send it to the main process.
 pub(crate) const CONTROL_SIGNAL: u8 = 0x80;
 /// Asks a guard whose task runs for another program inside of the attempt, with its descriptors. Only for a shim that
@@ -135,6 +137,9 @@ pub(crate) struct Plan {
     pub(crate) command: Vec<Vec<u8>>,
     /// The whole environment, each `NAME=value`.
     pub(crate) environment: Vec<Vec<u8>>,
+    /// The layers of the task's environment below the isolation level `full`, without symlinks in their paths. Shims
+    /// that do not list [`crate::protocol::message::ENVIRONMENT_TAG`] refuse them.
+    pub(crate) layers: Vec<PathBuf>,
     /// Whether a tracer notes the paths that the task uses. Shims that do not list
     /// [`crate::protocol::message::WATCH_TAG`] refuse it.
     pub(crate) is_watched: bool,
@@ -171,6 +176,11 @@ impl Plan {
         for list in [&self.command, &self.environment] {
             put_length(&mut bytes, list.len());
             list.iter().for_each(|item| put(&mut bytes, item));
+        }
+        if !self.layers.is_empty() {
+            bytes.extend_from_slice(&LAYERS_MARK);
+            put_length(&mut bytes, self.layers.len());
+            self.layers.iter().for_each(|layer| put(&mut bytes, layer.as_os_str().as_bytes()));
         }
         if self.has_channel {
             bytes.extend_from_slice(&CHANNEL_MARK);
@@ -220,6 +230,13 @@ impl Plan {
         })?;
         let command = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
         let environment = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
+        let layers = match rest.strip_prefix(&LAYERS_MARK) {
+            None => Vec::new(),
+            Some(listed) => {
+                rest = listed;
+                take_list(&mut rest, |rest| take(rest).map(path)).filter(|layers| !layers.is_empty())?
+            }
+        };
         let has_channel = rest.starts_with(&CHANNEL_MARK);
         rest = rest.strip_prefix(&CHANNEL_MARK).unwrap_or(rest);
         let is_watched = rest.starts_with(&WATCH_MARK);
@@ -253,6 +270,7 @@ impl Plan {
             inputs,
             command,
             environment,
+            layers,
             is_watched,
             has_channel,
             workdir,
@@ -418,6 +436,7 @@ mod tests {
 
     fn plan() -> Plan {
         Plan {
+            layers: Vec::new(),
             is_watched: false,
             has_channel: false,
             workdir: None,
@@ -498,6 +517,7 @@ mod tests {
         }
         let limited = Plan {
             resource_caps: Some(ResourceCaps::default()),
+            layers: vec!["/trees/1".into()],
             is_watched: true,
             has_channel: true,
             workdir: Some("/data".into()),

@@ -79,19 +79,21 @@ struct Known {
 }
 
 pub(super) struct Paths {
-    /// The real path of the attempt's directory.
-    own: Vec<u8>,
+    /// The real paths of the attempt's directory and of its environment. The cache key covers their files.
+    own: Vec<Vec<u8>>,
     known: HashMap<Vec<u8>, Known>,
     pub(super) notes: Notes,
 }
 
 impl Paths {
-    pub(super) fn new(own: Vec<u8>, notes: Notes) -> Paths {
+    pub(super) fn new(own: Vec<Vec<u8>>, notes: Notes) -> Paths {
         Paths { own, known: HashMap::new(), notes }
     }
 
     fn zone(&self, path: &[u8]) -> Zone {
-        if is_within(path, &self.own) || path.get(parent_length(path) + 1..) == Some(PYTHON_CACHE) {
+        if self.own.iter().any(|own| is_within(path, own))
+            || path.get(parent_length(path) + 1..) == Some(PYTHON_CACHE)
+        {
             return Zone::Ignored;
         }
         ZONES.iter().find(|(top, _)| is_within(path, top.as_bytes())).map_or(Zone::Watched, |(_, zone)| *zone)
@@ -122,7 +124,7 @@ impl Paths {
             return;
         }
         // These directories exist for every attempt on every worker.
-        let is_given = is_within(&self.own, path)
+        let is_given = self.own.iter().any(|own| is_within(own, path))
             || [&b"/"[..], b"/tmp", b"/var/tmp", b"/dev/shm", b"/usr/local"].contains(&path);
         let counts = match self.zone(path) {
             Zone::Watched => !is_given || access.has(Access::LIST),

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::process::{PTracer, Pid};
 
@@ -31,13 +31,13 @@ pub(crate) struct Tracer {
 
 impl Tracer {
     /// Forks the tracer for the attempt in this directory. It exits after the last process of the task.
-    pub(crate) fn start(thread: &SingleThread, directory: &Path) -> io::Result<Tracer> {
+    pub(crate) fn start(thread: &SingleThread, directory: &Path, layers: &[PathBuf]) -> io::Result<Tracer> {
         let (socket, theirs) = UnixStream::pair()?;
         if let Forked::Parent(pid) = system::fork(thread)? {
             return Ok(Tracer { pid, socket });
         }
         if system::close_all_but(thread, &[theirs.as_fd()]).is_ok() {
-            trace(theirs, directory);
+            trace(theirs, directory, layers);
         }
         system::exit_now(0)
     }
@@ -66,7 +66,7 @@ fn attach(mut socket: UnixStream, directory: &Path) -> io::Result<Vec<u8>> {
     socket.write_all(&[0]).map(|()| own)
 }
 
-fn trace(socket: UnixStream, directory: &Path) {
+fn trace(socket: UnixStream, directory: &Path, layers: &[PathBuf]) {
     let own = match attach(socket, directory) {
         Ok(own) => own,
         Err(error) => {
@@ -74,6 +74,8 @@ fn trace(socket: UnixStream, directory: &Path) {
                 .give_up(format!("its worker cannot watch tasks, because {error}"));
         }
     };
+    let own: Vec<_> =
+        layers.iter().map(|layer| layer.clone().into_os_string().into_vec()).chain([own]).collect();
     let mut paths = None;
     while let Some(process) = ptrace::next_call() {
         // Only a first call shows that the filter works.

@@ -77,14 +77,17 @@ pub(crate) async fn validate_and_measure(
         if let Some(capacity) = &node.capacity {
             fits(at(number), &group.spec.resources, capacity)?;
         }
+        super::local_worker::must_suit(node, at(number), &group.spec).await?;
     }
     let (mut known, mut blobs) = (BTreeSet::new(), Vec::new());
     for (number, group) in submission.groups.iter().enumerate() {
         let inputs = group.spec.inputs.iter().map(|input| ("inputs", input.blob));
         let trees = group.spec.options.trees.iter().flatten().map(|tree| ("trees", tree.blob));
         let layers = group.spec.options.image_layers.iter().flatten().map(|layer| ("image_layers", *layer));
+        let environment =
+            group.spec.work().environment_layers.iter().map(|layer| ("environment_layers", *layer));
         let stdin = group.spec.stdin.map(|stdin| ("stdin", stdin));
-        for (field, blob) in stdin.into_iter().chain(inputs).chain(trees).chain(layers) {
+        for (field, blob) in stdin.into_iter().chain(inputs).chain(trees).chain(layers).chain(environment) {
             if known.insert((blob.digest, blob.size_bytes)) {
                 blobs.push((format!("tasks[{}].{field}", at(number)), blob));
             }

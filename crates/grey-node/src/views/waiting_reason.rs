@@ -213,7 +213,7 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
 }
 
 /// Names the first requirement of a task that no worker meets.
-fn unmet_need(state: &State, spec: &TaskSpec) -> String {
+pub(crate) fn unmet_need(state: &State, spec: &TaskSpec) -> String {
     let any = |suits: &dyn Fn(&Worker) -> bool| state.workers().values().any(suits);
     let gpu = spec.needs().gpu;
     if !any(&|worker| spec.resources.fits(&worker.capacity)) {
@@ -236,6 +236,11 @@ fn unmet_need(state: &State, spec: &TaskSpec) -> String {
         if !any(&|worker| worker.labels.binary_search(label).is_ok()) {
             return format!("no worker has the label {}={}", label.0, label.1);
         }
+    }
+    if let Some(wanted) =
+        spec.options.architecture.filter(|wanted| !any(&|one| one.architecture() == Some(*wanted)))
+    {
+        return format!("no worker has the architecture {}", wanted.name().unwrap_or("that it names"));
     }
     if !any(&|worker| worker.tier >= constraints.tier) {
         return format!("no worker has the tier {}", constraints.tier.name());

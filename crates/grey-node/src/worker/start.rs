@@ -147,7 +147,7 @@ pub(crate) fn start_worker(
         blobs: options.blobs,
         items: options.items,
         mounts,
-        trees: Arc::new(Trees::open(data_dir, options.trees_bytes)?),
+        trees: Arc::new(Trees::open(data_dir, options.trees_bytes, capabilities.sandbox)?),
         cdi_directories: cdi::directories(options.cdi_dirs),
         gatherer: None,
         vault: None,

@@ -705,6 +705,9 @@ async fn prepare(
     // The last step, so that values are in memory for as short as possible.
     if execution.spec.options.has_secrets() {
         execution.secrets = inputs.secrets(execution.attempt).await?;
+        for layer in &mut execution.surroundings.layers {
+            layer.variables.retain(|name, _| execution.secrets.variables.iter().all(|(own, _)| own != name));
+        }
     }
     Ok(received)
 }

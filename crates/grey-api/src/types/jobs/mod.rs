@@ -1,6 +1,7 @@
 //! Requests and responses about jobs and tasks.
 
 pub(crate) mod cache;
+pub(crate) mod overview;
 pub(crate) mod resources;
 mod results;
 pub(crate) mod verification;
@@ -10,6 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use self::overview::JobTally;
 use self::resources::TaskResources;
 pub use self::results::{ContentStatus, FileStatus, StreamName, TaskResult};
 use self::verification::{TaskVerification, VerdictCounts};
@@ -169,6 +171,10 @@ pub struct TaskRequest {
     /// exist at the end, and the directories above them exist at the start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub output_paths: Vec<String>,
+    /// Whether a task that is cancelled while it runs keeps the output files that it has by then. Before an upgrade of
+    /// cluster and worker, the task runs without this.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub keep_on_cancel: bool,
     /// Directories of any size for the working directory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
@@ -352,6 +358,14 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 256)]
     pub image_layers: Vec<BlobRequest>,
+    /// The archives of the task's environment, the lowest first: uploads, or output files of the tenant. They work at
+    /// every sandbox level.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 4)]
+    pub environment_layers: Vec<BlobRequest>,
+    /// The CPU that the worker must have, such as `x86_64` or `aarch64`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub architecture: Option<String>,
 }
 
 impl TaskRequest {
@@ -488,6 +502,12 @@ pub struct JobStatus {
     pub id: String,
     /// Its name; may be empty.
     pub name: String,
+    /// For a job without a name: the command of its first task as one line, cut after 200 characters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// Its work as its submitter has counted it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tally: Option<JobTally>,
     /// The tenant that owns the job.
     pub tenant: String,
     /// The submitter: the name of a token, or `owner` for jobs that came over the node's own socket.
@@ -582,9 +602,19 @@ pub struct TaskStatus {
     pub node: Option<String>,
     /// Program and arguments.
     pub command: Vec<String>,
+    /// The command with its item in place of the placeholders, if it has any. Lists of tasks do not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filled_command: Option<Vec<String>>,
     /// The result of the latest ended attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<TaskResult>,
+    /// The files and streams of a cancelled task with `keep_on_cancel`. They are no result: they have no proof, and
+    /// neither later tasks nor the cache get them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept: Option<Box<TaskResult>>,
+    /// Whether `kept` is still to come, because the cancelled attempt has not stopped or its files are on their way.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub awaits_files: bool,
     /// The verification of its result by re-execution, if there is one. Lists of tasks do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<TaskVerification>,

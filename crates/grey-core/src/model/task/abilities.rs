@@ -75,11 +75,13 @@ abilities! {
     OutputPaths = 50,
     NoIndex = 53,
     PlaceholdersEverywhere = 54,
+    EnvironmentLayers = 68,
     SizedPools = 256,
     LargeOutputs = 257,
     ReadCheck = 258,
     Channel = 259,
     User = 260,
+    KeepOnCancel = 264,
 
     /// It signs statements of version 2.
     SignVersion2 = 0xf101,
@@ -141,7 +143,7 @@ pub struct Architecture(u8);
 
 impl Architecture {
     /// A position never changes, because it is announced.
-    const NAMES: [&str; 8] =
+    pub const NAMES: [&str; 8] =
         ["x86_64", "aarch64", "riscv64", "powerpc64", "s390x", "loongarch64", "x86", "arm"];
 
     /// The architecture that Rust calls by this name.

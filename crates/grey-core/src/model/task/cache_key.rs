@@ -11,6 +11,7 @@ use super::gpu::GpuNeeds;
 use super::manifest::Definition;
 use super::network::TaskNetwork;
 use super::parts::{Needs, Work};
+use super::read_check::ReadCheck;
 use super::spec::{ExecutorKind, TaskSpec};
 use crate::model::ids::TenantId;
 
@@ -40,7 +41,7 @@ pub struct Selection {
     always: [Factor; 6],
     secret_env: Factor,
     /// Each of these counts under its name.
-    if_set: [(&'static str, Factor); 7],
+    if_set: [(&'static str, Factor); 8],
 }
 
 /// The parts of a cluster that select the result of a task.
@@ -62,6 +63,7 @@ impl Selection {
             devices,
             gpu: GpuNeeds { part, model, memory_bytes },
             constraints,
+            architecture,
             isolation,
             gang,
             warning,
@@ -70,6 +72,9 @@ impl Selection {
         } = spec.needs();
         // The manifest has the rest of the work.
         let Work { executor, secret_env, .. } = spec.work();
+        // The secrets of a build are credentials of indexes. They expire within hours, and select no package.
+        let is_build = spec.builds_environment() && spec.policy().read_check == Some(ReadCheck::Off);
+        let secret_env = secret_env.filter(|_| !is_build);
         // The warning comes a fixed time before the timeout, so the timeout decides how far the program gets.
         let warning = warning.map(|warning| (warning, spec.policy().timeout_ms));
         // Models match in any case.
@@ -99,6 +104,7 @@ impl Selection {
                     Factor::new("it is warned of its timeout in another way or at another time", warning),
                 ),
                 ("avoided_nodes", Factor::new("it avoids other workers", avoided_nodes)),
+                ("architecture", Factor::new("it asks for another CPU architecture", architecture)),
             ],
         }
     }
@@ -173,6 +179,7 @@ impl Work<'_> {
             directories: _,
             trees: _,
             image_layers: _,
+            environment_layers: _,
             outputs: _,
             optional_outputs: _,
             output_paths: _,

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grey_proof::provenance::{GivenInputs, Input, InputKind, ListedEntry, Program};
 
+use super::trees::ENVIRONMENT_LAYER_NAMES;
+
 /// The way in which something differs from its counterpart in the other manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
@@ -40,6 +42,10 @@ pub fn input_role(kind: InputKind, path: &str) -> Option<&'static str> {
         (InputKind::Stdin, _) => Some("standard input"),
         (InputKind::State, _) => Some("a saved state"),
         (InputKind::Archive, "/") => Some("the image"),
+        (InputKind::Archive, _) if path == ENVIRONMENT_LAYER_NAMES[0] => Some("the environment"),
+        (InputKind::Archive, _) if ENVIRONMENT_LAYER_NAMES.contains(&path) => {
+            Some("a further layer of the environment")
+        }
         (_, "") => Some("the project"),
         _ => None,
     }

@@ -6,7 +6,7 @@ use super::directories::InputDirectory;
 use super::flow::Stage;
 use super::parts::Work;
 use super::spec::TaskSpec;
-use super::trees::TaskTree;
+use super::trees::{ENVIRONMENT_LAYER_NAMES, TaskTree};
 
 const SECRET_ENV: &str = "GREY_SECRET_ENV";
 const OUTPUT_PATHS: &str = "GREY_OUTPUT_PATHS";
@@ -61,6 +61,7 @@ impl TaskSpec {
             files,
             directories,
             trees,
+            environment_layers,
             mounts,
             secrets,
             secret_env,
@@ -101,6 +102,9 @@ impl TaskSpec {
         parts.extend(
             trees.iter().map(|TaskTree { place, blob }| part("TREE", place, &blob.digest.to_string())),
         );
+        for (name, layer) in ENVIRONMENT_LAYER_NAMES.into_iter().zip(environment_layers) {
+            parts.push(part("TREE", name, &layer.digest.to_string()));
+        }
         for InputDirectory { path, content } in directories {
             parts.push(part("DIRECTORY", path, &content.digest.to_string()));
         }

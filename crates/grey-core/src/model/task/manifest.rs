@@ -11,6 +11,7 @@ use super::exec_key::as_variables;
 use super::network::TaskNetwork;
 use super::parts::Work;
 use super::spec::{InputFile, TaskSpec};
+use super::trees::ENVIRONMENT_LAYER_NAMES;
 
 impl InputFile {
     /// The file as a manifest has it.
@@ -50,6 +51,7 @@ impl Definition {
             files,
             directories,
             trees,
+            environment_layers,
             mounts,
             network,
             secrets,
@@ -104,6 +106,8 @@ impl Definition {
         files.extend(directories.iter().map(InputDirectory::manifest_entry));
         files.extend(spec.attempt_facts().saved_state.map(|state| Input::of_state(state.digest)));
         files.extend(trees.iter().map(|tree| input(InputKind::Archive, &tree.place, tree.blob.digest)));
+        let layers = ENVIRONMENT_LAYER_NAMES.into_iter().zip(environment_layers);
+        files.extend(layers.map(|(name, layer)| input(InputKind::Archive, name, layer.digest)));
         let mounts = mounts.iter().flat_map(|mounts| &mounts.mounts);
         let mounts = mounts.map(|mount| format!("{} {}", mount.name, mount.mode_and_place())).collect();
         let network = if spec.needs().isolation.is_full() { network } else { TaskNetwork::Host };

@@ -10,12 +10,12 @@ use grey_proof::Digest;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::abilities::{Abilities, Ability};
+use super::abilities::{Abilities, Ability, Architecture};
 use super::array_part::ArrayPart;
 use super::directories::{DirectoryReference, InputDirectory};
 use super::gang::{GangEnd, Rendezvous};
 use super::gpu::CardPart;
-use super::job_options::{AfterJob, JobWebhook, PartialRerun};
+use super::job_options::{AfterJob, JobWebhook, PartialRerun, WorkTally};
 use super::links::{Placeholders, StageLinks};
 use super::mounts::TaskMounts;
 use super::read_check::ReadCheck;
@@ -29,8 +29,8 @@ use crate::model::ids::{AttemptId, JobId};
 use crate::model::level::{
     ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, BUILD_LEVEL, DIRECTORY_LEVEL, ENTERING_LEVEL,
     FULL_ISOLATION_LEVEL, INPUTS_LEVEL, ITEM_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL,
-    OPTIONS_LEVEL, PIPELINE_LEVEL, SECRETS_LEVEL, SHARING_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL,
-    TREES_LEVEL, TRUST_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL, WATCH_LEVEL,
+    OPTIONS_LEVEL, PIPELINE_LEVEL, PROJECT_LEVEL, SECRETS_LEVEL, SHARING_LEVEL, TASK_LIMITS_LEVEL,
+    TOLERANCE_LEVEL, TREES_LEVEL, TRUST_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL, WATCH_LEVEL,
 };
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
@@ -157,6 +157,8 @@ task_options! {
         no_index: () = NoIndex, since ITEM_LEVEL;
         /// The item also replaces placeholders in variables and in outputs.
         placeholders_everywhere: () = PlaceholdersEverywhere, since ITEM_LEVEL;
+        /// The archives of its environment, the lowest first.
+        environment_layers: Vec<BlobReference> = EnvironmentLayers, since PROJECT_LEVEL;
     }
     hints: {
         /// The task names its processors, so the thread pools of its programs get that size.
@@ -169,6 +171,8 @@ task_options! {
         channel: () = Channel, since ENTERING_LEVEL;
         /// The Unix user of a task at the isolation level `full`. Only assignments have it.
         user: UnixUser = User, since TRUST_LEVEL;
+        /// The report of a cancelled attempt has its output files. The cluster refuses it as a result all the same.
+        keep_on_cancel: () = KeepOnCancel, since PROJECT_LEVEL;
     }
     cluster: {
         /// Nodes and owners on which the task must not run, as ascending digests of parties. The re-executions of one
@@ -231,6 +235,10 @@ task_options! {
         entered: Entered = 61, since ENTERING_LEVEL;
         /// The task has the same result on every worker, so samples may check it.
         reproducible: () = 62, since TRUST_LEVEL;
+        /// The submitter's count of the job's work. The state sets it in the first group.
+        tally: Box<WorkTally> = 72, since PROJECT_LEVEL;
+        /// The CPU that its worker must have.
+        architecture: Architecture = 69, since PROJECT_LEVEL;
     }
 }
 

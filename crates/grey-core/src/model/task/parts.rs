@@ -9,12 +9,13 @@ use std::sync::Arc;
 
 use grey_proof::Digest;
 
+use super::abilities::Architecture;
 use super::array_part::ArrayPart;
 use super::constraint::{Constraints, Devices};
 use super::directories::{DirectoryReference, InputDirectory};
 use super::gang::{GangEnd, Rendezvous};
 use super::gpu::GpuNeeds;
-use super::job_options::{AfterJob, JobWebhook, PartialRerun};
+use super::job_options::{AfterJob, JobWebhook, PartialRerun, WorkTally};
 use super::links::{Placeholders, StageLinks};
 use super::mounts::TaskMounts;
 use super::network::TaskNetwork;
@@ -54,6 +55,7 @@ pub struct Work<'a> {
     pub directories: &'a [InputDirectory],
     pub trees: &'a [TaskTree],
     pub image_layers: &'a [BlobReference],
+    pub environment_layers: &'a [BlobReference],
     pub mounts: Option<&'a TaskMounts>,
     /// The network that it has at the isolation level `full`.
     pub network: TaskNetwork,
@@ -79,6 +81,7 @@ pub struct Needs<'a> {
     pub devices: &'a [Devices],
     pub gpu: GpuNeeds<'a>,
     pub constraints: &'a Constraints,
+    pub architecture: Option<Architecture>,
     pub isolation: Isolation,
     /// The number of members of its gang.
     pub gang: Option<u32>,
@@ -105,6 +108,7 @@ pub struct Policy {
     pub resumes: bool,
     pub allows_empty: bool,
     pub keeps_going: bool,
+    pub keeps_on_cancel: bool,
     pub allows_entering: bool,
     pub is_reproducible: bool,
     pub cache: CacheUse,
@@ -145,6 +149,7 @@ pub struct JobFacts<'a> {
     pub cached_tasks: Option<u64>,
     pub was_empty: bool,
     pub was_retimed: bool,
+    pub tally: Option<&'a WorkTally>,
     pub partial_rerun: Option<PartialRerun>,
 }
 
@@ -179,6 +184,7 @@ impl TaskSpec {
             directories: options.directories.as_deref().unwrap_or_default(),
             trees: options.trees.as_deref().unwrap_or_default(),
             image_layers: options.image_layers.as_deref().unwrap_or_default(),
+            environment_layers: options.environment_layers.as_deref().unwrap_or_default(),
             mounts: options.mounts.as_ref(),
             network: self.network(),
             secrets: options.secrets.as_ref(),
@@ -208,6 +214,7 @@ impl TaskSpec {
                 memory_bytes: options.gpu_memory_bytes,
             },
             constraints: &self.constraints,
+            architecture: options.architecture,
             isolation: match (options.full_isolation, options.limits) {
                 (Some(()), limits) => Isolation::Full(limits.unwrap_or_default()),
                 (None, Some(limits)) => Isolation::Limits(limits),
@@ -236,6 +243,7 @@ impl TaskSpec {
             resumes: options.resume.is_some(),
             allows_empty: options.allow_empty.is_some(),
             keeps_going: options.keep_going.is_some(),
+            keeps_on_cancel: options.keep_on_cancel.is_some(),
             allows_entering: options.no_entering.is_none(),
             is_reproducible: options.reproducible.is_some(),
             read_check: options.read_check,
@@ -269,6 +277,7 @@ impl TaskSpec {
             cached_tasks: options.cached_tasks,
             was_empty: options.was_empty.is_some(),
             was_retimed: options.retimed.is_some(),
+            tally: options.tally.as_deref(),
             partial_rerun: options.partial_rerun,
         }
     }
@@ -344,6 +353,7 @@ impl Task<'_> {
             directories: list(work.directories),
             trees: list(work.trees),
             image_layers: list(work.image_layers),
+            environment_layers: list(work.environment_layers),
             mounts: work.mounts.cloned(),
             internet: flag(work.network == TaskNetwork::Internet),
             host_network: flag(work.network == TaskNetwork::Host),
@@ -359,6 +369,7 @@ impl Task<'_> {
             links: work.links.cloned(),
 
             sized_pools: flag(needs.sized_pools),
+            architecture: needs.architecture,
             card_part: needs.gpu.part,
             gpu_model: needs.gpu.model.map(str::to_owned),
             gpu_memory_bytes: needs.gpu.memory_bytes,
@@ -379,6 +390,7 @@ impl Task<'_> {
             keep_going: flag(policy.keeps_going),
             no_entering: flag(!policy.allows_entering),
             reproducible: flag(policy.is_reproducible),
+            keep_on_cancel: flag(policy.keeps_on_cancel),
             cache: flag(policy.cache != CacheUse::Off),
             read_check: policy.read_check,
             refresh: flag(policy.cache == CacheUse::Refresh),
@@ -397,6 +409,7 @@ impl Task<'_> {
             cached_tasks: facts.cached_tasks,
             was_empty: flag(facts.was_empty),
             retimed: flag(facts.was_retimed),
+            tally: facts.tally.cloned().map(Box::new),
             partial_rerun: facts.partial_rerun,
 
             rendezvous: attempt.rendezvous.cloned(),

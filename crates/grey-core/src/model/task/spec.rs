@@ -159,7 +159,8 @@ impl TaskSpec {
     /// The blobs of its standard input, its input files, its trees and layers, and the indexes of its directories.
     pub fn blobs(&self) -> impl Iterator<Item = BlobReference> + '_ {
         let trees = self.options.trees.iter().flatten().map(|tree| tree.blob);
-        let layers = self.options.image_layers.iter().flatten().copied();
+        let layers =
+            self.options.image_layers.iter().chain(&self.options.environment_layers).flatten().copied();
         let files = self.inputs.iter().map(|input| input.blob);
         self.stdin.into_iter().chain(files).chain(trees).chain(layers).chain(self.indexes())
     }

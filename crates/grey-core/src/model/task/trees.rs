@@ -1,13 +1,32 @@
-//! Archives and container images that a task sees unpacked and read-only.
+//! Archives, container images and environments that a task sees unpacked and read-only.
 
+use grey_proof::provenance::{Input, InputKind};
 use serde::{Deserialize, Serialize};
 
-use super::spec::BlobReference;
+use super::spec::{BlobReference, TaskSpec};
 use crate::model::limits;
 use crate::model::rejection::Rejection;
 
 /// The place of a container image, or of another archive with a whole root file system.
 const ROOT: &str = "/";
+
+/// The names of an environment's layers in manifests and execution keys. Unlike the place of a tree, none is absolute.
+pub const ENVIRONMENT_LAYER_NAMES: [&str; limits::ENVIRONMENT_LAYERS] =
+    ["environment", "environment layer 2", "environment layer 3", "environment layer 4"];
+
+/// The argument with which the worker's binary builds a layer.
+const BUILD_ARGUMENT: &str = "build-environment";
+
+pub fn is_environment_layer(input: &Input) -> bool {
+    input.kind == InputKind::Archive && ENVIRONMENT_LAYER_NAMES.contains(&input.path.as_str())
+}
+
+impl TaskSpec {
+    /// Whether this is Grey's own task that builds a layer of an environment.
+    pub fn builds_environment(&self) -> bool {
+        self.options.own_binary.is_some() && self.command.get(1).is_some_and(|word| word == BUILD_ARGUMENT)
+    }
+}
 
 /// An archive, and the path at which the task sees its content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,6 +2,7 @@
 
 use grey_proof::Digest;
 
+use super::abilities::Architecture;
 use super::constraint::{Constraints, Devices};
 use super::gpu::GpuNeeds;
 use super::mounts::TaskMounts;
@@ -16,6 +17,7 @@ pub(crate) struct WorkerChoice<'a> {
     pub(crate) devices: &'a [Devices],
     pub(crate) gpu: GpuNeeds<'a>,
     pub(crate) constraints: &'a Constraints,
+    pub(crate) architecture: Option<Architecture>,
     pub(crate) mounts: Option<&'a TaskMounts>,
     pub(crate) avoided_nodes: Option<&'a [Digest]>,
 }
@@ -27,6 +29,7 @@ impl TaskSpec {
             devices,
             gpu,
             constraints,
+            architecture,
             avoided_nodes,
             // Amounts are compared with a worker's room.
             resources: _,
@@ -39,7 +42,7 @@ impl TaskSpec {
             reexecutions: _,
         } = self.needs();
         let (options, mounts) = (self.options.required(), self.options.mounts.as_ref());
-        WorkerChoice { options, devices, gpu, constraints, mounts, avoided_nodes }
+        WorkerChoice { options, devices, gpu, constraints, architecture, mounts, avoided_nodes }
     }
 
     /// Whether both tasks require the same of a worker, apart from their resources.

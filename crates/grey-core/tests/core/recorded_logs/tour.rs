@@ -168,6 +168,7 @@ impl Tour {
         let labels = [(GPU_MEMORY_LABEL, "81920"), (GPU_MODEL_LABEL, "A100"), (TIME_LEFT_LABEL, "36000000")];
         (body.labels, body.devices) = (labels.map(pair).to_vec(), gpus(2));
         body.abilities = Abilities::for_all_options().with([
+            Ability::Architecture(grey_core::Architecture::named("x86_64")),
             Ability::Tolerance,
             Ability::Interruption,
             Ability::TrackEntering,
@@ -256,8 +257,11 @@ impl Tour {
             options.directories = Some(vec![InputDirectory { path: String::new(), content: directory(23) }]);
             options.trees = Some(vec![TaskTree { place: "/".to_owned(), blob: image }]);
             options.image_layers = Some(vec![layer]);
+            options.environment_layers = Some(vec![layer, image]);
+            options.architecture = Some(grey_core::Architecture::named("x86_64"));
             options.listed_blobs = Some([listed].into());
             options.optional_outputs = Some(vec!["*.log".to_owned()]);
+            options.keep_on_cancel = Some(());
             options.placeholders = Some(Placeholders { columns: vec!["seed".to_owned()], paths: true });
             (options.no_index, options.placeholders_everywhere) = (Some(()), Some(()));
             (options.large_outputs, options.sized_pools, options.internet) = (Some(()), Some(()), Some(()));
@@ -311,6 +315,9 @@ impl Tour {
             target: Target::Job(job),
             timeout_ms: 600_000,
         }));
+        let parts = vec![("train".to_owned(), 2, 1)];
+        let tally = grey_core::WorkTally { unit: "call".to_owned(), parts, spare_tasks: 0 };
+        self.accept(Command::SetTally(grey_core::SetTally { tenant: TENANT, job, tally }));
         self.submit(task(|options| options.unproved_key = Some(Digest([25; 32]))), 1);
         let rerun = grey_core::PartialRerun { of: job, lacks_tasks: true };
         self.submit(task(|options| options.partial_rerun = Some(rerun)), 1);

@@ -1,0 +1,77 @@
+//! The manifest of a layer of an environment. Clients and builds write it, and workers read it.
+//!
+//! A layer is a tar archive, which may be compressed with gzip or zstd. Its root is a prefix, with `bin`, `lib` and so
+//! on. The worker keeps modification times in whole seconds, and does not rewrite symlinks, so these should be relative.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use grey_directory::Blob;
+use serde::{Deserialize, Serialize};
+
+use crate::stamp::Stamp;
+
+/// The name of the manifest in the root of a layer. It may have any position in the archive.
+pub const MANIFEST: &str = "grey-layer.json";
+/// The directory in the root of a layer whose files each attempt gets like inputs. They replace files of the project.
+pub const PROJECT_DIRECTORY: &str = "project";
+/// The variable with the root of an attempt's inputs.
+pub const PROJECT_VARIABLE: &str = "GREY_PROJECT";
+/// The variable with the path of the first layer.
+pub const ENVIRONMENT_VARIABLE: &str = "GREY_ENVIRONMENT";
+/// The length of a prefix that leaves room for the path of any usual worker in binary files. Conda uses the same.
+pub const PREFIX_BYTES: usize = 255;
+
+/// A worker refuses a member that it does not know, because the layer may not work without it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LayerManifest {
+    /// The CPU that its programs need, as `std::env::consts::ARCH` names it. Unset, any will do.
+    pub architecture: Option<String>,
+    /// The absolute path that stands for the layer's root in its files and variables, without a `/` at its end.
+    pub prefix: String,
+    /// An absolute path that stands for the root of the task's first layer, in the same places.
+    pub base_prefix: Option<String>,
+    /// Text files that have a prefix, relative to the root. The worker mends a `#!` line that becomes too long or gets
+    /// a space.
+    pub text_files: Vec<String>,
+    /// Files that have a prefix in C strings. These are padded with NUL, so the worker's path cannot be longer.
+    pub binary_files: Vec<String>,
+    /// Variables of tasks. Those of later layers and of the task win. `$GREY_PROJECT` in a value is replaced.
+    pub variables: BTreeMap<String, String>,
+    /// Directories that go in front of a list such as `PATH`, those of later layers first. They may have
+    /// `$GREY_PROJECT`, too.
+    pub paths: BTreeMap<String, Vec<String>>,
+}
+
+/// A value that changes with each name in an unpacked layer, and with the [`Stamp`] of each file.
+///
+/// It leaves out `__pycache__` and the times of directories, because permissions do not keep root's Python from writing
+/// bytecode.
+///
+/// # Errors
+/// An entry cannot be read.
+pub fn stamp_of_layer(root: &Path) -> io::Result<[u8; 32]> {
+    let (mut sum, mut open) = ([0; 32], vec![PathBuf::new()]);
+    while let Some(directory) = open.pop() {
+        for entry in root.join(&directory).read_dir()? {
+            let entry = entry?;
+            let name = entry.file_name();
+            if name == "__pycache__" {
+                continue;
+            }
+            let (path, facts) = (directory.join(name), entry.metadata()?);
+            let state = if facts.is_dir() {
+                vec![facts.permissions().readonly().into()]
+            } else {
+                Stamp::of(&facts).to_bytes()
+            };
+            let digest = Blob::of(&[path.as_os_str().as_encoded_bytes(), &[0], &state].concat()).digest;
+            // The order of a directory's entries does not count.
+            sum.iter_mut().zip(digest.0).for_each(|(sum, byte)| *sum ^= byte);
+            open.extend(facts.is_dir().then_some(path));
+        }
+    }
+    Ok(sum)
+}
