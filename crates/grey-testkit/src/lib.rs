@@ -31,6 +31,8 @@ pub mod metrics;
 #[cfg(feature = "nodes")]
 pub mod network;
 #[cfg(feature = "nodes")]
+pub mod package_index;
+#[cfg(feature = "nodes")]
 mod poll;
 #[cfg(feature = "nodes")]
 pub mod prometheus;

@@ -1,0 +1,199 @@
+//! Writes a layer: a tar archive with a manifest of the files that name its prefix.
+
+use std::fs::{self, File, Metadata};
+use std::io::{self, BufReader, Read, Write};
+use std::path::Path;
+
+use grey_files::layer::{LayerManifest, MANIFEST};
+use memchr::memmem;
+use tar::{EntryType, Header};
+
+use crate::error::EnvironmentError;
+
+/// The variable with which the project's layer names its site directory.
+pub const SITE_VARIABLE: &str = "GREY_PROJECT_SITE";
+/// The name of [`SITE_HOOK`] in `site-packages` of the first layer.
+pub const SITE_HOOK_FILE: &str = "grey-project.pth";
+/// Lets Python find the project's layer.
+pub const SITE_HOOK: &str = "import os, site; os.environ.get('GREY_PROJECT_SITE') and site.addsitedir(os.environ['GREY_PROJECT_SITE'])\n";
+
+/// The time of every entry, 2020-01-01. Python's `zipfile` refuses files from before 1980.
+const MODIFIED_S: u64 = 1_577_836_800;
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Equal files give an equal archive. It is not compressed, because that takes longer than the installation.
+pub struct Packer<W: Write> {
+    archive: tar::Builder<W>,
+    prefix: String,
+    text_files: Vec<String>,
+    binary_files: Vec<String>,
+}
+
+impl<W: Write> Packer<W> {
+    /// Starts a layer whose files were made for the path `prefix`.
+    pub fn new(writer: W, prefix: &str) -> Self {
+        let archive = tar::Builder::new(writer);
+        Packer { archive, prefix: prefix.to_owned(), text_files: Vec::new(), binary_files: Vec::new() }
+    }
+
+    /// Adds the content of a directory below `name`. `keep` gets the name that each entry would have.
+    pub fn tree(
+        &mut self,
+        name: &str,
+        directory: &Path,
+        keep: &dyn Fn(&str) -> bool,
+    ) -> Result<(), EnvironmentError> {
+        let mut entries: Vec<_> =
+            fs::read_dir(directory).and_then(Iterator::collect).map_err(EnvironmentError::io(directory))?;
+        entries.sort_by_cached_key(fs::DirEntry::file_name);
+        for entry in entries {
+            let path = entry.path();
+            let Ok(last) = entry.file_name().into_string() else {
+                return Err(EnvironmentError::invalid(&path, "names in an environment must be UTF-8"));
+            };
+            let name = if name.is_empty() { last } else { format!("{name}/{last}") };
+            if !keep(&name) {
+                continue;
+            }
+            let kind = entry.file_type().map_err(EnvironmentError::io(&path))?;
+            if kind.is_dir() {
+                let mut header = header(EntryType::Directory, 0, true);
+                self.archive
+                    .append_data(&mut header, &name, io::empty())
+                    .map_err(EnvironmentError::io(&path))?;
+                self.tree(&name, &path, keep)?;
+            } else if kind.is_symlink() {
+                let target = fs::read_link(&path).map_err(EnvironmentError::io(&path))?;
+                self.symlink(&name, &target.to_string_lossy())?;
+            } else if kind.is_file() {
+                self.file(&name, &path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a file.
+    pub fn file(&mut self, name: &str, path: &Path) -> Result<(), EnvironmentError> {
+        let file = File::open(path).map_err(EnvironmentError::io(path))?;
+        let metadata = file.metadata().map_err(EnvironmentError::io(path))?;
+        self.append(name, file, metadata.len(), is_executable(&metadata)).map_err(EnvironmentError::io(path))
+    }
+
+    /// Adds a file with this content.
+    pub fn bytes(&mut self, name: &str, bytes: &[u8], executable: bool) -> Result<(), EnvironmentError> {
+        self.append(name, bytes, bytes.len() as u64, executable)
+            .map_err(EnvironmentError::io(Path::new(name)))
+    }
+
+    /// Adds a symlink. A target below the prefix becomes relative, because workers do not rewrite symlinks.
+    pub fn symlink(&mut self, name: &str, target: &str) -> Result<(), EnvironmentError> {
+        let target = match target.strip_prefix(&format!("{}/", self.prefix)) {
+            Some(rest) => "../".repeat(name.matches('/').count()) + rest,
+            None => target.to_owned(),
+        };
+        self.archive
+            .append_link(&mut header(EntryType::Symlink, 0, true), name, target)
+            .map_err(EnvironmentError::io(Path::new(name)))
+    }
+
+    /// Adds the manifest, with the prefix and the files that have it.
+    pub fn finish(mut self, mut manifest: LayerManifest) -> Result<W, EnvironmentError> {
+        manifest.prefix.clone_from(&self.prefix);
+        for (all, found) in [
+            (&mut manifest.text_files, &mut self.text_files),
+            (&mut manifest.binary_files, &mut self.binary_files),
+        ] {
+            all.append(found);
+            all.sort();
+            all.dedup();
+        }
+        self.bytes(MANIFEST, crate::text::json(&manifest)?.as_bytes(), false)?;
+        let finished = self.archive.into_inner().and_then(|mut writer| writer.flush().map(|()| writer));
+        finished.map_err(EnvironmentError::io(Path::new(MANIFEST)))
+    }
+
+    fn append(&mut self, name: &str, content: impl Read, size: u64, executable: bool) -> io::Result<()> {
+        // Strings in bytecode have a length, so padding would damage them.
+        let prefix = (!name.ends_with(".pyc")).then_some(self.prefix.as_bytes());
+        let mut scan =
+            Scan { content: content.take(size), prefix, tail: Vec::new(), found: false, has_nul: false };
+        let capacity = usize::try_from(size).map_or(BUFFER_BYTES, |size| size.min(BUFFER_BYTES));
+        let buffered = BufReader::with_capacity(capacity, &mut scan);
+        self.archive.append_data(&mut header(EntryType::Regular, size, executable), name, buffered)?;
+        if scan.content.limit() > 0 {
+            return Err(io::Error::other("the file became shorter while it was read"));
+        }
+        if scan.found {
+            if scan.has_nul { &mut self.binary_files } else { &mut self.text_files }.push(name.to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// Searches a file for the prefix on its way into the archive.
+struct Scan<'a, R> {
+    content: io::Take<R>,
+    prefix: Option<&'a [u8]>,
+    /// The last bytes so far, because the prefix may span two reads.
+    tail: Vec<u8>,
+    found: bool,
+    has_nul: bool,
+}
+
+impl<R: Read> Read for Scan<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.content.read(buffer)?;
+        let piece = &buffer[..count];
+        self.has_nul = self.has_nul || piece.contains(&0);
+        if let Some(prefix) = self.prefix.filter(|_| count > 0 && !self.found) {
+            self.tail.extend_from_slice(piece);
+            self.found = memmem::find(&self.tail, prefix).is_some();
+            self.tail.drain(..self.tail.len().saturating_sub(prefix.len()));
+        }
+        Ok(count)
+    }
+}
+
+fn header(kind: EntryType, size: u64, executable: bool) -> Header {
+    let mut header = Header::new_gnu();
+    header.set_entry_type(kind);
+    header.set_size(size);
+    header.set_mode(if executable { 0o755 } else { 0o644 });
+    header.set_mtime(MODIFIED_S);
+    header.set_uid(0);
+    header.set_gid(0);
+    header
+}
+
+#[cfg(unix)]
+fn is_executable(metadata: &Metadata) -> bool {
+    std::os::unix::fs::MetadataExt::mode(metadata) & 0o100 != 0
+}
+
+#[cfg(not(unix))]
+fn is_executable(_: &Metadata) -> bool {
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packer_lists_the_files_with_the_prefix_and_makes_symlinks_relative() {
+        let mut packer = Packer::new(Vec::new(), "/the/prefix");
+        packer.symlink("bin/python", "/the/prefix/python/bin/python3").unwrap();
+        packer.bytes("script", b"#!/the/prefix/bin/python", true).unwrap();
+        packer.bytes("across", &[&vec![0; BUFFER_BYTES - 4][..], b"/the/prefix"].concat(), false).unwrap();
+        packer.bytes("module.pyc", b"\0/the/prefix", false).unwrap();
+        packer.bytes("other", b"/the/pre", false).unwrap();
+        packer.bytes("empty", b"", false).unwrap();
+        let bytes = packer.finish(LayerManifest::default()).unwrap();
+        let mut archive = tar::Archive::new(bytes.as_slice());
+        let mut entries = archive.entries().unwrap().map(Result::unwrap);
+        assert_eq!(entries.next().unwrap().link_name().unwrap().unwrap(), Path::new("../python/bin/python3"));
+        let manifest: LayerManifest = serde_json::from_reader(entries.nth(5).unwrap()).unwrap();
+        assert_eq!(manifest.text_files, ["script"]);
+        assert_eq!(manifest.binary_files, ["across"]);
+    }
+}

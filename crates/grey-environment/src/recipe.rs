@@ -1,0 +1,100 @@
+//! The inputs with which a client tells a worker what to build.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// The input with the [`Recipe`].
+pub(crate) const RECIPE_FILE: &str = "recipe.json";
+/// The input with the [`ToolSettings`].
+pub(crate) const SETTINGS_FILE: &str = "settings.json";
+/// The directory of inputs that stands for the project's root.
+pub(crate) const FILES_DIRECTORY: &str = "files";
+/// The output of the step `metadata`: the core metadata of local packages, by their path.
+pub(crate) const METADATA_FILE: &str = "metadata.json";
+/// The secret variable with the [`Credentials`].
+pub(crate) const CREDENTIALS_VARIABLE: &str = "PACKAGE_INDEX_CREDENTIALS";
+/// Stands for a version that comes from the code or from Git. It meets the lower bounds that plugins set on a project.
+pub(crate) const UNKNOWN_VERSION: &str = "9999";
+
+/// The kind of file that names the packages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Kind {
+    /// `uv.lock` with its `pyproject.toml`.
+    #[default]
+    Uv,
+    /// A requirements file of pip.
+    Requirements,
+    /// A script with inline metadata (PEP 723).
+    Script,
+    /// `pixi.lock` with its manifest.
+    Pixi,
+}
+
+/// Optional dependencies. `*` stands for all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Selection {
+    /// Extras of the project.
+    pub extras: Vec<String>,
+    /// Dependency groups beyond the default ones, or the name of one environment of pixi.
+    pub groups: Vec<String>,
+}
+
+/// The task of a step. Paths are relative to [`FILES_DIRECTORY`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Recipe {
+    pub kind: Kind,
+    /// The directory in which the tool runs.
+    pub directory: String,
+    /// The requirements file, the script, or the manifest of pixi.
+    pub file: String,
+    pub lock: Option<String>,
+    pub selection: Selection,
+    /// Versions of Python as uv takes them. The first one that can be had is used.
+    pub pythons: Vec<String>,
+    /// The index that a requirements file names.
+    pub index_url: Option<String>,
+    /// The packages whose version a requirements file or a script fixes.
+    pub pinned: Vec<String>,
+    /// The core metadata of each local package, or `None` if only its build backend knows it.
+    pub stubs: BTreeMap<String, Option<String>>,
+}
+
+/// The user's settings of uv and pixi, without credentials.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct ToolSettings {
+    pub variables: BTreeMap<String, String>,
+    /// The content of `uv.toml`.
+    pub uv: toml::Table,
+    /// The content of pixi's `config.toml`.
+    pub pixi: toml::Table,
+    /// Directories of the worker that may have uv, pixi or Python.
+    pub search_path: Vec<PathBuf>,
+    /// The directory with the Pythons that uv has installed for the user.
+    pub uv_pythons: Option<PathBuf>,
+    /// The same of pyenv.
+    pub pyenv_pythons: Option<PathBuf>,
+}
+
+/// The secret part of the settings.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Credentials {
+    pub hosts: BTreeMap<String, Login>,
+    /// Variables that name a proxy, whose URL may have a password.
+    pub proxies: BTreeMap<String, String>,
+}
+
+/// The credentials for one host, in the format of pixi's `credentials.json`.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Login {
+    #[serde(rename = "BasicHTTP")]
+    Basic {
+        username: String,
+        password: String,
+    },
+    BearerToken(String),
+    CondaToken(String),
+}

@@ -1,0 +1,84 @@
+//! Takes credentials out of the URLs in a text.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use percent_encoding::percent_decode_str;
+use toml::{Table, Value};
+
+use crate::recipe::Login;
+use crate::text;
+
+/// The facts about the URLs in the files of a user or of a project.
+#[derive(Clone, Default)]
+pub(crate) struct Urls {
+    pub hosts: BTreeSet<String>,
+    /// The credentials that were part of a URL, by host.
+    pub logins: BTreeMap<String, Login>,
+    /// Hosts whose credentials were written as `${VARIABLE}`.
+    pub unexpanded: BTreeSet<String>,
+    /// The hosts of uv's named indexes.
+    pub named: BTreeMap<String, String>,
+}
+
+impl Urls {
+    /// Returns the text without the credentials of its HTTP URLs.
+    pub fn strip(&mut self, text: &str) -> String {
+        let mut pieces = text.split("://");
+        let mut clean = pieces.next().unwrap_or_default().to_owned();
+        for piece in pieces {
+            let is_http = clean.ends_with("http") || clean.ends_with("https");
+            clean.push_str("://");
+            if !is_http {
+                clean.push_str(piece);
+                continue;
+            }
+            let (authority, mut rest) = piece.split_at(piece.find(is_delimiter).unwrap_or(piece.len()));
+            let (user, address) = authority.rsplit_once('@').unwrap_or(("", authority));
+            let host = host_of(address);
+            if user.contains("${") {
+                self.unexpanded.insert(host.clone());
+            } else if !user.is_empty() {
+                let (username, password) = user.split_once(':').unwrap_or((user, ""));
+                let [username, password] = [username, password]
+                    .map(|part| percent_decode_str(part).decode_utf8_lossy().into_owned());
+                self.logins.entry(host.clone()).or_insert(Login::Basic { username, password });
+            } else if let Some(path) = rest.strip_prefix("/t/") {
+                // Conda's channels have their token at this place.
+                let (token, after) = path.split_at(path.find(is_delimiter).unwrap_or(path.len()));
+                self.logins.entry(host.clone()).or_insert(Login::CondaToken(token.to_owned()));
+                rest = after;
+            }
+            self.hosts.insert(host);
+            clean.extend([address, rest]);
+        }
+        clean
+    }
+
+    /// Notes the named indexes in settings of uv.
+    pub fn note_indexes(&mut self, settings: &Table) {
+        for index in text::items(settings.get("index")) {
+            if let [Some(name), Some(url)] = ["name", "url"].map(|key| index.get(key).and_then(Value::as_str))
+            {
+                self.note_index(name, url);
+            }
+        }
+    }
+
+    pub fn note_index(&mut self, name: &str, url: &str) {
+        // The tools parse URLs in this way, so a crafted one cannot name one host here and another there.
+        if let Some(host) = reqwest::Url::parse(url).ok().as_ref().and_then(reqwest::Url::host_str) {
+            self.named.entry(name.to_ascii_uppercase().replace(['-', '.'], "_")).or_insert(host.to_owned());
+        }
+    }
+}
+
+fn is_delimiter(character: char) -> bool {
+    matches!(character, '/' | '"' | ' ' | '\t' | '\n')
+}
+
+/// The host of `HOST` or `HOST:PORT`.
+pub(super) fn host_of(address: &str) -> String {
+    let host =
+        address.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map_or(address, |(host, _)| host);
+    host.to_ascii_lowercase()
+}

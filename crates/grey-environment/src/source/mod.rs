@@ -1,0 +1,139 @@
+//! Finds the file that names a project's packages, and reduces the project to what decides them.
+
+mod outline;
+mod package;
+mod pixi;
+mod requirements;
+mod script;
+#[cfg(test)]
+mod tests;
+mod uv;
+
+use std::path::{Path, PathBuf};
+
+pub use outline::LocalPackage;
+pub(crate) use outline::Outline;
+
+use crate::error::EnvironmentError;
+pub(crate) use crate::recipe::Kind;
+use crate::recipe::Selection;
+use crate::text;
+
+/// The file from which an environment is built.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Source {
+    /// Its format.
+    pub kind: Kind,
+    /// Its absolute path. For a member of a workspace, it is the member's `pyproject.toml`.
+    pub file: PathBuf,
+    /// The project's root. No file outside of it reaches a build.
+    pub root: PathBuf,
+}
+
+impl Source {
+    /// The script of `command` if it has inline metadata, or else the nearest file from `directory` up to `root`.
+    pub fn find(
+        directory: &Path,
+        root: Option<&Path>,
+        command: &[String],
+    ) -> Result<Option<Source>, EnvironmentError> {
+        let directory = canonical(directory)?;
+        let root = root_of(&directory, root)?;
+        let script = script::of_command(command).and_then(|name| directory.join(name).canonicalize().ok());
+        if let Some(file) = script.filter(|file| file.starts_with(&root) && script::has_metadata(file)) {
+            return Ok(Some(Source { kind: Kind::Script, file, root }));
+        }
+        for directory in directory.ancestors().take_while(|directory| directory.starts_with(&root)) {
+            if let Some(name) = file_in(directory, &root)? {
+                return Source::at(&directory.join(name), Some(&root)).map(Some);
+            }
+        }
+        Ok(None)
+    }
+
+    /// The source in this file. Without `root`, the project is the Git work tree, or else the file's directory.
+    pub fn at(file: &Path, root: Option<&Path>) -> Result<Source, EnvironmentError> {
+        let file = canonical(file)?;
+        let root = root_of(parent(&file), root)?;
+        outline::inside(&root, &file)?;
+        let kind = match file.file_name().and_then(|name| name.to_str()).unwrap_or_default() {
+            "pixi.lock" | "pixi.toml" => Kind::Pixi,
+            "pyproject.toml"
+                if !file.with_file_name("uv.lock").exists() && pixi::is_manifest(&text::table(&file)?) =>
+            {
+                Kind::Pixi
+            }
+            "uv.lock" | "pyproject.toml" => Kind::Uv,
+            name if name.ends_with(".py") || script::has_metadata(&file) => Kind::Script,
+            name if name.ends_with(".txt") || name.ends_with(".in") || name.starts_with("requirements") => {
+                Kind::Requirements
+            }
+            _ => {
+                return Err(EnvironmentError::invalid(
+                    &file,
+                    "an environment comes from uv.lock, pixi.lock, a requirements.txt or a script with inline \
+                     metadata; export a requirements.txt with your tool, or use the environment `local`",
+                ));
+            }
+        };
+        Ok(Source { kind, file, root })
+    }
+
+    pub(crate) fn outline(&self, selection: &Selection) -> Result<Outline, EnvironmentError> {
+        let mut outline = Outline::new(&self.root, self.kind);
+        let mut selection = selection.clone();
+        for names in [&mut selection.extras, &mut selection.groups] {
+            names.sort();
+            names.dedup();
+        }
+        match self.kind {
+            Kind::Uv => uv::describe(&mut outline, parent(&self.file), selection)?,
+            Kind::Pixi => pixi::describe(&mut outline, parent(&self.file), selection)?,
+            // A script stands alone, also in a project whose defaults select extras.
+            Kind::Script => script::describe(&mut outline, &self.file)?,
+            Kind::Requirements if selection == Selection::default() => {
+                requirements::describe(&mut outline, &self.file)?
+            }
+            Kind::Requirements => {
+                let problem =
+                    "a requirements file has no extras or groups; add a line such as `-e .[NAME]` to it";
+                return Err(EnvironmentError::invalid(&self.file, problem));
+            }
+        }
+        Ok(outline)
+    }
+}
+
+/// The file of a directory that says most exactly which packages its project has.
+fn file_in(directory: &Path, root: &Path) -> Result<Option<&'static str>, EnvironmentError> {
+    let first = |names: &[&'static str]| names.iter().copied().find(|name| directory.join(name).is_file());
+    if let Some(lock) = first(&["uv.lock", "pixi.lock"]) {
+        return Ok(Some(lock));
+    }
+    if package::workspace_of(directory, root)?.is_some() {
+        return Ok(Some("pyproject.toml"));
+    }
+    // The lock files of other tools get a refusal, because `pyproject.toml` alone would give other versions.
+    if let Some(name) = first(&["requirements.txt", "pixi.toml", "poetry.lock", "pdm.lock", "Pipfile.lock"]) {
+        return Ok(Some(name));
+    }
+    let table = package::pyproject(directory, root)?;
+    // Pixi also passes over the packages below its manifest.
+    let in_pixi =
+        directory.ancestors().any(|above| above.starts_with(root) && above.join("pixi.lock").is_file());
+    Ok((pixi::is_manifest(&table) || (table.contains_key("project") && !in_pixi)).then_some("pyproject.toml"))
+}
+
+fn root_of(directory: &Path, root: Option<&Path>) -> Result<PathBuf, EnvironmentError> {
+    canonical(
+        root.or_else(|| directory.ancestors().find(|above| above.join(".git").exists())).unwrap_or(directory),
+    )
+}
+
+fn canonical(path: &Path) -> Result<PathBuf, EnvironmentError> {
+    path.canonicalize().map_err(EnvironmentError::io(path))
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().unwrap_or(path)
+}

@@ -1,0 +1,89 @@
+//! The tasks that build an environment, as plain data. The client runs them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// The first argument of `grey` inside of a build task.
+pub const BUILD_ARGUMENT: &str = "build-environment";
+/// The output of a step that makes a layer.
+pub const LAYER_FILE: &str = "layer.tar";
+/// The output that holds a [`Report`].
+pub const REPORT_FILE: &str = "report.json";
+
+/// A task that is always cached, and whose program is the worker's own binary.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Step {
+    /// Its name for people, such as `packages of uv.lock`.
+    pub name: String,
+    /// The arguments after the program. The first is [`BUILD_ARGUMENT`].
+    pub arguments: Vec<String>,
+    /// Files by their path in the task's directory.
+    pub inputs: BTreeMap<String, Content>,
+    /// Variables that count for the cache.
+    pub variables: BTreeMap<String, String>,
+    /// Variables that must reach neither a log nor the cache key.
+    pub secrets: BTreeMap<String, Secret>,
+    /// The files that it writes to `$GREY_OUT`.
+    pub outputs: Vec<String>,
+    /// Whether it runs in the environment of the layers that earlier steps have made.
+    pub in_environment: bool,
+}
+
+/// A step that runs the build backends of the project's packages. `ProjectBuild` adds the files that these read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CodeStep {
+    pub(crate) step: Step,
+    /// Whether each package is editable, by its path.
+    pub(crate) packages: BTreeMap<String, bool>,
+}
+
+/// The content of an input.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Content {
+    /// These bytes.
+    Bytes(Vec<u8>),
+    /// A file of this machine.
+    File(PathBuf),
+    /// The output of this name from the latest earlier step that has one.
+    Output(String),
+}
+
+/// A value that is never printed.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(pub String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Secret(..)")
+    }
+}
+
+/// The steps that make an environment. Its layers are their outputs named [`LAYER_FILE`], in this order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The first step, if only their build backends know the dependencies of the project's packages.
+    pub metadata: Option<CodeStep>,
+    /// Each runs after the one before it.
+    pub steps: Vec<Step>,
+    /// The last step, for tasks that get the project's files.
+    pub project: Option<CodeStep>,
+    /// Settings of the user that stay behind. They are shown if a step fails, because they may be the cause.
+    pub hints: Vec<String>,
+}
+
+/// The choices that a build has made.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// The version of Python, if the environment has one.
+    pub python: Option<String>,
+    /// The number of packages.
+    pub packages: usize,
+    /// The packages whose version no file has fixed, as `name==version`.
+    pub resolved: Vec<String>,
+    /// Warnings for every run, such as that the lock file is out of date.
+    pub warnings: Vec<String>,
+}

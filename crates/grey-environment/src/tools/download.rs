@@ -1,0 +1,234 @@
+//! Downloads uv and pixi for a worker that lacks them, from where the build gets its packages anyway.
+
+use std::collections::BTreeMap;
+use std::env::consts::ARCH;
+use std::error::Error;
+use std::io::{BufReader, Read};
+use std::time::Duration;
+
+use grey_proof::Digest;
+use reqwest::Url;
+use ruzstd::decoding::StreamingDecoder;
+use serde::Deserialize;
+use toml::Value;
+
+use super::zip;
+use crate::error::EnvironmentError;
+use crate::recipe::{Credentials, Login, ToolSettings};
+use crate::text;
+
+/// The architecture, name and SHA-256 of uv's wheels. They are linked statically.
+const UV_WHEELS: [(&str, &str, &str); 2] = [
+    (
+        "x86_64",
+        "uv-0.14.0-py3-none-musllinux_1_1_x86_64.whl",
+        "f8931a38a233d76dcd5ce36056d53d5e9cd3d68b0eecbd8a4efdf059abdd731c",
+    ),
+    (
+        "aarch64",
+        "uv-0.14.0-py3-none-manylinux2014_aarch64.manylinux_2_17_aarch64.musllinux_1_1_aarch64.whl",
+        "8e0f49f43a6b8dffa1101e53543e751f8ef2b89e2554b820dfd556bc4a4ae3c3",
+    ),
+];
+const PIXI_RELEASE: &str = "pixi-0.69.0-";
+/// The build and SHA-256 of pixi for x86-64. For other CPUs, they come from the channel's index.
+const PIXI_X86_64: (&str, &str) =
+    ("ha759004_0", "b6426645b55f1a20c1160635d6e2bf336889a0ccbb5db84481469c6947d9de08");
+const PYPI: &str = "https://pypi.org/simple";
+const CONDA_FORGE: &str = "https://conda.anaconda.org/conda-forge/";
+const MAX_DOWNLOAD_BYTES: usize = 256 << 20;
+const MAX_UNPACKED_BYTES: u64 = 1 << 30;
+const MAX_TRIES: u32 = 3;
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
+
+type Failure = Box<dyn Error>;
+
+/// The program uv.
+pub(super) fn uv(settings: &ToolSettings, credentials: &Credentials) -> Result<Vec<u8>, EnvironmentError> {
+    let page = format!("{}/uv/", default_index(settings).trim_end_matches('/'));
+    eprintln!("Downloading uv from {page}");
+    let download = || -> Result<Vec<u8>, Failure> {
+        let (_, name, digest) =
+            UV_WHEELS.iter().find(|wheel| wheel.0 == ARCH).ok_or("no uv is known for this CPU")?;
+        let web = Web::new(settings, credentials)?;
+        let (base, html) = web.get(&page)?;
+        let html = String::from_utf8_lossy(&html);
+        let is_link = |text: &&str| text.split(['#', '?']).next().is_some_and(|path| path.ends_with(name));
+        let link =
+            html.split(['"', '\'']).find(is_link).ok_or_else(|| format!("the index does not have {name}"))?;
+        let wheel = web.verified(base.join(&link.replace("&amp;", "&"))?.as_str(), digest)?;
+        unpacked(
+            zip::member(&wheel, |name| name.ends_with(b"/scripts/uv")).ok_or("the wheel has no program")?,
+        )
+    };
+    download().map_err(|failure| explained("uv", &page, &*failure))
+}
+
+/// The program pixi.
+pub(super) fn pixi(settings: &ToolSettings, credentials: &Credentials) -> Result<Vec<u8>, EnvironmentError> {
+    let mirrors = text::entries(settings.pixi.get("mirrors")).filter_map(|(original, mirrors)| {
+        let rest =
+            CONDA_FORGE.strip_prefix(original.trim_end_matches('/')).filter(|rest| rest.starts_with('/'))?;
+        let mirror = text::strings(Some(mirrors)).find(|mirror| mirror.starts_with("http"))?;
+        Some((rest.len(), format!("{}{rest}", mirror.trim_end_matches('/'))))
+    });
+    let channel = mirrors.min().map_or(CONDA_FORGE.to_owned(), |(_, channel)| channel);
+    eprintln!("Downloading pixi from {channel}");
+    let download = || -> Result<Vec<u8>, Failure> {
+        let web = Web::new(settings, credentials)?;
+        let (url, digest) = match ARCH {
+            "x86_64" => {
+                (format!("{channel}linux-64/{PIXI_RELEASE}{}.conda", PIXI_X86_64.0), PIXI_X86_64.1.to_owned())
+            }
+            _ => listed_pixi(&web, &format!("{channel}linux-{ARCH}"))?,
+        };
+        let package = web.verified(&url, &digest)?;
+        let files = zip::member(&package, |name| name.starts_with(b"pkg-")).ok_or("the package is empty")?;
+        for entry in tar::Archive::new(StreamingDecoder::new(files)?).entries()? {
+            let entry = entry?;
+            if *entry.path_bytes() == *b"bin/pixi" {
+                return unpacked(entry);
+            }
+        }
+        Err("the package has no program".into())
+    };
+    download().map_err(|failure| explained("pixi", &channel, &*failure))
+}
+
+/// The URL and SHA-256 of pixi in a directory of a channel.
+fn listed_pixi(web: &Web, directory: &str) -> Result<(String, String), Failure> {
+    #[derive(Deserialize)]
+    struct Record {
+        sha256: Option<String>,
+    }
+    #[derive(Deserialize)]
+    struct Index {
+        #[serde(rename = "packages.conda")]
+        packages: BTreeMap<String, Record>,
+    }
+    let (_, packed) = web.get(&format!("{directory}/repodata.json.zst"))?;
+    let json = StreamingDecoder::new(packed.as_slice())?.take(MAX_UNPACKED_BYTES);
+    let index: Index = serde_json::from_reader(BufReader::new(json))?;
+    let mut builds = index.packages.into_iter().filter(|(name, _)| name.starts_with(PIXI_RELEASE));
+    let found = builds.find_map(|(name, record)| Some((format!("{directory}/{name}"), record.sha256?)));
+    found.ok_or_else(|| format!("the channel has no {PIXI_RELEASE}* for {ARCH}").into())
+}
+
+/// The index that takes the place of PyPI.
+fn default_index(settings: &ToolSettings) -> &str {
+    let variable = ["UV_DEFAULT_INDEX", "UV_INDEX_URL"].iter().find_map(|name| settings.variables.get(*name));
+    let indexes = text::items(settings.uv.get("index"));
+    let listed = [
+        indexes
+            .iter()
+            .find(|index| index.get("default") == Some(&Value::Boolean(true)))
+            .and_then(|index| index.get("url")),
+        settings.uv.get("index-url"),
+        text::get(&settings.uv, "pip.index-url"),
+        text::get(&settings.pixi, "pypi-config.index-url"),
+    ];
+    let index =
+        variable.map(String::as_str).or(listed.into_iter().find_map(|url| url?.as_str())).unwrap_or(PYPI);
+    index.split_once('=').filter(|(name, _)| !name.contains(':')).map_or(index, |(_, url)| url)
+}
+
+fn unpacked(content: impl Read) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    content.take(MAX_UNPACKED_BYTES).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn explained(tool: &str, url: &str, failure: &dyn Error) -> EnvironmentError {
+    let causes: Vec<_> =
+        std::iter::successors(Some(failure), |&error| error.source()).map(ToString::to_string).collect();
+    let problem = format!(
+        "{}; install {tool} on the worker, or use the environment `local` if the worker has no network",
+        causes.join(": ")
+    );
+    EnvironmentError::Download { url: url.to_owned(), problem }
+}
+
+struct Web<'a> {
+    client: reqwest::Client,
+    runtime: tokio::runtime::Runtime,
+    credentials: &'a Credentials,
+}
+
+impl<'a> Web<'a> {
+    fn new(settings: &ToolSettings, credentials: &'a Credentials) -> Result<Self, Failure> {
+        let mut client = reqwest::Client::builder()
+            .user_agent(concat!("grey/", env!("CARGO_PKG_VERSION")))
+            .connect_timeout(SILENCE_TIMEOUT)
+            .read_timeout(SILENCE_TIMEOUT);
+        if let Some(bundle) =
+            settings.variables.get("SSL_CERT_FILE").and_then(|file| std::fs::read(file).ok())
+        {
+            let roots = reqwest::Certificate::from_pem_bundle(&bundle)?;
+            client = roots.into_iter().fold(client, reqwest::ClientBuilder::add_root_certificate);
+        }
+        if let Some(proxy) =
+            ["HTTPS_PROXY", "ALL_PROXY"].iter().find_map(|name| credentials.proxies.get(*name))
+        {
+            let exceptions =
+                credentials.proxies.get("NO_PROXY").and_then(|hosts| reqwest::NoProxy::from_string(hosts));
+            client = client.proxy(
+                reqwest::Proxy::https(proxy).map_err(reqwest::Error::without_url)?.no_proxy(exceptions),
+            );
+        }
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        Ok(Web { client: client.build()?, runtime, credentials })
+    }
+
+    fn verified(&self, url: &str, digest: &str) -> Result<Vec<u8>, Failure> {
+        let (_, bytes) = self.get(url)?;
+        let found = Digest::of(&bytes).to_string();
+        if found == digest {
+            Ok(bytes)
+        } else {
+            Err(format!("the file has the SHA-256 {found} instead of {digest}").into())
+        }
+    }
+
+    /// The URL after redirects, and its content.
+    fn get(&self, url: &str) -> Result<(Url, Vec<u8>), Failure> {
+        let mut tries = 1;
+        loop {
+            match self.runtime.block_on(self.get_once(url.parse()?)) {
+                Ok((_, bytes)) if bytes.len() > MAX_DOWNLOAD_BYTES => {
+                    return Err(format!("the file has more than {} MiB", MAX_DOWNLOAD_BYTES >> 20).into());
+                }
+                Err(error)
+                    if tries < MAX_TRIES && error.status().is_none_or(|status| status.is_server_error()) =>
+                {
+                    std::thread::sleep(Duration::from_millis(500) * tries);
+                    tries += 1;
+                }
+                // The URL may have a token.
+                result => return Ok(result.map_err(reqwest::Error::without_url)?),
+            }
+        }
+    }
+
+    async fn get_once(&self, mut url: Url) -> reqwest::Result<(Url, Vec<u8>)> {
+        let request = match url.host_str().and_then(|host| self.credentials.hosts.get(host)) {
+            Some(Login::Basic { username, password }) => {
+                self.client.get(url).basic_auth(username, Some(password))
+            }
+            Some(Login::BearerToken(token)) => self.client.get(url).bearer_auth(token),
+            Some(Login::CondaToken(token)) => {
+                url.set_path(&format!("/t/{token}{}", url.path()));
+                self.client.get(url)
+            }
+            None => self.client.get(url),
+        };
+        let mut response =
+            request.header("accept", "text/html, */*;q=0.1").send().await?.error_for_status()?;
+        let mut bytes = Vec::new();
+        while bytes.len() <= MAX_DOWNLOAD_BYTES
+            && let Some(chunk) = response.chunk().await?
+        {
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok((response.url().clone(), bytes))
+    }
+}

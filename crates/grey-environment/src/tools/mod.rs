@@ -1,0 +1,251 @@
+//! Runs uv and pixi inside of a build task, with the user's settings.
+
+mod download;
+mod zip;
+
+use std::fs;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::OnceLock;
+
+use grey_files::layer::PREFIX_BYTES;
+use serde::de::DeserializeOwned;
+
+use crate::error::EnvironmentError;
+use crate::recipe::{CREDENTIALS_VARIABLE, Credentials, Login, SETTINGS_FILE, ToolSettings};
+use crate::text;
+
+/// Older versions on a worker are passed over, because the build is not tested with them.
+const OLDEST_UV: [u32; 2] = [0, 12];
+const OLDEST_PIXI: [u32; 2] = [0, 69];
+const MAX_OUTPUT_BYTES: u64 = 16 << 20;
+const NETRC: &str = "home/.netrc";
+const PIXI_LOGINS: &str = "home/credentials.json";
+
+/// The task in which this process runs.
+pub(crate) struct BuildTask {
+    pub inputs: PathBuf,
+    pub out: PathBuf,
+    /// A private directory, which the worker removes with the attempt.
+    pub scratch: PathBuf,
+    pub settings: ToolSettings,
+    credentials: Credentials,
+    uv: OnceLock<PathBuf>,
+    pixi: OnceLock<PathBuf>,
+}
+
+impl BuildTask {
+    pub fn of_process() -> Result<BuildTask, EnvironmentError> {
+        let unsupported = |problem: &str| EnvironmentError::Unsupported(problem.to_owned());
+        let out = std::env::var_os("GREY_OUT")
+            .ok_or_else(|| unsupported("this command runs only inside of a task"))?;
+        let inputs = std::env::current_dir().map_err(EnvironmentError::io(Path::new(".")))?;
+        let scratch = tempfile::Builder::new()
+            .prefix("build")
+            .permissions(fs::Permissions::from_mode(0o700))
+            .tempdir()
+            .and_then(|directory| directory.keep().canonicalize())
+            .map_err(EnvironmentError::io(&std::env::temp_dir()))?;
+        let credentials = match std::env::var(CREDENTIALS_VARIABLE) {
+            Ok(json) => serde_json::from_str(&json)
+                .map_err(|_| unsupported("the credentials of the build are damaged"))?,
+            Err(_) => Credentials::default(),
+        };
+        let settings: ToolSettings = read_json(&inputs.join(SETTINGS_FILE))?;
+        write(&scratch.join("home/.config/uv/uv.toml"), settings.uv.to_string())?;
+        write(&scratch.join("home/.pixi/config.toml"), settings.pixi.to_string())?;
+        // The search of uv for a project's settings ends here, and never reaches the worker's directories.
+        write(&scratch.join("uv.toml"), "")?;
+        write(&scratch.join(NETRC), netrc(&credentials))?;
+        write(&scratch.join(PIXI_LOGINS), text::json(&credentials.hosts)?)?;
+        Ok(BuildTask {
+            inputs,
+            out: out.into(),
+            scratch,
+            settings,
+            credentials,
+            uv: OnceLock::new(),
+            pixi: OnceLock::new(),
+        })
+    }
+
+    /// The worker's uv, or else a downloaded one.
+    pub fn uv(&self) -> Result<Command, EnvironmentError> {
+        let mut command = self.tool(&self.uv, "uv", OLDEST_UV, download::uv)?;
+        command
+            .env("UV_CACHE_DIR", self.scratch.join("cache"))
+            .env("UV_LINK_MODE", "hardlink")
+            .env("UV_SYSTEM_CERTS", "1")
+            .env_remove("UV_PYTHON");
+        Ok(command)
+    }
+
+    /// The same of pixi.
+    pub fn pixi(&self) -> Result<Command, EnvironmentError> {
+        let mut command = self.tool(&self.pixi, "pixi", OLDEST_PIXI, download::pixi)?;
+        command
+            .env("RATTLER_AUTH_FILE", self.scratch.join(PIXI_LOGINS))
+            .env("PIXI_CACHE_DIR", self.scratch.join("pixi-cache"))
+            .env("PIXI_TLS_ROOT_CERTS", "system");
+        Ok(command)
+    }
+
+    fn tool(
+        &self,
+        known: &OnceLock<PathBuf>,
+        name: &str,
+        oldest: [u32; 2],
+        download: fn(&ToolSettings, &Credentials) -> Result<Vec<u8>, EnvironmentError>,
+    ) -> Result<Command, EnvironmentError> {
+        let is_recent = |program: &PathBuf| {
+            let ran = Command::new(program).arg("--version").env_remove(CREDENTIALS_VARIABLE).output();
+            ran.is_ok_and(|ran| numbers(&String::from_utf8_lossy(&ran.stdout))[..] >= oldest[..])
+        };
+        let search = || self.search_path().iter().map(|directory| directory.join(name)).find(is_recent);
+        let program = match known.get().cloned().or_else(search) {
+            Some(program) => program,
+            None => {
+                let program = self.scratch.join("tools").join(name);
+                write(&program, download(&self.settings, &self.credentials)?)?;
+                fs::set_permissions(&program, fs::Permissions::from_mode(0o755))
+                    .map_err(EnvironmentError::io(&program))?;
+                program
+            }
+        };
+        let mut command = Command::new(known.get_or_init(|| program));
+        command
+            .envs(&self.settings.variables)
+            .envs(&self.credentials.proxies)
+            .env("HOME", self.scratch.join("home"))
+            .env("NO_COLOR", "1");
+        Ok(command)
+    }
+
+    /// The directories in which programs are searched.
+    pub fn search_path(&self) -> Vec<PathBuf> {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        self.settings.search_path.iter().cloned().chain(std::env::split_paths(&path)).collect()
+    }
+
+    /// A new directory whose path is as long as a prefix must be.
+    pub fn placeholder(&self) -> Result<PathBuf, EnvironmentError> {
+        self.padded_directory(0)
+    }
+
+    /// A new directory whose path has that length after `rest_bytes` more.
+    pub fn padded_directory(&self, rest_bytes: usize) -> Result<PathBuf, EnvironmentError> {
+        const RANDOM_BYTES: usize = 6;
+        let used = self.scratch.as_os_str().len() + 1 + RANDOM_BYTES + rest_bytes;
+        let padding = "_".repeat(PREFIX_BYTES.saturating_sub(used));
+        let made = tempfile::Builder::new()
+            .prefix("")
+            .suffix(&padding)
+            .rand_bytes(RANDOM_BYTES)
+            .tempdir_in(&self.scratch);
+        made.map(tempfile::TempDir::keep).map_err(EnvironmentError::io(&self.scratch))
+    }
+
+    /// Runs a program, and passes its output on to stderr without credentials.
+    pub fn run(&self, command: &mut Command) -> Result<(), EnvironmentError> {
+        self.execute(command, |stdout| self.forward(stdout))
+    }
+
+    /// The same, but returns its stdout.
+    pub fn output(&self, command: &mut Command) -> Result<String, EnvironmentError> {
+        self.execute(command, |stdout| io::read_to_string(stdout.take(MAX_OUTPUT_BYTES)))
+    }
+
+    fn execute<T: Default>(
+        &self,
+        command: &mut Command,
+        take: impl FnOnce(std::process::ChildStdout) -> io::Result<T>,
+    ) -> Result<T, EnvironmentError> {
+        let program = PathBuf::from(command.get_program());
+        command
+            .env_remove(CREDENTIALS_VARIABLE)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        let mut child = command.spawn().map_err(EnvironmentError::io(&program))?;
+        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+        let taken = std::thread::scope(|scope| {
+            scope.spawn(|| stderr.map(|stderr| self.forward(stderr)));
+            stdout.map(take).transpose()
+        });
+        let status = child.wait().map_err(EnvironmentError::io(&program))?;
+        if !status.success() {
+            let subcommand = command
+                .get_args()
+                .take_while(|word| word.as_encoded_bytes().first().is_some_and(u8::is_ascii_lowercase));
+            let words: Vec<_> = program
+                .file_name()
+                .into_iter()
+                .chain(subcommand)
+                .map(|word| word.to_string_lossy())
+                .collect();
+            return Err(EnvironmentError::Tool { command: words.join(" "), status: status.to_string() });
+        }
+        taken.map(Option::unwrap_or_default).map_err(EnvironmentError::io(&program))
+    }
+
+    fn forward(&self, stream: impl Read) -> io::Result<()> {
+        let logins = self.credentials.hosts.values().map(|login| match login {
+            Login::Basic { username, password } if password.is_empty() => username,
+            Login::Basic { password: secret, .. }
+            | Login::BearerToken(secret)
+            | Login::CondaToken(secret) => secret,
+        });
+        let proxies = self.credentials.proxies.values().filter(|url| url.contains('@'));
+        let secrets: Vec<_> = logins.chain(proxies).filter(|secret| !secret.is_empty()).collect();
+        let (mut stream, mut line) = (BufReader::new(stream), Vec::new());
+        while stream.by_ref().take(MAX_OUTPUT_BYTES).read_until(b'\n', &mut line)? > 0 {
+            let text = String::from_utf8_lossy(&line).into_owned();
+            let text = secrets.iter().fold(text, |text, secret| text.replace(*secret, "****"));
+            // The padding of a prefix would fill 3 lines of a terminal.
+            let text = text.replace(&"_".repeat(16), "").replace(&*self.scratch.to_string_lossy(), "$BUILD");
+            io::stderr().write_all(text.as_bytes())?;
+            line.clear();
+        }
+        Ok(())
+    }
+}
+
+fn netrc(credentials: &Credentials) -> String {
+    // Older versions of curl, which Git uses, know no quotes.
+    let word = |text: &str| {
+        let is_plain =
+            !text.is_empty() && !text.contains(|one: char| one.is_whitespace() || "\"\\#".contains(one));
+        if is_plain {
+            text.to_owned()
+        } else {
+            format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+        }
+    };
+    let entry = |(host, login): (&String, &Login)| match login {
+        Login::Basic { username, password } => {
+            Some(format!("machine {} login {} password {}\n", word(host), word(username), word(password)))
+        }
+        Login::BearerToken(_) | Login::CondaToken(_) => None,
+    };
+    credentials.hosts.iter().filter_map(entry).collect()
+}
+
+/// The numbers in a text such as `uv 0.9.1`, by which versions are compared.
+pub(crate) fn numbers(text: &str) -> Vec<u32> {
+    text.split(|one: char| !one.is_ascii_digit()).filter_map(|number| number.parse().ok()).collect()
+}
+
+/// Writes a file, and the directories above it.
+pub(crate) fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<(), EnvironmentError> {
+    let made = path.parent().map_or(Ok(()), fs::create_dir_all);
+    made.and_then(|()| fs::write(path, content)).map_err(EnvironmentError::io(path))
+}
+
+/// Reads an input that the client has written.
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, EnvironmentError> {
+    serde_json::from_str(&text::read(path)?).map_err(|error| {
+        EnvironmentError::invalid(path, format!("{error}; upgrade the worker to the client's version"))
+    })
+}

@@ -1,0 +1,102 @@
+//! Builds of environments on a machine without uv, pixi or the project's Python. The tools come from PyPI and
+//! conda-forge.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use grey_proof::Digest;
+use grey_testkit::package_index::PackageIndex;
+use grey_testkit::{Home, Ran, conda_program, missing};
+use serde_json::json;
+
+fn run(files: &[(&str, &str)], variables: &[(&str, &str)], script: &str) -> Ran {
+    let home = Home::new();
+    fs::create_dir(home.path("app")).unwrap();
+    for (name, content) in files {
+        fs::write(home.path("app").join(name), content).unwrap();
+    }
+    let mut grey =
+        home.command(&["run", "--project", ".", "--environment", "auto", "--", "python", "-c", script]);
+    grey.current_dir(home.path("app")).env("PATH", "/usr/bin:/bin").env("HOME", home.path("user"));
+    Ran::of(grey.env_remove("PYENV_ROOT").envs(variables.iter().copied()).output().unwrap())
+}
+
+#[test]
+fn uv_downloads_python_from_a_mirror() {
+    let Some(python) = conda_program("python", "3.12", "python") else { return };
+    let printed = Ran::of(Command::new(&python).arg("-V").output().unwrap()).text;
+    let patch: u32 = printed.trim().rsplit('.').next().unwrap().parse().unwrap();
+    // Conda's Python stands in for the archives on GitHub, which have one directory named `python`.
+    let mut tar = Command::new("tar");
+    tar.args([
+        "-c",
+        "-Igzip -1",
+        "--hard-dereference",
+        "--transform=s,^,python/,S",
+        "--exclude=terminfo",
+        "bin",
+        "lib",
+        "include",
+    ]);
+    let archive = tar.current_dir(Path::new(&python).ancestors().nth(2).unwrap()).output().unwrap().stdout;
+    let architecture = std::env::consts::ARCH;
+    let list = json!({format!("cpython-3.12.{patch}-linux-{architecture}-gnu"): {
+        "name": "cpython", "arch": {"family": architecture}, "os": "linux", "libc": "gnu",
+        "major": 3, "minor": 12, "patch": patch, "prerelease": "",
+        "url": "https://github.com/astral-sh/python-build-standalone/releases/download/1/python.tar.gz",
+        "sha256": Digest::of(&archive).to_string(),
+    }});
+    let mirror = PackageIndex::start();
+    let url = mirror.add_file("python", "1/python.tar.gz", archive);
+    let ran = run(
+        &[("requirements.txt", "six==1.17.0"), (".python-version", "3.12")],
+        &[
+            ("UV_MANAGED_PYTHON", "1"),
+            ("UV_PYTHON_INSTALL_MIRROR", url.trim_end_matches("/1/python.tar.gz")),
+            (
+                "UV_PYTHON_DOWNLOADS_JSON_URL",
+                &mirror.add_file("python", "list.json", list.to_string().into()),
+            ),
+        ],
+        "import six, sqlite3, ssl, sys; print(sys.version.split()[0], ssl.__file__.startswith(sys.prefix))",
+    );
+    assert_eq!(ran.text, format!("3.12.{patch} True\n"), "{}", ran.errors);
+}
+
+#[test]
+fn changed_wheel_of_uv_is_refused() {
+    if ["/usr/local/bin/uv", "/usr/bin/uv"].iter().any(|path| Path::new(path).exists()) {
+        return missing("conda-forge", "the system has its own uv, so no build downloads one");
+    }
+    let index = PackageIndex::start();
+    for platform in
+        ["musllinux_1_1_x86_64", "manylinux2014_aarch64.manylinux_2_17_aarch64.musllinux_1_1_aarch64"]
+    {
+        index.add_file("uv", &format!("uv-0.14.0-py3-none-{platform}.whl"), b"other".into());
+    }
+    let ran = run(&[("requirements.txt", "six")], &[("UV_DEFAULT_INDEX", &index.url())], "");
+    assert!(ran.status == 125 && ran.errors.contains("has the SHA-256"), "{ran:?}");
+}
+
+#[test]
+fn pixi_brings_python_and_the_variables_of_its_activation() {
+    let Some(_) = conda_program("python", "3.12", "python") else { return };
+    let platform = std::env::consts::ARCH.trim_start_matches("x86_");
+    let manifest = format!(
+        "[workspace]\nchannels = ['conda-forge']\nplatforms = ['linux-{platform}']\n\
+         [dependencies]\npython = '3.12.*'\n[activation]\nscripts = ['activate.sh']\n"
+    );
+    let ran = run(
+        &[
+            ("pixi.toml", &manifest),
+            ("activate.sh", "export DATA=$PIXI_PROJECT_ROOT/data"),
+            ("data", "found"),
+        ],
+        &[],
+        // OpenSSL has this path in its binary.
+        "import os, ssl, sys\n\
+         print(open(os.environ['DATA']).read(), ssl.get_default_verify_paths().cafile.startswith(sys.prefix))",
+    );
+    assert_eq!(ran.text, "found True\n", "{}", ran.errors);
+}
