@@ -8,7 +8,17 @@ use serde_json::Value;
 use super::{files, is_test, root, sources};
 
 /// The only production files that start a process.
-const START_PROCESSES: [&str; 11] = [
+const START_PROCESSES: [&str; 17] = [
+    // The activation scripts of the user's installed conda environment.
+    "crates/grey-environment/src/local/activation.rs",
+    // Python with fixed scripts, and `ldd`, inside of a build task.
+    "crates/grey-environment/src/packages/prefix.rs",
+    "crates/grey-environment/src/packages/python.rs",
+    "crates/grey-environment/src/packages/stubs.rs",
+    // Git, for the version of a project.
+    "crates/grey-environment/src/project/version.rs",
+    // uv and pixi, inside of a build task.
+    "crates/grey-environment/src/tools/mod.rs",
     // This binary.
     "crates/grey-exec/src/shim_client/mod.rs",
     // The tools that list graphics cards.
