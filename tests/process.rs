@@ -44,7 +44,7 @@ mod task_options;
 mod task_size;
 mod task_streams;
 mod tenants;
-mod terminal;
+pub(crate) mod terminal;
 mod top;
 mod traces;
 mod usage;
@@ -145,6 +145,7 @@ fn task_environment_has_fixed_variables_and_none_of_shell() {
         "LANG",
         "LEVEL",
         "PATH",
+        "PYTHONUNBUFFERED",
         "TMPDIR",
     ]
     .to_vec();

@@ -315,3 +315,16 @@ fn clash_through_links_of_an_image_is_no_fault_of_the_worker() {
         assert!(ran.errors.contains("input refused"), "{ran:?}");
     });
 }
+
+#[test]
+fn failure_of_the_images_command_beside_inputs_names_its_directory() {
+    as_each_user(|machine| {
+        let config = json!({ "Cmd": ["sh", "-c", "cat note $GREY_INPUTS/given"], "WorkingDir": "/app" });
+        let file = machine.file("app.tar", &image(&config)).display().to_string();
+        let given = machine.file("given", b"an input\n").display().to_string();
+        let ran = machine.grey(&["run", "--image", &file, "--in", &given]);
+        assert!(ran.status == 1 && ran.errors.contains("`--workdir /app` starts it there"), "{ran:?}");
+        let ran = machine.grey(&["run", "--image", &file, "--in", &given, "--workdir", "/app"]);
+        assert_eq!(ran.text, "from the image\nan input\n", "{ran:?}");
+    });
+}

@@ -124,3 +124,11 @@ fn task_with_the_lowest_cap_on_open_files_starts_and_finds_its_host() {
         machine.text(&["job", "wait", &machine.submit("", &[task.to_owned()])]);
     });
 }
+
+#[test]
+fn shared_memory_takes_most_of_the_cap_and_a_bus_error_names_it() {
+    as_each_user(|machine| {
+        let ran = machine.run(&["--memory", "256MiB"], "fallocate -l 150MiB /dev/shm/a && kill -BUS $$");
+        assert!(ran.status == 135 && ran.errors.contains("/dev/shm is full, which holds 192 MiB"), "{ran:?}");
+    });
+}

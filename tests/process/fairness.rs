@@ -92,7 +92,7 @@ fn wait_estimate_uses_tenant_share_when_tenants_compete() {
 
 #[test]
 fn wait_estimate_leaves_out_tasks_that_cannot_start() {
-    let home = Home::new();
+    let home = Home::queueing();
     assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
     let job = "version = 1\n[[task]]\ncount = 98\ncommand = ['true']\ndevices = { absent = 1 }\n";
     std::fs::write(home.path("job.toml"), job).unwrap();

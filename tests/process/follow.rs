@@ -8,7 +8,7 @@ use grey_testkit::{Home, wait_until};
 
 /// A cluster with nothing to do.
 fn ready() -> Home {
-    let home = Home::new();
+    let home = Home::queueing();
     assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
     home
 }

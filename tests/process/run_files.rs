@@ -184,7 +184,7 @@ fn devices_beyond_running_cluster_are_refused_and_cuda_sees_its_own() {
     let ran = run("gpu=2", &shown);
     assert_eq!((ran.status, ran.text.as_str()), (0, "0 0\n"), "{}", ran.errors);
     let ran = run("gpu=4", &["--device", "gpu=4", "--", "true"]);
-    check(&ran, 125, "the running local cluster has gpu=2");
+    check(&ran, 125, "cannot run on the local cluster: no worker has 4 device(s) `gpu`");
     assert!(ran.errors.contains("grey down"), "{}", ran.errors);
 }
 

@@ -146,7 +146,7 @@ fn run_on_time_does_not_replace_missed_runs() {
 
 #[test]
 fn run_that_fills_the_queue_is_replaced_or_lets_the_next_one_be_skipped() {
-    let home = Home::new();
+    let home = Home::queueing();
     assert_eq!(home.grey(&["tenant", "quota", "default", "--queued", "3"]).status, 0);
     let job = "version = 1\n[[task]]\ncommand = ['true']\ncount = 3\ndevices = { missing = 1 }\n";
     std::fs::write(home.path("job.toml"), job).unwrap();

@@ -32,7 +32,7 @@ fn task_gets_its_devices_and_runs_on_worker_with_its_label() {
 
 #[test]
 fn unplaceable_task_waits_and_explain_names_missing_capability() {
-    let home = Home::new();
+    let home = Home::queueing();
     equipped(&home);
     for (number, (task, reason)) in [
         (r#"{"command":["true"],"constraints":{"labels":{"zone":"b"}}}"#, "no worker has the label zone=b"),
@@ -293,7 +293,7 @@ fn task_stream_takes_keys_of_128_bytes() {
 
 #[test]
 fn run_sets_disk_processes_open_files_and_the_other_options_of_task_files() {
-    let home = Home::new();
+    let home = Home::queueing();
     // No worker has this label, so the task waits, whatever this machine can enforce.
     let flags = "run --constraint zone=none --disk 1MiB --processes 20 --open-files 64 --infrastructure-retries 1 \
                  --name capped";

@@ -17,7 +17,7 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new() -> Site {
-        let site = Site::started(Home::new());
+        let site = Site::started(Home::queueing());
         for name in ["red", "blue"] {
             assert_eq!(site.home.json(&["tenant", "create", name, "--json"])["name"], *name);
             let ran = site.home.grey(&["run", "-t", name, "--", "echo", name]);

@@ -222,7 +222,7 @@ fn fairness_counts_a_loss_that_the_worker_reports_once() {
 
 #[test]
 fn fairness_says_that_nobody_got_what_was_owed() {
-    let home = Home::new();
+    let home = Home::queueing();
     let job = "version = 1\n[[task]]\ncommand = ['true']\nconstraints = { labels = { zone = 'x' } }\n";
     fs::write(home.path("job.toml"), job).unwrap();
     assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);

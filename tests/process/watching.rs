@@ -193,13 +193,13 @@ fn one_failure_among_many_tasks_is_found_and_named() {
 
 #[test]
 fn waiting_job_shows_its_reason_at_terminal_and_in_top() {
-    let home = Home::new();
+    let home = Home::queueing();
     home_with_cluster(&home);
     let zone = json!({ "labels": { "zone": "moon" } });
     let job =
         submit(&home, json!({ "name": "far", "tasks": [{ "command": ["true"], "constraints": zone }] })).job;
     let mut terminal = Terminal::with(home.command(&["job", "wait", &job]));
-    terminal.read_until("0 of 1, 0 running: no worker has the label zone=moon");
+    terminal.read_until("waits: no worker has the label zone=moon");
     kill(terminal.process_id(), "INT");
     terminal.read_until(&format!("{job} continues"));
     assert_eq!(terminal.finish().status, 130);
@@ -269,7 +269,7 @@ fn limits_in_messages_have_units() {
 
 #[test]
 fn unfinished_tasks_are_listed_by_state_in_pages() {
-    let home = Home::new();
+    let home = Home::queueing();
     home_with_cluster(&home);
     let runs = json!({ "command": ["sleep", "600"], "cpu_millicores": 1, "count": 3 });
     let waits = json!({ "command": ["true"], "constraints": { "labels": { "is": "nowhere" } }, "count": 3 });

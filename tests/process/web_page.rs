@@ -168,7 +168,7 @@ fn list_of_tasks_with_many_files_ends_at_a_size_and_their_page_is_shown() {
 
 #[test]
 fn resources_of_a_task_have_its_whole_sandbox_level() {
-    let home = Home::new();
+    let home = Home::queueing();
     assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
     let task = json!({ "command": ["true"], "constraints": { "sandbox": "full" } });
     home.post::<serde_json::Value>("/v1/tasks", "application/json", task.to_string(), None).unwrap();
@@ -227,4 +227,88 @@ fn jobs_with_one_name_and_group_share_a_row_that_leads_to_each() {
     assert_eq!([&all, &group].map(|page| page.matches("class=\"job\"").count()), [3, 2]);
     assert!(all.contains("<span>2 jobs</span>") && all.contains("1 of 2 tasks, 1 failed"), "{all}");
     assert!(group.contains("/ui/jobs/j1") && group.contains("/ui/jobs/j4"), "{group}");
+}
+
+#[test]
+fn lists_show_and_find_the_command_of_a_job_without_a_name() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "echo", "two\nlines", &"ä".repeat(300)]).status, 0);
+    let task = json!({ "command": ["sleep", "{}"], "first_item": 600, "placeholders": true });
+    home.post::<serde_json::Value>("/v1/tasks", "application/json", task.to_string(), None).unwrap();
+    let jobs = home.get::<JobList>("/v1/jobs").unwrap().jobs;
+    assert_eq!(jobs[1].command.as_ref().unwrap().chars().count(), 201);
+    let (list, day) = (home.grey(&["job", "list"]).text, grey_proof::utc(jobs[0].created_at_ms).unwrap());
+    for text in ["sleep '{}'", "echo 'two lines' 'ää", &day[..10]] {
+        assert!(list.contains(text), "{text}: {list}");
+    }
+    assert_eq!(home.grey(&["job", "list", "--search", "Two l", "-o", "name"]).text, "j1\n");
+    let (address, cookie) = logged_in(&home);
+    assert!(answered(&address, "GET /ui", &cookie, "").contains("two lines"));
+    assert!(answered(&address, "GET /ui/tasks/t2", &cookie, "").contains("<code>sleep 600</code>"));
+    home.grey(&["job", "cancel", "j2"]);
+}
+
+#[test]
+fn tally_outlives_its_job_and_only_tasks_with_a_channel_can_be_spare() {
+    let home = Home::queueing();
+    let (address, cookie) = logged_in(&home);
+    let post = |path: &str, body: serde_json::Value| {
+        let answer = home.post::<serde_json::Value>(path, "application/json", body.to_string(), None);
+        answer.map(drop).map_err(|error| error.to_string())
+    };
+    let part = json!({ "name": "train", "completed": 119, "failed": 1 });
+    let tally = |parts: usize| json!({ "unit": "call", "parts": vec![&part; parts], "spare_tasks": 1 });
+    for (channel, count) in [(true, 1), (true, 2), (false, 1)] {
+        let nowhere = json!({ "labels": { "zone": "moon" } });
+        let task = json!({ "command": ["cat"], "channel": channel, "count": count, "constraints": nowhere });
+        post("/v1/jobs", json!({ "name": "fit", "labels": { "group": "g" }, "tasks": [task] })).unwrap();
+    }
+    post("/v1/jobs/j1/tally", tally(1)).unwrap();
+    post("/v1/jobs/j2/tally", tally(1)).unwrap();
+    assert!(post("/v1/jobs/j2/tally", tally(17)).unwrap_err().contains("too many"));
+    assert!(post("/v1/jobs/j3/tally", tally(1)).unwrap_err().contains("`channel`"));
+    home.grey(&["job", "cancel", "j1", "j2", "j3"]);
+    assert!(post("/v1/jobs/j1/tally", tally(1)).unwrap_err().contains("has ended"));
+    assert!(answered(&address, "GET /ui", &cookie, "").contains("240 calls, 2 failed"));
+    assert!(answered(&address, "GET /ui/jobs/j1", &cookie, "").contains("119 completed"));
+    home.grey(&["down"]);
+    assert_eq!(home.grey(&["job", "list", "--state", "cancelled", "-o", "name"]).text, "j3\nj2\n");
+    let status = home.grey(&["job", "status", "j1"]).text;
+    for text in
+        ["j1   completed", "fit: 120 calls, 1 failed", "train: 119 call(s) completed", "1 spare task(s)"]
+    {
+        assert!(status.contains(text), "{text}: {status}");
+    }
+    assert_eq!(["j1", "j2"].map(|job| home.grey(&["job", "wait", job]).status), [0, 1]);
+}
+
+#[test]
+fn timeline_has_the_attempts_of_its_job_only_and_counts_cache_hits() {
+    let home = Home::new();
+    let job = json!({ "version": 1, "defaults": { "cpu": "100m" }, "task": [
+        { "name": "fetch", "count": 2, "command": ["true"], "cache": "always" },
+        { "name": "check", "after": ["fetch"], "command": ["false"] },
+        { "name": "train", "after": ["fetch"], "command": ["sleep", "600"] },
+    ]});
+    std::fs::write(home.path("job.json"), job.to_string()).unwrap();
+    let timeline =
+        |job: &str| home.get::<grey_api::JobTimeline>(&format!("/v1/jobs/{job}/timeline")).unwrap();
+    let spans = |job: &str| {
+        let mut spans = timeline(job).spans;
+        assert!(spans.iter().all(|span| span.node == spans[0].node), "{spans:?}");
+        spans.sort_by_key(|span| span.task.clone());
+        Vec::from_iter(spans.iter().map(|span| format!("{} {}", span.name, span.state))).join(", ")
+    };
+    for job in ["j1", "j2"] {
+        home.json(&["submit", "job.json", "--json"]);
+        wait_until("the last task runs", || spans(job).ends_with("check failed, train running"));
+        home.grey(&["job", "cancel", job]);
+        home.grey(&["job", "wait", job]);
+    }
+    assert_eq!(spans("j1"), "fetch completed, fetch completed, check failed, train cancelled");
+    assert_eq!(spans("j2"), "check failed, train cancelled");
+    assert_eq!(["j1", "j2"].map(|job| timeline(job).cached[0]), [0, 2]);
+    let (first, task) = (timeline("j1"), home.get::<TaskStatus>("/v1/tasks/t3").unwrap().result.unwrap());
+    let span = first.spans.iter().find(|span| span.task == "t3").unwrap();
+    assert_eq!((span.started_at_ms, span.duration_ms), (task.started_at_ms, task.duration_us / 1_000));
 }

@@ -63,7 +63,8 @@ class Cluster:
 @contextmanager
 def local(folder: Path) -> Iterator[Cluster]:
     """Run a local cluster, which the first command starts in the background."""
-    cluster = Cluster(folder, {"GREY_DATA": str(folder / "data")})
+    variables = {"GREY_DATA": str(folder / "data"), "GREY_QUEUE_UNPLACEABLE": "1"}
+    cluster = Cluster(folder, variables)
     try:
         cluster.grey("run", "--quiet", "--", "true")
         yield cluster

@@ -28,6 +28,8 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     os.environ["XDG_DATA_HOME"] = str(directory / "data")
     os.environ["XDG_CONFIG_HOME"] = str(directory / "config")
     os.environ["XDG_CACHE_HOME"] = str(directory / "cache")
+    # Some tests keep calls waiting by a label that the worker lacks.
+    os.environ["GREY_QUEUE_UNPLACEABLE"] = "1"
     yield directory
     run("down")
 

@@ -1,5 +1,7 @@
-//! The surroundings of an attempt at the isolation level `full`, beside its own files and the machine's programs.
+//! The surroundings of an attempt, beside its own files and the machine's programs. Below the isolation level `full`,
+//! it has only an environment.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// Prepared by the worker, and shown by the executor.
@@ -9,12 +11,16 @@ pub struct Surroundings {
     pub directories: Vec<SharedDirectory>,
     /// Unpacked archives.
     pub trees: Vec<ShownTree>,
+    /// The layers of its environment, the lowest first. At the level `full`, they are among `trees`, too.
+    pub layers: Vec<ShownLayer>,
     /// Device nodes.
     pub devices: Vec<ShownDevice>,
     /// Files and directories of the devices' drivers, read-only.
     pub files: Vec<ShownFile>,
     /// The directory in which the program starts; unset, it is the attempt's own.
     pub start: Option<PathBuf>,
+    /// The working directory of the image, if the image's own command starts beside the task's files instead.
+    pub skipped_start: Option<PathBuf>,
     /// The entry point of the image, if the task's command has replaced it.
     pub replaced_entrypoint: Vec<String>,
 }
@@ -50,6 +56,18 @@ pub struct ShownTree {
     pub files: PathBuf,
     /// The path at which the attempt sees it. With `/`, it replaces the machine's programs.
     pub place: PathBuf,
+}
+
+/// An unpacked layer of an environment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ShownLayer {
+    pub tree: ShownTree,
+    /// Its variables, without those that the task sets itself.
+    pub variables: BTreeMap<String, String>,
+    /// The beginnings of lists such as `PATH`.
+    pub paths: BTreeMap<String, String>,
+    /// The stamp of its files, if no mount protects them.
+    pub stamp: Option<[u8; 32]>,
 }
 
 /// A device node of the machine.

@@ -13,6 +13,7 @@ use crate::status::{Result, missing};
 use crate::{input_root, platform};
 
 /// The variable by which the proof and the key in the cache cover the whole action, also its salt and its timeout.
+/// Workers know actions by this name, and do not set `PYTHONUNBUFFERED` for them.
 const DIGEST_VARIABLE: &str = "REMOTE_ACTION_DIGEST";
 
 pub(crate) struct Action {

@@ -5,9 +5,9 @@ use std::mem::take;
 
 use grey_api::{ConstraintsRequest, DirectoryRequest, InputRequest, Problem, TaskRequest};
 use grey_core::{
-    BlobReference, Constraints, DirectoryReference, ExecutorKind, InputDirectory, InputFile, Placeholders,
-    ReadCheck, Resources, Retries, SandboxLevel, TaskDefaults, TaskLimits, TaskNetwork, TaskOptions,
-    TaskSecrets, TaskSpec, Tier, TimeoutWarning, amount, limits,
+    Architecture, BlobReference, Constraints, DirectoryReference, ExecutorKind, InputDirectory, InputFile,
+    Placeholders, ReadCheck, Resources, Retries, SandboxLevel, TaskDefaults, TaskLimits, TaskNetwork,
+    TaskOptions, TaskSecrets, TaskSpec, Tier, TimeoutWarning, amount, limits,
 };
 use grey_proof::Digest;
 
@@ -74,6 +74,8 @@ fn use_cache(spec: &mut TaskSpec, policy: Option<&str>) -> Result<(), Problem> {
         spec.options.refresh = (policy == Some("refresh")).then_some(());
         spec.options.read_check = Some(match policy {
             Some("always") => ReadCheck::Off,
+            // It replaces a result of `always`, and a watched build would not be stored.
+            Some("refresh") if spec.builds_environment() => ReadCheck::Off,
             Some("strict") => ReadCheck::Strict,
             _ => ReadCheck::On,
         });
@@ -170,7 +172,8 @@ fn process_options(
     let limits = caps(request);
     let mounts = surroundings::mounts(take(&mut request.mounts), settings.tenant)?;
     let trees = surroundings::trees(take(&mut request.trees), request.image.take())?;
-    let image_layers = surroundings::layers(&request.image_layers)?;
+    let image_layers = surroundings::layers("image_layers", &request.image_layers)?;
+    let architecture = named("architecture", request.architecture.take(), &Architecture::NAMES, |name| name)?;
     let network = named("network", request.network.take(), &TaskNetwork::ALL, TaskNetwork::name)?;
     // Only the level `full` can keep a task from the network of its worker, and enforce the settings of directories.
     let own = match network {
@@ -186,6 +189,8 @@ fn process_options(
         mounts,
         trees,
         image_layers,
+        environment_layers: surroundings::layers("environment_layers", &request.environment_layers)?,
+        architecture: architecture.map(Architecture::named),
         internet: (network == Some(TaskNetwork::Internet)).then_some(()),
         host_network: (network == Some(TaskNetwork::Host)).then_some(()),
         sized_pools: limits.cpu_millicores.map(drop),
@@ -247,6 +252,7 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
         directories: Some(directories).filter(|directories| !directories.is_empty()),
         optional_outputs: Some(request.optional_outputs).filter(|patterns| !patterns.is_empty()),
         large_outputs: has_outputs.then_some(()),
+        keep_on_cancel: (request.keep_on_cancel && has_outputs).then_some(()),
         secrets: secrets(request.secrets, request.secret_files),
         reexecutions,
         reproducible: request.reproducible.then_some(()),

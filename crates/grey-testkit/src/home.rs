@@ -44,13 +44,21 @@ pub fn patience() -> Duration {
 pub struct Home {
     directory: tempfile::TempDir,
     data: PathBuf,
+    queues_unplaceable: bool,
 }
 
 impl Home {
     pub fn new() -> Home {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path().join("data");
-        Home { directory, data }
+        Home { directory, data, queues_unplaceable: false }
+    }
+
+    /// With a local cluster that accepts tasks which it cannot run, for tests that need waiting tasks.
+    pub fn queueing() -> Home {
+        let mut home = Home::new();
+        home.queues_unplaceable = true;
+        home
     }
 
     /// With the data at another place below the directory.
@@ -82,6 +90,7 @@ impl Home {
             .current_dir(self.directory.path())
             .env("GREY_DATA", &self.data)
             .env("NO_COLOR", "1")
+            .envs(self.queues_unplaceable.then_some(("GREY_QUEUE_UNPLACEABLE", "1")))
             .env_remove("GREY_ADDR")
             .env_remove("GREY_TOKEN")
             .env_remove("GREY_CONTEXT")

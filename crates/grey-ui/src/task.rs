@@ -143,8 +143,9 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         chrome = chrome.live(format!("/ui/jobs/{}/live", job.id));
     }
     let result = task.result.as_ref().filter(|_| task.ended());
+    let with_files = task.kept.as_deref().or(result);
     let mut files: Vec<File> =
-        result.into_iter().filter(|_| !job.content_deleted).flat_map(File::all_of).collect();
+        with_files.into_iter().filter(|_| !job.content_deleted).flat_map(File::all_of).collect();
     let more_files = files.len().saturating_sub(FILES_SHOWN);
     files.truncate(FILES_SHOWN);
     let (asked, item) = (task.resources.as_ref(), task.item.clone().map(|item| ("Item", item)));
@@ -152,13 +153,13 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         title,
         icon,
         state,
-        command: shell_line(&task.command),
+        command: shell_line(task.filled_command.as_deref().unwrap_or(&task.command)),
         waits,
         timeline,
         given_up_in: task.disconnected.map(|wait| duration(wait.given_up_at_ms.saturating_sub(now_ms()))),
-        directory: task.result.as_ref().and_then(|result| result.directory.as_ref()).map(|all| {
-            format!("{} files, {}", crate::text::number(all.files), crate::text::size(all.size_bytes))
-        }),
+        directory: with_files.or(task.result.as_ref()).and_then(|result| result.directory.as_ref()).map(
+            |all| format!("{} files, {}", crate::text::number(all.files), crate::text::size(all.size_bytes)),
+        ),
         charts: asked
             .map(|asked| chart::of_attempt(&samples, asked, task.usage.is_some()))
             .unwrap_or_default(),

@@ -47,6 +47,20 @@ async fn with_earlier_commit(
     (labels != request.labels).then(|| JobRequest { labels, ..request.clone() })
 }
 
+/// The request without `keep_on_cancel`, if the server has refused it as unknown. It is a default of task files, which
+/// must not keep them from running.
+pub fn without_keep_on_cancel(
+    request: &JobRequest,
+    error: &ClientError,
+    output: &Output,
+) -> Option<JobRequest> {
+    error.problem().filter(|problem| problem.detail.contains("unknown field `keep_on_cancel`"))?;
+    let mut plain = request.clone();
+    plain.tasks.iter_mut().for_each(|task| task.keep_on_cancel = false);
+    output.note("this cluster needs an upgrade to keep the files of cancelled tasks");
+    (plain != *request).then_some(plain)
+}
+
 /// Submits a job under a key, a random one unless one is given. Retries until the cluster accepts or refuses
 /// it. Restarts a local cluster that has ended meanwhile.
 pub async fn submit_job(
@@ -63,7 +77,9 @@ pub async fn submit_job(
         match client.call(calls::submit_job(&request, Some(&key))).await {
             Ok(created) => return Ok(created),
             Err(error) => {
-                if let Some(repeated) = with_earlier_commit(client, &request, &error).await {
+                let repeated = with_earlier_commit(client, &request, &error).await;
+                if let Some(repeated) = repeated.or_else(|| without_keep_on_cancel(&request, &error, output))
+                {
                     request = Cow::Owned(repeated);
                     continue;
                 }

@@ -66,6 +66,7 @@ pub fn dev(arguments: &DevArguments, target: &Target, output: &Output) -> Result
         labels: arguments.worker.labels(),
         devices: arguments.worker.devices(),
         finds_cards: arguments.worker.finds_cards(),
+        queues_unplaceable: arguments.worker.queue_unplaceable,
         mounts: arguments.worker.mounts(&data_dir)?,
         network_allow: arguments.worker.network_allow(),
         cdi_dirs: arguments.worker.cdi_dirs(),

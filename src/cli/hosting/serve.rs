@@ -104,6 +104,9 @@ pub struct WorkerArguments {
         help_heading = "Offers to tasks"
     )]
     cdi_dirs: Vec<PathBuf>,
+    /// Accept tasks that the worker cannot run, and keep them for a start with other labels, devices or mounts
+    #[arg(long, env = "GREY_QUEUE_UNPLACEABLE", value_parser = clap::builder::FalseyValueParser::new(), help_heading = "Offers to tasks")]
+    pub queue_unplaceable: bool,
 }
 
 impl WorkerArguments {
@@ -316,6 +319,7 @@ pub fn local(arguments: &LocalArguments, data_dir: PathBuf) -> u8 {
         labels: arguments.worker.labels(),
         devices: arguments.worker.devices(),
         finds_cards: arguments.worker.finds_cards(),
+        queues_unplaceable: arguments.worker.queue_unplaceable,
         mounts,
         network_allow: arguments.worker.network_allow(),
         cdi_dirs: arguments.worker.cdi_dirs(),

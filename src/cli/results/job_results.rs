@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::destination::{Destination, Expected};
 use super::expired::Expired;
 use super::messages::Messages;
-use super::task_results::{proof, relative, save_outputs, task_page};
+use super::task_results::{proof, relative, save_outputs, task_page, with_kept_files};
 use crate::cli::error::CliError;
 use crate::cli::files::reading::digest_of;
 use crate::cli::output::Output;
@@ -30,8 +30,9 @@ pub async fn save_results(
 ) -> Result<(), CliError> {
     let (expired, messages) = (Expired::default(), Messages::default());
     let save = async |task: &TaskStatus| {
+        let task = with_kept_files(client, task.clone(), output).await?;
         task.result.iter().for_each(|result| messages.add(result, output));
-        save(client, task, to, &expired).await
+        save(client, &task, to, &expired).await
     };
     let saved = with_results(client, job, state, output, save, listed).await?;
     if let Err(error) = expired.finish() {
@@ -119,7 +120,9 @@ async fn save(
     expired: &Expired,
 ) -> Result<bool, CliError> {
     let place = to.below(&task.id);
-    let Some(result) = &task.result else { return save_cancelled(client, task, &place, expired).await };
+    let Some(result) = task.kept.as_deref().or(task.result.as_ref()) else {
+        return save_cancelled(client, task, &place, expired).await;
+    };
     place.create(Path::new(""))?;
     if let Some(directory) = place.directory() {
         remove_earlier_outputs(&directory, result)?;
@@ -145,7 +148,10 @@ async fn save(
     let saved = SavedResult { name: &task.name, index: task.index, item: task.item.as_deref(), result };
     let text = serde_json::to_vec_pretty(&saved).unwrap_or_default();
     place.write("result.json", text.into()).await?;
-    place.write("proof.json", proof(client, &task.id, Some(result.attempt)).await?.into()).await?;
+    // A cancelled attempt has no proof.
+    if task.kept.is_none() {
+        place.write("proof.json", proof(client, &task.id, Some(result.attempt)).await?.into()).await?;
+    }
     Ok(true)
 }
 

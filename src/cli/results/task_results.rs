@@ -1,6 +1,7 @@
 //! Fetches the tasks of a job, and a task's output files and proof.
 
 use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
 
 use grey_api::{Call, Client, FileStatus, TaskList, TaskRequest, TaskResult, TaskStatus, calls, queries};
 use grey_proof::{DIRECTORY_MARK, RootFile};
@@ -10,11 +11,13 @@ use super::expired::Expired;
 use crate::cli::error::CliError;
 use crate::cli::files::atomic_file::write_whole;
 use crate::cli::files::object_storage::must_be_local;
-use crate::cli::output::harmless;
+use crate::cli::output::{Output, harmless};
 use crate::cli::system::path_of;
 
 /// The tasks of a request that lists a job.
 const PAGE_TASKS: u64 = 500;
+/// How often a cancelled task is asked for its files.
+const KEPT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The request for a page of a job's tasks, or of those in a state.
 pub fn task_page(job: &str, state: Option<&str>, from: Option<&str>) -> Call<TaskList, queries::Tasks> {
@@ -39,6 +42,60 @@ pub async fn every_task(
             None => return Ok(()),
         }
     }
+}
+
+/// The status of a task once the files that it keeps after a cancel have arrived, or are lost with its worker.
+pub async fn with_kept_files(
+    client: &Client,
+    mut task: TaskStatus,
+    output: &Output,
+) -> Result<TaskStatus, CliError> {
+    if !task.awaits_files {
+        return Ok(task);
+    }
+    let what = format!("waiting for the files of the cancelled task {}", task.id);
+    let waiting = async {
+        loop {
+            task = client.call(calls::get_task(&task.id)).await?;
+            if !task.awaits_files {
+                return Ok::<_, CliError>(task);
+            }
+            tokio::time::sleep(KEPT_POLL_INTERVAL).await;
+        }
+    };
+    output.during(&what, waiting).await
+}
+
+/// Fetches the files that a cancelled task keeps, and says what has become of them.
+pub async fn save_kept_files(
+    client: &Client,
+    task: TaskStatus,
+    to: &Destination,
+    output: &Output,
+) -> Result<(), CliError> {
+    let task = with_kept_files(client, task, output).await?;
+    let Some(kept) = &task.kept else {
+        if task.attempt > 0 {
+            output.note(&format!(
+                "{} has kept no files; this needs --keep-on-cancel, and a worker that stays in contact",
+                task.id
+            ));
+        }
+        return Ok(());
+    };
+    if kept.message != "the task was cancelled" && !kept.message.is_empty() {
+        output.line_on_stderr(&harmless(&kept.message));
+    }
+    let count = kept.directory.as_ref().map_or(kept.files.len() as u64, |directory| directory.files);
+    if count == 0 {
+        output.note(&format!("{} has kept no files; if it wrote some, its worker may be too old", task.id));
+        return Ok(());
+    }
+    let saved = output.during("fetching the output files", save_outputs(client, kept, to)).await;
+    to.finish(
+        saved.map(|()| output.note(&format!("{count} output file(s) in {to}, as the cancel left them"))),
+        output,
+    )
 }
 
 /// Fetches a proof into a file. Returns the class of the root that signed it.

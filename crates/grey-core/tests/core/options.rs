@@ -32,7 +32,10 @@ const OPTIONS: TaskOptions = TaskOptions {
     directories: None,
     optional_outputs: None,
     large_outputs: None,
+    keep_on_cancel: None,
     image_layers: None,
+    environment_layers: None,
+    architecture: None,
     listed_blobs: None,
     output_bytes: None,
     links: None,
@@ -71,6 +74,7 @@ const OPTIONS: TaskOptions = TaskOptions {
     channel: None,
     no_entering: None,
     retimed: None,
+    tally: None,
     reproducible: None,
     entered: None,
     user: None,
@@ -300,7 +304,7 @@ fn published_options_keep_their_form() {
         Abilities::for_all_options().numbers(),
         [
             1, 2, 5, 6, 8, 9, 13, 14, 20, 22, 23, 24, 27, 28, 31, 32, 33, 34, 35, 36, 42, 43, 44, 45, 46, 47,
-            50, 53, 54, 256, 257, 258, 259, 260
+            50, 53, 54, 68, 256, 257, 258, 259, 260, 264
         ]
     );
     assert_eq!(OPTIONS.required().iter().collect::<Vec<_>>(), [("stop_grace_ms", Ability::StopGrace)]);

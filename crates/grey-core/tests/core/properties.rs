@@ -3,13 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_core::{
-    Answer, Command, CreateTenant, Effect, Epoch, IdempotencyKey, JobId, Phase, Rejection, Resources,
-    Revoked, State, TaskId, TenantId, plan, steal,
+    Answer, Cancel, Command, Content, CreateTenant, Effect, Epoch, HistoryRecord, IdempotencyKey, JobId,
+    Outcome, OutputFile, Phase, Rejection, Resources, Revoked, State, Target, TaskId, TaskRange, TenantId,
+    plan, steal,
 };
 use grey_proof::Digest;
 use proptest::prelude::*;
 
-use crate::support::{Step, applied, entry_for, founded, founded_at_newest, register, spec, step, submit};
+use crate::support::{
+    Step, applied, blob, entry_for, finished, founded, founded_at_newest, register, report, spec, step,
+    submit,
+};
 
 fn after(steps: &[Step]) -> State {
     let (mut state, _) = founded_at_newest();
@@ -88,6 +92,34 @@ proptest! {
             prop_assert!(epochs(&state).iter().all(risen), "no epoch is used again");
         }
         prop_assert_eq!(accounts(&state), before);
+    }
+
+    /// The files of cancelled attempts reach the history only as refused results, even if the worker reports a success.
+    #[test]
+    fn kept_files_are_never_an_accepted_result(steps in proptest::collection::vec(step(), 1..40)) {
+        let mut state = after(&steps);
+        place_all(&mut state);
+        let held = state.live().iter().find_map(|(task, live)| {
+            state.spec(live.group)?.options.keep_on_cancel?;
+            Some((*task, live.epoch, live.phase.worker()?, state.group_of(*task)?.1.job))
+        });
+        let Some((task, epoch, worker, job)) = held else { return Ok(()) };
+        let cancel = Cancel { tenant: state.jobs()[&job].info.tenant, target: Target::Task(task), wall_ms: 1 };
+        applied(&mut state, Command::Cancel(cancel)).answer.unwrap();
+        let mut ended = finished(TaskRange::single(task), epoch, Outcome::Exited(0));
+        let file = OutputFile { path: b"model".to_vec(), executable: false, content: Content::Blob(blob(1, 1 << 20)) };
+        ended.result.files.push(file.clone());
+        let body = report(&state, worker, Vec::new(), vec![ended]);
+        let reported = applied(&mut state, Command::Report(body));
+        // A lost or blocked worker cannot report.
+        prop_assert_eq!(state.live().get(&task).is_none(), reported.answer.is_ok());
+        for effect in reported.effects {
+            prop_assert!(!matches!(effect, Effect::History(HistoryRecord::Attempts { .. })), "{effect:?}");
+            if let Effect::History(HistoryRecord::Report(record)) = effect {
+                prop_assert_eq!(record.runs[0].finished.result.files.last(), Some(&file));
+                prop_assert_eq!((record.refused, record.added.cancelled), (vec![0], Some(vec![0])));
+            }
+        }
     }
 
     /// A repeated submission with the same key returns the same job, and only advances time. Another body is refused.

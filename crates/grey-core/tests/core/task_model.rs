@@ -100,6 +100,7 @@ fn cases() -> Vec<Case> {
         workdir = Some(text()) => Miss, Keeps;
         directories = Some(vec![InputDirectory { path: text(), content: directory }]) => Miss, Keeps;
         trees = Some(vec![TaskTree { place: "/".to_owned(), blob: blob(1, 1) }]) => Miss, Keeps;
+        environment_layers = Some(vec![blob(1, 1)]) => Miss, Keeps;
         mounts = Some(TaskMounts { tenant: text(), mounts: vec![mount] }) => Miss, Keeps;
         internet = set => Miss, Keeps;
         host_network = set => Miss, Keeps;
@@ -120,6 +121,7 @@ fn cases() -> Vec<Case> {
         channel = set => Hit, Keeps;
         // Needs.
         sized_pools = set => Miss, Keeps;
+        architecture = Some(grey_core::Architecture::named("aarch64")) => Miss, Keeps;
         card_part = Some(CardPart { tenant: TENANT, milli: 250 }) => Miss, Keeps;
         gpu_model = Some("a100".to_owned()) => Miss, Keeps;
         gpu_memory_bytes = Some(80 << 30) => Miss, Keeps;
@@ -140,6 +142,7 @@ fn cases() -> Vec<Case> {
         keep_going = set => Hit, Keeps;
         no_entering = set => Hit, Keeps;
         reproducible = set => Hit, Keeps;
+        keep_on_cancel = set => Hit, Keeps;
         read_check = Some(grey_core::ReadCheck::Strict) => Hit, Keeps;
         cache = None => Hit, Keeps;
         refresh = set => Hit, Keeps;
@@ -157,6 +160,7 @@ fn cases() -> Vec<Case> {
         cached_tasks = Some(1) => Hit, Drops;
         was_empty = set => Hit, Drops;
         retimed = set => Hit, Drops;
+        tally = Some(Box::default()) => Hit, Drops;
         partial_rerun = Some(grey_core::PartialRerun { of: JobId(1), lacks_tasks: true }) => Hit, Drops;
         // An attempt. One that began with a saved state had another input.
         saved_state = Some(directory) => Miss, Drops;
@@ -249,8 +253,16 @@ fn selection_differs_from_the_released_one_only_where_that_lacked_a_field() {
         |case: &Case| state.selection_digest(TENANT, &case.changed) != released_selection(&case.changed);
     let fields: Vec<&str> = cases().into_iter().filter(differs).map(|case| case.field).collect();
     // No cached task is `noop`, is in a gang or avoids nodes.
-    let corrected =
-        ["executor", "card_part", "gpu_model", "gpu_memory_bytes", "gang", "warning", "avoided_nodes"];
+    let corrected = [
+        "executor",
+        "architecture",
+        "card_part",
+        "gpu_model",
+        "gpu_memory_bytes",
+        "gang",
+        "warning",
+        "avoided_nodes",
+    ];
     assert_eq!(fields, corrected);
 }
 

@@ -461,7 +461,7 @@ impl<'a> Running<'a> {
             let (collected, instead) = self.collect(status);
             files = collected;
             outcome = instead.unwrap_or(outcome);
-        } else if was_stopped(outcome.0) || (end.halted == Some(Halted::LeaseEnded) && self.is_started) {
+        } else if self.keeps_files(outcome.0, end.halted) {
             files = self.collect_rest(&mut outcome.1);
         }
         let peak_memory_bytes = match measured.and_then(|used| used.peak_memory_bytes) {
@@ -661,6 +661,7 @@ impl<'a> Running<'a> {
     ) -> Executed {
         let (sandbox, usage_source) = (self.level, self.usage_source);
         let added = self.facts_for_cache(outcome);
+        let message = self.with_likely_cause(outcome, message);
         let resumes = self.execution.spec.options.resume.filter(|()| !outcome.is_success());
         let message = match resumes.and_then(|()| left_behind(self.directory)) {
             Some(note) if message.is_empty() => format!("exit code {}; {note}", outcome.exit_code()),
@@ -732,11 +733,6 @@ impl<'a> Running<'a> {
             }
         }
     }
-}
-
-/// Whether an attempt ran and did not end by itself. It may have saved its progress before.
-fn was_stopped(outcome: Outcome) -> bool {
-    matches!(outcome, Outcome::Signaled(_) | Outcome::TimedOut | Outcome::OutputLimit | Outcome::OutOfMemory)
 }
 
 /// Whether an attempt ended because of its own processes. A lack of memory then explains the end, also that of a task

@@ -13,10 +13,12 @@ use rustix::process::Signal;
 use super::start_fault::{self, is_fault_of_task};
 use super::{Running, over_limit, stopped};
 use crate::directory::{REQUEUE, WORK};
+use crate::environment;
 use crate::guard::enter_sandbox::NETWORK_REFUSED;
 use crate::guard::secret_files::SECRETS_REFUSED;
 use crate::protocol::message::{End, Halted};
 use crate::protocol::plan::{NotStarted, Report, Stage};
+use crate::sandbox::spec::shared_memory_bytes;
 
 impl Running<'_> {
     pub(super) fn outcome(&mut self, end: End) -> (Outcome, String) {
@@ -50,6 +52,9 @@ impl Running<'_> {
         if let Some(message) = self.capped.as_ref().and_then(|capped| capped.check_disk_at_end(directory)) {
             return (Outcome::OutputLimit, message);
         }
+        if environment::has_changed(&self.execution.surroundings.layers) {
+            return (Outcome::InputRefused, environment::CHANGED.to_owned());
+        }
         let number = |number: i32| u8::try_from(number).unwrap_or(u8::MAX);
         match (status.code(), status.signal()) {
             (Some(status), _) => (Outcome::Exited(number(status)), String::new()),
@@ -62,6 +67,39 @@ impl Running<'_> {
             }
             (None, None) => (Outcome::Infrastructure, "the program ended in an unknown way".to_owned()),
         }
+    }
+
+    /// Whether an attempt that did not exit reports its files. It may have saved its progress before it was stopped.
+    pub(super) fn keeps_files(&self, outcome: Outcome, halted: Option<Halted>) -> bool {
+        match outcome {
+            Outcome::Signaled(_) | Outcome::TimedOut | Outcome::OutputLimit | Outcome::OutOfMemory => true,
+            Outcome::Cancelled => self.is_started && self.execution.spec.options.keep_on_cancel.is_some(),
+            _ => self.is_started && halted == Some(Halted::LeaseEnded),
+        }
+    }
+
+    /// Adds a likely cause of a failure that lies in the sandbox, so that the program cannot name it.
+    pub(super) fn with_likely_cause(&self, outcome: Outcome, message: String) -> String {
+        // A shell passes the signal of its child on as an exit code.
+        let is_bus_error = i32::from(outcome.exit_code()) == 128 + Signal::BUS.as_raw();
+        let cause = match (&self.capped, &self.execution.surroundings.skipped_start) {
+            (Some(capped), _) if is_bus_error && self.level == SandboxLevel::Full => format!(
+                "a bus error usually means that /dev/shm is full, which holds {} here; more `memory` enlarges it",
+                amount::size(shared_memory_bytes(capped.memory_cap_bytes()))
+            ),
+            (_, Some(start)) if matches!(outcome, Outcome::Exited(1..) | Outcome::CommandNotFound) => {
+                format!(
+                    "the image's command started beside the task's files, not in {0}; `--workdir {0}` starts it there, \
+                 with the files in $GREY_INPUTS",
+                    start.display()
+                )
+            }
+            _ => return message,
+        };
+        if message.is_empty() {
+            return format!("exit code {}; {cause}", outcome.exit_code());
+        }
+        format!("{message}; {cause}")
     }
 
     /// The outcome of an attempt that has asked for its requeue.

@@ -17,6 +17,8 @@ const POOL_SIZES: [&str; 4] = [OPENMP_THREADS, "LOKY_MAX_CPU_COUNT", "GOMAXPROCS
 const OPENMP_THREADS: &str = "OMP_NUM_THREADS";
 /// Variables of numeric libraries. They would override the task's own [`OPENMP_THREADS`], which these libraries also read.
 const NUMERIC_POOL_SIZES: [&str; 3] = ["OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "BLIS_NUM_THREADS"];
+/// The variable that marks an action of a build. Its client lists the variables on which its result may depend.
+const BUILD_ACTION: &str = "REMOTE_ACTION_DIGEST";
 
 pub(crate) fn plan(
     fence: Fence,
@@ -37,6 +39,7 @@ pub(crate) fn plan(
         environment: environment(execution, &directory.path),
         is_watched: false,
         has_channel: false,
+        layers: crate::environment::on_machine(execution),
         workdir: spec.options.workdir.as_ref().map(Into::into),
         secrets: secrets(execution)?,
         resource_caps: None,
@@ -103,6 +106,10 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     variables.extend(
         size(&execution.spec).into_iter().map(|(name, amount)| (name, amount.to_string().into_bytes())),
     );
+    if execution.spec.environment.iter().all(|(name, _)| name != BUILD_ACTION) {
+        // Python buffers its output to a pipe, and loses the buffer when it is stopped.
+        variables.insert("PYTHONUNBUFFERED", b"1".to_vec());
+    }
     if let Some(rendezvous) = execution.spec.attempt_facts().rendezvous {
         variables.extend(place_in_gang(rendezvous, execution.index));
     }
@@ -115,6 +122,7 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     for (name, value) in &execution.secrets.variables {
         variables.insert(name, value.clone());
     }
+    crate::environment::add_variables(&execution.surroundings.layers, &below(WORK), &mut variables);
     if !execution.secrets.files.is_empty() {
         variables.insert("GREY_SECRETS", below(SECRETS));
     }

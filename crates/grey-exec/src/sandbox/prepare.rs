@@ -158,7 +158,7 @@ impl Confiner {
         entries.extend(accounts(confined.user, home));
         let namespace =
             confined.network.as_ref().map(|network| NamespaceFile::of(&network.namespace)).transpose()?;
-        let memory_bytes = memory_cap_bytes / 2;
+        let memory_bytes = super::spec::shared_memory_bytes(memory_cap_bytes);
         let mut confinement = Confinement { user: confined.user, network: namespace, memory_bytes, entries };
         network.into_iter().for_each(|network| network.describe_names(&mut confinement));
         Ok((confinement, confined))

@@ -78,6 +78,14 @@ fn decode_prepared(content: &[u8]) -> Option<NamespaceFile> {
     Some(NamespaceFile { path: path(before.strip_suffix(&[0])?), inode: u64::from_le_bytes(*inode) })
 }
 
+/// The part of a large memory cap that files in memory cannot take.
+const PROCESS_RESERVE_BYTES: u64 = 64 << 20;
+
+/// The size of `/dev/shm`. Killing a process frees none of its files, so they must not fill the whole cap.
+pub(crate) fn shared_memory_bytes(memory_cap_bytes: u64) -> u64 {
+    (memory_cap_bytes / 2).max(memory_cap_bytes.saturating_sub(PROCESS_RESERVE_BYTES))
+}
+
 impl Confinement {
     /// The mount namespace with the parts that all attempts share, if the worker has prepared one.
     pub(crate) fn prepared(&self) -> Option<&NamespaceFile> {

@@ -135,6 +135,7 @@ fn task_environment_has_documented_variables() {
             format!("HOME={directory}/work"),
             "LANG=C".to_owned(),
             "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin".to_owned(),
+            "PYTHONUNBUFFERED=1".to_owned(),
             format!("TMPDIR={directory}/tmp"),
             "WORD=a b\nc=ü".to_owned(),
         ]

@@ -115,6 +115,12 @@ impl Attempt {
         self.origin().map_or(self.found.pointer.leaf, |origin| origin.leaf)
     }
 
+    /// Whether its report came after the cancel of its task, and so was refused.
+    pub(crate) fn was_cancelled(&self) -> bool {
+        let leaves = self.report.added.cancelled.as_deref().unwrap_or_default();
+        leaves.binary_search(&self.signed_leaf()).is_ok()
+    }
+
     pub(crate) fn result(&self) -> Option<&AttemptResult> {
         self.run().map(|(run, _)| &run.finished.result)
     }

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use grey_agent::Executor;
@@ -31,7 +31,7 @@ use crate::format::{check_format, check_local_directory};
 use crate::http;
 use crate::http::metrics_listener::MetricsListener;
 use crate::messages::{Message, ProposalOutcome};
-use crate::node::{LocalParts, LoopbackRequests, Node, NodeKind, NodeOptions};
+use crate::node::{LocalParts, LocalWorker, LoopbackRequests, Node, NodeKind, NodeOptions};
 use crate::server::refusal_recorder::record_last_refusals;
 use crate::server::{
     ServerThreads, ServerThreadsOptions, ask, end, own_version, raise, start_server_threads,
@@ -70,6 +70,8 @@ pub struct LocalOptions {
     pub devices: BTreeMap<String, u32>,
     /// Whether its worker also offers the graphics cards that it finds.
     pub finds_cards: bool,
+    /// Whether it accepts tasks that its worker does not suit. They wait for a start with other offers.
+    pub queues_unplaceable: bool,
     /// Directories of this machine that tasks may name.
     pub mounts: Vec<MountConfig>,
     /// Private addresses that its tasks may reach.
@@ -277,6 +279,11 @@ async fn start(
     let executors = Executors::start(processes, threads.worker.0.clone())?;
     let sandbox = executors.process.capabilities().sandbox.name().to_owned();
     crate::worker::date::date_attempts_under(&identity.worker_certificate);
+    let worker = (!options.queues_unplaceable).then(|| LocalWorker {
+        incarnation,
+        started: Instant::now(),
+        registered: OnceLock::new(),
+    });
     let node_options = NodeOptions {
         server: SERVER,
         data_dir,
@@ -288,7 +295,7 @@ async fn start(
         metrics_listen: options.metrics_listen,
         traces: options.traces.as_ref(),
         span_source: SpanSource { cluster: signer.cluster, node: signer.node, name: None, role: "local" },
-        kind: NodeKind::Local(LocalParts { process: executors.process.clone(), loopback }),
+        kind: NodeKind::Local(LocalParts { process: executors.process.clone(), loopback, worker }),
     };
     let (node, metrics) = start_node(threads, node_options).await?;
     let worker_options = WorkerOptions {

@@ -4,6 +4,7 @@ mod after_jobs;
 pub(crate) mod checks;
 pub(crate) mod claims;
 pub(crate) mod flow;
+mod local_worker;
 pub(crate) mod outputs;
 pub(crate) mod rerun_spec;
 mod source_tasks;
@@ -90,6 +91,9 @@ pub(crate) async fn prepared(
         }
         if level < grey_core::ENTERING_LEVEL && options.channel.is_some() {
             options.channel = None;
+        }
+        if level < grey_core::PROJECT_LEVEL && options.keep_on_cancel.is_some() {
+            options.keep_on_cancel = None;
         }
         if level < grey_core::WATCH_LEVEL
             && matches!(options.read_check, Some(ReadCheck::Off | ReadCheck::On))

@@ -16,7 +16,7 @@ use crate::views;
 
 /// Notes the output files of a result that a response shows.
 pub(crate) fn note_shown(node: &Node, scope: Scope, task: TaskId, attempt: &Attempt) {
-    let Some((run, _)) = attempt.run() else { return };
+    let Some((run, _)) = attempt.run().filter(|_| !attempt.was_cancelled()) else { return };
     let id = AttemptId { task, epoch: Epoch(attempt.found.epoch) };
     for (number, file) in run.finished.result.files.iter().enumerate() {
         node.shown.add(scope, file.content.digest(), OutputPlace { attempt: id, number });

@@ -25,15 +25,16 @@ pub(crate) mod webhook;
 
 pub(crate) use explanation::explanation;
 pub(crate) use jobs::{
-    Produced, TaskIds, ended_job, flow, groups, job, job_state, job_status, jobs_of, no_such, tasks_of_job,
-    tenant_of_ended_job, tenant_of_job, tenant_of_task,
+    Produced, TaskIds, ended_job, flow, groups, job, job_command, job_state, job_status, jobs_of, no_such,
+    tasks_of_job, tenant_of_ended_job, tenant_of_job, tenant_of_task,
 };
 pub(crate) use results::{
-    add_running_times, dropped_checkpoint, ended_attempt, status_and_attempt, stopped_attempt, task_result,
-    task_status,
+    add_running_times, attempt_with_files, dropped_checkpoint, ended_attempt, status_and_attempt,
+    stopped_attempt, task_result, task_status,
 };
 pub(crate) use task_facts::{
     TASKS_READ, TaskFacts, facts, facts_of_ended, facts_of_job, facts_of_live, facts_of_running,
     facts_of_tasks,
 };
 pub(crate) use unfinished::waiting_ranges;
+pub(crate) use waiting_reason::unmet_need;

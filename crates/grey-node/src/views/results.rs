@@ -1,7 +1,7 @@
 //! The status of a task, and the results of its attempts.
 
 use grey_api::{ContentStatus, ErrorCode, FileStatus, OutputDirectory, Problem, TaskResult, TaskStatus};
-use grey_core::{Architecture, AttemptId, Content, Epoch, JobId, TaskId, Usage};
+use grey_core::{Architecture, AttemptId, Content, Epoch, JobId, Outcome, TaskId, Usage};
 
 use super::jobs::no_such;
 use super::task_end::{End, end_of, ended_reason};
@@ -35,8 +35,53 @@ pub(crate) async fn ended_attempt(
     task: TaskId,
     epoch: Option<u32>,
 ) -> Result<(TaskFacts, Attempt), Problem> {
+    accepted_attempt(node, facts(node, task).await?, epoch)
+}
+
+/// Like [`ended_attempt`], but the attempt may be a cancelled one that has kept its files. Use it only to show files: the
+/// cluster has refused such an attempt as a result.
+pub(crate) async fn attempt_with_files(
+    node: &Node,
+    task: TaskId,
+    epoch: Option<u32>,
+) -> Result<(TaskFacts, Attempt), Problem> {
     let facts = facts(node, task).await?;
-    let attempts = attempts(node, &facts)?;
+    if awaits_files(&facts) && epoch.is_none_or(|epoch| epoch == facts.stopping) {
+        let detail = format!("task {task} is cancelled, and its files have not arrived yet");
+        return Err(Problem::new(ErrorCode::NotEnded, detail).hint("ask again when it has stopped"));
+    }
+    match kept_attempt(node, &facts, &mut LastReport::default())? {
+        Some(kept) if epoch.is_none_or(|epoch| epoch == kept.found.epoch) => Ok((facts, kept)),
+        _ => accepted_attempt(node, facts, epoch),
+    }
+}
+
+fn awaits_files(facts: &TaskFacts) -> bool {
+    facts.is_stopping() && facts.spec.options.keep_on_cancel.is_some()
+}
+
+/// The attempt that ran when a task with `keep_on_cancel` was cancelled.
+fn kept_attempt(
+    node: &Node,
+    facts: &TaskFacts,
+    reports: &mut LastReport,
+) -> Result<Option<Attempt>, Problem> {
+    if facts.spec.options.keep_on_cancel.is_none() || facts.counts.cancelled == 0 {
+        return Ok(None);
+    }
+    let Some(found) = stopped_attempt(node, facts.task, None)? else { return Ok(None) };
+    let attempt = reports.attempt(&node.records, found)?;
+    let usage = attempt.run().and_then(|(run, offset)| run.finished.usage.get(offset as usize));
+    let has_run = usage.is_some_and(|usage| usage.duration_us > 0);
+    Ok((has_run && attempt.was_cancelled()).then_some(attempt))
+}
+
+fn accepted_attempt(
+    node: &Node,
+    facts: TaskFacts,
+    epoch: Option<u32>,
+) -> Result<(TaskFacts, Attempt), Problem> {
+    let (task, attempts) = (facts.task, attempts(node, &facts)?);
     let found = match epoch {
         Some(epoch) => attempts.into_iter().find(|attempt| attempt.epoch == epoch),
         None => attempts.into_iter().next_back(),
@@ -118,6 +163,7 @@ pub(crate) fn status_and_attempt(
     let usage = is_heard
         .then(|| node.samples.latest(AttemptId { task: facts.task, epoch: Epoch(attempt) }))
         .flatten();
+    let kept = if state == "cancelled" { kept_attempt(node, facts, reports)? } else { None };
     let status = TaskStatus {
         id: facts.task.to_string(),
         job: facts.job.to_string(),
@@ -131,7 +177,10 @@ pub(crate) fn status_and_attempt(
         worker: live.and_then(|live| live.worker.clone()),
         node: live.and_then(|live| live.node.clone()),
         command: facts.spec.command.clone(),
+        filled_command: None,
         result,
+        kept: kept.and_then(|kept| task_result(node, facts.task, facts.job, &kept)).map(Box::new),
+        awaits_files: awaits_files(facts),
         verification: None,
         resources: None,
         running_ms: None,
@@ -203,12 +252,14 @@ pub(crate) fn task_result(node: &Node, task: TaskId, job: JobId, attempt: &Attem
             digest: file.content.digest().to_string(),
         }
     });
+    // The program may have exited with 0 just before its worker learnt of the cancel.
+    let outcome = if attempt.was_cancelled() { Outcome::Cancelled } else { result.outcome };
     Some(TaskResult {
         task: task.to_string(),
         job: job.to_string(),
         attempt: attempt.found.epoch,
-        outcome: result.outcome.class().to_owned(),
-        exit_code: result.outcome.exit_code(),
+        outcome: outcome.class().to_owned(),
+        exit_code: outcome.exit_code(),
         message: attempt
             .interrupted()
             .map_or_else(|| result.message.clone(), super::sharing::interrupted_message),

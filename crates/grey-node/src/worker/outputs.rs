@@ -76,10 +76,13 @@ pub(super) async fn keep(
     let parts =
         parts.filter_map(|part| if let Captured::File { digest, .. } = part { Some(*digest) } else { None });
     let (mut named, task): (BTreeSet<Digest>, _) = (parts.collect(), executed.attempt.task);
+    // The files that a cancelled task keeps have to survive a broken connection.
+    let has_kept_files = executed.outcome == Outcome::Cancelled && !executed.files.is_empty();
+    let grace = if has_kept_files { SPREAD_TIMEOUT } else { Duration::ZERO };
     let result = store(blobs, hold, executed, is_cancelled).await;
     named.retain(|_| result.directory().is_some());
     named.extend(result.blobs().map(|(_, blob)| blob.digest));
-    let mut result = match spread((blobs, contact), (task, named), (is_cancelled, progress)).await {
+    let mut result = match spread((blobs, contact), (task, named), (is_cancelled, progress), grace).await {
         Ok(()) => result,
         Err(error) => {
             tracing::error!(%error, "storing an attempt's outputs in the cluster failed");
@@ -103,17 +106,19 @@ pub(super) async fn copy_state(hold: &mut Hold, parts: Vec<Captured>) -> Result<
     Ok(named)
 }
 
-/// Makes the blobs of a task durable, before the cluster learns of them.
+/// Makes the blobs of a task durable, before the cluster learns of them. A cancelled task retries a blob for
+/// `cancel_grace`.
 pub(super) async fn spread(
     (blobs, contact): (&Blobs, &Contact),
     (task, named): (TaskId, BTreeSet<Digest>),
     (is_cancelled, progress): (&AtomicBool, &Progress),
+    cancel_grace: Duration,
 ) -> Result<(), BlobsError> {
     let one = |digest| {
         blobs.watched(
             Some(task),
             digest,
-            spread_one((blobs, contact.clone()), (task, digest), (is_cancelled, progress)),
+            spread_one((blobs, contact.clone()), (task, digest), (is_cancelled, progress), cancel_grace),
         )
     };
     let outcome = stream::iter(named).map(Ok).try_for_each_concurrent(CONCURRENT_BLOBS, one).await;
@@ -127,9 +132,11 @@ async fn spread_one(
     (blobs, mut contact): (&Blobs, Contact),
     (task, digest): (TaskId, Digest),
     (is_cancelled, progress): (&AtomicBool, &Progress),
+    cancel_grace: Duration,
 ) -> Result<(), BlobsError> {
     let (mut begun, mut session, mut room) = (Instant::now(), contact.session(), RoomWait::new());
     progress.facts().sending.insert(digest);
+    let mut first_failure = None;
     while let Err(error) = blobs.spread(&digest, Sender::Task(task, 0)).await {
         let is_refused = waits_after(&error);
         progress.facts().is_refused = is_refused;
@@ -138,7 +145,9 @@ async fn spread_one(
         if is_waiting || contact.was_interrupted(session).await {
             (begun, session) = (Instant::now(), contact.session());
         }
-        if begun.elapsed() >= SPREAD_TIMEOUT || (is_waiting && is_cancelled.load(Ordering::Relaxed)) {
+        let is_given_up = first_failure.get_or_insert_with(Instant::now).elapsed() >= cancel_grace
+            && is_cancelled.load(Ordering::Relaxed);
+        if begun.elapsed() >= SPREAD_TIMEOUT || (is_waiting && is_given_up) {
             return Err(error);
         }
         if is_refused { room.wait().await } else { tokio::time::sleep(SPREAD_RETRY_INTERVAL).await }

@@ -161,7 +161,7 @@ impl Saving {
         let named = copy_state(&mut hold, blobs).await.map_err(io::Error::other)?;
         self.replace_cached(named.clone()).await;
         let watchers = (&AtomicBool::new(false), &self.progress);
-        spread((&self.blobs, &self.contact), (attempt.task, named), watchers)
+        spread((&self.blobs, &self.contact), (attempt.task, named), watchers, Duration::ZERO)
             .await
             .map_err(io::Error::other)?;
         self.progress.facts().awaits_leader = true;

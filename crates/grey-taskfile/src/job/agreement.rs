@@ -13,7 +13,7 @@ use crate::keys::schema::schema;
 use crate::words;
 
 /// Tasks that are accepted. Each is the only one of its job.
-const GOOD: [&str; 58] = [
+const GOOD: [&str; 59] = [
     r#"{"command":["x"],"gpu":0.25,"gpu_model":"a100","gpu_memory":"40GB","preempt":true}"#,
     r#"{"command":["x"],"gpu":"2","gang":4,"resume":true,"preemptible":false}"#,
     r#"{"command":["x"],"cache":true}"#,
@@ -65,6 +65,7 @@ const GOOD: [&str; 58] = [
     r#"{"command":["x"],"executor":"process"}"#,
     r#"{"command":["x"],"verify":"always"}"#,
     r#"{"command":["x"],"reproducible":true}"#,
+    r#"{"command":["x"],"outputs":["a"],"keep_on_cancel":true}"#,
     r#"{"command":["x"],"secrets":["DB_PASSWORD","_a"],"secret_files":["tls.key","GREY_a-b"]}"#,
     r#"{"command":["x"],"secrets":"DB_PASSWORD","secret_files":null}"#,
     r#"{"command":["x"],"mounts":"data"}"#,

@@ -58,12 +58,13 @@ pub async fn save_stages(
         let is_fetched = is_wanted && task.state == "completed";
         has_succeeded &= task.state == "completed";
         wanted.extend(is_wanted.then(|| stage.clone()));
-        match &task.result {
+        match task.kept.as_deref().or(task.result.as_ref()) {
             Some(result) if is_fetched => {
                 messages.add(result, output);
                 files += files_of(result);
             }
             Some(result) if is_wanted && files_of(result) > 0 => with_partial_files = Some(task.id.clone()),
+            _ if is_wanted && task.awaits_files => with_partial_files = Some(task.id.clone()),
             _ => {}
         }
         let (index, result) = (task.index.unwrap_or(0), task.result.filter(|_| is_fetched));
@@ -87,7 +88,7 @@ pub async fn save_stages(
     });
     if let Some(task) = with_partial_files {
         output.note(&format!(
-            "the files of failed tasks are no results; `grey task result {task} --results DIR` fetches those of one"
+            "the files of failed and cancelled tasks are no results; `grey task result {task} --results DIR` fetches those of one"
         ));
     }
     update.finish(output)

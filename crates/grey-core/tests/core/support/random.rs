@@ -306,6 +306,10 @@ fn with_options(mut command: Command, level: u16) -> Command {
                 let chosen = body.groups.iter_mut().filter(|group| group.count % 5 == 1);
                 chosen.for_each(|group| group.spec.options.reproducible = Some(()));
             }
+            if level >= grey_core::PROJECT_LEVEL {
+                let chosen = body.groups.iter_mut().filter(|group| group.count % 2 == 1);
+                chosen.for_each(|group| group.spec.options.keep_on_cancel = Some(()));
+            }
             if level >= TOLERANCE_LEVEL {
                 let chosen = body.groups.iter_mut().filter(|group| group.count.is_multiple_of(7));
                 chosen.for_each(|group| group.spec.options.disconnect_ms = Some(20_000));

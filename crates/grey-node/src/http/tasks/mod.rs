@@ -73,7 +73,11 @@ fn resources(spec: &TaskSpec) -> TaskResources {
         retries,
         devices: spec.devices.iter().map(|kind| (kind.name.clone(), kind.count)).collect(),
         labels: spec.constraints.labels.iter().cloned().collect(),
+        architecture: spec.needs().architecture.and_then(|wanted| wanted.name()).map(str::to_owned),
         sandbox: spec.least_isolation().name().to_owned(),
+        environment_layers: Vec::from_iter(spec.options.environment_layers.iter().flatten().map(|layer| {
+            grey_api::ContentStatus { size_bytes: layer.size_bytes, digest: layer.digest.to_string() }
+        })),
     }
 }
 
@@ -95,6 +99,7 @@ pub(crate) async fn show(
     status.resources = Some(resources(&facts.spec));
     status.dropped_checkpoint = views::dropped_checkpoint(&node, &facts)?;
     status.item = TaskItems::default().of(&node, &facts).await;
+    status.filled_command = views::task_item::filled_command(&facts.spec, status.item.as_deref());
     views::health::add_to_reason(&node, id, &mut status.reason).await?;
     if status.state == "running" {
         let tolerance = node
@@ -128,7 +133,7 @@ pub(crate) async fn result(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
-    let (facts, attempt) = views::ended_attempt(&node, id, epoch(&query)?).await?;
+    let (facts, attempt) = views::attempt_with_files(&node, id, epoch(&query)?).await?;
     note_shown(&node, principal.scope(), id, &attempt);
     let damaged = || Problem::new(ErrorCode::Internal, "the report does not contain the attempt");
     json(&views::task_result(&node, id, facts.job, &attempt).ok_or_else(damaged)?)
@@ -153,7 +158,7 @@ async fn output_file(
 ) -> Result<(views::TaskFacts, Content, u64), Refusal> {
     let id: TaskId = value("id", id)?;
     let number: usize = value("number", number)?;
-    let (facts, attempt) = views::ended_attempt(node, id, epoch(query)?).await?;
+    let (facts, attempt) = views::attempt_with_files(node, id, epoch(query)?).await?;
     let file = attempt.run().and_then(|(run, _)| run.finished.result.files.get(number));
     let file = file.ok_or_else(|| views::no_such("output file", format!("{number} of task {id}")))?;
     let offset = query.get("offset").map(|text| value::<u64>("offset", text)).transpose()?.unwrap_or(0);

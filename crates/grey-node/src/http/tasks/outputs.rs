@@ -44,7 +44,7 @@ pub(crate) async fn archive(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
-    let (facts, attempt) = views::ended_attempt(&node, id, epoch(&query)?).await?;
+    let (facts, attempt) = views::attempt_with_files(&node, id, epoch(&query)?).await?;
     let directory = attempt.run().and_then(|(run, _)| run.finished.result.directory()).ok_or_else(|| {
         Problem::new(
             ErrorCode::NotFound,

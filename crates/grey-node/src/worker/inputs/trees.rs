@@ -1,12 +1,13 @@
-//! Archives and images that tasks see as directories.
+//! Archives, images and environments that tasks see as directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Instant;
 
-use grey_agent::{Execution, ShownTree, Surroundings};
-use grey_core::{BlobReference, TaskSpec, TaskTree};
-use grey_image::{ImageSettings, Tree, TreeCache, TreeError};
+use grey_agent::{Execution, ShownLayer, ShownTree, Surroundings};
+use grey_core::{BlobReference, SandboxLevel, TaskSpec, TaskTree};
+use grey_image::{ImageSettings, LayerPlace, Tree, TreeCache, TreeError};
 use grey_proof::{Digest, DigestBuilder};
 
 use super::Inputs;
@@ -19,14 +20,22 @@ const DIRECTORY: &str = "trees";
 const DISK_PART: u64 = 4;
 /// The place of a container image.
 const IMAGE: &str = "/";
+/// The directory with the layers of an environment at the level `full`.
+const ENVIRONMENT: &str = "/run/grey/environment";
+/// The most copies of an environment. A task gets a further one while others still run in one that has changed.
+const MAX_COPIES: u8 = 64;
 
 /// An archive that a task sees.
 struct Wanted {
     /// The name of its tree in the cache.
     key: Digest,
-    place: String,
+    /// Its name in messages.
+    subject: String,
+    place: PathBuf,
     archive: BlobReference,
     layers: Vec<BlobReference>,
+    /// Set for a layer of an environment.
+    environment: Option<LayerPlace>,
 }
 
 fn asks_for_entrypoint(spec: &TaskSpec) -> bool {
@@ -42,7 +51,16 @@ fn wanted(spec: &TaskSpec) -> Vec<Wanted> {
         // Trees that earlier versions have unpacked are named by their archive, and do not record an entry point.
         let is_plain = layers.is_empty() && !(tree.place == IMAGE && asks_for_entrypoint(spec));
         let key = if is_plain { tree.blob.digest } else { hash.finish() };
-        Wanted { key, place: tree.place.clone(), archive: tree.blob, layers }
+        let subject =
+            if tree.place == IMAGE { "the image".to_owned() } else { format!("the tree at {}", tree.place) };
+        Wanted {
+            key,
+            subject,
+            place: PathBuf::from(&tree.place),
+            archive: tree.blob,
+            layers,
+            environment: None,
+        }
     };
     spec.options.trees.iter().flatten().map(one).collect()
 }
@@ -54,11 +72,17 @@ pub(crate) struct Trees {
     unpacking: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
     /// Only 1 task at a time waits for room while it holds trees. 2 such tasks could wait for each other.
     turn: tokio::sync::Mutex<()>,
+    /// Whether each attempt has a mount namespace, in which its environment is read-only.
+    has_mounts: bool,
 }
 
 impl Trees {
     /// Opens the trees in a data directory. `limit_bytes` is their largest size together.
-    pub(crate) fn open(data_dir: &Path, limit_bytes: Option<u64>) -> Result<Trees, NodeError> {
+    pub(crate) fn open(
+        data_dir: &Path,
+        limit_bytes: Option<u64>,
+        sandbox: SandboxLevel,
+    ) -> Result<Trees, NodeError> {
         let directory = data_dir.join(DIRECTORY);
         let limit_bytes = match limit_bytes {
             Some(limit_bytes) => limit_bytes,
@@ -66,7 +90,39 @@ impl Trees {
         };
         let cache = TreeCache::open(&directory, limit_bytes)
             .map_err(|error| NodeError::io("open", directory.display())(std::io::Error::other(error)))?;
-        Ok(Trees { cache, unpacking: Mutex::default(), turn: tokio::sync::Mutex::default() })
+        let has_mounts = sandbox >= SandboxLevel::PidNamespace;
+        Ok(Trees { cache, unpacking: Mutex::default(), turn: tokio::sync::Mutex::default(), has_mounts })
+    }
+
+    /// The layers of one copy of an attempt's environment.
+    fn environment(&self, execution: &Execution, copy: u8) -> Vec<Wanted> {
+        let is_full = execution.spec.options.full_isolation.is_some();
+        let mut layers: Vec<Wanted> = Vec::new();
+        for (number, archive) in (1..).zip(execution.spec.work().environment_layers) {
+            // The key has all that decides the paths in the files, and so the place of the data directory.
+            let mut hash = DigestBuilder::domain("grey/environment/v1");
+            hash.field(self.cache.root_of(&archive.digest).as_os_str().as_encoded_bytes());
+            hash.field(&[number, copy, is_full.into(), self.has_mounts.into()]);
+            // A task that changes its environment must not make those of other tenants fail.
+            hash.field(execution.tenant.as_bytes());
+            layers.first().into_iter().for_each(|first| hash.field(&first.key.0));
+            let key = hash.finish();
+            let path = if is_full {
+                Path::new(ENVIRONMENT).join(number.to_string())
+            } else {
+                self.cache.root_of(&key)
+            };
+            let base = layers.first().map_or(&path, |first| &first.place).clone();
+            layers.push(Wanted {
+                key,
+                subject: format!("layer {number} of the environment"),
+                place: path.clone(),
+                archive: *archive,
+                layers: Vec::new(),
+                environment: Some(LayerPlace { path, base, is_exposed: !self.has_mounts }),
+            });
+        }
+        layers
     }
 
     /// The lock of an archive.
@@ -85,7 +141,7 @@ impl Trees {
     async fn unpack(
         self: &Arc<Trees>,
         inputs: &Inputs,
-        Wanted { key, place, archive, layers }: &Wanted,
+        Wanted { key, subject, archive, layers, environment, .. }: &Wanted,
         earlier: &BTreeSet<Digest>,
         may_wait: bool,
     ) -> Result<bool, GatherError> {
@@ -94,23 +150,25 @@ impl Trees {
         let (mut room, mut is_logged) = (RoomWait::new(), false);
         while self.cache.get(key).is_none() {
             let mut hold = inputs.blobs.local.hold();
-            let archive = inputs.path(archive, &mut hold).await?;
+            let (blob, archive) = (archive.digest, inputs.path(archive, &mut hold).await?);
             let layers = inputs
                 .paths_by_digest(layers.iter().map(|layer| (layer.digest, *layer)).collect(), &mut hold)
                 .await?;
             let (trees, digest, others, only) = (self.clone(), *key, others.clone(), only.clone());
             let turn = crate::memory::decoder_turn().await;
+            let (place, started) = (environment.clone(), Instant::now());
             let unpacking = move || {
                 // The thread goes on after a cancel of this task, and the next task must wait for it.
                 let _held = (only, hold, turn);
-                trees.cache.unpack_beside(&digest, (&archive, &layers), &others)
+                trees.cache.unpack_as(&digest, (&archive, &layers), place.as_ref(), &others)
             };
             let unpacked = tokio::task::spawn_blocking(unpacking).await;
             match unpacked.map_err(|error| GatherError::Failed(error.to_string()))? {
-                Ok(_) => break,
+                Ok(_) => {
+                    tracing::info!(%blob, took = ?started.elapsed(), "unpacked {}", subject.escape_debug());
+                    break;
+                }
                 Err(TreeError::Refused(reason)) => {
-                    let subject =
-                        if place == IMAGE { "the image".to_owned() } else { format!("the tree at {place}") };
                     return Err(GatherError::Refused(format!("{subject}: {reason}")));
                 }
                 Err(error) if error.may_pass() => {
@@ -130,17 +188,12 @@ impl Trees {
         Ok(true)
     }
 
-    /// Adds the trees of an attempt, and the settings of its image that it leaves out.
-    pub(crate) async fn show(
-        self: &Arc<Trees>,
-        inputs: &Inputs,
-        execution: &mut Execution,
-    ) -> Result<(), GatherError> {
-        let wanted = wanted(&execution.spec);
+    /// The trees of a list, which are unpacked if they are missing.
+    async fn obtain(self: &Arc<Trees>, inputs: &Inputs, wanted: &[Wanted]) -> Result<Vec<Tree>, GatherError> {
         let mut turn = None;
-        let trees: Vec<Tree> = loop {
+        loop {
             match wanted.iter().map(|wanted| self.cache.get(&wanted.key).ok_or(wanted)).collect() {
-                Ok(trees) => break trees,
+                Ok(trees) => return Ok(trees),
                 Err(missing) => {
                     let digests = wanted.iter().map(|wanted| wanted.key);
                     let earlier: BTreeSet<Digest> =
@@ -151,19 +204,63 @@ impl Trees {
                     }
                 }
             }
-        };
-        for (wanted, tree) in wanted.into_iter().zip(trees) {
-            if wanted.place == IMAGE {
-                complete(execution, tree.image.as_ref())?;
-            }
-            add(execution, tree, wanted.place);
         }
-        Ok(())
     }
 
-    /// Keeps the trees of an attempt that runs already.
+    /// Returns the trees that are intact, and discards the others. Also tells whether one of those is still in use.
+    async fn intact(self: &Arc<Trees>, trees: Vec<Tree>) -> Result<(Vec<Tree>, bool), GatherError> {
+        if trees.iter().all(|tree| tree.layer.as_ref().is_none_or(|layer| layer.stamp.is_none())) {
+            return Ok((trees, false));
+        }
+        let own = self.clone();
+        let check = move || {
+            let (intact, changed): (Vec<_>, Vec<_>) = trees.into_iter().partition(Tree::is_intact);
+            let mut is_in_use = false;
+            for tree in changed {
+                let path = tree.root.display();
+                tracing::info!(%path, "a task has changed its environment, so later tasks get a new copy");
+                is_in_use |=
+                    !own.cache.discard(tree).map_err(|error| GatherError::Failed(error.to_string()))?;
+            }
+            Ok((intact, is_in_use))
+        };
+        tokio::task::spawn_blocking(check).await.map_err(|error| GatherError::Failed(error.to_string()))?
+    }
+
+    /// Adds the trees and the environment of an attempt, and the settings of its image that it leaves out.
+    pub(crate) async fn show(
+        self: &Arc<Trees>,
+        inputs: &Inputs,
+        execution: &mut Execution,
+    ) -> Result<(), GatherError> {
+        let mut copy = 0;
+        for _ in 0..MAX_COPIES {
+            // The environment comes first, because its variables yield to the task's own, but not to the image's.
+            let mut all = self.environment(execution, copy);
+            all.extend(wanted(&execution.spec));
+            let (trees, is_in_use) = self.intact(self.obtain(inputs, &all).await?).await?;
+            if trees.len() < all.len() {
+                copy += u8::from(is_in_use);
+                continue;
+            }
+            for (wanted, tree) in all.into_iter().zip(trees) {
+                if wanted.place == Path::new(IMAGE) {
+                    complete(execution, tree.image.as_ref())?;
+                }
+                add(execution, tree, wanted.place);
+            }
+            return Ok(());
+        }
+        Err(GatherError::Refused(format!(
+            "other tasks have changed {MAX_COPIES} copies of the environment; add their packages to the lock file"
+        )))
+    }
+
+    /// Keeps the trees of an attempt that runs already. It may use any copy of its environment.
     pub(crate) fn hold(&self, execution: &mut Execution) {
-        for wanted in wanted(&execution.spec) {
+        let mut all = wanted(&execution.spec);
+        all.extend((0..MAX_COPIES).flat_map(|copy| self.environment(execution, copy)));
+        for wanted in all {
             if let Some(tree) = self.cache.get(&wanted.key) {
                 add(execution, tree, wanted.place);
             }
@@ -171,8 +268,21 @@ impl Trees {
     }
 }
 
-fn add(execution: &mut Execution, tree: Tree, place: String) {
-    execution.surroundings.trees.push(ShownTree { files: tree.root.clone(), place: PathBuf::from(place) });
+fn add(execution: &mut Execution, tree: Tree, place: PathBuf) {
+    let shown = ShownTree { files: tree.root.clone(), place };
+    if let Some(layer) = &tree.layer {
+        let (mut variables, paths) = (layer.variables.clone(), layer.paths.clone());
+        for (own, _) in &execution.spec.environment {
+            variables.remove(own);
+        }
+        execution.surroundings.layers.push(ShownLayer {
+            tree: shown.clone(),
+            variables,
+            paths,
+            stamp: layer.stamp,
+        });
+    }
+    execution.surroundings.trees.extend(execution.spec.options.full_isolation.map(|()| shown));
     execution.held.push(Arc::new(tree));
 }
 
@@ -183,6 +293,7 @@ fn complete(execution: &mut Execution, image: Option<&ImageSettings>) -> Result<
         let is_free = |name: &str| spec.environment.iter().all(|(own, _)| own != name);
         let further: Vec<_> = image.environment.iter().filter(|(name, _)| is_free(name)).cloned().collect();
         spec.environment.extend(further);
+        let is_own_command = spec.command.is_empty() || asks_for_entrypoint(spec);
         if spec.command.is_empty() {
             spec.command.clone_from(&image.command);
         } else if !asks_for_entrypoint(spec) {
@@ -191,6 +302,8 @@ fn complete(execution: &mut Execution, image: Option<&ImageSettings>) -> Result<
         // A task with files expects them where it starts.
         if spec.inputs.is_empty() && spec.options.directories.is_none() {
             execution.surroundings.start = image.directory.as_ref().map(PathBuf::from);
+        } else if is_own_command && spec.options.workdir.is_none() {
+            execution.surroundings.skipped_start = image.directory.as_ref().map(PathBuf::from);
         }
     }
     if asks_for_entrypoint(spec) {
