@@ -6,6 +6,7 @@ mod client_only;
 mod clock;
 mod commands;
 mod connection;
+mod environment;
 mod error;
 mod files;
 #[cfg(feature = "hosting")]
@@ -16,6 +17,7 @@ mod outside;
 mod random;
 mod results;
 mod system;
+mod terminal_task;
 mod units;
 mod usage;
 
@@ -29,7 +31,7 @@ use client_only as hosting;
 use commands::access::{context, login, ui};
 use commands::evidence::{audit, verify};
 use commands::operate::{autoscale, bench, cluster, doctor, node, simulation, tenant, token, top, trust};
-use commands::work::{events, job, run, schedule, secret, submit, task};
+use commands::work::{build_environment, events, job, run, schedule, secret, submit, task};
 use connection::global::node_directory;
 use connection::session::{self, Target};
 use error::CliError;
@@ -44,14 +46,23 @@ pub fn main() -> ExitCode {
     if let Some(status) = commands::work::slurm::run_if_named(&words) {
         return ExitCode::from(status);
     }
-    let arguments = match parse(&words).or_else(parse_short_form) {
-        Ok(arguments) => arguments,
-        Err(error) => {
-            // `print` writes help and version to stdout, and errors to stderr. A closed stream is not an error.
-            drop(error.print());
-            return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
-        }
-    };
+    #[cfg(feature = "hosting")]
+    if let Some(status) = grey_environment::build_if_named(&words) {
+        return status;
+    }
+    #[cfg(feature = "hosting")]
+    if let Some(status) = terminal_task::run_if_requested(&words) {
+        return ExitCode::from(status);
+    }
+    let arguments =
+        match parse(&words).or_else(|error| parse_with_terminal(error, &words)).or_else(parse_short_form) {
+            Ok(arguments) => arguments,
+            Err(error) => {
+                // `print` writes help and version to stdout, and errors to stderr. A closed stream is not an error.
+                drop(error.print());
+                return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
+            }
+        };
     let format = if arguments.global.json { Format::Json } else { arguments.global.output };
     let output = Output::new(format, arguments.global.quiet);
     let context = arguments.global.context.clone();
@@ -76,6 +87,18 @@ fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
         }
         _ => error,
     })
+}
+
+/// Parses a command line with `-it`. The parser cannot take that for 2 flags, because `-t` names a tenant.
+fn parse_with_terminal(error: clap::Error, words: &[OsString]) -> Result<Arguments, clap::Error> {
+    let is_about_it =
+        matches!(error.get(ContextKind::InvalidArg), Some(ContextValue::String(word)) if word == "-i");
+    let mut words = words.to_vec();
+    match words.iter_mut().find(|word| *word == "-it").filter(|_| is_about_it) {
+        Some(word) => *word = "--interactive".into(),
+        None => return Err(error),
+    }
+    parse(&words)
 }
 
 /// Parses a command line whose subcommand is a short form. Otherwise the error stays.
@@ -117,9 +140,14 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, CliError> {
     let target = || Target::of(&global);
     let local = || Target::local(&global);
     match command {
-        Command::Run(run) => {
+        Command::Run(run) | Command::Shell(run) => {
             run::run(&run, &target().map_err(CliError::in_run)?, output).map_err(CliError::in_run)
         }
+        Command::Attach(attach) => {
+            target().and_then(|target| run::attach(&attach, &target, output)).map_err(CliError::in_run)
+        }
+        Command::Init(arguments) => environment::init(&arguments, output),
+        Command::Environment(command) => build_environment::environment(&command, &target()?, output),
         Command::Submit(submit) => submit::submit(&submit, &target()?, output),
         Command::Map(arguments) => commands::work::map::map(&arguments, &target()?, output),
         Command::Dev(dev) => hosting::dev(&dev, &local()?, output),

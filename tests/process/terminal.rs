@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use grey_testkit::{Ran, finish};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
@@ -26,7 +27,7 @@ impl Terminal {
 
     /// The same, with standard output elsewhere if `stdout` is given.
     pub fn with_output(mut command: Command, stdout: Option<Stdio>) -> Terminal {
-        let person: OwnedFd = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+        let person: OwnedFd = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
         grantpt(&person).unwrap();
         unlockpt(&person).unwrap();
         let path = ptsname(&person, Vec::new()).unwrap();
@@ -45,6 +46,10 @@ impl Terminal {
         while !String::from_utf8_lossy(&seen).contains(text) {
             let shown = String::from_utf8_lossy(&seen);
             assert!(begun.elapsed() < Duration::from_secs(60), "no `{text}`: {shown}");
+            let second = Timespec { tv_sec: 1, tv_nsec: 0 };
+            if poll(&mut [PollFd::new(&self.person, PollFlags::IN)], Some(&second)) != Ok(1) {
+                continue;
+            }
             let read = self.person.read(&mut piece).unwrap();
             seen.extend_from_slice(&piece[..read]);
         }
@@ -54,6 +59,17 @@ impl Terminal {
     #[allow(dead_code, reason = "not every command needs keys")]
     pub fn type_keys(&mut self, keys: &[u8]) {
         self.person.write_all(keys).unwrap();
+    }
+
+    pub fn resize(&self, columns: u16, rows: u16) {
+        tcsetwinsize(&self.person, Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 })
+            .unwrap();
+    }
+
+    /// Closes the window, and waits for the command's end.
+    pub fn close(self) -> Ran {
+        drop(self.person);
+        finish(self.command)
     }
 
     pub fn process_id(&self) -> i32 {

@@ -84,7 +84,7 @@ impl StopSignals {
     /// Awaits a submission. A signal takes effect once the task exists. `None` after a second signal.
     pub async fn during<T>(&mut self, submission: impl Future<Output = T>, output: &Output) -> Option<T> {
         let mut submission = pin!(submission);
-        let mut is_early = false;
+        let mut is_early = core::mem::take(&mut self.is_early);
         let submitted = loop {
             tokio::select! {
                 submitted = &mut submission => break submitted,

@@ -9,19 +9,26 @@ use grey_api::{Body, OutputDirectory};
 use grey_directory::{Blob, Entry, Kind, Merkle, Order, link_stays_inside};
 use grey_proof::StreamDigest;
 use tar::EntryType;
-use tokio::sync::mpsc::{Receiver, channel};
+use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::landing::Landing;
 use crate::cli::error::CliError;
 use crate::cli::system::path_of;
 
 const PIECES_WAITING: usize = 64;
-const BUFFER_BYTES: usize = 256 << 10;
+pub const BUFFER_BYTES: usize = 256 << 10;
 
 /// A body, for a thread that may block.
-struct Pieces {
+pub struct Pieces {
     coming: Receiver<Bytes>,
     rest: Bytes,
+}
+
+impl Pieces {
+    pub fn channel() -> (Sender<Bytes>, Pieces) {
+        let (pieces, coming) = channel(PIECES_WAITING);
+        (pieces, Pieces { coming, rest: Bytes::new() })
+    }
 }
 
 impl Read for Pieces {
@@ -44,11 +51,9 @@ pub async fn unpack(
     landing: &Arc<Landing>,
     below: &Path,
 ) -> Result<Vec<PathBuf>, CliError> {
-    let (pieces, coming) = channel(PIECES_WAITING);
+    let (pieces, archive) = Pieces::channel();
     let (landing, below, expected) = (landing.clone(), below.to_owned(), expected.clone());
-    let writing = tokio::task::spawn_blocking(move || {
-        write(Pieces { coming, rest: Bytes::new() }, &expected, &landing, &below)
-    });
+    let writing = tokio::task::spawn_blocking(move || write(archive, &expected, &landing, &below));
     let received = async move {
         while let Some(piece) = body.next().await? {
             // The writer has ended, and the body may still have an error.
@@ -60,6 +65,34 @@ pub async fn unpack(
     };
     let (received, written) = (received.await, writing.await.map_err(damaged)?);
     received.and(written)
+}
+
+/// The relative path with a worker's name, unless it could lead elsewhere.
+pub fn plain_path(name: &[u8]) -> Option<PathBuf> {
+    // On Windows, a name can have further separators or a drive.
+    path_of(name.to_vec()).filter(|path| {
+        path.components().all(|part| matches!(part, Component::Normal(_)))
+            && path.components().count() == name.split(|byte| *byte == b'/').count()
+    })
+}
+
+/// Writes a file of an archive.
+pub fn land_member(
+    member: &mut dyn Read,
+    buffer: &mut [u8],
+    landing: &Landing,
+    path: &Path,
+    executable: bool,
+) -> Result<Blob, CliError> {
+    let (mut part, mut hash) = (landing.begin(path)?, StreamDigest::new());
+    while let length @ 1.. = member.read(buffer).map_err(damaged)? {
+        let piece = buffer.get(..length).unwrap_or_default();
+        hash.update(piece);
+        part.write(piece)
+            .map_err(|error| CliError::io("write", landing.top().join(path).display(), &error))?;
+    }
+    let (size_bytes, digest) = hash.finish();
+    landing.land(path, part, digest, executable).map(|()| Blob { digest, size_bytes })
 }
 
 fn write(
@@ -83,14 +116,9 @@ fn write(
             _ => Kind::Small { executable, bytes: &[] },
         };
         order.add(&Entry { path: name, kind }).map_err(damaged)?;
-        // On Windows, a name can have further separators or a drive.
-        let is_plain = |path: &PathBuf| {
-            path.components().all(|part| matches!(part, Component::Normal(_)))
-                && path.components().count() == name.split(|byte| *byte == b'/').count()
-        };
         let unusable =
             || CliError::failed(format!("the output `{}` cannot be created here", name.escape_ascii()));
-        let relative = path_of(name.to_vec()).filter(is_plain).ok_or_else(unusable)?;
+        let relative = plain_path(name).ok_or_else(unusable)?;
         let path = below.join(&relative);
         match kind {
             Kind::Directory => landing.create_directory(&path)?,
@@ -99,17 +127,8 @@ fn write(
             }
             Kind::Link(_) => landing.land_link(&path, &path_of(target.clone()).ok_or_else(unusable)?)?,
             Kind::Small { .. } | Kind::Named { .. } => {
-                let (mut part, mut hash) = (landing.begin(&path)?, StreamDigest::new());
-                while let length @ 1.. = member.read(&mut buffer).map_err(damaged)? {
-                    let piece = buffer.get(..length).unwrap_or_default();
-                    hash.update(piece);
-                    part.write(piece).map_err(|error| {
-                        CliError::io("write", landing.top().join(&path).display(), &error)
-                    })?;
-                }
-                let (size_bytes, digest) = hash.finish();
-                landing.land(&path, part, digest, executable)?;
-                kind = Kind::Named { executable, blob: Blob { digest, size_bytes } };
+                let blob = land_member(&mut member, &mut buffer, landing, &path, executable)?;
+                kind = Kind::Named { executable, blob };
                 files.push(relative);
             }
         }

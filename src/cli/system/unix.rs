@@ -141,6 +141,11 @@ pub fn window_size(stream: impl std::os::fd::AsFd) -> Option<(usize, usize)> {
     Some((size.ws_col.into(), size.ws_row.into()))
 }
 
+/// Whether this process is not a background job of the terminal behind stderr.
+pub fn is_in_foreground() -> bool {
+    !rustix::termios::tcgetpgrp(io::stderr()).is_ok_and(|group| group != rustix::process::getpgrp())
+}
+
 /// Whether a pipe or a file at standard input has data that this process has not read.
 pub fn has_unread_input() -> bool {
     let stdin = io::stdin();

@@ -155,3 +155,8 @@ pub fn open_in_browser(address: &str) -> bool {
 pub fn is_own_connection(_peer: std::net::SocketAddr, _own: std::net::SocketAddr) -> bool {
     true
 }
+
+/// Windows has no background jobs.
+pub fn is_in_foreground() -> bool {
+    true
+}

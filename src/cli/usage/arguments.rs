@@ -8,9 +8,11 @@ use super::completions;
 use crate::cli::commands::access::{context, login, ui};
 use crate::cli::commands::evidence::{audit, verify};
 use crate::cli::commands::operate::{autoscale, bench, cluster, node, simulation, tenant, token, top, trust};
-use crate::cli::commands::work::{events, image, job, map, run, schedule, secret, slurm, submit, task};
+use crate::cli::commands::work::{
+    build_environment, events, image, job, map, run, schedule, secret, slurm, submit, task,
+};
 use crate::cli::connection::global::Global;
-use crate::cli::hosting;
+use crate::cli::{environment, hosting};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -46,6 +48,16 @@ pub struct Arguments {
 pub enum Command {
     /// Run a command as a task and wait for it
     Run(Box<run::RunArguments>),
+    /// Open a shell in a new task, and fetch the changed files when you leave
+    #[command(after_help = run::SHELL_EXAMPLES, mut_args = run::for_shell)]
+    Shell(Box<run::RunArguments>),
+    /// Follow a task again, and fetch its files
+    Attach(run::AttachArguments),
+    /// Write the defaults of the project in this directory
+    Init(environment::InitArguments),
+    /// Build environments from lock files
+    #[command(subcommand)]
+    Environment(build_environment::EnvironmentCommand),
     /// Submit a job from a task file
     Submit(submit::SubmitArguments),
     /// Run a command for each line of standard input, with the files that the lines name

@@ -4,6 +4,7 @@ use clap::Command;
 use clap::builder::styling::Style;
 
 use super::page::{Entry, Page, Section, wrapped};
+use crate::cli::commands::work::run::COMMON_FLAGS;
 
 /// The screen that `-h` fits, with a row left for the prompt.
 const SCREEN_COLUMNS: usize = 80;
@@ -80,9 +81,43 @@ fn full(page: &Page, style: &Style) -> String {
     format!("{}{sections}\n{}", head(&page.about, page, style, FULL_COLUMNS), page.examples)
 }
 
+/// The example of a command that has too many options to name them all on a screen.
+fn short_example(page: &Page) -> Option<&'static str> {
+    match page.path.as_str() {
+        "grey run" => Some("grey run --project . --environment auto --results . python train.py"),
+        "grey shell" => Some("grey shell --project . --environment auto --gpu 1"),
+        _ => None,
+    }
+}
+
+/// The options of such a command that most people need.
+fn common_options(page: &Page) -> Section {
+    let has = |word: &str| {
+        page.sections.iter().flat_map(|section| &section.entries).any(|entry| entry.word == word)
+    };
+    let entries = COMMON_FLAGS.map(|(long, name, text)| Entry {
+        word: format!("--{long}"),
+        name: name.into(),
+        text: text.into(),
+    });
+    Section {
+        heading: "Common options".to_owned(),
+        entries: entries.into_iter().filter(|entry| has(&entry.word)).collect(),
+    }
+}
+
 /// The text of `-h`: the most detailed form that fits the screen.
 fn short(page: &Page, style: &Style) -> String {
     let head = head(&page.summary, page, style, SCREEN_COLUMNS);
+    if let Some(example) = short_example(page) {
+        let options = explained(&common_options(page), style, SCREEN_COLUMNS, whole_text);
+        return format!(
+            "{head}{options}\n{style}Example:{style:#} {example}\n\
+             After `grey init`, your files and packages go along without these options.\n\
+             `{} --help` has more options and examples.",
+            page.path
+        );
+    }
     let more = match page.path.as_str() {
         "grey" => "Begin with `grey run echo hello`. `grey --help` explains every command.".to_owned(),
         path if page.examples.is_empty() => format!("`{path} --help` has the details."),
@@ -124,6 +159,17 @@ mod tests {
         for (page, help) in printed("-h") {
             assert!(help.lines().count() <= SCREEN_ROWS, "{help}");
             assert!(help.lines().all(|line| line.chars().count() <= SCREEN_COLUMNS), "{help}");
+            if let Some(example) = short_example(&page) {
+                assert!(<Arguments as clap::Parser>::try_parse_from(example.split(' ')).is_ok(), "{example}");
+                let explained = COMMON_FLAGS.iter().filter(|(.., text)| help.contains(text)).count();
+                // A shell always has a terminal, and is never detached.
+                assert_eq!(
+                    COMMON_FLAGS.len() - explained,
+                    if page.path == "grey run" { 0 } else { 2 },
+                    "{help}"
+                );
+                continue;
+            }
             let named = page.sections.iter().filter(|section| section.heading != "Arguments");
             for entry in named.chain([&page.global]).flat_map(|section| &section.entries) {
                 assert!(

@@ -4,10 +4,25 @@ use clap::{Arg, Command};
 
 /// The commands of `grey`, by who uses them.
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Run work (users)", &["run", "map", "submit", "task", "job", "schedule", "secret", "events", "ui"]),
+    (
+        "Run work (users)",
+        &["run", "shell", "attach", "map", "submit", "task", "job", "schedule", "secret", "events", "ui"],
+    ),
     (
         "Set up (users)",
-        &["login", "context", "dev", "down", "doctor", "slurm", "image", "completions", "schema"],
+        &[
+            "init",
+            "environment",
+            "login",
+            "context",
+            "dev",
+            "down",
+            "doctor",
+            "slurm",
+            "image",
+            "completions",
+            "schema",
+        ],
     ),
     ("Check results (auditors)", &["verify", "audit"]),
     ("Manage tenants (administrators)", &["tenant", "token", "whatif"]),

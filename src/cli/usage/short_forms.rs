@@ -125,13 +125,8 @@ pub fn argument_advice(command: &Command, arguments: &[OsString], unknown: &str)
         ("run", "--gpus" | "--gres") => "`--gpu 1` reserves a card".to_owned(),
         ("run", "--time" | "--time-limit" | "--walltime") => "`--timeout 2h` limits the run time".to_owned(),
         ("run", "--rm") => "leave it out: the files of a task are removed when it ends".to_owned(),
-        ("run", "-d" | "--detach" | "--background") => {
-            "`grey submit` does not wait for the tasks of a file: grey submit job.yaml".to_owned()
-        }
-        ("run", "-i" | "--interactive") => {
-            "`--stdin -` sends standard input; `grey task exec -it t1 -- sh` opens a shell in a running task"
-                .to_owned()
-        }
+        ("run", "--background") => "`--detach` prints the task and returns".to_owned(),
+        ("run", "-i" | "--tty") => "`-it` gives the program a terminal, and `--stdin -` sends standard input".to_owned(),
         ("run", "--workdir" | "--cwd" | "--chdir") => {
             "each task has a working directory of its own, into which `--in FILE` copies files".to_owned()
         }

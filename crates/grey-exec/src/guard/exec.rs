@@ -15,11 +15,11 @@ use rustix::pipe::PipeFlags;
 use rustix::process::{Gid, Pid, Signal, Uid};
 
 use super::program::{self, StartError};
-use super::{Opened, terminal};
+use super::{Opened, inspect, terminal};
 use crate::guard;
 use crate::os::datagram::{self, Got};
 use crate::os::fence::Fence;
-use crate::os::system::{Consumed, SingleThread};
+use crate::os::system::{self, Consumed, Forked, SingleThread};
 use crate::protocol::exec_order::{HasTerminal, decode};
 use crate::protocol::message::EXEC_DESCRIPTORS;
 use crate::protocol::plan::{CONTROL_KILL, Plan, Report, Stage};
@@ -128,11 +128,12 @@ impl<'a> Programs<'a> {
         if self.running.len() >= MAX_PROGRAMS {
             return Err(refused(Errno::BUSY));
         }
+        let (plan, has_terminal) = self.plan_of(order).map_err(failed)?;
+        let is_built_in = plan.command.first().is_some_and(|program| program == inspect::PROGRAM);
         // Without a process namespace, this process must not wait for a program to load.
-        if self.plan.fence == Fence::Subreaper {
+        if self.plan.fence == Fence::Subreaper && !is_built_in {
             return Err(refused(Errno::OPNOTSUPP));
         }
-        let (plan, has_terminal) = self.plan_of(order).map_err(failed)?;
         let is_terminal = has_terminal != HasTerminal::No;
         let mut terminal = None;
         if has_terminal == HasTerminal::MayBeReplaced && plan.confinement.is_some() {
@@ -155,6 +156,12 @@ impl<'a> Programs<'a> {
         let opened =
             Opened { stdin: stdin.into(), stdout, stderr, cgroups: cgroups.map_err(failed)?, is_terminal };
         let (verdict, answer) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(refused)?;
+        if is_built_in {
+            return match system::fork(self.thread).map_err(failed)? {
+                Forked::Child => inspect::run(self.thread, &plan, &opened, &answer),
+                Forked::Parent(main) => Ok((main, terminal)),
+            };
+        }
         let main = opened.cgroups.run_until_exec(self.thread, |is_inside| {
             program::run(self.thread, &plan, &opened, is_inside, &answer, None)
         });

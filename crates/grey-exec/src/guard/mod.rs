@@ -3,6 +3,7 @@
 
 pub(crate) mod enter_sandbox;
 mod exec;
+mod inspect;
 pub(crate) mod lease;
 pub(crate) mod program;
 pub(crate) mod secret_files;
@@ -14,7 +15,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use grey_proof::DIRECTORY_MARK;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -158,7 +159,7 @@ fn guard(
     let (mut stdin, gateway) = match &plan.confinement {
         None => {
             let stdin = open_stdin(&plan).map_err(Failure::at(Stage::Stdin))?;
-            let refused = raise_fence(thread, fence).map_err(Failure::at(Stage::Fence))?;
+            let refused = raise_fence(thread, fence, &plan.layers).map_err(Failure::at(Stage::Fence))?;
             if plan.probe {
                 send(channel, Report::Probed(refused.map_or(0, Errno::raw_os_error)));
                 return Ok(());
@@ -290,7 +291,7 @@ fn is_stopped(channel: &OwnedFd) -> io::Result<bool> {
 }
 
 /// Completes the fence inside the namespaces of the guard. Returns the error if `/proc` could not be mounted.
-fn raise_fence(thread: &SingleThread, fence: Fence) -> io::Result<Option<Errno>> {
+fn raise_fence(thread: &SingleThread, fence: Fence, layers: &[PathBuf]) -> io::Result<Option<Errno>> {
     if fence == Fence::Subreaper {
         rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
         return Ok(None);
@@ -301,6 +302,7 @@ fn raise_fence(thread: &SingleThread, fence: Fence) -> io::Result<Option<Errno>>
     system::unshare(thread, UnshareFlags::NEWNS)?;
     // Without this, a mount for the task would appear on the machine.
     rustix::mount::mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+    layers.iter().try_for_each(|layer| crate::environment::protect(layer))?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     // A container may forbid it. The task then sees the worker's `/proc`, and its processes are still killed together.
     Ok(rustix::mount::mount("proc", "/proc", "proc", flags, None).err())

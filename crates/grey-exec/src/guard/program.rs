@@ -110,7 +110,7 @@ fn lower_limits(resource_caps: &ResourceCaps, plan: &Plan) -> io::Result<()> {
     resource_caps.open_files.map_or(Ok(()), |most| lower(Resource::Nofile, most))
 }
 
-fn prepare(
+pub(super) fn prepare(
     thread: &SingleThread,
     plan: &Plan,
     opened: &Opened,

@@ -1,17 +1,16 @@
 //! Commands that submit work and follow it.
 
+pub mod build_environment;
 mod dry_run;
 pub mod events;
-mod exec;
 pub mod image;
+mod inside;
 pub mod job;
 mod job_usage;
 pub mod listing;
 pub mod map;
-mod port;
 pub mod run;
 mod run_advice;
-mod run_arguments;
 pub mod schedule;
 pub mod secret;
 pub mod slurm;

@@ -7,8 +7,9 @@ use grey_api::{
     TimeoutRequest, calls,
 };
 
-use super::exec::{EXEC_EXAMPLES, ExecArguments, exec};
-use super::port::{PORT_EXAMPLES, PortArguments, port};
+use super::inside::exec::{EXEC_EXAMPLES, ExecArguments, exec};
+use super::inside::files::{self, FILES_EXAMPLES, TaskPath};
+use super::inside::port::{PORT_EXAMPLES, PortArguments, port};
 use super::task_reads::{ReadsArguments, reads};
 use super::task_verify::{self, VerifyTaskArguments};
 use super::verification::recheck::{RecheckArguments, SignedArguments, recheck, signed};
@@ -128,6 +129,23 @@ pub enum TaskCommand {
     /// Forward local ports to ports of a running task, such as those of Jupyter or TensorBoard
     #[command(after_help = PORT_EXAMPLES)]
     Port(PortArguments),
+    /// List files of a running task
+    #[command(after_help = FILES_EXAMPLES)]
+    Ls {
+        /// The task, and a path in it; `grey task list` lists tasks
+        #[arg(value_parser = files::task_path, value_name = "TASK[:PATH]")]
+        task: TaskPath,
+    },
+    /// Copy a file or directory out of a running task
+    #[command(after_help = FILES_EXAMPLES)]
+    Cp {
+        /// The task, and a path in it
+        #[arg(value_parser = files::source, value_name = "TASK:PATH")]
+        task: TaskPath,
+        /// The path of the copy, or a directory for it
+        #[arg(default_value = ".")]
+        destination: PathBuf,
+    },
     /// Run an ended task again on workers of other owners, and compare the results
     Verify(VerifyTaskArguments),
     /// List the results that a worker has signed, or those of all blocked workers
@@ -269,6 +287,10 @@ fn status_text(status: &TaskStatus) -> String {
     if let Some(worker) = machine(status).filter(|_| status.worker.is_some() || status.ended()) {
         text.push_str(&format!("worker    {}\n", harmless(worker)));
     }
+    for (number, layer) in (1..).zip(status.resources.iter().flat_map(|asked| &asked.environment_layers)) {
+        let size = units::shown_size(layer.size_bytes);
+        text.push_str(&format!("layer {number}   {} of its environment, {size}\n", harmless(&layer.digest)));
+    }
     if let Some(running_ms) = status.running_ms {
         text.push_str(&format!("time      {} so far\n", units::shown_time(running_ms.saturating_mul(1_000))));
     }
@@ -362,6 +384,8 @@ async fn subject(command: &TaskCommand, names: Names<'_>) -> Result<String, CliE
         }
         TaskCommand::Exec(ExecArguments { task, .. })
         | TaskCommand::Port(PortArguments { task, .. })
+        | TaskCommand::Ls { task: TaskPath { task, .. } }
+        | TaskCommand::Cp { task: TaskPath { task, .. }, .. }
         | TaskCommand::Requeue { task }
         | TaskCommand::Timeout { task, .. } => (Some(task), Purpose::Change),
     };
@@ -392,6 +416,8 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 Ok(0)
             }
             TaskCommand::Result { attempt, results, .. } => {
+                let status = client.call(calls::get_task(task)).await?;
+                crate::cli::results::task_results::with_kept_files(&client, status, output).await?;
                 let result = client.call(calls::get_task_result(task).attempt(*attempt)).await?;
                 if let Some(directory) = results {
                     // The default action of a signal would leave a part of a file.
@@ -438,6 +464,10 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
             TaskCommand::Reads(arguments) => reads(&client, task, arguments, output).await,
             TaskCommand::Exec(arguments) => exec(&client, task, arguments, output).await,
             TaskCommand::Port(arguments) => port(&client, task, arguments, output).await,
+            TaskCommand::Ls { task: place } => files::list(&client, task, place, output).await,
+            TaskCommand::Cp { task: source, destination } => {
+                files::copy(&client, task, source, destination, output).await
+            }
             TaskCommand::Verify(arguments) => task_verify::verify(&client, task, arguments, output).await,
             TaskCommand::Signed(arguments) => signed(&client, arguments, output).await,
             TaskCommand::Recheck(arguments) => recheck(&client, arguments, output).await,

@@ -4,6 +4,7 @@
 //! No path passes through a symlink.
 
 mod history;
+mod memory;
 mod report;
 mod update;
 mod verdict;
@@ -19,6 +20,7 @@ use grey_files::{GIT_IGNORE, REBUILDABLE_MARKS, Stamp, portable};
 use grey_proof::Digest;
 use grey_taskfile::inputs::{Originals, PathContent};
 use history::History;
+pub use memory::Memory;
 pub use report::{CONFLICT, listed};
 use verdict::{Verdict, Versions, content_of};
 
@@ -79,6 +81,21 @@ impl Landing {
     /// Writes nothing.
     pub fn new(top: &Path) -> Landing {
         Landing { top: top.to_owned(), begun: SystemTime::now(), state: Mutex::default() }
+    }
+
+    /// The directory of an earlier command, as [`Landing::memory`] has described it.
+    pub fn continued(top: &Path, Memory { begun, originals, spares_rebuildable }: Memory) -> Landing {
+        let state = Mutex::new(State { originals, spares_rebuildable, ..State::default() });
+        Landing { top: top.to_owned(), begun, state }
+    }
+
+    pub fn memory(&self) -> Memory {
+        let state = self.state();
+        Memory {
+            begun: self.begun,
+            originals: state.originals.clone(),
+            spares_rebuildable: state.spares_rebuildable,
+        }
     }
 
     /// A directory that this command removes again.

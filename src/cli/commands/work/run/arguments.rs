@@ -2,14 +2,58 @@
 
 use std::path::PathBuf;
 
+use clap::builder::Resettable;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use grey_api::JobRequest;
 use grey_taskfile::{FILES_SUBJECT, FlaggedTask, JOB_SUBJECT, RESULTS_SUBJECT, task_flags};
 use serde_json::Value as Json;
 
+use crate::cli::commands::work::inside::port::{Mapping, mapping};
+use crate::cli::environment::ProjectArguments;
 use crate::cli::error::CliError;
 use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::units;
+
+const SESSION_SUBJECT: &str = "Terminal and ports";
+
+/// The flags that most people need, for `-h`: the long name, a use, and its effect.
+pub const COMMON_FLAGS: [(&str, &str, &str); 13] = [
+    ("cpu", "--cpu 4", "CPU cores for the task"),
+    ("memory", "--memory 16GiB", "Memory for the task"),
+    ("gpu", "--gpu 1", "GPUs for the task"),
+    ("timeout", "--timeout 8h", "Stop the task after this time"),
+    ("project", "--project .", "Send a directory, without the files that Git ignores"),
+    ("environment", "--environment auto", "Bring the Python packages of the project's lock file"),
+    ("image", "--image python:3.12", "Run in a container image"),
+    ("in", "--in data.csv", "Send one more file or directory"),
+    ("results", "--results out", "Fetch new and changed files into this directory"),
+    ("env", "-e, --env NAME=VALUE", "Set an environment variable"),
+    ("interactive", "-it, --interactive", "Give the program a terminal"),
+    ("detach", "-d, --detach", "Print the task and return; `grey attach` follows it"),
+    ("port", "-p, --port 8888", "Forward a local port to the task"),
+];
+
+pub const SHELL_EXAMPLES: &str = "\
+Examples:
+  grey shell --gpu 1
+  grey shell --project . --environment auto --port 8888
+  grey shell --image debian:12
+
+It also takes the other options of `grey run`. The timeout is 8h unless you set one. When you leave, new and changed files
+come back into the project. If the connection is lost or this terminal is closed, `grey attach` returns to the shell.";
+
+/// Turns an argument of `grey run` into that of `grey shell`, whose help does not repeat all of them.
+pub fn for_shell(argument: Arg) -> Arg {
+    match argument.get_id().as_str() {
+        "command" => {
+            argument.required_unless_present(Resettable::Reset).help("The shell [default: bash, else sh]")
+        }
+        "interactive" => argument.default_value("true").hide(true),
+        "detach" => argument.hide(true),
+        name if name == "linger" || COMMON_FLAGS.iter().any(|(common, ..)| *common == name) => argument,
+        _ => argument.hide(true),
+    }
+}
 
 /// Arguments of `grey run`.
 #[derive(clap::Args)]
@@ -20,6 +64,9 @@ Examples:
   grey run --out '*.png' --results plots -- sh -c 'plot > \"$GREY_OUT/a.png\"'
   grey run --project . --results out -- python3 train.py
   grey run --project . --dry-run
+  grey run -it python3
+  grey run --detach --timeout 8h -- python3 train.py
+  grey run --port 8888 --timeout 8h -- jupyter lab --no-browser
   grey run --in data.csv --in scripts -- python3 scripts/clean.py data.csv
   grey run --in s3://bucket/data.csv -- wc -l data.csv
   grey run --image python:3.12-slim -- python3 -c 'print(1)'
@@ -30,25 +77,38 @@ Examples:
   grey run --notify https://ci.example/hook -- make release
   grey run --print-task-file --cpu 2 -- make >job.toml
 
-The task sees PATH, HOME, TMPDIR, LANG, its own variables and GREY_TASK, GREY_JOB, GREY_INDEX, GREY_ATTEMPT and
-GREY_OUT, nothing of this shell.
+The task sees PATH, HOME, TMPDIR, LANG, PYTHONUNBUFFERED, its own variables and GREY_TASK, GREY_JOB,
+GREY_INDEX, GREY_ATTEMPT and GREY_OUT, nothing of this shell.
 
 stdout and stderr appear while the task runs. If the task is repeated because its worker was lost or it failed,
 output that was already printed is skipped. If the new output differs, a terminal shows it below a new line, and a
 pipe or file ends with status 125. `--buffered` prints only the output of the last attempt, at its end.
 
 Ctrl-C and SIGTERM cancel the task.")]
-#[command(group = clap::ArgGroup::new("kept").args(["out", "optional-out", "output-path", "project"]).multiple(true))]
 pub struct RunArguments {
     #[command(flatten)]
     pub task: TaskArguments,
     #[command(flatten)]
     pub reading: ReadingArguments,
+    #[command(flatten)]
+    pub setting: ProjectArguments,
+    /// Give the program a terminal, and connect this one to it, as `grey shell` does; `-it` is short for it
+    #[arg(long, help_heading = SESSION_SUBJECT)]
+    pub interactive: bool,
+    /// Time for which a terminal waits for `grey attach` after its connection is lost [default: 10m]
+    #[arg(long, value_parser = units::duration_ms, value_name = "TIME", help_heading = SESSION_SUBJECT)]
+    pub linger: Option<u64>,
+    /// Print the task and return; `grey attach` follows it, and fetches its files
+    #[arg(long, short, conflicts_with = "print_task_file", help_heading = SESSION_SUBJECT)]
+    pub detach: bool,
+    /// Forward a local port to the task, which then counts as entered; may be repeated
+    #[arg(long, short, value_parser = mapping, value_name = "[LOCAL:]PORT", help_heading = SESSION_SUBJECT)]
+    pub port: Vec<Mapping>,
     /// Run nothing, and list the files that would be sent, and the rule for each path that is left out
     #[arg(long, conflicts_with = "print_task_file", help_heading = FILES_SUBJECT)]
     pub dry_run: bool,
     /// Directory or s3:// prefix for the kept files; with --project and no --out, for all new and changed files
-    #[arg(long, value_name = "DIR", requires = "kept", help_heading = RESULTS_SUBJECT)]
+    #[arg(long, value_name = "DIR", help_heading = RESULTS_SUBJECT)]
     pub results: Option<PathBuf>,
     /// File for the signed proof
     #[arg(long, value_name = "FILE", help_heading = RESULTS_SUBJECT)]
@@ -81,11 +141,26 @@ pub struct RunArguments {
     #[arg(long, conflicts_with_all = ["results", "proof", "buffered", "key"], help_heading = JOB_SUBJECT)]
     pub print_task_file: bool,
     /// The program and its arguments, as separate words [default: the program of the image]
-    #[arg(required_unless_present_any = ["image", "executor", "dry_run"], trailing_var_arg = true, value_name = "COMMAND")]
+    #[arg(required_unless_present_any = ["image", "executor", "dry_run", "interactive"], trailing_var_arg = true, value_name = "COMMAND")]
     pub command: Vec<String>,
 }
 
 impl RunArguments {
+    /// Refuses options that do not go with a terminal, or need one. The parser cannot, because `grey shell` has no flag.
+    pub(super) fn check_terminal(&self) -> Result<(), CliError> {
+        let obstacles = [
+            (self.detach, "--detach"),
+            (self.buffered, "--buffered"),
+            (self.print_task_file, "--print-task-file"),
+            (self.task.0.reads_own_stdin(), "--stdin"),
+        ];
+        match obstacles.into_iter().find(|(is_there, _)| *is_there && self.interactive) {
+            Some((_, option)) => Err(CliError::usage(format!("an interactive task cannot have {option}"))),
+            None if self.linger.is_some() && !self.interactive => Err(CliError::usage("--linger needs -it")),
+            None => Ok(()),
+        }
+    }
+
     /// The job, without its name and its task.
     pub fn job(&self) -> JobRequest {
         JobRequest {

@@ -1,12 +1,11 @@
 //! `grey task port`: forwards local ports to ports of a running task.
 
-use std::cell::RefCell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use grey_api::{Client, ExecEnd, ExecFrame, ExecFrames, calls};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -26,13 +25,13 @@ command ends with the task, or by Ctrl-C. It needs the rights of `grey task exec
 With the first one, the task counts as entered: its result is not cached, and does not verify against a task file.";
 
 /// A local port, and the task's port to which it leads.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Mapping {
-    local: u16,
-    port: u16,
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mapping {
+    pub local: u16,
+    pub port: u16,
 }
 
-fn mapping(text: &str) -> Result<Mapping, String> {
+pub fn mapping(text: &str) -> Result<Mapping, String> {
     let (local, port) = text.split_once(':').unwrap_or((text, text));
     let local = if local.is_empty() { Ok(0) } else { local.parse() };
     match (local, port.parse()) {
@@ -78,52 +77,82 @@ pub async fn port(
     }
     let mut interrupts = interrupts()?;
     let mut listeners = Vec::new();
-    for Mapping { local, port } in arguments.ports.iter().copied() {
-        let wanted = SocketAddr::new(arguments.address, local);
-        let listener =
-            TcpListener::bind(wanted).await.and_then(|listener| Ok((listener.local_addr()?, listener)));
-        let (address, listener) = listener.map_err(|error| {
-            CliError::io("listen at", wanted.to_string(), &error)
-                .hint(format!("`0:{port}` chooses a free local port"))
-        })?;
+    for mapping in &arguments.ports {
+        let listener = Listener::bind(arguments.address, *mapping).await?;
+        let (address, port) = (listener.address, listener.port);
         output.item(&Forwarded { address, task, port }, || {
             format!("{address} leads to port {port} of {task}\n")
         })?;
-        let accepted = stream::poll_fn(move |context| {
-            listener.poll_accept(context).map(|accepted| Some((accepted, port)))
-        });
-        listeners.push(accepted);
+        listeners.push(listener);
     }
     output.note(&format!("the first connection enters {task}: then {ENTERED_RESULT}"));
     if status.state != "running" {
         output.note(&format!("{task} is {}; connections fail until it runs", status.state));
     }
-    let mut ended = core::pin::pin!(async {
+    let ended = async {
         while !status.ended() {
             status = get_patiently(client, calls::get_task(task).wait_ms(30_000), output).await?;
         }
         Ok::<_, CliError>(status.state)
-    });
-    let (mut accepted, mut connections) = (stream::select_all(listeners), FuturesUnordered::new());
+    };
+    let report = |problem: &str| output.line_on_stderr(problem);
+    tokio::select! {
+        error = serve(client, task, listeners, &report, output) => Err(error),
+        state = ended => {
+            output.note(&format!("{task} is {}", state?));
+            Ok(0)
+        }
+        _ = interrupts.recv() => Ok(INTERRUPTED),
+    }
+}
+
+/// A local socket, and the task's port to which it leads.
+pub(super) struct Listener {
+    socket: TcpListener,
+    pub(super) address: SocketAddr,
+    pub(super) port: u16,
+}
+
+impl Listener {
+    pub(super) async fn bind(host: IpAddr, Mapping { local, port }: Mapping) -> Result<Listener, CliError> {
+        let wanted = SocketAddr::new(host, local);
+        let bound = TcpListener::bind(wanted).await;
+        bound.and_then(|socket| Ok(Listener { address: socket.local_addr()?, socket, port })).map_err(
+            |error| {
+                CliError::io("listen at", wanted.to_string(), &error)
+                    .hint(format!("`0:{port}` chooses a free local port"))
+            },
+        )
+    }
+}
+
+/// Forwards connections until a listener fails, and reports those that fail.
+pub(super) async fn serve(
+    client: &Client,
+    task: &str,
+    listeners: Vec<Listener>,
+    report: &dyn Fn(&str),
+    output: &Output,
+) -> CliError {
+    let mut accepted = stream::select_all(listeners.into_iter().map(|Listener { socket, port, .. }| {
+        stream::poll_fn(move |context| socket.poll_accept(context).map(|accepted| Some((accepted, port))))
+    }));
     // A browser tries again and again.
-    let said = RefCell::new(String::new());
+    let (mut connections, mut said) = (FuturesUnordered::new(), String::new());
     loop {
         tokio::select! {
-            Some((connection, port)) = accepted.next() => {
-                let (connection, _) = connection.map_err(|error| CliError::io("accept", "a connection", &error))?;
-                connections.push(carry(client, task, port, connection, output));
-            }
+            Some((connection, port)) = accepted.next() => match connection {
+                Ok((connection, _)) => connections.push(carry(client, task, port, connection, output)),
+                Err(error) => return CliError::io("accept", "a connection", &error),
+            },
             Some(carried) = connections.next() => {
                 let problem = carried.err().map(|error: CliError| harmless(&error.message)).unwrap_or_default();
-                if said.replace(problem.clone()) != problem && !problem.is_empty() {
-                    output.line_on_stderr(&format!("a connection failed: {problem}"));
+                if said != problem && !problem.is_empty() {
+                    report(&format!("a connection failed: {problem}"));
                 }
+                said = problem;
             }
-            state = &mut ended => {
-                output.note(&format!("{task} is {}", state?));
-                return Ok(0);
-            }
-            _ = interrupts.recv() => return Ok(INTERRUPTED),
+            else => return core::future::pending().await,
         }
     }
 }

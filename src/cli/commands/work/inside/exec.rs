@@ -28,9 +28,9 @@ pub const ENTERED_RESULT: &str = "its result is not cached, and does not verify 
 
 /// The most bytes of input in a frame, and the pieces that wait to be sent.
 pub const PIECE_BYTES: usize = 32 * 1024;
-const PIECES_WAITING: usize = 4;
+pub(super) const PIECES_WAITING: usize = 4;
 /// How often the size of this terminal is compared.
-const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause before a read from an empty non-blocking pipe is repeated.
 const EMPTY_PIPE_PAUSE: Duration = Duration::from_millis(5);
 /// The exit status of a program whose reader has closed its pipe, as in a shell.
@@ -53,10 +53,10 @@ pub struct ExecArguments {
 }
 
 /// Restores this terminal when it is dropped.
-struct Raw(Option<InputMode>);
+pub(super) struct Raw(Option<InputMode>);
 
 impl Raw {
-    fn new(is_raw: bool) -> Result<Raw, CliError> {
+    pub(super) fn new(is_raw: bool) -> Result<Raw, CliError> {
         let failed = |error: io::Error| CliError::io("set up", "this terminal", &error);
         let mode = if is_raw { InputMode::current().map_err(failed)? } else { None };
         mode.as_ref().map_or(Ok(()), InputMode::pass_all).map_err(failed)?;
@@ -70,7 +70,7 @@ impl Drop for Raw {
     }
 }
 
-fn terminal() -> ExecTerminal {
+pub(super) fn terminal() -> ExecTerminal {
     let (columns, rows) = window_size(io::stdout()).unwrap_or((80, 24));
     let short = |length: usize| u16::try_from(length).unwrap_or(u16::MAX);
     let kind = std::env::var("TERM").unwrap_or_default();
@@ -78,7 +78,7 @@ fn terminal() -> ExecTerminal {
 }
 
 /// Sends standard input until its end. It blocks, so it has a thread of its own, which may outlive the program.
-fn send_input(pieces: &Sender<io::Result<Bytes>>) -> io::Result<()> {
+pub(super) fn send_input(pieces: &Sender<io::Result<Bytes>>) -> io::Result<()> {
     let mut buffer = vec![0; PIECE_BYTES];
     loop {
         let frame = match io::stdin().lock().read(&mut buffer) {
@@ -101,7 +101,7 @@ fn send_input(pieces: &Sender<io::Result<Bytes>>) -> io::Result<()> {
 }
 
 /// Returns whether the stream still has a reader.
-fn write(stream: impl Write, data: &[u8]) -> Result<bool, CliError> {
+pub(super) fn write(stream: impl Write, data: &[u8]) -> Result<bool, CliError> {
     match write_fully(stream, data) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
@@ -116,7 +116,7 @@ async fn stopped(stops: Option<&mut StopSignals>) -> Option<u8> {
     Some(stops.exit_status)
 }
 
-fn broken() -> CliError {
+pub(super) fn broken() -> CliError {
     CliError::failed("the connection ended before the program")
 }
 

@@ -1,0 +1,90 @@
+//! Runs `@inspect`, the program that a worker provides inside of every task.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use grey_api::{
+    Client, ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal, TaskStatus, calls,
+};
+
+use super::exec::{broken, open};
+use crate::cli::error::{CliError, RUN_FAILED, UNREACHABLE};
+use crate::cli::output::{Output, harmless};
+
+const PROGRAM: &str = "@inspect";
+/// The exit status on a worker that lacks the program.
+const NOT_FOUND: u8 = 127;
+const MAX_MESSAGE_BYTES: usize = 16 * 1024;
+/// The bounds of the pause before the next look at a task that does not run yet.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Passes the program's output to `take`, and prints its warnings.
+pub async fn inspect(
+    client: &Client,
+    task: &str,
+    arguments: &[&str],
+    terminal: Option<ExecTerminal>,
+    mut take: impl AsyncFnMut(Bytes) -> Result<(), CliError>,
+    output: &Output,
+) -> Result<(), CliError> {
+    let command = [PROGRAM].iter().chain(arguments).map(|word| (*word).to_owned()).collect();
+    let (_input, mut body) =
+        open(client, task, &ExecFrame::Request(ExecRequest { command, terminal }), output).await?;
+    let (mut frames, mut messages) = (ExecFrames::default(), Vec::new());
+    let ExecEnd { exit_code, problem } = loop {
+        match frames.next_frame().map_err(|error| CliError::failed(error.to_string()))? {
+            Some(ExecFrame::Stdout(piece)) => take(piece).await?,
+            Some(ExecFrame::Stderr(piece)) => {
+                messages.extend_from_slice(&piece);
+                messages.drain(..messages.len().saturating_sub(MAX_MESSAGE_BYTES));
+            }
+            Some(ExecFrame::End(end)) => break end,
+            Some(_) => {}
+            None => frames
+                .push(&body.next().await?.ok_or_else(|| CliError { exit_status: UNREACHABLE, ..broken() })?),
+        }
+    };
+    let mut messages: Vec<String> = String::from_utf8_lossy(&messages).lines().map(harmless).collect();
+    let reason = problem.as_deref().map(harmless).or_else(|| messages.pop_if(|_| exit_code != 0));
+    messages.iter().for_each(|warning| output.line_on_stderr(warning));
+    let failure = CliError::failed(format!(
+        "in {task}: {}",
+        reason.unwrap_or_else(|| format!("exit code {exit_code}"))
+    ));
+    match exit_code {
+        0 => Ok(()),
+        NOT_FOUND => Err(earlier_worker(task)),
+        RUN_FAILED => Err(CliError { code: Some(ErrorCode::Conflict.name()), ..failure }),
+        _ => Err(failure),
+    }
+}
+
+fn earlier_worker(task: &str) -> CliError {
+    CliError::failed(format!(
+        "the worker of {task} has an earlier version of Grey, or the task began under one"
+    ))
+    .hint(format!("upgrade the worker, or use `grey task exec {task}`"))
+}
+
+/// Enters a task as soon as its program runs, also after an outage. It never returns for a task that has finished.
+pub async fn once_running<T>(
+    client: &Client,
+    task: &str,
+    mut enter: impl AsyncFnMut(TaskStatus) -> Result<T, CliError>,
+) -> Result<T, CliError> {
+    let begun = Instant::now();
+    loop {
+        if let Ok(status) = client.call(calls::get_task(task)).await
+            && status.state == "running"
+        {
+            match enter(status).await {
+                Err(error)
+                    if error.exit_status == UNREACHABLE || error.code == Some(ErrorCode::Conflict.name()) => {
+                }
+                entered => return entered,
+            }
+        }
+        tokio::time::sleep((begun.elapsed() / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
+    }
+}

@@ -1,0 +1,8 @@
+//! The ways into a running task: programs, ports, files and its terminal.
+
+pub mod exec;
+pub mod files;
+pub mod forwarding;
+mod inspection;
+pub mod port;
+pub mod terminal;

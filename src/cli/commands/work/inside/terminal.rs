@@ -1,0 +1,120 @@
+//! Connects this terminal to that of an interactive task.
+
+use std::io;
+use std::time::Instant;
+
+use bytes::Bytes;
+use grey_api::{Body, Client, ExecFrame, ExecFrames, TaskStatus};
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+
+use super::exec::{PIECES_WAITING, RESIZE_POLL_INTERVAL, Raw, open, send_input, terminal, write};
+use super::inspection::{inspect, once_running};
+use crate::cli::error::CliError;
+use crate::cli::output::{Format, Output, harmless};
+use crate::cli::terminal_task::HEARTBEAT_INTERVAL;
+
+/// The reason for which a connection is over.
+pub enum Parting {
+    Exited,
+    Lost,
+    /// The program goes on without this terminal.
+    Left(String),
+}
+
+/// The typed keys, as frames. It outlives a connection, because a read cannot be interrupted.
+#[derive(Default)]
+pub struct Keyboard(Option<Receiver<io::Result<Bytes>>>);
+
+impl Keyboard {
+    /// `None` once this terminal is closed.
+    async fn next(&mut self) -> Option<Bytes> {
+        let start = || {
+            let (typed, frames) = channel(PIECES_WAITING);
+            std::thread::spawn(move || send_input(&typed));
+            frames
+        };
+        self.0.get_or_insert_with(start).recv().await?.ok()
+    }
+}
+
+pub struct RemoteTerminal {
+    input: Sender<io::Result<Bytes>>,
+    screen: Body,
+}
+
+impl RemoteTerminal {
+    /// Waits until the task runs.
+    pub async fn connect(client: &Client, task: &str) -> Result<(RemoteTerminal, TaskStatus), CliError> {
+        let silent = Output::new(Format::Table, true);
+        let enter = async |status: TaskStatus| {
+            // Unlike the channel, this needs the permission to enter, and marks the task. It also gives a sandbox its
+            // pseudo-terminals.
+            inspect(client, task, &[], Some(terminal()), async |_| Ok(()), &silent).await?;
+            let (input, screen) = open(client, task, &ExecFrame::Channel, &silent).await?;
+            Ok((RemoteTerminal { input, screen }, status))
+        };
+        once_running(client, task, enter).await
+    }
+
+    /// Passes on keys and output. This terminal is raw until the future ends or is dropped.
+    pub async fn converse(mut self, keyboard: &mut Keyboard, output: &Output) -> Result<Parting, CliError> {
+        let _raw = Raw::new(true)?;
+        tokio::select! {
+            parting = show(&mut self.screen, output) => Ok(parting.unwrap_or(Parting::Lost)),
+            () = send_keys(&self.input, keyboard) => Ok(closed()),
+        }
+    }
+}
+
+fn closed() -> Parting {
+    Parting::Left("this terminal is closed".to_owned())
+}
+
+/// Sends keys and sizes until this terminal is closed.
+async fn send_keys(input: &Sender<io::Result<Bytes>>, keyboard: &mut Keyboard) {
+    let (mut sent_size, mut sent_at) = (None, Instant::now());
+    // The other direction notices a broken connection, after its last output.
+    let send = async |frame: Bytes| drop(input.send(Ok(ExecFrame::Input(frame).encode())).await);
+    let mut keys = None;
+    loop {
+        // A command that is typed after a resize has to see the new size.
+        let size = terminal();
+        if sent_size.as_ref() != Some(&size) || sent_at.elapsed() >= HEARTBEAT_INTERVAL {
+            send(ExecFrame::Resize(size.clone()).encode()).await;
+            (sent_size, sent_at) = (Some(size), Instant::now());
+        }
+        if let Some(keys) = keys {
+            send(keys).await;
+        }
+        keys = match tokio::time::timeout(RESIZE_POLL_INTERVAL, keyboard.next()).await {
+            Ok(None) => return,
+            typed => typed.ok().flatten(),
+        };
+    }
+}
+
+/// Prints the program's output. `None` if the connection breaks.
+async fn show(screen: &mut Body, output: &Output) -> Option<Parting> {
+    let (mut of_channel, mut of_terminal) = (ExecFrames::default(), ExecFrames::default());
+    loop {
+        match of_terminal.next_frame().ok()? {
+            Some(ExecFrame::Stdout(piece)) => {
+                output.before_bytes(&piece, true);
+                if !write(io::stdout().lock(), &piece).unwrap_or(false) {
+                    return Some(closed());
+                }
+            }
+            Some(ExecFrame::End(end)) => {
+                return Some(
+                    end.problem.map_or(Parting::Exited, |problem| Parting::Left(harmless(&problem))),
+                );
+            }
+            Some(_) => {}
+            None => match of_channel.next_frame().ok()? {
+                Some(ExecFrame::Stdout(piece)) => of_terminal.push(&piece),
+                Some(_) => return None,
+                None => of_channel.push(&screen.next().await.ok()??),
+            },
+        }
+    }
+}

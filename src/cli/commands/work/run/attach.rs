@@ -1,0 +1,72 @@
+//! `grey attach`: follows a task that an earlier command has submitted.
+
+use std::path::PathBuf;
+
+use grey_api::calls;
+
+use super::following::{Following, block_on_run};
+use super::interactive::{is_wrapped, must_have_terminal};
+use super::record::Record;
+use crate::cli::commands::work::inside::forwarding::Forwarding;
+use crate::cli::commands::work::inside::port::{Mapping, mapping};
+use crate::cli::connection::names::{Names, Purpose};
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::connection::stop_signals::StopSignals;
+use crate::cli::error::CliError;
+use crate::cli::output::Output;
+use crate::cli::results::destination::Destination;
+
+/// Arguments of `grey attach`.
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  grey run --detach python train.py
+  grey attach
+  grey attach t42 --port 6006
+
+It prints the output from its start, or returns to the terminal of `grey shell`. On the machine of the run, it also fetches
+the files and the proof as that run would. It exits with the task's status. Ctrl-C leaves the task running.")]
+pub struct AttachArguments {
+    /// The task, such as t42 or the name of its job [default: the only task of your latest job]
+    task: Option<String>,
+    /// Forward a local port to the task; may be repeated [default: the ports of the run]
+    #[arg(long, short, value_parser = mapping, value_name = "[LOCAL:]PORT")]
+    port: Vec<Mapping>,
+    /// Directory or s3:// prefix for the kept files [default: that of the run]
+    #[arg(long, value_name = "DIR")]
+    results: Option<PathBuf>,
+}
+
+pub fn attach(arguments: &AttachArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+    block_on_run(async {
+        let client = &connect(target, output).await?;
+        let task =
+            Names { client, target, output }.task(arguments.task.as_deref(), Purpose::Continue).await?;
+        let status = client.call(calls::get_task(&task)).await?;
+        let has_terminal = is_wrapped(&status.command) && !status.ended();
+        if has_terminal {
+            must_have_terminal()
+                .map_err(|error| error.hint(format!("`grey cancel {task}` stops it, and keeps its files")))?;
+        }
+        let mut record = Record::of(client, &status.job, &task).await.ok();
+        let mut wishes = record.as_ref().map(Record::read).transpose()?.unwrap_or_default();
+        let recorded = wishes.results.as_ref().and_then(Destination::directory);
+        if let Some(path) = &arguments.results
+            && (recorded.is_none() || path.canonicalize().ok() != recorded)
+        {
+            let results = Destination::of(path)?;
+            results.check().await?;
+            results.note_earlier_job(client, &status.job).await;
+            // The record stays, because its directory still lacks the files.
+            (wishes.results, record) = (Some(results), None);
+        }
+        let ports = match &arguments.port[..] {
+            _ if status.ended() => Forwarding::default(),
+            [] => Forwarding::bind(&wishes.view.ports).await?,
+            ports => Forwarding::bind(ports).await?,
+        };
+        let following =
+            Following { client, task: &task, asked: None, has_terminal, wishes: &wishes, record, output };
+        following.until_end(ports, StopSignals::watch()?).await
+    })
+}

@@ -1,0 +1,160 @@
+//! `grey run` and `grey shell`: one task, its streams, its exit status. This file submits it.
+
+mod arguments;
+mod attach;
+mod ending;
+mod following;
+mod interactive;
+mod record;
+mod waiting;
+
+use std::io::IsTerminal;
+use std::path::Path;
+
+pub use arguments::{COMMON_FLAGS, RunArguments, SHELL_EXAMPLES, TaskArguments, for_shell, with_options};
+pub use attach::{AttachArguments, attach};
+use following::{Following, block_on_run};
+use grey_api::{Client, JobCreated, JobRequest, TaskRequest};
+use grey_taskfile::FlaggedTask;
+use grey_taskfile::inputs::Inputs;
+use record::{Record, View, Wishes};
+
+use super::dry_run;
+use super::inside::forwarding::Forwarding;
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::connection::stop_signals::StopSignals;
+use crate::cli::connection::submission::{note_duplicate, submit_job};
+use crate::cli::environment::Environments;
+use crate::cli::error::{CliError, INTERRUPTED};
+use crate::cli::files::atomic_file::writable;
+use crate::cli::files::commit::record_commit;
+use crate::cli::files::file_times::warn_of_file_times;
+use crate::cli::files::upload;
+use crate::cli::output::{Output, is_stopping};
+use crate::cli::results::cache::restrict_cache;
+use crate::cli::results::destination::Destination;
+use crate::cli::results::task_results::{keep_changes_of_project, keeps_changes};
+
+pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+    arguments.check_terminal()?;
+    let flags = arguments.setting.flags(&arguments.task.0, output)?;
+    let project = flags.project().filter(|_| arguments.interactive).map(Path::to_owned);
+    let results = flags.results(arguments.results.as_deref())?.or(project);
+    if arguments.print_task_file {
+        output.bytes(flags.task_file(&arguments.command, &arguments.job())?.as_bytes())?;
+        return Ok(0);
+    }
+    let mut inputs = arguments.reading.inputs(results.as_deref());
+    if arguments.dry_run {
+        inputs = inputs.previewing();
+        output.during_blocking("listing the inputs", || flags.request(&arguments.command, &mut inputs))?;
+        Environments::of_flags(&flags, &arguments.command, &arguments.reading)?.describe(target, output)?;
+        return dry_run::print(&inputs, output);
+    }
+    if arguments.interactive {
+        interactive::must_have_terminal()?;
+    }
+    writable("--proof", arguments.proof.as_deref())?;
+    let results = results.as_deref().map(Destination::of).transpose()?;
+    let task = task(arguments, &flags, results.as_ref(), &mut inputs, output)?;
+    let environments = Environments::of_flags(&flags, &arguments.command, &arguments.reading)?;
+    let view = View {
+        ports: arguments.port.clone(),
+        is_buffered: arguments.buffered,
+        resumes: task.resume,
+        stop_grace_ms: task.stop_grace_ms.unwrap_or(0),
+    };
+    let wishes = &Wishes { results, proof: arguments.proof.clone(), view };
+    let mut job = arguments.job();
+    record_commit(&mut job, &inputs, output);
+    let (name, tenant) = (task.name.clone().unwrap_or_default(), job.tenant.or_else(|| target.tenant()));
+    let mut request = JobRequest { name, tenant, tasks: vec![task], ..job };
+    block_on_run(async {
+        let ports =
+            if arguments.detach { Forwarding::default() } else { Forwarding::bind(&arguments.port).await? };
+        ports.check().await?;
+        let client = &connect(target, output).await?;
+        if let Some(results) = &wishes.results {
+            results.check().await?;
+        }
+        upload::send(&inputs, client, output).await?;
+        environments.provide(&mut request, &arguments.setting, (target, client), output).await?;
+        let (asked, has_terminal) = (request.tasks.first().cloned(), arguments.interactive);
+        request
+            .tasks
+            .iter_mut()
+            .filter(|_| has_terminal)
+            .for_each(|task| interactive::wrap(&mut task.command));
+        // Before this, a signal ends the command, and there is no task to cancel.
+        let mut stops = StopSignals::watch()?;
+        let submit = async || submit_job(target, client, &request, arguments.key.as_deref(), output).await;
+        let Some(created) = stops.during(upload::resending(&inputs, client, output, submit), output).await
+        else {
+            return Ok(INTERRUPTED);
+        };
+        let created = created.map_err(with_options)?;
+        note_duplicate(&created, output);
+        let task = &created.first_task;
+        output.note(&format!("task {task} (job {})", created.job));
+        let remembering = remember(client, &created, wishes, arguments.detach, output);
+        let Some(record) = stops.during(remembering, output).await else { return Ok(INTERRUPTED) };
+        // A signal during the submission has promised a cancel.
+        if arguments.detach && !is_stopping() {
+            output
+                .result(&serde_json::json!({ "task": task, "job": created.job }), || format!("{task}\n"))?;
+            output.note(&format!("next: grey attach {task}"));
+            return Ok(0);
+        }
+        let following =
+            Following { client, task, asked: asked.as_ref(), has_terminal, wishes, record, output };
+        following.until_end(ports, stops).await
+    })
+}
+
+/// Keeps the wishes for `grey attach`. Every run does so, because its terminal can be closed.
+async fn remember(
+    client: &Client,
+    created: &JobCreated,
+    wishes: &Wishes,
+    is_needed: bool,
+    output: &Output,
+) -> Option<Record> {
+    if wishes.are_plain() {
+        return None;
+    }
+    let record = Record::of(client, &created.job, &created.first_task).await;
+    let written = record.and_then(|record| record.write(wishes).map(|()| record));
+    if is_needed && let Err(error) = &written {
+        output.line_on_stderr(&format!("{}; so give --results and --port to `grey attach`", error.message));
+    }
+    written.ok()
+}
+
+/// The task of the command. Adds its files to `inputs`.
+fn task(
+    arguments: &RunArguments,
+    flags: &FlaggedTask,
+    results: Option<&Destination>,
+    inputs: &mut Inputs,
+    output: &Output,
+) -> Result<TaskRequest, CliError> {
+    let mut gather = || flags.request(&arguments.command, inputs);
+    // Progress would overwrite the text that a person types.
+    let is_typed = flags.reads_own_stdin() && std::io::stdin().is_terminal();
+    let mut task = if is_typed { gather() } else { output.during_blocking("reading the inputs", gather) }?;
+    if let Some(results) = results {
+        keep_changes_of_project(&mut task);
+        results.note_inputs(inputs, keeps_changes(&task));
+    }
+    if arguments.interactive {
+        interactive::adapt(&mut task, arguments.linger)?;
+        if results.is_none() {
+            output.note(
+                "no files will come back; `grey init` or --project . sends yours, and fetches the changes",
+            );
+        }
+    }
+    warn_of_file_times(core::slice::from_ref(&task), output);
+    restrict_cache(core::slice::from_mut(&mut task), inputs, output);
+    Ok(task)
+}
