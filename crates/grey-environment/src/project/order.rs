@@ -1,0 +1,51 @@
+//! The files by which the client and the build task talk.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The output with the stand-ins that the build has opened, separated by NUL. The other outputs count only if it is empty.
+pub const NEEDS: &str = "needs";
+/// The input with the [`Order`].
+pub(super) const ORDER_FILE: &str = "order.json";
+/// The input with the content of all [`Item::Packed`], in their order. A task has too few inputs to give each its own.
+pub(super) const PACK_FILE: &str = "sources";
+
+/// Paths are relative to the project, which is itself the empty path.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Order {
+    /// The path of the project in its repository, if a version depends on that repository.
+    pub(super) place: String,
+    /// The directory whose settings uv reads.
+    pub(super) directory: String,
+    /// Further arguments of uv.
+    pub(super) arguments: Vec<String>,
+    pub(super) packages: Vec<Package>,
+    /// The outputs besides [`NEEDS`].
+    pub(super) outputs: Vec<String>,
+    pub(super) items: Vec<(String, Item)>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Package {
+    pub(super) path: String,
+    pub(super) editable: bool,
+    pub(super) version: VersionFacts,
+}
+
+/// The replacement of `.git` for a backend that takes the version from there.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct VersionFacts {
+    /// Files for the top of the repository, by name.
+    pub(super) files: BTreeMap<String, String>,
+    pub(super) variables: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Item {
+    Directory,
+    Link(String),
+    StandIn { executable: bool },
+    Packed { executable: bool, size_bytes: u64 },
+    Input { executable: bool, name: String },
+}
