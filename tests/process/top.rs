@@ -11,15 +11,21 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 use serde_json::Value;
 
+use super::tenants::Site;
+
 #[test]
 fn top_prints_one_view_without_terminal_and_counted_json_documents() {
     let home = Home::new();
     assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
     let ran = home.grey(&["top"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
-    for said in
-        ["server 1 leads in term 1", "0 task(s) wait", "pressure  normal", "default", "server and worker"]
-    {
+    for said in [
+        "server 1 leads",
+        "0 task(s) running, 0 waiting",
+        "new jobs  are accepted",
+        "default",
+        "server and worker",
+    ] {
         assert!(ran.text.contains(said), "`{said}` is missing in {}", ran.text);
     }
     assert!(!ran.text.contains('\u{1b}'), "{}", ran.text);
@@ -63,6 +69,57 @@ fn top_shows_running_and_waiting_tasks_with_tenant_share() {
     assert_eq!(red["share_permille"], 1_000, "{document}");
     assert_eq!(document["nodes"][0]["load"]["cpu_permille"], 1_000, "{document}");
     home.grey(&["job", "cancel", job["job"].as_str().unwrap()]);
+}
+
+#[test]
+fn submitter_gets_top_and_doctor_without_other_tenants() {
+    let site = Site::new();
+    for tenant in ["red", "blue"] {
+        let task = serde_json::json!({ "command": ["paint", tenant], "constraints": { "labels": { "zone": "moon" } } });
+        let path = format!("/v1/tasks?tenant={tenant}");
+        site.home.post::<Value>(&path, "application/json", task.to_string(), None).unwrap();
+    }
+    let token = site.token("ann", "submitter", Some("red"));
+    let grey = |arguments: &[&str]| site.as_bearer(&token, arguments);
+    let mut ran = vec![grey(&["top"]), grey(&["top", "--json"]), grey(&["doctor"])];
+    let refused = grey(&["cluster", "status"]);
+    site.home.grey(&["tenant", "suspend", "red"]);
+    ran.push(grey(&["doctor"]));
+    site.end();
+    let expected = [
+        (0, &["1 active job(s), 0 task(s) running, 1 waiting", "paint red", "zone=moon", "ready"][..]),
+        (0, &["paint red", "cpu_millicores"]),
+        (0, &["`ann` has the role submitter", "1 of 1 take your tasks"]),
+        (1, &["BAD  tenant    `red` is suspended"]),
+    ];
+    for (ran, (status, texts)) in ran.iter().zip(expected) {
+        assert_eq!(ran.status, status, "{}{}", ran.text, ran.errors);
+        assert!(
+            texts.iter().all(|text| ran.text.contains(text)) && !ran.text.contains("blue"),
+            "{}",
+            ran.text
+        );
+    }
+    assert!(refused.errors.contains("`grey top` shows"), "{}", refused.errors);
+}
+
+#[test]
+fn waiting_at_a_terminal_draws_a_bar_for_each_stage_and_clears_them() {
+    let home = Home::new();
+    let job = serde_json::json!({ "version": 1, "task": [
+        { "name": "fetch", "count": 2, "command": ["true"] },
+        { "name": "train", "after": ["fetch"], "command": ["sleep", "600"] },
+    ]});
+    std::fs::write(home.path("job.json"), job.to_string()).unwrap();
+    home.json(&["submit", "job.json", "--json"]);
+    let script = r#"TERM=xterm exec "$0" job wait j1 2>&1"#;
+    let mut seat = Seat::at(home.command_of("sh".as_ref(), &["-c", script, grey_testkit::grey_binary()]));
+    let seen = seat.read_until("j1: 2 of 3, 1 running");
+    assert!(seen.contains("fetch [####") && seen.contains("....] 0/1"), "{seen:?}");
+    home.grey(&["job", "cancel", "j1"]);
+    let seen = seat.read_until("JOB");
+    assert!(!seen.rsplit_once("\u{1b}[J").unwrap().1.contains("fetch"), "{seen:?}");
+    assert_eq!(finish(seat.view).status, 1);
 }
 
 /// `grey top` at a terminal of 80 columns and 24 lines.

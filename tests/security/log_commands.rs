@@ -117,6 +117,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("SetPreemption", &[Endpoint("post /v1/cluster/preemption")]),
     ("Preempt", &[Server]),
     ("SaveState", &[Call("Work")]),
+    ("SetTally", &[Endpoint("post /v1/jobs/{id}/tally")]),
     ("Requeue", &[Endpoint("post /v1/tasks/{id}/requeue")]),
     ("DeclareOff", &[Endpoint("post /v1/nodes/{id}/declare-off")]),
     ("ExtendLease", &[Call("Work")]),

@@ -144,8 +144,10 @@ def test_job_shows_graph_causes_and_results(
     expect(page.locator(".excerpt")).to_contain_text("Traceback")
     page.screenshot(path=screenshots / "job.png", full_page=True)
     check_access(page)
+    expect(page.locator("#timeline rect.ok")).to_have_count(11)
+    expect(page.locator("#timeline rect.bad")).to_have_count(2)
     with page.expect_download() as download:
-        page.locator("#results a").first.click()
+        page.locator("#results").get_by_role("link", name="1", exact=True).click()
     assert Path(download.value.path()).read_text() == "photo 1\n"
     before = page.url
     page.locator("summary", has_text="Rerun").click()
@@ -403,6 +405,40 @@ def test_results_of_a_large_job_have_its_last_task(local: Cluster, page: Page) -
     page.goto(local.link(local.submit({"task": tasks})))
     expect(page.locator("#results")).to_contain_text("report.txt")
     expect(page.locator("#results")).to_contain_text("can have further files")
+
+
+def test_job_mentions_files_of_tasks_that_it_has_not_read(
+    local: Cluster, page: Page
+) -> None:
+    """The only file lies in the middle of the job."""
+    write = {"command": ["sh", "-c", 'date > "$GREY_OUT/a"'], "outputs": ["*"]}
+    others = {"count": 60, "executor": "noop"}
+    page.goto(local.link(local.submit({"task": [others, write, others]})))
+    expect(page.locator("#results")).to_contain_text("not on this page can have files")
+
+
+def test_pipeline_marks_cached_stages_and_begins_with_its_last_result(
+    local: Cluster, page: Page
+) -> None:
+    """The last stage need not be the last in the file, and every file is counted."""
+    split = ["sh", "-c", 'cd "$GREY_OUT"; touch $(seq 210)']
+    report = ["sh", "-c", 'date > "$GREY_OUT/report.txt"']
+    tasks = [
+        {"name": "report", "after": ["split"], "command": report, "outputs": ["*"]},
+        {"name": "split", "command": split, "outputs": ["*"], "cache": "always"},
+    ]
+    for _ in range(2):
+        job = local.submit({"task": tasks})
+        local.grey("job", "wait", job)
+    page.goto(local.link(job))
+    expect(page.locator(".graph a:has(.cached) .title")).to_have_text("split")
+    files = page.locator("#results li:visible")
+    expect(files.first).to_contain_text("report.txt")
+    page.get_by_text("Show 188 more").click()
+    expect(files).to_have_count(200)
+    expect(page.locator("#results")).to_contain_text("11 files not listed here")
+    page.locator("#timeline rect").click()
+    expect(page.get_by_role("heading", name="report", exact=True)).to_be_visible()
 
 
 def test_back_button_restores_the_tenant_and_audit_fits_a_phone(

@@ -226,7 +226,14 @@ pub(crate) fn next(state: &State, bytes: &mut Bytes<'_>) -> Entry {
         6 => revoked(state, bytes),
         7 => {
             let (tenant, target) = (tenant(bytes), target(state, bytes));
-            Command::ChangeTimeout(ChangeTimeout { tenant, target, timeout_ms: bytes.near(60_000) })
+            match (target, bytes.near(60_000)) {
+                (grey_core::Target::Job(job), number) if number % 4 == 1 => {
+                    let (unit, spare_tasks) = ("call".to_owned(), number / 4 % 2);
+                    let tally = grey_core::WorkTally { unit, parts: Vec::new(), spare_tasks };
+                    Command::SetTally(grey_core::SetTally { tenant, job, tally })
+                }
+                (_, timeout_ms) => Command::ChangeTimeout(ChangeTimeout { tenant, target, timeout_ms }),
+            }
         }
         8 | 9 => presence(state, bytes),
         11 => identities::command(bytes),

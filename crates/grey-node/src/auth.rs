@@ -225,6 +225,12 @@ pub(crate) fn allow(entrance: &Entrance, principal: &Principal, endpoint: &Endpo
     let detail = format!("the token's role `{role}` does not allow {what}");
     let hint = match able.as_slice() {
         [] => "send the request over the node's unix socket".to_owned(),
+        able if endpoint.needs == Right::ReadCluster && matches!(principal.scope(), Scope::Only(_)) => {
+            format!(
+                "`grey top` shows your jobs and workers; for more, use a token of one of the roles {}",
+                able.join(", ")
+            )
+        }
         able => format!("use a token of one of the roles {}", able.join(", ")),
     };
     Err(Problem::new(ErrorCode::Forbidden, detail).hint(hint))
@@ -442,6 +448,7 @@ mod tests {
                 "get /v1/tasks/busiest",
                 "get /v1/jobs/{id}/usage",
                 "get /v1/jobs/{id}/progress",
+                "get /v1/jobs/{id}/timeline",
                 "get /v1/tasks/{id}/verification",
                 "get /v1/jobs/{id}/contradictions",
                 "get /v1/results",
@@ -472,6 +479,7 @@ mod tests {
                 "post /v1/jobs/{id}/cancel",
                 "delete /v1/jobs/{id}/content",
                 "post /v1/jobs/{id}/timeout",
+                "post /v1/jobs/{id}/tally",
                 "get /v1/tasks/{id}/exec-key",
                 "get /v1/tasks/{id}/bundle",
                 "get /v1/tasks/{id}/slsa",

@@ -126,6 +126,7 @@ impl AdmissionControl {
             }
             Command::ChangeTimeout(body) => work(body.tenant, 0, 0),
             Command::Requeue(body) => work(body.tenant, 0, 0),
+            Command::SetTally(body) => work(body.tenant, 0, 0),
             Command::StartScheduledRun(body) => {
                 let Some((schedule, progress)) = state.schedule(body.tenant, &body.name) else {
                     return work(body.tenant, 0, 0);

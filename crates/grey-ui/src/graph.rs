@@ -26,6 +26,8 @@ pub(crate) struct Node {
     pub(crate) label: String,
     pub(crate) first_task: String,
     pub(crate) bar: Bar,
+    /// Whether all of its tasks were cache hits.
+    pub(crate) is_cached: bool,
 }
 
 impl Node {
@@ -55,7 +57,7 @@ pub(crate) struct Graph {
 }
 
 /// The column of each stage: one more than the last column of those that it waits for.
-fn columns(stages: &[StageStatus]) -> Vec<usize> {
+pub(crate) fn columns(stages: &[StageStatus]) -> Vec<usize> {
     let mut columns = vec![0usize; stages.len()];
     // A stage may stand before those that it waits for. There are no circles, so this ends after the longest path.
     for _ in 0..stages.len() {
@@ -93,7 +95,7 @@ fn rows(stages: &[StageStatus], columns: &[usize]) -> Vec<usize> {
     rows
 }
 
-fn node(stage: &StageStatus, x: u64, y: u64) -> Node {
+fn node(stage: &StageStatus, cached: u64, x: u64, y: u64) -> Node {
     let (icon, state) = match stage.state.as_str() {
         "completed" => ("ok", "completed"),
         "failed" => ("bad", "failed"),
@@ -102,7 +104,13 @@ fn node(stage: &StageStatus, x: u64, y: u64) -> Node {
         _ => ("wait", "waiting"),
     };
     let name = if stage.name.is_empty() { &stage.first_task } else { &stage.name };
+    let is_cached = cached > 0 && cached >= stage.tasks;
     let detail = match stage.completed {
+        _ if is_cached && stage.tasks == 1 => "cached".to_owned(),
+        _ if is_cached => format!("{}, cached", count(stage.tasks, "task")),
+        _ if cached > 0 && state != "active" => {
+            format!("{} of {} cached", number(cached), number(stage.tasks))
+        }
         _ if stage.tasks == 1 => state.to_owned(),
         Some(completed) if completed < stage.tasks => {
             format!("{} of {}", number(completed), count(stage.tasks, "task"))
@@ -120,13 +128,14 @@ fn node(stage: &StageStatus, x: u64, y: u64) -> Node {
         detail,
         bar: Bar::new(&[(class, done)], stage.tasks, String::new()),
         label,
+        is_cached,
         first_task: stage.first_task.clone(),
     }
 }
 
 impl Graph {
-    /// Draws the stages of a job, unless there are too many.
-    pub(crate) fn new(stages: &[StageStatus]) -> Option<Graph> {
+    /// Draws the stages of a job, unless there are too many. `cached` has the cache hits of each.
+    pub(crate) fn new(stages: &[StageStatus], cached: &[u64]) -> Option<Graph> {
         if stages.len() < 2 || stages.len() > MAX_DRAWN {
             return None;
         }
@@ -148,7 +157,7 @@ impl Graph {
                 let (near, far) = (from_x + half, x.saturating_sub(half));
                 edges.push(format!("M{from_x} {from_y}C{near} {from_y} {far} {to_y} {x} {to_y}"));
             }
-            nodes.push(node(stage, x, y));
+            nodes.push(node(stage, cached.get(number).copied().unwrap_or(0), x, y));
         }
         // Keyboards visit the stages from left to right.
         nodes.sort_by_key(|node| (node.x, node.y));
@@ -177,7 +186,7 @@ mod tests {
         let stages =
             [stage("a", &[]), stage("b", &[0]), stage("d", &[1, 3]), stage("c", &[1]), stage("e", &[])];
         assert_eq!(columns(&stages), [0, 1, 3, 2, 0]);
-        let graph = Graph::new(&stages).unwrap();
+        let graph = Graph::new(&stages, &[]).unwrap();
         assert_eq!((graph.nodes.len(), graph.edges.len()), (5, 4));
         let mut places: Vec<(u64, u64)> = graph.nodes.iter().map(|node| (node.x, node.y)).collect();
         places.dedup();
@@ -187,13 +196,13 @@ mod tests {
 
     #[test]
     fn long_name_keeps_both_ends() {
-        let node = node(&stage("test_payment_gateway_eu_west_primary", &[]), 0, 0);
+        let node = node(&stage("test_payment_gateway_eu_west_primary", &[]), 0, 0, 0);
         assert_eq!((node.name.as_str(), node.is_full()), ("test_payme…st_primary", true));
     }
 
     #[test]
     fn graph_needs_stages_and_not_too_many() {
-        assert!(Graph::new(&[stage("a", &[])]).is_none());
-        assert!(Graph::new(&vec![stage("a", &[]); MAX_DRAWN + 1]).is_none());
+        assert!(Graph::new(&[stage("a", &[])], &[]).is_none());
+        assert!(Graph::new(&vec![stage("a", &[]); MAX_DRAWN + 1], &[]).is_none());
     }
 }

@@ -1,4 +1,7 @@
-//! One job: progress, failures by cause, the graph of its stages, output, tasks and results.
+//! One job: progress, failures by cause, the graph of its stages, a timeline, output, tasks and results.
+
+mod results;
+mod workers;
 
 use askama::Template;
 use axum::extract::{Path, Query};
@@ -6,20 +9,20 @@ use axum::response::Response;
 use grey_api::{Contradiction, JobStages, JobStatus, TaskStatus, calls};
 use serde::Deserialize;
 
+use self::results::Results;
+use self::workers::Workers;
 use crate::bar::{Bar, progress};
 use crate::chart::{self, Chart};
 use crate::chrome::{Chrome, page};
 use crate::failures::{self, Failures};
 use crate::graph::Graph;
-use crate::jobs::{state_of, title_of};
+use crate::jobs::{state_of, summary, title_of, without_spares};
 use crate::session::{Failure, Session, filled, id};
-use crate::tasks::{self, File, TaskRow};
+use crate::tasks::{self, TaskRow};
 use crate::text::{Moment, duration, encoded, grey, now_ms, number};
 
 /// Tasks on a page.
 const TASKS_SHOWN: usize = 50;
-/// Output files on a page.
-const FILES_SHOWN: usize = 12;
 /// Contradicted results on a page.
 const CONTRADICTIONS_SHOWN: u64 = 5;
 
@@ -97,9 +100,8 @@ struct JobPage {
     states: Vec<(String, &'static str, bool)>,
     rows: Vec<TaskRow>,
     next: Option<String>,
-    files: Vec<File>,
-    /// The files that are not shown, in words.
-    more_files: Option<String>,
+    results: Results,
+    workers: Option<Workers>,
     /// The idempotency key of this page's forms.
     key: String,
     tasks_command: String,
@@ -108,6 +110,10 @@ struct JobPage {
 impl JobPage {
     fn title(&self) -> &str {
         title_of(&self.job)
+    }
+
+    fn summary(&self) -> String {
+        summary(&self.job)
     }
 
     fn left(&self) -> u64 {
@@ -146,7 +152,8 @@ fn legend(job: &JobStatus) -> Vec<(&'static str, String, &'static str, String)> 
     let all = [
         ("ok", counts.completed, "completed", "completed"),
         ("bad", counts.failed, "failed", "failed"),
-        ("off", counts.cancelled, "cancelled", "cancelled"),
+        ("off", counts.cancelled - job.spare_tasks(), "cancelled", "cancelled"),
+        ("wait", job.spare_tasks(), "not needed", "cancelled"),
         ("run", counts.running, "running", "running"),
         ("wait", counts.assigned, "assigned", "assigned"),
         ("wait", counts.pending, "waiting", "pending"),
@@ -184,32 +191,6 @@ async fn shown(session: &Session, job: &JobStatus) -> Result<Option<Shown>, Fail
     Ok(Some(Shown::new(&task)).filter(|_| task.attempt > 0 || !task.ended()))
 }
 
-/// The last tasks of a job with more than a page of them. A pipeline often has its results there.
-async fn last_tasks(session: &Session, job: &JobStatus) -> Result<Vec<TaskStatus>, Failure> {
-    let first = job.first_task.trim_start_matches('t').parse::<u64>().unwrap_or_default();
-    let skipped = u64::from(job.tasks).saturating_sub(TASKS_SHOWN as u64);
-    if skipped == 0 || job.counts.completed == 0 {
-        return Ok(Vec::new());
-    }
-    let from = format!("t{}", first.saturating_add(skipped));
-    Ok(session
-        .call(calls::list_job_tasks(&job.id).limit(TASKS_SHOWN as u64).from(from.as_str()))
-        .await?
-        .tasks)
-}
-
-/// The files of the listed tasks and of the last ones, and which others there are, in words.
-fn files(job: &JobStatus, listed: &[TaskStatus], last: &[TaskStatus]) -> (Vec<File>, Option<String>) {
-    let unlisted = last.iter().filter(|task| listed.iter().all(|other| other.id != task.id));
-    let known: Vec<&TaskStatus> = listed.iter().chain(unlisted).collect();
-    let results = known.iter().filter_map(|task| task.result.as_ref()).filter(|_| !job.content_deleted);
-    let mut all: Vec<File> = results.flat_map(File::all_of).collect();
-    let further = tasks::further(all.len().saturating_sub(FILES_SHOWN));
-    all.truncate(FILES_SHOWN);
-    let is_whole = known.len() as u64 == u64::from(job.tasks);
-    (all, if is_whole { further } else { Some("Other tasks can have further files".to_owned()) })
-}
-
 /// `GET /ui/jobs/{id}`.
 pub(crate) async fn show(
     session: Session,
@@ -222,17 +203,17 @@ pub(crate) async fn show(
         .limit(TASKS_SHOWN as u64)
         .state(filled(&query.state))
         .from(filled(&query.from));
-    let (list, last, stages, failures, waits, shown) = tokio::try_join!(
+    let (list, stages, failures, waits, shown) = tokio::try_join!(
         session.call(tasks),
-        last_tasks(&session, &job),
         session.call(calls::list_job_stages(id_of_job)),
         failures::of_job(&session, &job),
         waits(&session, &job),
         shown(&session, &job),
     )?;
-    // A leader of an earlier version knows neither contradictions nor the progress.
+    // A leader of an earlier version knows neither contradictions, progress nor the timeline.
     let contradicted = session.call(calls::list_contradictions(id_of_job).limit(CONTRADICTIONS_SHOWN)).await;
     let over_time = session.call(calls::get_job_progress(id_of_job)).await.unwrap_or_default();
+    let timeline = session.call(calls::get_job_timeline(id_of_job)).await.unwrap_or_default();
     let (icon, state) = state_of(&job);
     let next = list.next.as_ref().map(|from| {
         let state =
@@ -243,8 +224,9 @@ pub(crate) async fn show(
     if !job.ended {
         chrome = chrome.live(format!("/ui/jobs/{}/live", job.id));
     }
-    let graph = Graph::new(&stages.stages);
-    let (files, more_files) = files(&job, &list.tasks, &last);
+    let graph = Graph::new(&stages.stages, &timeline.cached);
+    let results = Results::of(&session, &job, &stages.stages, &list.tasks).await?;
+    let needed = without_spares(job.clone());
     let tasks_command = match query.state.as_str() {
         "" => grey(&["task", "list", "--job", &job.id]),
         state => grey(&["task", "list", "--job", &job.id, "--state", state]),
@@ -253,7 +235,7 @@ pub(crate) async fn show(
     Ok(page(&JobPage {
         icon,
         state,
-        bar: progress(&job.counts, job.tasks.into()),
+        bar: progress(&needed.counts, needed.tasks.into()),
         chart: chart::of_job(&over_time, job.tasks.into()),
         legend: legend(&job),
         created: Moment::new(job.created_at_ms),
@@ -272,8 +254,8 @@ pub(crate) async fn show(
             .to_vec(),
         rows: list.tasks.iter().map(TaskRow::new).collect(),
         next,
-        files,
-        more_files,
+        results,
+        workers: Workers::new(&timeline),
         key: format!("page-{}-{}", job.id, now_ms()),
         tasks_command,
         chrome,

@@ -21,6 +21,8 @@ const MAX_TENANTS: usize = 200;
 const GROUP_LABEL: &str = "group";
 /// The label that names what a job builds. A row shows the targets of its jobs.
 const TARGET_LABEL: &str = "target";
+/// The label that says that each task is a call. Such jobs share no row with jobs of processes that serve many calls.
+const UNIT_LABEL: &str = "unit";
 /// The jobs of each further request for a page whose groups leave rows free.
 const JOBS_READ: usize = 1_000;
 /// The most jobs of a page. A larger group goes on in the next one.
@@ -105,9 +107,31 @@ pub(crate) fn state_of(job: &JobStatus) -> (&'static str, &'static str) {
     }
 }
 
-/// The name of a job, or its id if it has none.
+/// The name of a job, or else its command, or else its id.
 pub(crate) fn title_of(job: &JobStatus) -> &str {
-    if job.name.trim().is_empty() { &job.id } else { &job.name }
+    job.title().unwrap_or(&job.id)
+}
+
+/// A job without the tasks that its submitter did not need.
+pub(crate) fn without_spares(mut job: JobStatus) -> JobStatus {
+    let spare = job.spare_tasks();
+    job.counts.cancelled -= spare;
+    job.tasks = job.tasks.saturating_sub(u32::try_from(spare).unwrap_or(u32::MAX));
+    job
+}
+
+/// The work that a job has done, by its submitter's count if there is one.
+pub(crate) fn summary(job: &JobStatus) -> String {
+    // Users may have a label `unit` with a meaning of their own.
+    let unit = if job.labels.get(UNIT_LABEL).is_some_and(|unit| unit == "call") { "call" } else { "task" };
+    let (done, failed) = match (&job.tally, job.tasks) {
+        (Some(tally), _) => (count(tally.totals().0, &tally.unit), tally.totals().1),
+        (None, 1) => (count(1, unit), 0),
+        (None, tasks) => {
+            (format!("{} of {}", number(job.counts.completed), count(tasks.into(), unit)), job.counts.failed)
+        }
+    };
+    if failed > 0 { format!("{done}, {} failed", number(failed)) } else { done }
 }
 
 /// Adds an earlier job to the status of its group.
@@ -119,6 +143,11 @@ fn add_to_group(group: &mut JobStatus, job: &JobStatus) {
     sum.completed += counts.completed;
     sum.failed += counts.failed;
     sum.cancelled += counts.cancelled;
+    match (&mut group.tally, &job.tally) {
+        (Some(sum), Some(tally)) => sum.parts.extend_from_slice(&tally.parts),
+        (sum @ None, tally) => sum.clone_from(tally),
+        (Some(_), None) => {}
+    }
     group.tasks = group.tasks.saturating_add(job.tasks);
     group.created_at_ms = group.created_at_ms.min(job.created_at_ms);
     group.ended_at_ms = group.ended_at_ms.zip(job.ended_at_ms).map(|(own, other)| own.max(other));
@@ -140,8 +169,8 @@ struct Group {
 
 /// A row for each job, or for each group unless the query names one, and the job before which the next page begins.
 async fn rows(session: &Session, query: &JobsQuery) -> Result<(Vec<JobRow>, Option<String>), Failure> {
-    fn key(job: &JobStatus) -> Option<(&String, &String, &String)> {
-        job.labels.get(GROUP_LABEL).map(|group| (&job.tenant, &job.name, group))
+    fn key(job: &JobStatus) -> Option<(&String, &String, &String, Option<&String>)> {
+        job.labels.get(GROUP_LABEL).map(|group| (&job.tenant, &job.name, group, job.labels.get(UNIT_LABEL)))
     }
     let is_grouped = !query.label.starts_with(&format!("{GROUP_LABEL}="));
     let (mut groups, mut read) = (Vec::<Group>::new(), 0);
@@ -150,7 +179,7 @@ async fn rows(session: &Session, query: &JobsQuery) -> Result<(Vec<JobRow>, Opti
         let limit = if read == 0 { JOBS_SHOWN } else { JOBS_READ };
         let list = session.call(query.jobs().limit(limit as u64).before(next.as_deref())).await?;
         let is_last = list.next.is_none() || list.jobs.is_empty();
-        for job in list.jobs {
+        for job in list.jobs.into_iter().map(without_spares) {
             let (own, id, target) =
                 (key(&job).filter(|_| is_grouped), job.id.clone(), job.labels.get(TARGET_LABEL).cloned());
             if let Some(group) = groups.iter_mut().find(|group| own.is_some() && key(&group.job) == own) {
@@ -205,22 +234,14 @@ impl JobRow {
             None => (format!("/ui/jobs/{}", job.id), job.id.clone()),
         };
         let (icon, state) = state_of(&job);
-        let counts = &job.counts;
-        let mut summary = match job.tasks {
-            1 => "1 task".to_owned(),
-            tasks => format!("{} of {}", number(counts.completed), count(tasks.into(), "task")),
-        };
-        if counts.failed > 0 && job.tasks > 1 {
-            summary.push_str(&format!(", {} failed", number(counts.failed)));
-        }
         let end_ms = job.ended_at_ms.unwrap_or_else(now_ms);
         JobRow {
             address,
             which,
             icon,
             state,
-            bar: progress(counts, job.tasks.into()),
-            summary,
+            bar: progress(&job.counts, job.tasks.into()),
+            summary: summary(&job),
             took: duration(end_ms.saturating_sub(job.created_at_ms)),
             created: Moment::new(job.created_at_ms),
             labels: if targets.is_empty() || !job.labels.contains_key(GROUP_LABEL) {

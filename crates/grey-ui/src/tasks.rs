@@ -26,7 +26,7 @@ pub(crate) fn title_of(task: &TaskStatus) -> String {
     if !name.is_empty() {
         return name.to_owned();
     }
-    match task.command.as_slice() {
+    match task.filled_command.as_deref().unwrap_or(&task.command) {
         [] => task.id.clone(),
         command => cut(&shell_line(command), COMMAND_LETTERS),
     }

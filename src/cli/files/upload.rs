@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{Seek, SeekFrom};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use grey_api::{BlobCreated, BlobQuery, BlobRequest, Call, Client, calls, queries};
@@ -13,7 +14,7 @@ use grey_taskfile::inputs::{Inputs, Upload};
 
 use super::cluster_bucket;
 use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless};
+use crate::cli::output::{Bar, Output, harmless};
 use crate::cli::units;
 
 /// The most remarks of a kind that are printed.
@@ -40,10 +41,11 @@ struct Sent {
 }
 
 impl Sent {
-    fn shown(&self) -> String {
+    fn bar(&self, passed: Duration) -> Bar {
         let current: u64 = self.current.borrow().iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
-        let [bytes, needed] = [self.bytes.get() + current, self.needed_bytes.get()].map(units::shown_size);
-        format!("sending the inputs, {bytes} of {needed}")
+        let (done, total) = (self.bytes.get() + current, self.needed_bytes.get());
+        let [bytes, needed, rate] = [done, total, done / passed.as_secs().max(1)].map(units::shown_size);
+        Bar { label: "uploading".to_owned(), done, total, text: format!("{bytes} of {needed}, {rate}/s") }
     }
 
     async fn post(
@@ -84,7 +86,8 @@ pub async fn send(inputs: &Inputs, client: &Client, output: &Output) -> Result<(
 
 async fn send_blobs(inputs: &Inputs, client: &Client, output: &Output) -> Result<(), CliError> {
     let sent = Sent::default();
-    let count = output.during_changing(|| sent.shown(), send_missing(inputs, client, &sent)).await?;
+    let draw = |passed| output.bars(&[sent.bar(passed)], "");
+    let count = output.drawing(draw, send_missing(inputs, client, &sent)).await?;
     if cluster_bucket::has_relayed() {
         output.note("this machine cannot write to the cluster's bucket, so a server has relayed the inputs");
     }

@@ -1,9 +1,12 @@
 //! Everything that commands print: results, notes, and texts that several of them share.
 
+mod bars;
 pub mod finding;
 pub mod items;
+pub mod job_progress;
 pub mod outcome;
 pub mod paging;
 mod streams;
 
+pub use bars::{Bar, shortened};
 pub use streams::*;

@@ -10,8 +10,9 @@ use erased_serde::Serialize as Document;
 use grey_api::{Observer, SlowResponse};
 use serde::Serialize;
 
+use super::bars::{Bar, bar_lines};
 use crate::cli::error::CliError;
-use crate::cli::system::{takes_escape_codes, window_size};
+use crate::cli::system::{is_in_foreground, takes_escape_codes, window_size};
 
 /// Time until progress is shown, and between two updates.
 const PROGRESS_AFTER: Duration = Duration::from_secs(2);
@@ -33,6 +34,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether a signal has asked this process to stop.
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+
+/// Whether progress has further lines below the cursor.
+static HAS_LINES_BELOW: AtomicBool = AtomicBool::new(false);
 
 pub fn note_stop_signal() {
     IS_STOPPING.store(true, Ordering::Relaxed);
@@ -200,9 +204,9 @@ impl Output {
     }
 
     /// Clears the progress, because output follows.
-    fn clear_progress(&self) {
+    pub(super) fn clear_progress(&self) {
         if self.has_progress.swap(false, Ordering::Relaxed) {
-            show_progress("", self.colour);
+            show_progress(&[], self.colour);
         }
     }
 
@@ -299,13 +303,25 @@ impl Output {
 
     /// Replaces the progress line on stderr. An empty text clears it.
     pub fn progress(&self, text: &str) {
-        if self.shows_progress() {
-            self.has_progress.store(!text.is_empty(), Ordering::Relaxed);
-            if !text.is_empty() && self.is_mid_line.swap(false, Ordering::Relaxed) {
+        self.progress_lines((!text.is_empty()).then(|| text.to_owned()).as_slice());
+    }
+
+    /// Replaces the progress with bars, and a line below them unless `footer` is empty.
+    pub fn bars(&self, bars: &[Bar], footer: &str) {
+        let size = window_size(io::stderr()).filter(|(columns, rows)| *columns > 0 && *rows > 0);
+        let (columns, rows) = size.unwrap_or((80, 24));
+        let moves_cursor = takes_escape_codes() && std::env::var_os("TERM").is_none_or(|name| name != "dumb");
+        self.progress_lines(&bar_lines(bars, footer, (columns, if moves_cursor { rows } else { 1 })));
+    }
+
+    fn progress_lines(&self, lines: &[String]) {
+        if self.shows_progress() && is_in_foreground() {
+            self.has_progress.store(!lines.is_empty(), Ordering::Relaxed);
+            if !lines.is_empty() && self.is_mid_line.swap(false, Ordering::Relaxed) {
                 // Progress would replace the unfinished line.
                 drop(writeln!(io::stderr().lock()));
             }
-            show_progress(text, self.colour);
+            show_progress(lines, self.colour);
         }
     }
 
@@ -316,6 +332,11 @@ impl Output {
 
     /// The same with a text that changes meanwhile.
     pub async fn during_changing<T>(&self, what: impl Fn() -> String, work: impl Future<Output = T>) -> T {
+        self.drawing(|passed| self.progress(&format!("{}, {} s", what(), passed.as_secs())), work).await
+    }
+
+    /// Calls `draw` with the time so far, from `PROGRESS_AFTER` until the work is done, and then clears the progress.
+    pub async fn drawing<T>(&self, draw: impl Fn(Duration), work: impl Future<Output = T>) -> T {
         if !self.shows_progress() {
             return work.await;
         }
@@ -326,7 +347,7 @@ impl Output {
                 self.clear_progress();
                 return done;
             }
-            self.progress(&format!("{}, {} s", what(), begun.elapsed().as_secs()));
+            draw(begun.elapsed());
             wait = PROGRESS_INTERVAL;
         }
     }
@@ -364,7 +385,7 @@ impl Output {
         if self.shows_progress() {
             let colour = self.colour;
             return Some(Observer::new(move |delay: Option<&SlowResponse>| {
-                show_progress(&delay.map(|delay| waits(delay, columns())).unwrap_or_default(), colour);
+                show_progress(delay.map(|delay| waits(delay, columns())).as_slice(), colour);
             }));
         }
         let has_remark = AtomicBool::new(false);
@@ -411,8 +432,26 @@ fn dim(text: &str, colour: bool) -> String {
     if colour { format!("\u{1b}[2m{text}\u{1b}[0m") } else { text.to_owned() }
 }
 
-fn show_progress(text: &str, colour: bool) {
-    drop(write!(io::stderr().lock(), "\r\u{1b}[K{}", dim(&cut(text, columns()), colour)));
+/// The cursor stays in the first line, so that clearing never moves up into other output, even after a resize.
+fn show_progress(lines: &[String], colour: bool) {
+    // In the background, it would draw over the prompt.
+    if !is_in_foreground() {
+        return;
+    }
+    let (mut stderr, columns, below) = (io::stderr().lock(), columns(), lines.len().saturating_sub(1));
+    // Some terminals copy the screen to their history if it is cleared from its corner, hence the space.
+    let clear = if HAS_LINES_BELOW.swap(below > 0, Ordering::Relaxed) {
+        "\r\u{1b}[K \u{1b}[J\r"
+    } else {
+        "\r\u{1b}[K"
+    };
+    let lines: Vec<String> = lines.iter().map(|line| cut(&harmless(line), columns)).collect();
+    let text = match (below, dim(&lines.join("\r\n"), colour)) {
+        (0, line) => format!("{clear}{line}"),
+        // Without wrapping, wide characters cannot add a line.
+        (_, lines) => format!("{clear}\u{1b}[?7l{lines}\u{1b}[?7h\u{1b}[{below}A\r"),
+    };
+    drop(stderr.write_all(text.as_bytes()));
 }
 
 /// Width of the terminal in columns; 0 if unknown.
@@ -420,7 +459,7 @@ fn columns() -> usize {
     window_size(io::stderr()).map_or(0, |(columns, _)| columns)
 }
 
-/// Cuts a text to one line of a terminal with so many columns, 0 if unknown. `show_progress` can clear only one line.
+/// Cuts a text to one line of a terminal with so many columns, 0 if unknown. `show_progress` counts its lines.
 fn cut(text: &str, columns: usize) -> String {
     if columns == 0 || text.chars().count() < columns {
         return text.to_owned();

@@ -142,6 +142,10 @@ endpoints! {
         "Find the results of a job that were not cached, and hits that were never watched";
     get_job_progress(id: &str) = get "/v1/jobs/{id}/progress", ReadWork, gives JobProgress,
         "Get the progress of a job over time, its rate and its remaining time";
+    get_job_timeline(id: &str) = get "/v1/jobs/{id}/timeline", ReadWork, gives JobTimeline,
+        "Get the attempts of a job by worker and time, and the cache hits of each stage";
+    set_job_tally(id: &str) = post "/v1/jobs/{id}/tally", ChangeWork, takes JobTally, gives JobTally, repeat Always,
+        "Replace the submitter's own count of the work of an unfinished job";
     list_job_tasks(id: &str) = get "/v1/jobs/{id}/tasks", ReadWork, query Tasks, gives TaskList,
         "List the tasks of a job";
     follow_job_events(id: &str) = get "/v1/jobs/{id}/events", ReadWork, gives "text/event-stream",

@@ -58,7 +58,7 @@ queries! {
         label: str = "only jobs with this label, such as team=a, or team for any value; all given labels must match",
         state: str = "only jobs in this state",
         since_ms: u64 = "only active jobs, and those that ended from this time on, in milliseconds since 1970",
-        search: str = "only the job with this id, and jobs whose name, submitter or labels contain this text, in any letter case",
+        search: str = "only the job with this id, and jobs whose name, `command`, submitter or labels contain this text, in any letter case",
     }
     /// A wait for the end of a job or a task.
     Wait {

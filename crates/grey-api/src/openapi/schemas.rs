@@ -34,6 +34,7 @@ use crate::types::entering::EnteringSetting;
 use crate::types::jobs::cache::{
     CacheSettings, DryRun, DryRunRequest, JobCache, TaskReads, UnprovedRequest, UnprovedResult,
 };
+use crate::types::jobs::overview::{JobTally, JobTimeline, TallyPart, TimelineSpan};
 use crate::types::jobs::resources::TaskResources;
 use crate::types::jobs::verification::{
     Contradiction, ContradictionList, SignedResult, SignedResultList, TaskVerification, VerdictCounts,
@@ -217,6 +218,10 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     Identity,
     JobStages,
     StageStatus,
+    JobTally,
+    TallyPart,
+    JobTimeline,
+    TimelineSpan,
     TaskResources,
     WebPage,
     VerifyRequest,

@@ -108,5 +108,6 @@ declare_commands! {
         OpenDeferred = 109, since TRUST_LEVEL => open_deferred;
         ConfirmTime = 118, since RESILIENCE_LEVEL => confirm_time;
         RewindSchedule = 120, since RESILIENCE_LEVEL => rewind_schedule;
+        SetTally = 126, since PROJECT_LEVEL => set_tally;
     }
 }

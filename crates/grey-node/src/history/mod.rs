@@ -2,7 +2,6 @@
 
 pub(crate) mod applied_retention;
 pub(crate) mod cache_index;
-mod certificates;
 pub(crate) mod outputs;
 pub(crate) mod records;
 pub(crate) mod reports;

@@ -16,10 +16,13 @@ use grey_store::{HistoryReader, Horizons, RecordKey, RecordKind, StoreError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use self::certificates::certificate_key;
 use super::applied_retention::{AppliedRetention, redact};
-use super::certificates::certificate_key;
 use crate::audit::encode_leaf;
 use crate::problems::unreadable;
+
+mod certificates;
+pub(crate) mod runs;
 
 const ATTEMPTS: RecordKind = RecordKind(1);
 /// Reports. The subkey tells the version of a report's statements, which is not part of the record.

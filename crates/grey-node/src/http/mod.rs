@@ -54,6 +54,8 @@ fn job_routes(router: Routes) -> Routes {
         .route(jobs::cache::DRY_RUN_PATH, post(jobs::cache::dry_run))
         .route("/v1/jobs/{id}/usage", get(jobs::usage::usage))
         .route("/v1/jobs/{id}/progress", get(jobs::usage::progress))
+        .route("/v1/jobs/{id}/timeline", get(jobs::timeline::show))
+        .route("/v1/jobs/{id}/tally", post(jobs::tally::set))
         .route("/v1/jobs/{id}/events", get(events::of_job))
         .route("/v1/jobs/{id}/content", delete(content::delete))
         .route("/v1/jobs/{id}/cancel", post(jobs::cancel))

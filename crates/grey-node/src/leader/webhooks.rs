@@ -213,6 +213,8 @@ async fn prepare(
         reason: problem.detail,
     })?;
     let timestamp = utc(data.ended_at_ms.unwrap_or(now_ms)).unwrap_or_default();
+    // Arguments can be confidential, and the receiver is outside of the cluster.
+    let data = JobStatus { command: None, ..data };
     let body = serde_json::to_vec(&Message { kind: "job.ended", timestamp, text: sentence(&data), data });
     let body = body.map_err(|error| failed(error.to_string()))?;
     let mut id = DigestBuilder::domain("grey/webhook/v1");

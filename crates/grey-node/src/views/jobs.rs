@@ -3,14 +3,40 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use grey_api::{ErrorCode, JobCounts, JobStatus, Problem};
+use grey_api::{ErrorCode, JobCounts, JobStatus, JobTally, Problem, TallyPart, shell_word};
 use grey_core::{
     Counts, Flow, JobId, JobInfo, JobRecord, PartialRerun, State, TaskId, TaskRange, TaskSpec, TenantId,
+    WorkTally,
 };
 
 use crate::node::Node;
 use crate::problems::unreadable;
 use crate::retention::Class;
+
+/// The most characters of the command that stands for a job's name.
+const MAX_COMMAND_LETTERS: usize = 200;
+
+/// The command of a job without a name, as one line. Its cost is bounded, because the control thread lists jobs.
+pub(crate) fn job_command(info: &JobInfo, first: Option<&TaskSpec>) -> Option<String> {
+    let command = &first.filter(|spec| info.name.trim().is_empty() && !spec.command.is_empty())?.command;
+    let mut line = String::new();
+    // `grey run -it` puts a helper before the user's command.
+    let is_wrapped = matches!(command.as_slice(), [program, helper, _, ..] if program == "@grey" && helper == "__terminal");
+    for word in command.iter().skip(if is_wrapped { 2 } else { 0 }) {
+        let start: String = word.chars().take(MAX_COMMAND_LETTERS + 1).collect();
+        line.extend((!line.is_empty()).then_some(' '));
+        line.push_str(&shell_word(&start.replace(['\n', '\r', '\t'], " ")));
+        if line.chars().count() > MAX_COMMAND_LETTERS {
+            return Some(line.chars().take(MAX_COMMAND_LETTERS).chain(['…']).collect());
+        }
+    }
+    Some(line)
+}
+
+fn shown_tally(WorkTally { unit, parts, spare_tasks }: WorkTally) -> JobTally {
+    let parts = parts.into_iter().map(|(name, completed, failed)| TallyPart { name, completed, failed });
+    JobTally { unit, parts: parts.collect(), spare_tasks }
+}
 
 fn counts(counts: &Counts) -> JobCounts {
     JobCounts {
@@ -24,32 +50,39 @@ fn counts(counts: &Counts) -> JobCounts {
 }
 
 /// The figures of a job beside its counts.
-#[derive(Clone, Copy)]
 pub(crate) struct Produced {
     /// The size of its logs, and that of its output files.
     output_bytes: (u64, u64),
     cached: u64,
     awaited_jobs: Option<u64>,
     partial_rerun: Option<PartialRerun>,
+    command: Option<String>,
+    tally: Option<WorkTally>,
 }
 
 impl Produced {
     pub(crate) fn by_live(state: &State, job: JobId) -> Produced {
-        let first = state.jobs().get(&job).and_then(|job| state.spec(job.info.tasks.first));
+        let info = state.jobs().get(&job).map(|job| &job.info);
+        let first = info.and_then(|info| state.spec(info.tasks.first)).map(Arc::as_ref);
         Produced {
             output_bytes: state.output_bytes(job),
             cached: state.gates().get(&job).map_or(0, |gate| gate.cached),
             awaited_jobs: state.job_wait(job).map(|wait| wait.after.len() as u64),
             partial_rerun: first.and_then(|spec| spec.options.partial_rerun),
+            command: info.and_then(|info| job_command(info, first)),
+            tally: first.and_then(|spec| spec.options.tally.as_deref().cloned()),
         }
     }
 
     pub(crate) fn by_ended(record: &JobRecord) -> Produced {
+        let first = record.groups.first().map(|(_, spec)| spec);
         Produced {
             output_bytes: record.output_bytes(),
             cached: record.cached_tasks(),
             awaited_jobs: None,
-            partial_rerun: record.groups.first().and_then(|(_, spec)| spec.options.partial_rerun),
+            partial_rerun: first.and_then(|spec| spec.options.partial_rerun),
+            command: job_command(&record.info, first),
+            tally: first.and_then(|spec| spec.options.tally.as_deref().cloned()),
         }
     }
 }
@@ -60,8 +93,16 @@ pub(crate) fn job_status(
     info: &JobInfo,
     total: &Counts,
     ended_at_ms: Option<u64>,
-    Produced { output_bytes: (log_bytes, file_bytes), cached, awaited_jobs, partial_rerun }: Produced,
+    produced: Produced,
 ) -> JobStatus {
+    let Produced {
+        output_bytes: (log_bytes, file_bytes),
+        cached,
+        awaited_jobs,
+        partial_rerun,
+        command,
+        tally,
+    } = produced;
     let content_deleted = ended_at_ms.is_some() && node.retention.applied.is_deleted(id);
     let kept = |bytes: u64, class| {
         let is_gone =
@@ -75,7 +116,9 @@ pub(crate) fn job_status(
         tenant: node.tenant_name(info.tenant),
         submitter: info.submitter.clone(),
         labels: info.labels.iter().cloned().collect(),
-        state: job_state(total).to_owned(),
+        state: job_state(total, tally.as_ref()).to_owned(),
+        command,
+        tally: tally.map(shown_tally),
         ended: ended_at_ms.is_some(),
         counts: counts(total),
         first_task: info.tasks.first.to_string(),
@@ -184,11 +227,11 @@ pub(crate) async fn job(node: &Node, id: JobId) -> Result<JobStatus, Problem> {
 }
 
 /// The state of a job as the API names it.
-pub(crate) fn job_state(counts: &Counts) -> &'static str {
+pub(crate) fn job_state(counts: &Counts, tally: Option<&WorkTally>) -> &'static str {
     match counts {
         _ if counts.live() > 0 => "active",
         _ if counts.failed > 0 => "failed",
-        _ if counts.cancelled > 0 => "cancelled",
+        _ if counts.cancelled > tally.map_or(0, |tally| tally.spare_tasks) => "cancelled",
         _ => "completed",
     }
 }

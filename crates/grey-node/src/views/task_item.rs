@@ -1,6 +1,6 @@
 //! The item of a task of an array, for its status.
 
-use grey_core::{Flow, Items, JobId};
+use grey_core::{Flow, Items, JobId, TaskSpec};
 
 use super::jobs;
 use super::task_facts::TaskFacts;
@@ -35,4 +35,14 @@ impl TaskItems {
             }
         }
     }
+}
+
+/// The command as the worker runs it, if the item changes it.
+pub(crate) fn filled_command(spec: &TaskSpec, item: Option<&str>) -> Option<Vec<String>> {
+    // An item such as `-r` becomes `./-r` only if it is a file, which its text does not tell.
+    let item = item.filter(|item| spec.options.placeholders.is_some() && !item.starts_with('-'))?;
+    let mut filled = spec.clone();
+    filled.environment.push(("GREY_ITEM".to_owned(), item.to_owned()));
+    grey_request::fill_in(&mut filled).ok()?;
+    Some(filled.command).filter(|command| *command != spec.command)
 }

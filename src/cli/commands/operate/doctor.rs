@@ -1,7 +1,9 @@
 //! `grey doctor`: the health of the cluster, and the limits and sandboxes that this machine enforces.
 
+use std::time::Duration;
+
 use grey_api::health::Condition;
-use grey_api::{ClientError, ClusterStatus, HealthStatus};
+use grey_api::{Capacity, Client, ClientError, ClusterStatus, EqualWorkers, HealthStatus, calls};
 use grey_request::NEWEST_FEATURE_LEVEL;
 
 use super::cluster::EARLIER_LOCAL;
@@ -14,6 +16,9 @@ use crate::cli::hosting::{OFF, look_at_directory, look_at_sandbox};
 use crate::cli::output::Output;
 use crate::cli::output::finding::{Finding, finding, in_lines, of_health};
 use crate::cli::system::block_on;
+
+/// The time for the checks of a member of a tenant.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Checks the machine, the data directory and the cluster. Starts nothing.
 pub fn doctor(target: Result<&Target, &CliError>, output: &Output) -> Result<u8, CliError> {
@@ -75,6 +80,41 @@ fn behind_certificate_error(error: &str) -> HealthStatus {
     health
 }
 
+fn usable_workers(capacity: &Capacity, waiting_tasks: u64) -> Finding {
+    let count = |is_counted: fn(&&EqualWorkers) -> bool| -> usize {
+        capacity.workers.iter().filter(is_counted).map(|equal| equal.names.len()).sum()
+    };
+    match (count(|equal| equal.present && equal.open), count(|_| true)) {
+        // A cluster that scales by itself has no workers while it is idle.
+        (0, 0) if waiting_tasks == 0 => {
+            finding("workers", true, "none at the moment, and no task waits for one")
+        }
+        (0, all) => {
+            finding("workers", false, format!("0 of {all} take your tasks; ask the cluster's operator"))
+        }
+        (ready, all) => {
+            finding("workers", true, format!("{ready} of {all} take your tasks; `grey top` lists them"))
+        }
+    }
+}
+
+/// Whether a member of a tenant can work. Only a leader with a quorum answers the request for the capacity.
+async fn of_member(client: &Client) -> Result<Vec<Finding>, ClientError> {
+    let capacity = client.call(calls::get_capacity()).await?;
+    let identity = client.call(calls::get_identity()).await?;
+    let tenant = client.call(calls::get_tenant(&capacity.tenant)).await?;
+    let state = if tenant.suspended {
+        "suspended and cannot submit jobs; ask the cluster's operator"
+    } else {
+        "active"
+    };
+    Ok(vec![
+        finding("token", true, format!("`{}` has the role {}", identity.name, identity.role)),
+        finding("tenant", !tenant.suspended, format!("`{}` is {state}", tenant.name)),
+        usable_workers(&capacity, tenant.queued_tasks),
+    ])
+}
+
 fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>) -> Result<(), CliError> {
     let client = target.client(output).with_retries(Some(RETRIES));
     let known = block_on(async { Ok(best_known(&client).await) })?;
@@ -88,11 +128,24 @@ fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>
             return Ok(());
         }
         (Err(ClientError::Unreachable { .. }), Target::Local(_)) => finding("cluster", true, OFF),
-        (Err(ClientError::Refused(problem)), _) if problem.code == grey_api::ErrorCode::Forbidden => finding(
-            "cluster",
-            false,
-            "it answers, but its health was not checked: that needs the token of an operator or an auditor",
-        ),
+        (Err(ClientError::Refused(problem)), _) if problem.code == grey_api::ErrorCode::Forbidden => {
+            match block_on(async { Ok(tokio::time::timeout(MEMBER_TIMEOUT, of_member(&client)).await) })? {
+                Ok(Ok(found)) => {
+                    findings.extend(found);
+                    finding(
+                        "cluster",
+                        true,
+                        "it has a leader; only operators and auditors can check the rest of its health",
+                    )
+                }
+                Ok(Err(error)) => finding("cluster", false, format!("its health was not checked: {error}")),
+                Err(_) => finding(
+                    "cluster",
+                    false,
+                    format!("no leader answers within {} s", MEMBER_TIMEOUT.as_secs()),
+                ),
+            }
+        }
         (Err(error), _) => {
             findings.extend(of_health(&behind_certificate_error(&error.to_string())));
             finding("cluster", false, error.to_string())

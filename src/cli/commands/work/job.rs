@@ -19,8 +19,9 @@ use crate::cli::connection::submission::note_duplicate;
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use crate::cli::files::commit::commit_line;
 use crate::cli::files::local_inputs::ReadingArguments;
+use crate::cli::output::job_progress::JobBars;
 use crate::cli::output::outcome::outcome;
-use crate::cli::output::{Output, harmless, paging, table};
+use crate::cli::output::{Output, harmless, paging, shortened, table};
 use crate::cli::random::fresh_key;
 use crate::cli::results::bundle::{save_bundle, tasks_of_job};
 use crate::cli::results::cache::{hits, report_cache};
@@ -165,7 +166,7 @@ pub struct ListArguments {
     /// List only jobs of this name
     #[arg(long, help_heading = "Filters")]
     name: Option<String>,
-    /// List only jobs whose id, name, submitter or labels contain this text
+    /// List only jobs whose id, name (or else command), submitter or labels contain this text
     #[arg(long, value_name = "TEXT", help_heading = "Filters")]
     search: Option<String>,
     /// List only jobs in this state: active, completed, failed or cancelled
@@ -210,13 +211,15 @@ const STOPPING_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of failed tasks to read for the causes of a failure.
 const MAX_FAILURES: u64 = 10_000;
 const CAUSES_SHOWN: usize = 8;
+/// The most characters of a command in a table that is not wide.
+const COMMAND_WIDTH: usize = 40;
 const STOPPING: &str = "cancelled tasks still stop, for at most their `stop_grace`";
 
 fn state(job: &JobStatus) -> &'static str {
     match job {
         job if job.counts.pending + job.counts.assigned + job.counts.running > 0 => "active",
         job if job.counts.failed > 0 => "failed",
-        job if job.counts.cancelled > 0 => "cancelled",
+        job if job.counts.cancelled > job.spare_tasks() => "cancelled",
         _ => "completed",
     }
 }
@@ -245,6 +248,29 @@ pub fn note_stopping(jobs: &[JobStatus], output: &Output) {
     }
 }
 
+/// The name of a job or else its command, and the work that its submitter has counted.
+pub fn title(job: &JobStatus, wide: bool) -> String {
+    let width = if wide || job.command.is_none() { usize::MAX } else { COMMAND_WIDTH };
+    let mut title = shortened(job.title().unwrap_or_default(), width);
+    if let Some(tally) = &job.tally {
+        let (all, failed) = tally.totals();
+        title.push_str(&format!(": {all} {}{}", tally.unit, if all == 1 { "" } else { "s" }));
+        title.extend((failed > 0).then(|| format!(", {failed} failed")));
+    }
+    harmless(&title)
+}
+
+/// A line for each kind of work that the submitter has counted.
+fn tally_lines(job: &JobStatus) -> String {
+    let Some(tally) = &job.tally else { return String::new() };
+    let parts = tally.parts.iter().map(|part| {
+        format!("{}: {} {}(s) completed, {} failed", part.name, part.completed, tally.unit, part.failed)
+    });
+    let spare =
+        (job.spare_tasks() > 0).then(|| format!("{} spare task(s) were not needed", job.spare_tasks()));
+    parts.chain(spare).map(|line| harmless(&line) + "\n").collect()
+}
+
 pub fn jobs_header(wide: bool) -> Vec<&'static str> {
     let mut header =
         vec!["JOB", "STATE", "TASKS", "WAITING", "RUNNING", "COMPLETED", "FAILED", "CANCELLED", "NAME"];
@@ -263,7 +289,7 @@ pub fn jobs_rows(jobs: &[JobStatus], wide: bool) -> Vec<Vec<String>> {
             [waiting, counts.running, counts.completed, counts.failed, counts.cancelled]
                 .map(|n| n.to_string()),
         );
-        row.push(harmless(&job.name));
+        row.push(title(job, wide));
         if wide {
             let took_ms = job.ended_at_ms.map(|ended_at_ms| ended_at_ms.saturating_sub(job.created_at_ms));
             let labels: Vec<String> =
@@ -427,6 +453,7 @@ async fn show(client: &Client, job: &str, output: &Output) -> Result<u8, CliErro
             if status.content_deleted { "its logs, output files and inputs are deleted\n" } else { "" };
         table
             + &hits(&status).map(|hits| hits + "\n").unwrap_or_default()
+            + &tally_lines(&status)
             + deleted
             + &commit_line(&status.labels)
             + &verdicts::line(&status)
@@ -574,23 +601,6 @@ fn ranges(tasks: &[String]) -> Result<String, CliError> {
     Ok(text)
 }
 
-/// One line: progress, and why nothing runs, or the rate and the remaining time.
-fn progress(status: &JobStatus, done: u64, rate_per_s: u64, reason: Option<&str>) -> String {
-    let counts = &status.counts;
-    let mut line = format!("{done} of {}, {} running", status.tasks, counts.running);
-    if let Some(reason) = reason {
-        return format!("{line}: {reason}");
-    }
-    if counts.failed > 0 {
-        line.push_str(&format!(", {} failed", counts.failed));
-    }
-    let left = u64::from(status.tasks).saturating_sub(done);
-    if let Some(left_s) = left.checked_div(rate_per_s) {
-        line.push_str(&format!(", {rate_per_s}/s, about {left_s} s left"));
-    }
-    line
-}
-
 async fn proofs(
     client: &Client,
     job: &str,
@@ -689,7 +699,7 @@ async fn wait_and_show(
     let mut interrupts = interrupts()?;
     // On a terminal, poll every 500 ms to update the progress.
     let (mut wait_ms, later_ms) = if output.shows_progress() { (500, 500) } else { (SILENT_MS, 30_000) };
-    let (begun, mut first, mut said) = (Instant::now(), None::<u64>, None);
+    let (begun, mut bars, mut said) = (Instant::now(), JobBars::default(), None);
     let mut tries = 0;
     let continues = || format!("{job} continues: `grey job wait {job}`, `grey job cancel {job}`");
     let status: JobStatus = loop {
@@ -697,6 +707,7 @@ async fn wait_and_show(
             let status = client.call(calls::get_job(job).wait_ms(wait_ms)).await?;
             let is_due = begun.elapsed().as_millis() >= SILENT_MS.into();
             let reason = if is_due { waiting_reason(client, &status).await? } else { None };
+            bars.refresh(client, &status, output).await;
             Ok::<_, ClientError>((status, reason))
         };
         tokio::select! {
@@ -726,11 +737,8 @@ async fn wait_and_show(
                     continue;
                 }
                 wait_ms = later_ms;
-                let done = u64::from(status.tasks) - status.counts.pending - status.counts.assigned - status.counts.running;
-                let rate = done.saturating_sub(*first.get_or_insert(done)) * 1_000
-                    / u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
                 if output.shows_progress() {
-                    output.progress(&progress(&status, done, rate, reason.as_deref()));
+                    bars.draw(&status, reason.as_deref(), output);
                 } else if let Some(reason) = reason.filter(|reason| said.as_ref() != Some(reason)) {
                     output.note(&format!("{job} waits: {reason}"));
                     said = Some(reason);
@@ -751,7 +759,7 @@ async fn wait_and_show(
         for task in causes(client, job, status.counts.failed, output).await? {
             print_error(client, &task, output).await;
         }
-    } else if status.counts.cancelled > 0 {
+    } else if status.counts.cancelled > status.spare_tasks() {
         let cancelled = calls::list_job_tasks(job).limit(1).state("cancelled");
         let first = client.call(cancelled).await?.tasks.into_iter().next();
         if let Some((task, reason)) = first.and_then(|task| Some((task.id, task.reason?))) {
@@ -762,7 +770,11 @@ async fn wait_and_show(
             ));
         }
     }
-    Ok(Some(if status.counts.completed == u64::from(status.tasks) { 0 } else { ANSWER_IS_NO }))
+    Ok(Some(if status.counts.completed + status.spare_tasks() == u64::from(status.tasks) {
+        0
+    } else {
+        ANSWER_IS_NO
+    }))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use grey_api::{Call, JobList, JobStatus, TaskList, TaskStatus, queries};
 
 use super::job::{jobs_header, jobs_rows, note_stopping};
 use super::task::{tasks_header, tasks_rows};
+use crate::cli::clock::minute;
 use crate::cli::error::CliError;
 use crate::cli::output::paging::Page;
 use crate::cli::output::{Output, table_part};
@@ -21,10 +22,13 @@ impl Page for JobList {
         (&mut self.jobs, &mut self.next)
     }
     fn header(wide: bool) -> Vec<&'static str> {
-        jobs_header(wide)
+        // It comes last, because scripts count the other columns.
+        [jobs_header(wide), vec!["SUBMITTED (UTC)"]].concat()
     }
     fn rows(items: &[JobStatus], wide: bool) -> Vec<Vec<String>> {
-        jobs_rows(items, wide)
+        let mut rows = jobs_rows(items, wide);
+        rows.iter_mut().zip(items).for_each(|(row, job)| row.push(minute(job.created_at_ms)));
+        rows
     }
     fn note(items: &[JobStatus], output: &Output) {
         note_stopping(items, output);

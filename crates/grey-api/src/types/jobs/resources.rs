@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::RetriesRequest;
+use super::{ContentStatus, RetriesRequest};
 use crate::types::words::SandboxName;
 
 /// Resources that a task asks for, and limits of its attempts.
@@ -31,7 +31,13 @@ pub struct TaskResources {
     /// Labels that the worker must have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// The CPU that the worker must have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub architecture: Option<String>,
     /// The lowest sandbox level of the worker.
     #[schema(value_type = SandboxName)]
     pub sandbox: String,
+    /// The layers of its environment, in their order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub environment_layers: Vec<ContentStatus>,
 }

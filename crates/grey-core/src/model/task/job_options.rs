@@ -27,6 +27,16 @@ pub struct PartialRerun {
     pub lacks_tasks: bool,
 }
 
+/// The work that the tasks of a job have done for their submitter, by the submitter's own count.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct WorkTally {
+    pub unit: String,
+    /// For each kind of work: its name, and how many units have completed and failed.
+    pub parts: Vec<(String, u64, u64)>,
+    /// Tasks that the submitter cancels because it has no work for them.
+    pub spare_tasks: u64,
+}
+
 /// The webhook of a job. It is an option of the job's first group of tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobWebhook {

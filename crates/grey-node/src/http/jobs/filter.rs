@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use grey_api::{ErrorCode, JobStatus, Problem};
-use grey_core::{Counts, JobId, JobInfo, limits};
+use grey_core::{Counts, JobId, JobInfo, TaskSpec, limits};
 
 use crate::auth::Scope;
 use crate::history::records::Records;
 use crate::http::reply::Refusal;
 use crate::node::Node;
 use crate::problems::unreadable;
-use crate::views::{Produced, job_state, job_status};
+use crate::views::{Produced, job_command, job_state, job_status};
 
 /// The most live jobs that are checked for one page. The scan blocks the control thread.
 const MAX_LIVE_CHECKED: usize = 20_000;
@@ -54,12 +54,13 @@ impl TextFilter {
         Ok(TextFilter(text))
     }
 
-    fn matches(&self, id: JobId, info: &JobInfo) -> bool {
+    fn matches(&self, id: JobId, info: &JobInfo, first: Option<&TaskSpec>) -> bool {
         let has = |text: &str| text.to_lowercase().contains(&self.0);
         has(&info.name)
             || id.to_string() == self.0
             || has(&info.submitter)
             || info.labels.iter().any(|(key, value)| has(&format!("{key}={value}")))
+            || job_command(info, first).is_some_and(|command| has(&command))
     }
 }
 
@@ -78,12 +79,20 @@ pub(crate) struct JobFilter {
 type Found = (JobId, Arc<JobInfo>, Counts, Option<u64>, Produced);
 
 impl JobFilter {
-    fn matches(&self, id: JobId, info: &JobInfo, counts: &Counts) -> bool {
+    /// `first` looks up the job's first specification, which only some filters need.
+    fn matches<'a>(
+        &self,
+        id: JobId,
+        info: &JobInfo,
+        counts: &Counts,
+        first: impl Fn() -> Option<&'a TaskSpec>,
+    ) -> bool {
+        let tally = || first().and_then(|spec| spec.options.tally.as_deref());
         self.scope.has(info.tenant)
             && self.name.as_ref().is_none_or(|name| *name == info.name)
             && self.labels.iter().all(|label| label.matches(&info.labels))
-            && self.state.is_none_or(|state| job_state(counts) == state)
-            && self.search.as_ref().is_none_or(|search| search.matches(id, info))
+            && self.state.is_none_or(|state| job_state(counts, tally()) == state)
+            && self.search.as_ref().is_none_or(|search| search.matches(id, info, first()))
     }
 
     /// Jobs before `before`, newest first, at most `limit`; and the job before which the next page begins. A page may
@@ -104,7 +113,8 @@ impl JobFilter {
                     if found.len() > limit || checked >= MAX_LIVE_CHECKED {
                         return (found, last);
                     }
-                    if of_live.matches(*id, &job.info, &job.counts) {
+                    let first = || state.spec(job.info.tasks.first).map(Arc::as_ref);
+                    if of_live.matches(*id, &job.info, &job.counts, first) {
                         found.push((*id, job.info.clone(), job.counts, None, Produced::by_live(state, *id)));
                     }
                     last = Some(*id);
@@ -126,9 +136,9 @@ impl JobFilter {
         let is_more = found.len() > limit;
         found.truncate(limit);
         let next = if is_more { found.last().map(|(id, ..)| *id) } else { until };
-        let jobs = found.iter();
-        let jobs = jobs
-            .map(|(id, info, counts, ended, output)| job_status(node, *id, info, counts, *ended, *output));
+        let jobs = found.into_iter();
+        let jobs =
+            jobs.map(|(id, info, counts, ended, output)| job_status(node, id, &info, &counts, ended, output));
         Ok((jobs.collect(), next))
     }
 
@@ -150,7 +160,8 @@ impl JobFilter {
             below = *lowest;
             checked += page.len();
             for (id, record) in page {
-                if record.ended_at_ms > horizon_ms && self.matches(id, &record.info, &record.counts) {
+                let first = || record.groups.first().map(|(_, spec)| spec);
+                if record.ended_at_ms > horizon_ms && self.matches(id, &record.info, &record.counts, first) {
                     let output = Produced::by_ended(&record);
                     found.push((id, Arc::new(record.info), record.counts, Some(record.ended_at_ms), output));
                 }

@@ -9,7 +9,9 @@ mod rerun_selection;
 mod rerun_stages;
 pub(crate) mod stages;
 pub(crate) mod submit;
+pub(crate) mod tally;
 pub(crate) mod task_stream;
+pub(crate) mod timeline;
 pub(crate) mod usage;
 
 use std::sync::Arc;

@@ -1,6 +1,12 @@
 //! The view of a cluster as lines of text. It depends only on the arguments.
 
-use super::snapshot::{JOBS_SHOWN, JobView, Load, NodeView, Snapshot, TaskView, TenantView};
+use grey_api::EqualWorkers;
+
+use super::snapshot::{
+    ClusterView, JOBS_SHOWN, JobView, Load, MAX_JOBS_COUNTED, NodeView, Snapshot, TaskView, TenantView,
+    permille,
+};
+use crate::cli::clock::minute;
 use crate::cli::output::{harmless, table};
 use crate::cli::units::{shown_cores, shown_size, shown_time};
 
@@ -30,10 +36,10 @@ fn bar(permille: u64, has_room: bool) -> String {
 }
 
 /// The leader, by name if known.
-fn leader(snapshot: &Snapshot) -> String {
-    match (snapshot.leader, snapshot.nodes.iter().find(|node| node.state == "leads")) {
+fn leader(whole: &ClusterView, nodes: &[NodeView]) -> String {
+    match (whole.leader, nodes.iter().find(|node| node.state == "leads")) {
         (None, _) => "no leader".to_owned(),
-        (Some(number), Some(node)) => format!("{} leads as server {number}", harmless(&node.name)),
+        (Some(_), Some(node)) => format!("{} leads", harmless(&node.name)),
         (Some(number), None) => format!("server {number} leads"),
     }
 }
@@ -44,57 +50,67 @@ fn per_second(in_minute: u64) -> String {
     format!("{}.{}", tenths / 10, tenths % 10)
 }
 
-fn head(snapshot: &Snapshot, note: Option<&str>, is_live: bool) -> Vec<String> {
-    let sum = |value: fn(&TenantView) -> u64| snapshot.tenants.iter().map(value).fold(0, u64::saturating_add);
-    let cluster: String = harmless(&snapshot.cluster).chars().take(SHOWN_DIGITS).collect();
+/// The lines about the whole cluster below its work.
+fn state(whole: &ClusterView) -> Vec<String> {
+    let finished = whole.attempts_ended_in_last_minute;
     let mut lines = vec![
-        format!(
-            "cluster   {cluster}, {} in term {}, {} vote(s), applied to {}",
-            leader(snapshot),
-            snapshot.term,
-            snapshot.voters.len(),
-            snapshot.applied_index
-        ),
-        format!(
-            "work      {} job(s) live, {} task(s) wait, {} held",
-            snapshot.jobs_live,
-            sum(|tenant| tenant.pending_tasks),
-            sum(|tenant| tenant.held_tasks)
-        ),
-        format!(
-            "ended     {} attempt(s) in the last minute, {} a second",
-            snapshot.attempts_ended_in_last_minute,
-            per_second(snapshot.attempts_ended_in_last_minute)
-        ),
-        format!(
-            "pressure  {}{}",
-            harmless(&snapshot.pressure),
-            if is_live { "; q ends this view" } else { "" }
-        ),
+        format!("finished  {finished} attempt(s) in the last minute, {} a second", per_second(finished)),
+        match (&whole.refusing, whole.pressure.as_str()) {
+            (Some(reason), _) => format!("new jobs  are refused: {reason}"),
+            (None, "normal") => "new jobs  are accepted".to_owned(),
+            (None, level) => format!("new jobs  may be delayed or refused: the leader is busy ({level})"),
+        },
     ];
-    let mut conditions = snapshot.health.summary().filter(|(first, _)| first.needs_attention());
+    let mut conditions = whole.health.summary().filter(|(first, _)| first.needs_attention());
     for (first, cases) in conditions.by_ref().take(CONDITIONS_SHOWN) {
-        lines.push(harmless(&format!("BAD       {}: {}", first.condition, cases.join("; "))));
+        lines.push(format!("BAD       {}: {}", first.condition, cases.join("; ")));
     }
     lines.extend(conditions.next().map(|_| "BAD       `grey doctor` has more".to_owned()));
-    if let Some(note) = note {
-        lines.push(format!("STALE     {}", harmless(note)));
-    }
     lines
 }
 
+fn head(snapshot: &Snapshot, note: Option<&str>, is_live: bool) -> Vec<String> {
+    let sum = |value: fn(&TenantView) -> u64| snapshot.tenants.iter().map(value).fold(0, u64::saturating_add);
+    let subject = match &snapshot.whole {
+        Some(whole) => {
+            let cluster: String = whole.cluster.chars().take(SHOWN_DIGITS).collect();
+            format!(
+                "cluster   {cluster}, {} voting server(s), {}",
+                whole.voters.len(),
+                leader(whole, &snapshot.nodes)
+            )
+        }
+        None => format!("tenant    {}", snapshot.tenants.first().map_or("", |tenant| &tenant.name)),
+    };
+    let may_be_more = snapshot.whole.is_none() && snapshot.jobs_live >= MAX_JOBS_COUNTED;
+    let mut lines = vec![
+        subject + if is_live { "; q quits" } else { "" },
+        format!(
+            "work      {}{} active job(s), {} task(s) running, {} waiting",
+            if may_be_more { "at least " } else { "" },
+            snapshot.jobs_live,
+            sum(|tenant| tenant.running_tasks),
+            sum(TenantView::waiting_tasks)
+        ),
+    ];
+    lines.extend(snapshot.whole.iter().flat_map(state));
+    lines.extend(note.map(|note| format!("STALE     {note}")));
+    lines.iter().map(|line| harmless(line)).collect()
+}
+
 /// The jobs. Where the width is limited, the reason of a waiting job has a line of its own.
-fn jobs(jobs: &[JobView], is_limited: bool) -> Vec<String> {
+fn jobs(jobs: &[JobView], has_room: bool, is_limited: bool) -> Vec<String> {
     let reason = |job: &JobView| harmless(job.waits_because.as_deref().unwrap_or_default());
     let row = |job: &JobView| {
         vec![
             job.id.clone(),
-            name(&job.name, is_limited),
+            name(&job.title, !has_room),
             name(&job.tenant, is_limited),
             job.running_tasks.to_string(),
             job.waiting_tasks.to_string(),
             format!("{}/{}", job.ended_tasks, job.tasks),
             job.failed_tasks.to_string(),
+            if has_room { minute(job.submitted_at_ms) } else { String::new() },
             if is_limited { String::new() } else { reason(job) },
         ]
     };
@@ -103,7 +119,8 @@ fn jobs(jobs: &[JobView], is_limited: bool) -> Vec<String> {
         return Vec::new();
     }
     let last = if is_limited { "" } else { "WAITS BECAUSE" };
-    let header = ["JOB", "NAME", "TENANT", "RUNNING", "WAITING", "ENDED", "FAILED", last];
+    let submitted = if has_room { "SUBMITTED (UTC)" } else { "" };
+    let header = ["JOB", "NAME", "TENANT", "RUNNING", "WAITING", "FINISHED", "FAILED", submitted, last];
     let mut lines = lines(&table(&header, &rows)).into_iter();
     let mut all: Vec<String> = lines.next().into_iter().collect();
     for (line, job) in lines.zip(jobs) {
@@ -149,7 +166,7 @@ fn name(name: &str, is_limited: bool) -> String {
     name.chars().take(NAME_WIDTH - 1).chain(['…']).collect()
 }
 
-/// A table with bars, or without them if it is too wide.
+/// A table in its full form, or in its short one if that is too wide.
 fn fitting(size: Option<Size>, table: impl Fn(bool, bool) -> Vec<String>) -> Vec<String> {
     let Some(size) = size else { return table(true, false) };
     let wide = table(true, true);
@@ -162,14 +179,14 @@ fn tenants(tenants: &[TenantView], has_room: bool, is_limited: bool) -> Vec<Stri
         vec![
             name(&tenant.name, is_limited),
             if tenant.suspended { "suspended" } else { "active" }.to_owned(),
-            tenant.pending_tasks.to_string(),
-            tenant.held_tasks.to_string(),
+            tenant.running_tasks.to_string(),
+            tenant.waiting_tasks().to_string(),
             bar(tenant.share_permille, has_room),
             tenant.weight_milli.to_string(),
         ]
     };
     let rows: Vec<Vec<String>> = tenants.iter().map(row).collect();
-    lines(&table(&["TENANT", "STANDING", "PENDING", "HELD", "SHARE", "WEIGHT"], &rows))
+    lines(&table(&["TENANT", "STATE", "RUNNING", "WAITING", "SHARE", "WEIGHT"], &rows))
 }
 
 fn nodes(nodes: &[NodeView], has_room: bool, is_limited: bool) -> Vec<String> {
@@ -179,13 +196,40 @@ fn nodes(nodes: &[NodeView], has_room: bool, is_limited: bool) -> Vec<String> {
             name(&node.name, is_limited),
             harmless(&node.role),
             harmless(&node.state),
-            of(&|load| format!("{}/{}", load.held, load.slots)),
+            of(&|load| load.held.to_string()),
             of(&|load| bar(load.cpu_permille, has_room)),
             of(&|load| bar(load.memory_permille, has_room)),
         ]
     };
     let rows: Vec<Vec<String>> = nodes.iter().map(row).collect();
-    lines(&table(&["NODE", "ROLE", "STATE", "HELD/SLOTS", "CPU", "MEMORY"], &rows))
+    lines(&table(&["NODE", "ROLE", "STATE", "TASKS", "CPU TAKEN", "MEMORY TAKEN"], &rows))
+}
+
+/// The workers as a member of a tenant sees them.
+fn workers(workers: &[EqualWorkers], has_room: bool, is_limited: bool) -> Vec<String> {
+    let row = |equal: &EqualWorkers, worker: &str| {
+        let state = match (equal.present, equal.open) {
+            (false, _) => "not reachable",
+            (true, false) => "takes no tasks",
+            (true, true) => "ready",
+        };
+        let devices = Vec::from_iter(equal.devices.iter().map(|(kind, count)| format!("{count} {kind}")));
+        vec![
+            name(worker, is_limited),
+            state.to_owned(),
+            shown_cores(equal.cpu_millicores),
+            bar(permille(equal.held_cpu_millicores, equal.cpu_millicores), has_room),
+            shown_size(equal.memory_bytes),
+            harmless(&devices.join(", ")),
+        ]
+    };
+    let mut rows =
+        Vec::from_iter(workers.iter().flat_map(|equal| equal.names.iter().map(move |one| row(equal, one))));
+    if rows.is_empty() {
+        return vec!["no worker serves this tenant".to_owned()];
+    }
+    rows.sort();
+    lines(&table(&["WORKER", "STATE", "CORES", "CPU TAKEN", "MEMORY", "DEVICES"], &rows))
 }
 
 fn lines(text: &str) -> Vec<String> {
@@ -208,8 +252,11 @@ fn cut(mut table: Vec<String>, room: usize) -> Vec<String> {
 pub fn screen(snapshot: &Snapshot, size: Option<Size>, note: Option<&str>) -> String {
     let head = head(snapshot, note, size.is_some());
     let tenants = fitting(size, |has_room, is_limited| tenants(&snapshot.tenants, has_room, is_limited));
-    let nodes = fitting(size, |has_room, is_limited| nodes(&snapshot.nodes, has_room, is_limited));
-    let mut jobs = jobs(&snapshot.jobs, size.is_some());
+    let nodes = fitting(size, |has_room, is_limited| match snapshot.whole {
+        Some(_) => nodes(&snapshot.nodes, has_room, is_limited),
+        None => workers(&snapshot.workers, has_room, is_limited),
+    });
+    let mut jobs = fitting(size, |has_room, is_limited| jobs(&snapshot.jobs, has_room, is_limited));
     if snapshot.jobs.len() >= JOBS_SHOWN && snapshot.jobs_live > JOBS_SHOWN as u64 {
         jobs.push("…".to_owned());
     }
@@ -261,6 +308,7 @@ mod tests {
             suspended: name == "blue",
             pending_tasks: 300,
             held_tasks: 12,
+            running_tasks: 10,
             share_permille,
             weight_milli: 1_500,
         }
@@ -270,6 +318,8 @@ mod tests {
         JobView {
             id: "j7".to_owned(),
             name: name.to_owned(),
+            title: name.to_owned(),
+            submitted_at_ms: 0,
             tenant: "red".to_owned(),
             tasks: 310,
             running_tasks,
@@ -289,16 +339,19 @@ mod tests {
         };
         Snapshot {
             tasks: Vec::new(),
-            cluster: "0123456789abcdef".to_owned(),
-            leader: Some(2),
-            term: 7,
-            voters: vec![1, 2, 3],
-            applied_index: 4_711,
-            pressure: "warning".to_owned(),
-            refusing: None,
-            health: grey_api::HealthStatus::default(),
+            workers: Vec::new(),
+            whole: Some(ClusterView {
+                cluster: "0123456789abcdef".to_owned(),
+                leader: Some(2),
+                term: 7,
+                voters: vec![1, 2, 3],
+                applied_index: 4_711,
+                pressure: "warning".to_owned(),
+                refusing: None,
+                health: grey_api::HealthStatus::default(),
+                attempts_ended_in_last_minute: 100,
+            }),
             jobs_live: 5,
-            attempts_ended_in_last_minute: 100,
             jobs: vec![job("compress", 2, None), job("train", 0, Some("no worker has 4 device(s) `gpu`"))],
             tenants: vec![tenant("red", 480), tenant("blue", 0)],
             nodes: vec![
@@ -316,30 +369,32 @@ mod tests {
     #[test]
     fn screen_shows_leader_waiting_tasks_and_load() {
         let expected = "\
-cluster   0123456789ab, s2 leads as server 2 in term 7, 3 vote(s), applied to 4711
-work      5 job(s) live, 600 task(s) wait, 24 held
-ended     100 attempt(s) in the last minute, 1.6 a second
-pressure  warning
+cluster   0123456789ab, 3 voting server(s), s2 leads
+work      5 active job(s), 20 task(s) running, 604 waiting
+finished  100 attempt(s) in the last minute, 1.6 a second
+new jobs  may be delayed or refused: the leader is busy (warning)
 
-JOB  NAME      TENANT  RUNNING  WAITING  ENDED   FAILED  WAITS BECAUSE
-j7   compress  red     2        298      10/310  1
-j7   train     red     0        298      10/310  1       no worker has 4 device(s) `gpu`
+JOB  NAME      TENANT  RUNNING  WAITING  FINISHED  FAILED  SUBMITTED (UTC)   WAITS BECAUSE
+j7   compress  red     2        298      10/310    1       1970-01-01 00:00
+j7   train     red     0        298      10/310    1       1970-01-01 00:00  no worker has 4 device(s) `gpu`
 
-TENANT  STANDING   PENDING  HELD  SHARE               WEIGHT
-red     active     300      12    [#####.....]   48%  1500
-blue    suspended  300      12    [..........]    0%  1500
+TENANT  STATE      RUNNING  WAITING  SHARE               WEIGHT
+red     active     10       302      [#####.....]   48%  1500
+blue    suspended  10       302      [..........]    0%  1500
 
-NODE  ROLE    STATE    HELD/SLOTS  CPU                 MEMORY
+NODE  ROLE    STATE    TASKS  CPU TAKEN           MEMORY TAKEN
 s2    server  leads
-w1    worker  present  24/64       [##########]  125%  [#.........]    1%
+w1    worker  present  24     [##########]  125%  [#.........]    1%
 ";
         assert_eq!(screen(&snapshot(), None, None), expected);
     }
 
     #[test]
     fn screen_shows_refusal_reason_and_stale_data() {
-        let mut refusing = Snapshot { leader: None, ..snapshot() };
-        refusing.health.add(grey_api::health::Condition::DiskFull, None, "the disk is full");
+        let mut refusing = snapshot();
+        let whole = refusing.whole.as_mut().unwrap();
+        whole.leader = None;
+        whole.health.add(grey_api::health::Condition::DiskFull, None, "the disk is full");
         let text = screen(&refusing, None, Some("9 s old: nobody answers"));
         for said in
             ["BAD       disk_full: the disk is full", "STALE     9 s old: nobody answers", "no leader"]
@@ -401,7 +456,7 @@ w1    worker  present  24/64       [##########]  125%  [#.........]    1%
             Some(Size { columns: 80, lines: 24 }),
             None,
         );
-        assert!(text.contains("2048/2048   100%  99%"), "{text}");
+        assert!(text.contains("2048   100%       99%"), "{text}");
     }
 
     #[test]

@@ -3,20 +3,23 @@
 use std::collections::BTreeMap;
 
 use grey_api::{
-    Client, ClientError, ClusterStatus, ErrorCode, HealthStatus, JobStatus, NodeStatus, TaskStatus,
-    TenantStatus, UsageSample, WorkerStatus, calls,
+    Client, ClientError, ClusterStatus, EqualWorkers, ErrorCode, HealthStatus, JobStatus, NodeStatus,
+    TaskStatus, TenantStatus, UsageSample, WorkerStatus, calls,
 };
 use serde::Serialize;
 
 use crate::cli::commands::operate::node::doing;
-use crate::cli::commands::work::job::{is_stopping, waiting_reason};
+use crate::cli::commands::work::job::{is_stopping, title, waiting_reason};
 
 /// The most jobs in a view.
 pub const JOBS_SHOWN: usize = 20;
 
-/// The state of a cluster at one time.
+/// The most active jobs that are counted for a member of a tenant.
+pub const MAX_JOBS_COUNTED: u64 = 1_000;
+
+/// The figures of a whole cluster, which only operators and auditors see.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Snapshot {
+pub struct ClusterView {
     /// The cluster's identity.
     pub cluster: String,
     /// Number of the leader, if known.
@@ -30,9 +33,16 @@ pub struct Snapshot {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusing: Option<String>,
     pub health: HealthStatus,
+    pub attempts_ended_in_last_minute: u64,
+}
+
+/// The state of a cluster at one time, as far as the user may see it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+pub struct Snapshot {
+    #[serde(flatten)]
+    pub whole: Option<ClusterView>,
     /// Jobs that have not ended.
     pub jobs_live: u64,
-    pub attempts_ended_in_last_minute: u64,
     /// The newest jobs that have not ended.
     pub jobs: Vec<JobView>,
     /// The running tasks that use the most processor time.
@@ -41,6 +51,9 @@ pub struct Snapshot {
     pub tenants: Vec<TenantView>,
     /// Machines, servers first.
     pub nodes: Vec<NodeView>,
+    /// For a member of a tenant, instead of `nodes`: the workers that it may use.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub workers: Vec<EqualWorkers>,
 }
 
 /// A job at work.
@@ -48,6 +61,9 @@ pub struct Snapshot {
 pub struct JobView {
     pub id: String,
     pub name: String,
+    /// Its name or else its command, with the work that its submitter has counted.
+    pub title: String,
+    pub submitted_at_ms: u64,
     pub tenant: String,
     pub tasks: u32,
     pub running_tasks: u64,
@@ -65,6 +81,8 @@ impl JobView {
         JobView {
             id: job.id.clone(),
             name: job.name.clone(),
+            title: title(job, false),
+            submitted_at_ms: job.created_at_ms,
             tenant: job.tenant.clone(),
             tasks: job.tasks,
             running_tasks: counts.running,
@@ -113,10 +131,18 @@ pub struct TenantView {
     pub pending_tasks: u64,
     /// Tasks that workers hold.
     pub held_tasks: u64,
+    /// Those of them that have started.
+    pub running_tasks: u64,
     /// Dominant share of the tenant: its largest fraction of the cluster's CPU, memory or slots, in thousandths.
     pub share_permille: u64,
     /// Weight in the fair share, in thousandths.
     pub weight_milli: u32,
+}
+
+impl TenantView {
+    pub fn waiting_tasks(&self) -> u64 {
+        self.pending_tasks.saturating_add(self.held_tasks).saturating_sub(self.running_tasks)
+    }
 }
 
 /// A machine at work.
@@ -146,7 +172,7 @@ pub struct Load {
 }
 
 /// A fraction in thousandths; 0 of 0.
-fn permille(part: u64, all: u64) -> u64 {
+pub fn permille(part: u64, all: u64) -> u64 {
     let found = (u128::from(part) * 1_000).checked_div(u128::from(all)).unwrap_or(0);
     u64::try_from(found).unwrap_or(u64::MAX)
 }
@@ -186,7 +212,11 @@ fn tenants(cluster: &ClusterStatus, listed: &[TenantStatus]) -> Vec<TenantView> 
     let present = || cluster.workers.iter().filter(|worker| worker.presence != "lost");
     let all = |value: fn(&WorkerStatus) -> u64| present().map(value).fold(0, u64::saturating_add);
     let (cpu, memory) = (all(|worker| worker.cpu_millicores), all(|worker| worker.memory_bytes));
-    let slots = all(|worker| worker.slots.into());
+    with_shares(listed, cpu, memory, all(|worker| worker.slots.into()))
+}
+
+/// The tenants with their shares of this capacity. An amount of 0 does not count.
+fn with_shares(listed: &[TenantStatus], cpu: u64, memory: u64, slots: u64) -> Vec<TenantView> {
     let mut shown: Vec<TenantView> = listed
         .iter()
         .map(|tenant| TenantView {
@@ -194,6 +224,7 @@ fn tenants(cluster: &ClusterStatus, listed: &[TenantStatus]) -> Vec<TenantView> 
             suspended: tenant.suspended,
             pending_tasks: tenant.queued_tasks,
             held_tasks: tenant.held_tasks,
+            running_tasks: tenant.running_tasks.unwrap_or(tenant.held_tasks),
             share_permille: permille(
                 tenant.running_cpu_millicores.unwrap_or(tenant.used_cpu_millicores),
                 cpu,
@@ -209,13 +240,42 @@ fn tenants(cluster: &ClusterStatus, listed: &[TenantStatus]) -> Vec<TenantView> 
 }
 
 impl Snapshot {
-    /// Fetches the state of a cluster from its leader.
+    /// Fetches the state of a cluster from its leader. The API leaves out whatever belongs to other tenants.
     pub async fn of(client: &Client) -> Result<Snapshot, ClientError> {
+        // Asking first keeps a refusal for each refresh out of the audit log.
+        let is_member = match client.call(calls::get_identity()).await {
+            // An earlier version has no such request.
+            Err(ClientError::Refused(problem)) if problem.code == ErrorCode::NotFound => false,
+            identity => identity?.tenant.is_some(),
+        };
+        if is_member {
+            return Snapshot::of_member(client).await?.with_work(client).await;
+        }
         let cluster = client.call(calls::get_cluster()).await?;
         let listed = client.call(calls::list_nodes()).await?;
         let tenants = client.call(calls::list_tenants()).await?;
+        Snapshot::from_parts(cluster, &listed.nodes, &tenants.tenants).with_work(client).await
+    }
+
+    async fn of_member(client: &Client) -> Result<Snapshot, ClientError> {
+        let workers = client.call(calls::get_capacity()).await?.workers;
+        let own = client.call(calls::list_tenants()).await?.tenants;
+        let active = client.call(calls::list_jobs().state("active").limit(MAX_JOBS_COUNTED)).await?;
+        let all = |each: fn(&EqualWorkers) -> u64| {
+            let present = workers.iter().filter(|equal| equal.present);
+            present
+                .map(|equal| each(equal).saturating_mul(equal.names.len() as u64))
+                .fold(0, u64::saturating_add)
+        };
+        let tenants =
+            with_shares(&own, all(|equal| equal.cpu_millicores), all(|equal| equal.memory_bytes), 0);
+        Ok(Snapshot { jobs_live: active.jobs.len() as u64, tenants, workers, ..Snapshot::default() })
+    }
+
+    /// Adds the newest jobs and the busiest tasks.
+    async fn with_work(self, client: &Client) -> Result<Snapshot, ClientError> {
         let (mut jobs, mut tasks) = (Vec::new(), Vec::new());
-        if cluster.jobs_live > 0 {
+        if self.jobs_live > 0 {
             tasks = match client.call(calls::list_busiest_tasks()).await {
                 // An earlier version has no such list.
                 Err(ClientError::Refused(_)) => Vec::new(),
@@ -229,7 +289,7 @@ impl Snapshot {
                 }
                 newest => newest?,
             };
-            if newest.jobs.len() < JOBS_SHOWN && (newest.jobs.len() as u64) < cluster.jobs_live {
+            if newest.jobs.len() < JOBS_SHOWN && (newest.jobs.len() as u64) < self.jobs_live {
                 // The filter leaves out jobs whose cancelled tasks still use their workers.
                 let any = client.call(page).await?;
                 let is_new = |job: &JobStatus| newest.jobs.iter().all(|listed| listed.id != job.id);
@@ -245,7 +305,7 @@ impl Snapshot {
                 jobs.push(JobView::new(job, reason));
             }
         }
-        Ok(Snapshot { jobs, tasks, ..Snapshot::from_parts(cluster, &listed.nodes, &tenants.tenants) })
+        Ok(Snapshot { jobs, tasks, ..self })
     }
 
     fn from_parts(cluster: ClusterStatus, listed: &[NodeStatus], of_tenants: &[TenantStatus]) -> Snapshot {
@@ -254,16 +314,19 @@ impl Snapshot {
             tasks: Vec::new(),
             tenants: tenants(&cluster, of_tenants),
             nodes: nodes(&cluster, listed),
-            health: cluster.diagnosis(crate::cli::clock::wall_ms()),
-            cluster: cluster.cluster,
-            leader: cluster.leader,
-            term: cluster.term,
-            voters: cluster.voters,
-            applied_index: cluster.applied_index,
-            pressure: cluster.pressure,
-            refusing: cluster.refusing,
+            workers: Vec::new(),
             jobs_live: cluster.jobs_live,
-            attempts_ended_in_last_minute: cluster.attempts_ended_in_last_minute,
+            whole: Some(ClusterView {
+                health: cluster.diagnosis(crate::cli::clock::wall_ms()),
+                cluster: cluster.cluster,
+                leader: cluster.leader,
+                term: cluster.term,
+                voters: cluster.voters,
+                applied_index: cluster.applied_index,
+                pressure: cluster.pressure,
+                refusing: cluster.refusing,
+                attempts_ended_in_last_minute: cluster.attempts_ended_in_last_minute,
+            }),
         }
     }
 }

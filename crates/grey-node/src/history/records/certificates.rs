@@ -5,7 +5,7 @@ use grey_core::CertificateRecord;
 use grey_proof::Digest;
 use grey_store::RecordKey;
 
-use super::records::{CERTIFICATES, Records, decode};
+use super::{CERTIFICATES, Records, decode};
 use crate::problems::unreadable;
 
 /// A key has room for 95 bits of the digest, because the highest subkey cannot be read.
