@@ -59,7 +59,7 @@ impl CliError {
     /// Replaces the exit status for `grey run`, whose small exit statuses belong to the task.
     #[must_use]
     pub fn in_run(mut self) -> CliError {
-        if self.exit_status != USAGE {
+        if ![USAGE, INTERRUPTED, TERMINATED].contains(&self.exit_status) {
             self.exit_status = RUN_FAILED;
         }
         self

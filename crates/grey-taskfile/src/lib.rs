@@ -9,14 +9,19 @@ mod error;
 pub mod inputs;
 mod job;
 mod keys;
+mod project;
 pub mod words;
 
 pub use document::Format;
 pub use error::{Error, Fault};
 pub use job::{
     FlaggedTask, MAX_FILE_BYTES, PipedFile, Prepared, ScheduleSettings, check_line, map_by_item, map_lines,
-    map_warning, of_other_system, read, read_piped, translated,
+    map_warning, of_other_system, read, read_in_project, read_piped, translated,
 };
 pub use keys::flags::{TaskFlag, task_flags};
-pub use keys::options::{FILES as FILES_SUBJECT, JOB as JOB_SUBJECT, RESULTS as RESULTS_SUBJECT};
+pub use keys::options::{
+    ENVIRONMENT as ENVIRONMENT_SUBJECT, FILES as FILES_SUBJECT, JOB as JOB_SUBJECT,
+    RESULTS as RESULTS_SUBJECT,
+};
 pub use keys::schema::schema;
+pub use project::{DEFAULTS_FILE, EnvironmentChoice, ProjectDefaults, WantedEnvironment};

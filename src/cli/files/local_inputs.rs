@@ -20,7 +20,7 @@ pub struct ReadingArguments {
     keep_links: bool,
 }
 
-fn is_set(variable: &str) -> bool {
+pub fn is_set(variable: &str) -> bool {
     std::env::var(variable)
         .is_ok_and(|value| !["", "0", "false", "no", "off"].contains(&value.to_ascii_lowercase().as_str()))
 }
@@ -35,11 +35,18 @@ impl ReadingArguments {
         self.rehash || is_set("GREY_REHASH")
     }
 
+    pub fn walk(&self, results: Option<&Path>) -> Walk {
+        Walk {
+            results: real(results),
+            keeps_links: self.keep_links || is_set("GREY_KEEP_LINKS"),
+            ..Walk::default()
+        }
+    }
+
     /// Empty inputs for a command that fetches its results to this directory.
     pub fn inputs(&self, results: Option<&Path>) -> Inputs {
-        let keeps_links = self.keep_links || is_set("GREY_KEEP_LINKS");
         remote_inputs().reading(LocalSettings {
-            walk: Walk { results: real(results), keeps_links, skips_private_rules: false },
+            walk: self.walk(results),
             memory: cache_directory().map(|cache| cache.join("digests")),
             rehashes: self.rehashes(),
         })
@@ -48,6 +55,6 @@ impl ReadingArguments {
 
 /// Empty inputs for a verifier. It reads every file, and no setting of its user changes which ones.
 pub fn for_verification(results: Option<&Path>) -> Inputs {
-    let walk = Walk { results: real(results), keeps_links: false, skips_private_rules: true };
+    let walk = Walk { results: real(results), skips_private_rules: true, ..Walk::default() };
     remote_inputs().reading(LocalSettings { walk, ..LocalSettings::default() })
 }

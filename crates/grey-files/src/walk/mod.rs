@@ -10,11 +10,13 @@ use grey_directory::{MAX_ENTRIES, MAX_PATH_BYTES};
 use crate::error::{FilesError, unreadable};
 use crate::git::{GIT, Variables};
 use crate::links::{Destination, Root, destination, path_inside};
-use crate::paths::{local, portable};
+use crate::paths::{local, names, portable};
 use crate::remark::Remark;
 use crate::selection::{Reason, RuleReader, Scope, Standing};
 
 const RESULTS: &str = "the directory of --results";
+const LEAVES: &str =
+    "it leads out of the project; to follow it, name the project yourself, as --project does";
 
 /// The kind of a local directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +38,8 @@ pub struct Walk {
     pub keeps_links: bool,
     /// Whether only the rules count that every clone has, and not Git's configuration or `info/exclude`.
     pub skips_private_rules: bool,
+    /// Whether symlinks bring no files from elsewhere, because the user has not named this directory.
+    pub is_confined: bool,
 }
 
 #[derive(Debug)]
@@ -299,6 +303,13 @@ impl<E: From<FilesError>> Walker<'_, E> {
                 destination(&self.roots, (&candidate.local, &candidate.path), &target, self.rules.is_some())
             }
         };
+        if self.settings.is_confined && self.brings_foreign_files(&candidate, &destination) {
+            if reason.is_none() {
+                self.report.remarks.push(Remark::LinkLeftOut { link, reason: LEAVES.to_owned() });
+            }
+            self.leave_out(candidate, false, reason.unwrap_or(Reason::Other(LEAVES)));
+            return Ok(());
+        }
         let (found, remark) = match (destination, reason) {
             (Destination::Directory(real), reason) if !self.settings.keeps_links => {
                 return self.follow(candidate, &real, reason);
@@ -330,6 +341,25 @@ impl<E: From<FilesError>> Walker<'_, E> {
         };
         self.report.remarks.extend(remark);
         self.send_file(candidate, found)
+    }
+
+    fn brings_foreign_files(&self, link: &Candidate<'_>, destination: &Destination) -> bool {
+        // Git's own files can hold credentials, but git-annex keeps the project's data among them.
+        let is_own = |path: Vec<u8>| {
+            path.starts_with(b".git/annex/") || names(&path).all(|name| name != GIT.as_bytes())
+        };
+        match destination {
+            Destination::Directory(_) => !self.settings.keeps_links,
+            Destination::File(_) => !link
+                .local
+                .canonicalize()
+                .ok()
+                .and_then(|real| path_inside(&self.roots, &real))
+                .is_some_and(is_own),
+            Destination::Inside(_) | Destination::Around | Destination::Missing | Destination::Special => {
+                false
+            }
+        }
     }
 
     /// Brings the directory to which a symlink leads. To Git the link is a file, and `reason` is the verdict about that.

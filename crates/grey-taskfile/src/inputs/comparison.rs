@@ -41,7 +41,7 @@ pub(super) fn compare(
 ) -> Result<Comparison, Error> {
     local.note_got(top, purpose, got);
     let (mut own, mut found) = (BTreeMap::new(), Comparison { top: top.to_owned(), ..Comparison::default() });
-    let report = local.walk.run(top, purpose, &mut |entry| {
+    let report = local.walk_of(top).run(top, purpose, &mut |entry| {
         own.insert(String::from_utf8_lossy(&entry.path).into_owned(), entry);
         Ok::<(), Error>(())
     })?;

@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use grey_api::{BlobRequest, DirectoryRequest, InputRequest, TaskRequest};
 use grey_directory::{Blob, Index, LARGE_FILE_BYTES, Summary};
-use grey_files::{Purpose, Remark};
+use grey_files::{Purpose, Remark, Walk};
 use grey_proof::provenance::ListedEntry;
 use grey_proof::{DIRECTORY_MARK, Digest};
 
@@ -273,6 +273,23 @@ impl Inputs {
         named.unwrap_or_else(|| changed(Path::new("an input")))
     }
 
+    /// Keeps the symlinks of a project from bringing files from elsewhere.
+    pub(crate) fn confine(&self, project: &Path) {
+        self.local.confined.replace(Some(project.to_owned()));
+    }
+
+    /// The settings with which the files of a project are found.
+    pub fn walk_of(&self, project: &Path) -> Walk {
+        self.local.walk_of(project)
+    }
+
+    /// The paths of a project's entries, if it was read.
+    pub(crate) fn paths_of(&self, project: &Path) -> Option<BTreeSet<Vec<u8>>> {
+        let used = self.local.used.borrow();
+        let entries = used.directories.get(&(project.to_owned(), Purpose::Project))?;
+        Some(entries.iter().map(|(path, _)| path.clone()).collect())
+    }
+
     /// Adds a directory as the working directory.
     pub(crate) fn add_project(&mut self, path: &Path) -> Result<(), Error> {
         if !path.metadata().map_err(|error| unreadable(path, &error))?.is_dir() {
@@ -315,16 +332,17 @@ impl Inputs {
         Ok(())
     }
 
-    /// Gathers files and directories, each under its own name, and standard input, `-` for this process's.
+    /// Gathers files and directories, each under its own name after the prefix `below`, and standard input, `-` for this
+    /// process's.
     pub(crate) fn gather<'p>(
         &mut self,
         paths: impl Iterator<Item = &'p Path>,
-        stdin: Option<&Path>,
+        (below, stdin): (&str, Option<&Path>),
     ) -> Result<(), Error> {
         let mut origins = BTreeMap::new();
         for path in paths {
             let before = self.files.len();
-            self.add_by_name(path)?;
+            self.add_by_name(path, Path::new(below))?;
             for file in self.files.iter().skip(before) {
                 if let Some(other) = origins.insert(file.path.clone(), path) {
                     let (other, path) = (other.display(), path.display());
@@ -349,13 +367,13 @@ impl Inputs {
     }
 
     /// Adds a file, a directory or objects under the last name of its path.
-    fn add_by_name(&mut self, path: &Path) -> Result<(), Error> {
+    fn add_by_name(&mut self, path: &Path, below: &Path) -> Result<(), Error> {
         if let Some(location) = Location::of(path)? {
-            return self.add_objects(&location, Path::new(location.name()));
+            return self.add_objects(&location, &below.join(location.name()));
         }
         must_be_no_pipe(path)?;
         let whole = path.canonicalize().map_err(|error| unreadable(path, &error))?;
-        self.add(&whole, &Inputs::last_name(path)?)
+        self.add(&whole, &below.join(Inputs::last_name(path)?))
     }
 
     /// The last name of a path. A link keeps its own name, and `.` and `..` have that of their directory.
@@ -510,14 +528,22 @@ impl Inputs {
     }
 
     /// Adds generated content.
-    pub(crate) fn add_bytes(&mut self, bytes: Vec<u8>) -> BlobRequest {
+    pub fn add_bytes(&mut self, bytes: Vec<u8>) -> BlobRequest {
         let (digest, size_bytes) = (Digest::of(&bytes).to_string(), bytes.len() as u64);
         self.sources.insert(digest.clone(), (Source::Bytes(bytes), size_bytes));
         BlobRequest { digest, size_bytes }
     }
 
-    /// Adds a file for one of the tasks that `each` creates.
-    pub(crate) fn add_item(&mut self, path: &Path, place: &str) -> Result<InputRequest, Error> {
+    /// Adds a temporary file that is positioned at its start.
+    pub fn add_temporary(&mut self, file: File, blob: &BlobRequest) {
+        self.sources.insert(blob.digest.clone(), (Source::Spooled(file), blob.size_bytes));
+    }
+
+    /// Adds a file for a single task, such as one of those that `each` creates.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub fn add_item(&mut self, path: &Path, place: &str) -> Result<InputRequest, Error> {
         let facts = path.metadata().map_err(|error| unreadable(path, &error))?;
         self.local.note_preview(|| Previewed::new(Path::new(place), "file", Some(facts.len())));
         let (size_bytes, digest) = self.add_source(path)?;

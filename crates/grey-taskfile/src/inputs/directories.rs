@@ -292,7 +292,7 @@ pub(super) fn scan(
         stamps,
         used,
     };
-    let report = local.walk.run(top, purpose, &mut |entry| scan.add(entry))?;
+    let report = local.walk_of(top).run(top, purpose, &mut |entry| scan.add(entry))?;
     scan.end_pack()?;
     local.used.borrow_mut().directories.insert((top.to_owned(), purpose), scan.used);
     Ok(Scanned { merkle: scan.merkle, index: scan.index, leads_outside: local.note_report(report) })

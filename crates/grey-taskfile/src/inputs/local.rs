@@ -72,6 +72,8 @@ impl Previewed {
 #[derive(Default)]
 pub(super) struct Local {
     pub(super) walk: Walk,
+    /// The project that only a file of defaults has named.
+    pub(super) confined: RefCell<Option<PathBuf>>,
     pub(super) memory: Memory,
     pub(super) remarks: RefCell<Vec<Remark>>,
     pub(super) used: RefCell<Used>,
@@ -87,6 +89,10 @@ pub(super) struct Local {
 impl Local {
     pub(super) fn new(LocalSettings { walk, memory, rehashes }: LocalSettings) -> Local {
         Local { walk, memory: Memory::open(memory, rehashes), ..Local::default() }
+    }
+
+    pub(super) fn walk_of(&self, top: &Path) -> Walk {
+        Walk { is_confined: self.confined.borrow().as_deref() == Some(top), ..self.walk.clone() }
     }
 
     fn among_results<'a>(&self, local: &'a Path) -> Option<&'a Path> {
@@ -180,7 +186,7 @@ impl Local {
         }
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let row = |path: &[u8], kind, size_bytes| Previewed::new(&place.join(text(path)), kind, size_bytes);
-        let report = self.walk.run(top, purpose, &mut |Entry { path, found, .. }| {
+        let report = self.walk_of(top).run(top, purpose, &mut |Entry { path, found, .. }| {
             self.note_preview(|| match found {
                 Found::Directory => row(&path, "directory", None),
                 Found::Link(target) => {

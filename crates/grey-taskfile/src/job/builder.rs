@@ -25,6 +25,7 @@ use crate::inputs::objects::{Location, SCHEME, is_object};
 use crate::inputs::{Image, Inputs};
 use crate::keys::options::{self, Options};
 use crate::keys::tables::key_of_api;
+use crate::project::{DEFAULTS_FILE, ProjectDefaults, WantedEnvironment};
 
 /// The remedy for a job that exceeds a size limit.
 const SMALLER_JOB: &str = "each task has its own copy of `defaults` and of the names of its input files; make \
@@ -104,6 +105,8 @@ pub struct Prepared {
     /// The job. It has no tasks if the file allows that.
     pub request: JobRequest,
     pub inputs: Inputs,
+    /// The environments that are still to be built, by the positions of their tasks in the request.
+    pub environments: Vec<(usize, WantedEnvironment)>,
     /// Facts about the file that its author may not expect.
     pub notes: Vec<String>,
     pub schedule: Option<ScheduleSettings>,
@@ -145,8 +148,10 @@ pub fn build<'a>(
     directory: &'a Path,
     problems: Problems<'a>,
     inputs: Inputs,
+    project_defaults: Option<&'a ProjectDefaults>,
 ) -> (Prepared, Problems<'a>) {
-    let mut builder = Builder::new(format, directory, problems, inputs);
+    project_defaults.inspect(|defaults| defaults.note_use(&inputs));
+    let mut builder = Builder { project_defaults, ..Builder::new(format, directory, problems, inputs) };
     builder.add(job);
     (builder.prepared, builder.problems)
 }
@@ -165,6 +170,7 @@ struct Builder<'a> {
     /// The size of the request's tasks as JSON.
     tasks_bytes: usize,
     is_version_2: bool,
+    project_defaults: Option<&'a ProjectDefaults>,
     index_search: IndexSearch,
     /// By the position of each array in the file: the keys of its listed tables, and whether it has `placeholders = false`.
     arrays: BTreeMap<usize, (Vec<String>, bool)>,
@@ -189,6 +195,7 @@ impl<'a> Builder<'a> {
             empty,
             tasks_bytes: 0,
             is_version_2: false,
+            project_defaults: None,
             index_search,
             arrays,
         }
@@ -305,12 +312,8 @@ impl<'a> Builder<'a> {
                 self.prepared.notes.push(note);
             }
         }
-        let mut options = options::with_defaults(entry.options, defaults);
-        if let Some(project) = options.remove("project").as_ref().and_then(Value::as_str)
-            && let Err(error) = inputs.add_project(&self.directory.join(project))
-        {
-            self.problems.note(&at(position, &["project".into()]), said(error));
-        }
+        let options = options::with_defaults(entry.options, defaults);
+        let (mut options, environment) = self.add_project(position, options, &mut inputs);
         let (image, trees) = (options.remove("image"), options.remove("trees"));
         let image = image.and_then(|file| self.archive(position, "image", file.as_str()?));
         let trees = trees.iter().filter_map(Value::as_object).flatten().filter_map(|(path, file)| {
@@ -356,8 +359,48 @@ impl<'a> Builder<'a> {
             return;
         }
         self.tasks_bytes += serde_json::to_vec(&task).map_or(0, |json| json.len() + 1);
+        self.prepared.environments.extend(environment.map(|wanted| (self.positions.len(), wanted)));
         self.prepared.request.tasks.push(task);
         self.positions.push(position);
+    }
+
+    /// Applies the defaults of the project, and adds its files. Returns the other options, and the task's environment.
+    fn add_project(
+        &mut self,
+        position: usize,
+        mut options: Options,
+        inputs: &mut Inputs,
+    ) -> (Options, Option<WantedEnvironment>) {
+        if let Some(defaults) = self.project_defaults {
+            if defaults.sends_project() && !options.contains_key("project") {
+                inputs.confine(&self.directory.join(&defaults.top));
+                self.note_start(defaults, &options);
+            }
+            options = defaults.apply(options);
+        }
+        let is_version_2 = self.is_version_2 || self.project_defaults.is_some();
+        if is_version_2 {
+            options.entry("keep_on_cancel").or_insert(true.into());
+        }
+        let project = options.remove("project").and_then(|path| Some(self.directory.join(path.as_str()?)));
+        if let Some(Err(error)) = project.as_ref().map(|project| inputs.add_project(project)) {
+            self.problems.note(&at(position, &["project".into()]), said(error));
+        }
+        let environment =
+            WantedEnvironment::take(&mut options, self.directory, project.as_deref(), is_version_2);
+        (options, environment)
+    }
+
+    /// Items, inputs and outputs have paths from the top of a task's directory, so the program starts there, too.
+    fn note_start(&mut self, defaults: &ProjectDefaults, options: &Options) {
+        if let Some(below) = defaults.below.strip_suffix('/').filter(|_| !options.contains_key("workdir")) {
+            let workdir = written(self.format, "workdir", &shown(below).into());
+            let note = format!(
+                "tasks start in the directory of {DEFAULTS_FILE}; {workdir} starts them beside the task file"
+            );
+            let notes = &mut self.prepared.notes;
+            notes.extend(Some(note).filter(|note| !notes.contains(note)));
+        }
     }
 
     /// Adds the files of a task to `inputs`, and returns its inputs from other tasks.

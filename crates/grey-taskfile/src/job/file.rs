@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::inputs::{Inputs, read_bounded};
 use crate::keys::reader::Reader;
 use crate::keys::tables::JOB;
+use crate::project::ProjectDefaults;
 
 /// The most bytes of a task file.
 pub const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
@@ -23,12 +24,16 @@ pub struct PipedFile {
     pub text: String,
 }
 
-/// Reads a task file from standard input, as [`read`] does. Paths in it are relative to the current directory.
+/// Reads a task file from standard input, as [`read_in_project`] does. Its paths start at the current directory.
 ///
 /// # Errors
 /// All problems of the file.
-pub fn read_piped(file: &PipedFile, inputs: Inputs) -> Result<Prepared, Error> {
-    prepare(Path::new("-"), file.format, &file.text, inputs)
+pub fn read_piped(
+    file: &PipedFile,
+    inputs: Inputs,
+    defaults: Option<&ProjectDefaults>,
+) -> Result<Prepared, Error> {
+    prepare(Path::new("-"), file.format, &file.text, inputs, defaults)
 }
 
 /// The error for standard input with a job of another system, which shows it as a task file.
@@ -41,6 +46,18 @@ pub fn of_other_system(text: &str) -> Option<Error> {
 /// # Errors
 /// All problems of the file.
 pub fn read(path: &Path, inputs: Inputs) -> Result<Prepared, Error> {
+    read_in_project(path, inputs, None)
+}
+
+/// Like [`read`], with the defaults of the project as seen from the file's directory.
+///
+/// # Errors
+/// All problems of the file.
+pub fn read_in_project(
+    path: &Path,
+    inputs: Inputs,
+    defaults: Option<&ProjectDefaults>,
+) -> Result<Prepared, Error> {
     let bytes = read_bounded(path, MAX_FILE_BYTES)?;
     inputs.note_task_file(path, &bytes);
     let shown = path.display();
@@ -63,11 +80,17 @@ pub fn read(path: &Path, inputs: Inputs) -> Result<Prepared, Error> {
             }
         })
     })?;
-    prepare(path, format, &text, inputs)
+    prepare(path, format, &text, inputs, defaults)
 }
 
 /// Makes a job of the text of a task file. `path` is its name in errors, and its directory that of relative paths.
-fn prepare(path: &Path, format: Format, text: &str, inputs: Inputs) -> Result<Prepared, Error> {
+fn prepare(
+    path: &Path,
+    format: Format,
+    text: &str,
+    inputs: Inputs,
+    defaults: Option<&ProjectDefaults>,
+) -> Result<Prepared, Error> {
     // TOML keeps the line ends of Windows in texts of several lines, where shells take them for part of a word.
     let text = &*text.replace("\r\n", "\n");
     let document =
@@ -87,7 +110,7 @@ fn prepare(path: &Path, format: Format, text: &str, inputs: Inputs) -> Result<Pr
         }
     };
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let (prepared, problems) = build(job, format, directory, problems, inputs);
+    let (prepared, problems) = build(job, format, directory, problems, inputs, defaults);
     problems.into_result(path, text)?;
     Ok(prepared)
 }

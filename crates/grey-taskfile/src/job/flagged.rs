@@ -12,12 +12,14 @@ use crate::keys::flags::TaskFlag;
 use crate::keys::options::{self, OPTIONS, Options};
 use crate::keys::shape::Shape;
 use crate::keys::tables::VERSION;
+use crate::project::{ProjectDefaults, WantedEnvironment};
 
 /// The values of flags, in the order in which each flag got them.
 #[derive(Default, Clone)]
 pub struct FlaggedTask {
     values: Vec<(TaskFlag, Json)>,
     paths: Vec<(TaskFlag, PathBuf)>,
+    defaults: Option<ProjectDefaults>,
 }
 
 impl FlaggedTask {
@@ -29,6 +31,45 @@ impl FlaggedTask {
     /// Adds the value of a flag that takes a path.
     pub fn add_path(&mut self, flag: TaskFlag, path: PathBuf) {
         self.paths.push((flag, path));
+    }
+
+    /// These flags on top of the defaults of a project, as seen from the current directory.
+    #[must_use]
+    pub fn with_defaults(self, defaults: Option<ProjectDefaults>) -> FlaggedTask {
+        FlaggedTask { defaults, ..self }
+    }
+
+    fn has(&self, key: &str) -> bool {
+        self.values.iter().any(|(flag, _)| flag.field.name == key)
+    }
+
+    /// The defaults, if the task gets their project.
+    fn own_project(&self) -> Option<&ProjectDefaults> {
+        let named = self.paths("project").next();
+        self.defaults.as_ref().filter(|own| named.map_or(own.sends_project(), |named| own.is_root(named)))
+    }
+
+    /// The project that the task gets.
+    pub fn project(&self) -> Option<&Path> {
+        self.paths("project").next().or_else(|| Some(Path::new(&self.own_project()?.top)))
+    }
+
+    /// The path of the current directory in the task, if its program starts there. It is empty, or ends with `/`.
+    pub(super) fn below(&self) -> &str {
+        self.own_project().filter(|_| !self.has("workdir")).map_or("", |own| &own.below)
+    }
+
+    /// The directory for the results of `grey run`: the one that is named, or else the project of the defaults.
+    ///
+    /// # Errors
+    /// One is named, and the task keeps no files.
+    pub fn results(&self, named: Option<&Path>) -> Result<Option<PathBuf>, Error> {
+        let has_outputs = ["outputs", "optional_outputs", "output_paths"].iter().any(|key| self.has(key));
+        if named.is_some() && !has_outputs && self.project().is_none() {
+            return Err(Error::usage("--results needs files to fetch")
+                .hint("add --out, --optional-out, --output-path or --project"));
+        }
+        Ok(named.map(Path::to_owned).or_else(|| Some(PathBuf::from(&self.own_project()?.top))))
     }
 
     fn paths(&self, key: &'static str) -> impl Iterator<Item = &Path> {
@@ -70,7 +111,72 @@ impl FlaggedTask {
                 (place, _) => *place = value.clone(),
             }
         }
+        if let Some(below) = self.below().strip_suffix('/') {
+            task.insert("workdir".to_owned(), below.into());
+            // The worker looks for outputs from the top of the project, and of $GREY_OUT.
+            let uses_out = command.iter().any(|word| word.contains("GREY_OUT"));
+            let pattern = if uses_out { String::new() } else { glob::Pattern::escape(self.below()) };
+            for (key, prefix) in
+                [("outputs", &*pattern), ("optional_outputs", &*pattern), ("output_paths", self.below())]
+            {
+                for path in task.get_mut(key).and_then(Json::as_array_mut).into_iter().flatten() {
+                    *path = format!("{prefix}{}", path.as_str().unwrap_or_default()).into();
+                }
+            }
+        }
         Ok(task)
+    }
+
+    /// The keys together with the defaults, and the environment that they ask for.
+    fn options(&self, command: &[String]) -> Result<(Options, Option<WantedEnvironment>), Error> {
+        let mut keys = self.keys(command)?;
+        for key in ["project", "image", "environment"] {
+            keys.extend(self.paths(key).map(|path| (key.to_owned(), path.to_string_lossy().into())));
+        }
+        if let Some(defaults) = &self.defaults {
+            keys = defaults.apply(keys);
+            keys.entry("keep_on_cancel").or_insert(true.into());
+            keys.get_mut("cache")
+                .filter(|cache| **cache == "on")
+                .into_iter()
+                .for_each(|cache| *cache = "strict".into());
+        }
+        keys.remove("project");
+        let environment =
+            WantedEnvironment::take(&mut keys, Path::new("."), self.project(), self.defaults.is_some());
+        Ok((keys, environment))
+    }
+
+    /// The environment that the task asks for.
+    ///
+    /// # Errors
+    /// Flags contradict each other.
+    pub fn environment(&self) -> Result<Option<WantedEnvironment>, Error> {
+        Ok(self.options(&[])?.1)
+    }
+
+    /// Whether the project is sent although no flag names it.
+    pub fn has_unnamed_project(&self) -> bool {
+        self.paths("project").next().is_none() && self.own_project().is_some()
+    }
+
+    fn add_project(&self, project: &Path, inputs: &mut Inputs) -> Result<(), Error> {
+        if self.has_unnamed_project() {
+            inputs.confine(project);
+        }
+        inputs.add_project(project)?;
+        match self.below().strip_suffix('/') {
+            Some(below)
+                if inputs.paths_of(project).is_some_and(|paths| !paths.contains(below.as_bytes())) =>
+            {
+                let below = shown(below);
+                Err(Error::usage(format!("the project leaves out `{below}`, so the task cannot start there"))
+                    .hint(format!(
+                        "change the directory, add `!/{below}/` to .greyignore, or use --no-defaults"
+                    )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The task for the HTTP API. Adds the files that it names to `inputs`.
@@ -78,14 +184,23 @@ impl FlaggedTask {
     /// # Errors
     /// Flags contradict each other, or a file cannot be read.
     pub fn request(&self, command: &[String], inputs: &mut Inputs) -> Result<TaskRequest, Error> {
-        let mut keys = self.keys(command)?;
-        let trees = keys.remove("trees");
-        let mut task = options::request(keys).map_err(Error::usage)?;
-        inputs.gather(self.paths("inputs"), self.paths("stdin").next())?;
+        inputs.gather(self.paths("inputs"), (self.below(), self.paths("stdin").next()))?;
+        self.project().map(|project| self.add_project(project, inputs)).transpose()?;
+        let mut task = self.without_files(command, inputs)?;
         (task.inputs, task.stdin) = (inputs.files.clone(), inputs.stdin.clone());
-        self.paths("project").try_for_each(|project| inputs.add_project(project))?;
         task.directories.clone_from(&inputs.directories);
-        if let Some(path) = self.paths("image").next() {
+        Ok(task)
+    }
+
+    /// Like [`FlaggedTask::request`], with an empty working directory and without standard input.
+    ///
+    /// # Errors
+    /// Flags contradict each other, or an archive cannot be read.
+    pub fn without_files(&self, command: &[String], inputs: &mut Inputs) -> Result<TaskRequest, Error> {
+        let (mut keys, _) = self.options(command)?;
+        let (trees, image) = (keys.remove("trees"), keys.remove("image"));
+        let mut task = options::request(keys).map_err(Error::usage)?;
+        if let Some(path) = self.paths("image").next().or_else(|| image.as_ref()?.as_str().map(Path::new)) {
             let image = inputs.add_image(path, &path.display().to_string())?;
             (task.image, task.image_layers) = (Some(image.archive), image.layers);
         }
@@ -97,7 +212,8 @@ impl FlaggedTask {
         Ok(task)
     }
 
-    /// A task file in TOML with this task and the other fields of `job`. It belongs into the current directory.
+    /// A task file in TOML with this task and the other fields of `job`. It belongs into the current directory, where
+    /// it gets the same defaults.
     ///
     /// # Errors
     /// Flags contradict each other, or a task file cannot express one.
@@ -112,7 +228,10 @@ impl FlaggedTask {
                 *value = json!(value.as_u64().map(amount.written));
             }
         }
-        let inputs = self.paths("inputs").map(input).collect::<Result<Vec<Json>, Error>>()?;
+        let inputs = self
+            .paths("inputs")
+            .map(|path| input(path, self.below()))
+            .collect::<Result<Vec<Json>, Error>>()?;
         task.extend((!inputs.is_empty()).then(|| ("inputs".to_owned(), inputs.into())));
         for (flag, path) in self.paths.iter().filter(|(flag, _)| !flag.is_repeated()) {
             task.insert(flag.field.name.to_owned(), utf8(path)?.into());
@@ -133,11 +252,13 @@ fn utf8(path: &Path) -> Result<&str, Error> {
 }
 
 /// The input of a task file for `--in`, which keeps only the last name of a path.
-fn input(path: &Path) -> Result<Json, Error> {
-    if Location::of(path)?.is_some() || path.file_name() == Some(path.as_os_str()) {
+fn input(path: &Path, below: &str) -> Result<Json, Error> {
+    let location = Location::of(path)?;
+    if below.is_empty() && (location.is_some() || path.file_name() == Some(path.as_os_str())) {
         return Ok(utf8(path)?.into());
     }
-    Ok(json!({ "path": utf8(path)?, "to": utf8(&Inputs::last_name(path)?)? }))
+    let name = location.map_or_else(|| Inputs::last_name(path), |location| Ok(location.name().into()))?;
+    Ok(json!({ "path": utf8(path)?, "to": format!("{below}{}", utf8(&name)?) }))
 }
 
 #[cfg(test)]
@@ -186,12 +307,20 @@ mod tests {
             let task = flagged(&[(flag.long(), &example(&flag, file.to_str().unwrap()))]);
             let request = task.request(&command, &mut Inputs::default()).unwrap();
             let field = format!("/{}", flag.api_field().replace('.', "/"));
-            assert!(json!(request).pointer(&field).is_some(), "--{} does not set {field}", flag.long());
+            let keys = |wanted: WantedEnvironment| (wanted.choice, wanted.extras, wanted.groups);
+            let environment = task.environment().unwrap().map(keys);
+            let is_set = match field.as_str() {
+                "/environment_layers" => environment.is_some(),
+                field => json!(request).pointer(field).is_some(),
+            };
+            assert!(is_set, "--{} does not set {field}", flag.long());
             let job = JobRequest { after: vec!["j3".to_owned()], ..JobRequest::default() };
             std::fs::write(&saved, task.task_file(&command, &job).unwrap()).unwrap();
             let name = request.name.clone().unwrap_or_default();
             let expected = JobRequest { name, tasks: vec![request], ..job };
-            assert_eq!(read(&saved, Inputs::default()).unwrap().request, expected, "--{}", flag.long());
+            let mut found = read(&saved, Inputs::default()).unwrap();
+            assert_eq!(found.request, expected, "--{}", flag.long());
+            assert_eq!(found.environments.pop().map(|(_, wanted)| keys(wanted)), environment);
         }
     }
 

@@ -74,6 +74,11 @@ pub fn translated(line: &str) -> Result<Option<String>, String> {
                 request.extend(range(&mut reader, node, field).into_iter().flatten());
             }
             Some(_) if ["inputs", "stdin", "image", "trees", "project"].contains(&name) => {}
+            Some(field) if field.api == "environment_layers" => {
+                let message = "only a task file builds an environment; `env` has variables, and `environment_layers` takes \
+                               the result of `grey environment build --json`";
+                reader.problems.note(&[name.into()], message);
+            }
             Some(field) => {
                 request.remove(name);
                 let value = reader.read_key(name, node, &field.shape);

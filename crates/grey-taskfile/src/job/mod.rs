@@ -24,7 +24,7 @@ mod tests;
 mod version_tests;
 
 pub use builder::{Prepared, ScheduleSettings};
-pub use file::{MAX_FILE_BYTES, PipedFile, of_other_system, read, read_piped};
+pub use file::{MAX_FILE_BYTES, PipedFile, of_other_system, read, read_in_project, read_piped};
 pub use flagged::FlaggedTask;
 pub use line::{check_line, translated};
 pub use mapped::{map_by_item, map_lines, map_warning};

@@ -3,6 +3,7 @@
 use super::builder::Prepared;
 use super::file::read;
 use crate::inputs::Inputs;
+use crate::project::EnvironmentChoice;
 
 /// Reads a task file beside a project `p` whose script names the index.
 fn prepared(text: &str) -> Prepared {
@@ -25,7 +26,7 @@ fn version_2_is_version_1_with_keys() {
     let keys = ", placeholders: everywhere, index: false, allow_empty: true, keep_going: true";
     assert_eq!(
         job("version: 2\ncache: true", ""),
-        job("version: 1\ncache: strict\nresults_by_stage: true", keys)
+        job("version: 1\ncache: strict\nresults_by_stage: true\ndefaults: {keep_on_cancel: true}", keys)
     );
     let (request, results_by_stage) = job("version: 1", "");
     let task = &request.tasks[1];
@@ -86,4 +87,21 @@ fn braces_that_may_surprise_get_a_note() {
 fn stage_that_follows_replicates_gets_its_index() {
     let text = "version: 2\ntask: [{name: a, each: [x, x], command: [x]}, {each: {after: a}, command: [x]}]";
     assert!(!prepared(text).request.tasks[1].no_index);
+}
+
+#[test]
+fn project_of_version_2_asks_for_the_environment_of_its_lock_file() {
+    for (version, keys, choice) in [
+        (2, "project: p", Some(EnvironmentChoice::IfLocked)),
+        (2, "project: p, environment: none", None),
+        (2, "project: p, image: notes.md", None),
+        (2, "cpu: 1", None),
+        (1, "project: p", None),
+        (1, "environment: auto", Some(EnvironmentChoice::Auto)),
+        (1, "extras: [test]", Some(EnvironmentChoice::Auto)),
+    ] {
+        let mut found =
+            prepared(&format!("version: {version}\ntask: [{{command: [x], {keys}}}]")).environments;
+        assert_eq!(found.pop().map(|(_, wanted)| wanted.choice), choice, "{version}: {keys}");
+    }
 }

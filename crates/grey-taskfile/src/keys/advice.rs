@@ -120,7 +120,7 @@ fn habit(format: Format, is_job: bool, key: &str, text: Option<&str>, count: Opt
                 write("after", json!([text.unwrap_or("NAME")]))
             )
         }
-        "environment" | "variables" | "vars" => write("env", json!({ "NAME": "value" })),
+        "variables" | "vars" => write("env", json!({ "NAME": "value" })),
         "matrix" | "strategy" | "with_items" | "foreach" | "loop" | "for_each" => {
             format!("`each` makes a task for every item: {}", write("each", json!({ "items": ["a", "b"] })))
         }

@@ -17,7 +17,7 @@ use crate::words;
 const RESOURCES: &str = "Resources";
 const TIME: &str = "Time and retries";
 const PLACEMENT: &str = "Worker and isolation";
-const ENVIRONMENT: &str = "Environment";
+pub const ENVIRONMENT: &str = "Environment";
 pub const FILES: &str = "Input files";
 pub const RESULTS: &str = "Results";
 pub const JOB: &str = "Job";
@@ -28,6 +28,24 @@ pub const SUBJECTS: [&str; 7] = [RESOURCES, TIME, FILES, ENVIRONMENT, PLACEMENT,
 pub static OPTIONS: &[Field] = &[
     field("executor", "`process`, or `noop`, which runs nothing.", Shape::Word(&["process", "noop"]))
         .flag(flag("executor", "EXECUTOR", ENVIRONMENT)),
+    field(
+        "environment",
+        "Python and its packages: `auto` for the project's lock file, the path of a `uv.lock`, `pixi.lock`, \
+         `requirements.txt` or script, `local` for the one on this machine, or `none`. In version 2, a project with a \
+         lock file and no image has `auto`.",
+        Shape::Text(&ANY),
+    )
+    .api("environment_layers")
+    .flag(flag("environment", "SOURCE", ENVIRONMENT).form(Form::Path).help(
+        "Python and its packages: `auto` for the project's lock file, the path of a uv.lock, pixi.lock, \
+         requirements.txt or script, `local` for the one on this machine, or `none`",
+    )),
+    field("extras", "Extras of the project to install in the environment; `*` for all.", NAMES)
+        .api("environment_layers")
+        .flag(flag("extra", "NAME", ENVIRONMENT)),
+    field("groups", "Further dependency groups to install; `*` for all. For pixi, the name of its environment.", NAMES)
+        .api("environment_layers")
+        .flag(flag("group", "NAME", ENVIRONMENT)),
     field("env", "Environment variables.", Shape::Map(&VARIABLE, &WORD, limits::ENVIRONMENT_VARIABLES))
         .merge(Merge::Add)
         .flag(
@@ -190,6 +208,12 @@ pub static OPTIONS: &[Field] = &[
     field("constraints", "Requirements for the worker.", Shape::Table(&CONSTRAINTS))
         .merge(Merge::ReplaceWithNote),
     field(
+        "architecture",
+        "The CPU architecture of the worker.",
+        Shape::Word(&["x86_64", "aarch64", "riscv64", "powerpc64", "s390x", "loongarch64", "x86", "arm"]),
+    )
+    .flag(flag("architecture", "NAME", PLACEMENT)),
+    field(
         "output_paths",
         "Exact paths to keep, instead of the patterns of `outputs`. Links stay links, and the directories above the paths \
          are created.",
@@ -202,6 +226,13 @@ pub static OPTIONS: &[Field] = &[
         Shape::Word(&["always"]),
     )
     .flag(flag("verify", "POLICY", RESULTS)),
+    field(
+        "keep_on_cancel",
+        "Keep the output files of a task that is cancelled while it runs. It is on in version 2, and with the defaults of \
+         a project.",
+        Shape::Flag,
+    )
+    .flag(flag("keep-on-cancel", "false", RESULTS)),
     field(
         "reproducible",
         "Each run gives the same exit code, standard output and files, so the cluster may run a sample again to check \
@@ -262,6 +293,9 @@ pub static OPTIONS: &[Field] = &[
 ];
 
 pub const CACHE: Shape = Shape::Switch(&["on", "off", "strict", "refresh", "always"]);
+
+/// Extras or dependency groups.
+const NAMES: Shape = Shape::List(&LABEL_VALUE, 0, 256);
 
 /// A word of a command.
 pub static WORD: Shape = Shape::Text(&ANY);

@@ -126,6 +126,11 @@ impl<'a> Reader<'a> {
             }
             None => {
                 let hint = match (&node.value, self.format) {
+                    (Value::Table(_) | Value::List(_), _)
+                        if self.path.last() == Some(&"environment".into()) =>
+                    {
+                        "; `env` has the variables"
+                    }
                     (Value::Table(_), Format::Yaml) => "; a text with `: ` needs quotes",
                     _ => "",
                 };

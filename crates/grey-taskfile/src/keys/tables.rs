@@ -126,6 +126,23 @@ pub static JOB: Table = Table {
     }),
 };
 
+/// The defaults of a project: a task file without tasks.
+pub static PROJECT: Table = Table {
+    name: "Project",
+    about: "The defaults of a project.",
+    fields: &[&[
+        field("version", "Always 2.", Shape::Whole(2, NEWEST_VERSION)),
+        field("defaults", "Defaults for all tasks.", Shape::Table(&DEFAULTS)),
+    ]],
+    required: &[],
+    one_of: &[],
+    exclusive: &[],
+    short_for: None,
+    may_be_null: false,
+    is_useful_in_part: true,
+    schema: None,
+};
+
 static SCHEDULE: Table = Table {
     name: "Schedule",
     about: "Settings for `grey schedule create`. A cron expression stands for `cron`.",

@@ -68,6 +68,9 @@ pub struct VerifyArguments {
     /// Ask registries for the images that the task file names. Nothing else contacts a registry
     #[arg(long, requires = "task_file", help_heading = COMPARE_SUBJECT)]
     resolve_images: bool,
+    /// Read the task file without its project's grey-project.toml [env: GREY_NO_DEFAULTS=1]
+    #[arg(long, requires = "task_file", help_heading = COMPARE_SUBJECT)]
+    no_defaults: bool,
     /// Directory of output files to compare with the signed digests. For a bundle, it may have a directory per task
     #[arg(long, value_name = "DIR", help_heading = COMPARE_SUBJECT)]
     results: Option<PathBuf>,
@@ -179,6 +182,7 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
             requirements: &arguments.requirements,
             is_strict: (arguments.strict || arguments.allow_partial).then_some(arguments.strict),
             resolves_images: arguments.resolve_images,
+            no_defaults: arguments.no_defaults,
         };
         return provenance::verify((path, &arguments.proof), &root, &comparisons, output);
     }

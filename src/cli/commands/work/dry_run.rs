@@ -6,6 +6,7 @@ use grey_taskfile::inputs::{Inputs, Previewed, Upload};
 use serde::Serialize;
 
 use crate::cli::connection::session::{Target, connect};
+use crate::cli::environment::{Environments, ProjectArguments};
 use crate::cli::error::CliError;
 use crate::cli::files::upload::print_remarks;
 use crate::cli::output::{Output, harmless, table};
@@ -57,6 +58,7 @@ fn uses_cache(task: &TaskRequest) -> bool {
 pub fn stages(
     job: &JobRequest,
     read: impl FnOnce() -> Result<Prepared, CliError>,
+    (environments, setting): (&Environments, &ProjectArguments),
     target: &Target,
     output: &Output,
 ) -> Result<Vec<DryRunStage>, CliError> {
@@ -69,7 +71,7 @@ pub fn stages(
         let Upload::Bytes(list) = inputs.open(digest).ok()?? else { return None };
         Some((digest.clone(), String::from_utf8(list).ok()?))
     });
-    let request = DryRunRequest { lists: lists.collect(), job: request };
+    let mut request = DryRunRequest { lists: lists.collect(), job: request };
     if serde_json::to_vec(&request).is_ok_and(|body| body.len() > MAX_REQUEST_BYTES) {
         let reason =
             format!("a dry run takes a job and items of up to {}", shown_size(MAX_REQUEST_BYTES as u64));
@@ -77,6 +79,7 @@ pub fn stages(
     }
     let found = block_on(async {
         let client = connect(target, output).await?.with_retries(None);
+        environments.look_up(&mut request.job, setting, (target, &client), output).await?;
         Ok(output.during("asking the cache", client.call(calls::dry_run_job(&request))).await?.stages)
     });
     Ok(found.unwrap_or_else(|error| {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{Client, JobRequest, ONLY_INDEX_DIFFERS, TaskResult, calls};
@@ -10,15 +10,17 @@ use grey_request::{check_job, limits, names_index};
 use grey_taskfile::{JOB_SUBJECT, RESULTS_SUBJECT, map_by_item, map_lines, map_warning};
 
 use super::job::causes;
-use super::run_arguments::{TaskArguments, with_options};
+use super::run::{TaskArguments, with_options};
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::StopSignals;
 use crate::cli::connection::submission::submit_job;
+use crate::cli::environment::{Environments, ProjectArguments, advise_job};
 use crate::cli::error::{ANSWER_IS_NO, CliError};
 use crate::cli::files::commit::record_commit;
 use crate::cli::files::file_times::warn_of_file_times;
 use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::files::upload;
+use crate::cli::output::job_progress::while_silent;
 use crate::cli::output::{Output, harmless};
 use crate::cli::results::cache::{report_cache, restrict_cache};
 use crate::cli::results::destination::{Destination, with_way_to_results};
@@ -51,6 +53,8 @@ pub struct MapArguments {
     task: TaskArguments,
     #[command(flatten)]
     reading: ReadingArguments,
+    #[command(flatten)]
+    setting: ProjectArguments,
     /// Directory or s3:// prefix for the files of all tasks
     #[arg(long, value_name = "DIR", help_heading = RESULTS_SUBJECT)]
     results: Option<PathBuf>,
@@ -93,17 +97,19 @@ fn lines(arguments: &MapArguments) -> Result<Vec<u8>, CliError> {
 
 pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
+    let flags = arguments.setting.flags(&arguments.task.0, output)?;
     let items = (lines(arguments)?, if arguments.null { '\0' } else { '\n' });
     let mut inputs = arguments.reading.inputs(arguments.results.as_deref());
     let (mut task, notes) = output.during_blocking("reading the inputs", || {
-        let mut task = arguments.task.0.request(&arguments.command, &mut inputs)?;
-        map_lines(&mut task, items, &mut inputs).map(|notes| (task, notes))
+        let mut task = flags.request(&arguments.command, &mut inputs)?;
+        map_lines((&mut task, &flags), items, &mut inputs).map(|notes| (task, notes))
     })?;
     notes.iter().for_each(|note| output.note(note));
     if task.count == Some(0) {
         output.note("there are no lines, so no job was submitted");
         return Ok(0);
     }
+    let environments = Environments::of_flags(&flags, &arguments.command, &arguments.reading)?;
     map_warning(&task).inspect(|warning| output.line_on_stderr(warning));
     if arguments.by_item {
         map_by_item(&mut task, &inputs).inspect(|note| output.note(note));
@@ -125,6 +131,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
             results.check().await?;
         }
         upload::send(&inputs, &client, output).await?;
+        environments.provide(&mut request, &arguments.setting, (target, &client), output).await?;
         let submit = async || submit_job(target, &client, &request, None, output).await;
         let created = upload::resending(&inputs, &client, output, submit).await.map_err(with_options)?;
         let (job, mut stops) = (&created.job, StopSignals::watch()?);
@@ -139,10 +146,10 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
             }
         };
         let status = tokio::select! {
-            status = ending => status?,
+            status = while_silent(&client, job, output, ending) => status?,
             () = stops.recv() => {
                 client.call(calls::cancel_job(job)).await?;
-                output.note(&format!("{job} is cancelled"));
+                output.note(&format!("{job} is cancelled; `grey job result {job} --results DIR` fetches the files that it has kept"));
                 return Ok(stops.exit_status);
             }
         };
@@ -156,6 +163,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         }
         if status.counts.failed > 0 {
             causes(&client, job, status.counts.failed, output).await?;
+            advise_job(&client, job, &request.tasks, Path::new("."), output).await;
         }
         Ok(if status.counts.completed == u64::from(status.tasks) { 0 } else { ANSWER_IS_NO })
     })

@@ -13,6 +13,8 @@ use super::run_advice::unsent_program;
 use crate::cli::clock::{time_ms, wall_ms};
 use crate::cli::connection::routes::{checked_name, tenant_name};
 use crate::cli::connection::session::{Target, connect};
+use crate::cli::connection::submission::without_keep_on_cancel;
+use crate::cli::environment::{Environments, ProjectArguments, directory_of};
 use crate::cli::error::CliError;
 use crate::cli::files::commit::record_commit;
 use crate::cli::files::file_times::warn_of_file_times;
@@ -102,6 +104,8 @@ pub struct CreateArguments {
     replace: bool,
     #[command(flatten)]
     tenant: TenantArgument,
+    #[command(flatten)]
+    setting: ProjectArguments,
     /// The program and its arguments, as separate words
     #[arg(last = true, value_name = "COMMAND", required_unless_present = "file")]
     command: Vec<String>,
@@ -170,15 +174,21 @@ fn prepared(arguments: &CreateArguments, output: &Output) -> Result<Prepared, Cl
             let error = CliError::usage(format!("there is no task file {}", file.display()));
             return Err(error.hint(format!("a command follows `--`, as in `-- {}`", file.display())));
         }
+        let defaults = arguments.setting.defaults.find(directory_of(file), output)?;
         let mut prepared = output.during_blocking("reading the inputs", || {
-            grey_taskfile::read(file, ReadingArguments::default().inputs(None))
+            grey_taskfile::read_in_project(file, ReadingArguments::default().inputs(None), defaults.as_ref())
         })?;
         if prepared.request.tasks.is_empty() {
             let error =
                 CliError::usage(format!("{} has no tasks now, because `each` has no items", file.display()));
             return Err(error.hint("a schedule reads its items only once, when it is created"));
         }
-        if prepared.request.tasks.iter().any(|task| task.items.is_some() || !task.inputs.is_empty()) {
+        if prepared
+            .request
+            .tasks
+            .iter()
+            .any(|task| task.items.is_some() || !task.inputs.is_empty() || !task.directories.is_empty())
+        {
             prepared.notes.push(
                 "each run gets the inputs and items as they are now; --replace sends new ones".to_owned(),
             );
@@ -232,12 +242,14 @@ async fn create(
         CliError::usage("the schedule has no cron expression").hint(hint)
     })?;
     long_step(&cron).iter().chain(&either_day(&cron)).for_each(|note| output.note(note));
+    let environments = Environments::of_file(&prepared, &ReadingArguments::default())?;
     let mut job = prepared.request;
     job.tenant = arguments.tenant.tenant.clone().or(job.tenant).or_else(|| target.tenant());
     record_commit(&mut job, &prepared.inputs, output);
     warn_of_file_times(&job.tasks, output);
     restrict_cache(&mut job.tasks, &prepared.inputs, output);
     upload::send(&prepared.inputs, client, output).await?;
+    environments.provide(&mut job, &arguments.setting, (target, client), output).await?;
     let zone = own(&arguments.zone, of_file.zone);
     let since_ms = arguments.since.map(|since| since.time_ms(&cron, zone.as_deref()));
     let request = ScheduleRequest {
@@ -250,7 +262,15 @@ async fn create(
         replace: arguments.replace,
         job,
     };
-    let submit = async || Ok(client.call(calls::set_schedule(&request)).await?);
+    let submit = async || {
+        let answer = client.call(calls::set_schedule(&request)).await;
+        match answer.as_ref().err().and_then(|error| without_keep_on_cancel(&request.job, error, output)) {
+            Some(job) => {
+                Ok(client.call(calls::set_schedule(&ScheduleRequest { job, ..request.clone() })).await?)
+            }
+            None => Ok(answer?),
+        }
+    };
     let created = upload::resending(&prepared.inputs, client, output, submit).await?;
     if let Some(since_ms) = since_ms {
         note_unused_since(since_ms, &created, output);

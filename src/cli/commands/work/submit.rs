@@ -4,7 +4,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use grey_api::Client;
-use grey_taskfile::{FILES_SUBJECT, PipedFile, Prepared};
+use grey_taskfile::inputs::Inputs;
+use grey_taskfile::{DEFAULTS_FILE, FILES_SUBJECT, PipedFile, Prepared, ProjectDefaults};
 use serde::Serialize;
 
 use super::dry_run;
@@ -14,6 +15,7 @@ use super::stream;
 use crate::cli::connection::names::Selection;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::submission::{note_duplicate, submit_job};
+use crate::cli::environment::{Environments, ProjectArguments, advise_job, directory_of};
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use crate::cli::files::atomic_file::writable;
 use crate::cli::files::commit::record_commit;
@@ -86,6 +88,8 @@ pub struct SubmitArguments {
     check: bool,
     #[command(flatten)]
     reading: ReadingArguments,
+    #[command(flatten)]
+    setting: ProjectArguments,
     /// Submit nothing. List the files that would be sent or left out, and say which stages would run, and why
     #[arg(long, conflicts_with = "check", help_heading = FILES_SUBJECT)]
     dry_run: bool,
@@ -139,17 +143,32 @@ impl Source {
     }
 }
 
+impl SubmitArguments {
+    fn defaults(&self, output: &Output) -> Result<Option<ProjectDefaults>, CliError> {
+        self.setting.defaults.find(directory_of(&self.file), output)
+    }
+
+    /// Reads the task file with the defaults of its project.
+    fn prepare(&self, source: &Source, inputs: Inputs, output: &Output) -> Result<Prepared, CliError> {
+        let defaults = self.defaults(output)?;
+        Ok(output.during_blocking("reading the inputs", || match source {
+            Source::PipedFile(piped) => grey_taskfile::read_piped(piped, inputs, defaults.as_ref()),
+            _ => grey_taskfile::read_in_project(&self.file, inputs, defaults.as_ref()),
+        })?)
+    }
+}
+
 /// Checks a file without submitting it.
-fn check(file: &Path, output: &Output) -> Result<u8, CliError> {
-    let count = |prepared: Prepared| {
-        prepared.notes.iter().for_each(|note| output.note(note));
-        prepared.request.tasks.iter().map(|task| u64::from(task.tasks())).sum()
-    };
-    let inputs = ReadingArguments::default().inputs(None).without_content();
+fn check(arguments: &SubmitArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+    let (file, reading) = (&arguments.file, ReadingArguments::default());
     let checked = Source::of(file).and_then(|source| match source {
-        Source::File => Ok(count(grey_taskfile::read(file, inputs)?)),
-        Source::PipedFile(piped) => Ok(count(grey_taskfile::read_piped(&piped, inputs)?)),
         Source::Lines(lines) => output.during_blocking("checking the tasks", || stream::check(lines, file)),
+        source => {
+            let prepared = arguments.prepare(&source, reading.inputs(None).without_content(), output)?;
+            prepared.notes.iter().for_each(|note| output.note(note));
+            Environments::of_file(&prepared, &reading)?.describe(target, output)?;
+            Ok(prepared.request.tasks.iter().map(|task| u64::from(task.tasks())).sum())
+        }
     });
     let tasks = checked.map_err(|error| CliError { exit_status: ANSWER_IS_NO, ..error })?;
     if output.is_for_programs() {
@@ -213,11 +232,7 @@ fn read(
 ) -> Result<Prepared, CliError> {
     let inputs = arguments.reading.inputs(arguments.results.as_deref());
     let inputs = if is_preview { inputs.previewing() } else { inputs };
-    let read = output.during_blocking("reading the inputs", || match source {
-        Source::PipedFile(piped) => grey_taskfile::read_piped(piped, inputs),
-        _ => grey_taskfile::read(&arguments.file, inputs),
-    });
-    let mut prepared = read.map_err(CliError::from).map_err(|error| match source {
+    let mut prepared = arguments.prepare(source, inputs, output).map_err(|error| match source {
         Source::File if !arguments.file.exists() => no_file(error, arguments),
         _ => error,
     })?;
@@ -242,7 +257,7 @@ fn read(
 /// Submits a task file.
 pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     if arguments.check {
-        return check(&arguments.file, output);
+        return check(arguments, target, output);
     }
     writable("--junit", arguments.junit.as_deref())?;
     let source = Source::of(&arguments.file)?;
@@ -253,9 +268,17 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
     let mut prepared = read(arguments, (&source, arguments.dry_run), target, output)?;
     prepared.notes.iter().for_each(|note| output.note(note));
+    let environments = Environments::of_file(&prepared, &arguments.reading)?;
     if arguments.dry_run {
+        environments.describe(target, output)?;
         let with_digests = || read(arguments, (&source, false), target, output);
-        let stages = dry_run::stages(&prepared.request, with_digests, target, output)?;
+        let stages = dry_run::stages(
+            &prepared.request,
+            with_digests,
+            (&environments, &arguments.setting),
+            target,
+            output,
+        )?;
         return dry_run::print_with_stages(&prepared.inputs, &stages, output);
     }
     prepared.request.within_quota |= arguments.within_quota;
@@ -270,8 +293,9 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     record_commit(&mut prepared.request, &prepared.inputs, output);
     warn_of_file_times(&prepared.request.tasks, output);
     results.iter().for_each(|results| results.note_inputs(&prepared.inputs, false));
+    let name = prepared.request.name.clone();
     let pipeline = (prepared.results_by_stage || arguments.by_stage).then(|| Pipeline {
-        name: &prepared.request.name,
+        name: &name,
         task_file: matches!(source, Source::File).then_some(&arguments.file),
         has_all_tasks: Some(true),
         rehashes: arguments.reading.rehashes(),
@@ -287,6 +311,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         check_results(results.as_ref()).await?;
         let client = connect(target, output).await?;
         upload::send(&prepared.inputs, &client, output).await?;
+        environments.provide(&mut prepared.request, &arguments.setting, (target, &client), output).await?;
         // Retries would wait for room in the quota.
         let client = if prepared.request.within_quota { client.with_retries(None) } else { client };
         let submit =
@@ -322,6 +347,8 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         }
         finish(results.as_ref(), output)?;
         if status != 0 {
+            advise_job(&client, &created.job, &prepared.request.tasks, directory_of(&arguments.file), output)
+                .await;
             output.note(&format!("next: {}", next_step(&client, &created.job).await?));
         }
         Ok(status)
@@ -390,6 +417,9 @@ fn stream(
     target: &Target,
     output: &Output,
 ) -> Result<u8, CliError> {
+    if arguments.defaults(output)?.is_some() {
+        output.note(&format!("a stream of tasks sends no files, so {DEFAULTS_FILE} does not apply to it"));
+    }
     block_on(async {
         let results = arguments.results.as_deref().map(Destination::of).transpose()?;
         check_results(results.as_ref()).await?;

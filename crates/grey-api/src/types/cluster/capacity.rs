@@ -12,6 +12,9 @@ pub struct Capacity {
     pub tenant: String,
     /// Whether its tasks may have the network of their worker.
     pub host_network: bool,
+    /// The lowest sandbox level at which its tasks run. Grey 0.3.0 does not state it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sandbox: Option<String>,
     /// Whether no further worker can join, as in a local cluster.
     pub fixed: bool,
     /// Its workers. Those that differ only in their names are listed together.
@@ -37,7 +40,13 @@ pub struct EqualWorkers {
     pub devices: BTreeMap<String, u32>,
     /// The labels that their operator has given them.
     pub labels: BTreeMap<String, String>,
+    /// The highest sandbox level that they offer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sandbox: Option<String>,
     /// Their owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// The architecture of their CPUs, such as `x86_64`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub architecture: Option<String>,
 }

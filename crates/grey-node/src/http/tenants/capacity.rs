@@ -24,8 +24,10 @@ fn without_name(worker: &Worker) -> EqualWorkers {
         open: worker.usable_slots() > 0,
         cpu_millicores: worker.capacity.cpu_millicores,
         held_cpu_millicores: worker.charged.cpu_millicores.min(worker.capacity.cpu_millicores),
+        architecture: worker.architecture().and_then(|own| own.name()).map(str::to_owned),
         memory_bytes: worker.capacity.memory_bytes,
         devices: worker.devices.iter().map(|kind| (kind.name.clone(), kind.count)).collect(),
+        sandbox: Some(worker.isolation().name().to_owned()),
         owner: worker.owner().map(str::to_owned),
         labels: worker.listed_labels().filter(|(key, _)| !key.starts_with(OWN_LABELS)).cloned().collect(),
     }
@@ -53,6 +55,7 @@ pub(crate) async fn show(
     json(&Capacity {
         tenant: user.tenant,
         fixed: node.is_local,
+        sandbox: Some(user.least_isolation.name().to_owned()),
         host_network: user.least_isolation < SandboxLevel::Full || widest == TaskNetwork::Host,
         workers: groups.into_iter().map(|(equal, names)| EqualWorkers { names, ..equal }).collect(),
     })

@@ -20,8 +20,9 @@ pub use reading::is_bundle;
 
 use super::statements::Requirements;
 use super::verdict::{Findings, Gap};
+use crate::cli::environment::{DefaultsArgument, Environments, directory_of};
 use crate::cli::error::CliError;
-use crate::cli::files::local_inputs::for_verification;
+use crate::cli::files::local_inputs::{ReadingArguments, for_verification};
 use crate::cli::output::Output;
 
 /// The reader's files and requirements.
@@ -35,6 +36,7 @@ pub(super) struct Comparisons<'a> {
     /// Without a flag, the task file decides.
     pub(super) is_strict: Option<bool>,
     pub(super) resolves_images: bool,
+    pub(super) no_defaults: bool,
 }
 
 /// Checks a bundle. `name` is the user's name for it.
@@ -58,8 +60,17 @@ pub(super) fn verify(
     let images = images::Images::new(&chain.attachments, given.resolves_images);
     let mut inputs = None;
     if let Some(path) = given.task_file {
-        let read = || grey_taskfile::read(path, images.serve(for_verification(given.results)));
+        let defaults =
+            DefaultsArgument { no_defaults: given.no_defaults }.find(directory_of(path), output)?;
+        let read = || {
+            grey_taskfile::read_in_project(
+                path,
+                images.serve(for_verification(given.results)),
+                defaults.as_ref(),
+            )
+        };
         let mut prepared = output.during_blocking("hashing the inputs", read)?;
+        Environments::of_file(&prepared, &ReadingArguments::default())?.stand_in(&mut prepared.request);
         // The flag wins, as it does at a submission.
         prepared.request.tenant.take_if(|_| given.requirements.tenant.is_some());
         let files = task_file::Files::new(&chain, &prepared.inputs, &images, &given.evidence);

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use grey_proof::Digest;
 use grey_proof::provenance::{GivenInputs, Input, InputKind};
-use grey_request::{Change, InputDifference, TaskSpec, input_differences, input_role};
+use grey_request::{Change, InputDifference, TaskSpec, input_differences, input_role, is_environment_layer};
 use grey_taskfile::inputs::{Comparison, Inputs, Upload};
 
 use super::super::chain::{Chain, without_checkpoint};
@@ -27,6 +27,8 @@ pub(in super::super) struct Files<'a> {
     evidence: &'a [PathBuf],
     /// The comparisons of directories, by the reader's digest and the signed one. Many tasks have the same.
     compared: BTreeMap<[Digest; 2], Result<Option<Comparison>, String>>,
+    /// The signed layers of the environments that the task file asks for.
+    layers: BTreeSet<Digest>,
 }
 
 impl<'a> Files<'a> {
@@ -36,7 +38,7 @@ impl<'a> Files<'a> {
         images: &'a Images,
         evidence: &'a [PathBuf],
     ) -> Files<'a> {
-        Files { chain, inputs, images, evidence, compared: BTreeMap::new() }
+        Files { chain, inputs, images, evidence, compared: BTreeMap::new(), layers: BTreeSet::new() }
     }
 
     pub(super) fn blob(&self, digest: Digest) -> Option<Vec<u8>> {
@@ -75,8 +77,15 @@ impl<'a> Files<'a> {
         own: &GivenInputs,
         signed: &GivenInputs,
     ) -> Vec<String> {
-        let signed = if spec.options.resume.is_some() { without_checkpoint(signed) } else { signed.clone() };
+        let mut signed =
+            if spec.options.resume.is_some() { without_checkpoint(signed) } else { signed.clone() };
         let (name, mut found, mut own) = (step_name(&spec.name), Vec::new(), own.clone());
+        if [&own, &signed].iter().all(|given| given.files.iter().any(is_environment_layer)) {
+            own.files.retain(|input| !is_environment_layer(input));
+            self.layers.extend(
+                signed.files.extract_if(.., |input| is_environment_layer(input)).map(|layer| layer.digest),
+            );
+        }
         // An input that is compared or reported in another way takes the signed digest.
         for input in own
             .files
@@ -118,13 +127,25 @@ impl<'a> Files<'a> {
         found.into_iter().chain(input_differences(&own, &signed, &|_, _| None)).filter_map(said).collect()
     }
 
-    /// Names the entries of directories that only one side has, for a reason that may be harmless.
+    /// Names environments, and the entries of directories that only one side has for a reason that may be harmless.
     pub(super) fn note_uncompared(&self, findings: &mut Findings) {
         let compared = &self.compared;
         compared
             .values()
             .filter_map(|one| one.as_ref().err())
             .for_each(|why| findings.refuse("inputs", why.clone()));
+        if !self.layers.is_empty() {
+            let digests =
+                Vec::from_iter(self.layers.iter().take(MAX_NAMED).map(Digest::to_string)).join(", ");
+            let count = self.layers.len();
+            findings.gap(
+                Gap::TaskFile,
+                format!(
+                    "The environment was not compared with its lock file, because the bundle does not show its build. \
+                     It has {count} signed layer(s): {digests}."
+                ),
+            );
+        }
         for file in self.inputs.unsent_rules() {
             findings.gap(
                 Gap::TaskFile,

@@ -1,0 +1,67 @@
+//! The environment that a task asks for. The command line turns it into layers, because that needs a cluster.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::Value as Json;
+
+use crate::keys::options::Options;
+
+pub(super) const ENVIRONMENT_KEYS: [&str; 3] = ["environment", "extras", "groups"];
+
+/// The source of an environment.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum EnvironmentChoice {
+    /// The project's lock file. Without one, the task has no environment.
+    IfLocked,
+    /// The nearest file that lists dependencies. There must be one.
+    Auto,
+    /// The environment on this machine.
+    Local,
+    File(PathBuf),
+}
+
+/// The keys `environment`, `extras` and `groups` of a task.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WantedEnvironment {
+    pub choice: EnvironmentChoice,
+    /// The directory on this machine that matches the one in which the program starts.
+    pub directory: PathBuf,
+    /// The project that the task gets.
+    pub project: Option<PathBuf>,
+    pub extras: Vec<String>,
+    pub groups: Vec<String>,
+}
+
+impl WantedEnvironment {
+    /// Takes its keys out of the options of a task. Paths in them are relative to `base`.
+    pub(crate) fn take(
+        options: &mut Options,
+        base: &Path,
+        project: Option<&Path>,
+        is_version_2: bool,
+    ) -> Option<WantedEnvironment> {
+        let [source, extras, groups] = ENVIRONMENT_KEYS.map(|key| options.remove(key));
+        let [extras, groups] = [extras, groups].map(|names| {
+            names.and_then(|names| serde_json::from_value::<Vec<String>>(names).ok()).unwrap_or_default()
+        });
+        let text = |key: &str| options.get(key).and_then(Json::as_str);
+        let choice = match source.as_ref().and_then(Json::as_str) {
+            _ if text("executor") == Some("noop") => return None,
+            Some("none") => return None,
+            Some("auto") => EnvironmentChoice::Auto,
+            Some("local") => EnvironmentChoice::Local,
+            Some(file) => EnvironmentChoice::File(base.join(file)),
+            None if !extras.is_empty() || !groups.is_empty() => EnvironmentChoice::Auto,
+            // An image brings its own packages, which an environment would hide.
+            None if is_version_2 && project.is_some() && text("image").is_none() => {
+                EnvironmentChoice::IfLocked
+            }
+            None => return None,
+        };
+        let workdir = text("workdir").filter(|path| !path.starts_with('/'));
+        let start =
+            project.zip(workdir).map(|(project, below)| project.join(below)).filter(|path| path.is_dir());
+        let directory = start.unwrap_or_else(|| project.unwrap_or(base).to_owned());
+        Some(WantedEnvironment { choice, directory, project: project.map(Path::to_owned), extras, groups })
+    }
+}

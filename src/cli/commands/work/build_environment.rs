@@ -1,0 +1,88 @@
+//! `grey environment`: builds an environment, and runs nothing in it.
+
+use std::path::PathBuf;
+
+use grey_api::JobRequest;
+use grey_taskfile::{JOB_SUBJECT, task_flags};
+
+use super::run::TaskArguments;
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::environment::{Environments, ProjectArguments};
+use crate::cli::error::CliError;
+use crate::cli::files::local_inputs::ReadingArguments;
+use crate::cli::files::upload;
+use crate::cli::output::{Output, table};
+use crate::cli::system::block_on;
+use crate::cli::units::shown_size;
+
+/// The flags of a task that the help lists. The others are accepted, so that those of `grey run` can be copied.
+const LISTED_FLAGS: [&str; 9] =
+    ["project", "extra", "group", "image", "architecture", "constraint", "tier", "sandbox", "gpu"];
+
+/// Subcommands of `grey environment`.
+#[derive(clap::Subcommand)]
+pub enum EnvironmentCommand {
+    /// Build the environment that `grey run` would use with the same flags, and print its layers
+    Build(Box<BuildArguments>),
+}
+
+/// Arguments of `grey environment build`.
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  grey environment build                           build it now, so that the next run starts at once
+  grey environment build --refresh-environment     resolve unpinned requirements again
+  grey environment build requirements.txt --json   print `environment_layers` for a task of the HTTP API")]
+#[command(mut_args = hide_unlisted)]
+pub struct BuildArguments {
+    /// `auto`, `local`, or the path of a lock file, requirements or a script [default: the project's, else `auto`]
+    #[arg(value_name = "SOURCE", conflicts_with = "environment")]
+    source: Option<PathBuf>,
+    #[command(flatten)]
+    task: TaskArguments,
+    #[command(flatten)]
+    setting: ProjectArguments,
+    /// Tenant of the build [default: the context's, else `default`] [env: GREY_TENANT]
+    #[arg(long, short, value_name = "TENANT", help_heading = JOB_SUBJECT)]
+    tenant: Option<String>,
+}
+
+fn hide_unlisted(argument: clap::Arg) -> clap::Arg {
+    const OWN: [&str; 5] = ["source", "tenant", "refresh_environment", "environment_network", "no_defaults"];
+    let is_listed = LISTED_FLAGS.iter().chain(&OWN).any(|name| argument.get_id() == *name);
+    argument.hide(!is_listed)
+}
+
+pub fn environment(command: &EnvironmentCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+    let EnvironmentCommand::Build(arguments) = command;
+    output.must_not_be_names()?;
+    let (mut flags, reading) =
+        (arguments.setting.flags(&arguments.task.0, output)?, ReadingArguments::default());
+    let source = arguments.source.clone().or(flags.environment()?.is_none().then(|| "auto".into()));
+    if let Some((flag, source)) =
+        task_flags().into_iter().find(|flag| flag.long() == "environment").zip(source)
+    {
+        flags.add_path(flag, source);
+    }
+    let (environments, mut inputs) = (Environments::of_flags(&flags, &[], &reading)?, reading.inputs(None));
+    if environments.is_empty() {
+        return Err(
+            CliError::usage("there is no environment to build").hint("name a lock file, `auto` or `local`")
+        );
+    }
+    let tasks = vec![output.during_blocking("reading the inputs", || flags.without_files(&[], &mut inputs))?];
+    let tenant = arguments.tenant.clone().or_else(|| target.tenant());
+    let mut request = JobRequest { tenant, tasks, ..JobRequest::default() };
+    block_on(async {
+        let client = connect(target, output).await?;
+        upload::send(&inputs, &client, output).await?;
+        for built in environments.provide(&mut request, &arguments.setting, (target, &client), output).await?
+        {
+            let layers = built.environment_layers.iter();
+            let rows =
+                Vec::from_iter(layers.map(|layer| vec![layer.digest.clone(), shown_size(layer.size_bytes)]));
+            output.result(&built, || table(&["LAYER", "SIZE"], &rows))?;
+        }
+        Ok(0)
+    })
+}

@@ -1,0 +1,259 @@
+//! Runs the steps of an environment as cached tasks. A step that the cache has costs a lookup, and leaves no job.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use grey_api::{
+    BlobRequest, Client, ErrorCode, FileStatus, InputRequest, JobRequest, TaskRequest, TaskResult, calls,
+};
+use grey_environment::{Content, LAYER_FILE, Step};
+use grey_taskfile::inputs::Inputs;
+
+use super::progress;
+use crate::cli::clock::wall_ms;
+use crate::cli::connection::session::Target;
+use crate::cli::connection::stop_signals::StopSignals;
+use crate::cli::connection::submission::submit_job;
+use crate::cli::error::CliError;
+use crate::cli::files::local_inputs::ReadingArguments;
+use crate::cli::files::upload;
+use crate::cli::output::{Output, harmless};
+
+/// A tenant's default may be meant for tasks of seconds, and packages can take hours to compile.
+const BUILD_TIMEOUT_MS: u64 = 6 * 3_600_000;
+const MAX_LAYER_BYTES: u64 = 64 << 30;
+/// The largest output of a step that the client reads.
+const MAX_READ_BYTES: u64 = 16 << 20;
+/// Only a job renews the retention of a result. Without one, an environment in daily use would expire, and its unpinned
+/// requirements would change.
+const RENEWAL_INTERVAL_MS: u64 = 3 * 24 * 3_600_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// Nothing is submitted or uploaded.
+    LookUp,
+    Build,
+    /// The cache is replaced.
+    Refresh,
+}
+
+/// The cluster and the tenant for which environments are built.
+#[derive(Clone, Copy)]
+pub(super) struct Site<'a> {
+    pub(super) target: &'a Target,
+    pub(super) client: &'a Client,
+    pub(super) tenant: &'a str,
+    pub(super) mode: Mode,
+    pub(super) output: &'a Output,
+}
+
+/// The steps of one environment.
+pub(super) struct Builder<'a> {
+    pub(super) site: Site<'a>,
+    /// The settings of all steps.
+    pub(super) placement: TaskRequest,
+    /// The memory for a step that exceeds the default cap.
+    more_memory_bytes: Option<u64>,
+    pub(super) layers: Vec<BlobRequest>,
+    /// The outputs of the accepted steps, by name.
+    outputs: BTreeMap<String, BlobRequest>,
+    /// The number of tasks that have run for this command.
+    pub(super) builds: usize,
+    /// Watching replaces the default action of the signals for good, so it begins with the first job.
+    stops: Option<StopSignals>,
+}
+
+pub(super) fn not_built() -> CliError {
+    CliError::failed("the environment is not built yet")
+}
+
+pub(super) fn output_of<'a>(result: &'a TaskResult, name: &str) -> Option<&'a FileStatus> {
+    result.files.iter().find(|file| file.path == name)
+}
+
+impl<'a> Builder<'a> {
+    pub(super) fn new(site: Site<'a>, placement: TaskRequest, more_memory_bytes: Option<u64>) -> Builder<'a> {
+        let (layers, outputs) = Default::default();
+        Builder { site, placement, more_memory_bytes, layers, outputs, builds: 0, stops: None }
+    }
+
+    /// The result of a step, which may be a failure.
+    pub(super) async fn run(&mut self, step: &Step) -> Result<TaskResult, CliError> {
+        let mut inputs = ReadingArguments::default().inputs(None);
+        let task = self.task(step, &mut inputs)?;
+        let larger =
+            self.more_memory_bytes.map(|bytes| TaskRequest { memory_bytes: Some(bytes), ..task.clone() });
+        for task in [&task].into_iter().chain(&larger) {
+            match self.look_up(task).await? {
+                Some(hit) if self.needs_renewal(&hit).await => {
+                    return self.submit(task, &inputs, "renewing").await;
+                }
+                Some(hit) => return Ok(hit),
+                None => {}
+            }
+        }
+        if self.site.mode == Mode::LookUp {
+            return Err(not_built());
+        }
+        let result = self.submit(&task, &inputs, "building").await?;
+        match larger.filter(|_| result.outcome == "out_of_memory") {
+            Some(larger) => self.submit(&larger, &inputs, "using the task's memory for").await,
+            None => Ok(result),
+        }
+    }
+
+    /// Lets later steps and tasks use the outputs of a step.
+    pub(super) async fn accept(&mut self, result: &TaskResult) -> Result<(), CliError> {
+        self.site.client.call(calls::keep_outputs_as_blobs(&result.task)).await?;
+        let blob =
+            |file: &FileStatus| BlobRequest { digest: file.digest.clone(), size_bytes: file.size_bytes };
+        self.outputs.extend(result.files.iter().map(|file| (file.path.clone(), blob(file))));
+        self.layers.extend(output_of(result, LAYER_FILE).map(blob));
+        if self.placement.architecture.is_none() {
+            self.placement.architecture.clone_from(&result.architecture);
+        }
+        Ok(())
+    }
+
+    /// A small output of a step, unless it is missing or empty.
+    pub(super) async fn read(&self, result: &TaskResult, name: &str) -> Result<Option<Bytes>, CliError> {
+        let Some(file) = output_of(result, name).filter(|file| file.size_bytes > 0) else { return Ok(None) };
+        if file.size_bytes > MAX_READ_BYTES {
+            return Err(CliError::failed(format!(
+                "`{name}` of {} has more than {MAX_READ_BYTES} bytes",
+                result.task
+            )));
+        }
+        Ok(Some(self.site.client.call(calls::get_task_output(&result.task, file.number.into())).await?))
+    }
+
+    fn task(&self, step: &Step, inputs: &mut Inputs) -> Result<TaskRequest, CliError> {
+        let input = |(path, content): (&String, &Content)| -> Result<InputRequest, CliError> {
+            let BlobRequest { digest, size_bytes } = match content {
+                Content::File(file) => return Ok(inputs.add_item(file, path)?),
+                Content::Bytes(bytes) => inputs.add_bytes(bytes.clone()),
+                Content::Output(name) => {
+                    let missing =
+                        || CliError::failed(format!("no step of the environment has written `{name}`"));
+                    self.outputs.get(name).cloned().ok_or_else(missing)?
+                }
+            };
+            Ok(InputRequest { path: path.clone(), digest, size_bytes, executable: false })
+        };
+        let mut name = format!("environment: {}", harmless(&step.name));
+        name.truncate(name.floor_char_boundary(grey_request::limits::NAME_BYTES));
+        Ok(TaskRequest {
+            name: Some(name),
+            command: [TaskRequest::OWN_BINARY.to_owned()].into_iter().chain(step.arguments.clone()).collect(),
+            env: step.variables.clone(),
+            secret_env: step.secrets.iter().map(|(name, secret)| (name.clone(), secret.0.clone())).collect(),
+            inputs: step.inputs.iter().map(input).collect::<Result<_, _>>()?,
+            outputs: step.outputs.clone(),
+            environment_layers: if step.in_environment { self.layers.clone() } else { Vec::new() },
+            cache: Some(if self.site.mode == Mode::Refresh { "refresh" } else { "always" }.to_owned()),
+            timeout_ms: Some(BUILD_TIMEOUT_MS),
+            // A visitor could read the credentials, and the result would not be cached.
+            enter: Some(false),
+            ..self.placement.clone()
+        })
+    }
+
+    async fn look_up(&self, task: &TaskRequest) -> Result<Option<TaskResult>, CliError> {
+        if self.site.mode == Mode::Refresh {
+            return Ok(None);
+        }
+        match self.site.client.call(calls::look_up_task(task).tenant(self.site.tenant)).await {
+            Err(error) if error.problem().is_some_and(|problem| problem.code == ErrorCode::NotFound) => {
+                Ok(None)
+            }
+            found => found.map(Some).map_err(|error| refused(error.into())),
+        }
+    }
+
+    async fn needs_renewal(&self, hit: &TaskResult) -> bool {
+        let (client, is_old) =
+            (self.site.client, |at_ms: u64| wall_ms().saturating_sub(at_ms) > RENEWAL_INTERVAL_MS);
+        if self.site.mode != Mode::Build || !is_old(hit.started_at_ms) {
+            return false;
+        }
+        // The result names the job that has computed it, and its task is that of the latest renewal.
+        let Ok(holder) = client.call(calls::get_task(&hit.task)).await else { return false };
+        client.call(calls::get_job(&holder.job)).await.is_ok_and(|job| is_old(job.created_at_ms))
+    }
+
+    /// A running task reserves its output limit in the storage quota. Half of the free part leaves room for other tasks.
+    async fn output_limit_bytes(&self) -> u64 {
+        let free = self.site.client.call(calls::get_tenant(self.site.tenant)).await.ok().and_then(|tenant| {
+            let stored = tenant
+                .stored
+                .iter()
+                .flat_map(|kept| [kept.logs_bytes, kept.results_bytes, kept.inputs_bytes]);
+            Some(stored.fold(tenant.quota.limits.max_storage_bytes?, u64::saturating_sub))
+        });
+        free.map_or(MAX_LAYER_BYTES, |free| (free / 2).clamp(1, MAX_LAYER_BYTES))
+    }
+
+    /// Runs a task as a job. A signal cancels it.
+    async fn submit(
+        &mut self,
+        task: &TaskRequest,
+        inputs: &Inputs,
+        action: &str,
+    ) -> Result<TaskResult, CliError> {
+        let Site { target, client, tenant, output, .. } = self.site;
+        let request = JobRequest {
+            name: task.name.clone().unwrap_or_default(),
+            tenant: Some(tenant.to_owned()),
+            tasks: vec![TaskRequest {
+                output_limit_bytes: Some(self.output_limit_bytes().await),
+                ..task.clone()
+            }],
+            ..JobRequest::default()
+        };
+        let stops = self.stops.take().map_or_else(StopSignals::watch, Ok)?;
+        let stops = self.stops.insert(stops);
+        tokio::select! {
+            sent = upload::send(inputs, client, output) => sent?,
+            () = stops.recv() => return Err(interrupted(stops)),
+        }
+        let submit = async || submit_job(target, client, &request, None, output).await;
+        let created = stops.during(upload::resending(inputs, client, output, submit), output).await;
+        let task = created.ok_or_else(|| interrupted(stops))?.map_err(refused)?.first_task;
+        output.note(&format!("{action} the {} ({task})", request.name));
+        let status = tokio::select! {
+            status = progress::wait(client, &task, output) => status?,
+            () = stops.recv() => {
+                tokio::select! {
+                    cancelled = client.call(calls::cancel_task(&task)) => cancelled.map(drop)?,
+                    () = stops.recv() => output.note(&format!("the build may continue; `grey cancel {task}` stops it")),
+                }
+                return Err(interrupted(stops));
+            }
+        };
+        let is_final =
+            |result: &&TaskResult| status.state == if result.exit_code == 0 { "completed" } else { "failed" };
+        let result = status.last_result().filter(is_final).cloned().ok_or_else(|| {
+            let why =
+                status.reason.as_ref().map(|reason| format!(": {}", harmless(reason))).unwrap_or_default();
+            CliError::failed(format!("the environment was not built: {task} {}{why}", status.state))
+        })?;
+        self.builds += usize::from(result.cached_from.is_none());
+        if let Some(reason) = result.not_cached.as_ref().filter(|_| result.exit_code == 0) {
+            output.line_on_stderr(&format!("later commands cannot use this build: {}", harmless(reason)));
+        }
+        Ok(result)
+    }
+}
+
+fn interrupted(stops: &StopSignals) -> CliError {
+    let error = CliError::failed("the build of the environment was interrupted, so no task was submitted");
+    CliError { exit_status: stops.exit_status, ..error }
+}
+
+/// The user has not written the task that the cluster refuses.
+fn refused(error: CliError) -> CliError {
+    let message = format!("the environment cannot be built: {}", error.message.replace("tasks[0].", ""));
+    let local =
+        message.contains("network").then(|| "--environment local sends the one on this machine".to_owned());
+    CliError { message, hint: local.or(error.hint), ..error }
+}

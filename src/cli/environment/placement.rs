@@ -1,0 +1,97 @@
+//! Where the environment of a task is built. All of this is in the build's cache key, so it has nothing that users change
+//! between runs, such as cores and GPUs.
+
+use grey_api::{Capacity, ConstraintsRequest, EqualWorkers, TaskRequest};
+
+/// The architecture for which most packages exist.
+const COMMON_ARCHITECTURE: &str = "x86_64";
+
+/// The workers that could run a task, as far as their list tells.
+pub(super) fn suitable<'a>(
+    task: &'a TaskRequest,
+    capacity: &'a Capacity,
+) -> impl Iterator<Item = &'a EqualWorkers> {
+    let (devices, _) = grey_request::devices(task).unwrap_or_default();
+    capacity.workers.iter().filter(move |workers| {
+        let mut labels = task.constraints.iter().flat_map(|constraints| &constraints.labels);
+        labels.all(|(key, value)| workers.labels.get(key) == Some(value))
+            && devices
+                .iter()
+                .all(|kind| workers.devices.get(&kind.name).is_some_and(|count| *count >= kind.count))
+            && task.cpu_millicores <= Some(workers.cpu_millicores)
+            && task.memory_bytes <= Some(workers.memory_bytes)
+    })
+}
+
+/// `None` without a suitable worker. The first build then decides.
+fn architecture(task: &TaskRequest, capacity: &Capacity) -> Option<String> {
+    let ranked = suitable(task, capacity).filter_map(|workers| {
+        let name = workers.architecture.as_ref()?;
+        Some((!(workers.present && workers.open), name != COMMON_ARCHITECTURE, name))
+    });
+    task.architecture.clone().or_else(|| ranked.min().map(|(.., name)| name.clone()))
+}
+
+/// The settings that the builds for a task share. A build runs the code of packages, and the task trusts its result, so it
+/// gets the task's isolation and tier.
+pub(super) fn of(task: &TaskRequest, capacity: &Capacity, network: Option<&str>) -> TaskRequest {
+    let mut constraints = task.constraints.clone().unwrap_or_default();
+    let is_full =
+        [&capacity.sandbox, &constraints.sandbox].iter().any(|level| level.as_deref() == Some("full"))
+            || matches!(task.network.as_deref(), Some("none" | "internet"))
+            || task.image.is_some()
+            || !(task.trees.is_empty() && task.mounts.is_empty());
+    if is_full {
+        constraints.sandbox = Some("full".to_owned());
+    }
+    TaskRequest {
+        architecture: architecture(task, capacity),
+        constraints: Some(constraints).filter(|constraints| *constraints != ConstraintsRequest::default()),
+        network: network.or(is_full.then_some("internet")).map(str::to_owned),
+        image: task.image.clone(),
+        image_layers: task.image_layers.clone(),
+        ..TaskRequest::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn placed(task: Value, sandbox: &str, network: Option<&str>) -> TaskRequest {
+        let workers = |architecture: &str, gpus: u32| {
+            json!({
+                "names": [], "present": true, "open": true, "cpu_millicores": 4000, "held_cpu_millicores": 0,
+                "memory_bytes": 1 << 30, "devices": { "gpu": gpus }, "labels": {}, "architecture": architecture,
+            })
+        };
+        let workers = [workers("aarch64", 1), workers("x86_64", 0)];
+        let capacity = json!({ "tenant": "a", "host_network": true, "fixed": false, "sandbox": sandbox, "workers": workers });
+        of(&serde_json::from_value(task).unwrap(), &serde_json::from_value(capacity).unwrap(), network)
+    }
+
+    #[test]
+    fn build_has_the_architecture_of_the_workers_that_suit_the_task_and_none_of_its_resources() {
+        let only = |name: &str| TaskRequest { architecture: Some(name.to_owned()), ..TaskRequest::default() };
+        assert_eq!(placed(json!({ "cpu_millicores": 2000 }), "none", None), only("x86_64"));
+        assert_eq!(placed(json!({ "gpu_milli": 1000 }), "none", None), only("aarch64"));
+        assert_eq!(placed(json!({ "architecture": "s390x" }), "none", None), only("s390x"));
+        assert_eq!(placed(json!({ "gpu_milli": 2000 }), "none", None), TaskRequest::default());
+    }
+
+    #[test]
+    fn build_is_as_isolated_as_its_task_and_has_a_network() {
+        for (task, sandbox, flag, network) in [
+            (json!({}), "full", None, "internet"),
+            (json!({ "network": "none" }), "none", None, "internet"),
+            (json!({ "mounts": [{ "name": "data" }] }), "none", Some("host"), "host"),
+        ] {
+            let build = placed(task, sandbox, flag);
+            assert_eq!(build.network.as_deref(), Some(network));
+            assert_eq!(build.constraints.unwrap().sandbox.as_deref(), Some("full"));
+            assert!(build.mounts.is_empty());
+        }
+    }
+}

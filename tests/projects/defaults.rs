@@ -1,0 +1,177 @@
+//! `grey init`, and the defaults of a project.
+
+use std::path::Path;
+use std::process::Command;
+
+use grey_testkit::{Home, Ran, grey_binary, require};
+
+/// A user at a shell, in the directory `app`.
+pub(super) struct Author {
+    pub(super) home: Home,
+    pub(super) variables: Vec<(String, String)>,
+}
+
+impl Author {
+    pub(super) fn new() -> Author {
+        let home = Home::new();
+        std::fs::create_dir_all(home.path("app/sub")).unwrap();
+        Author { home, variables: Vec::new() }
+    }
+
+    pub(super) fn command(&self, script: &str) -> Command {
+        let script = format!("grey() {{ \"$0\" \"$@\"; }}; cd app; {script}");
+        let mut command = self.home.command_of(Path::new("sh"), &["-ec", &script, grey_binary()]);
+        command.envs(self.variables.clone());
+        command
+    }
+
+    #[track_caller]
+    pub(super) fn exits(&self, status: i32, script: &str) -> Ran {
+        let ran = Ran::of(self.command(script).output().unwrap());
+        assert_eq!(ran.status, status, "{script}\n{}{}", ran.text, ran.errors);
+        ran
+    }
+
+    #[track_caller]
+    pub(super) fn prints(&self, script: &str, expected: &str) {
+        let ran = self.exits(0, script);
+        assert_eq!(ran.text, expected, "{script}\n{}", ran.errors);
+    }
+
+    #[track_caller]
+    pub(super) fn says(&self, status: i32, script: &str, expected: &str) {
+        let Ran { text, errors, .. } = self.exits(status, script);
+        assert!(errors.contains(expected) || text.contains(expected), "{script}\n{text}{errors}");
+    }
+
+    pub(super) fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.home.path("app").join(name), text).unwrap();
+    }
+}
+
+#[test]
+fn run_works_as_a_shell_does_in_any_directory_of_the_project() {
+    let user = Author::new();
+    user.prints("echo top > a; echo below > sub/a; echo outside > ../b; grey run ls", "");
+    user.says(
+        0,
+        "grey init; echo 'env = { A = 1, B = 2 }' >> grey-project.toml; grey init",
+        "stays as it is",
+    );
+    user.prints("grey run -e B=3 printenv A B", "1\n3\n");
+    user.prints(
+        "cd sub; grey run --in ../../b sh -c 'cat a ../a b > c; echo new >> ../a'; cat c ../a",
+        "below\ntop\noutside\ntop\nnew\n",
+    );
+    user.prints("cd sub; grey run --out d touch d e; ls", "a\nc\nd\n");
+    user.prints("grey run --no-defaults ls; GREY_NO_DEFAULTS=1 grey run ls", "");
+    user.prints("grey run --project sub sh -c 'cat a; touch f'; find . -name f", "below\n");
+    user.says(2, "echo sub > .gitignore; cd sub; grey run ls", "the project leaves out `sub`");
+}
+
+#[test]
+fn map_finds_the_files_of_its_lines_from_a_subdirectory() {
+    let user = Author::new();
+    user.prints(
+        "grey init; echo '*.big' > .gitignore; echo 1 > sub/a; echo 2 > a; echo 3 > sub/b.big; echo 4 > ../c",
+        "",
+    );
+    user.prints(
+        r"cd sub; printf 'a\n../a\nb.big\n../../c\n' | grey map cat {} ../a",
+        "1\n2\n2\n2\n3\n2\n4\n2\n",
+    );
+}
+
+#[test]
+fn submit_and_verify_read_a_task_file_with_the_same_defaults() {
+    let user = Author::new();
+    user.prints(
+        "grey init; echo 'env = { A = 1 }' >> grey-project.toml; cd sub; echo below > a
+         grey run --print-task-file sh -c 'cat a; echo $A' > job.toml
+         cd ../..; grey submit app/sub/job.toml --wait --results out >&2; cat out/t1/stdout
+         grey job proof j1 --bundle job.bundle --commands >&2",
+        "below\n1\n",
+    );
+    let verify = "grey verify --strict ../job.bundle --task-file sub/job.toml --results ../out";
+    user.says(0, verify, "Everything was compared");
+    user.says(1, &format!("{verify} --no-defaults"), "another value of `A`");
+}
+
+#[test]
+fn defaults_cannot_ask_for_anything_outside_of_the_project() {
+    let user = Author::new();
+    user.prints("echo private > ../key; ln -s ../key linked.txt", "");
+    for (top, default, said) in [
+        ("tenant = 'a'", "", "`tenant`"),
+        ("context = 'a'", "", "`context`"),
+        ("notify = 'http://127.0.0.1:9'", "", "`notify`"),
+        ("task = [{ command = ['true'] }]", "", "`task`"),
+        ("", "secrets = ['A']", "use --secret or"),
+        ("", "secret_files = ['A']", "--secret-file"),
+        ("", "mounts = ['data']", "--mount"),
+        ("", "network = 'host'", "the host's network"),
+        ("", "workdir = '/'", "--workdir"),
+        ("", "trees = { '/opt/a' = '..' }", "--tree"),
+        ("", "inputs = ['../key']", "`defaults.inputs`"),
+        ("", "env = ['HOME']", "a table of keys and values"),
+        ("", "project = '..'", "their own directory"),
+        ("", "environment = 'local'", "outside of the project"),
+        ("", "environment = '../key'", "only files that are in it"),
+        ("", "environment = 'linked.txt'", "only files that are in it"),
+        ("", "image = 'linked.txt'", "only files that are in it"),
+        ("", "image = 's3://bucket/a.tar'", "only files that are in it"),
+    ] {
+        user.write("grey-project.toml", &format!("version = 2\n{top}\n[defaults]\n{default}"));
+        user.says(2, "grey run --print-task-file true", said);
+    }
+    user.says(2, "ln -sf ../key grey-project.toml; grey run --dry-run", "no symlink");
+    user.says(2, "HOME=$PWD/sub grey init sub", "the directory of one project");
+}
+
+#[test]
+fn symlinks_bring_files_from_elsewhere_only_if_the_user_names_the_project() {
+    let user = Author::new();
+    user.prints(
+        "grey init; mkdir ../keys; echo private > ../keys/a; echo own > sub/a
+         ln -s ../keys directory; ln -s ../keys/a file; ln -s sub/a inner",
+        "",
+    );
+    let read = "sh -c 'cat inner file directory/a; true'";
+    let ran = user.exits(0, &format!("grey run -q {read}"));
+    assert_eq!(ran.text, "own\n");
+    assert!(
+        ran.errors.contains("the symlink file is left out: it leads out of the project"),
+        "{}",
+        ran.errors
+    );
+    user.prints(
+        &format!("grey run --print-task-file {read} | grey submit - --wait >&2; grey logs t2"),
+        "own\n",
+    );
+    user.prints(&format!("grey run --project . {read}"), "own\nprivate\nprivate\n");
+}
+
+#[test]
+fn defaults_of_another_user_count_only_in_directories_of_that_user() {
+    if !require("root") {
+        return;
+    }
+    let user = Author::new();
+    let ran = user.exits(0, "grey init; chown 65534 grey-project.toml; cd sub; grey run --dry-run");
+    assert!(ran.text.is_empty() && ran.errors.contains("belongs to another user"), "{ran:?}");
+    user.says(0, "chown 65534 . sub; cd sub; grey run --dry-run", "1 file(s)");
+}
+
+#[test]
+fn missing_module_or_program_gets_a_hint_in_a_project_with_a_lock_file() {
+    const HINT: &str = "without the packages of requirements.txt; after `grey init`";
+    let (user, import) =
+        (Author::new(), "sh -c 'echo ModuleNotFoundError: No module named tiny >&2; exit 1'");
+    assert!(!user.exits(1, &format!("grey run {import}")).errors.contains("grey init"));
+    user.write("requirements.txt", "tiny\n");
+    user.says(1, &format!("grey run {import}"), HINT);
+    user.says(127, "grey run no-such-program", HINT);
+    user.says(1, &format!("echo a | grey map {import}"), HINT);
+    user.says(1, &format!("grey run --print-task-file {import} | grey submit - --wait"), HINT);
+    assert!(!user.exits(1, "grey run false").errors.contains(HINT));
+}
