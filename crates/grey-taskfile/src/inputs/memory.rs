@@ -24,7 +24,7 @@ pub(super) fn new_key() -> DigestBuilder {
 
 /// The records in a directory; the default has none.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
+pub struct Memory {
     directory: Option<PathBuf>,
     /// Whether records are only written.
     rehashes: bool,
@@ -33,13 +33,13 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    pub(super) fn open(directory: Option<PathBuf>, rehashes: bool) -> Memory {
+    pub fn open(directory: Option<PathBuf>, rehashes: bool) -> Memory {
         directory.iter().for_each(|directory| remove_old_records(directory));
         Memory { directory, rehashes, devices: RefCell::default() }
     }
 
     /// The present stamp of a file for which a directory has listed these facts.
-    pub(super) fn stamp(&self, path: &Path, facts: &Metadata) -> Stamp {
+    pub fn stamp(&self, path: &Path, facts: &Metadata) -> Stamp {
         let (listed, mut devices) = (Stamp::of(facts), self.devices.borrow_mut());
         if self.directory.is_none()
             || devices.get(&listed.device).is_some_and(|kind| *kind != FileSystem::Other)
@@ -53,7 +53,7 @@ impl Memory {
     }
 
     /// The record under a key. Without one, `compute` makes it, and says whether all stamps in the key were reliable.
-    pub(super) fn recall<E>(
+    pub fn recall<E>(
         &self,
         key: DigestBuilder,
         compute: impl FnOnce() -> Result<(Vec<u8>, bool), E>,

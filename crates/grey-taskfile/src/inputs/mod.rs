@@ -20,7 +20,7 @@ pub use content::{Inputs, Upload};
 pub use directories::summary_of_results;
 pub use images::{DEFAULT_REGISTRY, ImageName, Registries, ResolvedImage};
 pub use local::{LocalSettings, Originals, PathContent, Previewed};
-pub use memory::remove_old_records;
+pub use memory::{Memory, remove_old_records};
 pub use objects::{Location, ObjectCopy, Objects, is_object};
 pub use platform::{identity, is_executable, is_pipe, private};
 pub use reading::{read_all, read_bounded};
