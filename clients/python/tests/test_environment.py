@@ -80,6 +80,30 @@ def test_local_environment_reaches_workers_whose_python_lacks_it(client, python,
     assert second.startswith("the worker has no module `greeting`.")
 
 
+BELOW_FULL = """
+import os, sys, grey
+
+def use():
+    import greeting, tool
+    return greeting.hello(), tool.NAME, greeting.__file__.startswith(os.environ["GREY_ENVIRONMENT"])
+
+client = grey.Client()
+# The executor sees a remote cluster whose workers have only the lowest level.
+workers = [{**one, "sandbox": "process"} for one in client.get_capacity()["workers"]]
+client.get_capacity = lambda tenant: {"fixed": False, "workers": workers}
+with grey.Executor(client, options=grey.Options(environment="local")) as executor:
+    call = executor.submit(use)
+print(*call.result(), client.wait_task(call.task)["result"]["sandbox"] != "full")
+"""
+
+
+def test_local_environment_reaches_workers_below_the_level_full(client, python, tmp_path):
+    client.cluster()
+    write(tmp_path, {"own/program.py": BELOW_FULL})
+    ran = subprocess.run([python, tmp_path / "own/program.py"], capture_output=True, text=True, check=False)
+    assert ran.stdout == "hello tool True True\n", ran.stderr
+
+
 EDITABLE = """
 import importlib, pathlib, grey, reader
 
@@ -200,6 +224,7 @@ def test_wrong_surroundings_are_refused_where_they_are_written(tmp_path):
         ({"secrets": "WORD"}, "write a list"),
         ({"trees": ["set"]}, "write a dictionary"),
         ({"environment": "remote"}, 'write "local"'),
+        ({"environment": "local", "extras": ["gpu"]}, "`extras` needs an environment from a lock file"),
         ({"image": tmp_path / "missing.tar"}, "`image`: there is no file"),
         ({"trees": {"/opt/set": tmp_path / "missing"}}, "`trees`: there is no file"),
     ):

@@ -48,20 +48,21 @@ WITHOUT_OPTION = {
 }
 # They decide which content the members with files name.
 READING = {"keep_links", "rehash"}
+OF_ENVIRONMENT = {"environment", "extras", "groups", "refresh_environment"}
 
 
 def test_each_member_of_a_task_has_an_option_or_is_excluded():
     assert set(TASK_MEMBERS) == set(types.TaskRequest.__annotations__)
     left = set(TASK_MEMBERS) - {*options.MEMBERS.values(), *options.UPLOADED, "constraints", "cache"}
-    # `project` and `outputs` set these.
-    left -= {"directories", "optional_outputs"}
+    # `project`, `environment` and `outputs` set these.
+    left -= {"directories", "environment_layers", "optional_outputs"}
     assert left == WITHOUT_OPTION, "add a field to `Options`, or the member to this list"
 
 
 def test_each_option_sets_a_member_of_a_task():
     names = {field.name for field in dataclasses.fields(grey.Options)}
     constraints = set(types.ConstraintsRequest.__annotations__)
-    assert names - {*options.MEMBERS, *options.UPLOADED} == {*constraints, "environment", "cache", *READING}
+    assert names - {*options.MEMBERS, *options.UPLOADED} == {*constraints, *OF_ENVIRONMENT, "cache", *READING}
 
 
 def test_request_has_each_option_in_the_form_of_the_api():

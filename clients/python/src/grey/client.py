@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import dataclasses
 import hashlib
 import io
 import json
@@ -20,7 +21,7 @@ from os import PathLike
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, cast
 
-from . import cluster, programs
+from . import builds, cluster, programs
 from .bucket import Bucket
 from .errors import (
     AttemptEndedError,
@@ -38,6 +39,7 @@ from .transport import HELD_AFTER, RETRY_DEADLINE, BrokenBodyError, DeadlineErro
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
+    from .options import Options
     from .types import (
         BlobCreated,
         CancelResponse,
@@ -189,6 +191,14 @@ class Client(Operations):
         if within_quota:
             job["within_quota"] = True
         return cast("JobCreated", self.request("POST", "/v1/jobs", json=job, key=key or uuid.uuid4().hex))
+
+    def build_environment(self, options: Options) -> TaskRequest:
+        """Build the `environment` of these options. Returns the members with which a task of `submit` gets it."""
+        if not options.environment_source or options.project:
+            raise ConfigurationError("`build_environment` needs options with `environment`, and without `project`")
+        selected = dataclasses.replace(self._transport.cluster, tenant=self.tenant)
+        built = builds.build(selected, builds.arguments_of(options), refresh=options.refresh_environment)
+        return cast("TaskRequest", built.members)
 
     def upload(self, content: bytes | str | PathLike[str] | IO[bytes]) -> BlobCreated:
         """Upload bytes, the file of a path, or an open binary file or pipe, for `inputs` and `stdin` of tasks.

@@ -28,7 +28,7 @@ from .futures.future import Future
 from .futures.mapped import Backlog, MappedCall, Mapping
 from .futures.progress import REDRAW_SECONDS, Progress
 from .options import Options, whole_number
-from .scheduling.calls import Call, Function
+from .scheduling.calls import Call, Function, shortened
 from .scheduling.scheduler import Scheduler
 from .scheduling.state import State
 from .scheduling.tasks import TaskBuilder
@@ -51,7 +51,6 @@ F = TypeVar("F", "Future[Any]", MappedCall)
 LAST_CANCEL_SECONDS = 3.0
 # The size of the first block of calls that `map` submits. Each further block is twice as large.
 FIRST_BLOCK = 256
-MAX_NAME_BYTES = 128
 # Calls import this package from the archive of their task.
 IS_IN_CALL = Path(__file__).parents[1].name == MODULES
 NESTED_HINT = "return values, and submit calls with them from your program; futures can be arguments of other calls"
@@ -82,8 +81,9 @@ class Executor(futures.Executor):
         """Create an executor. The first call opens the connection, and starts a local cluster if necessary.
 
         `max_workers` is the most calls of this executor that run at once; by default the cluster decides. `options` are
-        for functions without their own. `python` is the interpreter on the workers: by default this one if the cluster
-        is on this machine, else `python3.X` of the same version. `modules` are sent although nothing has imported them.
+        for functions without their own. `python` is the interpreter on the workers: by default that of `environment`,
+        or this one if the cluster is on this machine, else `python3.X` of the same version. `modules` are sent although
+        nothing has imported them.
         Each process runs `initializer(*initargs)` before its first call. `echo` prints the output of calls here; it is
         on in notebooks.
         """
@@ -213,7 +213,9 @@ class Executor(futures.Executor):
                         chunk = next(_chunks) if chunksize > 1 and number % chunksize == 0 else chunk
                         accepted.append(future := new(function.name))
                         calls.append(Call(future, function, arguments, chunk))
-                for _, equal in itertools.groupby(calls, key=operator.attrgetter("function.files")):
+                for _, equal in itertools.groupby(
+                    calls, key=operator.attrgetter("function.files", "function.environment")
+                ):
                     self._scheduler.accept(list(equal))
                 if len(calls) < size:
                     return accepted
@@ -305,7 +307,7 @@ class Executor(futures.Executor):
 
     def job_name(self, function: Function) -> str:
         """The name of jobs with calls of a function."""
-        return (self._name or function.name).encode()[:MAX_NAME_BYTES].decode(errors="ignore")
+        return shortened(self._name or function.name)
 
     def is_running(self, future: Future[Any] | MappedCall) -> bool:
         """Whether a call runs."""

@@ -81,8 +81,11 @@ class Options:
     """The file of a container image with Python, whose programs the call sees instead of the worker's."""
     trees: Mapping[str, str | PathLike[str]] = field(default_factory=dict)
     """Archives or directories that the call sees, such as `{"/opt/set": "set.tar"}`."""
-    environment: Literal["local"] | None = None
-    """`"local"` sends the packages that this program can import, and its Python if necessary."""
+    environment: str | PathLike[str] | None = None
+    """`"auto"` or the path of a lock file lets the cluster build the packages and their Python.
+
+    `"local"` sends the packages that this program can import, and its Python if necessary.
+    """
     processes: int | None = None
     """The most processes and threads at the same time."""
     open_files: int | None = None
@@ -121,6 +124,16 @@ class Options:
     """With False, nobody can enter the task of the call by `grey task exec` or `grey task port`."""
     reproducible: bool | None = None
     """With True, each run of a call returns and prints the same bytes, so the cluster may check it by sample."""
+    keep_on_cancel: bool | None = None
+    """With True, `save_files` of a cancelled call gets the `outputs` that it has written by then."""
+    extras: Sequence[str] = ()
+    """The optional dependencies that a built environment has, or `["*"]` for all."""
+    groups: Sequence[str] = ()
+    """The dependency groups that a built environment has. For pixi, the name of its environment."""
+    refresh_environment: bool = False
+    """Whether each executor resolves unpinned requirements again, once."""
+    architecture: str | None = None
+    """The CPU that the worker must have: `"x86_64"` or `"aarch64"`."""
 
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written."""
@@ -141,16 +154,13 @@ class Options:
                 raise ConfigurationError(f"`{what}` is negative; write 0 or more")
         if (self.priority or 0) > MAX_PRIORITY:
             raise ConfigurationError(f"`priority` is {self.priority}; the limit is {MAX_PRIORITY}")
-        if self.environment not in (None, "local"):
-            raise ConfigurationError(f'`environment` is `{self.environment}`; write "local", or leave it out')
-        if self.environment and self.image:
-            raise ConfigurationError("`environment` and `image` both bring a Python", "leave one out")
+        self._check_environment()
         if self.cache not in CACHE_POLICIES:
             raise ConfigurationError(f'`cache` is {self.cache!r}; write True, False, "strict" or "always"')
-        for what in ("keep_links", "rehash", "reproducible"):
+        for what in ("keep_links", "rehash", "keep_on_cancel", "reproducible", "refresh_environment"):
             if (value := getattr(self, what)) not in (None, False, True):
                 raise ConfigurationError(f"`{what}` is {value!r}; write True or False")
-        for what in ("inputs", "outputs"):
+        for what in ("inputs", "outputs", "extras", "groups"):
             if isinstance(value := getattr(self, what), str) or hasattr(value, "__fspath__"):
                 raise ConfigurationError(f"`{what}` is one name, `{value}`; write a list: [{str(value)!r}]")
             if hasattr(value, "__next__"):
@@ -164,6 +174,30 @@ class Options:
             if not source.exists():
                 raise ConfigurationError(f"`{what}`: there is no file or directory {source.absolute()}")
 
+    def _check_environment(self) -> None:
+        if not isinstance(self.environment, (str, os.PathLike, type(None))) or (
+            isinstance(self.environment_source, Path) and not self.environment_source.is_file()
+        ):
+            advice = 'write "local", "auto", or the path of a lock file'
+            raise ConfigurationError(f"`environment` is `{self.environment}`, which is no file; {advice}")
+        if self.environment == "local" and self.image:
+            raise ConfigurationError("`environment` and `image` both bring a Python", "leave one out")
+        for what in ("extras", "groups", "refresh_environment"):
+            if getattr(self, what) and not self.builds_environment:
+                raise ConfigurationError(f"`{what}` needs an environment from a lock file", 'add environment="auto"')
+
+    @functools.cached_property
+    def environment_source(self) -> str | Path | None:
+        """`"auto"`, `"local"`, or the absolute path of the file from which the environment is built."""
+        if self.environment is None or self.environment == "none":
+            return None
+        return str(self.environment) if self.environment in ("auto", "local") else Path(self.environment).absolute()
+
+    @functools.cached_property
+    def builds_environment(self) -> bool:
+        """Whether the cluster builds the environment of a call."""
+        return self.environment_source not in (None, "local")
+
     @functools.cached_property
     def members(self) -> dict[str, Any]:
         """The members of a task."""
@@ -172,7 +206,8 @@ class Options:
     @functools.cached_property
     def key(self) -> str:
         """Equal for equal options."""
-        uploaded = [self.environment, self.archives(), self.files, self.project, list(self.outputs)]
+        environment = [self.environment_source, list(self.extras), list(self.groups), self.refresh_environment]
+        uploaded = [environment, self.archives(), self.files, self.project, list(self.outputs)]
         return json.dumps([self.members, *uploaded, self.keep_links, self.rehash], default=str)
 
     @functools.cached_property

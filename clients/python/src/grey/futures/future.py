@@ -13,13 +13,14 @@ from grey.errors import GreyError, RefusedError
 
 from .hints import with_places
 from .results import ALL_OUTPUT, NO_OUTPUT, Outcome, Output, Place, Stored, load_outcome
-from .saving import save_files
+from .saving import kept_place, save_files
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
     from os import PathLike
 
     from grey.client import Client, Stream
+    from grey.files.originals import Originals
     from grey.shipping.places import Source
     from grey.shipping.values import Value
     from grey.types import ExecutionProof
@@ -53,6 +54,8 @@ class Future(futures.Future[T]):
 
     sources: Mapping[str, Source] | None = None
     """The places that the code of a cached call lacks."""
+    kept_originals: Originals | None = None
+    """The files that were sent, if the call keeps its files after a cancel."""
 
     def __init__(self, executor: Owner, name: str) -> None:
         super().__init__()
@@ -159,8 +162,13 @@ class Future(futures.Future[T]):
         """Wait for the call, and write the files that `Options(outputs=...)` has kept. Returns their paths.
 
         If you have changed one of them since the submission, both versions are kept, and this raises `ConflictError`.
-        An older file of yours moves to `grey-kept`. The files of a failed call are saved with a warning.
+        An older file of yours moves to `grey-kept`. The files of a failed call are saved with a warning, as are those
+        of a cancelled call with `keep_on_cancel`.
         """
+        if self.cancelled() and self._task and self.kept_originals is not None:
+            LOGGER.warning("`%s` was cancelled, so its files may be incomplete", self._name)
+            client = self._executor.client
+            return save_files(client, kept_place(client, self._task, self.kept_originals), Path(directory))
         if (error := self.exception()) is not None:
             LOGGER.warning(
                 "`%s` failed, so its files may be incomplete: %s: %s", self._name, type(error).__name__, error

@@ -6,6 +6,7 @@ import functools
 import hashlib
 import os
 import stat
+import time
 from typing import TYPE_CHECKING
 
 from grey.client import downloaded
@@ -15,16 +16,31 @@ from grey.files.merkle import Merkle
 from grey.output_archive import output_entries
 from grey.worker.formats import KEPT_RESULT, RESULT
 
+from .results import Place
+
 if TYPE_CHECKING:
     from pathlib import Path
 
     from grey.client import Client
+    from grey.files.originals import Originals
     from grey.types import FileStatus
-
-    from .results import Place
 
 # An empty file of this name stands for an empty directory in a list of files.
 DIRECTORY_MARK = ".grey-directory"
+KEPT_POLL_SECONDS = 0.2
+
+
+def kept_place(client: Client, task: str, originals: Originals) -> Place:
+    """Wait until the files of a cancelled call have arrived, or are lost with its worker."""
+    client.wait_task(task)
+    while (status := client.task(task)).get("awaits_files"):
+        time.sleep(KEPT_POLL_SECONDS)
+    # The task may have finished just before its cancel.
+    if not (kept := status.get("kept") or status.get("result")):
+        return Place(task)
+    files = [file for file in kept["files"] if file["path"] not in (RESULT, KEPT_RESULT)]
+    directory = kept.get("directory")
+    return Place(task, files, directory["digest"] if directory else None, originals)
 
 
 def save_files(client: Client, place: Place, top: Path) -> list[Path]:

@@ -21,6 +21,10 @@ if TYPE_CHECKING:
     from grey.shipping.places import Source
     from grey.shipping.values import Value
 
+    from .environments import Environment
+
+MAX_NAME_BYTES = 128
+
 
 class Origin(Protocol):
     """The part of an `Executor` that its threads use. They keep it alive, so that the end of the program finds it."""
@@ -65,11 +69,12 @@ class Function(NamedTuple):
     files: Snapshot | None = None
     submitted_ns: int = 0
     """The time of `files`."""
+    environment: Environment | None = None
 
     @property
     def place(self) -> object:
         """Equal for functions whose calls can share a process or a job."""
-        return self.options.key, self.files
+        return self.options.key, self.files, self.environment
 
 
 @dataclass(eq=False, slots=True)
@@ -124,3 +129,8 @@ def batch_of(
 def number_of_task(task: str) -> int:
     """The number of a task such as `t42`."""
     return int(task.removeprefix("t"))
+
+
+def shortened(name: str) -> str:
+    """A name as far as the cluster takes it."""
+    return name.encode()[:MAX_NAME_BYTES].decode(errors="ignore")

@@ -14,6 +14,7 @@ from .calls import Call, Origin, number_of_task
 from .process import Process, Start
 from .queues import MAX_INPUT_VALUES, Queue
 from .submission import Submitter, smaller_size
+from .tally import Tally
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -185,6 +186,8 @@ class Pool:
             self._next_poll = time.monotonic() + POLL_SECONDS
             for process in [one for one in list(self._processes.values()) if not one.queue.processes][:1]:
                 self._log.check(process.task, process.queue.function.name, process.created_at)
+            for tally in {one.tally for one in list(self._processes.values())}:
+                tally.report_if_due()
         with self.state.changed:
             now = time.monotonic()
             for key, queue in list(self._queues.items()):
@@ -215,7 +218,7 @@ class Pool:
         if (count := min(chunks, len(own) or FIRST_PROCESSES, most - len(own), self.state.room)) > 0:
             self._starting[queue] = count
             self.state.tasks += count
-            threading.Thread(target=self._start, args=(queue, count), name="grey-start", daemon=True).start()
+            threading.Thread(target=self._start, args=(queue, count, now), name="grey-start", daemon=True).start()
 
     def _shrink(self, now: float, polled: dict[Queue, int]) -> None:
         """`polled` has the processes of each queue that had not started before the cluster was asked, if it was."""
@@ -239,13 +242,13 @@ class Pool:
             started = [one for one in self._processes.values() if one.connected_at is not None]
             self.owed = self._room.owed(len(started)) - sum(one.is_retired for one in started)
 
-    def _start(self, queue: Queue, count: int) -> None:
+    def _start(self, queue: Queue, count: int, wanted_at: float) -> None:
         """Submit a job with so many processes, or with fewer if the tenant's quota allows no more at once."""
         started = 0
         try:
             while not started and count:
                 try:
-                    started = self._submit(queue, count)
+                    started = self._submit(queue, count, wanted_at)
                 except Exception as error:  # noqa: BLE001 - the callers get all of them
                     if not (count := smaller_size(error, count)):
                         with self.state.changed:
@@ -260,7 +263,7 @@ class Pool:
                 # Idle processes with other options may have the room.
                 self._next_poll = min(self._next_poll, time.monotonic() + BACKLOG_SECONDS)
 
-    def _submit(self, queue: Queue, count: int) -> int:
+    def _submit(self, queue: Queue, count: int, wanted_at: float) -> int:
         with self.state.changed:
             function = queue.calls[0].function if queue.calls else queue.function
             initializer, submissions = queue.function.initializer, self.state.submissions
@@ -268,7 +271,7 @@ class Pool:
         timeout_ms, starts = self._room.timeout_ms(function.options), list[Start]()
 
         def requests() -> list[TaskRequest]:
-            starts.append(Start(self.builder.workplace(function), values, timeout_ms, submissions))
+            starts.append(Start(self.builder.workplace(function), values, timeout_ms, submissions, wanted_at))
             request = self.builder.process(function, starts[-1].workplace, values, timeout_ms)
             return [{**request, "count": count} if count > 1 else request]
 
@@ -277,7 +280,8 @@ class Pool:
 
         created = self.submitter.submit(requests, self.executor.job_name(function), self.executor.labels, is_wanted)
         first = number_of_task(created["first_task"])
-        processes = [Process(self, queue, f"t{number}", starts[-1]) for number in range(first, first + count)]
+        tally = Tally(self.executor.client, created["job"], function.name)
+        processes = [Process(self, queue, f"t{number}", starts[-1], tally) for number in range(first, first + count)]
         with self.state.changed:
             self._processes |= {process.task: process for process in processes}
         for process in processes:

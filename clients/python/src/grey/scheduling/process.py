@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from .queues import Queue
     from .state import State
     from .submission import Submitter
+    from .tally import Tally
 
 # The intended duration of a batch, and the most by which its size grows from one to the next.
 BATCH_SECONDS = 0.05
@@ -70,17 +71,21 @@ class Start(NamedTuple):
     timeout_ms: int
     submissions: int
     """The executor's submissions before it has read the files."""
+    wanted_at: float
+    """The time at which calls were found waiting for them."""
 
 
 class Process:
     """Takes batches from a queue until it is retired, and reconnects for as long as its task runs."""
 
-    def __init__(self, pool: Owner, queue: Queue, task: str, start: Start) -> None:
+    def __init__(self, pool: Owner, queue: Queue, task: str, start: Start, tally: Tally) -> None:
         self._pool = pool
         self._state = pool.state
         self._client = pool.executor.client
         self.queue = queue
         self.task = task
+        self.tally = tally
+        self._wanted_at = start.wanted_at
         self._workplace, self._timeout_ms, self._checked = start.workplace, start.timeout_ms, start.submissions
         self.created_at = time.monotonic()
         self.connected_at: float | None = None
@@ -127,10 +132,13 @@ class Process:
             is_unused = self.connected_at is None and (self.is_retired or self._state.is_over)
             # Without other calls, the task has no proof to lose, and its state can say what has happened.
             is_only_call = not self._ended_in_all and 0 < len(positions) == len(left)
+            if is_unused and self._state.cancelled_at < self._wanted_at and not self._state.broken:
+                self.tally.spare_tasks.add(self.task)
             if is_unused or is_only_call:
                 self.retire()
                 self._is_cancelled = True
         if is_unused or is_only_call:
+            self.tally.report()
             self._client.cancel_task(self.task)
         elif positions:
             # A new connection sends it again.
@@ -208,6 +216,9 @@ class Process:
     def _abandon(self) -> None:
         """End a task that starts again, as after a drain of its worker. The new process has none of the calls."""
         self._is_cancelled = True
+        # Other tasks take its calls.
+        self.tally.spare_tasks.add(self.task)
+        self.tally.report()
         lost = [*(self._last or ())[:1]] or self.calls[self._ended : self._ended + 1]
         self._ended += bool(lost and not self._last)
         if lost:
@@ -255,9 +266,14 @@ class Process:
             self._size = max(1, min(int(calls_per_batch), BATCH_GROWTH * max(self._size, self._ended)))
             with self._state.changed:
                 self.calls, self._ended = [], 0
-        self._send(message(formats.FINISH))
+        self._finish()
         while True:
             self._receive()
+
+    def _finish(self) -> None:
+        """Let the process exit. It may be the last one of its job, which takes no report afterwards."""
+        self.tally.report()
+        self._send(message(formats.FINISH))
 
     def _is_spent(self) -> bool:
         """Whether a further call would have too little of the task's time or output limit."""
@@ -355,6 +371,8 @@ class Process:
                 self.retire()
             if self._sent_batch == self._batch and allowed < len(self.calls):
                 self._give_back(allowed)
+        elif kind == formats.LAST:
+            self._finish()
         else:
             is_error = kind == formats.STDERR
             (sys.stderr if is_error else sys.stdout).write(self._decoders[is_error].decode(content))
@@ -364,6 +382,8 @@ class Process:
         for kind, body, traceback, out, err in self._reader.feed(piece):
             call, output = self.calls[self._ended], ((self._ends[0], out), (self._ends[1], err))
             self._ended, self._ended_in_all, self._ends = self._ended + 1, self._ended_in_all + 1, (out, err)
+            if kind != formats.STOPPED:
+                self.tally.count(call.function.name, has_failed=kind not in (formats.VALUE, formats.KEPT))
             if kind in (formats.VALUE, formats.EXCEPTION):
                 settle(call, body, traceback, output, self._place)
                 continue

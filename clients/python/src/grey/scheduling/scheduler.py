@@ -47,12 +47,21 @@ class Scheduler:
         self._pool = Pool(executor, state, builder=builder, submitter=submitter, room=room, single=single, log=log)
         self._recent: deque[list[Value]] = deque(maxlen=RECENT_CALLS)
         self._submitter, self._uploads = submitter, builder.uploads
+        self._environments = builder.environments
         self._snapshots: Snapshots | None = None
 
     def with_files(self, function: Function) -> Function:
-        """The function with the local files of its options, as they are now."""
-        if not function.options.has_files:
-            return function
+        """The function with the local files and the built environment of its options, as they are now."""
+        options = function.options
+        if options.has_files:
+            function = self._with_snapshot(function)
+        if options.builds_environment:
+            self._check_open()
+            project = function.files.members["directories"][0] if function.files and options.project else None
+            function = function._replace(environment=self._environments.take(options, project))
+        return function
+
+    def _with_snapshot(self, function: Function) -> Function:
         self._check_open()
         if self._snapshots is None:
             from grey.inputs import snapshots  # noqa: PLC0415 - calls lack it, and programs without files need not wait
@@ -110,11 +119,17 @@ class Scheduler:
 
     def cancel(self, calls: Iterable[futures.Future[Any] | MappedCall]) -> int:
         """Cancel calls, also while they run. Returns how many had not ended."""
-        cancelled = [call for call in calls if isinstance(call, (Future, MappedCall)) and call.cancel_here()]
+        cancelled = [call for call in calls if isinstance(call, (Future, MappedCall)) and self._cancel(call)]
         if cancelled:
             self._pool.end_cancelled({call.task for call in cancelled})
             self._single.end_cancelled()
         return len(cancelled)
+
+    def _cancel(self, call: Future[Any] | MappedCall) -> bool:
+        # This comes first, because the end of the call wakes the threads that cancel its processes.
+        if not call.done():
+            self.state.cancelled_at = time.monotonic()
+        return call.cancel_here()
 
     def retire(self, task: str) -> None:
         """Let a process end after its present call."""
@@ -131,7 +146,7 @@ class Scheduler:
             calls, in_processes = list(self.state.open), self._pool.futures_in_processes()
         for call in calls:
             if cancels_running or (cancels_waiting and call not in in_processes and not self.is_running(call)):
-                call.cancel_here()
+                self._cancel(call)
             if call.cancelled():
                 self.state.forget(call)
         self._pool.end_cancelled()

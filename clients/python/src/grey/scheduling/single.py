@@ -24,6 +24,7 @@ from .calls import Call, Origin, number_of_task
 from .records import EndedTaskReader, RecordReader, settle
 from .running import RunningTasks
 from .submission import Submitter, smaller_size
+from .tally import UNIT
 from .tasks import TaskBuilder, job_size, ranges
 
 if TYPE_CHECKING:
@@ -123,6 +124,7 @@ class SingleCalls:
     def _submit(self, calls: list[Call]) -> None:
         """Submit tasks as few jobs, or as more if the tenant's quota allows no job of this size."""
         name, size = self._executor.job_name(calls[0].function), job_size(calls[0].function.options.members)
+        labels = {"unit": UNIT, **self._executor.labels}
         while calls:
             part, rest = calls[:size], calls[size:]
             requests, is_awaited = (
@@ -130,7 +132,7 @@ class SingleCalls:
                 functools.partial(any_open, part),
             )
             try:
-                self._submitted(part, self._submitter.submit(requests, name, self._executor.labels, is_awaited))
+                self._submitted(part, self._submitter.submit(requests, name, labels, is_awaited))
             except Exception as error:  # noqa: BLE001 - the callers get all of them
                 if smaller := smaller_size(error, len(part)):
                     size = smaller
@@ -154,6 +156,8 @@ class SingleCalls:
                 call.future.output = ALL_OUTPUT
                 if isinstance(call.future, Future):
                     call.future.sources = call.sources
+                    if call.function.options.keep_on_cancel:
+                        call.future.kept_originals = originals_of(call)
             self._state.changed.notify_all()
         if any(call.future.done() for call in calls):
             with contextlib.suppress(GreyError):
@@ -239,9 +243,7 @@ class SingleCalls:
                     text = self._client.logs(ended.task, stream).decode(errors="replace")
                     getattr(sys, stream).write(with_places(text, call.sources))
             function, reader = call.function, RecordReader(self._state, call.sources)
-            sent, outputs = function.files.sent if function.files else {}, list(function.options.outputs)
-            originals = Originals(sent, function.submitted_ns, names_outputs=outputs != ["**"])
-            place = Place(ended.task, ended.own_files, ended.directory, originals)
+            place = Place(ended.task, ended.own_files, ended.directory, originals_of(call))
             if isinstance(call.future, Future):
                 # A call that crashes or times out keeps its files, too.
                 call.future.place = place
@@ -253,7 +255,7 @@ class SingleCalls:
                     return
                 if function.options.cache and not traceback:
                     ended.warn_of_cache(self._state, function, body)
-                if outputs:
+                if function.options.outputs:
                     ended.warn_of_files(self._state, function)
                 if (result := ended.kept() if kind == KEPT else body) is not None:
                     settle(call, result, traceback, ALL_OUTPUT, place)
@@ -267,3 +269,10 @@ class SingleCalls:
 def any_open(calls: Iterable[Call]) -> bool:
     """Whether one of these calls has not ended."""
     return not all(call.future.done() for call in calls)
+
+
+def originals_of(call: Call) -> Originals:
+    """The local files as they were at the submission of a call."""
+    function = call.function
+    sent = function.files.sent if function.files else {}
+    return Originals(sent, function.submitted_ns, names_outputs=list(function.options.outputs) != ["**"])

@@ -23,6 +23,8 @@ class State:
         # Processes and tasks with a single call, also those that are being submitted.
         self.tasks = 0
         self.submissions = 0
+        # The time of the latest cancel of a call. A process that has waited since then may have been meant for it.
+        self.cancelled_at = 0.0
         self.is_shut = False
         # Whether calls that a process gives back are cancelled instead of queued again.
         self.cancels_returned = False

@@ -14,7 +14,7 @@ import warnings
 import weakref
 from collections import ChainMap
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, Literal, cast
 
 from grey.client import Client, digest_of
 from grey.errors import RefusedError
@@ -23,12 +23,14 @@ from grey.shipping import environment
 from grey.shipping.archives import read_archive
 from grey.shipping.blobs import UPLOAD_SECONDS, Reference, Uploads
 from grey.shipping.bundle import LAUNCHER, PACKAGES, PROJECT, STARTUP, Bundle
+from grey.shipping.layers import read_layers
 from grey.shipping.reading import Reading
 from grey.shipping.values import InCluster, Value
 from grey.worker.formats import BATCH_FILE, BATCH_VARIABLE, PROTOCOL, RESULT, SERVE, SINGLE, VALUE_FILE
 from grey.worker.search_path import SEARCH_VARIABLE
 
-from .calls import Call, Function, Surroundings, Workplace, batch_of
+from .calls import Call, Function, Surroundings, Workplace, batch_of, shortened
+from .environments import Environments
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -69,6 +71,7 @@ class TaskBuilder:
     _values: weakref.WeakKeyDictionary[Value, Reference] = field(default_factory=weakref.WeakKeyDictionary)
     _lock: threading.RLock = field(default_factory=threading.RLock)
     uploads: Uploads = field(init=False)
+    environments: Environments = field(init=False)
     _environment: Surroundings | None = None
     declares_channels: bool = True
     """False once a server has refused that member of a task."""
@@ -76,6 +79,7 @@ class TaskBuilder:
     def __post_init__(self) -> None:
         """Prepare the uploads."""
         self.uploads = Uploads(self.client)
+        self.environments = Environments(self.client)
 
     @property
     def is_here(self) -> bool:
@@ -88,6 +92,7 @@ class TaskBuilder:
             self._uploaded.clear()
             self._values.clear()
             self.uploads.forget()
+            self.environments.forget()
             self._environment = None
 
     def surroundings(self, options: Options, files: Snapshot | None = None) -> Surroundings:
@@ -104,9 +109,11 @@ class TaskBuilder:
     def _surroundings(self, options: Options, members: dict[str, Any]) -> Surroundings:
         trees = list(members.get("trees", ()))
         python, variables = self._default_python(options), dict[str, str]()
-        if options.environment and (own := self._local_environment(options)):
-            python, variables = own.python, own.variables
-            trees += own.members["trees"]
+        if options.builds_environment:
+            python = self.python or "python"
+        elif options.environment == "local" and (own := self._local_environment(options)):
+            python, variables, members = own.python, own.variables, members | own.members
+            trees += own.members.get("trees", ())
         elif self.is_here and not options.is_isolated and "PYTHONPATH" in os.environ:
             # Packages that this process finds there are on the same machine.
             variables = {"PYTHONPATH": os.environ["PYTHONPATH"]}
@@ -115,12 +122,16 @@ class TaskBuilder:
 
     def advice(self, options: Options, python: str) -> str:
         """How to give a Python to calls that did not find `python`."""
+        if options.builds_environment:
+            return f"the environment has no `{python}`; " + (
+                "leave out `python`" if self.python else "add Python to it"
+            )
         if options.image:
             return f"`Executor(python=...)` names the Python of the image, which is now `{python}`"
         advice = f"`Executor(python=...)` names the workers' Python, which is now `{python}`"
-        if options.is_isolated or (self.python and options.environment):
+        if options.is_isolated or (self.python and options.environment_source):
             advice += "; at the level `full`, calls see only system directories of the worker, such as /usr"
-        if not options.environment:
+        if not options.environment_source:
             return advice + ', and `Options(environment="local")` brings yours'
         if self.python:
             return advice + "; leave out `python` to bring yours"
@@ -139,22 +150,47 @@ class TaskBuilder:
 
         Returns None if no worker can show them.
         """
-        if not self._is_current(self._environment) and self._has_isolation():
-            reading = Reading(rehashes=switch(options.rehash, REHASH))
+        if self._is_current(self._environment) or not (form := self._form_of_environment()):
+            return self._environment
+        reading = Reading(rehashes=switch(options.rehash, REHASH))
+        python, own = self.python or VERSION, None if self.python else environment.interpreter()
+        if form == "layers":
+            members, variables = read_layers(reading, environment.packages(), own), {}
+            python = own.program.rpartition("/")[2] if own else python
+        else:
             packages = read_archive(reading, environment.packages(), "the search path of Python")
             trees = [{"path": environment.PACKAGES, **packages._asdict()}]
-            python = self.python or VERSION
-            if own := None if self.python else environment.interpreter():
+            if own:
                 python = own.program
                 trees.append({"path": own.prefix, **read_archive(reading, own.files, own.prefix)._asdict()})
-            self.uploads.ensure(reading.parts)
-            variables = {PACKAGES: environment.PACKAGES}
-            self._environment = Surroundings(python, {"trees": trees}, variables, self.bundle.partial)
+            members, variables = {"trees": trees}, {PACKAGES: environment.PACKAGES}
+        self.uploads.ensure(reading.parts)
+        self._environment = Surroundings(python, members, variables, self.bundle.partial)
         return self._environment
 
     def _is_current(self, surroundings: Surroundings | None) -> bool:
         partial = self.bundle.partial
         return surroundings is not None and (surroundings.partial is partial or surroundings.partial == partial)
+
+    def _form_of_environment(self) -> Literal["trees", "layers"] | None:
+        """How the workers can get this program's packages. Trees keep the paths of this machine, and need `full`."""
+        try:
+            capacity = self.client.get_capacity(tenant=self.client.tenant)
+            levels = {workers.get("sandbox") for workers in capacity["workers"]}
+        except RefusedError:
+            levels = {None}
+        if None in levels:
+            # Servers that do not state the level know no layers either.
+            return "trees" if self._has_isolation() else None
+        if not levels or "full" in levels:
+            return "trees"
+        if capacity["fixed"]:
+            # The calls of a local cluster use the packages where they are.
+            return None
+        # Workers state their architecture once they and the cluster take layers.
+        if any(workers.get("architecture") for workers in capacity["workers"]):
+            return "layers"
+        return "trees" if self._has_isolation() else None
 
     def _has_isolation(self) -> bool:
         """Whether a worker can show archives to tasks."""
@@ -208,14 +244,17 @@ class TaskBuilder:
         }
 
     def _request(
-        self, options: Options, place: Workplace, arguments: Iterable[object], inputs: list[dict[str, Any]]
+        self, function: Function, place: Workplace, arguments: Iterable[object], inputs: list[dict[str, Any]]
     ) -> dict[str, Any]:
-        python, members, variables, _ = place.surroundings
+        options, (python, members, variables, _) = function.options, place.surroundings
+        if function.environment:
+            members = members | self.environments.members(function.environment)
         own = [entry(file.path, self._upload(file.content, file.digest)) for file in place.files]
         return (
             options.members
             | members
             | {
+                "name": shortened(function.name),
                 "command": [python, LAUNCHER, *map(str, arguments)],
                 "env": variables | options.members.get("env", {}),
                 "inputs": [*members.get("inputs", ()), *own, *inputs],
@@ -230,10 +269,10 @@ class TaskBuilder:
 
     def process(self, function: Function, place: Workplace, values: Iterable[Value], timeout_ms: int) -> TaskRequest:
         """The task of a process that starts with these values, and whose calls have this timeout."""
-        options, members = function.options, function.options.members
+        members = function.options.members
         limits = timeout_ms / 1000, members.get("stop_grace_ms", 0) / 1000, members["output_limit_bytes"]
         inputs = [entry(VALUE_FILE.format(value.number), self._store(value)) for value in values]
-        request = self._request(options, place, [SERVE, function.name, *limits], inputs)
+        request = self._request(function, place, [SERVE, function.name, *limits], inputs)
         request["timeout_ms"] = min(timeout_ms + SPARE_TIMEOUT_MS, MAX_TIMEOUT_MS)
         # A further attempt would have none of the calls.
         request["retries"] = {"failure": 0, "infrastructure": 0}
@@ -272,12 +311,12 @@ class TaskBuilder:
             files, modules = self.bundle.stable_files(is_movable=is_movable)
             place = place._replace(files=files)
             call.sources = ChainMap(*(one.sources or {} for one in call.pickles), modules)
-        request = self._request(options, place, [SINGLE, function.name], inputs)
+        request = self._request(function, place, [SINGLE, function.name], inputs)
         # Another interpreter can be a script or an image that sets the variable itself.
         if (
             options.cache
             and place.surroundings.python == sys.executable
-            and not (options.is_isolated or options.environment)
+            and not (options.is_isolated or options.environment_source)
         ):
             if "PYTHONPATH" in request["env"]:
                 request["env"][SEARCH_VARIABLE] = request["env"]["PYTHONPATH"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import io
 import os
 import posixpath
 import stat
@@ -29,12 +30,13 @@ BUFFER_BYTES = 1 << 20
 
 
 class Member(NamedTuple):
-    """A file with its stamp, a symlink with its target, or else a directory."""
+    """A file with its stamp, a symlink with its target, a text, or else a directory."""
 
     name: str
     path: bytes = b""
     stamp: Stamp = ()
     target: str | None = None
+    text: bytes = b""
 
 
 class HashingReader:
@@ -120,11 +122,13 @@ class Archive:
                     is_reliable &= add_file(writer, member, evidence)
                     continue
                 header = tarfile.TarInfo(member.name)
-                if member.target is None:
+                if member.text:
+                    header.size = len(member.text)
+                elif member.target is None:
                     header.type, header.mode = tarfile.DIRTYPE, 0o755
                 else:
                     header.type, header.linkname = tarfile.SYMTYPE, member.target
-                writer.addfile(header)
+                writer.addfile(header, io.BytesIO(member.text))
         return is_reliable
 
     def upload(self, client: Client, expected: Reference) -> None:
@@ -144,11 +148,18 @@ class Archive:
             packed[0].close()
 
 
-def read_archive(reading: Reading, entries: Mapping[str, Path], what: str, *, keeps_links: bool = False) -> Reference:
+def read_archive(
+    reading: Reading,
+    entries: Mapping[str, Path],
+    what: str,
+    *,
+    keeps_links: bool = False,
+    texts: Mapping[str, str] | None = None,
+) -> Reference:
     """Add an archive of these files. Without `keeps_links`, links stay links only if they lead to another entry."""
     if not entries:
         raise ConfigurationError(f"{what} has no files")
-    members = []
+    members = [Member(name, text=text.encode()) for name, text in (texts or {}).items()]
     for name, source in sorted(entries.items()):
         status = os.lstat(path := os.fsencode(source))
         if stat.S_ISLNK(status.st_mode):
@@ -165,7 +176,7 @@ def read_archive(reading: Reading, entries: Mapping[str, Path], what: str, *, ke
         blob, is_reliable = archive.pack(reading.evidence)
         return encoded([blob]), is_reliable
 
-    key = "archive", [(one.name, one.stamp, one.target) for one in members]
+    key = "archive", [(one.name, one.stamp, one.text or one.target) for one in members]
     [blob] = decoded(reading.memory.recall(key, compute))
     reading.parts[blob] = archive
     return blob

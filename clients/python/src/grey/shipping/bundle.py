@@ -64,10 +64,11 @@ import os
 import sys
 
 if sys.version_info[:2] != ({major}, {minor}):
-    sys.stderr.write(
-        "the calls need Python {major}.{minor}, and %s on the worker is Python %d.%d. Name another one: "
-        "grey.Executor(python=\\"/path/to/python{major}.{minor}\\")\\n" % ((sys.executable,) + sys.version_info[:2])
-    )
+    advice = 'Name another one: grey.Executor(python="/path/to/python{major}.{minor}")'
+    if sys.executable.startswith(os.environ.get("GREY_ENVIRONMENT", "none")):
+        advice = "Start your program with the Python of its environment, as `uv run` and `pixi run` do"
+    found = "%s on the worker is Python %d.%d" % ((sys.executable,) + sys.version_info[:2])
+    sys.stderr.write("the calls need Python {major}.{minor}, and %s. %s\\n" % (found, advice))
     sys.exit({status})
 
 

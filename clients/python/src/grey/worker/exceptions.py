@@ -33,7 +33,7 @@ def explained(error: BaseException) -> BaseException:
     name = error.name.partition(".")[0]
     message = (
         f"the worker has no module `{error.name}`. Install it on the worker or in your image, "
-        'or send your packages: grey.Options(environment="local"); '
+        'or send your packages: grey.Options(environment="local"), or "auto" for those of your lock file; '
         f'or, if it is a module of your project, send that: grey.Executor(modules=["{name}"]); '
         f"or name another Python than {sys.executable}: grey.Executor(python=PATH)"
     )

@@ -60,8 +60,8 @@ MESSAGE = Struct("<cI")
 # To a process: the bytes of its records that the client has, a piece of a large value, a batch, one that stays whole
 # however long it takes, calls to stop, and the end.
 HELLO, PIECE, BATCH, CHUNK, STOP, FINISH = b"h", b"p", b"b", b"c", b"s", b"f"
-# From a process: bytes of its records, output, and the state of its latest batch.
-RECORDS, STDOUT, STDERR, STATE = b"r", b"1", b"2", b"n"
+# From a process: bytes of its records, output, the state of its latest batch, and that it ends without being asked.
+RECORDS, STDOUT, STDERR, STATE, LAST = b"r", b"1", b"2", b"n", b"l"
 # A piece begins with the number of its value and its offset, and a batch with its number and that of its calls.
 NUMBERS = Struct("<QQ")
 # The number of the batch, how many of its calls may start, whether the process waits for the next batch, and whether

@@ -23,8 +23,10 @@ class Streams:
         self.flush_c: Callable[[], object] | None = None
         self.standard = {"stdout": sys.stdout, "stderr": sys.stderr}
         # A line in the buffer would be missing in the logs of a running call, and lost when the call is killed.
-        if isinstance(sys.stdout, io.TextIOWrapper):
-            sys.stdout.reconfigure(line_buffering=True)
+        # Without any buffer, as tasks start, each argument of a `print` would cost a system call.
+        for stream in self.standard.values():
+            if isinstance(stream, io.TextIOWrapper):
+                stream.reconfigure(line_buffering=True, write_through=False)
         for descriptor, file in enumerate(files, 1):
             os.dup2(file, descriptor)
 

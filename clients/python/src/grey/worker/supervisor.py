@@ -20,6 +20,7 @@ from .formats import (
     FINISH,
     HELLO,
     KEPT,
+    LAST,
     NUMBERS,
     PIECE,
     PIECE_BYTES,
@@ -53,6 +54,8 @@ ABANDONED_SECONDS = 60.0
 DISCONNECTED_SECONDS = 10.0
 # The time for the handlers of `atexit`, and for the client to read the last results.
 LAST_SECONDS = 10.0
+# The time for the client to count the last calls in the cluster.
+TALLY_SECONDS = 1.0
 TAIL_BYTES = 2000
 NEVER = float("inf")
 # The task's exit status after these records, after SIGTERM, and if a call's output had no room.
@@ -86,7 +89,7 @@ class Supervisor:
         self.told = b""
         self.heard_at = self.told_at = self.call_at = time.monotonic()
         self.take_back_at = self.cancel_at = self.kill_at = NEVER
-        self.is_ending = self.is_spent = False
+        self.is_ending = self.is_spent = self.is_dismissed = False
         # The record of a call that the end of the child interrupts.
         self.verdict: bytes | None = DIED
         self.status = 0
@@ -115,6 +118,10 @@ class Supervisor:
         self.is_ending = True
         while not self.tell() and self.connection and select([], [self.connection.sink], [], LAST_SECONDS)[1]:
             pass
+        if self.connection and not (self.connection.outgoing or self.is_dismissed or self.status == TERMINATED):
+            self.connection.outgoing = memoryview(message(LAST))
+            if self.tell():
+                select([self.connection.source], [], [], TALLY_SECONDS)
         return self.status
 
     def wait(self, seconds: float) -> bool:
@@ -166,7 +173,7 @@ class Supervisor:
                 # A short call ends by itself, and the process stays warm.
                 self.cancel_at = min(self.cancel_at, time.monotonic() + TICK_SECONDS)
         elif kind == FINISH:
-            self.is_ending = True
+            self.is_ending = self.is_dismissed = True
 
     def collect(self) -> None:
         """Count the new records, and write the new output to the task's streams."""
