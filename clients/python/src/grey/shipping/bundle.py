@@ -11,6 +11,7 @@ import importlib
 import io
 import operator
 import os
+import re
 import site
 import sys
 import sysconfig
@@ -392,7 +393,9 @@ def archive(
         for name, source in sorted(contents.items()):
             # Few calls import this package. It needs no source, and `types` is large and only for type checkers.
             is_own, is_types = name.startswith("grey/"), name == "grey/types.py"
-            if is_types or not is_own:
+            if is_types:
+                add(writer, name, re.sub(rb"(?m)^ *#.*\n", b"", source))
+            elif not is_own:
                 add(writer, name, source)
             path = IN_ARCHIVE + name if is_movable and name in sources else str(files.get(name, name))
             if name.endswith(".py") and not is_types and (code := compiled_file(source, path, is_stable=is_stable)):
@@ -404,8 +407,8 @@ def archive(
 def compiled_file(source: bytes, path: str, *, is_stable: bool) -> bytes | None:
     """The `.pyc` file of a source; None if it cannot be imported here either."""
     try:
-        # Without the docstrings of this package, the stable form takes no more storage than the other.
-        optimize = 2 if is_stable and Path(path).is_relative_to(PACKAGE) else -1
+        # The docstrings of this package would count against the storage of each job.
+        optimize = 2 if Path(path).is_relative_to(PACKAGE) else -1
         code = compile(source, path, "exec", dont_inherit=True, optimize=optimize)
     except (SyntaxError, ValueError):
         return None
