@@ -3,15 +3,12 @@
 # The virtual environment needs scikit-learn and Snakemake.
 set -euo pipefail
 tools=$(realpath "$2")/bin
+# shellcheck source=benches/timing.sh
+. "$(dirname "$0")/timing.sh"
 # shellcheck source=benches/local_cluster.sh
 . "$(dirname "$0")/local_cluster.sh"
 rounds=${ROUNDS:-7}
 
-seconds() { # COMMAND...
-  local begun=$EPOCHREALTIME
-  "$@" >log 2>&1 || { cat log >&2; return 1; }
-  awk "BEGIN { print $EPOCHREALTIME - $begun }"
-}
 # The whole machine counts, so that the tracer and the worker do.
 busy() { awk -v ticks="$(getconf CLK_TCK)" '$1 == "cpu" { printf "%.2f", ($2 + $3 + $4 + $7 + $8) / ticks }' /proc/stat; }
 cpu_seconds() { # COMMAND...
@@ -19,10 +16,6 @@ cpu_seconds() { # COMMAND...
   begun=$(busy)
   seconds "$@" >>wall
   awk "BEGIN { print $(busy) - $begun }"
-}
-median() { sort -g "$1" | awk '{ all[NR] = $1 } END { print all[int((NR + 1) / 2)] }'; }
-row() { # NAME FILE BASE_FILE
-  awk "BEGIN { a = $(median "$2"); b = $(median "$3"); printf \"%-44s %.3f s / %.3f s = %.3f\\n\", \"$1\", a, b, a / b }"
 }
 
 task=(-- "$tools/python" -c 'import sklearn.svm')

@@ -12,6 +12,7 @@ mod isolation;
 mod operations;
 mod pipelines;
 mod process;
+mod projects;
 mod proofs;
 mod restart;
 mod sim;

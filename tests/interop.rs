@@ -4,7 +4,9 @@
 
 mod interop {
     mod api_clients;
+    mod backends;
     mod bazel;
+    mod environments;
     mod slurm;
     mod slurm_clients;
     mod story;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The workspace crates that each crate may import. A crate that is not listed may not exist.
-const MAY_IMPORT: [(&str, &[&str]); 26] = [
+const MAY_IMPORT: [(&str, &[&str]); 27] = [
     ("proof", &[]),
     ("core", &["proof"]),
     ("fixtures", &["core"]),
@@ -33,7 +33,8 @@ const MAY_IMPORT: [(&str, &[&str]); 26] = [
     ("ui", &["api", "proof", "request"]),
     ("sim", &["proof", "core", "fixtures", "health", "agent", "replica", "store", "blob", "api"]),
     ("trust", &["core", "proof"]),
-    ("image", &["proof"]),
+    ("environment", &["files", "proof", "taskfile"]),
+    ("image", &["files", "proof"]),
     ("attest", &["core", "proof"]),
     ("wire", &["proof", "core"]),
     ("testkit", &["api", "attest", "proof", "replica", "store", "trust"]),

@@ -107,6 +107,8 @@ type TaskRequest struct {
 	AfterAny []string `json:"after_any,omitempty"`
 	// Whether the array of `items_from` succeeds without files. It is then 1 completed task without a result.
 	AllowEmpty bool `json:"allow_empty,omitempty"`
+	// The CPU that the worker must have, such as `x86_64` or `aarch64`.
+	Architecture string `json:"architecture,omitempty"`
 	// `on` takes an earlier result with the same key while all that it read is unchanged, unless the task has secrets,
 	// mounts or a granted network. `strict` also refuses results of Grey 0.3.0, which did not watch reads. `always`
 	// needs only the same key. `refresh` runs the task, and its result replaces an earlier one.
@@ -124,6 +126,9 @@ type TaskRequest struct {
 	DisconnectMS *uint64 `json:"disconnect_ms,omitempty"`
 	// Whether users may start programs in it and connect to its ports; true when left out.
 	Enter *bool `json:"enter,omitempty"`
+	// The archives of the task's environment, the lowest first: uploads, or output files of the tenant. They work at
+	// every sandbox level.
+	EnvironmentLayers []Content `json:"environment_layers,omitempty"`
 	// Number of equal tasks that start together or not at all, and stop together. It excludes `count` and items.
 	Gang *uint32 `json:"gang,omitempty"`
 	// The least memory of each card in bytes. Without a number of cards, the task gets 1.
@@ -144,6 +149,9 @@ type TaskRequest struct {
 	// Whether the array of `items_from` runs on the files of the successful tasks if others fail. Tasks that need the
 	// whole array are then cancelled.
 	KeepGoing bool `json:"keep_going,omitempty"`
+	// Whether a task that is cancelled while it runs keeps the output files that it has by then. Before an upgrade of
+	// cluster and worker, the task runs without this.
+	KeepOnCancel bool `json:"keep_on_cancel,omitempty"`
 	// Whether a task with an item goes without `GREY_INDEX`, so that the cache finds its result at any position.
 	NoIndex bool `json:"no_index,omitempty"`
 	// Patterns of files to keep that need no match.

@@ -157,6 +157,8 @@ type JobStatus struct {
 	AwaitedJobs *uint64 `json:"awaited_jobs"`
 	// Its completed tasks that were cache hits, if there are any.
 	Cached *uint64 `json:"cached"`
+	// For a job without a name: the command of its first task as one line, cut after 200 characters.
+	Command string `json:"command"`
 	// Whether a user has deleted its logs, output files and inputs.
 	ContentDeleted bool `json:"content_deleted"`
 	// When its last task ended, by the worker's clock.
@@ -169,6 +171,8 @@ type JobStatus struct {
 	StoredBytes *uint64 `json:"stored_bytes"`
 	// The submitter: the name of a token, or `owner` for jobs that came over the node's own socket.
 	Submitter string `json:"submitter"`
+	// Its work as its submitter has counted it.
+	Tally *JobTally `json:"tally"`
 	// Its verified tasks by verdict, if there are any. Lists of jobs do not have it.
 	Verification *VerdictCounts `json:"verification"`
 	// The delivery of its webhook, if it has one. Lists of jobs do not have it.
@@ -192,15 +196,22 @@ type TaskStatus struct {
 	Attempt uint32 `json:"attempt"`
 	// Program and arguments.
 	Command []string `json:"command"`
+	// Whether `kept` is still to come, because the cancelled attempt has not stopped or its files are on their way.
+	AwaitsFiles bool `json:"awaits_files"`
 	// Present while the cluster waits for an attempt whose worker has lost contact.
 	Disconnected *DisconnectedAttempt `json:"disconnected"`
 	// Names the latest attempt whose last checkpoint did not reach the cluster, and the reason. Lists of tasks do not
 	// have it.
 	DroppedCheckpoint string `json:"dropped_checkpoint"`
+	// The command with its item in place of the placeholders, if it has any. Lists of tasks do not have it.
+	FilledCommand []string `json:"filled_command"`
 	// Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
 	Index *uint32 `json:"index"`
 	// Its item in its array, as in `GREY_ITEM`,.
 	Item string `json:"item"`
+	// The files and streams of a cancelled task with `keep_on_cancel`. They are no result: they have no proof, and
+	// neither later tasks nor the cache get them.
+	Kept *TaskResult `json:"kept"`
 	// The name of the node that holds the attempt.
 	Node string `json:"node"`
 	// The reason for the state, where the state alone does not explain it.
@@ -464,6 +475,18 @@ type JobCounts struct {
 	Cancelled uint64 `json:"cancelled"`
 }
 
+// JobTally is the work of a job by its submitter's own count, such as the calls that its processes have served. No
+// proof has it.
+type JobTally struct {
+	// The thing that is counted, in the singular, such as `call`.
+	Unit string `json:"unit"`
+	// The counts for each kind of work.
+	Parts []TallyPart `json:"parts"`
+	// Tasks that the submitter cancels because it has no work for them. They do not make the job's state `cancelled`.
+	// All tasks of the job must have `channel`.
+	SpareTasks uint64 `json:"spare_tasks"`
+}
+
 // VerdictCounts describes number of verified tasks of a job by verdict.
 type VerdictCounts struct {
 	// Without a verdict so far.
@@ -501,30 +524,6 @@ type DisconnectedAttempt struct {
 	// When the cluster gives it up, so that its task can run elsewhere, in milliseconds since 1970. An outage of the
 	// servers can delay that.
 	GivenUpAtMS uint64 `json:"given_up_at_ms"`
-}
-
-// TaskResources describes resources that a task asks for, and limits of its attempts.
-type TaskResources struct {
-	// Thousandths of a processor core.
-	CPUMillicores uint64 `json:"cpu_millicores"`
-	// Memory in bytes.
-	MemoryBytes uint64 `json:"memory_bytes"`
-	// Scratch disk in bytes.
-	DiskBytes uint64 `json:"disk_bytes"`
-	// Longest run of an attempt in milliseconds.
-	TimeoutMS uint64 `json:"timeout_ms"`
-	// The most that an attempt may write, in bytes.
-	OutputLimitBytes uint64 `json:"output_limit_bytes"`
-	// 0–255, higher first.
-	Priority uint32 `json:"priority"`
-	// Number of retries by cause.
-	Retries Retries `json:"retries"`
-	// The lowest sandbox level of the worker.
-	Sandbox string `json:"sandbox"`
-	// Number of devices of each kind.
-	Devices map[string]uint32 `json:"devices"`
-	// Labels that the worker must have.
-	Labels map[string]string `json:"labels"`
 }
 
 // TaskResult is the result of an attempt.
@@ -576,6 +575,34 @@ type TaskResult struct {
 	// For a task with `cache`: whether it has used files of its worker beside those of the distribution. It is absent
 	// if the attempt was not watched.
 	UndeclaredReads *bool `json:"undeclared_reads"`
+}
+
+// TaskResources describes resources that a task asks for, and limits of its attempts.
+type TaskResources struct {
+	// Thousandths of a processor core.
+	CPUMillicores uint64 `json:"cpu_millicores"`
+	// Memory in bytes.
+	MemoryBytes uint64 `json:"memory_bytes"`
+	// Scratch disk in bytes.
+	DiskBytes uint64 `json:"disk_bytes"`
+	// Longest run of an attempt in milliseconds.
+	TimeoutMS uint64 `json:"timeout_ms"`
+	// The most that an attempt may write, in bytes.
+	OutputLimitBytes uint64 `json:"output_limit_bytes"`
+	// 0–255, higher first.
+	Priority uint32 `json:"priority"`
+	// Number of retries by cause.
+	Retries Retries `json:"retries"`
+	// The lowest sandbox level of the worker.
+	Sandbox string `json:"sandbox"`
+	// The CPU that the worker must have.
+	Architecture string `json:"architecture"`
+	// Number of devices of each kind.
+	Devices map[string]uint32 `json:"devices"`
+	// The layers of its environment, in their order.
+	EnvironmentLayers []Content `json:"environment_layers"`
+	// Labels that the worker must have.
+	Labels map[string]string `json:"labels"`
 }
 
 // UsageSample is the use of resources at one moment of an attempt. Workers do not sign it.
@@ -644,6 +671,16 @@ type StorageUser struct {
 	Name string `json:"name"`
 	// The size of its content; of a job, without its inputs.
 	StoredBytes uint64 `json:"stored_bytes"`
+}
+
+// TallyPart is the counts of one kind of work.
+type TallyPart struct {
+	// Its name, such as that of a function.
+	Name string `json:"name"`
+	// Units that have succeeded.
+	Completed uint64 `json:"completed"`
+	// Units that have failed.
+	Failed uint64 `json:"failed"`
 }
 
 // File is an output file.

@@ -70,6 +70,18 @@ fn run_works_as_a_shell_does_in_any_directory_of_the_project() {
 }
 
 #[test]
+fn run_keeps_an_earlier_result_that_its_task_has_not_seen() {
+    let user = Author::new();
+    user.exits(0, "grey init; echo log > .gitignore; grey run sh -c 'echo 1 >> log'");
+    user.says(0, "grey run -q sh -c 'echo 2 >> log'", "`!PATH` in .greyignore");
+    user.prints("cat grey-kept/1/replaced/log log", "1\n2\n");
+    user.prints(
+        "echo '!log' > .greyignore; grey run sh -c 'echo 3 >> log'; cat log; ls grey-kept",
+        "2\n3\n1\n",
+    );
+}
+
+#[test]
 fn map_finds_the_files_of_its_lines_from_a_subdirectory() {
     let user = Author::new();
     user.prints(

@@ -38,7 +38,7 @@ import os, time, zipfile
 
 def build_editable(directory: str, *others: object) -> str:
     with open("generated.py", "w") as file:
-        file.write(f"VALUE = {int(open('value').read() or 0)}; BUILD = {time.time_ns()}")
+        file.write(f"VALUE = {int(open('value').read() or 0) * int(os.getenv('FACTOR', 1))}; BUILD = {time.time_ns()}")
     with zipfile.ZipFile(f"{directory}/member-2.0-py3-none-any.whl", "w") as wheel:
         wheel.writestr("member.pth", os.getcwd())
         wheel.writestr("member-2.0.dist-info/METADATA", "Metadata-Version: 2.1\nName: member\nVersion: 2.0\n")
@@ -66,5 +66,9 @@ fn a_workspace_runs_its_current_code_and_is_rebuilt_only_for_files_that_its_buil
     user.write("src/app/__init__.py", &MAIN.replace("first", "second"));
     user.prints("cd src; grey run app", &first.replace("first", "second"));
     user.says(0, "echo 8 > sub/value; grey run app", "second 2.0 8 ");
+    user.says(0, "grey run --build-env FACTOR=2 app", "second 2.0 16 ");
+    let if_stale = r#"open("generated.py" if os.path.getmtime("value") > os.path.getmtime("generated.py") else os.devnull"#;
+    user.write("sub/setup.py", &BACKEND.replace(r#"open("generated.py""#, if_stale));
+    user.says(0, "grey run app", "second 2.0 8 ");
     user.says(125, "rm model.pt; echo nine > sub/value; grey run app", "ValueError");
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{files, is_test, root, sources};
 
 /// The only production files that start a process.
-const START_PROCESSES: [&str; 17] = [
+const START_PROCESSES: [&str; 18] = [
     // The activation scripts of the user's installed conda environment.
     "crates/grey-environment/src/local/activation.rs",
     // Python with fixed scripts, and `ldd`, inside of a build task.
@@ -39,6 +39,8 @@ const START_PROCESSES: [&str; 17] = [
     // The user's browser.
     "src/cli/system/unix.rs",
     "src/cli/system/windows.rs",
+    // The program of an interactive task, inside of that task.
+    "src/cli/terminal_task/program.rs",
 ];
 /// The pipelines' files that run a script. `check_words` and `is_tag` check the texts that become part of one.
 const RUN_SCRIPTS: [&str; 5] = [

@@ -137,6 +137,24 @@ def test_imported_editable_package_has_its_data_and_compiled_modules(client, pyt
     assert ran.stdout.splitlines() == ["data 1 reader._opcode", "data 22 reader._opcode"], ran.stderr
 
 
+LATE_IMPORT = """
+import pathlib, grey
+
+with grey.Executor(options=grey.Options(environment="local", project=".")) as executor:
+    for name in ("first", "the second"):
+        pathlib.Path("project/tool.py").write_text(f"NAME = {name!r}")
+        print(executor.submit(lambda: __import__("tool").NAME).result())
+"""
+
+
+def test_editable_package_of_a_local_environment_follows_edits_of_the_project(client, python, tmp_path):
+    client.cluster()
+    write(tmp_path, {"own/program.py": LATE_IMPORT, ".greyignore": "/*\n!/project\n"})
+    command = [python, "own/program.py"]
+    ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=100, check=False)
+    assert ran.stdout.splitlines() == ["first", "the second"], ran.stderr
+
+
 def test_installed_package_with_other_sources_is_not_preferred(monkeypatch, tmp_path):
     write(tmp_path, {"versioned/__init__.py": "VERSION = 1"})
     monkeypatch.syspath_prepend(tmp_path)

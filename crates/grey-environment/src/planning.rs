@@ -14,7 +14,7 @@ use crate::text;
 
 /// Plans the layer of packages and the layer of the project itself.
 pub fn plan(source: &Source, selection: &Selection, settings: &Settings) -> Result<Plan, EnvironmentError> {
-    let Outline { recipe, files, installed, urls, .. } = source.outline(selection)?;
+    let Outline { recipe, files, installed, urls, mut warnings, .. } = source.outline(selection)?;
     let (credentials, hints) = settings.credentials(&urls);
     let mut common = Step::default();
     let tools = text::json(&settings.tools(recipe.lock.is_some()))?;
@@ -25,7 +25,8 @@ pub fn plan(source: &Source, selection: &Selection, settings: &Settings) -> Resu
     let base =
         |step: &str| Step { arguments: vec![BUILD_ARGUMENT.to_owned(), step.to_owned()], ..common.clone() };
 
-    let mut plan = Plan { hints, ..Plan::default() };
+    warnings.extend_from_slice(&settings.warnings);
+    let mut plan = Plan { hints, warnings, ..Plan::default() };
     let mut packages = with_inputs(base("packages"), &recipe, files)?;
     packages.name = format!("packages of {}", source.file.file_name().unwrap_or_default().display());
     packages.outputs = vec![LAYER_FILE.to_owned(), REPORT_FILE.to_owned()];

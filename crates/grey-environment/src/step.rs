@@ -72,6 +72,8 @@ pub struct Plan {
     pub project: Option<CodeStep>,
     /// Settings of the user that stay behind. They are shown if a step fails, because they may be the cause.
     pub hints: Vec<String>,
+    /// Reasons why the environment may differ from the user's own. Every run shows them.
+    pub warnings: Vec<String>,
 }
 
 /// The choices that a build has made.

@@ -54,6 +54,10 @@ async fn advise_in(
     }
     let program = asked.command.first().map_or("", String::as_str);
     let is_launcher = ["uv", "pixi", "poetry", "conda"].contains(&program) || program.contains("venv/bin/");
+    // A shell's line in one word has another cause, and other advice.
+    if program.contains(' ') {
+        return;
+    }
     output.note(&if asked.environment_layers.is_empty() {
         format!(
             "the task ran without the packages of {}; after `grey init`, tasks get them and your files, as they do with \
@@ -62,6 +66,10 @@ async fn advise_in(
         )
     } else if is_launcher {
         "the environment is already active in the task, so name the program alone, as in `python train.py`".to_owned()
+    } else if program.ends_with(".py") && result.exit_code == NOT_FOUND {
+        "start a script with Python, as in `python train.py`".to_owned()
+    } else if asked.directories.is_empty() {
+        "the project's own packages need --project, and optional ones --extra NAME or --group NAME".to_owned()
     } else {
         "if the missing package is optional in this project, --extra NAME or --group NAME installs it".to_owned()
     });

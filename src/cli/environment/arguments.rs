@@ -24,8 +24,16 @@ pub struct ProjectArguments {
     /// Network for building the environment [default: `internet` at the sandbox level `full`, else the worker's]
     #[arg(long, value_name = "NETWORK", value_parser = ["none", "internet", "host"], help_heading = ENVIRONMENT_SUBJECT)]
     pub(super) environment_network: Option<String>,
+    /// Variable for building the environment, such as CFLAGS=-O3; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable, help_heading = ENVIRONMENT_SUBJECT)]
+    pub(super) build_env: Vec<(String, String)>,
     #[command(flatten)]
     pub defaults: DefaultsArgument,
+}
+
+fn variable(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, as in CFLAGS=-O3")?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 impl ProjectArguments {

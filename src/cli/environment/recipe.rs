@@ -109,6 +109,7 @@ impl<'a> Recipe<'a> {
 
     pub(super) async fn build(mut self, mut builder: Builder<'_>) -> Result<Built, CliError> {
         let (output, begun, mut report) = (builder.site.output, Instant::now(), Report::default());
+        self.packages.warnings.iter().for_each(|warning| output.line_on_stderr(&harmless(warning)));
         if let Some(metadata) = self.metadata.take() {
             self.build_project(metadata, &mut builder).await?;
         }

@@ -156,7 +156,10 @@ impl Environments {
             for position in tasks {
                 let Some(task) = request.tasks.get_mut(*position) else { continue };
                 let placement = match source {
-                    Some(_) => placement::of(task, &capacity, arguments.environment_network.as_deref()),
+                    Some(_) => TaskRequest {
+                        env: arguments.build_env.iter().cloned().collect(),
+                        ..placement::of(task, &capacity, arguments.environment_network.as_deref())
+                    },
                     None => local::check_architecture(task, &capacity).map(|()| TaskRequest::default())?,
                 };
                 let known = by_placement.iter().position(|(known, _)| *known == placement);

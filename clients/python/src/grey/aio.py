@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
     from os import PathLike
 
+    from .options import Options
     from .types import (
         AcceptClockRequest,
         AuditList,
@@ -49,6 +50,8 @@ if TYPE_CHECKING:
         JobProgress,
         JobStages,
         JobStatus,
+        JobTally,
+        JobTimeline,
         JobUsage,
         JoinTokenCreated,
         JoinTokenList,
@@ -251,6 +254,10 @@ class AsyncClient:
             notify_secret=notify_secret,
             key=key,
         )
+
+    async def build_environment(self, options: Options) -> TaskRequest:
+        """Build the `environment` of these options. Returns the members with which a task of `submit` gets it."""
+        return await self._run(self.client.build_environment, options)
 
     async def upload(self, content: bytes | str | PathLike[str] | IO[bytes]) -> BlobCreated:
         """Upload bytes, the file of a path, or an open binary file or pipe, for `inputs` and `stdin` of tasks.
@@ -655,6 +662,14 @@ class AsyncClient:
     async def list_job_stages(self, job: str) -> JobStages:
         """List the stages of a job, and which of them wait for others."""
         return await self._run(self.client.list_job_stages, job)
+
+    async def set_job_tally(self, job: str, body: JobTally) -> JobTally:
+        """Replace the submitter's own count of the work of an unfinished job."""
+        return await self._run(self.client.set_job_tally, job, body)
+
+    async def get_job_timeline(self, job: str) -> JobTimeline:
+        """Get the attempts of a job by worker and time, and the cache hits of each stage."""
+        return await self._run(self.client.get_job_timeline, job)
 
     async def get_job_usage(self, job: str) -> JobUsage:
         """Compare the resources that a job has requested with those that it has used."""

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
         JobCreated,
         JobProgress,
         JobStages,
+        JobTally,
+        JobTimeline,
         JobUsage,
         JoinTokenCreated,
         JoinTokenList,
@@ -339,6 +341,16 @@ class Operations:
     def list_job_stages(self, job: str) -> JobStages:
         """List the stages of a job, and which of them wait for others."""
         return cast("JobStages", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/stages"))
+
+    def set_job_tally(self, job: str, body: JobTally) -> JobTally:
+        """Replace the submitter's own count of the work of an unfinished job."""
+        return cast(
+            "JobTally", self.request("POST", f"/v1/jobs/{quote(job, safe='')}/tally", json=body, repeatable=True)
+        )
+
+    def get_job_timeline(self, job: str) -> JobTimeline:
+        """Get the attempts of a job by worker and time, and the cache hits of each stage."""
+        return cast("JobTimeline", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/timeline"))
 
     def get_job_usage(self, job: str) -> JobUsage:
         """Compare the resources that a job has requested with those that it has used."""

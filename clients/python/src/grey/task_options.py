@@ -9,6 +9,7 @@ TASK_MEMBERS: dict[str, type] = {
     "after": list,
     "after_any": list,
     "allow_empty": bool,
+    "architecture": str,
     "cache": str,
     "channel": bool,
     "columns": list,
@@ -22,6 +23,7 @@ TASK_MEMBERS: dict[str, type] = {
     "disk_bytes": int,
     "enter": bool,
     "env": dict,
+    "environment_layers": list,
     "executor": str,
     "first_item": int,
     "gang": int,
@@ -36,6 +38,7 @@ TASK_MEMBERS: dict[str, type] = {
     "items_after": list,
     "items_from": str,
     "keep_going": bool,
+    "keep_on_cancel": bool,
     "memory_bytes": int,
     "mounts": list,
     "name": str,
@@ -98,7 +101,7 @@ if TYPE_CHECKING:
         mounts: Sequence[str | MountRequest] | None
         image: str | PathLike[str] | None
         trees: Mapping[str, str | PathLike[str]] | None
-        environment: Literal["local"] | None
+        environment: str | PathLike[str] | None
         processes: int | None
         open_files: int | None
         stop_grace: float | str | timedelta | None
@@ -117,3 +120,8 @@ if TYPE_CHECKING:
         rehash: bool | None
         enter: bool | None
         reproducible: bool | None
+        keep_on_cancel: bool | None
+        extras: Sequence[str] | None
+        groups: Sequence[str] | None
+        refresh_environment: bool | None
+        architecture: str | None

@@ -268,9 +268,7 @@ class CancelResponse(TypedDict):
     cancelled: int
 
 
-class Capacity(TypedDict):
-    """The machines on which a tenant's tasks can run."""
-
+class _Capacity(TypedDict):
     # Whether no further worker can join, as in a local cluster.
     fixed: bool
     # Whether its tasks may have the network of their worker.
@@ -279,6 +277,13 @@ class Capacity(TypedDict):
     tenant: str
     # Its workers. Those that differ only in their names are listed together.
     workers: list[EqualWorkers]
+
+
+class Capacity(_Capacity, total=False):
+    """The machines on which a tenant's tasks can run."""
+
+    # The lowest sandbox level at which its tasks run. Grey 0.3.0 does not state it.
+    sandbox: str | None
 
 
 class _ClockStatus(TypedDict):
@@ -630,8 +635,12 @@ class _EqualWorkers(TypedDict):
 class EqualWorkers(_EqualWorkers, total=False):
     """Workers of the same size, labels and use."""
 
+    # The architecture of their CPUs, such as `x86_64`.
+    architecture: str | None
     # Their owner.
     owner: str | None
+    # The highest sandbox level that they offer.
+    sandbox: str | None
 
 
 class _EventMessage(TypedDict):
@@ -1070,6 +1079,8 @@ class JobStatus(_JobStatus, total=False):
     awaited_jobs: int | None
     # Its completed tasks that were cache hits, if there are any.
     cached: int | None
+    # For a job without a name: the command of its first task as one line, cut after 200 characters.
+    command: str | None
     # Whether a user has deleted its logs, output files and inputs.
     content_deleted: bool
     # When its last task ended, by the worker's clock.
@@ -1082,8 +1093,35 @@ class JobStatus(_JobStatus, total=False):
     stored_bytes: int | None
     # The submitter: the name of a token, or `owner` for jobs that came over the node's own socket.
     submitter: str
+    tally: JobTally | None
     verification: VerdictCounts | None
     webhook: WebhookStatus | None
+
+
+class _JobTally(TypedDict):
+    # The thing that is counted, in the singular, such as `call`.
+    unit: str
+
+
+class JobTally(_JobTally, total=False):
+    """The work of a job by its submitter's own count, such as the calls that its processes have served. No proof has it."""
+
+    # The counts for each kind of work.
+    parts: list[TallyPart]
+    # Tasks that the submitter cancels because it has no work for them. They do not make the job's state `cancelled`.
+    # All tasks of the job must have `channel`.
+    spare_tasks: int
+
+
+class JobTimeline(TypedDict):
+    """The attempts of a job over time. Cache hits and attempts on lost workers have no span."""
+
+    # The number of cache hits in each stage. With `is_partial`, there may be more.
+    cached: list[int]
+    # Whether the spans cover only a sample of the attempts, because the job has too many attempts or workers.
+    is_partial: bool
+    # At most 1,000 spans on at most 100 workers, by worker and start.
+    spans: list[TimelineSpan]
 
 
 class JobUsage(TypedDict):
@@ -2095,6 +2133,20 @@ class SubmissionRate(TypedDict):
     tasks_per_second: int
 
 
+class _TallyPart(TypedDict):
+    # Its name, such as that of a function.
+    name: str
+
+
+class TallyPart(_TallyPart, total=False):
+    """The counts of one kind of work."""
+
+    # Units that have succeeded.
+    completed: int
+    # Units that have failed.
+    failed: int
+
+
 class _TaskExplanation(TypedDict):
     # Whether `ahead` is a lower bound: the server counts tasks up to a limit.
     ahead_is_lower_bound: bool
@@ -2168,6 +2220,8 @@ class TaskRequest(TypedDict, total=False):
     after_any: list[str]
     # Whether the array of `items_from` succeeds without files. It is then 1 completed task without a result.
     allow_empty: bool
+    # The CPU that the worker must have, such as `x86_64` or `aarch64`.
+    architecture: str | None
     cache: CachePolicy | None
     # Whether its standard input is a socket that brings the connections of clients. Its proof says so, and it is
     # never cached. Before an upgrade of cluster and worker, the task runs without one.
@@ -2195,6 +2249,9 @@ class TaskRequest(TypedDict, total=False):
     enter: bool | None
     # Environment variables.
     env: dict[str, str]
+    # The archives of the task's environment, the lowest first: uploads, or output files of the tenant. They work at
+    # every sandbox level.
+    environment_layers: list[BlobRequest]
     executor: ExecutorName | None
     # `GREY_ITEM` of the first of `count` tasks. It increases by 1 with each further task.
     first_item: int | None
@@ -2224,6 +2281,9 @@ class TaskRequest(TypedDict, total=False):
     # Whether the array of `items_from` runs on the files of the successful tasks if others fail. Tasks that need the
     # whole array are then cancelled.
     keep_going: bool
+    # Whether a task that is cancelled while it runs keeps the output files that it has by then. Before an upgrade of
+    # cluster and worker, the task runs without this.
+    keep_on_cancel: bool
     # Memory in bytes.
     memory_bytes: int | None
     # Directories of the worker that the task sees. They demand the sandbox level `full`.
@@ -2309,8 +2369,12 @@ class _TaskResources(TypedDict):
 class TaskResources(_TaskResources, total=False):
     """Resources that a task asks for, and limits of its attempts."""
 
+    # The CPU that the worker must have.
+    architecture: str | None
     # Number of devices of each kind.
     devices: dict[str, int]
+    # The layers of its environment, in their order.
+    environment_layers: list[ContentStatus]
     # Labels that the worker must have.
     labels: dict[str, str]
 
@@ -2390,14 +2454,19 @@ class _TaskStatus(TypedDict):
 class TaskStatus(_TaskStatus, total=False):
     """A task."""
 
+    # Whether `kept` is still to come, because the cancelled attempt has not stopped or its files are on their way.
+    awaits_files: bool
     disconnected: DisconnectedAttempt | None
     # Names the latest attempt whose last checkpoint did not reach the cluster, and the reason. Lists of tasks do not
     # have it.
     dropped_checkpoint: str | None
+    # The command with its item in place of the placeholders, if it has any. Lists of tasks do not have it.
+    filled_command: list[str] | None
     # Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
     index: int | None
     # Its item in its array, as in `GREY_ITEM`,.
     item: str | None
+    kept: TaskResult | None
     # The name of the node that holds the attempt.
     node: str | None
     # The reason for the state, where the state alone does not explain it.
@@ -2633,6 +2702,25 @@ class TenantWhatIf(TypedDict):
     now: Outlook
     # With the changes.
     then: Outlook
+
+
+class TimelineSpan(TypedDict):
+    """An attempt, or several in the same state that began and finished at about the same times on one worker."""
+
+    # The number of attempts.
+    attempts: int
+    # The time from then until the last attempt finished, or until now, in milliseconds.
+    duration_ms: int
+    # The name of that task; may be empty.
+    name: str
+    # The name of the worker's node, or the beginning of its id if it has left the cluster.
+    node: str
+    # The first start, in milliseconds since 1970.
+    started_at_ms: int
+    # `running`, `completed`, `failed`, or `cancelled` for any attempt that the cluster has stopped.
+    state: TaskState
+    # The task of one of the attempts.
+    task: str
 
 
 class TimeoutChanged(TypedDict):

@@ -27,7 +27,7 @@ pub const NEWEST_FEATURE_LEVEL: u16 = OPEN_LEVEL;
 pub const fn draft_of(level: u16) -> Option<u32> {
     match level {
         35 => Some(4),
-        36 => Some(4),
+        36 => Some(5),
         _ => None,
     }
 }
@@ -166,3 +166,6 @@ pub const TRUST_LEVEL: u16 = OPEN_LEVEL;
 
 /// Introduces confirmed time, a tolerance while inputs are fetched, and the removal of expired certificates.
 pub const RESILIENCE_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces the environments of tasks, and the files of cancelled tasks.
+pub const PROJECT_LEVEL: u16 = OPEN_LEVEL;

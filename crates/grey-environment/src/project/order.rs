@@ -14,6 +14,8 @@ pub(super) const PACK_FILE: &str = "sources";
 /// Paths are relative to the project, which is itself the empty path.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Order {
+    /// The position of each file by its time of modification, for a build that compares times.
+    pub(super) ranks: BTreeMap<String, u32>,
     /// The path of the project in its repository, if a version depends on that repository.
     pub(super) place: String,
     /// The directory whose settings uv reads.

@@ -26,6 +26,8 @@ const SETTINGS: &str = "uv.toml .python-version Cargo.lock meson.options meson_o
                         _version.py __version__.py __about__.py";
 /// The beginnings of the names that they read beside a `pyproject.toml`.
 const DOCUMENTS: &str = "README LICENSE LICENCE COPYING NOTICE AUTHORS requirements .gitignore";
+/// As in `os.path.getmtime`, `st_mtime` and `newer_group` of setuptools.
+const TIME_WORDS: &str = "getmtime mtime newer";
 pub(super) const C_SUFFIXES: &str = "c cc cpp cxx h hh hpp hxx";
 const OTHER_COMPILED_SUFFIXES: &str = "pyx pxd pxi rs cu cuh f F f90 F90 pyf S i inc inl cmake";
 
@@ -165,6 +167,25 @@ impl Sources {
 
     pub(super) fn shown(&self) -> impl Iterator<Item = &String> {
         self.entries.iter().filter(|(_, entry)| entry.is_shown).map(|(path, _)| path)
+    }
+
+    /// The order of the files by time, if a script of the build seems to decide by it. Any edit can change that order,
+    /// so other builds go without it.
+    pub(super) fn ranks(&self, needs: &BTreeSet<String>) -> BTreeMap<String, u32> {
+        let has_makefile = self.shown().any(|path| path.to_ascii_lowercase().ends_with("makefile"));
+        let is_sign = |word: &str| is_among(word, TIME_WORDS) || (has_makefile && word == "make");
+        let compares = self.entries.iter().any(|(path, entry)| {
+            suffix(path) == "py"
+                && (entry.is_likely || needs.contains(path))
+                && crate::text::read(&entry.local).is_ok_and(|text| text.split(|letter: char| !letter.is_alphanumeric()).any(is_sign))
+        });
+        let mut by_time: BTreeMap<_, Vec<&String>> = BTreeMap::new();
+        for (path, entry) in self.entries.iter().filter(|(_, entry)| compares && entry.is_shown) {
+            if let Found::File(facts) = &entry.found {
+                by_time.entry(facts.modified().ok()).or_default().push(path);
+            }
+        }
+        by_time.into_values().zip(0..).flat_map(|(paths, rank)| paths.into_iter().map(move |path| (path.clone(), rank))).collect()
     }
 
     pub(super) fn has_c_sources(&self) -> bool {

@@ -19,18 +19,19 @@ use crate::error::EnvironmentError;
 
 /// The modification time of a file. A project may bring stale products of its build, such as the C file of a Cython
 /// module, and tools make those again only if they are older than their sources.
-fn time_of(path: &str) -> SystemTime {
+fn time_of(path: &str, rank: Option<u32>) -> SystemTime {
     let is_product = is_among(suffix(path), "o a so") || path.split('/').any(|name| name == "build");
     let age_minutes = if is_product { 2 } else { u64::from(is_among(suffix(path), C_SUFFIXES)) };
     // A wheel cannot hold a time before 1980.
-    SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000 - 60 * age_minutes)
+    let base = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
+ rank.map_or(base - Duration::from_secs(60 * age_minutes), |rank| base + Duration::from_secs(rank.into()))
 }
 
-fn create(place: &Path, path: &str, executable: bool, mut content: impl Read) -> io::Result<()> {
+fn create(place: &Path, time: SystemTime, executable: bool, mut content: impl Read) -> io::Result<()> {
     let mode = if executable { 0o755 } else { 0o644 };
     let mut file = File::options().write(true).create_new(true).mode(mode).open(place)?;
     io::copy(&mut content, &mut file)?;
-    file.set_modified(time_of(path))
+    file.set_modified(time)
 }
 
 /// The paths of the files and symlinks in a directory, except for caches such as Cargo's `target`.
@@ -93,18 +94,19 @@ impl<'a> Tree<'a> {
 
     fn add(&mut self, path: &'a str, item: &Item, inputs: &Path, pack: &File) -> io::Result<()> {
         let place = self.root.join(path);
+        let time = time_of(path, self.order.ranks.get(path).copied());
         place.parent().map_or(Ok(()), fs::create_dir_all)?;
         match item {
             Item::Directory => fs::create_dir_all(place),
             Item::Link(target) => symlink(target, place),
             Item::Packed { executable, size_bytes } => {
-                create(&place, path, *executable, pack.take(*size_bytes))
+                create(&place, time, *executable, pack.take(*size_bytes))
             }
             Item::Input { executable, name } => {
-                create(&place, path, *executable, File::open(inputs.join(name))?)
+                create(&place, time, *executable, File::open(inputs.join(name))?)
             }
             Item::StandIn { executable } => {
-                create(&place, path, *executable, io::empty())?;
+                create(&place, time, *executable, io::empty())?;
                 // A watch on the file, unlike one on its directory, follows it through links and renames.
                 let flags = WatchFlags::OPEN | WatchFlags::ONESHOT;
                 if let Some(Ok(id)) =

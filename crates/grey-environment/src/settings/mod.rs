@@ -83,6 +83,15 @@ const UV_KEYS: &[&str] = &[
 ];
 /// The same among the keys of pixi's `config.toml`.
 pub(crate) const PIXI_KEYS: &[&str] = &["mirrors", "pypi-config", "repodata-config", "run-post-link-scripts"];
+/// Variables that change the result of `uv run` or `pip install` by a file of this machine, and what to use instead.
+const FILE_VARIABLES: [(&str, &str); 6] = [
+    ("PIP_CONSTRAINT", "`-c FILE` in requirements.txt"),
+    ("UV_BUILD_CONSTRAINT", "`build-constraint-dependencies` in [tool.uv]"),
+    ("UV_CONSTRAINT", "`-c FILE` in requirements.txt"),
+    ("UV_ENV_FILE", "--env or --secret-env"),
+    ("UV_EXCLUDE", "`exclude-dependencies` in [tool.uv]"),
+    ("UV_OVERRIDE", "`override-dependencies` in [tool.uv]"),
+];
 const PROXY_VARIABLES: [&str; 4] = ["ALL_PROXY", "HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY"];
 
 /// The settings of uv, pip and pixi that a build takes over.
@@ -100,6 +109,8 @@ pub struct Settings {
     named: BTreeMap<String, Login>,
     proxies: BTreeMap<String, String>,
     hints: Vec<String>,
+    /// Settings that stay behind although a build succeeds without them.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Settings {
@@ -135,6 +146,9 @@ impl Settings {
     }
 
     fn take_variables(&mut self, user: &User, is_local: bool) {
+        for (name, instead) in FILE_VARIABLES.iter().filter(|(name, _)| user.get(name).is_some()) {
+            self.warnings.push(format!("{name} has no effect on tasks; use {instead}"));
+        }
         for (name, value) in &user.variables {
             if VARIABLES.contains(&name.as_str()) || (is_local && name == "SSL_CERT_FILE") {
                 self.tools.variables.insert(name.clone(), self.urls.strip(value));

@@ -84,3 +84,11 @@ fn project_gets_credentials_only_for_hosts_that_the_user_names() {
     assert!(secret.contains("secret1") && secret.contains("secret3") && hints.is_empty(), "{secret} {hints}");
     assert!(!sent(&trusting, "my-corp", "https://other.test/").0.contains("secret1"));
 }
+
+#[test]
+fn settings_warn_of_a_file_of_constraints_that_stays_behind() {
+    assert!(
+        settings(&[("UV_CONSTRAINT", "c.txt")], &[]).warnings[0].starts_with("UV_CONSTRAINT has no effect")
+    );
+    assert!(settings(&[], &[]).warnings.is_empty());
+}

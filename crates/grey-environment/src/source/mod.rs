@@ -113,14 +113,19 @@ fn file_in(directory: &Path, root: &Path) -> Result<Option<&'static str>, Enviro
     if package::workspace_of(directory, root)?.is_some() {
         return Ok(Some("pyproject.toml"));
     }
+    let is_below =
+        |lock: &str| directory.ancestors().any(|above| above.starts_with(root) && above.join(lock).is_file());
+    // `uv run` and `pixi run` also pass over files such as `docs/requirements.txt`.
+    if first(&["pyproject.toml", "pixi.toml"]).is_none() && (is_below("uv.lock") || is_below("pixi.lock")) {
+        return Ok(None);
+    }
     // The lock files of other tools get a refusal, because `pyproject.toml` alone would give other versions.
     if let Some(name) = first(&["requirements.txt", "pixi.toml", "poetry.lock", "pdm.lock", "Pipfile.lock"]) {
         return Ok(Some(name));
     }
     let table = package::pyproject(directory, root)?;
     // Pixi also passes over the packages below its manifest.
-    let in_pixi =
-        directory.ancestors().any(|above| above.starts_with(root) && above.join("pixi.lock").is_file());
+    let in_pixi = is_below("pixi.lock");
     Ok((pixi::is_manifest(&table) || (table.contains_key("project") && !in_pixi)).then_some("pyproject.toml"))
 }
 

@@ -32,6 +32,7 @@ pub(crate) struct Outline {
     pub urls: Urls,
     /// The `pyproject.toml` of each local package that the tool may look at, by its path.
     pub packages: BTreeMap<String, Table>,
+    pub warnings: Vec<String>,
 }
 
 /// The path of an existing file from the root. Neither `..` nor a symlink may lead out of the project.
@@ -71,6 +72,7 @@ pub(super) fn is_archive(name: &str) -> bool {
 impl Outline {
     pub(super) fn new(root: &Path, kind: Kind) -> Outline {
         Outline {
+            warnings: Vec::new(),
             root: root.to_owned(),
             recipe: Recipe { kind, ..Recipe::default() },
             files: BTreeMap::new(),

@@ -117,7 +117,24 @@ fn add_feature(
     }
     let scripts =
         text::strings(text::get(feature, "activation.scripts")).map(|script| directory.join(script));
-    scripts.filter(|script| is_used && script.is_file()).try_for_each(|script| outline.add_file(&script))
+    for script in scripts.filter(|script| is_used && script.is_file()) {
+        outline.add_file(&script)?;
+        if !text::read(&script)?.lines().all(only_sets_variables) {
+            let name = outline.name(&script)?;
+            outline.warnings.push(format!(
+                "{name} runs once, in the build, without the project's other files; if it needs them, source it in \
+                 your command"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn only_sets_variables(line: &str) -> bool {
+    let Some(first) = line.split_whitespace().next().filter(|word| !word.starts_with('#')) else {
+        return true;
+    };
+    (first == "export" || first.contains('=')) && !line.contains("$(") && !line.contains('`')
 }
 
 fn remove_tasks(table: &mut Table) {

@@ -47,13 +47,17 @@ fn find_takes_the_script_that_runs_or_else_the_nearest_file() {
         ("src/a.py", "# /// script\n# ///\n"),
         ("src/b.py", ""),
         ("old/poetry.lock", ""),
+        ("old/pyproject.toml", ""),
+        ("tool/pyproject.toml", ""),
+        ("tool/requirements.txt", ""),
     ]);
     for (directory, command, kind) in [
         ("src", "python3.12 -u -X dev a.py", Kind::Script),
         ("", "src/a.py", Kind::Script),
         ("src", "python b.py a.py", Kind::Uv),
         ("src", "python -m pylint a.py", Kind::Uv),
-        ("docs", "make", Kind::Requirements),
+        ("docs", "make", Kind::Uv),
+        ("tool", "make", Kind::Requirements),
     ] {
         assert_eq!(project.find(directory, command).unwrap().kind, kind, "{command}");
     }
@@ -94,6 +98,7 @@ fn outline_of_a_workspace_installs_the_members_that_are_needed() {
         (".python-version", "# Comment\n3.12\n"),
         ("all/a/pyproject.toml", &package("a", "optional-dependencies.more = ['B[fast]>=1']")),
         ("all/b/pyproject.toml", &package("b", "optional-dependencies.fast = ['c']")),
+        ("all/a/.python-version", "3.9"),
         ("c/setup.py", ""),
     ]);
     let installed = |directory: &str, extras: &[&str]| {
@@ -125,5 +130,14 @@ fn outline_refuses_files_outside_of_the_project() {
         #[cfg(unix)]
         std::os::unix::fs::symlink("../private.txt", project.path("link")).unwrap();
         assert!(project.key().unwrap_err().to_string().contains("outside of the project"), "{content}");
+    }
+}
+
+#[test]
+fn outline_warns_of_an_activation_script_that_may_read_other_files() {
+    for (script, warnings) in [("export A=$PIXI_PROJECT_ROOT/a", 0), ("A=$(cat seed)", 1), (". ./other", 1)] {
+        let project = Project::with(&[("pixi.toml", "activation.scripts = ['a.sh']"), ("a.sh", script)]);
+        let outline = project.find("", "true").unwrap().outline(&Selection::default()).unwrap();
+        assert_eq!(outline.warnings.len(), warnings, "{script}");
     }
 }

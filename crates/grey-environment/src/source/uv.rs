@@ -21,7 +21,9 @@ pub(super) fn describe(
     outline.recipe.directory = outline.add_package(directory, false)?;
     outline.add_lock(&workspace.join("uv.lock"))?;
     outline.add_uv_settings(&workspace)?;
-    outline.choose_python(directory, &outline.required_pythons());
+    // The members share one environment, so uv prefers the version that the workspace names.
+    let pinning = if workspace.join(".python-version").is_file() { &workspace } else { directory };
+    outline.choose_python(pinning, &outline.required_pythons());
 
     let table = pyproject(directory, &outline.root)?;
     let mut requirements = of_groups(&table, &selection.groups);

@@ -256,6 +256,8 @@ pub fn title(job: &JobStatus, wide: bool) -> String {
         let (all, failed) = tally.totals();
         title.push_str(&format!(": {all} {}{}", tally.unit, if all == 1 { "" } else { "s" }));
         title.extend((failed > 0).then(|| format!(", {failed} failed")));
+    } else if job.labels.get("unit").is_some_and(|unit| unit == "call") {
+        title.push_str(&format!(": {} call{}", job.tasks, if job.tasks == 1 { "" } else { "s" }));
     }
     harmless(&title)
 }

@@ -68,6 +68,8 @@ struct State {
     kept: Option<PathBuf>,
     conflicts: BTreeSet<PathBuf>,
     displaced: BTreeSet<PathBuf>,
+    /// Whether the task has not seen an earlier result that it replaces.
+    has_missed_results: bool,
     spared: BTreeSet<PathBuf>,
     /// The entries that have arrived, if the fetch updates an earlier one.
     arrived: Option<BTreeMap<PathBuf, PathContent>>,
@@ -228,7 +230,7 @@ impl Landing {
             true => place.metadata().ok().and_then(|behind| content_of(&place, &behind)),
             false => facts.as_ref().and_then(|facts| content_of(&place, facts)),
         };
-        let verdict = match (&facts, &local) {
+        let mut verdict = match (&facts, &local) {
             _ if is_followed && [local.as_ref(), sent].contains(&Some(incoming)) => Verdict::Skip,
             _ if is_followed => Verdict::Conflict,
             // A repository is never sent, so the task's has nothing to do with it.
@@ -246,6 +248,11 @@ impl Landing {
         // A file that the user has written, or that the task has only continued, remains the user's work.
         let is_own =
             sent.is_none() && local.as_ref() != Some(incoming) && *incoming != PathContent::Directory;
+        // In a shell, the program would have seen the result of another run, and perhaps continued it or chosen a new name.
+        let is_like_shell = state.originals.has_project && state.spares_rebuildable;
+        if is_like_shell && is_own && local.is_some() && verdict == Verdict::Write {
+            (verdict, state.has_missed_results) = (Verdict::Displace, true);
+        }
         if is_own && matches!(verdict, Verdict::Write | Verdict::Displace) {
             state.history.iter_mut().for_each(|history| history.add(path, incoming));
         }

@@ -41,6 +41,11 @@ impl Landing {
                 kept.join(REPLACED).display()
             ));
         }
+        if state.has_missed_results {
+            output.line_on_stderr(
+                "the task did not get the earlier version; if Git ignores it, `!PATH` in .greyignore sends it",
+            );
+        }
         if !state.spared.is_empty() {
             let names = listed(&state.spared);
             output.note(&format!(

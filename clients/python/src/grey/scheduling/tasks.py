@@ -33,6 +33,9 @@ from .calls import Call, Function, Surroundings, Workplace, batch_of, shortened
 from .environments import Environments
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
+    from grey.files.stamps import Stamp
     from collections.abc import Callable, Iterable, Sequence
 
     from grey.inputs.snapshots import Snapshot
@@ -73,6 +76,7 @@ class TaskBuilder:
     uploads: Uploads = field(init=False)
     environments: Environments = field(init=False)
     _environment: Surroundings | None = None
+    _editable: dict[Path, Stamp] = field(default_factory=dict)
     declares_channels: bool = True
     """False once a server has refused that member of a task."""
 
@@ -150,15 +154,20 @@ class TaskBuilder:
 
         Returns None if no worker can show them.
         """
+        if options.project and environment.stamps_of_editable(self._editable) != self._editable:
+            # Calls import an editable package from the environment, which must not be older than their project.
+            self._environment = None
         if self._is_current(self._environment) or not (form := self._form_of_environment()):
             return self._environment
         reading = Reading(rehashes=switch(options.rehash, REHASH))
         python, own = self.python or VERSION, None if self.python else environment.interpreter()
+        files = environment.packages()
+        self._editable = environment.stamps_of_editable(files.values())
         if form == "layers":
-            members, variables = read_layers(reading, environment.packages(), own), {}
+            members, variables = read_layers(reading, files, own), {}
             python = own.program.rpartition("/")[2] if own else python
         else:
-            packages = read_archive(reading, environment.packages(), "the search path of Python")
+            packages = read_archive(reading, files, "the search path of Python")
             trees = [{"path": environment.PACKAGES, **packages._asdict()}]
             if own:
                 python = own.program

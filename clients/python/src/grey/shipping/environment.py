@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib.util
 import os
 import sys
@@ -9,10 +10,12 @@ import sysconfig
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from grey.files.stamps import Stamp, stamp_of
+
 from .archives import files_below
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
 # The path at which tasks see the packages.
 PACKAGES = "/opt/grey-python-packages"
@@ -108,6 +111,16 @@ def packages() -> dict[str, Path]:
             below = files_below(path, is_installed_file)
             merge(found, {f"{name.replace('.', '/')}/{file}": source for file, source in below})
     return found | compiled(found)
+
+
+def stamps_of_editable(files: Iterable[Path]) -> dict[Path, Stamp]:
+    """The stamps of those files of packages that exist, and that users edit."""
+    found = {}
+    for path in files:
+        if {"site-packages", "dist-packages", "__pycache__"}.isdisjoint(path.parts):
+            with contextlib.suppress(OSError):
+                found[path] = stamp_of(path.stat())
+    return found
 
 
 def is_installed_file(path: str) -> bool:

@@ -1,0 +1,43 @@
+#!/usr/bin/env bash
+# A project with NumPy, pandas and scikit-learn, with Grey and with uv alone: benches/environments.sh GREY
+# It needs uv and access to PyPI.
+set -euo pipefail
+# shellcheck source=benches/timing.sh
+. "$(dirname "$0")/timing.sh"
+# shellcheck source=benches/local_cluster.sh
+. "$(dirname "$0")/local_cluster.sh"
+
+mkdir project
+cat >project/train.py <<'END'
+import numpy, pandas
+from sklearn.linear_model import LinearRegression
+
+data = pandas.DataFrame({"x": numpy.arange(100)})
+print(round(LinearRegression().fit(data, 3 * data.x).coef_[0]))
+END
+in_project() { (cd project && "$@"); }
+in_project uv init --quiet --bare
+in_project uv add --quiet --no-sync numpy pandas scikit-learn
+in_project "$grey" init --quiet
+export UV_CACHE_DIR=$folder/cache/uv
+# With this, uv would compile its packages in every run.
+unset PYTHONDONTWRITEBYTECODE
+
+both() { # NAME
+  seconds in_project uv run python train.py >>"$1.uv"
+  seconds in_project "$grey" run python train.py >>"$1.grey"
+  grep -qx 3 log
+}
+for _ in $(seq "${FIRST_ROUNDS:-3}"); do
+  "$grey" down --quiet
+  chmod -R u+w .
+  rm -rf cache data project/.venv
+  seconds "$grey" run true >/dev/null
+  both first
+done
+for round in $(seq "${ROUNDS:-7}"); do
+  echo "# $round" >>project/train.py
+  both edited
+done
+row "the first run, Grey / uv" first.grey first.uv
+row "after an edit, Grey / uv" edited.grey edited.uv
