@@ -69,7 +69,8 @@ def sentence(text: str, indent: str) -> list[str]:
 
 def docstring(text: str) -> list[str]:
     """The lines of a class's docstring, with a blank line after it."""
-    if len(lines := sentence(text, "    ")) == 1:
+    # The quotes take room, too.
+    if len(lines := sentence(text, " " * 8)) == 1:
         return [f'    """{lines[0]}"""', ""]
     summary, rest = text.split(". ", 1)
     return [f'    """{summary}.', "", *(f"    {line}" for line in sentence(rest, "    ")), '    """', ""]

@@ -40,15 +40,15 @@ fn file_that_both_sides_have_changed_is_kept_twice_with_status_125() {
 }
 
 #[test]
-fn older_file_that_was_never_sent_is_kept_and_an_earlier_result_is_replaced() {
+fn older_file_that_was_never_sent_is_kept_and_so_is_an_earlier_result_in_the_project() {
     let home = Home::new();
     home.runs("mkdir p; echo train.log > p/.gitignore; echo mine > p/train.log; grey run -- true");
     let run = |text: &str| {
         said(&home, &format!("grey run -q --project p --results p -- sh -c 'echo {text} >> train.log'"))
     };
     assert_has(&run("1"), &["the results replace `train.log`", "p/grey-kept/1/replaced"]);
-    assert_eq!(run("2"), "");
-    assert_eq!(home.runs("cat p/train.log p/grey-kept/*/replaced/train.log"), "2\nmine\n");
+    assert_has(&run("2"), &["p/grey-kept/2/replaced"]);
+    assert_eq!(home.runs("cat p/train.log p/grey-kept/*/replaced/train.log"), "2\nmine\n1\n");
 }
 
 #[test]

@@ -49,7 +49,10 @@ fn commands_share_one_build_until_it_is_refreshed() {
     user.exits(127, "grey run --environment none tiny");
     assert_eq!(builds(&user), ["completed"]);
 
-    user.says(0, "grey environment build --refresh-environment", "resolved tiny==2.0");
+    let colleague = "XDG_CACHE_HOME=$PWD/../other grey environment build --refresh-environment";
+    user.says(0, colleague, "resolved tiny==2.0");
+    user.says(0, "grey run -q tiny", "resolved tiny==2.0");
+    assert_eq!(user.exits(0, "grey run -q tiny").errors, "");
     user.prints("grey run tiny", "tiny 2.0\n");
     assert_eq!(builds(&user).len(), 2);
 }

@@ -82,6 +82,16 @@ fn run_keeps_an_earlier_result_that_its_task_has_not_seen() {
 }
 
 #[test]
+fn file_that_was_fetched_into_a_subdirectory_during_a_run_is_no_conflict() {
+    Author::new().prints(
+        "grey init; task=$(grey run --detach sh -c 'echo last > sub/model')
+         grey run --no-defaults --out model --results sub sh -c 'echo early > model'
+         grey attach $task; cat sub/model",
+        "last\n",
+    );
+}
+
+#[test]
 fn map_finds_the_files_of_its_lines_from_a_subdirectory() {
     let user = Author::new();
     user.prints(

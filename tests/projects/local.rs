@@ -80,10 +80,11 @@ fn conda_environment_is_relocated_and_activated_and_is_packed_again_only_after_a
     let padded = format!("{:\0<260}", format!("{}/data", prefix.display()));
     write(&prefix.join("lib/libdata.so"), format!("\x7fELF\0{padded}\0"));
     write(&prefix.join("conda-meta/history"), "https://token@channel");
+    write(&prefix.join("bin/activate"), "export PASSWORD=1");
     write(&prefix.join("etc/conda/activate.d/data.sh"), "export DATA=$CONDA_PREFIX/data");
     write(&prefix.join("data"), "old");
     let script = r#"test "$(tr -d '\0' <"$CONDA_PREFIX/lib/libdata.so" | cut -c5-)" = "$DATA"
-        test "$DATA" = "$GREY_ENVIRONMENT/data"; ls "$CONDA_PREFIX/conda-meta"; cat "$DATA""#;
+        test "$DATA" = "$GREY_ENVIRONMENT/data"; ls "$CONDA_PREFIX/conda-meta"; ls "$CONDA_PREFIX/bin"; cat "$DATA""#;
     assert_eq!(printed(&home, script), "old");
 
     // Packing takes new bytecode along, so an equal digest shows that there was none.

@@ -9,6 +9,7 @@ mod placement;
 mod progress;
 mod recipe;
 mod set;
+mod versions;
 
 pub use advice::{advise, advise_job};
 pub use arguments::{DefaultsArgument, ProjectArguments, directory_of};

@@ -23,13 +23,15 @@ pub(super) fn suitable<'a>(
     })
 }
 
-/// `None` without a suitable worker. The first build then decides.
+/// Without a suitable worker, the build runs on another one. Without any, the first build decides.
 fn architecture(task: &TaskRequest, capacity: &Capacity) -> Option<String> {
-    let ranked = suitable(task, capacity).filter_map(|workers| {
-        let name = workers.architecture.as_ref()?;
+    let rank = |workers: &EqualWorkers| {
+        let name = workers.architecture.clone()?;
         Some((!(workers.present && workers.open), name != COMMON_ARCHITECTURE, name))
-    });
-    task.architecture.clone().or_else(|| ranked.min().map(|(.., name)| name.clone()))
+    };
+    let build = TaskRequest { constraints: task.constraints.clone(), ..TaskRequest::default() };
+    let best = [task, &build].into_iter().find_map(|task| suitable(task, capacity).filter_map(rank).min());
+    task.architecture.clone().or(best.map(|(.., name)| name))
 }
 
 /// The settings that the builds for a task share. A build runs the code of packages, and the task trusts its result, so it
@@ -78,7 +80,7 @@ mod tests {
         assert_eq!(placed(json!({ "cpu_millicores": 2000 }), "none", None), only("x86_64"));
         assert_eq!(placed(json!({ "gpu_milli": 1000 }), "none", None), only("aarch64"));
         assert_eq!(placed(json!({ "architecture": "s390x" }), "none", None), only("s390x"));
-        assert_eq!(placed(json!({ "gpu_milli": 2000 }), "none", None), TaskRequest::default());
+        assert_eq!(placed(json!({ "gpu_milli": 2000 }), "none", None), only("x86_64"));
     }
 
     #[test]

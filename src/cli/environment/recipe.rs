@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::builder::Builder;
 use super::progress::end_of_stderr;
+use super::versions::have_changed;
 use crate::cli::error::CliError;
 use crate::cli::output::outcome::outcome;
 use crate::cli::output::{Output, harmless};
@@ -124,7 +125,8 @@ impl<'a> Recipe<'a> {
                 report = serde_json::from_slice(&bytes).map_err(|error| {
                     CliError::failed(format!("the report of {} is damaged: {error}", result.task))
                 })?;
-                print_report(&report, builder.builds > earlier_builds, output);
+                let is_other = have_changed(&self.source.file, &report.resolved);
+                print_report(&report, is_other || builder.builds > earlier_builds, output);
             }
         }
         let project = self.project.take();

@@ -1104,7 +1104,10 @@ class _JobTally(TypedDict):
 
 
 class JobTally(_JobTally, total=False):
-    """The work of a job by its submitter's own count, such as the calls that its processes have served. No proof has it."""
+    """The work of a job by its submitter's own count, such as the calls that its processes have served.
+
+    No proof has it.
+    """
 
     # The counts for each kind of work.
     parts: list[TallyPart]

@@ -16,7 +16,8 @@ use super::relocation::{PYTHON, placeholder};
 const VENV_MARK: &str = "pyvenv.cfg";
 const CONDA_MARK: &str = "conda-meta";
 /// Conda's caches and other environments, credentials of indexes, and the names that a layer reserves.
-const NOT_SENT: [&str; 7] = ["pkgs", "envs", "conda-bld", "condarc", "pip.conf", PROJECT_DIRECTORY, MANIFEST];
+const NOT_SENT: [&str; 8] =
+    ["pkgs", "envs", "conda-bld", "condarc", "pip.conf", "uv.toml", PROJECT_DIRECTORY, MANIFEST];
 const LIBRARIES: [&str; 2] = ["lib", "lib64"];
 /// A Python that is smaller than this is only a launcher for `libpython`.
 const MAX_LAUNCHER_BYTES: u64 = 1 << 20;
@@ -65,6 +66,8 @@ impl Prefix {
                 Some("") => !name_of(path).starts_with('.') && !NOT_SENT.contains(&name_of(path)),
                 // The records of packages have the URLs of channels with their tokens, and pixi writes there on each run.
                 Some(CONDA_MARK) => path == Path::new(STATE),
+                // Tasks need no activation, and people add their passwords to it.
+                Some("bin") => !path.file_stem().is_some_and(|stem| stem.eq_ignore_ascii_case("activate")),
                 _ => true,
             },
         )?;

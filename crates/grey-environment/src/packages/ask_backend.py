@@ -28,7 +28,7 @@ def main(question: str, answer: str, backend_name: str, *backend_path: str) -> N
     module, _, attributes = backend_name.partition(":")
     backend = functools.reduce(getattr, filter(None, attributes.split(".")), importlib.import_module(module))
     if question == "requirements":
-        lines = getattr(backend, "get_requires_for_build_wheel", list)()
+        lines: list[str] = getattr(backend, "get_requires_for_build_wheel", list)()
     else:
         message = email.message_from_string(metadata_of(backend).decode())
         lines = ["Metadata-Version: 2.1"]

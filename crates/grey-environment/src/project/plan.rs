@@ -101,7 +101,11 @@ impl ProjectBuild {
     /// A file cannot be read, or the build reads too much.
     pub fn step(&self) -> Result<Step, EnvironmentError> {
         let mut step = self.base.clone();
-        let order = Order { items: self.sources.items(&self.needs, &mut step.inputs)?, ranks: self.sources.ranks(&self.needs), ..self.order.clone() };
+        let order = Order {
+            items: self.sources.items(&self.needs, &mut step.inputs)?,
+            ranks: self.sources.ranks(&self.needs),
+            ..self.order.clone()
+        };
         let text = serde_json::to_vec(&order)
             .map_err(|error| EnvironmentError::invalid(Path::new(ORDER_FILE), error))?;
         step.inputs.insert(ORDER_FILE.to_owned(), Content::Bytes(text));

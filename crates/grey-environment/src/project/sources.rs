@@ -177,7 +177,8 @@ impl Sources {
         let compares = self.entries.iter().any(|(path, entry)| {
             suffix(path) == "py"
                 && (entry.is_likely || needs.contains(path))
-                && crate::text::read(&entry.local).is_ok_and(|text| text.split(|letter: char| !letter.is_alphanumeric()).any(is_sign))
+                && crate::text::read(&entry.local)
+                    .is_ok_and(|text| text.split(|letter: char| !letter.is_alphanumeric()).any(is_sign))
         });
         let mut by_time: BTreeMap<_, Vec<&String>> = BTreeMap::new();
         for (path, entry) in self.entries.iter().filter(|(_, entry)| compares && entry.is_shown) {
@@ -185,7 +186,11 @@ impl Sources {
                 by_time.entry(facts.modified().ok()).or_default().push(path);
             }
         }
-        by_time.into_values().zip(0..).flat_map(|(paths, rank)| paths.into_iter().map(move |path| (path.clone(), rank))).collect()
+        by_time
+            .into_values()
+            .zip(0..)
+            .flat_map(|(paths, rank)| paths.into_iter().map(move |path| (path.clone(), rank)))
+            .collect()
     }
 
     pub(super) fn has_c_sources(&self) -> bool {

@@ -24,7 +24,7 @@ fn time_of(path: &str, rank: Option<u32>) -> SystemTime {
     let age_minutes = if is_product { 2 } else { u64::from(is_among(suffix(path), C_SUFFIXES)) };
     // A wheel cannot hold a time before 1980.
     let base = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
- rank.map_or(base - Duration::from_secs(60 * age_minutes), |rank| base + Duration::from_secs(rank.into()))
+    rank.map_or(base - Duration::from_secs(60 * age_minutes), |rank| base + Duration::from_secs(rank.into()))
 }
 
 fn create(place: &Path, time: SystemTime, executable: bool, mut content: impl Read) -> io::Result<()> {

@@ -92,3 +92,11 @@ fn settings_warn_of_a_file_of_constraints_that_stays_behind() {
     );
     assert!(settings(&[], &[]).warnings.is_empty());
 }
+
+#[test]
+fn strip_takes_a_password_with_a_slash_and_leaves_a_revision() {
+    let mut urls = Urls::default();
+    assert_eq!(urls.strip("https://me:a/b@a.test:1/simple"), "https://a.test:1/simple");
+    assert!(matches!(&urls.logins["a.test"], Login::Basic { password, .. } if password == "a/b"));
+    assert_eq!(urls.strip("git+https://b.test:1/repo@v1"), "git+https://b.test:1/repo@v1");
+}

@@ -32,7 +32,7 @@ impl Urls {
                 clean.push_str(piece);
                 continue;
             }
-            let (authority, mut rest) = piece.split_at(piece.find(is_delimiter).unwrap_or(piece.len()));
+            let (authority, mut rest) = piece.split_at(end_of_authority(piece));
             let (user, address) = authority.rsplit_once('@').unwrap_or(("", authority));
             let host = host_of(address);
             if user.contains("${") {
@@ -70,6 +70,16 @@ impl Urls {
             self.named.entry(name.to_ascii_uppercase().replace(['-', '.'], "_")).or_insert(host.to_owned());
         }
     }
+}
+
+/// People paste tokens without escaping their `/`. The text before it is then no host with a port.
+fn end_of_authority(text: &str) -> usize {
+    let end_from = |start: usize| text[start..].find(is_delimiter).map_or(text.len(), |end| start + end);
+    let usual = &text[..end_from(0)];
+    let is_cut = !usual.contains(['@', '['])
+        && usual.split_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_err());
+    let url = text.split(|character| character != '/' && is_delimiter(character)).next().unwrap_or_default();
+    url.find('@').filter(|_| is_cut).map_or(usual.len(), end_from)
 }
 
 fn is_delimiter(character: char) -> bool {

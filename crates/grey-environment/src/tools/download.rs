@@ -142,7 +142,7 @@ fn explained(tool: &str, url: &str, failure: &dyn Error) -> EnvironmentError {
     let causes: Vec<_> =
         std::iter::successors(Some(failure), |&error| error.source()).map(ToString::to_string).collect();
     let problem = format!(
-        "{}; install {tool} on the worker, or use the environment `local` if the worker has no network",
+        "{}; check the index and its credentials, install {tool} on the worker, or use the environment `local`",
         causes.join(": ")
     );
     EnvironmentError::Download { url: url.to_owned(), problem }
@@ -209,8 +209,21 @@ impl<'a> Web<'a> {
         }
     }
 
-    async fn get_once(&self, mut url: Url) -> reqwest::Result<(Url, Vec<u8>)> {
-        let request = match url.host_str().and_then(|host| self.credentials.hosts.get(host)) {
+    /// Like uv, it sends a login only after a refusal: another index on the same host may be open, and have no TLS.
+    async fn get_once(&self, url: Url) -> reqwest::Result<(Url, Vec<u8>)> {
+        let login = url.host_str().and_then(|host| self.credentials.hosts.get(host));
+        match self.get_as(url.clone(), None).await {
+            Err(error)
+                if login.is_some() && error.status().is_some_and(|status| status.is_client_error()) =>
+            {
+                self.get_as(url, login).await
+            }
+            result => result,
+        }
+    }
+
+    async fn get_as(&self, mut url: Url, login: Option<&Login>) -> reqwest::Result<(Url, Vec<u8>)> {
+        let request = match login {
             Some(Login::Basic { username, password }) => {
                 self.client.get(url).basic_auth(username, Some(password))
             }

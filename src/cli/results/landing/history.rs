@@ -3,7 +3,7 @@
 //! Each directory has a file in the cache with a short hash of the path and the content of each. Commands only append to
 //! it, so they need no lock. If it is lost, a fetch only keeps more than it has to.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -18,7 +18,11 @@ const MAX_BYTES: u64 = 64 << 20;
 
 type Entry = [u8; 16];
 
+#[derive(Default)]
 pub(super) struct History {
+    directory: PathBuf,
+    /// Those of its subdirectories, into which other commands may have fetched. They are only read.
+    below: HashMap<PathBuf, History>,
     file: Option<File>,
     path: PathBuf,
     /// The entries that were read so far, and their size.
@@ -37,14 +41,17 @@ fn entry(path: &Path, content: &PathContent) -> Entry {
     hash.finish().0.first_chunk().copied().unwrap_or_default()
 }
 
+fn file_name(directory: &Path) -> String {
+    Digest::of(directory.as_os_str().as_encoded_bytes()).to_string()
+}
+
 impl History {
     /// The history of a directory, whose path has no symlinks.
     pub(super) fn open(directory: &Path) -> History {
         let folder = cache_directory().map(|cache| cache.join("fetched"));
         let folder = folder.filter(|folder| std::fs::create_dir_all(folder).is_ok());
         folder.iter().for_each(|folder| remove_old_records(folder));
-        let name = Digest::of(directory.as_os_str().as_encoded_bytes()).to_string();
-        let path = folder.map(|folder| folder.join(name)).unwrap_or_default();
+        let path = folder.map(|folder| folder.join(file_name(directory))).unwrap_or_default();
         // A full disk can leave a part of an entry, behind which no further one would be found.
         if path
             .metadata()
@@ -58,7 +65,7 @@ impl History {
         let file = File::options().append(true).create(true).open(&path).ok();
         // A fetch without a change adds nothing, and its files must not be forgotten.
         file.iter().for_each(|file| drop(file.set_modified(std::time::SystemTime::now())));
-        History { file, path, known: HashSet::new(), read_bytes: 0 }
+        History { directory: directory.to_owned(), file, path, ..History::default() }
     }
 
     pub(super) fn add(&mut self, path: &Path, content: &PathContent) {
@@ -68,6 +75,19 @@ impl History {
     }
 
     pub(super) fn has(&mut self, path: &Path, content: &PathContent) -> bool {
+        let mut between = path.ancestors().skip(1).filter(|above| !above.as_os_str().is_empty());
+        self.lists(path, content)
+            || between.any(|above| {
+                let new = || History {
+                    path: self.path.with_file_name(file_name(&self.directory.join(above))),
+                    ..History::default()
+                };
+                let history = self.below.entry(above.to_owned()).or_insert_with(new);
+                path.strip_prefix(above).is_ok_and(|rest| history.lists(rest, content))
+            })
+    }
+
+    fn lists(&mut self, path: &Path, content: &PathContent) -> bool {
         let wanted = entry(path, content);
         // Another command may have fetched the file a moment ago.
         if !self.known.contains(&wanted)

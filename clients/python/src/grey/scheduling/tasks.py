@@ -33,11 +33,10 @@ from .calls import Call, Function, Surroundings, Workplace, batch_of, shortened
 from .environments import Environments
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
     from pathlib import Path
 
     from grey.files.stamps import Stamp
-    from collections.abc import Callable, Iterable, Sequence
-
     from grey.inputs.snapshots import Snapshot
     from grey.options import Options
     from grey.types import TaskRequest
