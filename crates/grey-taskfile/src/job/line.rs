@@ -151,10 +151,11 @@ mod tests {
 
     #[test]
     fn line_of_the_api_stays_as_it_is() {
-        let renamed = TASK.fields().filter(|field| field.api != field.name && field.name != "project");
-        let keys: std::collections::BTreeSet<_> =
-            renamed.map(|field| format!("\"{}\":null,", field.api)).collect();
-        let keys = String::from_iter(keys) + r#""first_item":null,"inputs_from":[],"directories":[]"#;
+        let renamed = TASK.fields().filter(|field| {
+            field.api != field.name && !["directories", "environment_layers"].contains(&field.api)
+        });
+        let keys: String = renamed.map(|field| format!("\"{}\":null,", field.api)).collect();
+        let keys = keys + r#""first_item":null,"inputs_from":[],"directories":[],"environment_layers":[]"#;
         for line in [r#"{ "command": ["x"], "timeout_ms": 10 }"#, &format!("{{{keys}}}"), ""] {
             assert_eq!(translated(line), Ok(None), "{line}");
         }
