@@ -2712,7 +2712,7 @@ class TimelineSpan(TypedDict):
 
     # The number of attempts.
     attempts: int
-    # The time from then until the last attempt finished, or until now, in milliseconds.
+    # The length of the span in milliseconds, which grows while an attempt still runs.
     duration_ms: int
     # The name of that task; may be empty.
     name: str

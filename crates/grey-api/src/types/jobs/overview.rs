@@ -83,6 +83,6 @@ pub struct TimelineSpan {
     pub state: String,
     /// The first start, in milliseconds since 1970.
     pub started_at_ms: u64,
-    /// The time from then until the last attempt finished, or until now, in milliseconds.
+    /// The length of the span in milliseconds, which grows while an attempt still runs.
     pub duration_ms: u64,
 }
