@@ -51,10 +51,40 @@ fn commands_share_one_build_until_it_is_refreshed() {
 
     let colleague = "XDG_CACHE_HOME=$PWD/../other grey environment build --refresh-environment";
     user.says(0, colleague, "resolved tiny==2.0");
-    user.says(0, "grey run -q tiny", "resolved tiny==2.0");
     assert_eq!(user.exits(0, "grey run -q tiny").errors, "");
-    user.prints("grey run tiny", "tiny 2.0\n");
+    user.prints("grey run tiny; XDG_CACHE_HOME=$PWD/../../new grey run tiny", "tiny 1.0\ntiny 2.0\n");
     assert_eq!(builds(&user).len(), 2);
+}
+
+#[test]
+fn unpinned_versions_outlast_a_failed_refresh_and_another_build() {
+    let Some(_) = uv() else { return };
+    let index = PackageIndex::start();
+    let user = Author { variables: index.variables(), ..Author::new() };
+    let sources = [
+        ("requirements.txt", "tiny\n"),
+        ("script.py", "# /// script\n# dependencies = ['tiny']\n# ///\n"),
+        ("pyproject.toml", "[project]\nname = 'app'\nversion = '1'\ndependencies = ['tiny']\n"),
+    ];
+    index.add(Wheel::new("tiny", "1.0").script("tiny", "tiny:main"));
+    for (file, text) in sources {
+        user.write(file, text);
+        user.prints(&format!("grey run --environment {file} tiny"), "tiny 1.0\n");
+    }
+
+    index.add(Wheel::new("tiny", "2.0").script("tiny", "tiny:main"));
+    for (file, _) in sources {
+        // Another path for tools gives the build another key.
+        let run = format!("GREY_BUILD_PATH=$GREY_BUILD_PATH:/opt grey run --environment {file} tiny");
+        user.prints(&run, "tiny 1.0\n");
+    }
+    assert_eq!(builds(&user).len(), 6);
+
+    user.prints("grey run --environment auto --refresh-environment tiny", "tiny 2.0\n");
+    index.add_file("tiny", "tiny-3.0.tar.gz", b"damaged".to_vec());
+    user.says(125, "grey run --environment auto --refresh-environment tiny", "was not built");
+    user.prints("grey run --environment auto tiny", "tiny 2.0\n");
+    assert_eq!(builds(&user).len(), 8);
 }
 
 #[test]

@@ -24,7 +24,9 @@ pub use planning::plan;
 pub use recipe::{Kind, Selection};
 pub use settings::Settings;
 pub use source::{LocalPackage, Source};
-pub use step::{BUILD_ARGUMENT, CodeStep, Content, LAYER_FILE, Plan, REPORT_FILE, Report, Secret, Step};
+pub use step::{
+    BUILD_ARGUMENT, CodeStep, Content, LAYER_FILE, Plan, REPORT_FILE, RESOLUTION_FILE, Report, Secret, Step,
+};
 
 /// Carries out a step, if this is the command line of a build task.
 #[cfg(feature = "hosting")]

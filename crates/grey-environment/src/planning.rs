@@ -9,7 +9,9 @@ use crate::recipe::{
 };
 use crate::settings::Settings;
 use crate::source::{Outline, Source};
-use crate::step::{BUILD_ARGUMENT, CodeStep, Content, LAYER_FILE, Plan, REPORT_FILE, Secret, Step};
+use crate::step::{
+    BUILD_ARGUMENT, CodeStep, Content, LAYER_FILE, Plan, REPORT_FILE, RESOLUTION_FILE, Secret, Step,
+};
 use crate::text;
 
 /// Plans the layer of packages and the layer of the project itself.
@@ -17,8 +19,8 @@ pub fn plan(source: &Source, selection: &Selection, settings: &Settings) -> Resu
     let Outline { recipe, files, installed, urls, mut warnings, .. } = source.outline(selection)?;
     let (credentials, hints) = settings.credentials(&urls);
     let mut common = Step::default();
-    let tools = text::json(&settings.tools(recipe.lock.is_some()))?;
-    common.inputs.insert(SETTINGS_FILE.to_owned(), Content::Bytes(tools.into()));
+    let tools = settings.tools(recipe.lock.is_some());
+    common.inputs.insert(SETTINGS_FILE.to_owned(), Content::Bytes(text::json(&tools)?.into()));
     if credentials != Credentials::default() {
         common.secrets.insert(CREDENTIALS_VARIABLE.to_owned(), Secret(text::json(&credentials)?));
     }
@@ -29,7 +31,8 @@ pub fn plan(source: &Source, selection: &Selection, settings: &Settings) -> Resu
     let mut plan = Plan { hints, warnings, ..Plan::default() };
     let mut packages = with_inputs(base("packages"), &recipe, files)?;
     packages.name = format!("packages of {}", source.file.file_name().unwrap_or_default().display());
-    packages.outputs = vec![LAYER_FILE.to_owned(), REPORT_FILE.to_owned()];
+    packages.outputs = [LAYER_FILE, REPORT_FILE, RESOLUTION_FILE].map(str::to_owned).into();
+    let portable = (Recipe { pythons: Vec::new(), ..recipe.clone() }, tools.variables, tools.uv, tools.pixi);
 
     // Only this small step sees the code. While its output stays the same, so does the cache key of the packages.
     let stubs: BTreeMap<_, _> = recipe.stubs.into_iter().filter(|(_, metadata)| metadata.is_none()).collect();
@@ -42,7 +45,10 @@ pub fn plan(source: &Source, selection: &Selection, settings: &Settings) -> Resu
         plan.metadata = Some(CodeStep { step: metadata, packages: dynamic });
         packages.inputs.insert(METADATA_FILE.to_owned(), Content::Output(METADATA_FILE.to_owned()));
     }
-    plan.steps.push(packages);
+    plan.requirements.clone_from(&packages.inputs);
+    plan.requirements.remove(SETTINGS_FILE);
+    plan.requirements.insert(RECIPE_FILE.to_owned(), Content::Bytes(text::json(&portable)?.into()));
+    plan.packages = packages;
     plan.project = (!installed.is_empty()).then(|| CodeStep {
         step: Step {
             name: "the project's own packages".to_owned(),

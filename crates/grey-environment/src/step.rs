@@ -12,6 +12,9 @@ pub const BUILD_ARGUMENT: &str = "build-environment";
 pub const LAYER_FILE: &str = "layer.tar";
 /// The output that holds a [`Report`].
 pub const REPORT_FILE: &str = "report.json";
+/// The output with the versions that a build has chosen; empty if the user's files fix all. As an input, it makes a build
+/// choose the same.
+pub const RESOLUTION_FILE: &str = "resolution.json";
 
 /// A task that is always cached, and whose program is the worker's own binary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,8 +69,10 @@ impl fmt::Debug for Secret {
 pub struct Plan {
     /// The first step, if only their build backends know the dependencies of the project's packages.
     pub metadata: Option<CodeStep>,
-    /// Each runs after the one before it.
-    pub steps: Vec<Step>,
+    /// The step that installs the dependencies.
+    pub packages: Step,
+    /// Its inputs, without what they say about this machine. While they stay the same, so should its resolution.
+    pub requirements: BTreeMap<String, Content>,
     /// The last step, for tasks that get the project's files.
     pub project: Option<CodeStep>,
     /// Settings of the user that stay behind. They are shown if a step fails, because they may be the cause.

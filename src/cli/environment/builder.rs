@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use grey_api::{
     BlobRequest, Client, ErrorCode, FileStatus, InputRequest, JobRequest, TaskRequest, TaskResult, calls,
 };
-use grey_environment::{Content, LAYER_FILE, Step};
+use grey_environment::{Content, LAYER_FILE, RESOLUTION_FILE, Step};
+use grey_proof::Digest;
 use grey_taskfile::inputs::Inputs;
 
 use super::progress;
@@ -23,17 +25,19 @@ use crate::cli::output::{Output, harmless};
 const BUILD_TIMEOUT_MS: u64 = 6 * 3_600_000;
 const MAX_LAYER_BYTES: u64 = 64 << 30;
 /// The largest output of a step that the client reads.
-const MAX_READ_BYTES: u64 = 16 << 20;
-/// Only a job renews the retention of a result. Without one, an environment in daily use would expire, and its unpinned
-/// requirements would change.
+pub(super) const MAX_READ_BYTES: u64 = 16 << 20;
+/// Only a job renews the retention of a result. Without one, an environment in daily use would expire.
 const RENEWAL_INTERVAL_MS: u64 = 3 * 24 * 3_600_000;
+/// Gives a step a second key in the cache. A refresh uses the key that the latest build does not have, so that this build
+/// survives if the refresh fails.
+const SPARE_KEY_VARIABLE: &str = "ENVIRONMENT_SPARE_KEY";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
     /// Nothing is submitted or uploaded.
     LookUp,
     Build,
-    /// The cache is replaced.
+    /// Every step runs again.
     Refresh,
 }
 
@@ -43,6 +47,7 @@ pub(super) struct Site<'a> {
     pub(super) target: &'a Target,
     pub(super) client: &'a Client,
     pub(super) tenant: &'a str,
+    pub(super) allows_host_network: bool,
     pub(super) mode: Mode,
     pub(super) output: &'a Output,
 }
@@ -80,26 +85,49 @@ impl<'a> Builder<'a> {
     /// The result of a step, which may be a failure.
     pub(super) async fn run(&mut self, step: &Step) -> Result<TaskResult, CliError> {
         let mut inputs = ReadingArguments::default().inputs(None);
-        let task = self.task(step, &mut inputs)?;
-        let larger =
-            self.more_memory_bytes.map(|bytes| TaskRequest { memory_bytes: Some(bytes), ..task.clone() });
-        for task in [&task].into_iter().chain(&larger) {
-            match self.look_up(task).await? {
-                Some(hit) if self.needs_renewal(&hit).await => {
-                    return self.submit(task, &inputs, "renewing").await;
+        let mut task = self.task(step, &mut inputs)?;
+        match (self.site.mode, self.latest_build(&task, &|_| true).await?) {
+            (Mode::Refresh, latest) => {
+                task.cache = Some("refresh".to_owned());
+                if latest.is_some_and(|(built, _)| !built.env.contains_key(SPARE_KEY_VARIABLE)) {
+                    task = with_spare_key(&task);
                 }
-                Some(hit) => return Ok(hit),
-                None => {}
             }
-        }
-        if self.site.mode == Mode::LookUp {
-            return Err(not_built());
+            (_, Some(latest)) => return self.renewed(latest, &inputs).await,
+            (Mode::LookUp, None) => return Err(not_built()),
+            (Mode::Build, None) => {}
         }
         let result = self.submit(&task, &inputs, "building").await?;
-        match larger.filter(|_| result.outcome == "out_of_memory") {
+        match self.with_more_memory(&task).filter(|_| result.outcome == "out_of_memory") {
             Some(larger) => self.submit(&larger, &inputs, "using the task's memory for").await,
             None => Ok(result),
         }
+    }
+
+    /// Like [`Builder::run`], with the versions of an earlier resolution.
+    pub(super) async fn run_resolved(
+        &mut self,
+        step: &Step,
+        resolution: Vec<u8>,
+    ) -> Result<TaskResult, CliError> {
+        let (mut inputs, digest) =
+            (ReadingArguments::default().inputs(None), Digest::of(&resolution).to_string());
+        let has_them = |result: &TaskResult| {
+            output_of(result, RESOLUTION_FILE).is_some_and(|file| file.digest == digest)
+        };
+        if let Some(build) = self.latest_build(&self.task(step, &mut inputs)?, &has_them).await? {
+            return self.renewed(build, &inputs).await;
+        }
+        let mut step = step.clone();
+        step.inputs.insert(RESOLUTION_FILE.to_owned(), Content::Bytes(resolution));
+        self.run(&step).await
+    }
+
+    /// Identifies files by their paths and content, together with the user's variables for builds.
+    pub(super) fn digest_of(&self, files: &BTreeMap<String, Content>) -> Result<Digest, CliError> {
+        let step = Step { inputs: files.clone(), ..Step::default() };
+        let task = self.task(&step, &mut ReadingArguments::default().inputs(None))?;
+        Ok(Digest::of(serde_json::json!([task.inputs, task.env]).to_string().as_bytes()))
     }
 
     /// Lets later steps and tasks use the outputs of a step.
@@ -150,7 +178,7 @@ impl<'a> Builder<'a> {
             inputs: step.inputs.iter().map(input).collect::<Result<_, _>>()?,
             outputs: step.outputs.clone(),
             environment_layers: if step.in_environment { self.layers.clone() } else { Vec::new() },
-            cache: Some(if self.site.mode == Mode::Refresh { "refresh" } else { "always" }.to_owned()),
+            cache: Some("always".to_owned()),
             timeout_ms: Some(BUILD_TIMEOUT_MS),
             // A visitor could read the credentials, and the result would not be cached.
             enter: Some(false),
@@ -158,10 +186,38 @@ impl<'a> Builder<'a> {
         })
     }
 
-    async fn look_up(&self, task: &TaskRequest) -> Result<Option<TaskResult>, CliError> {
-        if self.site.mode == Mode::Refresh {
-            return Ok(None);
+    fn with_more_memory(&self, task: &TaskRequest) -> Option<TaskRequest> {
+        self.more_memory_bytes.map(|bytes| TaskRequest { memory_bytes: Some(bytes), ..task.clone() })
+    }
+
+    /// The latest suitable result under any of a step's keys, and the task that has this key.
+    async fn latest_build(
+        &self,
+        task: &TaskRequest,
+        is_suitable: &(dyn Fn(&TaskResult) -> bool + Sync),
+    ) -> Result<Option<(TaskRequest, TaskResult)>, CliError> {
+        let mut variants = vec![task.clone()];
+        // So `--environment-network host` is needed only for the command that builds.
+        if task.network.as_deref() == Some("internet") && self.site.allows_host_network {
+            variants.push(TaskRequest { network: Some("host".to_owned()), ..task.clone() });
         }
+        variants.extend(Vec::from_iter(variants.iter().filter_map(|task| self.with_more_memory(task))));
+        variants.extend(Vec::from_iter(variants.iter().map(with_spare_key)));
+        let found = try_join_all(variants.iter().map(|task| self.look_up(task))).await?;
+        let builds =
+            variants.into_iter().zip(found).filter_map(|(task, hit)| Some((task, hit.filter(is_suitable)?)));
+        Ok(builds.max_by_key(|(_, hit)| hit.started_at_ms))
+    }
+
+    async fn renewed(
+        &mut self,
+        (task, hit): (TaskRequest, TaskResult),
+        inputs: &Inputs,
+    ) -> Result<TaskResult, CliError> {
+        if self.needs_renewal(&hit).await { self.submit(&task, inputs, "renewing").await } else { Ok(hit) }
+    }
+
+    async fn look_up(&self, task: &TaskRequest) -> Result<Option<TaskResult>, CliError> {
         match self.site.client.call(calls::look_up_task(task).tenant(self.site.tenant)).await {
             Err(error) if error.problem().is_some_and(|problem| problem.code == ErrorCode::NotFound) => {
                 Ok(None)
@@ -243,6 +299,12 @@ impl<'a> Builder<'a> {
         }
         Ok(result)
     }
+}
+
+fn with_spare_key(task: &TaskRequest) -> TaskRequest {
+    let mut task = task.clone();
+    task.env.insert(SPARE_KEY_VARIABLE.to_owned(), "1".to_owned());
+    task
 }
 
 fn interrupted(stops: &StopSignals) -> CliError {

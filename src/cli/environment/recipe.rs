@@ -5,14 +5,14 @@ use std::time::Instant;
 
 use grey_api::{BlobRequest, TaskResult};
 use grey_environment::project::{NEEDS, ProjectBuild};
-use grey_environment::{Plan, REPORT_FILE, Report, Selection, Settings, Source};
+use grey_environment::{Plan, REPORT_FILE, RESOLUTION_FILE, Report, Selection, Settings, Source};
 use grey_files::Walk;
 use grey_taskfile::{EnvironmentChoice, WantedEnvironment};
 use serde::Serialize;
 
-use super::builder::Builder;
+use super::builder::{Builder, Mode, Site};
 use super::progress::end_of_stderr;
-use super::versions::have_changed;
+use super::versions::{Record, have_changed};
 use crate::cli::error::CliError;
 use crate::cli::output::outcome::outcome;
 use crate::cli::output::{Output, harmless};
@@ -79,7 +79,7 @@ pub(super) fn source(wanted: &WantedEnvironment, command: &[String]) -> Result<O
 /// The steps that make an environment.
 pub(super) struct Recipe<'a> {
     source: &'a Source,
-    packages: Plan,
+    plan: Plan,
     /// Finds the dependencies that only the project's code can tell, as with `setup.py`.
     metadata: Option<ProjectBuild>,
     project: Option<ProjectBuild>,
@@ -95,7 +95,7 @@ impl<'a> Recipe<'a> {
     ) -> Result<Recipe<'a>, CliError> {
         let selection = Selection { extras: wanted.extras.clone(), groups: wanted.groups.clone() };
         let settings = Settings::of_user(is_local_cluster).map_err(wrong)?;
-        let packages = grey_environment::plan(source, &selection, &settings).map_err(wrong)?;
+        let plan = grey_environment::plan(source, &selection, &settings).map_err(wrong)?;
         let is_sent = wanted
             .project
             .as_ref()
@@ -103,32 +103,18 @@ impl<'a> Recipe<'a> {
         let notes = cache_directory().map(|cache| cache.join("builds"));
         let walk = &Walk { is_confined: walk.is_confined || !is_sent, ..walk.clone() };
         let with_code = |step| ProjectBuild::plan(source, step, walk, notes.as_deref()).map_err(wrong);
-        let metadata = packages.metadata.clone().map(with_code).transpose()?;
-        let project = packages.project.clone().filter(|_| is_sent).map(with_code).transpose()?;
-        Ok(Recipe { source, packages, metadata, project })
+        let metadata = plan.metadata.clone().map(with_code).transpose()?;
+        let project = plan.project.clone().filter(|_| is_sent).map(with_code).transpose()?;
+        Ok(Recipe { source, plan, metadata, project })
     }
 
     pub(super) async fn build(mut self, mut builder: Builder<'_>) -> Result<Built, CliError> {
-        let (output, begun, mut report) = (builder.site.output, Instant::now(), Report::default());
-        self.packages.warnings.iter().for_each(|warning| output.line_on_stderr(&harmless(warning)));
+        let (output, begun) = (builder.site.output, Instant::now());
+        self.plan.warnings.iter().for_each(|warning| output.line_on_stderr(&harmless(warning)));
         if let Some(metadata) = self.metadata.take() {
             self.build_project(metadata, &mut builder).await?;
         }
-        for step in &self.packages.steps {
-            let earlier_builds = builder.builds;
-            let result = builder.run(step).await?;
-            if result.exit_code != 0 {
-                return Err(self.failure(&builder, &result).await);
-            }
-            builder.accept(&result).await?;
-            if let Some(bytes) = builder.read(&result, REPORT_FILE).await? {
-                report = serde_json::from_slice(&bytes).map_err(|error| {
-                    CliError::failed(format!("the report of {} is damaged: {error}", result.task))
-                })?;
-                let is_other = have_changed(&self.source.file, &report.resolved);
-                print_report(&report, is_other || builder.builds > earlier_builds, output);
-            }
-        }
+        let report = self.build_packages(&mut builder).await?;
         let project = self.project.take();
         let root = project.as_ref().map(|_| self.source.root.clone());
         if let Some(project) = project {
@@ -151,6 +137,35 @@ impl<'a> Recipe<'a> {
             python: report.python,
             source: self.source.file.clone(),
         })
+    }
+
+    async fn build_packages(&self, builder: &mut Builder<'_>) -> Result<Report, CliError> {
+        let (step, Site { mode, output, .. }) = (&self.plan.packages, builder.site);
+        let record = Record::of_resolution(&self.source.root, builder.digest_of(&self.plan.requirements)?);
+        let kept = record.read().filter(|_| mode != Mode::Refresh);
+        let result = match &kept {
+            Some(resolution) => builder.run_resolved(step, resolution.clone()).await?,
+            None => builder.run(step).await?,
+        };
+        if result.exit_code != 0 {
+            let error = self.failure(builder, &result).await;
+            if kept.is_some() {
+                output.line_on_stderr(
+                    "the build used your earlier versions; --refresh-environment resolves them again",
+                );
+            }
+            return Err(error);
+        }
+        builder.accept(&result).await?;
+        if kept.is_none() {
+            builder.read(&result, RESOLUTION_FILE).await?.inspect(|resolution| record.write(resolution));
+        }
+        let report: Report = serde_json::from_slice(
+            &builder.read(&result, REPORT_FILE).await?.unwrap_or_default(),
+        )
+        .map_err(|error| CliError::failed(format!("the report of {} is damaged: {error}", result.task)))?;
+        print_report(&report, have_changed(&self.source.file, &report.resolved) || kept.is_none(), output);
+        Ok(report)
     }
 
     /// The build gets few of the project's files at first, so that edits do not repeat it. It bounds its own rounds.
@@ -185,7 +200,7 @@ impl<'a> Recipe<'a> {
     async fn failure(&self, builder: &Builder<'_>, result: &TaskResult) -> CliError {
         let (said, output) = (end_of_stderr(builder.site.client, result).await, builder.site.output);
         output.error_bytes(said.as_bytes());
-        self.packages.hints.iter().for_each(|hint| output.line_on_stderr(&harmless(hint)));
+        self.plan.hints.iter().for_each(|hint| output.line_on_stderr(&harmless(hint)));
         let is_offline =
             ["connect", "dns", "cannot download"].iter().any(|word| said.to_lowercase().contains(word));
         let remedy = match (result.outcome.as_str(), builder.placement.network.as_deref()) {

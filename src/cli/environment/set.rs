@@ -150,8 +150,14 @@ impl Environments {
                 "upgrade it, which `grey down` does for the local cluster; or use --environment none",
             ));
         }
-        let (site, mut all) = (Site { target, client, tenant: &capacity.tenant, mode, output }, Vec::new());
+        let (tenant, allows_host_network, mut all) = (&capacity.tenant, capacity.host_network, Vec::new());
+        let site = Site { target, client, tenant, allows_host_network, mode, output };
         for ((wanted, _), Shared { source, walk, tasks }) in &self.all {
+            if source.is_none() && !(wanted.extras.is_empty() && wanted.groups.is_empty()) {
+                output.line_on_stderr(
+                    "the local environment is sent as it is; extras and groups add nothing to it",
+                );
+            }
             let mut by_placement: Vec<(TaskRequest, Built)> = Vec::new();
             for position in tasks {
                 let Some(task) = request.tasks.get_mut(*position) else { continue };

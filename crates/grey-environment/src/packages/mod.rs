@@ -4,6 +4,7 @@ mod files;
 mod pixi;
 mod prefix;
 mod python;
+mod resolution;
 mod stubs;
 mod uv;
 

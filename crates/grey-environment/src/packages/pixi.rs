@@ -6,7 +6,7 @@ use std::path::Path;
 use grey_files::layer::{LayerManifest, PROJECT_VARIABLE};
 use serde::Deserialize;
 
-use super::{files, prefix, stubs};
+use super::{files, prefix, resolution, stubs};
 use crate::error::EnvironmentError;
 use crate::recipe::{FILES_DIRECTORY, Recipe};
 use crate::step::Report;
@@ -31,6 +31,7 @@ pub(super) fn install(
     let root = task.padded_directory("/project/".len() + below.as_os_str().len())?.join("project");
     let prefix = root.join(below);
     stubs::lay_out(task, recipe, &root)?;
+    resolution::restore(task, &root, "")?;
     let pixi = |arguments: &[&str]| {
         let mut pixi = task.pixi()?;
         pixi.args(arguments)
@@ -53,6 +54,7 @@ pub(super) fn install(
     })?;
 
     let mut report = report(task, recipe, &root, &prefix)?;
+    resolution::record(task, recipe, &root, &report)?;
     let mut manifest = LayerManifest { prefix: prefix.display().to_string(), ..LayerManifest::default() };
     let inherited = std::env::var("PATH").unwrap_or_default();
     for (name, value) in activation.environment_variables {

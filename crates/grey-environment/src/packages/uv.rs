@@ -6,12 +6,12 @@ use std::process::Command;
 use grey_files::layer::LayerManifest;
 use toml::Value;
 
-use super::{prefix, python, stubs};
+use super::{prefix, python, resolution, stubs};
 use crate::error::EnvironmentError;
 use crate::recipe::{FILES_DIRECTORY, Kind, Recipe};
 use crate::step::Report;
 use crate::text;
-use crate::tools::BuildTask;
+use crate::tools::{BuildTask, write};
 
 /// Makes a virtual environment that has its Python in `python/`.
 pub(super) fn install(
@@ -27,6 +27,15 @@ pub(super) fn install(
 
     let mut uv = task.uv()?;
     add_arguments(&mut uv, recipe, &root);
+    match resolution::restore(task, &root, &python.version)? {
+        pins if pins.is_empty() => {}
+        pins if recipe.kind == Kind::Script => resolution::constrain_script(&root.join(&recipe.file), pins)?,
+        pins => {
+            // Uv splits the value of this flag at spaces, which an absolute path may have.
+            write(&directory.join("grey-constraints.txt"), pins.join("\n"))?;
+            uv.arg("--constraints=grey-constraints.txt");
+        }
+    }
     // Given the path of the environment's own Python, uv never replaces the environment.
     uv.arg("--no-compile-bytecode").arg("--python").arg(venv.join("bin/python"));
     uv.current_dir(&directory).env("VIRTUAL_ENV", &venv).env("UV_PROJECT_ENVIRONMENT", &venv);
@@ -49,6 +58,7 @@ pub(super) fn install(
         resolved: resolved.map(|(name, version)| format!("{name}=={version}")).collect(),
         warnings: Vec::new(),
     };
+    resolution::record(task, recipe, &root, &report)?;
     let mut manifest = LayerManifest { prefix: venv.display().to_string(), ..LayerManifest::default() };
     manifest.variables.insert("VIRTUAL_ENV".to_owned(), manifest.prefix.clone());
     for (name, directory) in [("PATH", Some(venv.join("bin"))), ("LD_LIBRARY_PATH", python.library_path)] {

@@ -4,7 +4,7 @@ mod outline;
 mod package;
 mod pixi;
 mod requirements;
-mod script;
+pub(crate) mod script;
 #[cfg(test)]
 mod tests;
 mod uv;

@@ -50,13 +50,23 @@ fn block(script: &str) -> Option<String> {
     Some("\n".repeat(start) + &content.join("\n"))
 }
 
-pub(super) fn describe(outline: &mut Outline, file: &Path) -> Result<(), EnvironmentError> {
+pub(crate) fn metadata(file: &Path) -> Result<toml::Table, EnvironmentError> {
     let Some(block) = block(&text::read(file)?) else {
         let problem =
             format!("expected comment lines from `{OPENING}` to `{CLOSING}`; `uv add --script` writes them");
         return Err(EnvironmentError::invalid(file, problem));
     };
-    let mut table = text::parse(&block, file)?;
+    text::parse(&block, file)
+}
+
+/// A script that has this metadata and no code.
+pub(crate) fn with_only(metadata: &toml::Table) -> String {
+    let comments: Vec<_> = metadata.to_string().lines().map(|line| format!("# {line}")).collect();
+    format!("{OPENING}\n{}\n{CLOSING}\n", comments.join("\n"))
+}
+
+pub(super) fn describe(outline: &mut Outline, file: &Path) -> Result<(), EnvironmentError> {
+    let mut table = metadata(file)?;
     let tool = text::only(table.get("tool"), &["uv"]);
     table.insert("tool".to_owned(), tool.into());
     let directory = file.parent().unwrap_or(file);
@@ -64,8 +74,7 @@ pub(super) fn describe(outline: &mut Outline, file: &Path) -> Result<(), Environ
     outline.add_lock(&file.with_added_extension("lock"))?;
     // Scripts of one directory with equal metadata share their environment.
     let name = if outline.recipe.lock.is_some() { outline.name(file)? } else { joined(&base, "script.py") };
-    let comments: Vec<_> = table.to_string().lines().map(|line| format!("# {line}")).collect();
-    outline.put(name.clone(), &format!("{OPENING}\n{}\n{CLOSING}\n", comments.join("\n")));
+    outline.put(name.clone(), &with_only(&table));
     for source in outline.add_sources(directory, &table)? {
         outline.add_package(&source, true)?;
     }

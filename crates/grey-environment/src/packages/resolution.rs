@@ -1,0 +1,79 @@
+//! Carries the versions that one build has chosen to another, which may have other isolation or run on another cluster.
+
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use toml::{Table, Value};
+
+use crate::error::EnvironmentError;
+use crate::recipe::{Kind, Recipe};
+use crate::step::{RESOLUTION_FILE, Report};
+use crate::text;
+use crate::tools::{BuildTask, read_json, write};
+
+#[derive(Serialize, Deserialize)]
+enum Resolution {
+    /// The lock file that the tool has written, below the project's root.
+    Lock { path: String, content: String },
+    /// Requirements files and scripts have no lock file. Their versions may not exist for another platform.
+    Versions { platform: String, pins: Vec<String> },
+}
+
+fn platform(python: &str) -> String {
+    format!("{} {}", std::env::consts::ARCH, Vec::from_iter(python.split('.').take(2)).join("."))
+}
+
+/// Puts an earlier lock file in its place, or returns the earlier versions if they are for this Python.
+pub(super) fn restore(task: &BuildTask, root: &Path, python: &str) -> Result<Vec<String>, EnvironmentError> {
+    let file = task.inputs.join(RESOLUTION_FILE);
+    match file.exists().then(|| read_json(&file)).transpose()? {
+        Some(Resolution::Lock { path, content }) => write(&root.join(path), content).map(|()| Vec::new()),
+        Some(Resolution::Versions { platform: earlier, pins }) if earlier == platform(python) => Ok(pins),
+        _ => Ok(Vec::new()),
+    }
+}
+
+/// Writes the output. `root` is the project as the tool has left it.
+pub(super) fn record(
+    task: &BuildTask,
+    recipe: &Recipe,
+    root: &Path,
+    report: &Report,
+) -> Result<(), EnvironmentError> {
+    let out = task.out.join(RESOLUTION_FILE);
+    if report.resolved.is_empty() {
+        return write(&out, "");
+    }
+    let nearest = |name: &str| {
+        let mut paths = Path::new(&recipe.directory).ancestors().map(|directory| directory.join(name));
+        paths.find(|path| root.join(path).is_file()).map(|path| path.display().to_string())
+    };
+    let lock = recipe.lock.clone().or_else(|| match recipe.kind {
+        Kind::Uv => nearest("uv.lock"),
+        Kind::Pixi => nearest("pixi.lock"),
+        Kind::Requirements | Kind::Script => None,
+    });
+    let resolution = match lock {
+        Some(path) => Resolution::Lock { content: text::read(&root.join(&path))?, path },
+        None => Resolution::Versions {
+            platform: platform(report.python.as_deref().unwrap_or_default()),
+            pins: report.resolved.clone(),
+        },
+    };
+    write(&out, text::json(&resolution)?)
+}
+
+/// Adds constraints to the build's copy of a script, because `uv sync` has no flag for them.
+pub(super) fn constrain_script(file: &Path, pins: Vec<String>) -> Result<(), EnvironmentError> {
+    let mut metadata = crate::source::script::metadata(file)?;
+    let settings = ["tool", "uv"]
+        .into_iter()
+        .try_fold(&mut metadata, |table, key| table.entry(key).or_insert(Table::new().into()).as_table_mut());
+    let list =
+        settings.map(|table| table.entry("constraint-dependencies").or_insert(Value::Array(Vec::new())));
+    // Uv refuses other types by itself.
+    if let Some(Value::Array(list)) = list {
+        list.extend(pins.into_iter().map(Value::from));
+    }
+    write(file, crate::source::script::with_only(&metadata))
+}
