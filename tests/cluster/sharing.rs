@@ -1,4 +1,4 @@
-//! Long tasks on a real cluster: preemption, saved states, guarantees, gangs and graphics cards.
+//! Long tasks on a real cluster: preemption, saved states, guarantees, gangs and GPUs.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
@@ -243,9 +243,9 @@ if rank == "1":
     );
 }
 
-/// No machine of the tests has a card, so a script prints what `nvidia-smi` prints for 2 of them.
+/// No machine of the tests has a GPU, so a script prints what `nvidia-smi` prints for 2 of them.
 #[test]
-fn worker_finds_its_cards_and_tasks_ask_for_models_and_parts() {
+fn worker_finds_its_gpus_and_tasks_ask_for_models_and_parts() {
     let cluster = TestCluster::founded(1);
     let (tools, card) = (cluster.path("tools"), "NVIDIA A100-SXM4-80GB, 81920");
     std::fs::create_dir(&tools).unwrap();
@@ -257,7 +257,7 @@ fn worker_finds_its_cards_and_tasks_ask_for_models_and_parts() {
     std::fs::set_permissions(tools.join("nvidia-smi"), PermissionsExt::from_mode(0o755)).unwrap();
     let doctor = grey_testkit::Ran::of(cluster.command(&["doctor"]).env("PATH", &tools).output().unwrap());
     assert!(
-        doctor.text.contains("2 card(s): NVIDIA A100-SXM4-80GB; a worker offers them with `--device auto`"),
+        doctor.text.contains("2 GPU(s): NVIDIA A100-SXM4-80GB; a worker offers them with `--device auto`"),
         "{doctor:?}"
     );
     let mut worker = cluster.worker_command("w1", Some(&cluster.token("worker")));

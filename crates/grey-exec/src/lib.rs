@@ -40,6 +40,7 @@ mod sandbox;
 mod shim;
 mod shim_client;
 mod usage;
+mod user;
 
 pub use attempt::shortage::OUTPUT_FILLS_DISK;
 pub use error::ExecError;

@@ -42,11 +42,11 @@ pub enum NodeError {
         /// The refused address.
         address: String,
     },
-    /// The tool of a vendor does not list its graphics cards.
+    /// The tool of a vendor does not list its GPUs.
     #[error(
-        "`{tool}` does not list the graphics cards: {reason}; repair it, or name their number with `--device gpu=N`"
+        "`{tool}` does not list the GPUs: {reason}; repair it, or name their number with `--device gpu=N`"
     )]
-    Cards {
+    Gpus {
         /// The name of the program.
         tool: &'static str,
         /// Its complaint.

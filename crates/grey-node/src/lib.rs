@@ -68,5 +68,5 @@ pub use format::check_local_directory;
 pub use grey_store::{StoreError, lacks_inodes};
 pub use local::{LocalOptions, Ready, SOCKET_FILE, run_local};
 pub use server::disk_floor_bytes;
-pub use worker::devices::cards::{Card, find_cards};
+pub use worker::devices::gpus::{Gpu, find_gpus};
 pub use worker::inspection::Inspection;

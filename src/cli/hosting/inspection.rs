@@ -55,13 +55,12 @@ pub fn look_at_sandbox(findings: &mut Vec<Finding>) {
         Err(error) => findings.push(finding("sandbox", false, error.to_string())),
     }
     // A machine that runs no worker needs no working driver.
-    match grey_node::find_cards().as_deref() {
+    match grey_node::find_gpus().as_deref() {
         Ok([]) => {}
-        Ok(cards) => {
+        Ok(gpus) => {
             let models =
-                Vec::from_iter(BTreeSet::from_iter(cards.iter().map(|card| card.model.as_str()))).join(", ");
-            let says =
-                format!("{} card(s): {models}; a worker offers them with `--device auto`", cards.len());
+                Vec::from_iter(BTreeSet::from_iter(gpus.iter().map(|gpu| gpu.model.as_str()))).join(", ");
+            let says = format!("{} GPU(s): {models}; a worker offers them with `--device auto`", gpus.len());
             findings.push(finding("gpu", true, says));
         }
         Err(error) => findings.push(finding("gpu", true, error.to_string())),

@@ -4,11 +4,14 @@
 //! collects its files. Another worker can take over at any moment.
 
 mod cache_facts;
+mod distributed;
+mod isolation;
 pub(crate) mod limits;
 mod outcome;
 mod prepare;
 pub(crate) mod shortage;
 mod start_fault;
+mod user;
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -34,17 +37,17 @@ use crate::output::collect::{Collected, Refusal, collect};
 use crate::output::state::left_behind;
 use crate::output::watch::OutputWatch;
 use crate::protocol::message::{Clock, End, Halted, ToShim};
-use crate::protocol::plan::{Plan, Report};
+use crate::protocol::plan::Report;
 use crate::protocol::record::{self, Kept};
 use crate::reads::Inspector;
-use crate::sandbox::network::spec::{Network, NetworkOptions};
-use crate::sandbox::prepare::{Confined, Confiner, Sees};
-use crate::sandbox::surroundings;
+use crate::sandbox::network::spec::NetworkOptions;
+use crate::sandbox::prepare::{Confined, Confiner};
 use crate::shim_client::connection::{Found, Outgoing};
 use crate::shim_client::mailbox::{Ending, Mailbox};
 use crate::shim_client::pending_control::{NotAsked, PendingControl};
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
 use crate::usage::sampler::{Peaks, Sampler, Sampling, Source};
+use crate::user::database::Accounts;
 
 /// Bytes moved from a stream at once: a pipe's usual capacity.
 const READ_BYTES: usize = 64 * 1024;
@@ -102,6 +105,7 @@ pub(crate) struct Ground<'a> {
     pub(crate) sampler: &'a Sampler,
     pub(crate) inputs: &'a Inputs,
     pub(crate) inspector: &'a Inspector,
+    pub(crate) accounts: &'a Accounts,
 }
 
 /// The result of [`run`] and [`resume`].
@@ -129,61 +133,6 @@ impl NotStarted {
     }
 }
 
-/// Adds the caps of a task at the level `limits` to its plan.
-fn cap<'a>(
-    ground: &Ground<'a>,
-    execution: &Execution,
-    plan: &mut Plan,
-) -> Result<Option<Capped<'a>>, NotStarted> {
-    let Some(named) = &execution.spec.options.limits else { return Ok(None) };
-    let limits = ground.limits.map_err(|why| {
-        NotStarted::Ended(Outcome::Infrastructure, format!("this worker cannot limit tasks: {why}"))
-    })?;
-    let resource_caps = limits
-        .reserve(&execution.spec, named)
-        .map_err(|error| NotStarted::failed("the attempt's control group cannot be prepared", error))?;
-    plan.resource_caps = Some(resource_caps.clone());
-    Ok(Some(Capped::new(limits, resource_caps)))
-}
-
-/// Adds the surroundings of a task at the level `full` to its plan.
-fn confine<'a>(
-    ground: &Ground<'a>,
-    execution: &Execution,
-    capped: Option<&Capped<'_>>,
-    plan: &mut Plan,
-) -> Result<Option<Confined<'a>>, NotStarted> {
-    if execution.spec.options.full_isolation.is_none() {
-        return Ok(None);
-    }
-    let Some((confiner, capped)) = ground.confiner.zip(capped) else {
-        let message = "this worker cannot run tasks at the level `full`: see `grey doctor`";
-        return Err(NotStarted::Ended(Outcome::Infrastructure, message.to_owned()));
-    };
-    plan.network = Network::of(&execution.spec, ground.network);
-    let common = surroundings::common(&execution.surroundings, &plan.directory);
-    let sees = common.filter(|_| ground.shim_client.takes_prepared()).map_or(Sees::Own, Sees::Common);
-    let (mut confinement, confined) = confiner
-        .confine(
-            execution.spec.attempt_facts().user,
-            &plan.work(),
-            capped.memory_cap_bytes(),
-            plan.network.as_ref(),
-            sees,
-        )
-        .map_err(|error| NotStarted::failed("the attempt's user and network cannot be prepared", error))?;
-    let mut shown = execution.surroundings.clone();
-    if !ground.shim_client.takes_devices() {
-        shown.devices.clear();
-    }
-    if confinement.prepared().is_none() {
-        surroundings::add(&shown, &plan.directory, &mut confinement)
-            .map_err(|message| NotStarted::Ended(Outcome::InputRefused, message))?;
-    }
-    plan.confinement = Some(confinement);
-    Ok(Some(confined))
-}
-
 /// Runs an attempt to its end and returns when every process of it is gone. Calls `started` when the program runs.
 pub(crate) fn run(
     ground: &Ground<'_>,
@@ -207,18 +156,20 @@ fn start_and_run(
     brought: &[Arc<Brought>; 2],
     started: &dyn Fn(),
 ) -> Result<Ran, NotStarted> {
+    let account = user::account(ground, execution)?;
     let (started_at_ms, started_ns) = (wall_clock_ms(), monotonic_ns());
     let attempt = execution.attempt;
-    let directory = (ground.work.create(attempt, &execution.tenant))
+    let directory = (ground.work.create(attempt, &user::directory_owner(execution)))
         .map_err(|error| NotStarted::failed("the attempt's directory cannot be created", error))?;
     let mut plan = prepare::plan(ground.fence, execution, &directory)
         .map_err(|message| NotStarted::Ended(Outcome::Infrastructure, message))?;
     plan.is_watched = execution.spec.is_watched() && ground.shim_client.takes_watches();
     plan.has_channel = execution.spec.options.channel.is_some() && ground.shim_client.takes_channels();
-    let capped = cap(ground, execution, &mut plan)?;
-    let confined = confine(ground, execution, capped.as_ref(), &mut plan)?;
+    account.iter().try_for_each(|account| user::log_in(account, execution, &mut plan))?;
+    let capped = isolation::cap(ground, execution, &mut plan)?;
+    let confined = isolation::confine(ground, execution, capped.as_ref(), account.as_deref(), &mut plan)?;
     let placement = Placement {
-        user: plan.confinement.as_ref().and_then(|confinement| confinement.user),
+        user: plan.user(),
         may_mount: ground.fence == Fence::Namespaces && ground.shim_client.takes_layers(),
         is_stopped: &|| pending_control.stop_reason().is_some(),
     };

@@ -7,13 +7,14 @@ use std::path::{Component, Path};
 use grey_agent::Execution;
 use grey_core::{Rendezvous, TaskSpec};
 
+use super::distributed;
 use crate::directory::{AttemptDirectory, OUT, REQUEUE, SECRETS, STATE, TEMPORARY, WORK};
 use crate::os::fence::Fence;
 use crate::output::places::has_project;
 use crate::protocol::plan::{Plan, PlannedSecret, SEARCH_PATH};
 
-/// Variables that size the thread pools of OpenMP, joblib, Go and Rayon.
-const POOL_SIZES: [&str; 4] = [OPENMP_THREADS, "LOKY_MAX_CPU_COUNT", "GOMAXPROCS", "RAYON_NUM_THREADS"];
+/// Variables that size the thread pools of joblib, Go and Rayon.
+const POOL_SIZES: [&str; 3] = ["LOKY_MAX_CPU_COUNT", "GOMAXPROCS", "RAYON_NUM_THREADS"];
 const OPENMP_THREADS: &str = "OMP_NUM_THREADS";
 /// Variables of numeric libraries. They would override the task's own [`OPENMP_THREADS`], which these libraries also read.
 const NUMERIC_POOL_SIZES: [&str; 3] = ["OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "BLIS_NUM_THREADS"];
@@ -39,6 +40,7 @@ pub(crate) fn plan(
         environment: environment(execution, &directory.path),
         is_watched: false,
         has_channel: false,
+        login: None,
         layers: crate::environment::on_machine(execution),
         workdir: spec.options.workdir.as_ref().map(Into::into),
         secrets: secrets(execution)?,
@@ -69,7 +71,9 @@ fn size(spec: &TaskSpec) -> Vec<(&'static str, u64)> {
     if spec.options.sized_pools.is_some() {
         variables.extend(POOL_SIZES.map(|name| (name, cpus)));
         if spec.environment.iter().all(|(name, _)| name != OPENMP_THREADS) {
-            variables.extend(NUMERIC_POOL_SIZES.map(|name| (name, cpus)));
+            let threads = (cpus / distributed::processes(spec, cpus)).max(1);
+            variables.push((OPENMP_THREADS, threads));
+            variables.extend(NUMERIC_POOL_SIZES.map(|name| (name, threads)));
         }
     }
     variables
@@ -77,13 +81,12 @@ fn size(spec: &TaskSpec) -> Vec<(&'static str, u64)> {
 
 /// The variables that tell a member of a gang its place, also under the names of `torchrun` and `torch.distributed`.
 fn place_in_gang(Rendezvous { hosts, port }: &Rendezvous, rank: u32) -> Vec<(&'static str, Vec<u8>)> {
-    let values: [(&[&str], String); 6] = [
+    let values: [(&[&str], String); 5] = [
         (&["GREY_RANK", "PET_NODE_RANK", "NODE_RANK", "RANK"], rank.to_string()),
         (&["GREY_GANG_SIZE", "PET_NNODES", "WORLD_SIZE"], hosts.len().to_string()),
         (&["GREY_GANG_HOSTS"], hosts.join(",")),
         (&["GREY_GANG_PORT", "PET_MASTER_PORT", "MASTER_PORT"], port.to_string()),
         (&["PET_MASTER_ADDR", "MASTER_ADDR"], hosts.first().cloned().unwrap_or_default()),
-        (&["LOCAL_RANK"], "0".to_owned()),
     ];
     values
         .iter()
@@ -112,6 +115,7 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     }
     if let Some(rendezvous) = execution.spec.attempt_facts().rendezvous {
         variables.extend(place_in_gang(rendezvous, execution.index));
+        variables.extend(distributed::variables(&execution.spec, rendezvous, execution.index));
     }
     for (name, value) in &execution.spec.environment {
         variables.insert(name, value.clone().into_bytes());
@@ -123,11 +127,17 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
         variables.insert(name, value.clone());
     }
     crate::environment::add_variables(&execution.surroundings.layers, &below(WORK), &mut variables);
+    if execution.spec.options.api_access.is_some() {
+        variables.insert("GREY_TASK_CONTEXT", below(&format!("{SECRETS}/{}", grey_agent::CONTEXT_FILE)));
+    }
     if !execution.secrets.files.is_empty() {
         variables.insert("GREY_SECRETS", below(SECRETS));
     }
     variables.extend(execution.spec.options.resume.map(|()| ("GREY_STATE", below(STATE))));
     variables.extend(execution.spec.options.workdir.as_ref().map(|_| ("GREY_INPUTS", below(WORK))));
+    let facts = execution.spec.attempt_facts();
+    variables.extend(facts.worker_name.map(|name| ("GREY_WORKER", name.as_bytes().to_vec())));
+    variables.extend(facts.gang_names.map(|names| ("GREY_GANG_NAMES", names.join(",").into_bytes())));
     if execution.spec.options.requeue.is_some() {
         let restarts = execution.spec.attempt_facts().restarts.unwrap_or(0).to_string();
         variables.extend([("GREY_REQUEUE", below(REQUEUE)), ("GREY_RESTARTS", restarts.into_bytes())]);

@@ -3,6 +3,7 @@
 pub(crate) mod clock;
 pub(crate) mod datagram;
 pub(crate) mod fence;
+pub(crate) mod interfaces;
 pub(crate) mod machine;
 pub(crate) mod mount_table;
 pub(crate) mod namespace_file;

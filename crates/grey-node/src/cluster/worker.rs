@@ -42,10 +42,10 @@ use crate::node_client::{Asker, ClusterLink, Joining, RemovalCheck};
 use crate::spawn::spawn_task;
 use crate::startup::runtime;
 use crate::traces::{SpanSource, Traces};
-use crate::worker::devices::cards::{Offer, offer};
+use crate::worker::devices::gpus::{Offer, offer};
 use crate::worker::{
-    BlobCache, Executors, Here, LocalLogs, OwnAddress, WorkerKind, WorkerOptions, find_servers,
-    follow_renewal_calls, link_to_leader, process_options, start_worker,
+    ApiAccess, ApiRoute, BlobCache, Executors, Here, LocalLogs, OwnAddress, WorkerKind, WorkerOptions,
+    find_servers, follow_renewal_calls, link_to_leader, process_options, start_worker,
 };
 
 /// The socket of the shim that holds the running attempts, in the data directory.
@@ -78,8 +78,8 @@ pub fn run_worker(
     on_ready: Box<dyn FnOnce(&WorkerReady) + '_>,
 ) -> Result<(), NodeError> {
     let deadline = config.deadline.map(|time| Instant::now() + time);
-    let (labels, devices) = offer(&config.labels, &config.devices, config.finds_cards)?;
-    validate::worker(&crate::config::all_labels(&config.mounts, &labels), &devices)
+    let offered = offer(&config.labels, &config.devices, config.finds_cards)?;
+    validate::worker(&crate::config::all_labels(&config.mounts, &offered.labels), &offered.devices)
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
     let directory = config.data_dir.as_path();
     let lock = lock_after_predecessor(directory)?;
@@ -101,8 +101,7 @@ pub fn run_worker(
     let join = || Join { servers: config.servers.clone(), token: config.token.clone() };
     let join = (!config.servers.is_empty()).then(join);
     let credentials = open_or_join(&runtime, directory, &joining, join.as_ref())?;
-    let served =
-        runtime.block_on(work(config, credentials, joining, launcher, (labels, devices), deadline, on_ready));
+    let served = runtime.block_on(work(config, credentials, joining, launcher, offered, deadline, on_ready));
     runtime.shutdown_timeout(SHUTDOWN_GRACE);
     match served? {
         Membership::Kept => Ok(()),
@@ -251,11 +250,16 @@ async fn work(
     let first = first_renewal(config, &signer, &has_registered);
     let (leader, said) = unbounded_channel();
     let blobs = start_blob_cache(config, &link, worker.clone())?;
+    let route = ApiRoute::Servers {
+        places: link.places.clone(),
+        ca_file: data_dir.join(crate::credentials::CA_FILE),
+    };
     let options = WorkerOptions {
         data_dir,
         name: config.name.clone(),
         signer,
         key: credentials.proof_key(),
+        api_access: ApiAccess { key: credentials.proof_key(), route },
         incarnation,
         offer,
         mounts: &config.mounts,

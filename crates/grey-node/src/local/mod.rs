@@ -30,16 +30,19 @@ use crate::error::NodeError;
 use crate::format::{check_format, check_local_directory};
 use crate::http;
 use crate::http::metrics_listener::MetricsListener;
+use crate::messages::LoopbackRequests;
 use crate::messages::{Message, ProposalOutcome};
-use crate::node::{LocalParts, LocalWorker, LoopbackRequests, Node, NodeKind, NodeOptions};
+use crate::node::{LocalParts, LocalWorker, Node, NodeKind, NodeOptions};
 use crate::server::refusal_recorder::record_last_refusals;
 use crate::server::{
     ServerThreads, ServerThreadsOptions, ask, end, own_version, raise, start_server_threads,
 };
 use crate::startup::{bootstrap, runtime, start_node, wait_for_end};
 use crate::traces::SpanSource;
-use crate::worker::devices::cards::{Offer, offer};
-use crate::worker::{Executors, WorkerKind, WorkerOptions, process_options, start_worker};
+use crate::worker::devices::gpus::{Offer, offer};
+use crate::worker::{
+    ApiAccess, ApiRoute, Executors, WorkerKind, WorkerOptions, process_options, start_worker,
+};
 
 /// The number of the only server.
 pub(crate) const SERVER: u64 = 1;
@@ -68,7 +71,7 @@ pub struct LocalOptions {
     pub labels: BTreeMap<String, String>,
     /// Devices of its worker: how many of each kind tasks may have.
     pub devices: BTreeMap<String, u32>,
-    /// Whether its worker also offers the graphics cards that it finds.
+    /// Whether its worker also offers the GPUs that it finds.
     pub finds_cards: bool,
     /// Whether it accepts tasks that its worker does not suit. They wait for a start with other offers.
     pub queues_unplaceable: bool,
@@ -109,7 +112,7 @@ pub fn run_local(options: &LocalOptions, on_ready: Box<dyn FnOnce(&Ready) + '_>)
     }
     options.retention.check()?;
     let offered = offer(&options.labels, &options.devices, options.finds_cards)?;
-    validate::worker(&crate::config::all_labels(&options.mounts, &offered.0), &offered.1)
+    validate::worker(&crate::config::all_labels(&options.mounts, &offered.labels), &offered.devices)
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
     check_local_directory(&options.data_dir)?;
     let lock = DirectoryLock::take(&options.data_dir)?;
@@ -284,6 +287,7 @@ async fn start(
         started: Instant::now(),
         registered: OnceLock::new(),
     });
+    let api_access = ApiAccess { key: identity.report_key(), route: ApiRoute::Loopback(loopback.clone()) };
     let node_options = NodeOptions {
         server: SERVER,
         data_dir,
@@ -303,6 +307,7 @@ async fn start(
         name: host_name(),
         signer,
         key,
+        api_access,
         incarnation,
         offer,
         mounts: &options.mounts,

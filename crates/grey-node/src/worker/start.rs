@@ -17,10 +17,11 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
-use super::devices::cards::Offer;
 use super::devices::cdi;
+use super::devices::gpus::Offer;
 use super::disk_pause::DiskPause;
 use super::inputs::Inputs;
+use super::inputs::api_access::ApiAccess;
 use super::inputs::gather::Gatherer;
 use super::inputs::items::ItemLists;
 use super::inputs::mounts::Mounts;
@@ -83,6 +84,7 @@ pub(crate) struct WorkerOptions<'a> {
     pub(crate) signer: Signer,
     /// Signs reports.
     pub(crate) key: SigningKey,
+    pub(crate) api_access: ApiAccess,
     pub(crate) incarnation: u64,
     pub(crate) offer: Offer,
     pub(crate) mounts: &'a [MountConfig],
@@ -122,7 +124,7 @@ pub(crate) fn start_worker(
     executors: Executors,
     messages: Receiver<WorkerMessage>,
 ) -> Result<JoinHandle<Result<(), NodeError>>, NodeError> {
-    let WorkerOptions { data_dir, signer, offer: (labels, devices), ended, .. } = options;
+    let WorkerOptions { data_dir, signer, offer: Offer { labels, devices, gpus }, ended, .. } = options;
     let Executors { process, noop, worker } = executors;
     let capabilities = process.capabilities();
     let mounts = Arc::new(Mounts::start(options.mounts, data_dir)?);
@@ -149,8 +151,10 @@ pub(crate) fn start_worker(
         mounts,
         trees: Arc::new(Trees::open(data_dir, options.trees_bytes, capabilities.sandbox)?),
         cdi_directories: cdi::directories(options.cdi_dirs),
+        gpus: Arc::new(gpus),
         gatherer: None,
         vault: None,
+        api_access: Arc::new(options.api_access),
         task: None,
         waits_for_bucket: Arc::default(),
     };

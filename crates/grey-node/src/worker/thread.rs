@@ -26,8 +26,8 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use self::storing::{Resumable, Storing};
 use super::contact::Contact;
-use super::devices::cards::show_cards;
 use super::devices::cdi;
+use super::devices::gpus::Gpus;
 use super::disk_pause::DiskPause;
 use super::inputs::{Inputs, MAX_BUCKET_WAIT};
 use super::outbox::Outbox;
@@ -457,7 +457,7 @@ impl Worker {
             },
             Output::Execute(start) => self.execute(start),
             Output::Adopt(start) => {
-                let mut execution = execution(start);
+                let mut execution = execution(start, &self.wiring.inputs.gpus);
                 if execution.spec.options.placeholders_everywhere.is_some()
                     && let Err(error) = fill_in(Arc::make_mut(&mut execution.spec))
                 {
@@ -495,7 +495,7 @@ impl Worker {
         let (stage, assigned_index) = (start.stage.clone(), start.assigned_index);
         let is_full = start.spec.options.full_isolation.is_some();
         let devices = if is_full { start.devices.clone() } else { Vec::new() };
-        let mut execution = execution(start);
+        let mut execution = execution(start, &self.wiring.inputs.gpus);
         self.add_traceparent(&mut execution);
         if let (Some(pause), ExecutorKind::Process) = (&mut self.wiring.disk_pause, execution.spec.executor) {
             pause.starts(execution.attempt);
@@ -602,14 +602,14 @@ impl Worker {
 }
 
 /// The execution of an attempt, still without its inputs.
-fn execution(start: Start) -> Execution {
+fn execution(start: Start, gpus: &Gpus) -> Execution {
     let mut spec = start.spec;
     if spec.timeout_ms != start.timeout_ms {
         Arc::make_mut(&mut spec).timeout_ms = start.timeout_ms;
     }
     for (kind, numbers) in start.devices {
         if kind == GPU {
-            show_cards(Arc::make_mut(&mut spec), &numbers);
+            gpus.show(Arc::make_mut(&mut spec), &numbers);
         }
         let numbers: Vec<String> = numbers.iter().map(u32::to_string).collect();
         Arc::make_mut(&mut spec)
@@ -641,6 +641,7 @@ fn needs_preparation(spec: &TaskSpec) -> bool {
     let has_surroundings = spec.options.mounts.is_some()
         || spec.options.trees.is_some()
         || spec.options.workdir.is_some()
+        || spec.options.api_access.is_some()
         || spec.options.own_binary.is_some();
     let has_files = spec.blobs().next().is_some() || spec.options.saved_state.is_some();
     has_files || has_surroundings || spec.options.has_secrets() || spec.options.placeholders.is_some()
@@ -700,7 +701,7 @@ async fn prepare(
             (mounts, _) => inputs.mounts.directories(&execution.tenant, mounts.as_ref())?,
         };
     inputs.trees.show(inputs, execution).await?;
-    cdi::add_devices(&inputs.cdi_directories, execution, devices).await?;
+    cdi::add_devices(&inputs.cdi_directories, &inputs.gpus, execution, devices).await?;
     own_binary::provide(execution)?;
     // The last step, so that values are in memory for as short as possible.
     if execution.spec.options.has_secrets() {
@@ -708,6 +709,9 @@ async fn prepare(
         for layer in &mut execution.surroundings.layers {
             layer.variables.retain(|name, _| execution.secrets.variables.iter().all(|(own, _)| own != name));
         }
+    }
+    if execution.spec.options.api_access.is_some() {
+        inputs.api_access.provide(execution).await?;
     }
     Ok(received)
 }

@@ -7,18 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use grey_agent::{Execution, ShownDevice, ShownFile};
 use grey_core::GPU;
 use serde::Deserialize;
 
-use super::cards::CUDA_VARIABLE;
+use super::gpus::Gpus;
+use super::selection::{Gpu, is_uuid};
 use crate::error::GatherError;
 
 /// The directories that vendors write to. A later one takes precedence.
 const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
-/// The node of AMD's compute driver, and the directory in which ROCm finds its cards. CDI files name only the node.
+/// The node of AMD's compute driver, and the directory in which ROCm finds its GPUs. CDI files name only the node.
 const KFD_NODE: &str = "/dev/kfd";
 const KFD_TOPOLOGY: &str = "/sys/devices/virtual/kfd";
 const LIBRARIES_VARIABLE: &str = "LD_LIBRARY_PATH";
@@ -79,8 +80,6 @@ pub(crate) struct Declared {
     pub(crate) environment: Vec<(String, String)>,
     pub(crate) devices: Vec<ShownDevice>,
     pub(crate) files: Vec<ShownFile>,
-    /// The numbers of its graphics cards, as Grey writes them, and how many they are.
-    pub(crate) gpus: Option<(String, usize)>,
 }
 
 impl Declared {
@@ -122,8 +121,57 @@ fn specifications(directories: &[PathBuf]) -> Vec<Specification> {
     found
 }
 
+/// Whether a device of a file is this GPU. Numbers count only where nothing better is known, because they change with
+/// the hardware and within a cgroup.
+fn is_gpu(device: &Device, gpu: &Gpu, has_uuids: bool) -> bool {
+    if let Some(own) = &gpu.render_node {
+        let nodes = device
+            .container_edits
+            .device_nodes
+            .iter()
+            .map(|node| node.host_path.as_ref().unwrap_or(&node.path));
+        nodes.filter(|path| path.to_string_lossy().starts_with("/dev/dri/renderD")).eq([own])
+    } else if has_uuids && is_uuid(&gpu.uuid) {
+        // A worker with counted GPUs may know only the beginning.
+        device.name.starts_with(&gpu.uuid)
+    } else {
+        device.name == gpu.index || device.name == gpu.uuid
+    }
+}
+
+/// The edits for the worker's device with this number, from the last file that declares it.
+fn edits_of<'a>(
+    files: &[&'a Specification],
+    (kind, number): (&str, u32),
+    gpus: &Gpus,
+) -> Result<[&'a Edits; 2], GatherError> {
+    let mut all = files.iter().rev().flat_map(|&file| file.devices.iter().map(move |device| (file, device)));
+    let (found, name) = if kind == GPU {
+        let gpu = gpus.get(number).ok_or_else(|| {
+            GatherError::Absent(
+                "this worker offers more GPUs than it may use; lower its `--device gpu`".to_owned(),
+            )
+        })?;
+        let has_uuids = all.clone().any(|(_, device)| is_uuid(&device.name));
+        let name = if gpu.uuid.is_empty() { &gpu.index } else { &gpu.uuid };
+        (all.find(|(_, device)| is_gpu(device, gpu, has_uuids)), name.clone())
+    } else {
+        let name = number.to_string();
+        (all.find(|(_, device)| device.name == name), name)
+    };
+    found.map(|(file, device)| [&file.container_edits, &device.container_edits]).ok_or_else(|| {
+        GatherError::Absent(format!(
+            "the CDI files of this worker declare no device {name} of the kind `{kind}`; generate them again"
+        ))
+    })
+}
+
 /// Finds the nodes and files of an attempt's devices. A kind that no file declares has none.
-pub(crate) fn find(directories: &[PathBuf], devices: &[(String, Vec<u32>)]) -> Result<Declared, GatherError> {
+fn find(
+    directories: &[PathBuf],
+    gpus: &Gpus,
+    devices: &[(String, Vec<u32>)],
+) -> Result<Declared, GatherError> {
     let mut declared = Declared::default();
     let specifications = specifications(directories);
     let mut edits: Vec<&Edits> = Vec::new();
@@ -138,24 +186,16 @@ pub(crate) fn find(directories: &[PathBuf], devices: &[(String, Vec<u32>)]) -> R
             )));
         }
         if of_kind.is_empty() {
+            if kind == GPU {
+                static WARNING: Once = Once::new();
+                WARNING.call_once(|| {
+                    tracing::warn!("no CDI file declares GPUs, so tasks at the level `full` see none")
+                });
+            }
             continue;
         }
-        if kind == GPU {
-            let shown: Vec<String> = numbers.iter().map(u32::to_string).collect();
-            declared.gpus = Some((shown.join(","), numbers.len()));
-        }
         for number in numbers {
-            let name = number.to_string();
-            let found = of_kind
-                .iter()
-                .rev()
-                .find_map(|one| Some((one, one.devices.iter().find(|device| device.name == name)?)));
-            let (specification, device) = found.ok_or_else(|| {
-                GatherError::Absent(format!(
-                    "the CDI files of this worker declare no device {name} of the kind `{kind}`"
-                ))
-            })?;
-            edits.extend([&specification.container_edits, &device.container_edits]);
+            edits.extend(edits_of(&of_kind, (kind, *number), gpus)?);
         }
     }
     apply(&edits, &mut declared);
@@ -191,14 +231,15 @@ fn apply(edits: &[&Edits], declared: &mut Declared) {
 /// Adds device nodes, driver files and variables of an attempt's devices, as files of this machine declare them.
 pub(crate) async fn add_devices(
     directories: &Arc<[PathBuf]>,
+    gpus: &Arc<Gpus>,
     execution: &mut Execution,
     devices: Vec<(String, Vec<u32>)>,
 ) -> Result<(), GatherError> {
     if devices.is_empty() {
         return Ok(());
     }
-    let directories = directories.clone();
-    let found = tokio::task::spawn_blocking(move || find(&directories, &devices)).await;
+    let (directories, gpus) = (directories.clone(), gpus.clone());
+    let found = tokio::task::spawn_blocking(move || find(&directories, &gpus, &devices)).await;
     let found = found.map_err(|error| GatherError::Failed(error.to_string()))??;
     let has_image = execution.surroundings.trees.iter().any(|tree| tree.place == Path::new("/"));
     let libraries = Vec::from_iter(found.library_directories()).join(":");
@@ -217,18 +258,12 @@ pub(crate) async fn add_devices(
             None => environment.push((LIBRARIES_VARIABLE.to_owned(), libraries)),
         }
     }
-    // The driver counts only the devices whose nodes the task has.
-    if let Some((numbers, count)) = found.gpus
-        && let Some((_, value)) =
-            environment.iter_mut().find(|(name, own)| name == CUDA_VARIABLE && *own == numbers)
-    {
-        *value = (0..count).map(|number| number.to_string()).collect::<Vec<_>>().join(",");
-    }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::gpus::Visible;
     use super::*;
 
     const GPUS: &str = r#"
@@ -255,7 +290,7 @@ devices:
         }
         let devices: Vec<_> =
             devices.iter().map(|(kind, numbers)| ((*kind).to_owned(), numbers.to_vec())).collect();
-        find(&[directory.path().to_owned()], &devices)
+        find(&[directory.path().to_owned()], &Gpus::counted(4, &Visible::default()), &devices)
     }
 
     #[test]
@@ -266,11 +301,23 @@ devices:
         assert_eq!(declared.devices[1].source, Path::new("/dev/zero"));
         assert_eq!(declared.files[0].source, Path::new("/lib/driver.so.1"));
         assert_eq!(declared.environment, [("DRIVER".to_owned(), "1".to_owned())]);
-        assert_eq!(declared.gpus, Some(("0".to_owned(), 1)));
     }
 
     #[test]
-    fn attempt_with_an_amd_card_sees_the_topology_of_its_driver() {
+    fn amd_gpu_is_the_device_with_its_render_node_and_no_other() {
+        let gpu = Gpu { render_node: Some("/dev/dri/renderD136".into()), ..Gpu::numbered(0) };
+        let is = |name: &str, minors: &[u32]| {
+            let paths =
+                minors.iter().map(|minor| format!("/dev/dri/renderD{minor}")).chain([KFD_NODE.to_owned()]);
+            let device_nodes = paths.map(|path| Node { path: path.into(), host_path: None }).collect();
+            let container_edits = Edits { device_nodes, ..Edits::default() };
+            is_gpu(&Device { name: name.to_owned(), container_edits }, &gpu, false)
+        };
+        assert_eq!([is("0", &[128]), is("1", &[136]), is("all", &[128, 136])], [false, true, false]);
+    }
+
+    #[test]
+    fn attempt_with_an_amd_gpu_sees_the_topology_of_its_driver() {
         let amd = GPUS.replace("/dev/control", KFD_NODE);
         let sees = |text: &str| {
             let declared = found(&[("a.yaml", text)], &[("gpu", &[0])]).unwrap();

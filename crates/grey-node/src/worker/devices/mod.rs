@@ -1,5 +1,8 @@
 //! The devices of a worker: it finds them, and shows them to attempts.
 
-pub(crate) mod cards;
+mod amd;
 pub(super) mod cdi;
+pub(crate) mod gpus;
+mod nvidia;
+mod selection;
 mod vendor_tools;

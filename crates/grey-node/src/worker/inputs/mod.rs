@@ -1,5 +1,6 @@
 //! Fetches the inputs of an attempt.
 
+pub(super) mod api_access;
 pub(super) mod gather;
 pub(super) mod items;
 pub(super) mod mounts;
@@ -18,10 +19,12 @@ use grey_core::{AttemptId, BlobReference, DirectoryReference, InputFile, Stage, 
 use grey_proof::Digest;
 use grey_request::ListedItem;
 
+use self::api_access::ApiAccess;
 use self::gather::Gatherer;
 use self::items::ItemLists;
 use self::mounts::Mounts;
 use self::trees::Trees;
+use super::devices::gpus::Gpus;
 use super::room_wait::{RoomWait, could_hold, waits_after};
 use crate::blobs::{Blobs, BlobsError, directories};
 use crate::error::GatherError;
@@ -48,10 +51,12 @@ pub(crate) struct Inputs {
     pub(crate) trees: Arc<Trees>,
     /// The directories with files about devices.
     pub(crate) cdi_directories: Arc<[PathBuf]>,
+    pub(crate) gpus: Arc<Gpus>,
     /// Finds the files of other tasks. Without it, a server is asked for them.
     pub(crate) gatherer: Option<Gatherer>,
     /// Decrypts secrets for the worker on this node. Without it, a server is asked for them.
     pub(crate) vault: Option<(Vault, Digest)>,
+    pub(crate) api_access: Arc<ApiAccess>,
     /// The task for which this copy fetches.
     pub(crate) task: Option<TaskId>,
     /// Set whenever an input has waited too long for the bucket. All attempts share it, because they also wait for each
