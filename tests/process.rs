@@ -141,6 +141,7 @@ fn task_environment_has_fixed_variables_and_none_of_shell() {
         "GREY_MEMORY_BYTES",
         "GREY_OUT",
         "GREY_TASK",
+        "GREY_WORKER",
         "HOME",
         "LANG",
         "LEVEL",

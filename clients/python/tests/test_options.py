@@ -61,7 +61,8 @@ def test_each_member_of_a_task_has_an_option_or_is_excluded():
 
 def test_each_option_sets_a_member_of_a_task():
     names = {field.name for field in dataclasses.fields(grey.Options)}
-    constraints = set(types.ConstraintsRequest.__annotations__)
+    of_gangs = {"distinct_workers", "same_label", "include_workers"}
+    constraints = set(types.ConstraintsRequest.__annotations__) - of_gangs
     assert names - {*options.MEMBERS, *options.UPLOADED} == {*constraints, *OF_ENVIRONMENT, "cache", *READING}
 
 

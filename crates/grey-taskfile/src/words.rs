@@ -143,6 +143,15 @@ pub fn label(text: &str) -> Result<(String, String), String> {
     variable(text).map_err(|_| "a label is written KEY=VALUE, such as zone=a".to_owned())
 }
 
+/// Labels that a worker has together: `KEY=VALUE,KEY=VALUE`.
+pub fn labels(text: &str) -> Result<std::collections::BTreeMap<String, String>, String> {
+    let all: std::collections::BTreeMap<_, _> = text.split(',').map(label).collect::<Result<_, _>>()?;
+    if all.len() < text.split(',').count() {
+        return Err("a worker has only 1 value of each label; repeat the option for alternatives".to_owned());
+    }
+    Ok(all)
+}
+
 /// Devices of a kind: `KIND=COUNT`.
 pub fn devices(text: &str) -> Result<(String, u32), String> {
     let parts = text.split_once('=').and_then(|(kind, count)| Some((kind, count.parse::<u32>().ok()?)));

@@ -60,6 +60,7 @@ pub(crate) fn facts(asked: &TaskResources) -> Vec<(&'static str, String)> {
         ("Disk", disk),
         ("Devices", devices.join(", ")),
         ("Worker with", labels.join(", ")),
+        ("Placement", asked.placement.join("; ")),
         ("Isolation", sandbox),
     ];
     all.into_iter().filter(|(_, text)| !text.is_empty()).collect()

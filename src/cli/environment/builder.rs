@@ -179,7 +179,7 @@ impl<'a> Builder<'a> {
             outputs: step.outputs.clone(),
             environment_layers: if step.in_environment { self.layers.clone() } else { Vec::new() },
             cache: Some("always".to_owned()),
-            timeout_ms: Some(BUILD_TIMEOUT_MS),
+            timeout_ms: Some(self.placement.timeout_ms.unwrap_or(u64::MAX).min(BUILD_TIMEOUT_MS)),
             // A visitor could read the credentials, and the result would not be cached.
             enter: Some(false),
             ..self.placement.clone()

@@ -2,6 +2,7 @@
 //! between runs, such as cores and GPUs.
 
 use grey_api::{Capacity, ConstraintsRequest, EqualWorkers, TaskRequest};
+use grey_request::{named_partition, worker_set};
 
 /// The architecture for which most packages exist.
 const COMMON_ARCHITECTURE: &str = "x86_64";
@@ -12,9 +13,15 @@ pub(super) fn suitable<'a>(
     capacity: &'a Capacity,
 ) -> impl Iterator<Item = &'a EqualWorkers> {
     let (devices, _) = grey_request::devices(task).unwrap_or_default();
+    let wanted = task.constraints.clone().unwrap_or_default();
+    let partition = capacity.partition(named_partition(&wanted));
+    let set = worker_set(&wanted.workers, &wanted.avoid_workers, &wanted.any_labels);
     capacity.workers.iter().filter(move |workers| {
-        let mut labels = task.constraints.iter().flat_map(|constraints| &constraints.labels);
+        let mut labels = wanted.labels.iter().filter(|(key, _)| partition.is_none() || *key != "partition");
         labels.all(|(key, value)| workers.labels.get(key) == Some(value))
+            && partition.is_none_or(|partition| workers.partitions.contains(&partition.name))
+            && workers.names.iter().any(|name| set.accepts_name(name))
+            && set.accepts_labels(&Vec::from_iter(workers.labels.clone()))
             && devices
                 .iter()
                 .all(|kind| workers.devices.get(&kind.name).is_some_and(|count| *count >= kind.count))
@@ -37,7 +44,14 @@ fn architecture(task: &TaskRequest, capacity: &Capacity) -> Option<String> {
 /// The settings that the builds for a task share. A build runs the code of packages, and the task trusts its result, so it
 /// gets the task's isolation and tier.
 pub(super) fn of(task: &TaskRequest, capacity: &Capacity, network: Option<&str>) -> TaskRequest {
-    let mut constraints = task.constraints.clone().unwrap_or_default();
+    // A build is 1 small task.
+    let mut constraints = ConstraintsRequest {
+        whole_worker: false,
+        distinct_workers: false,
+        same_label: None,
+        include_workers: Vec::new(),
+        ..task.constraints.clone().unwrap_or_default()
+    };
     let is_full =
         [&capacity.sandbox, &constraints.sandbox].iter().any(|level| level.as_deref() == Some("full"))
             || matches!(task.network.as_deref(), Some("none" | "internet"))
@@ -48,6 +62,7 @@ pub(super) fn of(task: &TaskRequest, capacity: &Capacity, network: Option<&str>)
     }
     TaskRequest {
         architecture: architecture(task, capacity),
+        timeout_ms: capacity.partition(named_partition(&constraints)).and_then(|terms| terms.max_timeout_ms),
         constraints: Some(constraints).filter(|constraints| *constraints != ConstraintsRequest::default()),
         network: network.or(is_full.then_some("internet")).map(str::to_owned),
         image: task.image.clone(),
@@ -65,7 +80,7 @@ mod tests {
     fn placed(task: Value, sandbox: &str, network: Option<&str>) -> TaskRequest {
         let workers = |architecture: &str, gpus: u32| {
             json!({
-                "names": [], "present": true, "open": true, "cpu_millicores": 4000, "held_cpu_millicores": 0,
+                "names": ["w"], "present": true, "open": true, "cpu_millicores": 4000, "held_cpu_millicores": 0,
                 "memory_bytes": 1 << 30, "devices": { "gpu": gpus }, "labels": {}, "architecture": architecture,
             })
         };

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 SELECTING_VARIABLES = ("GREY_ADDR", "GREY_TOKEN", "GREY_CA", "GREY_CONTEXT", "GREY_DATA", "GREY_TENANT")
 # The options that decide which workers the environment has to suit. Each has a flag of its name.
-PLACEMENT = ("architecture", "gpu", "gpu_model", "image", "network", "sandbox", "tier")
+PLACEMENT = ("architecture", "gpu", "gpu_model", "image", "network", "partition", "sandbox", "tier")
 ERROR_LINES = 40
 
 
@@ -39,6 +39,9 @@ def arguments_of(options: Options) -> list[str]:
     """The arguments of the command for the environment of these options."""
     flags = [(name.replace("_", "-"), value) for name in PLACEMENT if (value := getattr(options, name))]
     flags += [("constraint", f"{key}={value}") for key, value in options.labels.items()]
+    flags += [("any-labels", ",".join(f"{key}={value}" for key, value in one.items())) for one in options.any_labels]
+    flags += [("workers", name) for name in options.workers]
+    flags += [("avoid-workers", name) for name in options.avoid_workers]
     flags += [*(("extra", name) for name in options.extras), *(("group", name) for name in options.groups)]
     flags += [("project", options.project)] if options.project else []
     return [str(options.environment_source), *(f"--{name}={value}" for name, value in flags)]

@@ -124,6 +124,8 @@ class Options:
     """With False, nobody can enter the task of the call by `grey task exec` or `grey task port`."""
     reproducible: bool | None = None
     """With True, each run of a call returns and prints the same bytes, so the cluster may check it by sample."""
+    api_access: bool | None = None
+    """With True, a `Client()` inside of the call can list, submit and cancel jobs of its tenant."""
     keep_on_cancel: bool | None = None
     """With True, `save_files` of a cancelled call gets the `outputs` that it has written by then."""
     extras: Sequence[str] = ()
@@ -134,6 +136,16 @@ class Options:
     """Whether each executor resolves unpinned requirements again, once."""
     architecture: str | None = None
     """The CPU that the worker must have: `"x86_64"` or `"aarch64"`."""
+    partition: str | None = None
+    """The partition of the worker."""
+    workers: Sequence[str] = ()
+    """The names of the only workers that may run the call."""
+    avoid_workers: Sequence[str] = ()
+    """The names of workers that must not run the call."""
+    any_labels: Sequence[Mapping[str, str]] = ()
+    """Sets of labels, of which the worker must have at least 1, such as `[{"zone": "a"}, {"zone": "b"}]`."""
+    whole_worker: bool | None = None
+    """With True, the call runs only on a worker whose CPU it reserves in full."""
 
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written."""
@@ -157,10 +169,10 @@ class Options:
         self._check_environment()
         if self.cache not in CACHE_POLICIES:
             raise ConfigurationError(f'`cache` is {self.cache!r}; write True, False, "strict" or "always"')
-        for what in ("keep_links", "rehash", "keep_on_cancel", "reproducible", "refresh_environment"):
+        for what in ("keep_links", "rehash", "keep_on_cancel", "reproducible", "refresh_environment", "api_access"):
             if (value := getattr(self, what)) not in (None, False, True):
                 raise ConfigurationError(f"`{what}` is {value!r}; write True or False")
-        for what in ("inputs", "outputs", "extras", "groups"):
+        for what in ("inputs", "outputs", "extras", "groups", "workers", "avoid_workers"):
             if isinstance(value := getattr(self, what), str) or hasattr(value, "__fspath__"):
                 raise ConfigurationError(f"`{what}` is one name, `{value}`; write a list: [{str(value)!r}]")
             if hasattr(value, "__next__"):
@@ -259,10 +271,23 @@ class Options:
             task["cache"] = CACHE_POLICIES.get(self.cache)
         if task.get("timeout_ms", 1) < 1:
             raise ConfigurationError(f"`timeout` is {self.timeout!r}; write at least 1 ms, or leave it out")
-        constraints = {"labels": dict(self.labels), "sandbox": self.sandbox, "tier": self.tier}
-        if given := {name: value for name, value in constraints.items() if value}:
+        if given := {name: value for name, value in self._constraints().items() if value}:
             task["constraints"] = given
         return cast("TaskRequest", task)
+
+    def _constraints(self) -> dict[str, Any]:
+        if hasattr(self.any_labels, "__next__") or not all(hasattr(labels, "items") for labels in self.any_labels):
+            raise ConfigurationError('`any_labels` needs a list of dictionaries: [{"zone": "a"}, {"zone": "b"}]')
+        return {
+            "labels": dict(self.labels),
+            "sandbox": self.sandbox,
+            "tier": self.tier,
+            "partition": self.partition,
+            "workers": list(self.workers),
+            "avoid_workers": list(self.avoid_workers),
+            "any_labels": [dict(labels) for labels in self.any_labels],
+            "whole_worker": self.whole_worker,
+        }
 
 
 def size_bytes(what: str, value: float | str) -> int:

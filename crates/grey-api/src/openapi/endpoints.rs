@@ -293,6 +293,14 @@ endpoints! {
     set_tenant_entering(name: &str) = post "/v1/tenants/{name}/entering",
         ChangeTenants, takes EnteringSetting, gives TenantStatus, repeat Always,
         "Allow or forbid programs and port connections in a tenant's running tasks";
+    set_tenant_aliases(name: &str) = post "/v1/tenants/{name}/aliases",
+        ChangeTenants, takes TenantAliases, gives TenantStatus, repeat Always,
+        "Set the further names of a tenant";
+    list_tenant_members(name: &str) = get "/v1/tenants/{name}/members", ChangeTokens, gives MemberList,
+        "List the people who may use a tenant with a token of another one";
+    set_tenant_member(name: &str) = post "/v1/tenants/{name}/members",
+        ChangeTenants, takes MemberRequest, gives MemberList, repeat Always,
+        "Add a member to a tenant, or remove one";
     set_tenant_owners(name: &str) = post "/v1/tenants/{name}/owners",
         ChangeTokens, takes PermittedOwners, gives TenantStatus, repeat Always,
         "Set the only owners whose workers run a tenant's tasks";
@@ -302,6 +310,15 @@ endpoints! {
     resume_tenant(name: &str) = post "/v1/tenants/{name}/resume",
         ChangeTenants, gives TenantStatus, repeat Always,
         "Resume a suspended tenant";
+    list_users() = get "/v1/users", ReadCluster, gives UserMappingList,
+        "List the Unix users of people, with their tokens and logins";
+    map_user() = post "/v1/users", ChangeTenants, takes UserMappingRequest, gives UserMapping, repeat Always,
+        "Run the later jobs of a token or a login as a Unix user";
+    unmap_user() = post "/v1/users/unmap", ChangeTenants, takes UserUnmapRequest, gives UserUnmapped,
+        "Remove a Unix user, or one of its tokens and logins";
+    require_users() = post "/v1/users/requirement",
+        ChangeTenants, takes UserRequirement, gives UserRequirement, repeat Always,
+        "Refuse or accept tasks below the sandbox level `full` from submitters without a Unix user";
     list_secrets(name: &str) = get "/v1/tenants/{name}/secrets", ChangeWork, gives SecretList,
         "List the secrets of a tenant, without their values";
     set_secret(name: &str, secret: &str) = post "/v1/tenants/{name}/secrets/{secret}",
@@ -425,6 +442,14 @@ endpoints! {
     set_preemption() = post "/v1/cluster/preemption",
         ChangeNodes, takes Preemption, gives Preemption, repeat Always,
         "Turn preemption on or off. Omitted times stay";
+    list_partitions() = get "/v1/cluster/partitions", ReadCluster, gives PartitionList,
+        "List the partitions with their definitions";
+    set_partition(partition: &str) = post "/v1/cluster/partitions/{partition}",
+        ChangeNodes, takes PartitionSettings, gives PartitionStatus, repeat Always,
+        "Create a partition, or replace its definition";
+    delete_partition(partition: &str) = delete "/v1/cluster/partitions/{partition}",
+        ChangeNodes, gives PartitionStatus,
+        "Delete the definition of a partition that has no unfinished job";
     get_sampling() = get "/v1/cluster/sampling", ReadCluster, gives SamplingStatus,
         "Get the state of the checks by sample";
     set_sampling() = post "/v1/cluster/sampling",

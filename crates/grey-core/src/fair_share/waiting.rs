@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use super::pool::{Pool, PoolUse, pools_of};
 use crate::model::{
-    Ability, Architecture, CardPart, Constraints, Devices, ExecutorKind, GpuNeeds, JobId, RequiredOptions,
-    Resources, TaskId, TaskMounts, TaskSpec, TenantId, WorkerChoice,
+    Ability, Architecture, CardPart, Constraints, Devices, ExecutorKind, GpuNeeds, JobId, PlacementRules,
+    RequiredOptions, Resources, TaskId, TaskMounts, TaskSpec, TenantId, WorkerChoice,
 };
 use crate::state::State;
 
@@ -24,6 +24,7 @@ pub(crate) struct TaskKind {
     output_limit_bytes: u64,
     devices: Vec<Devices>,
     constraints: Constraints,
+    placement: Option<Arc<PlacementRules>>,
     /// The numbers of the abilities that the task needs.
     options: Vec<u16>,
     /// The directories of workers that the task names.
@@ -47,8 +48,16 @@ fn tags(options: RequiredOptions, architecture: Option<Architecture>) -> impl It
 impl TaskKind {
     /// The kind of a task. `limited_by` is its job, if that has a limit or its tasks avoid nodes.
     pub(crate) fn of(spec: &TaskSpec, limited_by: Option<JobId>) -> TaskKind {
-        let WorkerChoice { options, devices, gpu, constraints, architecture, mounts, avoided_nodes: _ } =
-            spec.worker_choice();
+        let WorkerChoice {
+            options,
+            devices,
+            gpu,
+            constraints,
+            placement,
+            architecture,
+            mounts,
+            avoided_nodes: _,
+        } = spec.worker_choice();
         let GpuNeeds { part, model, memory_bytes } = gpu;
         TaskKind {
             cards: (part, model.map(str::to_owned), memory_bytes),
@@ -58,6 +67,7 @@ impl TaskKind {
             output_limit_bytes: spec.output_limit_bytes,
             devices: devices.to_vec(),
             constraints: constraints.clone(),
+            placement: placement.cloned(),
             options: tags(options, architecture).collect(),
             mounts: mounts.cloned(),
             limited_by,
@@ -66,13 +76,22 @@ impl TaskKind {
 
     /// Whether this is the kind of a task, as [`TaskKind::of`] returns it.
     fn is_of(&self, spec: &TaskSpec, limited_by: Option<JobId>) -> bool {
-        let WorkerChoice { options, devices, gpu, constraints, architecture, mounts, avoided_nodes: _ } =
-            spec.worker_choice();
+        let WorkerChoice {
+            options,
+            devices,
+            gpu,
+            constraints,
+            placement,
+            architecture,
+            mounts,
+            avoided_nodes: _,
+        } = spec.worker_choice();
         self.resources == spec.resources
             && self.output_limit_bytes == spec.output_limit_bytes
             && self.executor == spec.executor
             && self.devices == devices
             && self.constraints == *constraints
+            && self.placement.as_ref() == placement
             && self.options.iter().copied().eq(tags(options, architecture))
             && self.mounts.as_ref() == mounts
             && gpu

@@ -123,7 +123,7 @@ impl Transaction<'_> {
         for task in found {
             let Some(live) = self.rows.live.get(&task).cloned() else { continue };
             if self.rows.gangs.contains(&task) {
-                self.rows.gangs.remove(&task);
+                self.forget_generation(task);
             }
             match live.phase {
                 Phase::Stopping { .. } => continue,

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::rows::{LiveTask, Phase};
 use super::transitions::{End, PENDING, Setback, held_count};
 use crate::model::{
-    ADDRESS_LABEL, GangEnd, InterruptionCause, Outcome, Rendezvous, TaskId, TaskRange, WorkerId, label_value,
+    ADDRESS_LABEL, GangEnd, InterruptionCause, Outcome, Rendezvous, SITE_LEVEL, TaskId, TaskRange, WorkerId,
+    label_value,
 };
 use crate::state::{State, Stop, Transaction};
 
@@ -97,7 +98,18 @@ impl Transaction<'_> {
     }
 
     /// Begins a generation whose members are about to be assigned to these workers, by rank.
-    pub(crate) fn begin_generation(&mut self, group: TaskId, workers: impl Iterator<Item = WorkerId>) {
+    pub(crate) fn begin_generation(
+        &mut self,
+        group: TaskId,
+        workers: impl Iterator<Item = WorkerId> + Clone,
+    ) {
+        if self.rows.meta.feature_level >= SITE_LEVEL {
+            let names = workers
+                .clone()
+                .filter_map(|worker| Some(self.rows.workers.get(&worker)?.name.clone()))
+                .collect();
+            self.rows.gang_names.insert(group, names);
+        }
         let address = |worker: WorkerId| {
             let row = self.rows.workers.get(&worker)?;
             Some(label_value(&row.labels, ADDRESS_LABEL).unwrap_or(&row.name).to_owned())
@@ -112,6 +124,13 @@ impl Transaction<'_> {
         let generation =
             Generation { rendezvous, ended: BTreeMap::new(), setback: None, not_before_ms: None };
         self.rows.gangs.insert(group, generation);
+    }
+
+    pub(crate) fn forget_generation(&mut self, group: TaskId) {
+        self.rows.gangs.remove(&group);
+        if self.rows.gang_names.contains(&group) {
+            self.rows.gang_names.remove(&group);
+        }
     }
 
     /// Handles the end of a member's attempt, as [`Transaction::after_attempt`] does for other tasks.
@@ -158,7 +177,7 @@ impl Transaction<'_> {
         let group = members.first;
         let generation =
             self.rows.gangs.get(&group).cloned().ok_or(Stop::Bug("a gang without its generation"))?;
-        self.rows.gangs.remove(&group);
+        self.forget_generation(group);
         let (job, _) = self.job_and_tenant(group)?;
         let first = self.rows.live.get(&group).ok_or(Stop::Bug("a live task disappeared"))?;
         let spec = self.rows.specs.get(&group).ok_or(Stop::Bug("a group without its specification"))?;

@@ -49,6 +49,13 @@ impl Transaction<'_> {
             .into());
         }
         let (_, row, tasks) = self.target(body.tenant, body.target)?;
+        let state = self.rows.base;
+        let first = state.group_of(tasks.first).map_or(tasks.first, |(first, _)| first);
+        for partition in
+            state.specs.range(first..tasks.end()).filter_map(|(_, spec)| state.partition_of(spec))
+        {
+            partition.check_timeout(None, body.timeout_ms)?;
+        }
         let held = self.change_live(tasks, body.timeout_ms);
         let waiting = match body.target {
             Target::Job(_) => {

@@ -35,6 +35,7 @@ impl<'a> Planner<'a> {
         let quota = quotas.entry(tenant).or_insert_with(|| state.quota_room(tenant, row));
         let mut is_free = quota.times(spec) >= members
             && self.room.room_of_job(group).is_none_or(|room| room >= members)
+            && state.keeps_gang_rules(spec, claim.workers.iter().copied())
             && !state.waits_for_secrets_key(spec)
             && self.placements.len() + claim.workers.len() <= limits::PLAN_PLACEMENTS;
         quota.take(spec, members);

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use super::room::Room;
 use crate::fair_share::TaskKind;
 use crate::model::{
-    DEVICE_MILLI, GPU_MEMORY_LABEL, GPU_MODEL_LABEL, Resources, TaskId, TaskSpec, label_value, multiplied,
-    times_fitting,
+    DEVICE_MILLI, GPU_MEMORY_LABEL, GPU_MODEL_LABEL, PARTITION_LABEL, Resources, TaskId, TaskSpec,
+    label_value, multiplied, times_fitting,
 };
 use crate::state::State;
 use crate::tenants::is_permitted;
-use crate::workers::{Applicant, Restriction};
+use crate::workers::{Applicant, Partition, Restriction};
 
 /// The groups of waiting tasks that are counted for all tenants together, and at least for each.
 const GROUPS_COUNTED: usize = 16_384;
@@ -32,6 +32,8 @@ pub struct Demand {
     pub spec: Arc<TaskSpec>,
     /// The only owners that their tenant permits, ascending. Empty for all.
     pub owners: Vec<String>,
+    /// The definition of their partition.
+    pub partition: Option<Arc<Partition>>,
     pub tasks: u64,
 }
 
@@ -40,7 +42,8 @@ impl Demand {
     pub fn of_one(state: &State, group: TaskId) -> Option<Demand> {
         let applicant = state.applicant(group)?;
         let owners = state.permitted_owners(applicant.tenant).to_vec();
-        Some(Demand { applicant, spec: state.spec(group)?.clone(), owners, tasks: 1 })
+        let spec = state.spec(group)?.clone();
+        Some(Demand { applicant, partition: state.partition_of(&spec).cloned(), spec, owners, tasks: 1 })
     }
 }
 
@@ -77,6 +80,7 @@ pub fn demand(state: &State) -> Vec<Demand> {
                         applicant,
                         spec: spec.clone(),
                         owners: owners.to_vec(),
+                        partition: state.partition_of(spec).cloned(),
                         tasks: 0,
                     })
                     .tasks += u64::from(count);
@@ -143,10 +147,19 @@ impl<'a> Machine<'a> {
 
 impl Shape {
     /// Whether a new worker could run a task.
-    pub fn takes(&self, Demand { spec, applicant, owners, .. }: &Demand) -> bool {
+    pub fn takes(&self, Demand { spec, applicant, owners, partition, .. }: &Demand) -> bool {
+        let is_in_partition =
+            partition.as_ref().is_some_and(|partition| partition.selects(None, &self.labels));
+        let has = |label: &(String, String)| {
+            self.labels.binary_search(label).is_ok() || (label.0 == PARTITION_LABEL && is_in_partition)
+        };
         let is_described = |key| label_value(&self.labels, key).is_some();
         Machine::of(self).room_for(spec) > 0
-            && spec.constraints.labels.iter().all(|label| self.labels.binary_search(label).is_ok())
+            && spec.constraints.labels.iter().all(has)
+            && spec.options.placement.as_ref().is_none_or(|rules| {
+                !rules.needs_named_workers(spec.members())
+                    && rules.accepts(None, &self.labels, self.cpu_millicores)
+            })
             && (!is_described(GPU_MODEL_LABEL) || spec.needs().gpu.accepts_model(&self.labels))
             && (!is_described(GPU_MEMORY_LABEL) || spec.needs().gpu.accepts_memory(&self.labels))
             && self.restriction.excludes(*applicant, 0).is_none()
@@ -169,7 +182,13 @@ pub fn machines_for(demand: &[Demand], pools: &[(Shape, u32)]) -> Vec<u32> {
         let (empty, mut machines) = (Machine::of(shape), Vec::<Machine<'_>>::new());
         for (kind, tasks) in &mut left {
             let spec = &kind.spec;
-            let can_hold_gang = empty.room_for(spec).saturating_mul((*most).into()) >= spec.members().into();
+            let members = u64::from(spec.members());
+            // The most members on 1 machine: of each gang, and of all gangs together.
+            let (of_each, of_all) = match &spec.options.placement {
+                Some(rules) if rules.distinct => (1, (*tasks / members.max(1)).max(1)),
+                _ => (empty.room_for(spec), u64::MAX),
+            };
+            let can_hold_gang = of_each.saturating_mul((*most).into()) >= members;
             if !can_hold_gang || !shape.takes(kind) {
                 continue;
             }
@@ -180,7 +199,7 @@ pub fn machines_for(demand: &[Demand], pools: &[(Shape, u32)]) -> Vec<u32> {
                 if place == machines.len() {
                     machines.push(empty.clone());
                 }
-                *tasks -= machines.get_mut(place).map_or(0, |machine| machine.take(spec, *tasks));
+                *tasks -= machines.get_mut(place).map_or(0, |machine| machine.take(spec, of_all.min(*tasks)));
             }
         }
         u32::try_from(machines.len()).unwrap_or(*most)

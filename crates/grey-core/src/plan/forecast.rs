@@ -53,6 +53,8 @@ impl<'a> Forecast<'a> {
             .count();
         match suiting {
             0 => Some(Suited::None),
+            // The sum of the free room says nothing about when the right workers are free together.
+            _ if spec.options.gang.is_some() && spec.options.placement.is_some() => None,
             _ if suiting == workers.len() => Some(Suited::All),
             // Only a part of the workers suits the task. The rule does not decide the order there.
             _ => None,
@@ -172,7 +174,7 @@ fn may_reach_quota(state: &State, tenant: TenantId) -> bool {
 
 /// The expected wait of a task, in microseconds. `None` if the rule does not decide it:
 /// - a task that runs or starts earlier has an unknown duration,
-/// - only a part of the workers suits one of the tasks,
+/// - only a part of the workers suits one of the tasks, or a gang has rules for its workers,
 /// - a waiting tenant may reach its quota,
 /// - the wait is shorter than twice the longest duration. It then depends on which attempt ends first.
 pub fn expected_wait_us(state: &State, task: TaskId) -> Option<u64> {

@@ -5,11 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::reservation::{Reservation, Timeline};
 use super::room::Run;
 use super::service_share::Planner;
-use crate::model::{
-    JobId, Placement, SITE_LABEL, TaskId, TaskRange, TaskSpec, WorkerId, label_value, limits, times_fitting,
-};
-use crate::state::State;
-use crate::workers::FreeCapacity;
+use crate::model::{JobId, Placement, TaskId, TaskRange, TaskSpec, WorkerId, limits, times_fitting};
+use crate::workers::{FreeCapacity, Roster, Site};
 
 /// Workers and attempts that a plan checks for all gangs together. Further gangs wait for the next plans.
 const MAX_CHECKED: usize = 2 * limits::WORKERS;
@@ -17,47 +14,38 @@ const MAX_CHECKED: usize = 2 * limits::WORKERS;
 /// The workers that are compared for the reservation of a gang, beyond 1 for each member.
 const FURTHER_WORKERS: usize = 32;
 
-/// A value of [`SITE_LABEL`]. The workers without that label are a site, too.
-pub(super) type Site<'a> = Option<&'a str>;
-
 /// Workers of 1 site on which members could start at once.
-#[derive(Default)]
-pub(super) struct Seats {
+pub(super) struct Seats<'a> {
     /// Each with its number of members.
     pub(super) workers: Vec<(FreeCapacity, u32)>,
-    pub(super) members: u32,
+    /// The other members.
+    pub(super) roster: Roster<'a>,
 }
 
-impl State {
-    /// The site of a worker, as far as it matters to a task.
-    pub(super) fn site_for(&self, spec: &TaskSpec, worker: WorkerId) -> Site<'_> {
-        spec.options.gang?;
-        label_value(&self.workers.get(&worker)?.labels, SITE_LABEL)
+impl<'a> Seats<'a> {
+    pub(super) fn none(spec: &'a TaskSpec) -> Seats<'a> {
+        Seats { workers: Vec::new(), roster: Roster::of(spec) }
     }
+}
 
-    /// The most members of a gang that fit at 1 site of these suitable workers, when they are empty.
-    pub fn most_members_together(&self, spec: &TaskSpec, workers: impl Iterator<Item = WorkerId>) -> u32 {
-        let mut sites = BTreeMap::<Site<'_>, u32>::new();
-        for worker in workers {
-            let sum = sites.entry(self.site_for(spec, worker)).or_default();
-            *sum = sum.saturating_add(self.workers.get(&worker).map_or(0, |row| row.most_members(spec)));
-            if *sum >= spec.members() {
-                return spec.members();
-            }
-        }
-        sites.into_values().max().unwrap_or(0)
-    }
+/// The workers of 1 site that are compared for a reservation.
+struct Compared<'a> {
+    workers: usize,
+    /// The time at which each further member fits on a worker.
+    openings: Vec<(u64, WorkerId)>,
+    /// The members that would not fit even on the empty workers.
+    roster: Roster<'a>,
 }
 
 impl<'a> Planner<'a> {
     /// The free room for a task, or for members of its gang. The search ends when a site has room for all of them.
-    pub(super) fn seats_for(&mut self, spec: &TaskSpec) -> BTreeMap<Site<'a>, Seats> {
+    pub(super) fn seats_for(&mut self, spec: &'a TaskSpec) -> BTreeMap<Site<'a>, Seats<'a>> {
         let state = self.room.state;
         self.room.settle();
         let (room, from) = (&self.room, (spec.resources.cpu_millicores, 0, WorkerId(0)));
         let unchanged =
             room.of_state().by_free_resources.range(from..).filter(|key| !room.moved.contains_key(&key.2));
-        let mut sites = BTreeMap::<Site<'a>, Seats>::new();
+        let mut sites = BTreeMap::<Site<'a>, Seats<'a>>::new();
         for (.., worker) in room.seats.by_free_resources.range(from..).chain(unchanged) {
             if self.checked_for_gangs >= MAX_CHECKED {
                 break;
@@ -66,16 +54,15 @@ impl<'a> Planner<'a> {
             let Some(seat) = room.suitable(spec, *worker).filter(|seat| room.fits_now(spec, seat)) else {
                 continue;
             };
-            let seats = sites.entry(state.site_for(spec, *worker)).or_default();
-            let left = spec.members() - seats.members;
+            let Some(row) = state.workers.get(worker) else { continue };
+            let seats = sites.entry(row.site_for(spec)).or_insert_with(|| Seats::none(spec));
             // A reservation admits 1 task at a time.
             let admitted = if room.reserved.contains_key(worker) { 1 } else { seat.slots_free };
-            let limits =
-                [left, admitted, room.times_devices_free(spec, *worker), room.probes_left(spec, *worker)];
+            let limits = [admitted, room.times_devices_free(spec, *worker), room.probes_left(spec, *worker)];
             let count = limits.into_iter().fold(times_fitting(&spec.resources, &seat.free), u32::min);
-            seats.members += count;
-            seats.workers.push((seat, count));
-            if count == left {
+            let count = seats.roster.seat(&row.name, count);
+            seats.workers.extend((count > 0).then_some((seat, count)));
+            if seats.roster.missing() == 0 {
                 break;
             }
         }
@@ -86,7 +73,7 @@ impl<'a> Planner<'a> {
     pub(super) fn place_gang(
         &mut self,
         run: &Run<'a>,
-        seats: Vec<(FreeCapacity, u32)>,
+        mut seats: Vec<(FreeCapacity, u32)>,
         expected_us: u64,
     ) -> Option<()> {
         let members = TaskRange { first: run.group, count: run.spec.members() };
@@ -94,6 +81,7 @@ impl<'a> Planner<'a> {
             return None;
         }
         self.room.take_of_job(run.group, members.count);
+        self.room.state.rank_workers(run.spec, &mut seats, |(seat, _)| seat.worker);
         let mut tasks = members.tasks().map(TaskRange::single);
         for (mut seat, count) in seats {
             self.take(&mut seat, (run.spec, expected_us), count)?;
@@ -107,10 +95,10 @@ impl<'a> Planner<'a> {
     pub(super) fn reserve_for_gang(
         &mut self,
         group: TaskId,
-        spec: &TaskSpec,
+        spec: &'a TaskSpec,
     ) -> Option<Vec<(WorkerId, Reservation)>> {
-        let (state, members) = (self.room.state, spec.members() as usize);
-        let (mut timelines, mut sites) = (BTreeMap::new(), BTreeMap::<Site<'a>, (usize, Vec<_>)>::new());
+        let (state, enough) = (self.room.state, spec.members() as usize + FURTHER_WORKERS);
+        let (mut timelines, mut sites) = (BTreeMap::new(), BTreeMap::<Site<'a>, Compared<'a>>::new());
         for (_, worker) in &state.seats.by_load {
             if self.checked_for_gangs >= MAX_CHECKED {
                 break;
@@ -119,19 +107,31 @@ impl<'a> Planner<'a> {
             // The state does not include the placements of this plan yet. The next plan checks these workers again.
             let is_free = !self.room.reserved.contains_key(worker) && !self.placed.contains_key(worker);
             let seat = is_free.then(|| self.room.suitable_to_wait(spec, *worker)).flatten();
-            if let Some(timeline) = seat.and_then(|_| Timeline::of(state, *worker, group)) {
+            let Some(row) = seat.and_then(|_| state.workers.get(worker)) else { continue };
+            let empty = || Compared { workers: 0, openings: Vec::new(), roster: Roster::of(spec) };
+            let site = sites.entry(row.site_for(spec)).or_insert_with(empty);
+            // The search goes on for workers without which the gang cannot start, however loaded they are.
+            if (site.workers < enough || site.roster.allowed(&row.name) > 0)
+                && let Some(timeline) = Timeline::of(state, *worker, group)
+            {
                 self.checked_for_gangs += timeline.attempts();
-                let (compared, openings) = sites.entry(state.site_for(spec, *worker)).or_default();
-                openings.extend(timeline.openings(spec).into_iter().map(|at_ms| (at_ms, *worker)));
+                site.openings.extend(timeline.openings(spec).into_iter().map(|at_ms| (at_ms, *worker)));
+                site.roster.seat(&row.name, row.most_members(spec));
+                site.workers += 1;
                 timelines.insert(*worker, timeline);
-                *compared += 1;
-                if *compared >= members + FURTHER_WORKERS {
+                if site.workers >= enough && site.roster.missing() == 0 {
                     break;
                 }
             }
         }
-        sites.values_mut().for_each(|(_, openings)| openings.sort_unstable());
-        let whole = sites.values().filter_map(|(_, openings)| openings.get(..members));
+        let whole = sites.into_values().filter_map(|Compared { mut openings, .. }| {
+            let mut roster = Roster::of(spec);
+            openings.sort_unstable();
+            openings.retain(|(_, worker)| {
+                roster.missing() > 0 && roster.seat(state.name_of_worker(*worker), 1) == 1
+            });
+            (roster.missing() == 0).then_some(openings)
+        });
         let first = whole.min_by_key(|first| first.last().copied())?;
         let mut counts = BTreeMap::<WorkerId, u32>::new();
         first.iter().for_each(|(_, worker)| *counts.entry(*worker).or_default() += 1);

@@ -268,7 +268,8 @@ impl<'a> Search<'a> {
     }
 
     fn commit(&mut self, claimant: Claimant<'a>) {
-        let Claimant { task, spec, is_guaranteed, workers, victims, spaces, .. } = claimant;
+        let Claimant { task, spec, is_guaranteed, mut workers, victims, spaces, .. } = claimant;
+        self.state.rank_workers(spec, &mut workers, |worker| *worker);
         let waits = workers.iter().any(|worker| spaces.get(worker).is_some_and(|space| space.has_leaving));
         self.spaces.extend(spaces);
         let (room, mut revoked) = (&mut self.planner.room, Vec::new());
@@ -321,10 +322,16 @@ impl<'a> Search<'a> {
         let mut sites: BTreeMap<_, _> =
             free.into_iter().map(|(site, free)| (site, (free, Vec::new()))).collect();
         for (place, (worker, _)) in self.candidates.iter().enumerate().rev() {
-            sites.entry(state.site_for(spec, *worker)).or_default().1.push(place);
+            let site =
+                spec.options.gang.and_then(|_| state.workers.get(worker)).map(|row| row.site_for(spec));
+            sites
+                .entry(site.unwrap_or_default())
+                .or_insert_with(|| (Seats::none(spec), Vec::new()))
+                .1
+                .push(place);
         }
         let mut sites = Vec::from_iter(sites.into_values());
-        sites.sort_by_key(|(free, _)| Reverse(free.members));
+        sites.sort_by_key(|(free, _)| free.roster.missing());
         for (free, open) in sites {
             if self.find_at_site(claimant, free, open).is_some() {
                 return Some(());
@@ -340,18 +347,27 @@ impl<'a> Search<'a> {
     }
 
     /// Gives each member a worker: one with free room, or else the candidate in `open` whose victims lose the least work.
-    fn find_at_site(&mut self, claimant: &mut Claimant<'a>, free: Seats, mut open: Vec<usize>) -> Option<()> {
-        let members = claimant.spec.members();
+    fn find_at_site(
+        &mut self,
+        claimant: &mut Claimant<'a>,
+        free: Seats<'a>,
+        mut open: Vec<usize>,
+    ) -> Option<()> {
+        let (state, members, mut roster) = (self.state, claimant.spec.members(), free.roster);
         for (seat, count) in free.workers {
             (0..count).try_for_each(|_| self.take(claimant, seat.worker, Vec::new()))?;
         }
-        while claimant.workers.len() < members as usize {
+        while roster.missing() > 0 {
             let mut options = Vec::new();
             while options.len() < (COMPARED_WORKERS / members).max(1) as usize
                 && self.steps < MAX_STEPS
                 && let Some(place) = open.pop()
             {
-                options.extend(self.victims_on(claimant, place).map(|victims| (place, victims)));
+                if roster.allowed(state.name_of_worker(self.candidates.get(place)?.0)) > 0 {
+                    options.extend(self.victims_on(claimant, place).map(|victims| (place, victims)));
+                } else {
+                    self.steps += 1;
+                }
             }
             // These workers may have room for further members, and the others never will.
             open.extend(options.iter().rev().map(|(place, _)| *place));
@@ -359,7 +375,9 @@ impl<'a> Search<'a> {
                 |victims: &[Victim<'_>]| (victims.iter().map(Victim::work).sum::<u128>(), victims.len());
             let (place, victims) =
                 options.into_iter().min_by_key(|(place, victims)| (cost(victims), *place))?;
-            self.take(claimant, self.candidates.get(place)?.0, victims)?;
+            let worker = self.candidates.get(place)?.0;
+            roster.seat(state.name_of_worker(worker), 1);
+            self.take(claimant, worker, victims)?;
         }
         Some(())
     }

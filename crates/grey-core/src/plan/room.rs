@@ -279,6 +279,12 @@ impl<'a> Room<'a> {
         if spec.devices.is_empty() && spec.constraints == Constraints::default() && spec.options.is_empty() {
             return None;
         }
+        let few = self.state.workers.len() / SPARSE_MATCH_RATIO;
+        self.workers_of_kind(spec).filter(|workers| workers.len() < few).cloned()
+    }
+
+    /// The workers that meet a task's requirements, unless the plan has too many kinds of tasks.
+    pub(super) fn workers_of_kind(&mut self, spec: &'a TaskSpec) -> Option<&Vec<WorkerId>> {
         let choice = spec.worker_choice();
         let position = match self.kinds.iter().position(|(other, _)| other.worker_choice() == choice) {
             Some(position) => position,
@@ -290,8 +296,7 @@ impl<'a> Room<'a> {
                 self.kinds.len() - 1
             }
         };
-        let (_, workers) = self.kinds.get(position)?;
-        (workers.len() < self.state.workers.len() / SPARSE_MATCH_RATIO).then(|| workers.clone())
+        self.kinds.get(position).map(|(_, workers)| workers)
     }
 
     /// A worker's seat with the changes of this plan, if it has a free slot and could run the task when empty.

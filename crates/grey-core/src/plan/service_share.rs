@@ -536,7 +536,7 @@ impl<'a> Planner<'a> {
         }
         if spec.options.gang.is_some() {
             self.room.end = self.end_of(group, expected_us);
-            return match self.seats_for(spec).into_values().find(|seats| seats.members == spec.members()) {
+            return match self.seats_for(spec).into_values().find(|seats| seats.roster.missing() == 0) {
                 Some(seats) => Some(Choice::PlaceGang(seats.workers)),
                 None if self.room.reserved.len() >= RESERVATIONS => None,
                 None => self.reserve_for_gang(group, spec).map(Choice::ReserveGang),
@@ -572,7 +572,15 @@ impl<'a> Planner<'a> {
         if let Some(choice) = first.iter().find(is_free).and_then(|seat| prefetch(self, seat)) {
             return Some(choice);
         }
-        let seats = self.least_loaded(spec, rare.as_deref());
+        let mut seats = self.least_loaded(spec, rare.as_deref());
+        // The least loaded workers of the cluster may all be idle ones of other partitions.
+        if seats.is_empty()
+            && rare.is_none()
+            && (spec.options.placement.is_some() || spec.partition().is_some())
+            && let Some(workers) = self.room.workers_of_kind(spec).cloned()
+        {
+            seats = self.least_loaded(spec, Some(&workers));
+        }
         let is_free = |seat: &&FreeCapacity| !self.room.reserved.contains_key(&seat.worker);
         let prefetching = seats.iter().filter(is_free).find_map(|seat| prefetch(self, seat));
         if prefetching.is_some() {

@@ -199,7 +199,7 @@ impl Transaction<'_> {
     fn submit_checks(&mut self, submission: Submit, rows: &[&Verification]) -> Result<(JobId, Answer), Stop> {
         let ahead_ms =
             rows.first().and_then(|row| self.rows.base.ahead_of_backlog_ms(submission.tenant, row));
-        let answer = self.submit(submission)?;
+        let answer = self.create_job(submission)?;
         let Answer::Submitted { job, tasks, .. } = answer else {
             return Err(Stop::Bug("a submission had another answer"));
         };

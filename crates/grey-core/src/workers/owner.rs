@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::partitions::partition_in;
 use super::register::RegisterWorker;
 use super::rows::Worker;
 use crate::jobs::Phase;
@@ -16,10 +17,13 @@ const OWNER_KEY: &str = "";
 
 impl Worker {
     pub fn owner(&self) -> Option<&str> {
-        self.labels.first().filter(|(key, _)| key == OWNER_KEY).map(|(_, owner)| owner.as_str())
+        self.labels
+            .first()
+            .filter(|label| label.0 == OWNER_KEY && partition_in(label).is_none())
+            .map(|(_, owner)| owner.as_str())
     }
 
-    /// Its labels without the entry of its owner.
+    /// Its labels without the entries of its owner and its partitions.
     pub fn listed_labels(&self) -> impl Iterator<Item = &(String, String)> {
         self.labels.iter().filter(|(key, _)| key != OWNER_KEY)
     }

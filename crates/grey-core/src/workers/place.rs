@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::jobs::{ASSIGNED, LiveTask, PENDING, Phase, take};
 use crate::model::{
     Abilities, Ability, Answer, Assignment, AttemptId, ENTERING_LEVEL, Effect, Epoch, ExecutorKind, JobId,
-    Placement, Stage, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits, multiplied,
+    Placement, SITE_LEVEL, Stage, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits, multiplied,
 };
 use crate::state::{Stop, Transaction};
 
@@ -116,6 +116,10 @@ impl Transaction<'_> {
         placements.iter().for_each(|placement| *counts.entry(placement.worker).or_default() += 1);
         placements.iter().map(|placement| placement.tasks).eq(members.tasks().map(TaskRange::single))
             && placements.array_windows::<2>().all(|[one, next]| one.epoch == next.epoch)
+            && self
+                .rows
+                .base
+                .keeps_gang_rules(&owner.spec, placements.iter().map(|placement| placement.worker))
             && counts.into_iter().all(|(worker, count)| self.has_room(worker, owner, count))
     }
 
@@ -217,9 +221,18 @@ impl Transaction<'_> {
         {
             Arc::make_mut(&mut spec).options.entered = Some(self.mark_of(task, group));
         }
+        if spec.executor == ExecutorKind::Process
+            && self.rows.meta.feature_level >= SITE_LEVEL
+            && abilities.has(Ability::WorkerName)
+        {
+            Arc::make_mut(&mut spec).options.worker_name =
+                self.rows.workers.get(&worker).map(|row| row.name.clone());
+        }
         if spec.options.gang.is_some() || spec.options.resume.is_some() || spec.options.card_part.is_some() {
             let options = &mut Arc::make_mut(&mut spec).options;
             options.rendezvous = self.rows.gangs.get(&group).map(|generation| generation.rendezvous.clone());
+            options.gang_names =
+                self.rows.gang_names.get(&group).filter(|_| abilities.has(Ability::GangNames)).cloned();
             options.saved_state = self.saved_state(task, group).and_then(|state| state.began_with);
             options.shared_card = self.rows.shared_cards.get(&worker).and_then(|cards| cards.card_of(task));
         }

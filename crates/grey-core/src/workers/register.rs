@@ -88,6 +88,7 @@ impl Transaction<'_> {
             None => self.first_registration(&body, (tier, cordoned))?,
         };
         self.restrict(worker, deadline_ms);
+        self.join_partitions(worker);
         if body.abilities.has(Ability::Deregister)
             && node.is_some()
             && self.rows.base.feature_level() >= ELASTIC_LEVEL

@@ -60,7 +60,8 @@ pub struct Worker {
     pub tier: Tier,
     /// Whether it gets no new tasks. A copy of its node's row.
     pub cordoned: bool,
-    /// Its labels, sorted by key. The first entry may be its [owner](Worker::owner).
+    /// Its labels, sorted by key. The first entries may be its [owner](Worker::owner) and its
+    /// [partitions](Worker::partitions).
     pub labels: Vec<(String, String)>,
     /// Its devices, sorted by name.
     pub devices: Vec<WorkerDevices>,
@@ -97,10 +98,21 @@ impl Worker {
 
     /// Whether the worker meets a task's requirements, apart from its resources.
     pub(crate) fn is_of_kind(&self, spec: &TaskSpec) -> bool {
-        let WorkerChoice { options, devices, gpu, constraints, architecture, mounts, avoided_nodes } =
-            spec.worker_choice();
+        let WorkerChoice {
+            options,
+            devices,
+            gpu,
+            constraints,
+            placement,
+            architecture,
+            mounts,
+            avoided_nodes,
+        } = spec.worker_choice();
         self.meets(constraints)
             && self.has(devices)
+            && placement.is_none_or(|rules| {
+                rules.accepts(Some(&self.name), &self.labels, self.capacity.cpu_millicores)
+            })
             && options.iter().all(|(_, ability)| self.abilities.has(ability))
             && architecture.is_none_or(|wanted| self.architecture() == Some(wanted))
             && mounts.is_none_or(|mounts| mounts.are_granted_by(&self.labels))
@@ -122,13 +134,12 @@ impl Worker {
     }
 
     pub fn meets(&self, constraints: &Constraints) -> bool {
-        let has = |label: &(String, String)| self.labels.binary_search(label).is_ok();
         // Workers without evidence get no tasks, even if a task accepts them.
         let is_known = self.tier > Tier::None;
         is_known
             && self.tier >= constraints.tier
             && self.sandbox >= constraints.sandbox
-            && constraints.labels.iter().all(has)
+            && constraints.labels.iter().all(|label| self.has_label(label))
     }
 
     /// Whether the worker has these devices, free or not.

@@ -79,6 +79,10 @@ pub(crate) async fn validate_and_measure(
         }
         super::local_worker::must_suit(node, at(number), &group.spec).await?;
     }
+    // The state checks the timeouts of a rerun, and exempts re-executions.
+    if again.is_none() {
+        super::placement::check(node, submission, at).await?;
+    }
     let (mut known, mut blobs) = (BTreeSet::new(), Vec::new());
     for (number, group) in submission.groups.iter().enumerate() {
         let inputs = group.spec.inputs.iter().map(|input| ("inputs", input.blob));

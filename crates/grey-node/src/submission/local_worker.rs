@@ -15,10 +15,11 @@ const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Checks the task at this position of a request by the planner's own rule.
 pub(super) async fn must_suit(node: &Node, position: usize, spec: &TaskSpec) -> Result<(), Problem> {
     let Some(local) = &node.local_worker else { return Ok(()) };
-    if registered(node, local).await?.is_none_or(|worker| can_run(worker, spec)) {
+    if registered(node, local).await?.is_none_or(|worker| can_run(worker, spec) && spec.partition().is_none())
+    {
         return Ok(());
     }
-    // The state has the last word, because mounts appear and vanish.
+    // The state has the last word, because mounts and partitions appear and vanish.
     let spec = spec.clone();
     let Some((reason, hint)) =
         node.control.read_local(move |replica| obstacle(replica.state(), &spec)).await?
@@ -28,6 +29,12 @@ pub(super) async fn must_suit(node: &Node, position: usize, spec: &TaskSpec) -> 
     let field = format!("tasks[{position}]");
     let detail = format!("`{field}` cannot run on the local cluster: {reason}");
     Err(Problem::new(ErrorCode::OutOfBounds, detail).field(field).hint(hint))
+}
+
+/// Waits until the state has the labels of a local cluster's worker.
+pub(super) async fn await_registration(node: &Node) -> Result<(), Problem> {
+    let Some(local) = &node.local_worker else { return Ok(()) };
+    registered(node, local).await.map(drop)
 }
 
 /// The worker of this process. Until it registers, the state has the labels and devices of the previous start.
@@ -46,13 +53,24 @@ async fn registered<'a>(node: &Node, local: &'a LocalWorker) -> Result<Option<&'
     Ok(local.registered.get().map(Box::as_ref))
 }
 
+fn needs_several(spec: &TaskSpec) -> bool {
+    spec.members() > 1 && spec.options.placement.as_ref().is_some_and(|rules| rules.distinct)
+}
+
 fn can_run(worker: &Worker, spec: &TaskSpec) -> bool {
-    worker.suits(spec) && spec.options.gang.is_none_or(|members| members <= worker.most_members(spec))
+    worker.suits(spec)
+        && !needs_several(spec)
+        && spec.options.gang.is_none_or(|members| members <= worker.most_members(spec))
 }
 
 /// The reason why the worker cannot run a task, and the remedy.
 fn obstacle(state: &State, spec: &TaskSpec) -> Option<(String, String)> {
     let worker = state.workers().values().next().filter(|worker| !can_run(worker, spec))?;
+    if needs_several(spec) {
+        let reason =
+            format!("its gang needs {} distinct workers, and there is only this machine", spec.members());
+        return Some((reason, "leave `distinct_workers` out, or use another cluster".to_owned()));
+    }
     if let Some(members) = spec.options.gang.filter(|_| worker.suits(spec)) {
         let reason =
             format!("its gang has {members} members, and this machine fits {}", worker.most_members(spec));
@@ -77,7 +95,7 @@ fn missing_setting(worker: &Worker, spec: &TaskSpec) -> Option<String> {
     if !gpu.accepts_model(&worker.labels) || !gpu.accepts_memory(&worker.labels) {
         return Some("GREY_WORKER_DEVICES=auto".to_owned());
     }
-    if let Some((key, value)) = spec.constraints.labels.iter().find(|label| !worker.labels.contains(label)) {
+    if let Some((key, value)) = spec.constraints.labels.iter().find(|label| !worker.has_label(label)) {
         return Some(format!("GREY_WORKER_LABELS={key}={value}"));
     }
     let wanted = spec.options.mounts.as_ref().filter(|_| worker.isolation() >= SandboxLevel::Full)?;

@@ -49,7 +49,7 @@ fn options(text: &str, converted: &mut Converted) -> JobOptions {
                 (Err(OptionError::Invalid { expected, .. }), _) => format!(": write {expected}"),
                 (_, "dependency") => ": `after` names the jobs that this one waits for".to_owned(),
                 (_, "partition" | "constraint") => {
-                    ": `constraints` chooses workers by their labels".to_owned()
+                    ": `constraints` chooses workers by their partition or labels".to_owned()
                 }
                 (_, "signal") => ": `warn_before` sends a signal before the timeout".to_owned(),
                 (Err(_), "gres") => ": `devices` reserves devices, and `disk` space".to_owned(),

@@ -95,6 +95,7 @@ impl FlaggedTask {
                 around.entry(field.name).or_insert_with(|| if is_list { json!([]) } else { json!({}) }),
                 value,
             ) {
+                (Json::Array(items), Json::Array(new)) => items.extend(new.iter().cloned()),
                 (Json::Array(items), _) => items.push(value.clone()),
                 (Json::Object(entries), Json::Object(new)) => {
                     for (key, value) in new {

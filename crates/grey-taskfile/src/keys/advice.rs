@@ -148,6 +148,7 @@ fn habit(format: Format, is_job: bool, key: &str, text: Option<&str>, count: Opt
         "workdir" | "working_directory" | "cwd" | "chdir" => {
             "each task has a working directory of its own, into which `inputs` copies files".to_owned()
         }
+        "partition" if !is_job => write("constraints", json!({ key: text.unwrap_or("short") })),
         "sandbox" | "tier" if !is_job => write("constraints", json!({ key: text.unwrap_or("full") })),
         "labels" | "nodeselector" | "tags" | "runs_on" if !is_job => format!(
             "labels of the job stand outside of `task`; to choose workers by their labels, {}",

@@ -122,7 +122,7 @@ pub enum Form {
     Plain,
     /// A path of this machine, which need not be UTF-8.
     Path,
-    /// The function makes an item of the key's list, or a table with one of its entries.
+    /// The function makes 1 or several items of the key's list, or a table with one of its entries.
     Own(fn(&str) -> Result<Json, String>),
 }
 

@@ -9,7 +9,7 @@ mod disconnect;
 pub mod doctor;
 mod entering;
 pub mod node;
-mod node_selection;
+pub mod partition;
 mod preemption;
 pub mod prices;
 mod sampling;

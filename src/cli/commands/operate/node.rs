@@ -1,5 +1,7 @@
 //! `grey node`: the machines of a cluster.
 
+mod selection;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -8,7 +10,7 @@ use grey_api::{
 };
 use grey_proof::utc;
 
-use super::node_selection::{Selection, WorkerFilter};
+use self::selection::{Selection, WorkerFilter};
 use super::sampling;
 use super::servers::{keeps_up, stalled_removal};
 use crate::cli::connection::routes::checked_name;

@@ -15,6 +15,7 @@ from .process import Process, Start
 from .queues import MAX_INPUT_VALUES, Queue
 from .submission import Submitter, smaller_size
 from .tally import Tally
+from .tasks import TaskBuilder, lifetime
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
     from .room import Room
     from .single import SingleCalls
     from .state import State
-    from .tasks import TaskBuilder
     from .waits import WaitLog
 
 # The processes that start for the first calls. Their number doubles whenever calls have waited so long.
@@ -269,10 +269,12 @@ class Pool:
             initializer, submissions = queue.function.initializer, self.state.submissions
             values = queue.shared_values(initializer.values() if initializer else ())
         timeout_ms, starts = self._room.timeout_ms(function.options), list[Start]()
+        task_timeout_ms, age = lifetime(timeout_ms, self._room.max_timeout_ms(function.options))
 
         def requests() -> list[TaskRequest]:
-            starts.append(Start(self.builder.workplace(function), values, timeout_ms, submissions, wanted_at))
+            starts.append(Start(self.builder.workplace(function), values, timeout_ms, submissions, wanted_at, age))
             request = self.builder.process(function, starts[-1].workplace, values, timeout_ms)
+            request["timeout_ms"] = task_timeout_ms
             return [{**request, "count": count} if count > 1 else request]
 
         def is_wanted() -> bool:

@@ -20,7 +20,6 @@ from grey.worker.formats import MESSAGE, NUMBERS, PROGRESS, PROTOCOL, message
 
 from .calls import Call, Origin, Workplace, batch_of
 from .records import EndedTaskReader, RecordReader, exit_reason, loaded, settle, without_result
-from .tasks import MAX_AGE_SECONDS, TaskBuilder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -31,6 +30,7 @@ if TYPE_CHECKING:
     from .state import State
     from .submission import Submitter
     from .tally import Tally
+    from .tasks import TaskBuilder
 
 # The intended duration of a batch, and the most by which its size grows from one to the next.
 BATCH_SECONDS = 0.05
@@ -73,6 +73,8 @@ class Start(NamedTuple):
     """The executor's submissions before it has read the files."""
     wanted_at: float
     """The time at which calls were found waiting for them."""
+    max_age_seconds: float
+    """The time for which each takes calls."""
 
 
 class Process:
@@ -86,6 +88,7 @@ class Process:
         self.task = task
         self.tally = tally
         self._wanted_at = start.wanted_at
+        self._max_age_seconds = start.max_age_seconds
         self._workplace, self._timeout_ms, self._checked = start.workplace, start.timeout_ms, start.submissions
         self.created_at = time.monotonic()
         self.connected_at: float | None = None
@@ -279,7 +282,7 @@ class Process:
         """Whether a further call would have too little of the task's time or output limit."""
         limit = self.queue.function.options.members["output_limit_bytes"]
         is_full = formats.OUTPUT_PARTS * (self._reader.offset + sum(self._ends)) >= limit
-        return bool(is_full) or time.monotonic() > (self.connected_at or 0) + MAX_AGE_SECONDS
+        return bool(is_full) or time.monotonic() > (self.connected_at or 0) + self._max_age_seconds
 
     def _is_outdated(self) -> bool:
         """Whether the program has other modules than the process, after it has submitted further calls."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING
 
 from grey.errors import GreyError, RefusedError
@@ -9,7 +10,7 @@ from grey.errors import GreyError, RefusedError
 if TYPE_CHECKING:
     from grey.client import Client
     from grey.options import Options
-    from grey.types import TenantDefaults, TenantRoom
+    from grey.types import PartitionTerms, TenantDefaults, TenantRoom
 
     from .submission import Submitter
 
@@ -26,6 +27,7 @@ class Room:
         self._tenant: str | None = None
         self._defaults: TenantDefaults | None = None
         self._room: TenantRoom | None = None
+        self._partitions: list[PartitionTerms] = []
 
     def refresh(self) -> None:
         """Ask the cluster. Only the first answer is needed; without a later one, the last one holds."""
@@ -40,6 +42,9 @@ class Room:
     def _ask(self) -> None:
         self._tenant = self._client.tenant or self._tenant or self._client.get_identity().get("tenant") or "default"
         status = self._client.get_tenant(self._tenant)
+        if self._defaults is None:
+            with contextlib.suppress(RefusedError):
+                self._partitions = self._client.get_capacity(tenant=self._tenant).get("partitions", [])
         self._defaults, self._room = status["defaults"], status.get("room")
 
     def _amount(self, options: Options, member: str) -> int:
@@ -48,7 +53,19 @@ class Room:
 
     def timeout_ms(self, options: Options) -> int:
         """The timeout of a call."""
-        return self._amount(options, "timeout_ms")
+        timeout_ms, partition = self._amount(options, "timeout_ms"), self._partition(options)
+        if partition is None or options.timeout is not None:
+            return timeout_ms
+        return partition.get("default_timeout_ms") or min(timeout_ms, partition.get("max_timeout_ms") or timeout_ms)
+
+    def max_timeout_ms(self, options: Options) -> int | None:
+        """The longest timeout in the partition of a call."""
+        partition = self._partition(options)
+        return partition.get("max_timeout_ms") if partition else None
+
+    def _partition(self, options: Options) -> PartitionTerms | None:
+        name = options.partition or options.labels.get("partition")
+        return next((one for one in self._partitions if (one["name"] == name if name else one["default"])), None)
 
     def size(self, options: Options) -> int | None:
         """The most calls with these options that the workers could run at once, if there are any."""

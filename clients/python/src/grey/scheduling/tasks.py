@@ -59,6 +59,17 @@ MAX_SINGLE_RESULT_BYTES = 1 << 20
 MAX_AGE_SECONDS = 600.0
 SPARE_TIMEOUT_MS = 2 * round(1000 * MAX_AGE_SECONDS)
 MAX_TIMEOUT_MS = 30 * 86_400_000
+# Where the limit of a partition leaves no spare time, a process takes calls for this part of the limit.
+AGE_PART = 0.02
+
+
+def lifetime(timeout_ms: int, limit_ms: int | None) -> tuple[int, float]:
+    """The timeout of a process whose calls have this one, and the seconds for which it takes calls."""
+    if limit_ms is None:
+        return min(timeout_ms + SPARE_TIMEOUT_MS, MAX_TIMEOUT_MS), MAX_AGE_SECONDS
+    # The cluster refuses a call that is too long by itself.
+    spare_ms = max(0, min(SPARE_TIMEOUT_MS, limit_ms - timeout_ms))
+    return timeout_ms + spare_ms, min(MAX_AGE_SECONDS, max(1, spare_ms / 2000, AGE_PART * limit_ms / 1000))
 
 
 @dataclass
@@ -281,7 +292,6 @@ class TaskBuilder:
         limits = timeout_ms / 1000, members.get("stop_grace_ms", 0) / 1000, members["output_limit_bytes"]
         inputs = [entry(VALUE_FILE.format(value.number), self._store(value)) for value in values]
         request = self._request(function, place, [SERVE, function.name, *limits], inputs)
-        request["timeout_ms"] = min(timeout_ms + SPARE_TIMEOUT_MS, MAX_TIMEOUT_MS)
         # A further attempt would have none of the calls.
         request["retries"] = {"failure": 0, "infrastructure": 0}
         if self.declares_channels:

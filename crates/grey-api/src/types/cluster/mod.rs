@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod capacity;
 pub(crate) mod clock;
 pub(crate) mod health;
+pub(crate) mod partitions;
 pub(crate) mod preemption;
 pub(crate) mod sampling;
 pub(crate) mod scaling;

@@ -103,6 +103,15 @@ pub struct DemandKind {
     /// The number of tasks that must start together, if they are members of gangs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gang: Option<u32>,
+    /// Whether each member of a gang needs a worker of its own.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub distinct_workers: bool,
+    /// Alternative sets of labels, of which a worker must have 1.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub any_labels: Vec<BTreeMap<String, String>>,
+    /// Whether only workers with certain names can run the tasks, so that further machines do not help.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub named_workers: bool,
     /// The time that each task is expected to need in milliseconds, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected_ms: Option<u64>,

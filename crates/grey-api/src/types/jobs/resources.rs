@@ -31,6 +31,9 @@ pub struct TaskResources {
     /// Labels that the worker must have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// Its further rules for workers, each in words. Long lists of names are cut.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub placement: Vec<String>,
     /// The CPU that the worker must have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub architecture: Option<String>,

@@ -1,5 +1,7 @@
 //! The parts of a task that decide which workers can run it.
 
+use std::sync::Arc;
+
 use grey_proof::Digest;
 
 use super::abilities::Architecture;
@@ -8,6 +10,7 @@ use super::gpu::GpuNeeds;
 use super::mounts::TaskMounts;
 use super::options::RequiredOptions;
 use super::parts::Needs;
+use super::placement::PlacementRules;
 use super::spec::TaskSpec;
 
 /// Everything that selects a task's workers, apart from its amounts. Tasks with an equal one suit the same workers.
@@ -17,6 +20,7 @@ pub(crate) struct WorkerChoice<'a> {
     pub(crate) devices: &'a [Devices],
     pub(crate) gpu: GpuNeeds<'a>,
     pub(crate) constraints: &'a Constraints,
+    pub(crate) placement: Option<&'a Arc<PlacementRules>>,
     pub(crate) architecture: Option<Architecture>,
     pub(crate) mounts: Option<&'a TaskMounts>,
     pub(crate) avoided_nodes: Option<&'a [Digest]>,
@@ -29,6 +33,7 @@ impl TaskSpec {
             devices,
             gpu,
             constraints,
+            placement,
             architecture,
             avoided_nodes,
             // Amounts are compared with a worker's room.
@@ -42,7 +47,7 @@ impl TaskSpec {
             reexecutions: _,
         } = self.needs();
         let (options, mounts) = (self.options.required(), self.options.mounts.as_ref());
-        WorkerChoice { options, devices, gpu, constraints, architecture, mounts, avoided_nodes }
+        WorkerChoice { options, devices, gpu, constraints, placement, architecture, mounts, avoided_nodes }
     }
 
     /// Whether both tasks require the same of a worker, apart from their resources.

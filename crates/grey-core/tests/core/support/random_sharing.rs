@@ -1,8 +1,9 @@
-//! Random preemptions, guarantees, gangs, parts of cards and saved states.
+//! Random preemptions, guarantees, gangs, partitions, parts of cards and saved states.
 
 use grey_core::{
-    CardPart, Command, Devices, DirectoryReference, Outcome, PreemptionSetting, QuotaResource, Requeue,
-    SaveState, SealedVariables, SetPreemption, SetResourceQuota, State, TaskRange, TenantId, preempt,
+    CardPart, Command, DeletePartition, Devices, DirectoryReference, Outcome, Partition, PlacementRules,
+    PreemptionSetting, QuotaResource, Requeue, SaveState, SealedVariables, SetPartition, SetPreemption,
+    SetResourceQuota, State, TaskRange, TenantId, WorkerSet, preempt,
 };
 
 use super::{blob, finished, held_by, pick_worker, report, spec, submit};
@@ -15,6 +16,17 @@ pub fn command(state: &State, kind: u8, number: u8) -> Command {
             let setting = PreemptionSetting { wait_ms: 0, min_run_ms: 0, ..PreemptionSetting::default() };
             Command::SetPreemption(SetPreemption { setting: (number > 30).then_some(setting) })
         }
+        (2, _) if number.is_multiple_of(8) => {
+            Command::DeletePartition(DeletePartition { name: format!("p{}", number % 3) })
+        }
+        (2, _) if number % 8 < 3 => {
+            let is_default = number > 200;
+            let avoided_names = Vec::from_iter((!is_default).then(|| format!("host-{}", number % 5)));
+            let (name, workers) =
+                (format!("p{}", number % 3), Some(WorkerSet { avoided_names, ..WorkerSet::default() }));
+            let partition = Partition { name, workers, is_default, ..Partition::default() }.into();
+            Command::SetPartition(SetPartition { partition })
+        }
         (2, _) => {
             let limits = [(QuotaResource::GuaranteedCpu, (number > 50).then_some(500))].into();
             Command::SetResourceQuota(SetResourceQuota { tenant: Some(tenant), limits })
@@ -23,6 +35,11 @@ pub fn command(state: &State, kind: u8, number: u8) -> Command {
             let (mut spec, count) = (spec("shared"), 1 + u32::from(number / 2 % 4));
             (spec.resources.cpu_millicores, spec.priority) = (300 + u64::from(number % 3) * 200, number);
             spec.options.gang = (kind < 5).then_some(count);
+            if kind == 4 && number > 128 {
+                let same_label = (number > 200).then(|| "zone".to_owned());
+                spec.options.placement =
+                    Some(PlacementRules { distinct: true, same_label, ..PlacementRules::default() }.into());
+            }
             spec.options.resume = number.is_multiple_of(3).then_some(());
             spec.options.preempts = number.is_multiple_of(5).then_some(());
             spec.options.non_preemptible = number.is_multiple_of(11).then_some(());

@@ -9,6 +9,7 @@ use axum::response::Response;
 use grey_api::{DemandKind, DemandList, ErrorCode, MachinePools, MachinesWanted, Problem};
 use grey_core::{Demand, demand, limits, machines_for};
 
+use super::partitions::any_labels;
 use crate::http::reply::{Refusal, blocking, json, parse, whole};
 use crate::node::Node;
 use crate::server::machine_pools::MAX_POOLS;
@@ -32,7 +33,7 @@ async fn all_demand(node: &Node) -> Result<Vec<Demand>, Problem> {
 /// `GET /v1/cluster/demand`.
 pub(crate) async fn list(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
     let kinds = all_demand(&node).await?;
-    let shown = |Demand { applicant, spec, owners, tasks }| DemandKind {
+    let shown = |Demand { applicant, spec, owners, tasks, partition: _ }| DemandKind {
         tenant: node.tenant_name(applicant.tenant),
         tasks,
         owners,
@@ -41,6 +42,9 @@ pub(crate) async fn list(State(node): State<Arc<Node>>) -> Result<Response, Refu
         devices: spec.devices.iter().map(|kind| (kind.name.clone(), kind.count)).collect(),
         labels: spec.constraints.labels.iter().cloned().collect(),
         gang: spec.options.gang,
+        distinct_workers: spec.options.placement.iter().any(|rules| rules.distinct),
+        any_labels: spec.options.placement.iter().flat_map(|rules| any_labels(&rules.workers)).collect(),
+        named_workers: spec.options.placement.iter().any(|rules| rules.needs_named_workers(spec.members())),
         expected_ms: Some(applicant.needs_ms).filter(|needs_ms| *needs_ms > 0),
     };
     json(&DemandList { kinds: kinds.into_iter().map(shown).collect() })

@@ -6,6 +6,7 @@ pub(crate) mod clock;
 pub(crate) mod demand;
 pub(crate) mod join_tokens;
 pub(crate) mod nodes;
+pub(crate) mod partitions;
 pub(crate) mod retention;
 pub(crate) mod sampling;
 mod server_removal;

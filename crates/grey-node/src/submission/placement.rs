@@ -1,0 +1,97 @@
+//! The partitions and the workers that a submission names. A mistyped name would make its task wait for ever.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grey_api::{ErrorCode, Problem};
+use grey_core::{State, Submit, TenantId, Worker};
+use grey_request::{TaskGroup, named_partition, rejected};
+
+use crate::auth::Submitter;
+use crate::node::Node;
+use crate::views::placement::some_of;
+
+fn workers_of(state: &State, tenant: TenantId) -> impl Iterator<Item = &Worker> {
+    state.workers().iter().filter(move |(id, _)| state.serves(**id, tenant)).map(|(_, worker)| worker)
+}
+
+/// Refuses the first name that is not known. Each has the field that names it.
+fn must_know(kind: &str, named: BTreeMap<String, String>, known: &BTreeSet<&str>) -> Result<(), Problem> {
+    let Some((name, field)) = named.into_iter().find(|(name, _)| !known.contains(name.as_str())) else {
+        return Ok(());
+    };
+    let hint = match known.is_empty() {
+        true => format!("the tenant has no {kind}s"),
+        false => format!("the {kind}s are {}", some_of(known.iter())),
+    };
+    Err(Problem::new(ErrorCode::InvalidRequest, format!("there is no {kind} `{name:.128}`"))
+        .field(field)
+        .hint(hint))
+}
+
+/// Gives tasks the default partition and the default timeout of their partition, and refuses an unknown one. The label
+/// `partition` may name any, as other labels do.
+pub(super) async fn complete(
+    node: &Node,
+    submitter: &Submitter,
+    groups: &mut [TaskGroup],
+) -> Result<(), Problem> {
+    let (membership, mut undefined) = (node.membership(), BTreeMap::new());
+    for TaskGroup { request, position, .. } in groups {
+        let named = request.constraints.as_ref().and_then(named_partition);
+        if let Some(partition) = membership.partitions.iter().find(|one| one.is_meant_by(named)) {
+            request.constraints.get_or_insert_default().partition = Some(partition.name.clone());
+            request.timeout_ms.get_or_insert(partition.timeout_ms(submitter.defaults.timeout_ms));
+        } else if let Some(name) = request.constraints.as_ref().and_then(|wanted| wanted.partition.clone()) {
+            undefined.entry(name).or_insert_with(|| format!("tasks[{position}].constraints.partition"));
+        }
+    }
+    if undefined.is_empty() {
+        return Ok(());
+    }
+    super::local_worker::await_registration(node).await?;
+    let tenant = submitter.id;
+    let check = node.control.read_linearizable(move |replica| {
+        let state = replica.state();
+        let defined = state.partitions().map(|partition| partition.name.as_str());
+        must_know(
+            "partition",
+            undefined,
+            &defined.chain(workers_of(state, tenant).flat_map(Worker::partitions)).collect(),
+        )
+    });
+    check.await?
+}
+
+/// Refuses unknown workers. It also checks timeouts, because the state sees those of a schedule only at its runs.
+pub(super) async fn check(
+    node: &Node,
+    submission: &Submit,
+    at: impl Fn(usize) -> usize,
+) -> Result<(), Problem> {
+    let (membership, mut named) = (node.membership(), BTreeMap::new());
+    for (number, group) in submission.groups.iter().enumerate() {
+        let spec = &group.spec;
+        if let Some(partition) = membership.partitions.iter().find(|one| one.is_meant_by(spec.partition())) {
+            partition.check_timeout(Some(at(number)), spec.timeout_ms).map_err(|rejection| {
+                rejected(&rejection)
+                    .hint("ask for less time, or name another partition; `grey partition list` shows them")
+            })?;
+        }
+        let Some(rules) = &spec.options.placement else { continue };
+        for (field, names) in [("workers", &rules.workers.names), ("include_workers", &rules.included)] {
+            for name in names {
+                named
+                    .entry(name.clone())
+                    .or_insert_with(|| format!("tasks[{}].constraints.{field}", at(number)));
+            }
+        }
+    }
+    if named.is_empty() {
+        return Ok(());
+    }
+    let tenant = submission.tenant;
+    let check = node.control.read_linearizable(move |replica| {
+        must_know("worker", named, &workers_of(replica.state(), tenant).map(|worker| &*worker.name).collect())
+    });
+    check.await?
+}
