@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{files, is_test, root, sources};
 
 /// The only production files that start a process.
-const START_PROCESSES: [&str; 18] = [
+const START_PROCESSES: [&str; 21] = [
     // The activation scripts of the user's installed conda environment.
     "crates/grey-environment/src/local/activation.rs",
     // Python with fixed scripts, and `ldd`, inside of a build task.
@@ -21,13 +21,20 @@ const START_PROCESSES: [&str; 18] = [
     "crates/grey-environment/src/tools/mod.rs",
     // This binary.
     "crates/grey-exec/src/shim_client/mod.rs",
+    // `getent` and `id`, with the checked name of a mapped user.
+    "crates/grey-exec/src/user/database.rs",
     // The tools that list graphics cards.
     "crates/grey-node/src/worker/devices/vendor_tools.rs",
-    // The script and the steps of a job, inside of its task.
-    "crates/grey-slurm/src/inside/node.rs",
+    // The login shell of a job's user, with a fixed script.
+    "crates/grey-slurm/src/inside/login.rs",
+    // A shell that ends a job's task with the signal of its script.
     "crates/grey-slurm/src/inside/runner.rs",
+    // The script and the steps of a job, inside of its task.
+    "crates/grey-slurm/src/limits.rs",
     // `git cat-file`, with fixed arguments.
     "crates/grey-taskfile/src/inputs/commit/objects.rs",
+    // `id`, for the id of a Unix user.
+    "src/cli/commands/access/user.rs",
     // The operator's commands for machines.
     "src/cli/commands/operate/autoscale/provider.rs",
     // This binary.
@@ -36,7 +43,7 @@ const START_PROCESSES: [&str; 18] = [
     "src/cli/files/registry/credentials.rs",
     // The `credential_process` of the operator's profile, as it stands there.
     "src/cli/hosting/content/credential_process.rs",
-    // The user's browser.
+    // The user's browser, and `getent` with a number.
     "src/cli/system/unix.rs",
     "src/cli/system/windows.rs",
     // The program of an interactive task, inside of that task.

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 /// The most items of one list in a plan.
-const LIST_ITEMS: usize = 16 * 1024;
+pub(crate) const LIST_ITEMS: usize = 16 * 1024;
 
 pub(crate) fn path(bytes: &[u8]) -> PathBuf {
     PathBuf::from(OsString::from_vec(bytes.to_vec()))

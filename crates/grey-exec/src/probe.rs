@@ -192,6 +192,7 @@ pub(crate) fn probe_internet(
 /// A plan that only tries a fence.
 fn plan(fence: Fence, directory: &Path) -> Plan {
     Plan {
+        login: None,
         layers: Vec::new(),
         is_watched: false,
         has_channel: false,

@@ -45,12 +45,17 @@ pub(crate) struct Asker {
     pub(crate) task: Option<TaskId>,
     /// Tasks with the same selection have the same tenant and needs.
     pub(crate) selection: Digest,
+    /// The mapped user. A path can be closed to one user now, and unchanged for another.
+    pub(crate) uid: Option<u32>,
     pub(crate) list: Digest,
 }
 
+/// The selection, the user and the list of the askers that share a question.
+type Subject = (Digest, Option<u32>, Digest);
+
 /// The new questions of a turn of the leader, each with its askers and their tasks.
 #[derive(Default)]
-pub(crate) struct Questions(pub(crate) BTreeMap<(Digest, Digest), (Question, BTreeMap<Asker, TaskId>)>);
+pub(crate) struct Questions(pub(crate) BTreeMap<Subject, (Question, BTreeMap<Asker, TaskId>)>);
 
 #[derive(Default)]
 struct Board {
@@ -93,7 +98,7 @@ impl Confirmations {
             Some(Some((answer, _))) => *answer == Answer::Unchanged,
             None => {
                 if board.answers.len() < MAX_WAITING {
-                    let known = new.0.entry((asker.selection, asker.list));
+                    let known = new.0.entry((asker.selection, asker.uid, asker.list));
                     known.or_insert_with(|| (question(), BTreeMap::new())).1.entry(asker).or_insert(task);
                 }
                 return None;

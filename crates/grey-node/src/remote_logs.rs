@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grey_agent::OutputStream;
-use grey_core::{AttemptId, Content, limits};
+use grey_core::{AttemptId, Content, RunAs, limits};
 use grey_proof::Digest;
 use grey_wire::{ExecRequest, StreamPiece, StreamRequest};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -40,7 +40,7 @@ pub(crate) enum Asked {
     Stream(Question),
     /// Start a program inside of an attempt.
     Exec(ExecRequest),
-    /// Compare this encoded list of reads with the machine.
+    /// Compare this encoded list of reads with the machine. The mapped user whose rights apply follows it, if any.
     Check(Bytes, oneshot::Sender<StreamPiece>),
 }
 
@@ -139,12 +139,19 @@ impl RemoteLogs {
 
 impl RemoteLogs {
     /// A worker's reason why a result with these reads is no hit, if it has one. `None` if it is not connected.
-    pub(crate) async fn check(&self, worker: &Digest, list: &Content) -> Option<Option<String>> {
+    pub(crate) async fn check(
+        &self,
+        worker: &Digest,
+        list: &Content,
+        user: Option<&RunAs>,
+    ) -> Option<Option<String>> {
         let (_, questions) = self.workers().get(worker).cloned()?;
         let awaited = matches!(list, Content::Blob(_)).then(|| Arc::new((*worker, list.digest())));
         self.checks().extend(awaited.as_ref().map(Arc::downgrade));
         let (reply, answer) = oneshot::channel();
-        questions.send(Asked::Check(postcard::to_allocvec(list).ok()?.into(), reply)).await.ok()?;
+        let asked =
+            user.map_or_else(|| postcard::to_allocvec(list), |user| postcard::to_allocvec(&(list, user)));
+        questions.send(Asked::Check(asked.ok()?.into(), reply)).await.ok()?;
         let reason = answer.await.ok()?.error;
         Some((!reason.is_empty()).then(|| reason.chars().take(limits::MESSAGE_BYTES).collect()))
     }
@@ -251,7 +258,7 @@ mod tests {
             (Arc::new(RemoteLogs::default()), Digest::of(b"worker"), Digest::of(b"list"));
         let _connected = streams.connected(worker, 1);
         let list = Content::Blob(grey_core::BlobReference { digest, size_bytes: 4 });
-        let mut check = Box::pin(streams.check(&worker, &list));
+        let mut check = Box::pin(streams.check(&worker, &list, None));
         assert!(futures_util::poll!(check.as_mut()).is_pending());
         assert!(streams.is_checking(worker, digest));
         assert!(!streams.is_checking(Digest::ZERO, digest) && !streams.is_checking(worker, Digest::ZERO));

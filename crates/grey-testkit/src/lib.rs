@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 #![allow(clippy::new_without_default, reason = "a constructor creates directories and processes")]
 
+#[cfg(feature = "nodes")]
+pub mod accounts;
 #[cfg(feature = "attest")]
 pub mod attest;
 #[cfg(feature = "nodes")]

@@ -15,7 +15,11 @@ impl Running<'_> {
         {
             None => return ResultFields::default(),
             Some(ReadCheck::Off) => None,
-            Some(_) if spec.is_watched() => Some(self.ground.inspector.reads_of(self.directory)),
+            Some(_) if spec.is_watched() => Some(self.ground.inspector.reads_of(
+                self.directory,
+                self.ground.accounts,
+                spec.options.run_as.as_ref(),
+            )),
             Some(_) => Some(Reads::NONE),
         };
         let fit =
@@ -23,7 +27,7 @@ impl Running<'_> {
         ResultFields {
             architecture: Some(Architecture::named(std::env::consts::ARCH)),
             reads: reads.map(fit),
-            influences: None,
+            ..ResultFields::default()
         }
     }
 }

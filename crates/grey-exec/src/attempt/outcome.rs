@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
 use grey_agent::StopReason;
-use grey_core::{Outcome, SandboxLevel, amount, limits};
+use grey_core::{Outcome, RunAs, SandboxLevel, amount, limits};
 use rustix::fs::AtFlags;
 use rustix::io::Errno;
 use rustix::process::Signal;
@@ -120,7 +120,17 @@ impl Running<'_> {
         })
     }
 
+    /// The task's mapped user, if this error may be for lack of its rights.
+    fn denied_user(&self, error: i32) -> Option<&RunAs> {
+        self.execution.spec.options.run_as.as_ref().filter(|_| error == Errno::ACCESS.raw_os_error())
+    }
+
     fn explain_workdir(&self, path: &str, error: i32) -> String {
+        if let Some(user) = self.denied_user(error) {
+            return format!(
+                "the working directory {path} cannot be entered: it is closed to the task's user {user}"
+            );
+        }
         let advice = match (path.starts_with('/'), self.level) {
             (false, _) => "a relative path must be a directory among the inputs",
             (true, SandboxLevel::Full) => {
@@ -161,8 +171,16 @@ impl Running<'_> {
 
     fn explain_not_started(&self, why: NotStarted, error: i32) -> (Outcome, String) {
         let program = self.execution.spec.command.first().map_or("", String::as_str);
-        let seen = (&self.execution.surroundings.trees[..], self.level < SandboxLevel::Full);
-        let message = start_fault::explain(&self.directory.path.join(WORK), seen, program, why, error);
+        let (work, trees) = (self.directory.path.join(WORK), &self.execution.surroundings.trees[..]);
+        let explain = |sees_machine| start_fault::explain(&work, (trees, sees_machine), program, why, error);
+        // Other programs are looked at only among the task's own files.
+        let is_on_machine = self.level < SandboxLevel::Full && program.starts_with('/');
+        let user = self.execution.spec.options.run_as.as_ref().filter(|_| is_on_machine);
+        let explained = self.ground.accounts.with_rights_of(user, || explain(is_on_machine));
+        let mut message = explained.unwrap_or_else(|_| explain(false));
+        message.extend(
+            self.denied_user(error).map(|user| format!("; or it is closed to the task's user {user}")),
+        );
         match why {
             NotStarted::NotFound => {
                 let hint = start_fault::entrypoint_hint(&self.execution.surroundings.replaced_entrypoint);

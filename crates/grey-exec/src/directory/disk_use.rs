@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use rustix::fs::{AtFlags, Dir, FileType, Mode};
 use rustix::io::Errno;
 
-use super::{OPEN_DIRECTORY, STATE_PACKS};
+use super::{OPEN_DIRECTORY, PACKS, STATE_PACKS};
 
 /// The most files of an attempt at the level `limits`. Measuring them takes about a second.
 const FILES: usize = 1_000_000;
@@ -80,7 +80,10 @@ pub(crate) fn measure(
         };
         let name = entry.file_name();
         // The worker's copies of the task's files are not the task's doing. The output limit bounds them.
-        if name == c"." || name == c".." || (depth == 1 && name.to_bytes() == STATE_PACKS.as_bytes()) {
+        if name == c"."
+            || name == c".."
+            || (depth == 1 && [PACKS, STATE_PACKS].map(str::as_bytes).contains(&name.to_bytes()))
+        {
             continue;
         }
         count.files = count.files.saturating_add(1);

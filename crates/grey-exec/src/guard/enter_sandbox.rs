@@ -1,4 +1,4 @@
-//! The steps of a guard that only an attempt at the isolation level `full` needs.
+//! The steps of a guard that only an attempt at the isolation level `full`, or one of a mapped user, needs.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -8,6 +8,7 @@ use std::path::Path;
 
 use grey_core::UnixUser;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, Stat};
+use rustix::mount::MountPropagationFlags;
 use rustix::process::{Gid, Uid};
 
 use super::Failure;
@@ -46,26 +47,24 @@ pub(crate) fn try_out(
 ) -> Result<(), Failure> {
     let entered = namespace::enter(thread, confinement, network, &CgroupHandles::default());
     entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
-    private_root::enter(thread, directory, confinement, &[]).map_err(at(Stage::Fence, ROOT_REFUSED))?;
+    private_root::enter(thread, directory, confinement, &[], MountPropagationFlags::PRIVATE)
+        .map_err(at(Stage::Fence, ROOT_REFUSED))?;
     let allowed = rustix::thread::set_no_new_privs(true).map_err(io::Error::from);
     allowed.map_err(at(Stage::Fence, USER_REFUSED))?;
-    restrict(directory, confinement, network).map_err(|refused| match refused {
+    restrict(directory, confinement, &[], network).map_err(|refused| match refused {
         NotGivenUp::Identity(error) => at(Stage::Fence, USER_REFUSED)(error),
         NotGivenUp::Filter(error) => at(Stage::Fence, FILTER_REFUSED)(error),
     })
 }
 
-/// Gives the attempt's files to its user, and enters its root file system. Returns standard input, and the gateway.
+/// Gives the attempt's files to its user.
 ///
 /// A task can open its standard input again, for reading and writing. So it gets a copy.
-pub(crate) fn enter(
-    thread: &SingleThread,
+pub(crate) fn give_files(
     plan: &Plan,
-    confinement: &Confinement,
-    cgroups: &CgroupHandles,
     streams: [&OwnedFd; 2],
     copy: impl FnOnce(File, File) -> io::Result<()>,
-) -> Result<(File, Option<Started>), Failure> {
+) -> Result<(), Failure> {
     let stdin = plan.directory.join(STDIN);
     if let Some(source) = &plan.stdin {
         let copied = File::open(source).and_then(|source| {
@@ -73,32 +72,46 @@ pub(crate) fn enter(
         });
         copied.map_err(Failure::at(Stage::Stdin))?;
     }
-    if let Some(user) = confinement.user {
-        hand_over(plan, user, streams).map_err(Failure::at(Stage::Fence))?;
-    }
+    plan.user().map_or(Ok(()), |user| hand_over(plan, user, streams)).map_err(Failure::at(Stage::Fence))
+}
+
+/// Opens the standard input that [`give_files`] has left in the attempt's directory, which now has this path.
+pub(crate) fn take_stdin(plan: &Plan, directory: &Path) -> Result<File, Failure> {
+    let copy = directory.join(STDIN);
+    let opened = match &plan.stdin {
+        Some(_) => File::open(&copy).and_then(|file| std::fs::remove_file(&copy).map(|()| file)),
+        None => File::open("/dev/null"),
+    };
+    opened.map_err(Failure::at(Stage::Stdin))
+}
+
+/// Enters the attempt's root file system. Returns standard input, and the gateway.
+pub(crate) fn enter(
+    thread: &SingleThread,
+    plan: &Plan,
+    confinement: &Confinement,
+    cgroups: &CgroupHandles,
+) -> Result<(File, Option<Started>), Failure> {
     let entered = namespace::enter(thread, confinement, plan.network.as_ref(), cgroups);
     let gateway = entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
     let groups = control_groups::views(plan.resource_caps.iter().flat_map(|caps| &caps.cgroup_files));
-    enter_root(thread, &plan.directory, confinement, &groups).map_err(at(Stage::Fence, ROOT_REFUSED))?;
-    let opened = match &plan.stdin {
-        // Opened here, the file belongs to the new root file system, which Landlock can check.
-        Some(_) => File::open(STDIN).and_then(|file| std::fs::remove_file(STDIN).map(|()| file)),
-        None => File::open("/dev/null"),
-    };
-    Ok((opened.map_err(Failure::at(Stage::Stdin))?, gateway))
+    enter_root(thread, plan, confinement, &groups).map_err(at(Stage::Fence, ROOT_REFUSED))?;
+    // Opened here, the file belongs to the new root file system, which Landlock can check.
+    Ok((take_stdin(plan, Path::new("."))?, gateway))
 }
 
 /// Enters the root file system, and makes the attempt's directory the working directory. Links of an image decide where
 /// its path leads, so the guard must not use that path again.
 fn enter_root(
     thread: &SingleThread,
-    directory: &Path,
+    plan: &Plan,
     confinement: &Confinement,
     groups: &[GroupView<'_>],
 ) -> io::Result<()> {
+    let directory = &plan.directory;
     let identity = |facts: Stat| (facts.st_dev, facts.st_ino);
     let own = identity(rustix::fs::stat(directory)?);
-    private_root::enter(thread, directory, confinement, groups)?;
+    private_root::enter(thread, directory, confinement, groups, plan.propagation())?;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let found = rustix::fs::openat2(CWD, directory, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?;
     if identity(rustix::fs::fstat(&found)?) != own {
@@ -138,6 +151,7 @@ fn hand_over(plan: &Plan, user: UnixUser, streams: [&OwnedFd; 2]) -> io::Result<
 pub(crate) fn restrict(
     directory: &Path,
     confinement: &Confinement,
+    groups: &[Gid],
     network: Option<&Network>,
 ) -> Result<(), NotGivenUp> {
     let own = [SHARED_MEMORY, TEMPORARY_FILES, LARGE_TEMPORARY_FILES].map(Path::new);
@@ -151,5 +165,5 @@ pub(crate) fn restrict(
         None | Some(Network::Internet(_)) => Sockets::Internet,
         Some(Network::Host) => Sockets::All,
     };
-    privileges::give_up(confinement.user, &writable, sockets)
+    privileges::give_up(confinement.user, groups, &writable, sockets)
 }

@@ -100,7 +100,7 @@ impl<'a> Programs<'a> {
     /// Sends sockets of the task's network, as [`crate::SocketReports::sockets`] describes them. They belong to the task's
     /// user, so that a firewall treats them like the task's own.
     pub(crate) fn send_sockets(&self, reports: &[OwnedFd]) {
-        let user = self.plan.confinement.as_ref().and_then(|confinement| confinement.user);
+        let user = self.plan.user();
         let create = |family| {
             let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
             let socket = rustix::net::socket_with(family, SocketType::STREAM, flags, None).ok()?;
@@ -144,11 +144,10 @@ impl<'a> Programs<'a> {
                 terminal = Some(ours);
             }
         }
-        if let Some(user) = plan.confinement.as_ref().and_then(|confinement| confinement.user) {
-            // A program may open its standard streams again.
+        if let Some(user) = plan.user() {
+            // A program may open its standard streams again. The group stays, because it may write to a terminal.
             for stream in &streams {
-                let (uid, gid) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
-                rustix::fs::fchown(stream, Some(uid), Some(gid)).map_err(refused)?;
+                rustix::fs::fchown(stream, Some(Uid::from_raw(user.uid)), None).map_err(refused)?;
             }
         }
         let [stdin, stdout, stderr] = streams;
@@ -162,10 +161,7 @@ impl<'a> Programs<'a> {
                 Forked::Parent(main) => Ok((main, terminal)),
             };
         }
-        let main = opened.cgroups.run_until_exec(self.thread, |is_inside| {
-            program::run(self.thread, &plan, &opened, is_inside, &answer, None)
-        });
-        let main = main.map_err(failed)?;
+        let main = program::start(self.thread, &plan, &opened, &answer, None).map_err(failed)?;
         drop(answer);
         program::read_answer(&verdict).map_or(Ok((main, terminal)), Err)
     }

@@ -42,7 +42,7 @@ fn say(text: &str) {
 fn confine(thread: &SingleThread, plan: &Plan, opened: &Opened, unused: &OwnedFd) -> io::Result<()> {
     // No program replaces this memory, so the task must not reach it. A change of the user resets the flag.
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
-    program::prepare(thread, plan, opened, false, unused).map_err(|error| {
+    program::prepare(thread, plan, opened, false, &[unused.as_fd()]).map_err(|error| {
         let (StartError::NotStarted(_, number) | StartError::Failed(_, number)) = error;
         io::Error::from_raw_os_error(number)
     })?;

@@ -5,6 +5,7 @@ pub(crate) mod enter_sandbox;
 mod exec;
 mod inspect;
 pub(crate) mod lease;
+mod passage;
 pub(crate) mod program;
 pub(crate) mod secret_files;
 mod supervise;
@@ -15,7 +16,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use grey_proof::DIRECTORY_MARK;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -152,14 +153,21 @@ fn guard(
         if plan.probe { None } else { Some(lock(&plan.directory).map_err(Failure::at(Stage::Process))?) };
     lay_inputs(channel, &plan)?;
     if fence == Fence::Namespaces && !plan.probe {
-        Layers::of(&plan.directory).mount(thread).map_err(Failure::at(Stage::Process))?;
+        Layers::of(&plan.directory).mount(thread, plan.propagation()).map_err(Failure::at(Stage::Process))?;
     }
     let paths = plan.resource_caps.as_ref().map_or(&[][..], |resource_caps| &resource_caps.cgroup_files);
     let cgroups = CgroupHandles::open(paths).map_err(Failure::at(Stage::Process))?;
+    if !plan.probe && (plan.confinement.is_some() || plan.login.is_some()) {
+        enter_sandbox::give_files(&plan, [&stdout, &stderr], |source, target| copy(channel, source, target))?;
+    }
     let (mut stdin, gateway) = match &plan.confinement {
+        None if plan.login.is_some() => {
+            raise_fence(thread, fence, &plan).map_err(Failure::at(Stage::Fence))?;
+            (enter_sandbox::take_stdin(&plan, &plan.directory)?, None)
+        }
         None => {
             let stdin = open_stdin(&plan).map_err(Failure::at(Stage::Stdin))?;
-            let refused = raise_fence(thread, fence, &plan.layers).map_err(Failure::at(Stage::Fence))?;
+            let refused = raise_fence(thread, fence, &plan).map_err(Failure::at(Stage::Fence))?;
             if plan.probe {
                 send(channel, Report::Probed(refused.map_or(0, Errno::raw_os_error)));
                 return Ok(());
@@ -171,14 +179,7 @@ fn guard(
             send(channel, Report::Probed(0));
             return Ok(());
         }
-        Some(confinement) => enter_sandbox::enter(
-            thread,
-            &plan,
-            confinement,
-            &cgroups,
-            [&stdout, &stderr],
-            |source, target| copy(channel, source, target),
-        )?,
+        Some(confinement) => enter_sandbox::enter(thread, &plan, confinement, &cgroups)?,
     };
     let task_channel = plan
         .has_channel
@@ -291,7 +292,7 @@ fn is_stopped(channel: &OwnedFd) -> io::Result<bool> {
 }
 
 /// Completes the fence inside the namespaces of the guard. Returns the error if `/proc` could not be mounted.
-fn raise_fence(thread: &SingleThread, fence: Fence, layers: &[PathBuf]) -> io::Result<Option<Errno>> {
+fn raise_fence(thread: &SingleThread, fence: Fence, plan: &Plan) -> io::Result<Option<Errno>> {
     if fence == Fence::Subreaper {
         rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
         return Ok(None);
@@ -301,8 +302,9 @@ fn raise_fence(thread: &SingleThread, fence: Fence, layers: &[PathBuf]) -> io::R
     }
     system::unshare(thread, UnshareFlags::NEWNS)?;
     // Without this, a mount for the task would appear on the machine.
-    rustix::mount::mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
-    layers.iter().try_for_each(|layer| crate::environment::protect(layer))?;
+    rustix::mount::mount_change("/", plan.propagation() | MountPropagationFlags::REC)?;
+    plan.layers.iter().try_for_each(|layer| crate::environment::protect(layer))?;
+    plan.login.iter().try_for_each(passage::open)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     // A container may forbid it. The task then sees the worker's `/proc`, and its processes are still killed together.
     Ok(rustix::mount::mount("proc", "/proc", "proc", flags, None).err())

@@ -3,19 +3,20 @@
 use std::ffi::{CStr, CString, OsStr};
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
-use rustix::fs::Mode;
+use rustix::fs::{Access, Mode};
 use rustix::io::Errno;
-use rustix::process::{Resource, Rlimit, Signal};
+use rustix::process::{Pid, Resource, Rlimit, Signal};
 
 use super::{Opened, enter_sandbox};
-use crate::os::system::{self, SingleThread};
+use crate::os::fence::Fence;
+use crate::os::system::{self, Forked, SingleThread};
 use crate::protocol::plan::{NotStarted, Plan, ResourceCaps, SEARCH_PATH, Stage};
 use crate::reads::tracer::Tracer;
-use crate::sandbox::privileges::NotGivenUp;
+use crate::sandbox::privileges::{self, NotGivenUp};
 use crate::sandbox::spec::Entry;
 
 /// The interpreter of scripts that name none.
@@ -36,9 +37,30 @@ pub(crate) enum StartError {
     Failed(Stage, i32),
 }
 
+/// Starts the process that becomes the plan's program.
+pub(super) fn start(
+    thread: &SingleThread,
+    plan: &Plan,
+    opened: &Opened,
+    answer: &OwnedFd,
+    tracer: Option<&Tracer>,
+) -> io::Result<Pid> {
+    if plan.fence != Fence::Subreaper && plan.login.is_none() {
+        return opened
+            .cgroups
+            .run_until_exec(thread, |is_inside| run(thread, plan, opened, is_inside, answer, tracer));
+    }
+    // Without a namespace, only the guard can end the attempt, so it must not block while the program is loaded. A mapped
+    // user can stop or kill the process from outside at any step, so it must not work in the guard's memory.
+    match system::fork(thread)? {
+        Forked::Child => run(thread, plan, opened, false, answer, tracer),
+        Forked::Parent(pid) => Ok(pid),
+    }
+}
+
 /// Restricts the process and becomes the program. `is_inside` tells whether it is in its control groups already. Writes
 /// an answer and ends when that fails.
-pub(crate) fn run(
+fn run(
     thread: &SingleThread,
     plan: &Plan,
     opened: &Opened,
@@ -46,11 +68,13 @@ pub(crate) fn run(
     answer: &OwnedFd,
     tracer: Option<&Tracer>,
 ) -> ! {
-    let error = match prepare(thread, plan, opened, is_inside, answer) {
+    let kept: Vec<_> = tracer.map(Tracer::socket).into_iter().chain([answer.as_fd()]).collect();
+    let error = match prepare(thread, plan, opened, is_inside, &kept) {
         Ok(()) => {
+            let with_home = with_home(plan);
             // A task that cannot be watched still runs. Its result is not cached.
             let _ = tracer.map(Tracer::join);
-            become_program(plan)
+            become_program(plan, with_home.as_ref().unwrap_or(&plan.environment))
         }
         Err(error) => error,
     };
@@ -115,7 +139,7 @@ pub(super) fn prepare(
     plan: &Plan,
     opened: &Opened,
     is_inside: bool,
-    answer: &OwnedFd,
+    kept: &[BorrowedFd<'_>],
 ) -> Result<(), StartError> {
     if !is_inside {
         opened.cgroups.enter().map_err(failed(Stage::Fence))?;
@@ -129,15 +153,20 @@ pub(super) fn prepare(
         let taken = rustix::process::ioctl_tiocsctty(&opened.stdin).map_err(io::Error::from);
         taken.map_err(failed(Stage::Process))?;
     }
+    if plan.confinement.is_some() || plan.login.is_some() {
+        // The guard has directories of the machine open. Paths of the task could lead there through `/proc/self/fd`.
+        system::close_all_but(thread, kept).map_err(failed(Stage::Process))?;
+    }
     if let Some(confinement) = &plan.confinement {
         // The task's control groups become the root of those that it sees. Without that, it runs all the same.
         let _ = system::unshare(thread, rustix::thread::UnshareFlags::NEWCGROUP);
-        // The guard has directories of the machine open. Paths of the task could lead there through `/proc/self/fd`.
-        system::close_all_but(thread, &[answer.as_fd()]).map_err(failed(Stage::Process))?;
-        let confined = enter_sandbox::restrict(&plan.directory, confinement, plan.network.as_ref());
+        let groups = plan.login.as_ref().map_or(&[][..], |login| &login.identity.groups);
+        let confined = enter_sandbox::restrict(&plan.directory, confinement, groups, plan.network.as_ref());
         confined.map_err(NotGivenUp::into_error).map_err(failed(Stage::Fence))?;
+    } else if let Some(login) = &plan.login {
+        privileges::become_user(&login.identity).map_err(failed(Stage::Fence))?;
     }
-    // An image chooses this path, so only the task's own rights may follow it.
+    // The task or its image chooses this path, so only the task's own rights may follow it.
     std::env::set_current_dir(plan.start()).map_err(failed(Stage::WorkDirectory))?;
     // The steps above need more descriptors than the lowest cap on open files.
     let lowered =
@@ -155,12 +184,21 @@ fn restrict() -> io::Result<()> {
     system::default_signals()
 }
 
-fn become_program(plan: &Plan) -> StartError {
+/// The variables with the home of a mapped user, if this process can write there. Workers need not have the homes.
+fn with_home(plan: &Plan) -> Option<Vec<Vec<u8>>> {
+    let home = plan.login.as_ref()?.home.as_ref()?;
+    // Only a name below it makes an automounter bring the directory.
+    rustix::fs::access(home.join("."), Access::WRITE_OK).ok()?;
+    let others = plan.environment.iter().filter(|variable| !variable.starts_with(b"HOME="));
+    Some(others.cloned().chain([[b"HOME=", home.as_os_str().as_bytes()].concat()]).collect())
+}
+
+fn become_program(plan: &Plan, variables: &[Vec<u8>]) -> StartError {
     let strings = |list: &[Vec<u8>]| {
         list.iter().map(|item| CString::new(item.as_slice())).collect::<Result<Vec<_>, _>>()
     };
     let invalid = StartError::NotStarted(NotStarted::NotExecutable, Errno::INVAL.raw_os_error());
-    let (Ok(arguments), Ok(environment)) = (strings(&plan.command), strings(&plan.environment)) else {
+    let (Ok(arguments), Ok(environment)) = (strings(&plan.command), strings(variables)) else {
         return invalid;
     };
     let Some(program) = plan.command.first() else { return invalid };
@@ -180,6 +218,11 @@ fn become_program(plan: &Plan) -> StartError {
                 system::exec(SHELL, &words.collect::<Vec<_>>(), &environment);
                 return StartError::NotStarted(NotStarted::NotExecutable, error);
             }
+            // A directory on the search path is closed to the user.
+            Errno::ACCESS
+                if candidate != *program
+                    && !Path::new(OsStr::from_bytes(&candidate)).exists()
+                    && plan.login.is_some() => {}
             // As in a shell, a file that may not be executed does not hide a later one that may.
             Errno::ACCESS => worst = StartError::NotStarted(NotStarted::NotExecutable, error),
             _ => return StartError::NotStarted(NotStarted::NotExecutable, error),

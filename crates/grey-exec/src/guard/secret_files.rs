@@ -34,7 +34,7 @@ pub(crate) fn place(fence: Fence, plan: &Plan) -> Result<Placed, Failure> {
     }
     // In a private root, the guard is in the attempt's directory already.
     let directory = if plan.confinement.is_some() { SECRETS.into() } else { plan.directory.join(SECRETS) };
-    let user = plan.confinement.as_ref().and_then(|confinement| confinement.user);
+    let user = plan.user();
     let placed = DirBuilder::new().mode(0o700).create(&directory).and_then(|()| match fence {
         Fence::Subreaper => link(&directory, &plan.secrets),
         Fence::Namespaces | Fence::UserNamespaces => {

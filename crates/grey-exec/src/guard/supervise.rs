@@ -16,7 +16,7 @@ use super::program::{self, StartError};
 use super::task_channel::TaskChannel;
 use super::{Failure, Opened, send};
 use crate::os::fence::Fence;
-use crate::os::system::{self, Forked, SingleThread};
+use crate::os::system::{self, SingleThread};
 use crate::protocol::plan::{
     CONTROL_CONNECTION, CONTROL_EXEC, CONTROL_SIGNAL, CONTROL_SOCKETS, CONTROL_TERMINATE, Plan, Report, Stage,
 };
@@ -41,22 +41,13 @@ pub(crate) fn supervise(
     let signals = system::child_signals().map_err(process())?;
     let tracer = plan
         .is_watched
-        .then(|| Tracer::start(thread, &plan.directory, &plan.layers))
+        .then(|| Tracer::start(thread, &plan.directory, &plan.layers, plan.login.as_ref()))
         .transpose()
         .map_err(process())?;
     let (verdict, answer) =
         rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(io::Error::from).map_err(process())?;
     let isolated = plan.fence != Fence::Subreaper;
-    let main = if isolated {
-        let run = |is_inside| program::run(thread, plan, opened, is_inside, &answer, tracer.as_ref());
-        opened.cgroups.run_until_exec(thread, run).map_err(process())?
-    } else {
-        // Without a namespace, only this process can end the attempt, so it must not block while the program is loaded.
-        match system::fork(thread).map_err(process())? {
-            Forked::Child => program::run(thread, plan, opened, false, &answer, tracer.as_ref()),
-            Forked::Parent(pid) => pid,
-        }
-    };
+    let main = program::start(thread, plan, opened, &answer, tracer.as_ref()).map_err(process())?;
     drop((answer, tracer));
     let programs = Programs::new(thread, plan, opened);
     let watched = Watched {

@@ -105,12 +105,12 @@ impl Layers {
     }
 
     /// Covers the attempt's directory with its overlay, if it has layers. Only this guard and its task see that.
-    pub(crate) fn mount(&self, thread: &SingleThread) -> io::Result<()> {
+    pub(crate) fn mount(&self, thread: &SingleThread, propagation: MountPropagationFlags) -> io::Result<()> {
         if !self.path.exists() {
             return Ok(());
         }
         system::unshare(thread, UnshareFlags::NEWNS)?;
-        rustix::mount::mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+        rustix::mount::mount_change("/", propagation | MountPropagationFlags::REC)?;
         Ok(rustix::mount::move_mount(
             self.overlay()?,
             "",

@@ -428,6 +428,20 @@ pub(crate) fn landlock_restrict(rules: &OwnedFd) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Gives this process an empty session keyring, where it can use keyrings at all.
+pub(crate) fn new_session_keyring() -> io::Result<()> {
+    const JOIN_SESSION_KEYRING: libc::c_int = 1;
+    // SAFETY: a null pointer asks for a keyring without a name, so the kernel reads nothing.
+    let result =
+        unsafe { libc::syscall(libc::SYS_keyctl, JOIN_SESSION_KEYRING, ptr::null::<libc::c_char>()) };
+    let error = io::Error::last_os_error();
+    if result >= 0 || matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) {
+        Ok(())
+    } else {
+        Err(error)
+    }
+}
+
 /// Marks every descriptor above standard error to be closed by the next exec.
 ///
 /// # Errors

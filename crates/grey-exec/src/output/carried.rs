@@ -13,7 +13,7 @@ use grey_directory::{LARGE_FILE_BYTES, MAX_ENTRIES, walk_order};
 use rustix::fs::{FileType, Mode, OFlags};
 use rustix::io::Errno;
 
-use super::file::{Refusal, has_other_name, unreadable};
+use super::file::{Refusal, has_other_name, is_foreign, unreadable};
 use super::packing::Packer;
 use super::places::search;
 use super::search::Search;
@@ -56,7 +56,7 @@ pub(super) fn add(
                     }
                 }
                 FileType::RegularFile => {
-                    add_file(packer, (&place.search, &layers), (path, name), &mut left_bytes)?
+                    add_file(packer, spec, (&place.search, &layers), (path, name), &mut left_bytes)?
                 }
                 // No result has pipes or devices.
                 _ => {}
@@ -68,6 +68,7 @@ pub(super) fn add(
 
 fn add_file(
     packer: &mut Packer,
+    spec: &TaskSpec,
     (search, layers): (&Search<'_>, &Layers),
     (path, name): (&[u8], Vec<u8>),
     left_bytes: &mut u64,
@@ -79,8 +80,9 @@ fn add_file(
     };
     let stat = rustix::fs::fstat(&descriptor).map_err(|error| unreadable(path, error))?;
     let size_bytes = u64::try_from(stat.st_size).unwrap_or(u64::MAX);
-    let is_own =
-        FileType::from_raw_mode(stat.st_mode).is_file() && !has_other_name(&stat, &search.names, false);
+    let is_own = FileType::from_raw_mode(stat.st_mode).is_file()
+        && !has_other_name(&stat, &search.names, false)
+        && !is_foreign(&stat, spec);
     let rest = left_bytes.checked_sub(size_bytes).filter(|_| is_own);
     *left_bytes = rest.ok_or_else(|| Refusal::Refused("an output file cannot be copied".to_owned()))?;
     let shared = layers.shown_by(&descriptor)?;

@@ -152,7 +152,7 @@ pub(crate) fn collect(
         let (root, names, patterns) =
             (place.search.root.as_fd(), &place.search.names, place.of_task(&wanted.patterns));
         if let Some(packer) = packer.as_mut().filter(|_| wanted.kind == FileType::Symlink)
-            && let Ok(target) = rustix::fs::readlinkat(root, *path, Vec::new())
+            && let Ok(target) = read_link(root, path)
             && link_stays_inside(path, target.as_bytes())
         {
             packer.link(path, target.as_bytes())?;
@@ -167,6 +167,8 @@ pub(crate) fn collect(
             layers: &layers,
             is_packed: packer.is_some(),
             is_resumed,
+            spec,
+            copies: (directory, PACKS),
         };
         match take(&base, path, wanted.kind, &mut left_bytes) {
             Ok(Some(file)) => {

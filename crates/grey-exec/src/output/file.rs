@@ -2,6 +2,9 @@
 //!
 //! Nothing is opened through a mount, or through a link that leads out of the output directory. A file with another name
 //! outside of it may belong to somebody else, and is not read either.
+//!
+//! A mapped user can have processes outside of the attempt, which keep its files and directories open. So such a file is
+//! read once, through one descriptor, and only a copy becomes a blob.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,14 +14,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use grey_agent::{Captured, CapturedFile};
+use grey_core::TaskSpec;
 use grey_core::limits::INLINE_OUTPUT_BYTES;
 use grey_directory::{Blob, LARGE_FILE_BYTES};
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
 use super::pattern::OutOfBudget;
+use crate::directory::{AttemptDirectory, OPEN_DIRECTORY};
 use crate::inputs::overlay::Layers;
-use crate::reading::{digest_of, open, open_with};
+use crate::reading::{digest_of, open, open_with, read_link};
 
 /// The most bytes of a path that Linux opens.
 pub(crate) const PATH_BYTES: usize = 4_095;
@@ -56,6 +61,9 @@ pub(crate) struct Base<'a> {
     pub(crate) is_packed: bool,
     /// Whether a file may have another name as a blob, which an earlier worker has stored.
     pub(crate) is_resumed: bool,
+    pub(crate) spec: &'a TaskSpec,
+    /// The attempt's directory, and the name of its folder for the copies of a mapped user's files.
+    pub(crate) copies: (&'a AttemptDirectory, &'a str),
 }
 
 pub(crate) fn kind(directory: &OwnedFd, name: &std::ffi::CStr) -> rustix::io::Result<FileType> {
@@ -98,7 +106,7 @@ pub(crate) fn unreadable(path: &[u8], error: Errno) -> Refusal {
 
 /// Opens the file to which a link leads, if it lies in the output directory, and returns its path there.
 fn follow(base: &Base<'_>, path: &[u8]) -> Option<(OwnedFd, PathBuf)> {
-    let target = rustix::fs::readlinkat(base.root, path, Vec::new()).ok()?;
+    let target = read_link(base.root, path).ok()?;
     let target = Path::new(std::ffi::OsStr::from_bytes(target.as_bytes()));
     // An absolute link can begin with the value of `GREY_OUT`.
     let start = target.strip_prefix(&base.path).map_or(path, |below| below.as_os_str().as_bytes());
@@ -118,6 +126,26 @@ fn real_path(descriptor: BorrowedFd<'_>) -> Option<PathBuf> {
 pub(super) fn has_other_name(stat: &Stat, names: &BTreeMap<u64, u64>, may_be_stored: bool) -> bool {
     let known = names.get(&stat.st_ino).copied().unwrap_or(0);
     stat.st_nlink > 1 && u128::from(stat.st_nlink) > u128::from(known).saturating_add(may_be_stored.into())
+}
+
+/// Whether the task has a mapped user, who does not own this file and so may have no right to read it.
+pub(super) fn is_foreign(stat: &Stat, spec: &TaskSpec) -> bool {
+    spec.options.run_as.as_ref().is_some_and(|user| user.uid != stat.st_uid)
+}
+
+/// Copies a file into a folder that only the worker can enter.
+fn copy_into((attempt, name): (&AttemptDirectory, &str), content: impl Read) -> io::Result<Captured> {
+    const UNFINISHED: &str = "unfinished";
+    match rustix::fs::mkdirat(attempt.descriptor(), name, Mode::RWXU) {
+        Err(Errno::EXIST) => {}
+        created => created?,
+    }
+    let folder = rustix::fs::openat(attempt.descriptor(), name, OPEN_DIRECTORY, Mode::empty())?;
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::CLOEXEC;
+    let copy = rustix::fs::openat(&folder, UNFINISHED, flags, Mode::RUSR | Mode::WUSR)?;
+    let Blob { size_bytes, digest } = digest_of(content, File::from(copy))?;
+    rustix::fs::renameat(&folder, UNFINISHED, &folder, digest.to_string())?;
+    Ok(Captured::File { path: attempt.path.join(name).join(digest.to_string()), size_bytes, digest })
 }
 
 /// Reads an output file. `None` if it is larger than `left_bytes`.
@@ -144,6 +172,9 @@ pub(crate) fn take(
             "is a hard link, and has another name outside of $GREY_OUT (`cp` makes a copy)",
         ));
     }
+    if is_foreign(&stat, base.spec) {
+        return Err(refused(path, "belongs to another user than the task (`cp` makes a copy)"));
+    }
     let size_bytes = u64::try_from(stat.st_size).unwrap_or(u64::MAX);
     if size_bytes > *left_bytes {
         return Ok(None);
@@ -159,6 +190,7 @@ pub(crate) fn take(
             file.read_to_end(&mut bytes)?;
             Captured::Inline(bytes)
         }
+        None if base.spec.options.run_as.is_some() => copy_into(base.copies, file)?,
         // The worker reads the file again by its absolute path.
         None if real.as_os_str().len() > PATH_BYTES => {
             return Err(too_long(

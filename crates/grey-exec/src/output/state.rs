@@ -22,7 +22,7 @@ use crate::directory::{
 };
 use crate::inputs::overlay::Layers;
 use crate::inputs::wants_outputs;
-use crate::reading::open;
+use crate::reading::{open, read_link};
 
 /// The end of the name of a complete state.
 const DONE: &[u8] = b".done";
@@ -132,7 +132,7 @@ fn pack_with_outputs(
     directory: &AttemptDirectory,
     spec: &TaskSpec,
 ) -> Result<(DirectoryReference, Vec<Captured>), Refusal> {
-    let (mut packer, left_bytes) = pack(directory, spec.output_limit_bytes)?;
+    let (mut packer, left_bytes) = pack(directory, spec)?;
     let lacks_outputs =
         rustix::fs::statat(directory.descriptor(), LACKS_OUTPUTS, AtFlags::SYMLINK_NOFOLLOW).is_ok();
     // The members of a gang share their state, and not their files.
@@ -146,12 +146,13 @@ fn pack_with_outputs(
             &directory.descriptor().try_clone_to_owned()?,
             &CString::new(STATE_PACKS).map_err(io::Error::from)?,
         )?;
-        Ok(pack(directory, spec.output_limit_bytes)?.0.finish()?)
+        Ok(pack(directory, spec)?.0.finish()?)
     })
 }
 
 /// Packs a state as a whole, or not at all. Also returns the bytes that are left of the limit.
-fn pack(directory: &AttemptDirectory, limit_bytes: u64) -> Result<(Packer, u64), Refusal> {
+fn pack(directory: &AttemptDirectory, spec: &TaskSpec) -> Result<(Packer, u64), Refusal> {
+    let limit_bytes = spec.output_limit_bytes;
     let taken = folder(directory, TAKEN_STATE).map_err(io::Error::from)?;
     let mut search = Search::new(taken, &[EVERYTHING], None);
     if !search.walk(MAX_ENTRIES as usize)? {
@@ -168,10 +169,19 @@ fn pack(directory: &AttemptDirectory, limit_bytes: u64) -> Result<(Packer, u64),
     entries.sort_by(|left, right| walk_order(left.0, right.0));
     let (root, layers) = (search.root.as_fd(), Layers::of(&directory.path));
     let path = directory.path.join(TAKEN_STATE);
-    let base = Base { root, path, names: &search.names, layers: &layers, is_packed: true, is_resumed: false };
+    let base = Base {
+        root,
+        path,
+        names: &search.names,
+        layers: &layers,
+        is_packed: true,
+        is_resumed: false,
+        spec,
+        copies: (directory, STATE_PACKS),
+    };
     let (mut packer, mut left_bytes) = (Packer::new(directory, STATE_PACKS)?, limit_bytes);
     for (path, kind) in entries {
-        let target = (kind == FileType::Symlink).then(|| rustix::fs::readlinkat(root, path, Vec::new()).ok());
+        let target = (kind == FileType::Symlink).then(|| read_link(root, path).ok());
         if kind == FileType::Directory {
             packer.directory(path)?;
         } else if let Some(target) =

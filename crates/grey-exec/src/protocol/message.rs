@@ -191,6 +191,8 @@ pub(crate) const WATCH_TAG: u8 = b'v';
 pub(crate) const USERS_TAG: u8 = b'u';
 /// Listed by a shim whose guards take the layers of an environment.
 pub(crate) const ENVIRONMENT_TAG: u8 = b'e';
+/// Listed by a shim whose guards run a task as a mapped user.
+pub(crate) const LOGIN_TAG: u8 = b'r';
 
 /// Tags of the messages that this version's shim accepts beyond those of [`PROTOCOL`]. The shim lists them in a file
 /// that it sends with its first message. A shim that sends no file accepts none.
@@ -215,6 +217,7 @@ pub(crate) const ADDED_TAGS: &[u8] = &[
     USERS_TAG,
     CONNECTION_TAG,
     ENVIRONMENT_TAG,
+    LOGIN_TAG,
 ];
 
 struct Writer(Vec<u8>);

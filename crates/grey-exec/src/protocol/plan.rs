@@ -8,12 +8,16 @@ use core::fmt;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
+use grey_core::UnixUser;
+use rustix::mount::MountPropagationFlags;
+
 use crate::cgroup::{Caps, Counters, Group};
 use crate::encoding::{path, put, put_length, take, take_byte, take_list, take_u64};
 use crate::os::fence::Fence;
 use crate::os::system::Consumed;
 use crate::sandbox::network::spec::Network;
 use crate::sandbox::spec::Confinement;
+use crate::user::Login;
 
 /// The argument that turns the binary into a launcher.
 pub(crate) const LAUNCH_ARGUMENT: &str = "__grey-launch";
@@ -39,6 +43,8 @@ const WATCH_MARK: [u8; 4] = [0xfd; 4];
 const CHANNEL_MARK: [u8; 4] = [0xfc; 4];
 /// Precedes the layers of a plan, before [`CHANNEL_MARK`].
 const LAYERS_MARK: [u8; 4] = [0xf0; 4];
+/// Precedes the mapped user of a plan, before [`LAYERS_MARK`].
+const LOGIN_MARK: [u8; 4] = [0xef; 4];
 /// With the number of a signal added, asks a guard whose task runs to send it to the main process.
 pub(crate) const CONTROL_SIGNAL: u8 = 0x80;
 /// Asks a guard whose task runs for another program inside of the attempt, with its descriptors. Only for a shim that
@@ -137,6 +143,8 @@ pub(crate) struct Plan {
     pub(crate) command: Vec<Vec<u8>>,
     /// The whole environment, each `NAME=value`.
     pub(crate) environment: Vec<Vec<u8>>,
+    /// The mapped user of the task. Shims that do not list [`crate::protocol::message::LOGIN_TAG`] refuse it.
+    pub(crate) login: Option<Login>,
     /// The layers of the task's environment below the isolation level `full`, without symlinks in their paths. Shims
     /// that do not list [`crate::protocol::message::ENVIRONMENT_TAG`] refuse them.
     pub(crate) layers: Vec<PathBuf>,
@@ -176,6 +184,10 @@ impl Plan {
         for list in [&self.command, &self.environment] {
             put_length(&mut bytes, list.len());
             list.iter().for_each(|item| put(&mut bytes, item));
+        }
+        if let Some(login) = &self.login {
+            bytes.extend_from_slice(&LOGIN_MARK);
+            login.encode(&mut bytes);
         }
         if !self.layers.is_empty() {
             bytes.extend_from_slice(&LAYERS_MARK);
@@ -230,6 +242,13 @@ impl Plan {
         })?;
         let command = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
         let environment = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
+        let login = match rest.strip_prefix(&LOGIN_MARK) {
+            None => None,
+            Some(named) => {
+                rest = named;
+                Some(Login::decode(&mut rest)?)
+            }
+        };
         let layers = match rest.strip_prefix(&LAYERS_MARK) {
             None => Vec::new(),
             Some(listed) => {
@@ -270,6 +289,7 @@ impl Plan {
             inputs,
             command,
             environment,
+            login,
             layers,
             is_watched,
             has_channel,
@@ -279,6 +299,17 @@ impl Plan {
             confinement,
             network,
         })
+    }
+
+    /// The user of the task, unless it is Grey's.
+    pub(crate) fn user(&self) -> Option<UnixUser> {
+        self.login.as_ref().map(|login| login.identity.user).or_else(|| self.confinement.as_ref()?.user)
+    }
+
+    /// The task's mounts never appear on the machine. A mapped user sees later ones of the machine, because an
+    /// automounter brings a home only at its first use.
+    pub(crate) fn propagation(&self) -> MountPropagationFlags {
+        if self.login.is_some() { MountPropagationFlags::DOWNSTREAM } else { MountPropagationFlags::PRIVATE }
     }
 
     /// The attempt's working directory, which has its input files.
@@ -436,6 +467,7 @@ mod tests {
 
     fn plan() -> Plan {
         Plan {
+            login: None,
             layers: Vec::new(),
             is_watched: false,
             has_channel: false,

@@ -1,6 +1,6 @@
 //! Compares paths with this machine: after an attempt with its notes, and before a cache hit with its list.
 //!
-//! Below the isolation level `full`, tasks have the user and the mounts of their worker, so both see the same.
+//! Below the isolation level `full`, tasks have the mounts of their worker. With the rights of their user, it sees the same.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ffi::OsStr;
@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use grey_core::{Content, Reads};
+use grey_core::{Content, Reads, RunAs};
 use grey_files::{Stamp, read_stamped};
 use grey_proof::Digest;
 
@@ -19,6 +19,7 @@ use super::{MAX_PATHS, shown};
 use crate::directory::AttemptDirectory;
 use crate::protocol::plan::SEARCH_PATH;
 use crate::reading::digest_of;
+use crate::user::database::Accounts;
 
 /// The largest file that is hashed if the task has opened it, and if it has not. Larger ones count by their stamps.
 const MAX_OPENED_BYTES: u64 = 64 << 20;
@@ -97,9 +98,20 @@ impl Inspector {
     }
 
     /// The reads of a watched attempt whose processes are gone.
-    pub(crate) fn reads_of(&self, directory: &AttemptDirectory) -> Reads {
+    pub(crate) fn reads_of(
+        &self,
+        directory: &AttemptDirectory,
+        accounts: &Accounts,
+        user: Option<&RunAs>,
+    ) -> Reads {
         let unread = |_| vec![Note::Incomplete("its worker could not watch what it read".to_owned())];
-        let (paths, mut not_cached) = uses(notes::read(directory).unwrap_or_else(unread));
+        let notes = notes::read(directory).unwrap_or_else(unread);
+        let reads = accounts.with_rights_of(user, || self.reads_in(notes));
+        reads.unwrap_or_else(|error| self.reads_in(vec![Note::Incomplete(error.to_string())]))
+    }
+
+    fn reads_in(&self, notes: Vec<Note>) -> Reads {
+        let (paths, mut not_cached) = uses(notes);
         let written = paths.iter().find(|(_, used)| used.has_changed && used.access.has(Access::WRITE));
         not_cached = not_cached.or(written.map(|(path, used)| {
             let done = if used.state == State::Missing { "removed" } else { "wrote" };

@@ -2,7 +2,8 @@
 //!
 //! A tracer beside the task notes each path with its state before the task uses it ([`tracer`], [`paths`]). After the
 //! attempt, the worker makes a [`ReadList`] of these notes. Before a cache hit, a worker compares that list with its
-//! machine ([`Inspector`]). This catches mistakes, and is no security boundary: the task has the worker's rights.
+//! machine ([`Inspector`]). This catches mistakes, and is no security boundary: a task can mislead it. For a mapped user,
+//! all three look at paths with that user's rights.
 
 mod calls;
 mod inspector;

@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
@@ -35,7 +36,11 @@ pub(super) struct Notes {
 impl Notes {
     pub(super) fn create(directory: &Path) -> Notes {
         let path = directory.join(READS);
-        Notes { file: File::create_new(&path).ok(), path, size_bytes: 0 }
+        Notes {
+            file: File::options().write(true).create_new(true).mode(0o600).open(&path).ok(),
+            path,
+            size_bytes: 0,
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -51,8 +56,8 @@ impl Notes {
         match postcard::to_allocvec(note).ok().filter(|bytes| file.write_all(bytes).is_ok()) {
             Some(bytes) => self.size_bytes += bytes.len() as u64,
             None => {
-                // Removing needs no room on the disk.
-                let _ = std::fs::remove_file(&self.path);
+                // Removing needs no room on the disk. The tracer of a mapped user may not, but 1 byte is no note either.
+                let _ = std::fs::remove_file(&self.path).or_else(|_| file.set_len(1));
                 self.file = None;
             }
         }

@@ -2,7 +2,7 @@
 //! is away.
 
 use std::io::{self, Read, Write};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,7 @@ use super::state::Access;
 use crate::os::ptrace::{self, Call};
 use crate::os::system::{self, Forked, SingleThread};
 use crate::sandbox::seccomp::{ARCHITECTURE, X32_CALLS};
+use crate::user::Login;
 
 /// A script can name another script as its interpreter, 4 times.
 const MAX_INTERPRETERS: usize = 6;
@@ -31,15 +32,25 @@ pub(crate) struct Tracer {
 
 impl Tracer {
     /// Forks the tracer for the attempt in this directory. It exits after the last process of the task.
-    pub(crate) fn start(thread: &SingleThread, directory: &Path, layers: &[PathBuf]) -> io::Result<Tracer> {
+    pub(crate) fn start(
+        thread: &SingleThread,
+        directory: &Path,
+        layers: &[PathBuf],
+        login: Option<&Login>,
+    ) -> io::Result<Tracer> {
         let (socket, theirs) = UnixStream::pair()?;
         if let Forked::Parent(pid) = system::fork(thread)? {
             return Ok(Tracer { pid, socket });
         }
         if system::close_all_but(thread, &[theirs.as_fd()]).is_ok() {
-            trace(theirs, directory, layers);
+            trace(theirs, directory, layers, login);
         }
         system::exit_now(0)
+    }
+
+    /// The descriptor that [`Tracer::join`] needs.
+    pub(crate) fn socket(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
     }
 
     /// Has this process and its descendants traced. If that fails, they run untraced, and the notes say so.
@@ -66,7 +77,7 @@ fn attach(mut socket: UnixStream, directory: &Path) -> io::Result<Vec<u8>> {
     socket.write_all(&[0]).map(|()| own)
 }
 
-fn trace(socket: UnixStream, directory: &Path, layers: &[PathBuf]) {
+fn trace(socket: UnixStream, directory: &Path, layers: &[PathBuf], login: Option<&Login>) {
     let own = match attach(socket, directory) {
         Ok(own) => own,
         Err(error) => {
@@ -74,12 +85,20 @@ fn trace(socket: UnixStream, directory: &Path, layers: &[PathBuf]) {
                 .give_up(format!("its worker cannot watch tasks, because {error}"));
         }
     };
-    let own: Vec<_> =
-        layers.iter().map(|layer| layer.clone().into_os_string().into_vec()).chain([own]).collect();
+    // In the directories that are closed to its user, the task finds nothing but its own files.
+    let given = layers.iter().chain(login.iter().flat_map(|login| &login.closed));
+    let own: Vec<_> = given.map(|path| path.clone().into_os_string().into_vec()).chain([own]).collect();
+    let begin = || {
+        let mut notes = Notes::create(directory);
+        if let Some(Err(error)) = login.map(|login| login.identity.become_tracer()) {
+            notes.give_up(format!("its worker cannot watch it with the rights of its user: {error}"));
+        }
+        Paths::new(own.clone(), notes)
+    };
     let mut paths = None;
     while let Some(process) = ptrace::next_call() {
         // Only a first call shows that the filter works.
-        let paths = paths.get_or_insert_with(|| Paths::new(own.clone(), Notes::create(directory)));
+        let paths = paths.get_or_insert_with(begin);
         if paths.notes.is_open()
             && let Err(error) = ptrace::call(process).and_then(|call| Stopped { process, call }.note(paths))
             // After these, the call fails, too, or its process was killed.

@@ -16,6 +16,7 @@ use super::prepared_root::{Prepared, PreparedRoots};
 use super::spec::{Confinement, Entry, EntryContent, SYSTEM};
 use crate::os::fence::Fence;
 use crate::os::namespace_file::NamespaceFile;
+use crate::user::database::Account;
 
 /// Settings that programs need. None is secret.
 const SETTINGS: [&str; 15] = [
@@ -277,11 +278,24 @@ fn accounts(user: Option<UnixUser>, home: &Path) -> Vec<Entry> {
         Some(user) => (user.uid, user.gid),
         None => (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw()),
     };
-    let users = format!(
-        "task:x:{uid}:{gid}:task:{}:/bin/sh\nroot:x:0:0:root:/:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/sh\n",
-        home.display()
-    );
-    let groups = format!("task:x:{gid}:\nroot:x:0:\nnogroup:x:65534:\n");
+    account_files(
+        &format!("task:x:{uid}:{gid}:task:{}:/bin/sh\n", home.display()),
+        &format!("task:x:{gid}:\n"),
+    )
+}
+
+/// Gives a task the account of a mapped user instead.
+pub(crate) fn show_account(account: &Account, home: &Path, confinement: &mut Confinement) {
+    let (Account { name, shell, .. }, UnixUser { uid, gid }) = (account, account.identity.user);
+    let user = format!("{name}:x:{uid}:{gid}:{name}:{}:{shell}\n", home.display());
+    confinement.user = Some(account.identity.user);
+    confinement.entries.retain(|entry| ACCOUNTS.iter().all(|path| entry.path != Path::new(path)));
+    confinement.entries.extend(account_files(&user, account.group_lines()));
+}
+
+fn account_files(own_user: &str, own_groups: &str) -> Vec<Entry> {
+    let users = format!("{own_user}root:x:0:0:root:/:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/sh\n");
+    let groups = format!("{own_groups}root:x:0:\nnogroup:x:65534:\n");
     let files = ACCOUNTS.into_iter().zip([users, groups]);
     files
         .map(|(path, text)| Entry { path: path.into(), content: EntryContent::File(text.into_bytes()) })

@@ -66,19 +66,20 @@ pub(crate) const PLAIN: u64 =
 pub(crate) const READ_ONLY: u64 = MountAttrFlags::MOUNT_ATTR_RDONLY.bits() as u64;
 
 /// Moves this process into namespaces and a root file system of their own. `directory` is the attempt's directory,
-/// which keeps its path.
+/// which keeps its path. `propagation` applies to the writable directories that the task shares.
 pub(crate) fn enter(
     thread: &SingleThread,
     directory: &Path,
     confinement: &Confinement,
     groups: &[GroupView<'_>],
+    propagation: MountPropagationFlags,
 ) -> io::Result<()> {
     if let Some(prepared) = confinement.prepared() {
         return copied_root::enter(thread, directory, confinement, prepared, groups);
     }
     system::unshare(thread, UnshareFlags::NEWNS | UnshareFlags::NEWIPC)?;
     // Without this, the mounts would appear on the machine.
-    mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+    mount_change("/", propagation | MountPropagationFlags::REC)?;
     rustix::process::umask(Mode::empty());
     let image = confinement.image().map(ImageRoot::open).transpose()?;
     let root = Root::new(confinement.memory_bytes, image)?;
@@ -291,7 +292,7 @@ impl Root {
     /// Shows a file or directory of the machine at a path.
     fn show(&self, source: &Path, path: &Path, attributes: u64) -> io::Result<()> {
         let mount = copy(CWD, source)?;
-        system::set_mount_attributes(mount.as_fd(), attributes, true)?;
+        system::make_private_mount(mount.as_fd(), attributes)?;
         let kind = FileType::from_raw_mode(rustix::fs::fstat(&mount)?.st_mode);
         if kind == FileType::Directory {
             self.add_directory(path, 0o755)?;
@@ -304,8 +305,12 @@ impl Root {
     /// Shows a directory that other tasks see, too.
     fn share(&self, shared: &Shared, path: &Path) -> io::Result<()> {
         let mount = copy_opened(shared.open()?)?;
-        let attributes = if shared.writable { PLAIN } else { PLAIN | READ_ONLY };
-        system::set_mount_attributes(mount.as_fd(), attributes, true)?;
+        if shared.writable {
+            system::set_mount_attributes(mount.as_fd(), PLAIN, true)?;
+        } else {
+            // A file system that is mounted below it later would be writable.
+            system::make_private_mount(mount.as_fd(), PLAIN | READ_ONLY)?;
+        }
         self.add_directory(path, 0o755)?;
         self.attach(mount, path)
     }

@@ -1,4 +1,4 @@
-//! How the first process of an attempt at the isolation level `full` gives up what Grey may do.
+//! How the first process of an attempt at the isolation level `full`, or of a mapped user, gives up what Grey may do.
 
 use std::io;
 use std::path::Path;
@@ -11,6 +11,7 @@ use rustix::thread::{CapabilitySet, CapabilitySets};
 use super::landlock;
 use super::seccomp::{self, Sockets};
 use crate::os::system;
+use crate::user::Identity;
 
 /// The step that failed, with its error.
 #[derive(Debug)]
@@ -32,10 +33,11 @@ impl NotGivenUp {
 /// only these sockets. It must have `no_new_privs`.
 pub(crate) fn give_up(
     user: Option<UnixUser>,
+    groups: &[Gid],
     writable: &[&Path],
     sockets: Sockets,
 ) -> Result<(), NotGivenUp> {
-    change_identity(user).map_err(NotGivenUp::Identity)?;
+    change_identity(user, groups).map_err(NotGivenUp::Identity)?;
     landlock::restrict(writable).map_err(NotGivenUp::Filter)?;
     filter(sockets).map_err(NotGivenUp::Filter)
 }
@@ -47,7 +49,7 @@ fn filter(sockets: Sockets) -> io::Result<()> {
 /// Leaves this process, the gateway of a task, without capabilities and files.
 pub(crate) fn become_gateway(user: Option<UnixUser>) -> io::Result<()> {
     rustix::thread::set_no_new_privs(true)?;
-    change_identity(user)?;
+    change_identity(user, &[])?;
     // The task has the same user, and must not reach the files of the machine through this process.
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     landlock::forbid_files()?;
@@ -65,11 +67,24 @@ fn lift_limits_of_user() -> io::Result<()> {
     Ok(())
 }
 
-fn change_identity(user: Option<UnixUser>) -> io::Result<()> {
-    if let Some(user) = user {
+/// Leaves this process without capabilities, as a mapped user below the level `full`. It must have `no_new_privs`.
+pub(crate) fn become_user(identity: &Identity) -> io::Result<()> {
+    // All processes with the worker's session keyring could read each other's keys, whatever their users.
+    system::new_session_keyring()?;
+    set_ids(Some(identity.user), &identity.groups)
+}
+
+fn change_identity(user: Option<UnixUser>, groups: &[Gid]) -> io::Result<()> {
+    if user.is_some() {
         lift_limits_of_user()?;
+    }
+    set_ids(user, groups)
+}
+
+fn set_ids(user: Option<UnixUser>, groups: &[Gid]) -> io::Result<()> {
+    if let Some(user) = user {
         let (uid, gid) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
-        rustix::thread::set_thread_groups(&[])?;
+        rustix::thread::set_thread_groups(groups)?;
         rustix::thread::set_thread_res_gid(gid, gid, gid)?;
         rustix::thread::set_thread_res_uid(uid, uid, uid)?;
     }

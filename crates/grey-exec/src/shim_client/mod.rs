@@ -28,7 +28,7 @@ use crate::os::clock::timespec;
 use crate::os::datagram::{self, Got};
 use crate::protocol::message::{
     ADDED_TAGS, CONNECTION_TAG, DEVICES_TAG, ENVIRONMENT_TAG, EXEC_TAG, FULL_TAG, FromShim, GRACE_TAG,
-    HELD_DESCRIPTORS, IMAGES_TAG, LAYERS_TAG, LIMITS_TAG, MESSAGE_BYTES, MOUNTS_TAG, NETWORK_TAG,
+    HELD_DESCRIPTORS, IMAGES_TAG, LAYERS_TAG, LIMITS_TAG, LOGIN_TAG, MESSAGE_BYTES, MOUNTS_TAG, NETWORK_TAG,
     PREPARED_TAG, PROTOCOL, SECRETS_TAG, SOCKETS_TAG, TOLERATE_TAG, ToShim, USERS_TAG, WARN_TAG, WATCH_TAG,
     WORKDIR_TAG,
 };
@@ -170,6 +170,11 @@ impl ShimClient {
     /// Whether its guards protect the layers of an environment.
     pub(crate) fn takes_environments(&self) -> bool {
         self.added_tags().contains(&ENVIRONMENT_TAG)
+    }
+
+    /// Whether its guards run tasks as mapped users.
+    pub(crate) fn takes_logins(&self) -> bool {
+        self.added_tags().contains(&LOGIN_TAG)
     }
 
     /// Whether its guards watch the paths that a task uses.

@@ -54,14 +54,17 @@ impl Question {
                 .map(|worker| (worker.abilities.has(Ability::ReadCheck), worker.node == origin, worker.node))
                 .max()
         });
+        let user = self.spec.options.run_as.as_ref();
         let change = match (best.await.ok().flatten(), &node.programs, &node.remote_logs) {
             (Some((false, ..)), ..) if self.reads.are_undeclared => {
                 Some(Some("its workers are too old to check what that run read".to_owned()))
             }
             (Some((true, ..)), Some(executor), _) => {
-                Some(first_change(executor.clone(), &node.blobs, &self.reads.list).await)
+                Some(first_change(executor.clone(), &node.blobs, &self.reads.list, user.cloned()).await)
             }
-            (Some((true, _, worker)), None, Some(workers)) => workers.check(&worker, &self.reads.list).await,
+            (Some((true, _, worker)), None, Some(workers)) => {
+                workers.check(&worker, &self.reads.list, user).await
+            }
             _ => None,
         };
         change.map_or(Answer::NoWorker, |change| change.map_or(Answer::Unchanged, Answer::Miss))

@@ -277,7 +277,8 @@ impl<'a> Lookup<'a> {
             decided => return Some(decided.is_ok()),
         };
         let (task, selection) = (reads.are_undeclared.then_some(one.task), one.group.selections.own);
-        let asker = Asker { job, task, selection, list: reads.list.digest() };
+        let uid = one.group.spec.options.run_as.as_ref().map(|user| user.uid);
+        let asker = Asker { job, task, selection, uid, list: reads.list.digest() };
         self.node
             .confirmations
             .is_confirmed((asker, one.task), &mut self.questions, || one.question(attempt, reads))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use grey_core::Content;
+use grey_core::{Content, RunAs};
 use grey_exec::{MAX_LIST_BYTES, ProcessExecutor, ReadList};
 use grey_wire::{CheckRequest, StreamPiece};
 
@@ -36,14 +36,15 @@ pub(crate) async fn with_read_list<T: Send + 'static>(
     done.ok().flatten().ok_or(ReadListError::Damaged)
 }
 
-/// The reason why a result with these reads is no hit on this machine, if there is one.
+/// The reason why a result with these reads is no hit on this machine for a task of this user, if there is one.
 pub(crate) async fn first_change(
     executor: Arc<ProcessExecutor>,
     blobs: &Blobs,
     list: &Content,
+    user: Option<RunAs>,
 ) -> Option<String> {
     let account = memory::of_background();
-    let compare = with_read_list(blobs, list, move |list| executor.first_change(&list));
+    let compare = with_read_list(blobs, list, move |list| executor.first_change(&list, user.as_ref()));
     memory::within(account.clone(), compare).await.unwrap_or_else(|error| match account.refusal() {
         Some(_) => Some("the worker had too little memory to check its reads".to_owned()),
         None => Some(error.to_string()),
@@ -51,8 +52,11 @@ pub(crate) async fn first_change(
 }
 
 pub(super) async fn answer(executor: Arc<ProcessExecutor>, blobs: &Blobs, ask: CheckRequest) -> StreamPiece {
-    let change = match postcard::from_bytes(&ask.list) {
-        Ok(list) => first_change(executor, blobs, &list).await,
+    let asked = postcard::take_from_bytes::<Content>(&ask.list).and_then(|(list, user)| {
+        Ok((list, (!user.is_empty()).then(|| postcard::from_bytes::<RunAs>(user)).transpose()?))
+    });
+    let change = match asked {
+        Ok((list, user)) => first_change(executor, blobs, &list, user).await,
         Err(_) => Some(ReadListError::Damaged.to_string()),
     };
     StreamPiece { number: ask.number, error: change.unwrap_or_default(), ..StreamPiece::default() }

@@ -1,0 +1,80 @@
+//! The part of a plan that only the tasks of mapped users have.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use grey_agent::Execution;
+use grey_core::Outcome;
+
+use super::{Ground, NotStarted};
+use crate::protocol::plan::Plan;
+use crate::user::database::{Account, AccountError};
+use crate::user::{Login, obstacle};
+
+/// The account that a task runs as, if it names one.
+pub(super) fn account(
+    ground: &Ground<'_>,
+    execution: &Execution,
+) -> Result<Option<Arc<Account>>, NotStarted> {
+    let Some(user) = &execution.spec.options.run_as else { return Ok(None) };
+    if let Some(why) = obstacle(ground.fence) {
+        return Err(NotStarted::Ended(
+            Outcome::Infrastructure,
+            format!("the task cannot run as {user}: {why}"),
+        ));
+    }
+    ground.accounts.find(user).map(Some).map_err(|error| match error {
+        AccountError::Refused(..) => NotStarted::Ended(Outcome::InputRefused, error.to_string()),
+        AccountError::Unavailable(..) => NotStarted::Ended(Outcome::Infrastructure, error.to_string()),
+    })
+}
+
+/// The name of those whose attempts may reuse each other's directories. A person could keep one open, and list it later.
+pub(super) fn directory_owner(execution: &Execution) -> Arc<str> {
+    match &execution.spec.options.run_as {
+        Some(user) => format!("{}:{}", execution.tenant, user.uid).into(),
+        None => execution.tenant.clone(),
+    }
+}
+
+/// Lets the task of a plan run as this account.
+pub(super) fn log_in(account: &Account, execution: &Execution, plan: &mut Plan) -> Result<(), NotStarted> {
+    for (start, value) in [("USER=", &account.name), ("LOGNAME=", &account.name), ("SHELL=", &account.shell)]
+    {
+        if !plan.environment.iter().any(|variable| variable.starts_with(start.as_bytes())) {
+            plan.environment.push(format!("{start}{value}").into_bytes());
+        }
+    }
+    let default_home = [b"HOME=", plan.directory.as_os_str().as_bytes()].concat();
+    let has_default_home = plan.environment.iter().any(|variable| variable.starts_with(&default_home));
+    let home = (has_default_home && account.home.is_absolute()).then(|| account.home.clone());
+    let mut login =
+        Login { identity: account.identity.clone(), home, closed: Vec::new(), reached: Vec::new() };
+    if execution.spec.options.full_isolation.is_none() {
+        let files = execution.surroundings.files.iter().filter(|file| file.source == file.place);
+        let others = plan.layers.iter().chain(files.map(|file| &file.source));
+        login.reached = others.chain([&plan.directory]).cloned().collect();
+        let find = || login.reached.iter().filter_map(|path| closed_above(path)).collect::<BTreeSet<_>>();
+        let closed = (account.identity.run(find)).map_err(|error| {
+            NotStarted::failed("the worker cannot take the rights of the task's user", error)
+        })?;
+        // The attempt's directory is always a mount of its own, so no hard link leads into it or out of it.
+        login
+            .reached
+            .retain(|path| *path == plan.directory || closed.iter().any(|above| path.starts_with(above)));
+        login.closed = closed.into_iter().collect();
+    }
+    plan.login = Some(login);
+    Ok(())
+}
+
+/// The first directory on the way to a path that this thread cannot enter.
+fn closed_above(path: &Path) -> Option<PathBuf> {
+    let is_closed = |above: &&Path| {
+        above.join(".").metadata().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+    };
+    path.ancestors().skip(1).take_while(is_closed).last().map(Path::to_owned)
+}
