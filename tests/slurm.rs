@@ -137,7 +137,7 @@ END
         sacct -nXP -j 1 -o jobid,account,nnodes,state; sinfo -ho '%P %D %N'; sacctmgr -n list user
         grep -rl "$PASSWORD" s1 w1 w2 || true"#;
     let expected = "1 3 2,1 2\n0: 0 0 t3 correct\n1: 0 1 t3 correct\n2: 1 0 t4 correct\n\
-                    1_4|lab|2|COMPLETED\n1_5|lab|2|COMPLETED\nall* 2 w1,w2\nlab\n";
+                    1_4|lab|2|COMPLETED\n1_5|lab|2|COMPLETED\nall* 2 w[1-2]\nlab\n";
     assert_eq!(on_cluster(&cluster, script), expected);
 }
 

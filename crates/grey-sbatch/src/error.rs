@@ -11,6 +11,8 @@ pub enum OptionError {
     MissingValue(String),
     #[error("`{written}` is invalid: write {expected}")]
     Invalid { written: String, expected: &'static str },
+    #[error("cannot read the file of `{written}`: {reason}")]
+    Unreadable { written: String, reason: String },
     /// The option changes the result, and Grey cannot honour it.
     #[error("`{written}` is not supported: {advice}")]
     Unsupported { written: String, advice: &'static str },

@@ -1,6 +1,7 @@
 //! Command lines as `getopt_long` reads them, with joined letters and shortened names.
 //!
 //! A table lists options between spaces: `J,job-name=` has a letter and needs a value, and `exclusive?` may have one.
+//! `users/user` are 2 names of the option `users`. A name after `!` cannot be shortened.
 
 use grey_api::closest_match;
 
@@ -18,6 +19,10 @@ pub struct Given {
 }
 
 impl Given {
+    pub fn is_in(&self, table: &'static str) -> bool {
+        entries(table).any(|option| option.name == self.name)
+    }
+
     pub fn invalid(&self, expected: &'static str) -> OptionError {
         OptionError::Invalid { written: self.written.clone(), expected }
     }
@@ -68,28 +73,44 @@ impl Parsed {
 pub(crate) struct Known {
     letter: Option<char>,
     pub(crate) name: &'static str,
+    /// The name itself, or another one for the same option.
+    spelling: &'static str,
+    may_be_shortened: bool,
     takes_value: bool,
     needs_value: bool,
 }
 
 pub(crate) fn entries(table: &'static str) -> impl Iterator<Item = Known> {
-    table.split_whitespace().map(|entry| {
+    table.split_whitespace().flat_map(|entry| {
         let (letter, rest) = entry.split_once(',').unwrap_or(("", entry));
-        let name = rest.trim_end_matches(['=', '?']);
-        Known {
+        let names = rest.trim_matches(['!', '=', '?']);
+        names.split('/').map(move |spelling| Known {
             letter: letter.chars().next(),
-            name,
-            takes_value: name != rest,
+            name: names.split('/').next().unwrap_or(names),
+            spelling,
+            may_be_shortened: !rest.starts_with('!'),
+            takes_value: rest.ends_with(['=', '?']),
             needs_value: rest.ends_with('='),
-        }
+        })
+    })
+}
+
+/// The options of a table as a help shows them, such as `-J, --job-name=`.
+pub fn synopses(table: &'static str) -> impl Iterator<Item = String> {
+    entries(table).filter(|option| option.name == option.spelling).map(|option| {
+        let letter = option.letter.map(|letter| format!("-{letter},")).unwrap_or_default();
+        format!("{letter:3} --{}{}", option.name, if option.needs_value { "=" } else { "" })
     })
 }
 
 fn by_name(known: &[Known], name: &str, word: &str) -> Result<Known, OptionError> {
-    let found: Vec<&Known> = known.iter().filter(|option| option.name.starts_with(name)).collect();
+    let mut found: Vec<&Known> =
+        known.iter().filter(|option| option.may_be_shortened && option.spelling.starts_with(name)).collect();
+    found.sort_by_key(|option| option.name);
+    found.dedup_by_key(|option| option.name);
     let written = word.to_owned();
-    match (found.iter().find(|option| option.name == name), found.as_slice()) {
-        (Some(option), _) | (None, [option]) => Ok(**option),
+    match (known.iter().find(|option| option.spelling == name), found.as_slice()) {
+        (Some(option), _) | (None, &[option]) => Ok(*option),
         (None, []) => Err(OptionError::Unknown {
             written,
             similar: closest_match(name, known.iter().map(|option| option.name)),
@@ -174,6 +195,16 @@ mod tests {
             );
         }
         assert_eq!(read("--time 5").value("time"), Some("5"));
+    }
+
+    #[test]
+    fn other_name_means_the_same_option_and_a_foreign_one_cannot_be_shortened() {
+        let name = |word: &str| {
+            let parsed = parse(&["users/user/uid !wait-all !update"], &[word.to_owned()], Operands::Last);
+            parsed.options.first().map(|given| given.name)
+        };
+        assert_eq!(["--u", "--user", "--uid"].map(name), [Some("users"); 3]);
+        assert_eq!(["--wait-all", "--wait"].map(name), [Some("wait-all"), None]);
     }
 
     #[test]

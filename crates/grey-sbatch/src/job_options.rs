@@ -1,38 +1,19 @@
-//! The options of `sbatch` and `srun`. Grey honours an option, ignores it with a note if it changes no result, or
-//! refuses it.
+//! The values of the options of `sbatch`, `srun` and `salloc`.
 
 use std::collections::BTreeMap;
+use std::io::Read;
 
 use serde::{Deserialize, Serialize};
 
 use crate::array::Array;
 use crate::error::OptionError;
-use crate::getopt::{Given, entries};
-use crate::values::{list, mebibytes, seconds, signal};
+use crate::features::Features;
+use crate::getopt::Given;
+use crate::tables::{SBATCH_OPTIONS, Treatment, treatment};
+use crate::values::{hosts, list, mebibytes, seconds, signal};
 
-const COMMON: &str = "J,job-name= A,account= p,partition= C,constraint= N,nodes= n,ntasks= ntasks-per-node= \
-    tasks-per-node= c,cpus-per-task= cpus-per-gpu= mincpus= mem= mem-per-cpu= mem-per-gpu= tmp= gres= G,gpus= \
-    gpus-per-node= gpus-per-task= exclusive? t,time= signal= d,dependency= nice? D,chdir= export= i,input= o,output= \
-    e,error= open-mode= comment= Q,quiet";
-const OF_SBATCH: &str = "a,array= wrap= parsable W,wait requeue no-requeue test-only workdir=";
-const OF_SRUN: &str = "l,label u,unbuffered K,kill-on-bad-exit? overlap exact r,relative= jobid=";
-
-/// Options that change no result.
-const IGNORED: &str = "mail-type= mail-user= q,qos= wckey= time-min= hint= threads-per-core= ntasks-per-core= \
-    ntasks-per-socket= cores-per-socket= sockets-per-node= B,extra-node-info= cpu-bind= cpu_bind= mem-bind= gpu-bind= \
-    gres-flags= cpu-freq= gpu-freq= switches= contiguous spread-job use-min-nodes prefer= s,oversubscribe profile= \
-    acctg-freq= wait-all-nodes= kill-on-invalid-dep= ignore-pbs propagate? get-user-env? v,verbose h,help V,version";
-
-/// Options that Grey cannot honour, unless they name the default.
-const REFUSED: &str = "b,begin= H,hold deadline= w,nodelist= x,exclude= F,nodefile= m,distribution= mpi= pty \
-    M,clusters= L,licenses= reservation= uid= gid= priority= container= O,overcommit k,no-kill? export-file= \
-    ntasks-per-gpu= gpus-per-socket= multi-prog bb= bbf= reboot S,core-spec= network= prolog= epilog= task-prolog= \
-    task-epilog= het-group= bcast? x11?";
-
-/// The tables of `sbatch`. The first 2 have the honoured options.
-pub const SBATCH_OPTIONS: &[&str] = &[COMMON, OF_SBATCH, IGNORED, REFUSED];
-/// The same for `srun`.
-pub const SRUN_OPTIONS: &[&str] = &[COMMON, OF_SRUN, IGNORED, REFUSED];
+/// The most bytes of a file with names of nodes.
+const MAX_NODE_FILE_BYTES: u64 = 4 << 20;
 
 /// Mebibytes of memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,17 +55,26 @@ pub struct JobOptions {
     pub nodes: Option<(u32, u32)>,
     pub tasks: Option<u32>,
     pub tasks_per_node: Option<u32>,
+    pub tasks_per_gpu: Option<u32>,
     pub cpus_per_task: Option<u32>,
     pub cpus_per_gpu: Option<u32>,
     pub min_cpus: u32,
     pub memory: Option<Memory>,
     pub disk_mib: Option<u64>,
+    /// The GPUs of a step: those of each task if they are given, or else the last number.
     pub gpus: Option<Gpus>,
+    pub(crate) gpus_per_job: u32,
+    pub(crate) gpus_per_node: u32,
+    pub(crate) gpus_per_task: u32,
     pub gpu_model: Option<String>,
+    /// The shards of `--gres`. Only Slurm's configuration knows their size, so a whole GPU stands in for them.
+    pub shards: Option<u32>,
     /// Other generic resources of each node.
     pub devices: BTreeMap<String, u32>,
-    /// The labels that stand for `--constraint`.
-    pub features: BTreeMap<String, String>,
+    pub features: Features,
+    /// The nodes of `--nodelist` or `--nodefile`, as they are written.
+    pub named: Vec<String>,
+    pub excluded: Vec<String>,
     /// The time limit; 0 for none.
     pub seconds: Option<u64>,
     pub warning: Option<Warning>,
@@ -97,9 +87,16 @@ pub struct JobOptions {
     /// The names of the options that change nothing.
     pub ignored: Vec<&'static str>,
     texts: BTreeMap<&'static str, String>,
+    /// The tables of the command; by default those of `sbatch`.
+    tables: Option<&'static [&'static str]>,
 }
 
 impl JobOptions {
+    /// No options yet, for the command with these tables.
+    pub fn of(tables: &'static [&'static str]) -> JobOptions {
+        JobOptions { tables: Some(tables), ..JobOptions::default() }
+    }
+
     /// The value of an option as it is written.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.texts.get(name).map(String::as_str)
@@ -127,7 +124,8 @@ impl JobOptions {
                 self.nodes = Some(nodes.ok_or_else(|| given.invalid("the lower number first"))?);
             }
             "ntasks" => self.tasks = Some(number(value)?),
-            "ntasks-per-node" | "tasks-per-node" => self.tasks_per_node = Some(number(value)?),
+            "ntasks-per-node" => self.tasks_per_node = Some(number(value)?),
+            "ntasks-per-gpu" => self.tasks_per_gpu = Some(number(value)?),
             "cpus-per-task" => self.cpus_per_task = Some(number(value)?),
             "cpus-per-gpu" => self.cpus_per_gpu = Some(number(value)?),
             "mincpus" => self.min_cpus = number(value)?,
@@ -139,7 +137,12 @@ impl JobOptions {
             "gpus" => self.read_gpus(given, value, Gpus::PerJob)?,
             "gpus-per-node" => self.read_gpus(given, value, Gpus::PerNode)?,
             "gpus-per-task" => self.read_gpus(given, value, Gpus::PerTask)?,
-            "constraint" => self.features = features(given)?,
+            "constraint" => self.features = Features::of(given)?,
+            "nodelist" | "nodefile" => self.named = nodes(given)?,
+            "exclude" => self.excluded = nodes(given)?,
+            "distribution" if !is_known_distribution(value) => {
+                return Err(given.unsupported("Grey has block, cyclic and plane=SIZE"));
+            }
             "time" => {
                 self.seconds =
                     Some(seconds(value).ok_or_else(|| given.invalid("minutes, HH:MM:SS or DAYS-HH:MM:SS"))?)
@@ -158,12 +161,12 @@ impl JobOptions {
             }
             "open-mode" => return Err(given.invalid("append or truncate")),
             "requeue" | "no-requeue" => self.may_requeue = Some(given.name == "requeue"),
-            "workdir" => return self.apply(&Given { name: "chdir", ..given.clone() }),
-            name if entries(REFUSED).any(|option| option.name == name) => refuse(given)?,
-            name if entries(IGNORED).any(|option| option.name == name) && !self.has(name) => {
-                self.ignored.push(name)
-            }
-            _ => {}
+            "workdir" => self.apply(&Given { name: "chdir", ..given.clone() })?,
+            name => match treatment(self.tables.unwrap_or(SBATCH_OPTIONS), name) {
+                Treatment::Refused => refuse(given)?,
+                Treatment::Ignored if !self.has(name) => self.ignored.push(name),
+                Treatment::Ignored | Treatment::Honoured => {}
+            },
         }
         self.texts.insert(given.name, given.value.clone());
         Ok(())
@@ -171,23 +174,40 @@ impl JobOptions {
 
     /// Reads `2`, `a100:2` or `a100`.
     fn read_gpus(&mut self, given: &Given, text: &str, unit: fn(u32) -> Gpus) -> Result<(), OptionError> {
-        let is_model = !text.starts_with(|first: char| first.is_ascii_digit());
+        let is_model = text.contains(char::is_alphabetic);
         let (model, count) = text.split_once(':').unwrap_or(if is_model { (text, "1") } else { ("", text) });
-        self.gpus =
-            Some(unit(count.parse().map_err(|_| given.invalid("cards of 1 model, such as 2 or a100:2"))?));
-        self.gpu_model = Some(model.to_owned()).filter(|model| !model.is_empty());
+        let count = count.parse().map_err(|_| given.invalid("GPUs of 1 model, such as 2 or a100:2"))?;
+        let gpus = unit(count);
+        match gpus {
+            Gpus::PerJob(count) => self.gpus_per_job = count,
+            Gpus::PerNode(count) => self.gpus_per_node = count,
+            Gpus::PerTask(count) => self.gpus_per_task = count,
+        }
+        self.gpus = Some(if self.gpus_per_task > 0 { Gpus::PerTask(self.gpus_per_task) } else { gpus });
+        // A number in another unit does not take the model back.
+        if !model.is_empty() || self.has(given.name) {
+            self.gpu_model = Some(model.to_owned()).filter(|model| !model.is_empty() && count > 0);
+        }
         Ok(())
     }
 
     fn read_generic_resources(&mut self, given: &Given) -> Result<(), OptionError> {
         self.devices.clear();
+        self.shards = None;
         if given.value.matches("gpu:").count() > 1 {
-            return Err(given.unsupported("the cards of a job have 1 model"));
+            return Err(given.unsupported("the GPUs of a job have 1 model"));
         }
         for entry in list(&given.value) {
+            let entry =
+                ["gres:", "gres/"].iter().find_map(|start| entry.strip_prefix(start)).unwrap_or(entry);
             match entry.split_once(':').unwrap_or((entry, "1")) {
                 ("gpu", rest) => self.read_gpus(given, rest, Gpus::PerNode)?,
-                ("none" | "NONE", _) => self.gpus = Some(Gpus::PerNode(0)),
+                ("shard", rest) => {
+                    self.shards = Some(rest.parse().map_err(|_| given.invalid("a number, as in shard:2"))?);
+                    self.read_gpus(given, "1", Gpus::PerNode)?;
+                }
+                ("mps", _) => return Err(given.unsupported("Grey starts no MPS server; use --gres=gpu")),
+                ("none" | "NONE", _) => self.read_gpus(given, "0", Gpus::PerNode)?,
                 (kind, count) => {
                     let advice =
                         "generic resources are numbers of devices, as in fpga:2; --tmp reserves disk space";
@@ -241,30 +261,46 @@ fn warning(text: &str) -> Option<Warning> {
     })
 }
 
-fn features(given: &Given) -> Result<BTreeMap<String, String>, OptionError> {
-    if given.value.contains(['|', '*', '[', '(']) {
-        return Err(given.unsupported("a job needs all of its features, as in avx2&ssd"));
+/// The names of a list of hosts, or of a file with such lists. A value with a slash is a path.
+fn nodes(given: &Given) -> Result<Vec<String>, OptionError> {
+    let invalid = || given.invalid("at most 65,536 names of nodes, as in n[1-4],gpu1");
+    if given.name != "nodefile" && !given.value.contains('/') {
+        return hosts(&given.value).ok_or_else(invalid);
     }
-    let features = given.value.split(['&', ',']).filter(|feature| !feature.is_empty());
-    let labels = features.map(|feature| feature.split_once('=').unwrap_or((feature, "true")));
-    Ok(labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+    let text = std::fs::File::open(&given.value)
+        .and_then(|file| std::io::read_to_string(file.take(MAX_NODE_FILE_BYTES + 1)))
+        .map_err(|error| OptionError::Unreadable {
+            written: given.written.clone(),
+            reason: error.to_string(),
+        })?;
+    let lines: Vec<&str> = text.lines().filter_map(|line| line.split('#').next()).collect();
+    let is_whole = text.len() as u64 <= MAX_NODE_FILE_BYTES;
+    hosts(&lines.join(",")).filter(|names| is_whole && !names.is_empty()).ok_or_else(invalid)
+}
+
+/// The parts after a colon distribute tasks over sockets and cores, to which Grey binds nothing.
+fn is_known_distribution(value: &str) -> bool {
+    let value = value.to_ascii_lowercase();
+    let over_nodes = value.split([':', ',']).next().unwrap_or_default();
+    let plane = over_nodes.strip_prefix("plane=").and_then(|size| size.parse::<u32>().ok());
+    (["block", "cyclic", "*"].contains(&over_nodes) || plane > Some(0)) && !value.ends_with(",pack")
 }
 
 fn refuse(given: &Given) -> Result<(), OptionError> {
     Err(given.unsupported(match (given.name, given.value.as_str()) {
-        ("begin", "now") | ("mpi", "none") | ("exclude", "") => return Ok(()),
-        ("distribution", value) if value.starts_with("block") => return Ok(()),
+        ("begin", "now") | ("mpi", "none") | ("clusters", "grey" | "all") | ("core-spec", "0") => {
+            return Ok(());
+        }
         ("begin" | "hold" | "deadline", _) => "a job starts when it can; use --dependency or `grey schedule`",
-        ("nodelist" | "exclude" | "nodefile", _) => "choose workers by --partition or --constraint",
-        ("distribution", _) => "tasks are distributed in blocks",
-        ("mpi", _) => "Grey has no PMI; use mpirun within 1 node",
-        ("pty", _) => "open a shell in a running job with `grey task exec -it`",
+        ("mpi", _) => "it is an option of srun",
         ("clusters", _) => "choose the cluster with GREY_CONTEXT",
         ("licenses", _) => "declare them as devices of workers, and use --gres",
-        ("uid" | "gid", _) => "a job runs as other tasks of Grey do",
-        ("priority", _) => "use --nice",
+        ("reservation", _) => "choose workers with --partition or --nodelist",
+        ("uid" | "gid", _) => "an operator chooses the user of your jobs, with `grey user map`",
         ("container", _) => "use `grey run --image`",
-        ("ntasks-per-gpu" | "gpus-per-socket", _) => "use --ntasks and --gpus-per-node",
+        ("gpus-per-socket", _) => "use --gpus-per-node",
+        ("tres-per-task", _) => "use --cpus-per-task and --gpus-per-task",
+        ("overcommit", _) => "a job reserves a CPU for each task; use it with srun inside of the job",
         ("export-file", _) => "use --export",
         _ => "Grey has nothing like it; remove the option",
     }))

@@ -2,7 +2,7 @@
 
 use crate::error::OptionError;
 use crate::getopt::{Operands, Parsed, parse};
-use crate::job_options::SBATCH_OPTIONS;
+use crate::tables::SBATCH_OPTIONS;
 
 /// The words of a line without their quotes. A comment ends it.
 fn words(line: &str) -> Option<Vec<String>> {
@@ -52,6 +52,10 @@ pub fn directives(script: &str) -> impl Iterator<Item = (usize, Parsed)> {
     head.zip(1..).filter_map(|(line, number)| {
         let words = words(line.strip_prefix("#SBATCH")?);
         let mut parsed = parse(SBATCH_OPTIONS, words.as_deref().unwrap_or_default(), Operands::Anywhere);
+        if parsed.operands == ["hetjob"] || parsed.operands == ["packjob"] {
+            let advice = "all nodes of a job are alike; submit each component as a job";
+            parsed.errors.push(OptionError::Unsupported { written: line.to_owned(), advice });
+        }
         if parsed.errors.is_empty() && (words.is_none() || !parsed.operands.is_empty()) {
             let expected = "only options, as in --time=10, and values with spaces between quotes";
             parsed.errors.push(OptionError::Invalid { written: line.to_owned(), expected });

@@ -1,11 +1,10 @@
 //! Times, sizes, signals and lists as Slurm writes them.
 
+pub use crate::host_lists::{host_list, host_order, hosts};
+
 /// The signals of Linux from number 1 on.
 const SIGNALS: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP \
                        TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
-
-/// The most names that a list of hosts stands for.
-const MAX_HOSTS: usize = 65_536;
 
 /// A time in seconds: minutes, `MM:SS`, `HH:MM:SS`, or hours and their parts after days and `-`. No limit is 0.
 pub fn seconds(time: &str) -> Option<u64> {
@@ -60,27 +59,6 @@ pub fn list(text: &str) -> impl Iterator<Item = &str> {
     entries.map(str::trim).filter(|entry| !entry.is_empty())
 }
 
-/// The names of a list such as `gpu[01-03,7],login`.
-pub fn hosts(text: &str) -> Option<Vec<String>> {
-    let mut names = Vec::new();
-    for entry in list(text) {
-        let Some((before, rest)) = entry.split_once('[') else {
-            names.push(entry.to_owned());
-            continue;
-        };
-        let (ranges, after) = rest.split_once(']').filter(|(_, after)| !after.contains('['))?;
-        for range in ranges.split(',') {
-            let (first, last) = range.split_once('-').unwrap_or((range, range));
-            let (width, numbers) = (first.len().min(32), first.parse::<u32>().ok()?..=last.parse().ok()?);
-            if numbers.is_empty() || names.len() + numbers.clone().count() > MAX_HOSTS {
-                return None;
-            }
-            names.extend(numbers.map(|number| format!("{before}{number:0width$}{after}")));
-        }
-    }
-    Some(names)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,7 +72,5 @@ mod tests {
             [Some(100), Some(4096), Some(1), None, None]
         );
         assert_eq!(["usr2", "SIGTERM", "9", "0"].map(signal), [Some(12), Some(15), Some(9), None]);
-        assert_eq!(hosts("a[08-10,2]x,b").unwrap(), ["a08x", "a09x", "a10x", "a2x", "b"]);
-        assert_eq!(hosts("a[0-4000000000]"), None);
     }
 }

@@ -1,7 +1,7 @@
 //! The connection to a cluster.
 
 use futures_util::FutureExt;
-use grey_api::{Address, Call, Capacity, Client, ClientError, EqualWorkers, ErrorCode, Patience, calls};
+use grey_api::{Address, Call, Capacity, Client, ClientError, ErrorCode, PartitionTerms, Patience, calls};
 
 use tokio::runtime::Runtime;
 
@@ -9,7 +9,7 @@ use crate::error::{Result, SlurmError};
 
 /// The label of workers that names their partition.
 pub(crate) const PARTITION_LABEL: &str = "partition";
-/// The partition of all workers.
+/// The partition of all workers, which stands in while the operator has chosen no default one.
 pub(crate) const DEFAULT_PARTITION: &str = "all";
 
 /// A cluster, as the command line of Grey has found it.
@@ -58,14 +58,50 @@ impl Cluster {
         Ok(())
     }
 
+    /// The workers and partitions of an account. One of the partitions is the default.
     pub(crate) fn capacity(&self, account: Option<&str>) -> Result<Capacity> {
-        self.call(calls::get_capacity().tenant(account.or(self.tenant.as_deref())))
+        self.call(calls::get_capacity().tenant(account.or(self.tenant.as_deref()))).map(with_partitions)
+    }
+
+    /// The name of the Unix user as whom the caller's jobs run, if an operator has mapped the caller to one.
+    pub(crate) fn mapped_user(&self) -> Result<Option<String>> {
+        let without_tenant = [ErrorCode::Forbidden, ErrorCode::UnknownTenant];
+        match self.capacity(None) {
+            Err(SlurmError::Cluster(error))
+                if error.problem().is_some_and(|problem| without_tenant.contains(&problem.code)) =>
+            {
+                Ok(None)
+            }
+            capacity => Ok(capacity?.user.map(|user| user.name)),
+        }
     }
 }
 
-/// The partitions to which workers belong.
-pub(crate) fn partitions_of(workers: &EqualWorkers) -> impl Iterator<Item = &str> {
-    let own =
-        workers.labels.get(PARTITION_LABEL).map(String::as_str).filter(|name| *name != DEFAULT_PARTITION);
-    [DEFAULT_PARTITION].into_iter().chain(own)
+/// The terms of [`DEFAULT_PARTITION`], which the cluster does not know.
+pub(crate) fn implicit_partition() -> PartitionTerms {
+    PartitionTerms { name: DEFAULT_PARTITION.to_owned(), default: true, ..PartitionTerms::default() }
+}
+
+pub(crate) fn with_partitions(mut capacity: Capacity) -> Capacity {
+    let (partitions, all) = (&mut capacity.partitions, DEFAULT_PARTITION.to_owned());
+    // A server of 0.3.0 lists only the labels.
+    for workers in capacity.workers.iter_mut().filter(|_| !capacity.placement) {
+        workers.partitions = workers.labels.get(PARTITION_LABEL).cloned().into_iter().collect();
+        for name in workers.partitions.clone() {
+            if partitions.iter().all(|terms| terms.name != name) {
+                partitions.push(PartitionTerms { name, ..PartitionTerms::default() });
+            }
+        }
+    }
+    if partitions.iter().all(|terms| !terms.default) {
+        match partitions.iter_mut().find(|terms| terms.name == all) {
+            Some(terms) => terms.default = true,
+            None => partitions.insert(0, implicit_partition()),
+        }
+        if partitions.contains(&implicit_partition()) {
+            let others = capacity.workers.iter_mut().filter(|workers| !workers.partitions.contains(&all));
+            others.for_each(|workers| workers.partitions.insert(0, all.clone()));
+        }
+    }
+    capacity
 }

@@ -7,14 +7,18 @@ mod cluster;
 mod commands;
 mod error;
 mod inside;
+mod limits;
 mod names;
 mod plan;
+#[doc(hidden)]
+pub mod pmi;
 mod queue;
 mod submit;
 mod text;
 
 pub use cluster::{Cluster, Connect};
-pub use commands::run;
+pub use commands::{Terminal, run};
 pub use error::SlurmError;
-pub use inside::{is_inside_job, run_job};
+pub use inside::{JOB_TERMINAL_ARGUMENT, STEP_TERMINAL_ARGUMENT, is_inside_job, run_job};
+pub use limits::{LIMITS_ARGUMENT, run_limited};
 pub use names::{COMMANDS, RUNNER_ARGUMENT, install};

@@ -5,8 +5,8 @@ use std::path::Path;
 use crate::error::{Result, SlurmError, io};
 
 /// The commands. Snakemake needs `sacctmgr` to check an account.
-pub const COMMANDS: [&str; 8] =
-    ["sbatch", "squeue", "sacct", "scancel", "sinfo", "srun", "scontrol", "sacctmgr"];
+pub const COMMANDS: [&str; 9] =
+    ["sbatch", "squeue", "sacct", "scancel", "sinfo", "srun", "salloc", "scontrol", "sacctmgr"];
 
 /// The first argument that turns the binary into the runner of a job.
 pub const RUNNER_ARGUMENT: &str = "__slurm-job";

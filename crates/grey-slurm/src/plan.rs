@@ -8,6 +8,8 @@ use grey_sbatch::{Array, Shape, Warning};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::DEFAULT_PARTITION;
+use crate::error::{Result, refuse};
+use crate::limits::Limits;
 use crate::names::RUNNER_ARGUMENT;
 
 /// The name of the script among the inputs.
@@ -20,6 +22,11 @@ pub(crate) const KEY_VARIABLE: &str = "RUNNER_KEY";
 pub(crate) const POSITION_VARIABLE: &str = "RUNNER_POSITION";
 /// The time between `SIGTERM` and `SIGKILL`: Slurm's `KillWait`.
 pub(crate) const KILL_WAIT_SECONDS: u64 = 30;
+/// The variables that tell a gang its network interface, each with the text before that name.
+pub(crate) const INTERFACE_VARIABLES: [(&str, &str); 2] =
+    [("GLOO_SOCKET_IFNAME", ""), ("NCCL_SOCKET_IFNAME", "=")];
+/// The runner of 0.3.0 skips fields that it does not know. With this before a plan, it fails and quotes these words.
+const GUARD: &str = "\"this job needs a worker that is newer than Grey 0.3.0\"";
 
 /// The work of a job.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -30,6 +37,17 @@ pub(crate) enum Program {
     Wrap(String),
     /// The arguments of an `srun` outside of a job.
     Srun(Vec<String>),
+    /// The program of `salloc`, and its arguments.
+    Command(Vec<String>),
+    /// The same, or `srun` and its arguments, on a terminal.
+    Terminal(Vec<String>),
+}
+
+impl Program {
+    /// Whether it comes from `sbatch`.
+    pub(crate) fn is_batch(&self) -> bool {
+        matches!(self, Program::Script(..) | Program::Wrap(_))
+    }
 }
 
 /// The patterns of the files for the standard streams.
@@ -56,16 +74,43 @@ pub(crate) struct JobPlan {
     pub(crate) umask: u16,
     pub(crate) comment: Option<String>,
     pub(crate) dependency: Option<String>,
+    /// The CPUs that a node has however few tasks it gets. Without it, each has all that it reserves.
+    pub(crate) least_cpus: Option<u32>,
+    /// Whether the script gets the variables of a login.
+    #[serde(default)]
+    pub(crate) logs_in: bool,
+    /// Whether the job has GPUs only because it has whole nodes.
+    #[serde(default)]
+    pub(crate) has_unasked_gpus: bool,
+    #[serde(default)]
+    pub(crate) limits: Limits,
 }
 
 impl JobPlan {
-    pub(crate) fn command(&self) -> Vec<String> {
+    /// The command of the job's tasks. A runner of 0.3.0 refuses a guarded one.
+    pub(crate) fn command(&self, is_guarded: bool) -> Vec<String> {
         let plan = serde_json::to_string(self).unwrap_or_default();
+        let plan = if is_guarded { format!("{GUARD}{plan}") } else { plan };
         vec![TaskRequest::OWN_BINARY.to_owned(), RUNNER_ARGUMENT.to_owned(), plan]
     }
 
+    pub(crate) fn read(text: &str) -> Result<JobPlan> {
+        serde_json::from_str(text.strip_prefix(GUARD).unwrap_or(text))
+            .or_else(|error| refuse(format!("the job cannot be read: {error}")))
+    }
+
     pub(crate) fn of_command(command: &[String]) -> Option<JobPlan> {
-        serde_json::from_str(command.get(2)?).ok()
+        JobPlan::read(command.get(2)?).ok()
+    }
+
+    pub(crate) fn is_batch(&self) -> bool {
+        self.program.is_batch()
+    }
+
+    /// The CPUs of the job on the node at a position, as Slurm counts them.
+    pub(crate) fn cpus_on(&self, node: u32) -> u32 {
+        let for_tasks = self.shape.tasks_on(node).saturating_mul(self.shape.cpus_per_task);
+        self.least_cpus.map_or(self.shape.cpus, |least| least.max(for_tasks))
     }
 }
 
@@ -83,19 +128,33 @@ pub(crate) struct Labels {
     /// An array that is too long for a label is only in the plan.
     #[serde(rename = "slurm.array", skip_serializing_if = "Option::is_none")]
     pub(crate) array: Option<String>,
+    /// The alias by which the submitter has named the tenant.
+    #[serde(rename = "slurm.account", skip_serializing_if = "Option::is_none")]
+    pub(crate) account: Option<String>,
+    /// The CPUs of the whole job, if its nodes differ in them.
+    #[serde(rename = "slurm.cpus", skip_serializing_if = "Option::is_none")]
+    pub(crate) cpus: Option<String>,
 }
 
 impl Labels {
     pub(crate) const USER: &str = "slurm.user";
 
-    pub(crate) fn of(plan: &JobPlan, user: &str, partition: &str) -> BTreeMap<String, String> {
+    pub(crate) fn of(
+        plan: &JobPlan,
+        user: &str,
+        partition: &str,
+        alias: Option<String>,
+    ) -> BTreeMap<String, String> {
         let Shape { nodes, cpus, memory_mib, .. } = plan.shape;
         let short = |text: String| if text.len() <= limits::NAME_BYTES { text } else { "long".to_owned() };
+        let total: u64 = (0..nodes).map(|node| u64::from(plan.cpus_on(node))).sum();
         let labels = Labels {
             user: user.to_owned(),
             partition: (partition != DEFAULT_PARTITION).then(|| partition.to_owned()),
             size: format!("{nodes}/{cpus}/{}/{}", memory_mib.unwrap_or(0), plan.minutes),
             array: plan.array.as_ref().map(|array| short(array.to_string())),
+            account: alias,
+            cpus: (total != u64::from(nodes) * u64::from(cpus)).then(|| total.to_string()),
         };
         serde_json::to_value(labels).and_then(serde_json::from_value).unwrap_or_default()
     }
@@ -113,5 +172,22 @@ impl Labels {
             numbers.next()??,
             numbers.next()??,
         ])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plan_of_the_last_release_is_read_and_its_runner_refuses_a_guarded_one() {
+        let released = r#"{"program":{"wrap":"true"},"workdir":"/a","array":null,"minutes":0,"warning":null,
+            "shape":{"nodes":2,"tasks":3,"cpus_per_task":1,"cpus":2,"memory_mib":null,"gpus":0},"appends":false,
+            "streams":{"input":null,"output":"log","error":null},"umask":18,"comment":null,"dependency":null}"#;
+        let plan = JobPlan::read(released).unwrap();
+        assert_eq!((plan.cpus_on(1), plan.logs_in), (2, false));
+        let as_released = |is_guarded| serde_json::from_str::<JobPlan>(&plan.command(is_guarded)[2]);
+        assert!(as_released(false).is_ok() && JobPlan::of_command(&plan.command(true)).is_some());
+        assert!(as_released(true).unwrap_err().to_string().contains("needs a worker that is newer"));
     }
 }

@@ -9,11 +9,22 @@ use crate::text::table::push_cell;
 use crate::text::time::{date, long, now_ms, parse_date};
 use crate::text::{memory, print, user_name, variable};
 
-pub(super) const OPTIONS: &str = "j,jobs= u,users= a,allusers names= A,accounts= r,partitions= s,states= S,starttime= \
-    E,endtime= o,format= fields= b,brief e,helpformat X,allocations array n,noheader p,parsable P,parsable2 delimiter= \
-    units= D,duplicates L,allclusters";
+pub(super) const OPTIONS: &str = "j,jobs= u,users/user/uid= a,allusers names/name= A,accounts= r,partitions/partition= \
+    s,states/state= N,nodelist= S,starttime= E,endtime= o,format/fields= b,brief l,long e,helpformat/help-fields \
+    X,allocations array n,noheader p,parsable P,parsable2 delimiter= units= D,duplicates L,allclusters h,help";
+pub(super) const REFUSED: &str = "B,batch-script c,completion C,constraints= env-vars f,file= F,flags= g,gid/group= \
+    i,nnodes= I,ncpus= k,timelimit-min= K,timelimit-max= q,qos= R,reason= T,truncate use-local-uid W,wckeys= \
+    whole-hetjob? x,associations= json yaml";
 
 const USUAL: &str = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode";
+const LONG: &str = "\
+    JobID,JobIDRaw,JobName,Partition,MaxVMSize,MaxVMSizeNode,MaxVMSizeTask,AveVMSize,MaxRSS,MaxRSSNode,\
+    MaxRSSTask,AveRSS,MaxPages,MaxPagesNode,MaxPagesTask,AvePages,MinCPU,MinCPUNode,MinCPUTask,AveCPU,NTasks,\
+    AllocCPUS,Elapsed,State,ExitCode,AveCPUFreq,ReqCPUFreqMin,ReqCPUFreqMax,ReqCPUFreqGov,ReqMem,ConsumedEnergy,\
+    MaxDiskRead,MaxDiskReadNode,MaxDiskReadTask,AveDiskRead,MaxDiskWrite,MaxDiskWriteNode,MaxDiskWriteTask,\
+    AveDiskWrite,ReqTRES,AllocTRES,TRESUsageInAve,TRESUsageInMax,TRESUsageInMaxNode,TRESUsageInMaxTask,\
+    TRESUsageInMin,TRESUsageInMinNode,TRESUsageInMinTask,TRESUsageInTot,TRESUsageOutMax,TRESUsageOutMaxNode,\
+    TRESUsageOutMaxTask,TRESUsageOutAve,TRESUsageOutTot";
 
 /// The line of a job, or of its step `batch`.
 struct Line<'a> {
@@ -44,14 +55,6 @@ impl Line<'_> {
         let size_mib = self.row.job.memory_mib * self.row.job.nodes;
         self.size(size_mib.saturating_mul(1 << 20), memory(size_mib))
     }
-
-    fn resources(&self) -> String {
-        let nodes = self.row.job.nodes;
-        let cards = self.row.planned("", |plan| {
-            (plan.shape.gpus > 0).then(|| format!("gres/gpu={},", u64::from(plan.shape.gpus) * nodes))
-        });
-        format!("cpu={},{cards}mem={},node={nodes}", self.row.cpus(), self.requested_memory())
-    }
 }
 
 /// The names of a field, its width, and its value. A negative width aligns to the left.
@@ -62,15 +65,16 @@ static FIELDS: &[Field] = &[
     ("JobIDRaw", -12, |line| line.id(line.row.raw_id().to_string())),
     ("JobName", 10, |line| if line.is_step { "batch".to_owned() } else { line.row.job.status.name.clone() }),
     ("Partition", 10, |line| line.of_job(line.row.job.status.labels.partition())),
-    ("Account", 10, |line| line.row.job.status.tenant.clone()),
-    ("User", 9, |line| line.of_job(&line.row.job.status.labels.user)),
+    ("Account", 10, |line| line.row.job.status.account().to_owned()),
+    ("User", 9, |line| line.of_job(line.row.job.status.user())),
+    ("UID", 6, |line| line.row.job.status.uid().map(|uid| line.of_job(uid)).unwrap_or_default()),
     ("Cluster", 10, |_| "grey".to_owned()),
     ("State", 10, |line| match line.row.state {
         State::Timeout if line.is_step => State::Cancelled.words().1.to_owned(),
         state => state.words().1.to_owned(),
     }),
     ("ExitCode", 8, |line| {
-        if line.row.state == State::Timeout && !line.is_step {
+        if matches!(line.row.state, State::Timeout | State::Cancelled) && !line.is_step {
             "0:0".to_owned()
         } else {
             line.row.exit_code()
@@ -83,7 +87,7 @@ static FIELDS: &[Field] = &[
     ("AllocNodes", 10, |line| line.row.job.nodes.to_string()),
     ("NTasks", 8, |line| if line.is_step { "1".to_owned() } else { String::new() }),
     ("NodeList", 15, |line| {
-        if line.row.hosts.is_empty() { "None assigned".to_owned() } else { line.row.hosts.join(",") }
+        if line.row.hosts.is_empty() { "None assigned".to_owned() } else { line.row.node_list() }
     }),
     ("Submit", 19, |line| date(Some(line.row.job.status.created_at_ms), "")),
     ("Start", 19, |line| date(line.row.started_at_ms, "Unknown")),
@@ -105,15 +109,20 @@ static FIELDS: &[Field] = &[
         _ => String::new(),
     }),
     ("ReqMem", 10, |line| line.of_job(line.requested_memory())),
-    ("AllocTRES ReqTRES", 10, |line| line.resources()),
+    ("AllocTRES ReqTRES", 10, |line| line.row.resources(&line.requested_memory())),
     ("WorkDir", 20, |line| line.of_job(line.row.planned("", |plan| Some(plan.workdir.clone())))),
     ("Comment", 14, |line| line.of_job(line.row.planned("", |plan| plan.comment.clone()))),
-    // Slurm also leaves these empty where it does not gather them.
-    ("QOS MaxVMSize AveRSS AveCPU MaxDiskRead MaxDiskWrite", 10, |_| String::new()),
 ];
 
 fn fields() -> impl Iterator<Item = Field> {
-    FIELDS.iter().flat_map(|(names, width, value)| names.split(' ').map(|name| (name, *width, *value)))
+    let known = || {
+        FIELDS.iter().flat_map(|(names, width, value)| names.split(' ').map(|name| (name, *width, *value)))
+    };
+    // Slurm also leaves these empty where it does not gather them.
+    let others = LONG.split(',').chain(["QOS"]).filter(move |name| known().all(|field| field.0 != *name));
+    known().chain(
+        others.map(|name| -> Field { (name, name.len().max(10).try_into().unwrap_or(0), |_| String::new()) }),
+    )
 }
 
 /// Reads a field such as `state%-20`. Its name may be shortened.
@@ -162,9 +171,9 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     if let Some(word) = given.operands.first() {
         return refuse(format!("Unknown arguments: {word}; name jobs with --jobs"));
     }
-    let format = Some([given.list("format"), given.list("fields")].concat().join(","))
-        .filter(|format| !format.is_empty());
+    let format = Some(given.list("format").join(",")).filter(|format| !format.is_empty());
     let format = format
+        .or(given.has("long").then(|| LONG.to_owned()))
         .or(given.has("brief").then(|| "JobID,State,ExitCode".to_owned()))
         .or_else(|| variable("SACCT_FORMAT"));
     let columns = format.as_deref().unwrap_or(USUAL).split(',').map(column).collect::<Result<Vec<_>>>()?;
@@ -189,14 +198,16 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     let until_ms = time("endtime")?.filter(|_| given.value("endtime") != Some("now")).unwrap_or(u64::MAX);
     let steps: Vec<(&str, &str)> = ids.iter().map(|id| id.split_once('.').unwrap_or((id, ""))).collect();
     let has_step = |name: &str| steps.is_empty() || steps.iter().any(|(_, step)| ["", name].contains(step));
-    let mut selection = Selection::of(given, steps.iter().map(|(id, _)| (*id).to_owned()).collect())?;
+    let cluster = connect()?;
+    let mut selection =
+        Selection::of(given, steps.iter().map(|(id, _)| (*id).to_owned()).collect(), &cluster)?;
     selection.span = Span::Since(since_ms);
     selection.needs_plans =
         columns.iter().any(|(name, ..)| ["WorkDir", "Comment", "AllocTRES", "ReqTRES"].contains(name));
     if ids.is_empty() && selection.users.is_empty() && !given.has("allusers") {
-        selection.users.push(user_name());
+        selection.users.push(cluster.mapped_user()?.unwrap_or_else(user_name));
     }
-    let mut rows = selection.rows(&connect()?)?;
+    let mut rows = selection.rows(&cluster)?;
     rows.retain(|row| {
         row.job.status.created_at_ms <= until_ms && row.ended_at_ms().is_none_or(|at_ms| at_ms >= since_ms)
     });

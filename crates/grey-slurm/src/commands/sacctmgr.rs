@@ -23,10 +23,9 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
         return refuse(format!("Grey has only `sacctmgr {USAGE}`; accounts are tenants, see `grey tenant`"));
     }
     let tenants = connect()?.call(calls::list_tenants())?.tenants;
-    let names = (!given.has("noheader"))
-        .then_some("Account")
-        .into_iter()
-        .chain(tenants.iter().map(|tenant| tenant.name.as_str()));
-    print(names.flat_map(|name| [name, if given.has("parsable") { "|\n" } else { "\n" }]).collect::<String>())
+    let accounts = tenants.iter().flat_map(|tenant| tenant.aliases.iter().chain([&tenant.name]));
+    let heading = (!given.has("noheader")).then(|| "Account".to_owned());
+    let lines = heading.into_iter().chain(accounts.map(|name| name.to_ascii_lowercase()));
+    print(lines.map(|line| line + if given.has("parsable") { "|\n" } else { "\n" }).collect::<String>())
         .map(|()| 0)
 }

@@ -11,28 +11,31 @@ use crate::error::{Result, io, refuse, without};
 use crate::plan::{Program, Streams};
 use crate::queue::number;
 use crate::submit::{Submission, wait};
-use crate::text::{note, print, variable};
+use crate::text::{note, print};
 
 /// The most bytes of a script, as in Slurm.
 const MAX_SCRIPT_BYTES: usize = 4 << 20;
 
-/// The options that variables set, each with the end of the variable's name.
-const VARIABLES: [(&str, &str); 14] = [
-    ("account", "ACCOUNT"),
-    ("partition", "PARTITION"),
-    ("job-name", "JOB_NAME"),
-    ("time", "TIMELIMIT"),
-    ("export", "EXPORT"),
-    ("output", "OUTPUT"),
-    ("error", "ERROR"),
-    ("open-mode", "OPEN_MODE"),
-    ("mem", "MEM_PER_NODE"),
-    ("mem-per-cpu", "MEM_PER_CPU"),
-    ("gres", "GRES"),
-    ("gpus", "GPUS"),
-    ("constraint", "CONSTRAINT"),
-    ("signal", "SIGNAL"),
-];
+/// The options that variables set. After `SBATCH_`, a variable has the name behind the colon, or that of its option.
+const VARIABLES: &str = "account array:ARRAY_INX batch bb:BURST_BUFFER clusters constraint container core-spec \
+    cpus-per-gpu distribution error exclusive export get-user-env gpu-bind gpus gpus-per-node gpus-per-socket \
+    gpus-per-task gres hint input job-name mem:MEM_PER_NODE mem-per-cpu mem-per-gpu network no-requeue open-mode \
+    output overcommit partition qos requeue reservation signal threads-per-core time:TIMELIMIT wait";
+/// The options among them that are only on or off.
+const SWITCHES: [&str; 6] = ["exclusive", "get-user-env", "no-requeue", "overcommit", "requeue", "wait"];
+
+/// The option that the variable of an entry of [`VARIABLES`] gives.
+fn of_variable(entry: &'static str) -> Option<Given> {
+    let (name, end) = entry.split_once(':').unwrap_or((entry, entry));
+    let variable = format!("SBATCH_{}", end.to_ascii_uppercase().replace('-', "_"));
+    let value = std::env::var(&variable).ok()?;
+    let written = format!("{variable}={value}");
+    match (SWITCHES.contains(&name), value.as_str()) {
+        (true, "0" | "no") | (false, "") => None,
+        (true, "1" | "yes" | "exclusive") => Some(Given { name, written, value: String::new() }),
+        _ => Some(Given { name, written, value }),
+    }
+}
 
 /// Reads a script. One that an editor of Windows has saved becomes one that Linux can run.
 fn read_script(path: Option<&String>) -> Result<Vec<u8>> {
@@ -69,10 +72,7 @@ fn read_script(path: Option<&String>) -> Result<Vec<u8>> {
 
 /// The options of the script, of variables and of the command line. Each replaces those before it.
 fn options(script: &[u8], command_line: &Parsed) -> Result<JobOptions> {
-    let of_variables = VARIABLES.iter().filter_map(|(name, end)| {
-        let value = variable(&format!("SBATCH_{end}"))?;
-        Some(Given { name, written: format!("SBATCH_{end}={value}"), value })
-    });
+    let of_variables = VARIABLES.split_whitespace().filter_map(of_variable);
     let later: Vec<Given> = of_variables.chain(command_line.options.iter().cloned()).collect();
     let (mut options, mut problems) = (JobOptions::default(), Vec::new());
     for (number, line) in directives(&String::from_utf8_lossy(script)) {
@@ -87,6 +87,11 @@ fn options(script: &[u8], command_line: &Parsed) -> Result<JobOptions> {
 
 pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     let (name, program, script) = match (given.value("wrap"), given.operands.split_first()) {
+        (_, Some((first, _))) if first == ":" => {
+            return refuse(
+                "`:` is not supported: all nodes of a job are alike; submit each component as a job",
+            );
+        }
         (Some(_), Some(_)) => return refuse("Script arguments not permitted with --wrap option"),
         (Some(line), None) => ("wrap", Program::Wrap(line.to_owned()), Vec::new()),
         (None, None) => ("sbatch", Program::Script(String::new(), Vec::new()), read_script(None)?),
@@ -126,8 +131,9 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
         return Ok(0);
     }
     let Some(worst) = wait(&cluster, &job)?.into_iter().max_by_key(|row| row.exit.0) else { return Ok(0) };
-    if !options.has("quiet") {
-        let because = worst.because.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    // A job that could not start may have no log, so nothing else would tell why.
+    if !options.has("quiet") || worst.reason() == "JobLaunchFailure" {
+        let because = worst.explanation(&cluster).map(|reason| format!(": {reason}")).unwrap_or_default();
         note(&format!("sbatch: job {} ended as {}{because}", worst.id(), worst.state.words().1));
     }
     Ok(worst.exit.0.max(1))

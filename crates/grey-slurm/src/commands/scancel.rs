@@ -8,10 +8,12 @@ use crate::cluster::{Cluster, Connect};
 use crate::error::{Result, SlurmError, refuse};
 use crate::inside::{ROSTER_VARIABLE, RUNNER_DIRECTORY, Receivers, Roster};
 use crate::queue::{CONCURRENT_REQUESTS, Row, Selection, State};
+use crate::text::note;
 
-pub(super) const OPTIONS: &str =
-    "u,users= me n,names= jobname= A,accounts= p,partitions= t,states= s,signal= b,batch f,full Q,quiet";
-const FILTERS: [&str; 7] = ["users", "me", "names", "jobname", "accounts", "partitions", "states"];
+pub(super) const OPTIONS: &str = "u,users/user= me n,names/name/jobname= A,accounts/account= p,partitions/partition= \
+    t,states/state= w,nodelist= s,signal= b,batch f,full Q,quiet ctld H,hurry";
+pub(super) const REFUSED: &str = "i,interactive q,qos= R,reservation= sibling= wckey=";
+const FILTERS: [&str; 7] = ["users", "me", "names", "nodelist", "accounts", "partitions", "states"];
 
 pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     let ids: Vec<String> =
@@ -41,29 +43,50 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     {
         return roster.signal(signal, receivers).map(|()| 0);
     }
-    let (mut selection, cluster) = (Selection::of(given, ids)?, connect()?);
-    selection.names.extend(given.list("jobname"));
+    let cluster = connect()?;
+    let mut selection = Selection::of(given, ids, &cluster)?;
+    // Under Slurm, a filter such as a name never reaches the jobs of colleagues.
+    if selection.ids.is_empty() && selection.users.is_empty() {
+        selection.users.extend(cluster.mapped_user()?);
+    }
+    let tell = |line: String| {
+        if given.has("verbose") {
+            note(&format!("scancel: {line}"));
+        }
+    };
     if let Some(signal) = signal {
         let running = selection.rows(&cluster)?.into_iter().filter(|row| row.state == State::Running);
+        let running = running.inspect(|row| tell(format!("Signal {signal} to job {}", row.id())));
         return all(&cluster, running.map(|row| send_signal(&cluster, row.raw_id(), signal, flag)));
     }
-    let (mut cancels, of_task) = (Vec::new(), |task: u64| calls::cancel_task(&format!("t{task}")));
-    if selection.states.is_some() {
-        cancels.extend(
-            selection.rows(&cluster)?.into_iter().flat_map(Row::elements).map(|row| of_task(row.raw_id())),
-        );
-    } else {
-        for (job, positions) in selection.jobs(&cluster)? {
-            match positions {
-                None => cancels.push(calls::cancel_job(&job.status.id)),
-                Some(positions) => {
-                    cancels.extend(positions.into_iter().map(|position| of_task(job.task_at(position))))
-                }
-            }
+    for id in selection.ids.iter().filter(|_| given.has("verbose")) {
+        if Selection::of_id(id).jobs(&cluster)?.is_empty() {
+            tell(format!("error: Kill job error on job id {id}: Invalid job id specified"));
         }
     }
+    let (mut cancels, mut rows) = (Vec::new(), Vec::new());
+    if selection.states.is_some() || !selection.nodes.is_empty() {
+        rows = selection.rows(&cluster)?;
+    } else {
+        for (job, positions) in selection.jobs(&cluster)? {
+            if let Some(positions) = positions {
+                rows.push(Row::waiting(&job, positions.into_iter().collect()));
+                continue;
+            }
+            tell(format!("Terminating job {}", job.id));
+            cancels.push((job.id, calls::cancel_job(&job.status.id)));
+        }
+    }
+    for row in rows.into_iter().flat_map(Row::elements) {
+        tell(format!("Terminating job {}", row.id()));
+        cancels.push((row.raw_id(), calls::cancel_task(&format!("t{}", row.raw_id()))));
+    }
+    cancels.sort_by_key(|(id, _)| *id);
     // The newest go first, or they would start in the room of the others.
-    all(&cluster, cancels.into_iter().rev().map(|cancel| cluster.client.call(cancel).map_ok(drop).err_into()))
+    all(
+        &cluster,
+        cancels.into_iter().rev().map(|(_, cancel)| cluster.client.call(cancel).map_ok(drop).err_into()),
+    )
 }
 
 fn all(cluster: &Cluster, requests: impl Iterator<Item = impl Future<Output = Result<()>>>) -> Result<u8> {

@@ -2,22 +2,25 @@
 
 use grey_api::calls;
 use grey_request::limits;
-use grey_sbatch::{Parsed, values};
+use grey_sbatch::{Given, JobOptions, Parsed, values};
 
 use super::SLURM_VERSION;
-use super::sinfo::{Nodes, generic_resources, max_time, state};
+use super::sinfo::{Nodes, features, generic_resources, single_nodes, state};
 use super::squeue::MIN_JOB_AGE_SECONDS;
-use crate::cluster::{Connect, DEFAULT_PARTITION, partitions_of};
+use crate::cluster::Connect;
 use crate::error::{Result, SlurmError, refuse};
 use crate::inside::Roster;
 use crate::plan::KILL_WAIT_SECONDS;
 use crate::queue::{Row, Selection, State};
+use crate::submit::max_seconds;
 use crate::text::table::push_cell;
 use crate::text::time::{date, long};
 use crate::text::{memory, print, variable};
 
-pub(super) const OPTIONS: &str = "o,oneliner d,details a,all Q,quiet";
-pub(super) const USAGE: &str = "show job|node|partition|hostnames|config [NAME] | requeue JOBS | ping";
+pub(super) const OPTIONS: &str = "o,oneliner d,details a,all hide Q,quiet h,help";
+pub(super) const REFUSED: &str = "F,future sibling u,uid= !json !yaml";
+pub(super) const USAGE: &str =
+    "show job|node|partition|hostnames|hostlist|config [NAME] | requeue JOBS | ping";
 
 pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     let words: Vec<&str> = given.operands.iter().flat_map(|word| word.splitn(2, '=')).collect();
@@ -59,38 +62,49 @@ fn requeue(id: &str, connect: Connect) -> Result<()> {
     Ok(())
 }
 
+/// The names of a list or a file of hosts, or else the nodes of this job.
+fn hosts(list: Option<&str>) -> Result<Vec<String>> {
+    let Some(value) = list.map(str::to_owned).or(variable("SLURM_JOB_NODELIST")) else {
+        return refuse("the host list is missing; write one such as a[1-3],b");
+    };
+    let mut options = JobOptions::default();
+    options.apply(&Given { name: "nodelist", written: value.clone(), value })?;
+    Ok(options.named)
+}
+
 fn show(entity: &str, name: Option<&str>, given: &Parsed, connect: Connect) -> Result<String> {
     let is_named = |own: &str| name.is_none_or(|name| name == own);
-    let partitions = || Result::Ok(Nodes::of(connect()?.capacity(None)?));
     let records: Vec<Vec<String>> = match entity.trim_end_matches('s') {
-        "hostname" => {
-            let names = name
-                .map(str::to_owned)
-                .or(variable("SLURM_JOB_NODELIST"))
-                .and_then(|list| values::hosts(&list));
-            let Some(names) = names else {
-                return refuse("the host list is missing or invalid; write one such as a[1-3],b");
-            };
-            return Ok(names.iter().flat_map(|name| [name, "\n"]).collect());
+        "hostname" => return Ok(hosts(name)?.iter().flat_map(|name| [name, "\n"]).collect()),
+        "hostlist" | "hostlistsorted" => {
+            let mut names = hosts(name)?;
+            if entity == "hostlistsorted" {
+                names.sort_by(|one, next| values::host_order(one).cmp(&values::host_order(next)));
+            }
+            return Ok(values::host_list(&names) + "\n");
         }
         "config" | "conf" => return Ok(configuration()),
         "job" | "jobid" => {
             let selection = Selection { needs_plans: true, ..name.map(Selection::of_id).unwrap_or_default() };
-            match (selection.rows(&connect()?)?.as_slice(), name) {
+            let cluster = connect()?;
+            // Clients split a single line at its spaces, and expect a key in each part.
+            let space = if given.has("oneliner") { "_" } else { " " };
+            let comment = |row: &Row| row.explanation(&cluster).map(|text| text.replace(' ', space));
+            match (selection.rows(&cluster)?.as_slice(), name) {
                 ([], Some(id)) => return Err(SlurmError::UnknownJob(id.to_owned())),
                 ([], None) => return Ok("No jobs in the system\n".to_owned()),
-                (rows, _) => rows.iter().map(job).collect(),
+                (rows, _) => rows.iter().map(|row| job(row, comment(row))).collect(),
             }
         }
         "partition" | "part" => {
-            partitions()?.iter().filter(|all| is_named(&all.partition)).map(partition).collect()
+            let partitions = Nodes::of(connect()?.capacity(None)?);
+            partitions.iter().filter(|all| is_named(&all.partition.name)).map(partition).collect()
         }
         "node" => {
-            let nodes = partitions()?
-                .into_iter()
-                .filter(|all| all.partition == DEFAULT_PARTITION)
-                .flat_map(|all| all.nodes);
-            nodes.filter(|one| is_named(&one.names.concat())).map(|one| node(&one)).collect()
+            let named = name.map(|list| hosts(Some(list))).transpose()?;
+            let mut nodes = single_nodes(connect()?.capacity(None)?.workers);
+            nodes.retain(|one| named.as_ref().is_none_or(|names| names.contains(&one.names.concat())));
+            nodes.iter().map(node).collect()
         }
         _ => return refuse(format!("`show {entity}` is not supported; Grey has {USAGE}")),
     };
@@ -115,22 +129,23 @@ fn configuration() -> String {
         ("MaxArraySize", limits::ARRAY_TASKS.to_string()),
         ("MaxJobCount", limits::TENANT_QUEUED_TASKS.to_string()),
         ("MinJobAge", format!("{MIN_JOB_AGE_SECONDS} sec")),
-        ("MpiDefault", "none".to_owned()),
+        ("MpiDefault", "pmi2".to_owned()),
         ("SLURM_VERSION", SLURM_VERSION.to_owned()),
     ];
     settings.map(|(name, value)| format!("{name:23} = {value}\n")).concat()
 }
 
-fn job(row: &Row) -> Vec<String> {
+fn job(row: &Row, comment: Option<String>) -> Vec<String> {
     let (job, status) = (&row.job, &row.job.status);
     let array = row.indexes().map(|indexes| format!(" ArrayJobId={} ArrayTaskId={indexes}", job.id));
     let dependency = row.planned("(null)", |plan| status.awaited_jobs.and(plan.dependency.clone()));
     let tasks = row.planned("", |plan| {
         Some(format!(" NumTasks={} CPUs/Task={}", plan.shape.tasks, plan.shape.cpus_per_task))
     });
+    let uid = status.uid().map(|uid| format!("({uid})")).unwrap_or_default();
     let lines = [
         format!("JobId={}{} JobName={}", row.raw_id(), array.unwrap_or_default(), status.name),
-        format!("UserId={} Account={}", status.labels.user, status.tenant),
+        format!("UserId={}{uid} Account={}", status.user(), status.account()),
         format!("JobState={} Reason={} Dependency={dependency}", row.state.words().1, row.reason()),
         format!("ExitCode={}", row.exit_code()),
         format!("RunTime={} TimeLimit={}", long(row.elapsed_ms / 1_000), row.limit(0, long)),
@@ -141,13 +156,15 @@ fn job(row: &Row) -> Vec<String> {
             date(row.ends_at_ms(), "Unknown")
         ),
         format!("Partition={}", status.labels.partition()),
-        format!("NodeList={}", row.hosts.join(",")),
+        format!("NodeList={}", row.node_list()),
+        row.hosts.first().map(|name| format!("BatchHost={name}")).unwrap_or_default(),
         format!("NumNodes={} NumCPUs={}{tasks}", job.nodes, row.cpus()),
+        format!("TRES={}", row.resources(&memory(job.memory_mib * job.nodes))),
         format!("MinCPUsNode={} MinMemoryNode={}", job.cpus, memory(job.memory_mib)),
         format!("Command={}", row.command()),
         row.planned("", |plan| Some(format!("WorkDir={}", plan.workdir))),
         row.planned("", |plan| Some(format!("Comment={}", plan.comment.as_ref()?))),
-        row.because.as_ref().map(|reason| format!("SystemComment={reason}")).unwrap_or_default(),
+        comment.map(|reason| format!("SystemComment={reason}")).unwrap_or_default(),
         format!("StdErr={}", row.log_file(true)),
         format!("StdOut={}", row.log_file(false)),
     ];
@@ -156,15 +173,20 @@ fn job(row: &Row) -> Vec<String> {
 
 fn partition(all: &Nodes) -> Vec<String> {
     let cpus: u64 = all.nodes.iter().map(|node| node.cpu_millicores / 1_000).sum();
+    let memory_mib: u64 = all.nodes.iter().map(|node| node.memory_bytes >> 20).sum();
+    let gpus: u64 =
+        all.nodes.iter().filter_map(|node| node.devices.get("gpu")).map(|count| u64::from(*count)).sum();
+    let (terms, gpus) = (&all.partition, if gpus > 0 { format!(",gres/gpu={gpus}") } else { String::new() });
     vec![
-        format!("PartitionName={}", all.partition),
+        format!("PartitionName={}", terms.name),
+        format!("Default={} MaxTime={}", if terms.default { "YES" } else { "NO" }, long(max_seconds(terms))),
         format!(
-            "Default={} MaxTime={}",
-            if all.partition == DEFAULT_PARTITION { "YES" } else { "NO" },
-            max_time()
+            "DefaultTime={}",
+            terms.default_timeout_ms.map_or("NONE".to_owned(), |time_ms| long(time_ms / 1_000))
         ),
         format!("Nodes={}", all.names()),
         format!("State=UP TotalCPUs={cpus} TotalNodes={}", all.nodes.len()),
+        format!("TRES=cpu={cpus},mem={},node={}{gpus}", memory(memory_mib), all.nodes.len()),
     ]
 }
 
@@ -176,9 +198,10 @@ fn node(node: &grey_api::EqualWorkers) -> Vec<String> {
             node.held_cpu_millicores.div_ceil(1_000),
             node.cpu_millicores / 1_000
         ),
+        format!("AvailableFeatures={}", features(node)),
         format!("Gres={}", generic_resources(node)),
         format!("RealMemory={}", node.memory_bytes >> 20),
         format!("State={}", state(node).1.to_ascii_uppercase()),
-        format!("Partitions={}", partitions_of(node).collect::<Vec<_>>().join(",")),
+        format!("Partitions={}", node.partitions.join(",")),
     ]
 }

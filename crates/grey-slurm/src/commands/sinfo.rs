@@ -2,21 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use grey_api::{Capacity, EqualWorkers};
+use grey_api::{Capacity, EqualWorkers, PartitionTerms};
 use grey_sbatch::{Parsed, values};
 
-use crate::cluster::{Connect, DEFAULT_PARTITION, partitions_of};
+use crate::cluster::Connect;
 use crate::error::Result;
+use crate::submit::max_seconds;
 use crate::text::table::{Field, Table};
 use crate::text::time::short;
 use crate::text::{print, variable};
 
-pub(super) const OPTIONS: &str =
-    "p,partitions= n,nodes= t,states= o,format= O,Format= N,Node s,summarize l,long h,noheader a,all e,exact";
+pub(super) const OPTIONS: &str = "p,partitions/partition= n,nodes= t,states= d,dead r,responding R,list-reasons \
+    o,format= O,Format= N,Node s,summarize l,long h,noheader a,all hide e,exact";
+pub(super) const REFUSED: &str = "i,iterate= S,sort= T,reservation json yaml";
 
 /// Nodes of a partition that look alike. Each has 1 name.
 pub(super) struct Nodes {
-    pub(super) partition: String,
+    pub(super) partition: PartitionTerms,
     pub(super) nodes: Vec<EqualWorkers>,
 }
 
@@ -40,30 +42,46 @@ pub(super) fn generic_resources(node: &EqualWorkers) -> String {
     listed(node.devices.iter().map(|(kind, count)| format!("{kind}:{count}")))
 }
 
-pub(super) fn max_time() -> String {
-    short(grey_request::limits::TIMEOUT_MS / 1_000)
+pub(super) fn features(node: &EqualWorkers) -> String {
+    listed(node.labels.iter().filter(|(_, value)| *value == "true").map(|(key, _)| key.clone()))
+}
+
+/// The reason why a node takes no jobs.
+fn reason(node: &EqualWorkers) -> Option<&'static str> {
+    if node.present { (!node.open).then_some("Takes no tasks") } else { Some("Not responding") }
+}
+
+fn sort(nodes: &mut [EqualWorkers]) {
+    fn order(node: &EqualWorkers) -> (Option<(&str, Option<u32>)>, &EqualWorkers) {
+        (node.names.first().map(|name| values::host_order(name)), node)
+    }
+    nodes.sort_by(|one, next| order(one).cmp(&order(next)));
+}
+
+/// A node for each of the workers, in the order of their names.
+pub(super) fn single_nodes(kinds: Vec<EqualWorkers>) -> Vec<EqualWorkers> {
+    let mut nodes = Vec::new();
+    for mut workers in kinds {
+        let names = std::mem::take(&mut workers.names).into_iter();
+        nodes.extend(names.map(|name| EqualWorkers { names: vec![name], ..workers.clone() }));
+    }
+    sort(&mut nodes);
+    nodes
 }
 
 impl Nodes {
     /// All partitions with their nodes.
     pub(super) fn of(capacity: Capacity) -> Vec<Nodes> {
-        let mut partitions = BTreeMap::from([(DEFAULT_PARTITION.to_owned(), BTreeMap::new())]);
-        for mut workers in capacity.workers {
-            for name in std::mem::take(&mut workers.names) {
-                for partition in partitions_of(&workers) {
-                    let node = EqualWorkers { names: vec![name.clone()], ..workers.clone() };
-                    partitions.entry(partition.to_owned()).or_default().insert(name.clone(), node);
-                }
-            }
-        }
-        partitions
-            .into_iter()
-            .map(|(partition, nodes)| Nodes { partition, nodes: nodes.into_values().collect() })
-            .collect()
+        let all = single_nodes(capacity.workers);
+        let with_nodes = |partition: PartitionTerms| Nodes {
+            nodes: all.iter().filter(|node| node.partitions.contains(&partition.name)).cloned().collect(),
+            partition,
+        };
+        capacity.partitions.into_iter().map(with_nodes).collect()
     }
 
     pub(super) fn names(&self) -> String {
-        self.nodes.iter().map(|node| node.names.concat()).collect::<Vec<_>>().join(",")
+        values::host_list(&self.nodes.iter().flat_map(|node| &node.names).collect::<Vec<_>>())
     }
 
     fn each<T: ToString>(&self, value: fn(&EqualWorkers) -> T) -> String {
@@ -90,11 +108,18 @@ const SUMS: [char; 4] = ['D', 'N', 'F', 'C'];
 
 static FIELDS: &[Field<Nodes>] = &[
     Field('P', "Partition", "PARTITION", |line| {
-        line.partition.clone() + if line.partition == DEFAULT_PARTITION { "*" } else { "" }
+        line.partition.name.clone() + if line.partition.default { "*" } else { "" }
     }),
-    Field('R', "PartitionName", "PARTITION", |line| line.partition.clone()),
+    Field('R', "PartitionName", "PARTITION", |line| line.partition.name.clone()),
     Field('a', "Available", "AVAIL", |_| "up".to_owned()),
-    Field('l', "Time", "TIMELIMIT", |_| max_time()),
+    Field('l', "Time", "TIMELIMIT", |line| short(max_seconds(&line.partition))),
+    Field('L', "DefaultTime", "DEFAULTTIME", |line| {
+        line.partition.default_timeout_ms.map_or("n/a".to_owned(), |time_ms| short(time_ms / 1_000))
+    }),
+    Field('p', "PriorityTier", "PRIO_TIER", |_| "1".to_owned()),
+    Field('E', "Reason", "REASON", |line| line.each(|node| reason(node).unwrap_or("none"))),
+    Field('u', "User", "USER", |_| "Unknown".to_owned()),
+    Field('H', "TimeStamp", "TIMESTAMP", |_| "Unknown".to_owned()),
     Field('D', "Nodes", "NODES", |line| line.nodes.len().to_string()),
     Field('N', "NodeList", "NODELIST", Nodes::names),
     Field('n', "NodeHost", "HOSTNAMES", Nodes::names),
@@ -103,11 +128,8 @@ static FIELDS: &[Field<Nodes>] = &[
     Field('c', "CPUs", "CPUS", |line| line.each(|node| node.cpu_millicores / 1_000)),
     Field('m', "Memory", "MEMORY", |line| line.each(|node| node.memory_bytes >> 20)),
     Field('G', "Gres", "GRES", |line| line.each(generic_resources)),
-    Field('f', "Features", "AVAIL_FEATURES", |line| {
-        line.each(|node| {
-            listed(node.labels.iter().filter(|(_, value)| *value == "true").map(|(key, _)| key.clone()))
-        })
-    }),
+    Field('f', "Features", "AVAIL_FEATURES", |line| line.each(features)),
+    Field('b', "features_act", "ACTIVE_FEATURES", |line| line.each(features)),
     Field('F', "NodeAIOT", "NODES(A/I/O/T)", |line| line.sums(|node| (node.held_cpu_millicores, 1))),
     Field('C', "CPUsState", "CPUS(A/I/O/T)", |line| {
         line.sums(|node| (node.held_cpu_millicores.div_ceil(1_000), node.cpu_millicores / 1_000))
@@ -117,6 +139,7 @@ static FIELDS: &[Field<Nodes>] = &[
 pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     let chosen = variable("SINFO_FORMAT");
     let usual = match (given.has("Node"), given.has("summarize"), given.has("long")) {
+        (false, false, _) if given.has("list-reasons") => "%20E %9u %19H %N",
         (true, _, true) => "%8N %.6D %.9P %.11T %4c %.6m %f",
         (true, ..) => "%8N %.6D %.9P %6t",
         (_, true, _) => "%9P %.5a %.10l %.16F %N",
@@ -135,11 +158,15 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     };
     let mut lines = BTreeMap::<Vec<String>, Nodes>::new();
     for Nodes { partition, mut nodes } in
-        Nodes::of(connect()?.capacity(None)?).into_iter().filter(|all| has(&partitions, &all.partition))
+        Nodes::of(connect()?.capacity(None)?).into_iter().filter(|all| has(&partitions, &all.partition.name))
     {
-        let without_nodes = (nodes.is_empty() && !given.has("Node")).then(Vec::new);
+        let without_nodes =
+            (nodes.is_empty() && !given.has("Node") && !given.has("list-reasons")).then(Vec::new);
         nodes.retain(|node| {
-            has(&names, &node.names.concat()) && (has(&states, state(node).0) || has(&states, state(node).1))
+            has(&names, &node.names.concat())
+                && (has(&states, state(node).0) || has(&states, state(node).1))
+                && !given.has(if node.present { "dead" } else { "responding" })
+                && (!given.has("list-reasons") || reason(node).is_some())
         });
         for nodes in nodes.into_iter().map(|node| vec![node]).chain(without_nodes) {
             let alone = Nodes { partition: partition.clone(), nodes };
@@ -160,7 +187,7 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     let mut lines: Vec<Nodes> = lines.into_values().collect();
     for line in &mut lines {
         // A node may be in 2 partitions.
-        line.nodes.sort();
+        sort(&mut line.nodes);
         line.nodes.dedup();
     }
     if chosen.is_none() && !given.has("format") && !given.has("Format") {

@@ -1,9 +1,11 @@
 //! The environment of a script, and the part of it that differs between nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use crate::plan::{EXPORT_PREFIX, JobPlan, POSITION_VARIABLE};
+use grey_sbatch::values::host_list;
+
+use crate::plan::{EXPORT_PREFIX, INTERFACE_VARIABLES, JobPlan, POSITION_VARIABLE};
 use crate::queue::number;
 use crate::text::variable;
 
@@ -11,14 +13,26 @@ pub(super) type Variables = BTreeMap<String, String>;
 
 const CARDS: &str = "CUDA_VISIBLE_DEVICES";
 /// Variables that Grey gives every task. Those that size thread pools or name a rank would mislead programs of Slurm.
-const DEFAULTS: [&str; 5] = ["PATH", "HOME", "TMPDIR", "LANG", "TRACEPARENT"];
+pub(super) const DEFAULTS: [&str; 10] = [
+    "PATH",
+    "HOME",
+    "USER",
+    "LOGNAME",
+    "SHELL",
+    "TMPDIR",
+    "LANG",
+    "TRACEPARENT",
+    INTERFACE_VARIABLES[0].0,
+    INTERFACE_VARIABLES[1].0,
+];
 
 pub(super) fn count(name: &str) -> Option<u32> {
-    variable(name)?.parse().ok()
+    // A number of GPUs may follow their model.
+    variable(name)?.rsplit(':').next()?.parse().ok()
 }
 
 fn is_of_node(name: &str) -> bool {
-    name.starts_with("GREY_") || name.ends_with("_VISIBLE_DEVICES") || name == "SLURMD_NODENAME"
+    name.starts_with("GREY_") || name.ends_with("_VISIBLE_DEVICES") || name == "CUDA_DEVICE_ORDER"
 }
 
 /// A number for each node, such as `2(x3),1`.
@@ -48,11 +62,32 @@ pub(super) fn of_job(plan: &JobPlan, rank: u32, names: &[String]) -> Variables {
         own().filter_map(|(name, value)| Some((name.strip_prefix(EXPORT_PREFIX)?.to_owned(), value)));
     let mut variables: Variables = own().filter(|(name, _)| DEFAULTS.contains(&name.as_str())).collect();
     variables.extend(exported.filter(|(name, value)| name != "TMPDIR" || Path::new(value).is_dir()));
+    // The submitter's way to the cluster has no token here, and would win over the job's own.
+    if variable(grey_api::TASK_CONTEXT).is_some() {
+        variables.retain(|name, _| !name.starts_with("GREY_") || name == "GREY_CA");
+    }
     variables.extend(own().filter(|(name, _)| {
         !name.starts_with(EXPORT_PREFIX) && (is_of_node(name) || name.starts_with("SLURM_"))
     }));
     variables.insert("PWD".to_owned(), plan.workdir.clone());
-    variables.extend(names.get(rank as usize).map(|name| ("SLURMD_NODENAME".to_owned(), name.clone())));
+    let name = names.get(rank as usize).cloned().unwrap_or_default();
+    variables.insert("SLURMD_NODENAME".to_owned(), name.clone());
+    if plan.is_batch() {
+        variables
+            .extend([("HOSTNAME".to_owned(), name.clone()), ("ENVIRONMENT".to_owned(), "BATCH".to_owned())]);
+    }
+    // Open MPI names its shared memory after the host, so the ranks of 2 nodes there would overwrite each other's.
+    if variable("GREY_GANG_NAMES").is_some_and(|all| BTreeSet::from_iter(all.split(',')).len() < names.len())
+    {
+        variables.entry("OMPI_MCA_btl".to_owned()).or_insert_with(|| "self,tcp".to_owned());
+    }
+    let (each, has_tasks) = (count("SLURM_NTASKS_PER_NODE"), count("SLURM_NTASKS").is_some());
+    // `mpirun` starts as many ranks. Without a number of tasks, Slurm counts those for which the job has CPUs.
+    let tasks_on = |node| match each {
+        Some(each) => each,
+        None if has_tasks => plan.shape.tasks_on(node),
+        None => plan.cpus_on(node) / plan.shape.cpus_per_task.max(1),
+    };
     let (id, shape) =
         (number(&variable("GREY_TASK").unwrap_or_default()).saturating_sub(rank.into()), plan.shape);
     set(
@@ -60,12 +95,17 @@ pub(super) fn of_job(plan: &JobPlan, rank: u32, names: &[String]) -> Variables {
         [
             ("JOB_ID JOBID", &id),
             ("CLUSTER_NAME", &"grey"),
-            ("JOB_NODELIST NODELIST", &names.join(",")),
+            ("JOB_NODELIST NODELIST", &host_list(names)),
+            ("JOB_UID", &rustix::process::getuid().as_raw()),
+            ("JOB_GID", &rustix::process::getgid().as_raw()),
+            ("NODE_ALIASES", &"(null)"),
+            ("TOPOLOGY_ADDR", &name),
+            ("TOPOLOGY_ADDR_PATTERN", &"node"),
             ("JOB_NUM_NODES NNODES", &shape.nodes),
-            ("NODEID PROCID LOCALID GTIDS", &0),
-            ("CPUS_ON_NODE", &shape.cpus),
-            ("JOB_CPUS_PER_NODE", &per_node((0..shape.nodes).map(|_| shape.cpus))),
-            ("TASKS_PER_NODE", &per_node((0..shape.nodes).map(|node| shape.tasks_on(node)))),
+            ("NODEID PROCID LOCALID GTIDS PRIO_PROCESS", &0),
+            ("CPUS_ON_NODE", &plan.cpus_on(rank)),
+            ("JOB_CPUS_PER_NODE", &per_node((0..shape.nodes).map(|node| plan.cpus_on(node)))),
+            ("TASKS_PER_NODE", &per_node((0..shape.nodes).map(tasks_on))),
         ],
     );
     if let Some(cards) = variable("GREY_DEVICE_GPU") {
@@ -98,11 +138,21 @@ pub(super) fn move_to_node(variables: &mut Variables, own: &Variables, cards: Op
     let attempt = |variables: &Variables| Some(variables.get("GREY_OUT")?.rsplit_once('/')?.0.to_owned());
     if let Some((there, here)) = attempt(variables).zip(attempt(own)).filter(|(there, here)| there != here) {
         variables.values_mut().for_each(|value| *value = value.replace(&there, &here));
+        for (name, prefix) in INTERFACE_VARIABLES {
+            let default = |of: &Variables| Some(format!("{prefix}{}", of.get("GREY_GANG_INTERFACE")?));
+            if default(variables).is_some_and(|value| variables.get(name) == Some(&value)) {
+                variables.remove(name);
+                variables.extend(default(own).map(|value| (name.to_owned(), value)));
+            }
+        }
         variables.extend(
             own.iter()
                 .filter(|(name, _)| is_of_node(name))
                 .map(|(name, value)| (name.clone(), value.clone())),
         );
+    }
+    if let Some(name) = variables.get("SLURMD_NODENAME").cloned() {
+        set(variables, [("TOPOLOGY_ADDR", &name)]);
     }
     if let Some((cards, all)) = cards.zip(own.get(CARDS)) {
         let shown: Vec<&str> =

@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 
-use grey_api::JobCounts;
+use grey_api::{JobCounts, MappedUser};
 use grey_sbatch::Array;
 use serde::Deserialize;
 
@@ -20,12 +20,28 @@ pub(crate) struct Status {
     pub(crate) name: String,
     pub(crate) tenant: String,
     pub(crate) labels: Labels,
+    user: Option<MappedUser>,
     pub(crate) counts: JobCounts,
     first_task: String,
     tasks: u32,
     pub(crate) created_at_ms: u64,
     pub(crate) ended_at_ms: Option<u64>,
     pub(crate) awaited_jobs: Option<u64>,
+}
+
+impl Status {
+    /// The user as whom the job runs, or else the one whom its submitter has named.
+    pub(crate) fn user(&self) -> &str {
+        self.user.as_ref().map_or(&self.labels.user, |user| &user.name)
+    }
+
+    pub(crate) fn uid(&self) -> Option<u32> {
+        self.user.as_ref().map(|user| user.uid)
+    }
+
+    pub(crate) fn account(&self) -> &str {
+        self.labels.account.as_ref().unwrap_or(&self.tenant)
+    }
 }
 
 pub(crate) struct Job {

@@ -2,14 +2,23 @@
 
 use std::rc::Rc;
 
-use grey_api::TaskStatus;
+use grey_api::{StreamName, TaskStatus, calls};
 use grey_sbatch::ranges_text;
+use grey_sbatch::values::host_list;
 
 use super::job::Job;
 use super::state::State;
+use crate::cluster::Cluster;
+use crate::error::Result;
 use crate::plan::{JobPlan, Program};
+use crate::text::distinct_names;
 use crate::text::pattern::file_name;
 use crate::text::time::now_ms;
+
+/// The most bytes of a runner's messages that explain a failure.
+const MAX_COMPLAINT_BYTES: usize = 4_096;
+/// Slurm's exit code of a job that could not start.
+const LAUNCH_FAILURE: (u8, u8) = (0, 53);
 
 #[derive(Clone)]
 pub(crate) struct Row {
@@ -26,10 +35,12 @@ pub(crate) struct Row {
     pub(crate) hosts: Vec<String>,
     /// Grey's own explanation of the state.
     pub(crate) because: Option<String>,
+    /// The task whose runner has failed, and has told why.
+    complaining_task: Option<String>,
 }
 
 impl Row {
-    pub(super) fn waiting(job: &Rc<Job>, positions: Vec<u32>) -> Row {
+    pub(crate) fn waiting(job: &Rc<Job>, positions: Vec<u32>) -> Row {
         Row {
             job: job.clone(),
             positions,
@@ -41,6 +52,7 @@ impl Row {
             peak_memory_bytes: 0,
             hosts: Vec::new(),
             because: None,
+            complaining_task: None,
         }
     }
 
@@ -53,6 +65,10 @@ impl Row {
             row.elapsed_ms = tasks.iter().filter_map(|task| task.running_ms).max().unwrap_or(0);
             row.started_at_ms = Some(now_ms().saturating_sub(row.elapsed_ms));
             row.hosts = tasks.iter().filter_map(|task| task.node.clone()).collect();
+        }
+        // A cancelled attempt leaves no result.
+        if state == State::Cancelled && tasks.iter().any(|task| task.attempt > 0) {
+            row.exit = (0, 15);
         }
         for result in tasks.iter().filter_map(TaskStatus::last_result).filter(|_| state.has_ended()) {
             if row.started_at_ms.is_none() {
@@ -69,7 +85,56 @@ impl Row {
             row.peak_memory_bytes = row.peak_memory_bytes.max(result.peak_memory_bytes);
             row.hosts.extend(result.node.clone());
         }
+        // A script writes to its own files, so the task's standard error has only the words of the runner.
+        if state == State::Failed && job.plan.get().is_some_and(|plan| plan.is_batch()) {
+            let has_complained = |task: &&TaskStatus| {
+                task.last_result().is_some_and(|result| result.exit_code == 1 && result.stderr.size_bytes > 0)
+            };
+            row.complaining_task = tasks.iter().find(has_complained).map(|task| task.id.clone());
+            if row.complaining_task.is_some() {
+                row.exit = LAUNCH_FAILURE;
+            }
+        }
         row
+    }
+
+    /// The reason for the state. For a job that could not start, such as one that cannot write its log, it asks the cluster.
+    pub(crate) fn explanation(&self, cluster: &Cluster) -> Option<String> {
+        let Some(task) = &self.complaining_task else { return self.because.clone() };
+        let read = cluster.block_on(async {
+            let mut body =
+                cluster.client.follow(calls::get_task_logs(task).stream(StreamName::Stderr)).await?;
+            let mut bytes = Vec::new();
+            while bytes.len() < MAX_COMPLAINT_BYTES
+                && let Some(piece) = body.next().await?
+            {
+                bytes.extend(piece.iter().take(MAX_COMPLAINT_BYTES));
+            }
+            Result::Ok(String::from_utf8_lossy(&bytes).replace("slurmstepd: error: ", ""))
+        });
+        let Ok(complaint) = read else {
+            return Some(format!("the job could not start; see `grey task logs {task}`"));
+        };
+        let advice = match complaint.contains("Permission denied") && self.job.status.uid().is_none() {
+            true => "; jobs run as your Unix user only after an operator's `grey user map`",
+            false => "",
+        };
+        Some(complaint.trim().replace(char::is_control, " ") + advice)
+    }
+
+    pub(crate) fn node_list(&self) -> String {
+        host_list(&distinct_names(self.hosts.clone()))
+    }
+
+    /// The GPUs of the whole job, once its plan was read.
+    pub(crate) fn gpus(&self) -> u64 {
+        self.job.plan.get().map_or(0, |plan| u64::from(plan.shape.gpus) * self.job.nodes)
+    }
+
+    /// Its resources as Slurm lists them, with this text for its memory.
+    pub(crate) fn resources(&self, memory: &str) -> String {
+        let gpus = if self.gpus() > 0 { format!("gres/gpu={},", self.gpus()) } else { String::new() };
+        format!("cpu={},{gpus}mem={memory},node={}", self.cpus(), self.job.nodes)
     }
 
     /// A row for each of its elements.
@@ -129,7 +194,8 @@ impl Row {
     }
 
     pub(crate) fn cpus(&self) -> u64 {
-        self.job.cpus * self.job.nodes
+        let labelled = self.job.status.labels.cpus.as_ref().and_then(|total| total.parse().ok());
+        labelled.unwrap_or(self.job.cpus * self.job.nodes)
     }
 
     pub(crate) fn reason(&self) -> &'static str {
@@ -142,6 +208,7 @@ impl Row {
                 "JobArrayTaskLimit"
             }
             State::Pending => "Resources",
+            State::Failed if self.complaining_task.is_some() => "JobLaunchFailure",
             State::Failed => "NonZeroExitCode",
             State::Timeout => "TimeLimit",
             State::NodeFail => "NodeDown",
@@ -158,7 +225,7 @@ impl Row {
     pub(crate) fn command(&self) -> String {
         self.planned("(null)", |plan| match &plan.program {
             Program::Script(path, _) => Some(path.clone()).filter(|path| !path.is_empty()),
-            Program::Wrap(_) | Program::Srun(_) => None,
+            _ => None,
         })
     }
 
@@ -172,7 +239,8 @@ impl Row {
                 "SLURM_ARRAY_JOB_ID" => Some(self.job.id.to_string()),
                 "SLURM_ARRAY_TASK_ID" => self.indexes().filter(|_| self.positions.len() == 1),
                 "SLURM_JOB_NAME" => Some(self.job.status.name.clone()),
-                "SLURM_JOB_USER" => Some(self.job.status.labels.user.clone()),
+                "SLURM_JOB_USER" => Some(self.job.status.user().to_owned()),
+                "SLURMD_NODENAME" => self.hosts.first().cloned(),
                 _ => None,
             });
             Some(std::path::Path::new(&plan.workdir).join(name).display().to_string())

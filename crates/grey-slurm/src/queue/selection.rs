@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{TaskStatus, WaitingTasks, calls};
-use grey_sbatch::{Array, Parsed};
+use grey_sbatch::{Array, Parsed, values};
 use serde::Deserialize;
 
 use super::job::{Job, Status, number};
@@ -41,6 +41,8 @@ pub(crate) struct Selection {
     pub(crate) names: Vec<String>,
     pub(crate) accounts: Vec<String>,
     pub(crate) partitions: Vec<String>,
+    /// Names of workers. Like `states`, they select only among rows.
+    pub(crate) nodes: Vec<String>,
     pub(crate) states: Option<Vec<State>>,
     pub(crate) span: Span,
     /// Whether the rows show more than the labels of a job have.
@@ -58,17 +60,35 @@ struct Page {
 
 impl Selection {
     /// The filters that the commands share.
-    pub(crate) fn of(given: &Parsed, ids: Vec<String>) -> Result<Selection> {
-        let mut users = given.list("users");
-        users.extend(given.has("me").then(user_name));
-        let [names, accounts, partitions, states] =
-            ["names", "accounts", "partitions", "states"].map(|name| given.list(name));
+    pub(crate) fn of(given: &Parsed, ids: Vec<String>, cluster: &Cluster) -> Result<Selection> {
+        let [mut users, names, mut accounts, partitions, states] =
+            ["users", "names", "accounts", "partitions", "states"].map(|name| given.list(name));
+        // Clients name the user of their own process, whose jobs may run under another name.
+        let own = [user_name(), rustix::process::getuid().as_raw().to_string()];
+        if given.has("me") || users.iter().any(|user| own.contains(user)) {
+            users.retain(|user| !own.contains(user));
+            users.push(cluster.mapped_user()?.unwrap_or_else(user_name));
+        }
+        if !accounts.is_empty() {
+            let tenants = cluster.call(calls::list_tenants())?.tenants;
+            for account in &mut accounts {
+                if let Some(tenant) = tenants.iter().find(|tenant| tenant.is_called(account)) {
+                    account.clone_from(&tenant.name);
+                }
+            }
+        }
+        let nodes = given.get("nodelist").map(|list| {
+            values::hosts(&list.value)
+                .filter(|names| !names.is_empty())
+                .ok_or_else(|| list.invalid("names of nodes"))
+        });
         Ok(Selection {
             ids,
             users,
             names,
             accounts,
             partitions,
+            nodes: nodes.transpose()?.unwrap_or_default(),
             states: State::named(&states)?,
             ..Selection::default()
         })
@@ -79,9 +99,10 @@ impl Selection {
         Selection { ids: vec![id.to_string()], span: Span::Since(0), ..Selection::default() }
     }
 
-    fn matches(&self, Status { name, tenant, labels, .. }: &Status) -> bool {
+    fn matches(&self, status @ Status { name, tenant, labels, .. }: &Status) -> bool {
         let has = |list: &[String], value: &str| list.is_empty() || list.iter().any(|one| one == value);
-        has(&self.users, &labels.user)
+        (has(&self.users, status.user())
+            || status.uid().is_some_and(|uid| has(&self.users, &uid.to_string())))
             && has(&self.names, name)
             && has(&self.accounts, tenant)
             && has(&self.partitions, labels.partition())
@@ -99,6 +120,7 @@ impl Selection {
 
     async fn listed(&self, cluster: &Cluster) -> Result<Vec<Selected>> {
         let label = only(&self.users)
+            .filter(|user| user.parse::<u32>().is_err())
             .map_or_else(|| Labels::USER.to_owned(), |user| format!("{}={user}", Labels::USER));
         let jobs =
             calls::list_jobs().limit(PAGE).label(label.as_str()).name(only(&self.names)).read_as::<Page>();
@@ -154,6 +176,8 @@ impl Selection {
         rows.extend(cluster.block_on(read.try_concat())?);
         rows.retain(|row| self.span != Span::Live || !row.state.has_ended());
         rows.retain(|row| self.states.as_ref().is_none_or(|states| states.contains(&row.state)));
+        let nodes = BTreeSet::from_iter(&self.nodes);
+        rows.retain(|row| nodes.is_empty() || row.hosts.iter().any(|host| nodes.contains(host)));
         rows.sort_by_cached_key(|row| (row.job.id, row.positions.first().copied()));
         Ok(rows)
     }

@@ -3,17 +3,19 @@
 use std::path::{Component, PathBuf};
 
 use grey_api::{
-    BlobRequest, ConstraintsRequest, InputRequest, JobCreated, JobRequest, RetriesRequest, TaskRequest, calls,
+    BlobRequest, Capacity, ErrorCode, InputRequest, JobCreated, JobRequest, RetriesRequest, TaskRequest,
+    calls,
 };
 use grey_request::limits;
 use grey_sbatch::{Condition, JobOptions};
 use rustix::fs::Mode;
 
-use super::environment;
 use super::placement::{Placement, place};
+use super::{environment, partitions};
 use crate::cluster::Cluster;
-use crate::error::{Result, io, refuse};
+use crate::error::{Result, SlurmError, io, refuse};
 use crate::inside::random_key;
+use crate::limits::Limits;
 use crate::plan::{
     JobPlan, KEY_VARIABLE, KILL_WAIT_SECONDS, Labels, POSITION_VARIABLE, Program, SCRIPT, Streams,
 };
@@ -49,27 +51,28 @@ fn umask() -> u16 {
 
 fn task(options: &JobOptions, plan: &JobPlan, placement: &Placement) -> TaskRequest {
     let (shape, may_requeue) = (plan.shape, options.may_requeue.unwrap_or(true));
-    let limit_seconds = if plan.minutes == 0 { limits::TIMEOUT_MS / 1_000 } else { plan.minutes * 60 };
+    // The limit of a partition need not be whole minutes.
+    let most_ms = placement.partition.max_timeout_ms.unwrap_or(limits::TIMEOUT_MS);
+    let limit_ms = if plan.minutes == 0 { most_ms } else { most_ms.min(plan.minutes * 60_000) };
+    let limit_seconds = limit_ms / 1_000;
     let before_seconds = plan.warning.map(|warning| match u64::from(warning.before_seconds) {
         before if before < limit_seconds => before.max(1),
-        _ => limit_seconds - EARLY_WARNING_SECONDS,
+        _ => limit_seconds.saturating_sub(EARLY_WARNING_SECONDS).max(1),
     });
     TaskRequest {
-        command: plan.command(),
+        command: plan.command(placement.is_guarded),
+        channel: matches!(plan.program, Program::Terminal(_)),
         workdir: Some(plan.workdir.clone()),
-        cpu_millicores: Some(u64::from(shape.cpus) * 1_000),
+        cpu_millicores: Some(placement.cpu_millicores),
         memory_bytes: shape.memory_mib.map(|size| size.saturating_mul(1 << 20)),
         disk_bytes: options.disk_mib.map(|size| size.saturating_mul(1 << 20)),
         gpu_milli: (shape.gpus > 0).then(|| u64::from(shape.gpus) * 1_000),
         gpu_model: options.gpu_model.clone().filter(|_| shape.gpus > 0),
         devices: options.devices.clone(),
-        constraints: Some(ConstraintsRequest {
-            labels: placement.labels.clone(),
-            ..ConstraintsRequest::default()
-        }),
+        constraints: Some(placement.constraints.clone()),
         gang: (shape.nodes > 1).then_some(shape.nodes),
         priority: options.nice.and_then(|nice| PRIORITY.saturating_sub(nice).clamp(0, 255).try_into().ok()),
-        timeout_ms: Some(limit_seconds * 1_000),
+        timeout_ms: Some(limit_ms),
         warn_before_ms: before_seconds.map(|seconds| seconds * 1_000),
         stop_grace_ms: Some(KILL_WAIT_SECONDS * 1_000),
         requeue: may_requeue,
@@ -97,7 +100,12 @@ fn elements(task: TaskRequest, plan: &JobPlan) -> Result<Vec<TaskRequest>> {
     }
 }
 
-fn add_dependencies(cluster: &Cluster, options: &JobOptions, request: &mut JobRequest) -> Result<()> {
+fn add_dependencies(
+    cluster: &Cluster,
+    options: &JobOptions,
+    user: String,
+    request: &mut JobRequest,
+) -> Result<()> {
     for (condition, id) in &options.dependencies {
         let job = match Selection::of_id(id).jobs(cluster)?.pop() {
             Some((job, None)) => job.status.id.clone(),
@@ -114,13 +122,46 @@ fn add_dependencies(cluster: &Cluster, options: &JobOptions, request: &mut JobRe
     }
     if options.is_singleton {
         let (users, names, accounts) =
-            (vec![user_name()], vec![request.name.clone()], request.tenant.as_slice().to_vec());
+            (vec![user], vec![request.name.clone()], request.tenant.as_slice().to_vec());
         let earlier = Selection { users, names, accounts, ..Selection::default() }.jobs(cluster)?;
         // In a longer chain, the newest ones wait for the others.
         let room = limits::AFTER_JOBS.saturating_sub(options.dependencies.len());
         request.after_any.extend(earlier.iter().rev().take(room).map(|(job, _)| job.status.id.clone()));
     }
     Ok(())
+}
+
+/// The ways in which Grey treats the options differently from Slurm.
+fn notes(options: &JobOptions, plan: &JobPlan) -> impl Iterator<Item = String> {
+    let logs = plan.streams.output.iter().chain(&plan.streams.error);
+    let mut directories = logs.filter_map(|pattern| Some(pattern.rsplit_once('/')?.0));
+    let workdir = std::path::Path::new(&plan.workdir);
+    let missing = directories.find(|directory| matches!(workdir.join(directory).try_exists(), Ok(false)));
+    let notes = [
+        (!options.ignored.is_empty()).then(|| format!("Grey ignores --{}", options.ignored.join(", --"))),
+        options.shards.map(|_| "Grey reserves a whole GPU for --gres=shard".to_owned()),
+        options
+            .has("workdir")
+            .then(|| "Grey takes --workdir as --chdir, as early versions of Slurm did".to_owned()),
+        missing
+            .map(|directory| format!("Grey creates the directory {directory} for the log if it is missing")),
+    ];
+    notes.into_iter().flatten()
+}
+
+fn capacity_of_account(cluster: &Cluster, account: Option<&str>) -> Result<Capacity> {
+    let invalid = [ErrorCode::UnknownTenant, ErrorCode::Forbidden];
+    match (cluster.capacity(account), account) {
+        (Err(SlurmError::Cluster(error)), Some(name))
+            if error.problem().is_some_and(|problem| invalid.contains(&problem.code)) =>
+        {
+            refuse(format!(
+                "Batch job submission failed: Invalid account or account/partition combination specified: \
+                 --account={name}: {error}; `sacctmgr list account` lists yours"
+            ))
+        }
+        (capacity, _) => capacity,
+    }
 }
 
 impl Submission {
@@ -132,15 +173,14 @@ impl Submission {
         name: &str,
         (program, streams): (Program, Streams),
     ) -> Result<Submission> {
-        let minutes = options.seconds.unwrap_or(0).div_ceil(60);
-        if minutes > limits::TIMEOUT_MS / 60_000 {
-            return refuse(format!(
-                "Requested time limit is invalid: the limit is {} days",
-                limits::TIMEOUT_MS / 86_400_000
-            ));
-        }
-        let capacity = cluster.capacity(options.text("account"))?;
-        let placement = place(options, &capacity)?;
+        let account = options.text("account").filter(|name| !name.is_empty());
+        let capacity = capacity_of_account(cluster, account)?;
+        cluster.client.act_for(account);
+        let alias = account.map(str::to_ascii_lowercase).filter(|alias| *alias != capacity.tenant);
+        let (logs_in, soft_limits) =
+            (program.is_batch() && environment::logs_in(options), Limits::of(options)?);
+        let is_new_kind = !program.is_batch() && !matches!(program, Program::Srun(_));
+        let mut placement = place(options, &capacity, is_new_kind || logs_in || soft_limits.are_relied_on())?;
         let current = std::env::current_dir().map_err(io("find", "the current directory"))?;
         let text = |name| options.text(name).map(str::to_owned);
         let plan = JobPlan {
@@ -148,27 +188,39 @@ impl Submission {
             workdir: workdir(options, &current)?,
             shape: placement.shape,
             array: options.array.clone(),
-            minutes,
+            minutes: partitions::minutes(options, &placement.partition),
             warning: options.warning,
             streams,
             appends: options.appends == Some(true),
             umask: umask(),
             comment: text("comment"),
             dependency: text("dependency"),
+            least_cpus: Some(placement.least_cpus),
+            logs_in,
+            has_unasked_gpus: options.gpus.is_none() && placement.shape.gpus > 0,
+            limits: soft_limits,
         };
-        let (name, user) = (options.text("job-name").unwrap_or(name), user_name());
+        let name = options.text("job-name").unwrap_or(name);
+        let user = capacity.user.as_ref().map_or_else(user_name, |user| user.name.clone());
         let mut task = task(options, &plan, &placement);
         let variables = [
             ("JOB_NAME", name.to_owned()),
             ("JOB_USER", user.clone()),
-            ("JOB_ACCOUNT", capacity.tenant.clone()),
-            ("JOB_PARTITION", placement.partition.clone()),
+            ("JOB_ACCOUNT", alias.as_ref().unwrap_or(&capacity.tenant).clone()),
+            ("JOB_PARTITION", placement.partition.name.clone()),
             ("SUBMIT_DIR", current.display().to_string()),
             ("SUBMIT_HOST", host_name()),
         ];
         let variables = variables.into_iter().chain(environment::of_options(options, &plan.shape));
         task.env = variables.map(|(name, value)| (format!("SLURM_{name}"), value)).collect();
-        task.secret_env = environment::secret_env(options, cluster.token.as_deref());
+        task.secret_env = environment::secret_env(
+            options,
+            cluster.token.as_deref(),
+            capacity.user.is_some(),
+            plan.is_batch(),
+        );
+        task.env.extend(logs_in.then(|| ("SLURM_GET_USER_ENV".to_owned(), "1".to_owned())));
+        task.api_access = capacity.api_access;
         if task.gang.is_some() {
             task.secret_env.insert(KEY_VARIABLE.to_owned(), random_key()?);
         }
@@ -176,7 +228,7 @@ impl Submission {
         let mut request = JobRequest {
             name: name.get(..name.floor_char_boundary(limits::NAME_BYTES)).unwrap_or_default().to_owned(),
             tenant: Some(capacity.tenant),
-            labels: Labels::of(&plan, &user, &placement.partition),
+            labels: Labels::of(&plan, &user, &placement.partition.name, alias),
             parallel: plan
                 .array
                 .as_ref()
@@ -185,13 +237,11 @@ impl Submission {
             tasks: elements(task, &plan)?,
             ..JobRequest::default()
         };
-        add_dependencies(cluster, options, &mut request)?;
-        placement
-            .warning
-            .iter()
-            .for_each(|reason| note(&format!("{tool}: warning: the job waits for a new worker: {reason}")));
-        if !options.ignored.is_empty() && !options.has("quiet") {
-            note(&format!("{tool}: note: Grey ignores --{}", options.ignored.join(", --")));
+        add_dependencies(cluster, options, user, &mut request)?;
+        placement.warnings.iter().for_each(|warning| note(&format!("{tool}: warning: {warning}")));
+        placement.notes.extend(notes(options, &plan));
+        if !options.has("quiet") {
+            placement.notes.iter().for_each(|line| note(&format!("{tool}: note: {line}")));
         }
         Ok(Submission(request))
     }

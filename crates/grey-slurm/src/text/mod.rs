@@ -4,6 +4,7 @@ pub(crate) mod pattern;
 pub(crate) mod table;
 pub(crate) mod time;
 
+use std::collections::BTreeMap;
 use std::io::{ErrorKind, Write};
 
 use crate::error::{Result, io};
@@ -40,7 +41,18 @@ pub(crate) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// The name of the Unix user. It is only a label of jobs, and gives no rights.
+/// The names of nodes on these workers. The second node on `n1` is `n1-share2`: Open MPI takes only valid names of hosts.
+pub(crate) fn distinct_names(workers: Vec<String>) -> Vec<String> {
+    let mut seen = BTreeMap::new();
+    let name = |worker: String| match seen.entry(worker.clone()).and_modify(|times| *times += 1).or_insert(1)
+    {
+        1 => worker,
+        times => format!("{}-share{times}", worker.split('.').next().unwrap_or_default()),
+    };
+    workers.into_iter().map(name).collect()
+}
+
+/// The name of this process's user. It is only a label of jobs, and gives no rights.
 pub(crate) fn user_name() -> String {
     let id = rustix::process::getuid().as_raw().to_string();
     let listed = || {
