@@ -19,6 +19,7 @@ mod engine;
 mod health;
 mod identities;
 mod mutate;
+mod pmi;
 mod proofs;
 mod rows;
 mod shell;
@@ -83,6 +84,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "snapshot", run: store::snapshot, corpus: store::snapshot_corpus, runs: 200 },
     Target { name: "archives", run: archives::archives, corpus: archives::corpus, runs: 300 },
     Target { name: "health", run: health::sequence, corpus: health::corpus, runs: 400 },
+    Target { name: "pmi", run: pmi::requests, corpus: pmi::corpus, runs: 800 },
 ];
 
 /// Runs a target, by its name.

@@ -119,6 +119,7 @@ targets![
     snapshot,
     archives,
     health,
+    pmi,
 ];
 
 #[test]

@@ -72,6 +72,10 @@ impl Connection {
         let pipes = channel.0.async_io(Interest::READABLE, receive).await?;
         let [input, output] =
             <[OwnedFd; 2]>::try_from(pipes).map_err(|_| io::Error::other("the channel is closed"))?;
+        Connection::over(input, output)
+    }
+
+    pub fn over(input: OwnedFd, output: OwnedFd) -> io::Result<Connection> {
         let (input, output) = (Stream::new(input)?, Stream::new(output)?);
         Ok(Connection { input, output, frames: ExecFrames::default(), unsent: Vec::new() })
     }

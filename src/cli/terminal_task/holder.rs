@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{self, StreamExt};
 use grey_api::{ExecEnd, ExecFrame};
+use grey_slurm::{JOB_TERMINAL_ARGUMENT, STEP_TERMINAL_ARGUMENT};
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
@@ -39,8 +40,10 @@ pub fn run_if_requested(words: &[OsString]) -> Option<u8> {
     if argument == SESSION_ARGUMENT {
         return Some(begin_session(command));
     }
-    (argument == ARGUMENT).then(|| {
-        let mut holder = Holder::new(binary, command);
+    let owners =
+        [(ARGUMENT, Owner::Task), (JOB_TERMINAL_ARGUMENT, Owner::Job), (STEP_TERMINAL_ARGUMENT, Owner::Step)];
+    owners.into_iter().find(|(name, _)| argument == name).map(|(_, owner)| {
+        let mut holder = Holder::new(owner, binary, command);
         let held = block_on(async move {
             holder.hold().await.map_err(|error| CliError::io("provide", "a terminal", &error))
         });
@@ -51,7 +54,17 @@ pub fn run_if_requested(words: &[OsString]) -> Option<u8> {
     })
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Owner {
+    Task,
+    /// A job of `salloc` or `srun`. It hangs up when it is told to stop, because shells ignore `SIGTERM`.
+    Job,
+    /// A step within a job of Slurm. It also hangs up without its only client, which is at standard input and output.
+    Step,
+}
+
 struct Holder<'a> {
+    owner: Owner,
     binary: &'a OsStr,
     command: &'a [OsString],
     /// It starts when the first client has told the size of its terminal.
@@ -77,8 +90,9 @@ fn status_after(signal: Signal) -> u8 {
 }
 
 impl<'a> Holder<'a> {
-    fn new(binary: &'a OsStr, command: &'a [OsString]) -> Holder<'a> {
+    fn new(owner: Owner, binary: &'a OsStr, command: &'a [OsString]) -> Holder<'a> {
         Holder {
+            owner,
             binary,
             command,
             program: None,
@@ -94,7 +108,11 @@ impl<'a> Holder<'a> {
     async fn hold(&mut self) -> io::Result<u8> {
         let linger_ms = std::env::var(LINGER_VARIABLE).ok().and_then(|text| text.parse().ok());
         let linger_ms = linger_ms.unwrap_or(DEFAULT_LINGER_MS);
-        let channel = Stream::new(io::stdin().as_fd().try_clone_to_owned()?)?;
+        let mut channel = Some(io::stdin().as_fd().try_clone_to_owned()?);
+        if let Some(input) = channel.take_if(|_| self.owner == Owner::Step) {
+            self.welcome(Connection::over(input, io::stdout().as_fd().try_clone_to_owned()?)?);
+        }
+        let channel = channel.map(Stream::new).transpose()?;
         let mut signals = stream::SelectAll::new();
         for kind in SIGNALS {
             let mut coming = signal(SignalKind::from_raw(kind.as_raw()))?;
@@ -104,6 +122,9 @@ impl<'a> Holder<'a> {
             // A client closes its connection when it has all output.
             if let Some(exit_status) = self.exit_status.filter(|_| self.client.is_none()) {
                 return self.log_unseen().map(|()| exit_status);
+            }
+            if channel.is_none() && self.client.is_none() {
+                return self.hang_up(Signal::HUP).await;
             }
             let patience = match (&self.client, &self.program) {
                 (Some(_), _) => SILENCE_TIMEOUT,
@@ -115,7 +136,7 @@ impl<'a> Holder<'a> {
             let is_busy = self.client.as_ref().is_some_and(Connection::is_busy);
             let may_type = self.typed.len() < MAX_WAITING_BYTES;
             tokio::select! {
-                client = Connection::accept(&channel), if runs => self.welcome(client?),
+                Some(client) = OptionFuture::from(channel.as_ref().map(Connection::accept)), if runs => self.welcome(client?),
                 Some(frame) = OptionFuture::from(self.client.as_mut().map(|client| client.advance(may_type))) => {
                     match frame {
                         Ok(frame) => frame.map_or(Ok(()), |frame| self.obey(frame))?,
@@ -126,6 +147,10 @@ impl<'a> Holder<'a> {
                 Some(written) = OptionFuture::from(terminal.map(|to| to.write_from(&mut self.typed))) => written?,
                 Some(kind) = signals.next(), if runs => match &self.program {
                     Some(_) if kind == Signal::CHILD => self.notice_exit()?,
+                    Some(program) if self.owner != Owner::Task && [Signal::TERM, Signal::HUP].contains(&kind) => {
+                        program.signal(kind);
+                        return self.hang_up(kind).await;
+                    }
                     Some(program) => {
                         program.signal(kind);
                         // The worker may kill this process next.
@@ -133,7 +158,7 @@ impl<'a> Holder<'a> {
                     }
                     None => return Ok(status_after(kind)),
                 },
-                () = sleep_until(self.last_contact + patience) => if self.client.take().is_none() {
+                () = sleep_until(self.last_contact + patience), if channel.is_some() => if self.client.take().is_none() {
                     break;
                 },
             }
@@ -143,8 +168,13 @@ impl<'a> Holder<'a> {
             "grey: the terminal was closed, because nobody was attached for {}",
             units::shown_span(linger_ms)
         );
+        self.hang_up(Signal::HUP).await
+    }
+
+    async fn hang_up(&mut self, cause: Signal) -> io::Result<u8> {
+        let logged = self.log_unseen();
         OptionFuture::from(self.program.take().map(Program::hang_up)).await;
-        Ok(status_after(Signal::HUP))
+        logged.map(|()| status_after(cause))
     }
 
     fn welcome(&mut self, client: Connection) {

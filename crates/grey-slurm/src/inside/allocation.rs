@@ -1,12 +1,23 @@
 //! The processors and cards of a job, which its steps share. A step waits until it fits.
 
-use grey_sbatch::{Gpus, Shape};
-use serde::{Deserialize, Serialize};
+use grey_sbatch::Gpus;
+use serde::{Deserialize, Deserializer, Serialize};
+
+/// The most tasks of a step on a node whose CPUs they share: Slurm's `MaxTasksPerNode`.
+const MAX_OVERCOMMITTED_TASKS: u32 = 512;
+
+/// Reads the last field of a message, which version 0.3.0 does not send.
+pub(super) fn or_default<'a, T: Deserialize<'a> + Default, D: Deserializer<'a>>(
+    rest: D,
+) -> Result<T, D::Error> {
+    Ok(T::deserialize(rest).unwrap_or_default())
+}
 
 /// The needs of a step.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct StepSize {
     pub(super) tasks: u32,
+    /// 0 with `--overcommit`.
     pub(super) cpus_per_task: u32,
     /// Without it, the step reserves no card and sees all.
     pub(super) gpus: Option<Gpus>,
@@ -16,6 +27,18 @@ pub(super) struct StepSize {
     pub(super) candidates: Vec<usize>,
     /// Whether it shares its room with other steps.
     pub(super) overlaps: bool,
+    #[serde(deserialize_with = "or_default")]
+    pub(super) wishes: Wishes,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Wishes {
+    /// The positions of the nodes that must get a task.
+    pub(super) required: Vec<usize>,
+    /// The ranks that each node gets in turn. Without it, a node's ranks follow each other.
+    pub(super) plane: Option<usize>,
+    /// The time after which the step gives up waiting for room.
+    pub(super) patience_seconds: Option<u32>,
 }
 
 /// The room of 1 task.
@@ -26,14 +49,26 @@ pub(super) struct Slot {
 }
 
 /// The free processors and cards of each node.
+#[derive(Clone)]
 pub(super) struct Allocation(Vec<(u32, Vec<u32>)>);
 
+/// Shares tasks among nodes with some room: 1 for each, and then up to the next multiple of `plane` in turn.
+fn deal(nodes: &[(usize, usize)], tasks: usize, plane: usize) -> Vec<usize> {
+    let places = nodes
+        .iter()
+        .flat_map(|(node, room)| (0..tasks.min(*room)).map(move |place| (place > 0, place / plane, *node)));
+    let mut places: Vec<(bool, usize, usize)> = places.collect();
+    places.sort_unstable();
+    places.into_iter().take(tasks).map(|(_, _, node)| node).collect()
+}
+
 impl Allocation {
-    pub(super) fn of(shape: &Shape) -> Allocation {
-        Allocation((0..shape.nodes).map(|_| (shape.cpus, (0..shape.gpus).collect())).collect())
+    /// For nodes with these numbers of CPUs.
+    pub(super) fn of(cpus: impl Iterator<Item = u32>, gpus: u32) -> Allocation {
+        Allocation(cpus.map(|cpus| (cpus, (0..gpus).collect())).collect())
     }
 
-    /// Takes room for all tasks of a step, spread evenly and numbered in blocks, or takes nothing.
+    /// Takes room for all tasks of a step, in the order of their ranks, or takes nothing.
     pub(super) fn take(&mut self, step: &StepSize) -> Option<Vec<Slot>> {
         let spread = step.nodes.unwrap_or(step.tasks.min(step.candidates.len().try_into().ok()?)).max(1);
         let (shared_cards, own_cards) = match step.gpus {
@@ -48,31 +83,34 @@ impl Allocation {
                 .len()
                 .checked_div(own_cards)
                 .unwrap_or(usize::MAX)
-                .min(cpus.checked_div(step.cpus_per_task)? as usize);
+                .min(cpus.checked_div(step.cpus_per_task).unwrap_or(MAX_OVERCOMMITTED_TASKS) as usize);
             (tasks > 0).then_some((*node, tasks))
         };
         let mut nodes: Vec<(usize, usize)> = step.candidates.iter().filter_map(room).collect();
-        nodes.sort_by_key(|(_, room)| std::cmp::Reverse(*room));
+        let (required, plane) = (&step.wishes.required, step.wishes.plane.filter(|plane| *plane > 0));
+        nodes.sort_by_cached_key(|(node, room)| (!required.contains(node), std::cmp::Reverse(*room)));
         nodes.truncate(spread as usize);
-        let rounds =
-            (0..nodes.first()?.1).flat_map(|round| nodes.iter().filter(move |(_, room)| *room > round));
-        let mut chosen: Vec<usize> = rounds.map(|(node, _)| *node).take(step.tasks as usize).collect();
-        if chosen.len() < step.tasks as usize || (step.nodes.is_some() && nodes.len() < spread as usize) {
+        let mut chosen = deal(&nodes, step.tasks as usize, plane.unwrap_or(1));
+        chosen.sort_unstable();
+        if chosen.len() < step.tasks as usize
+            || (step.nodes.is_some() && nodes.len() < spread as usize)
+            || required.iter().any(|node| chosen.binary_search(node).is_err())
+        {
             return None;
         }
-        chosen.sort_unstable();
         let mut slots = Vec::new();
         for tasks in chosen.chunk_by(usize::eq) {
             let (cpus, cards) = self.0.get_mut(*tasks.first()?)?;
             let shared: Vec<u32> = cards.drain(..shared_cards).collect();
-            for node in tasks {
+            for (local, node) in tasks.iter().enumerate() {
                 *cpus -= step.cpus_per_task;
                 let cards =
                     step.gpus.map(|_| shared.iter().copied().chain(cards.drain(..own_cards)).collect());
-                slots.push(Slot { node: *node, cards });
+                slots.push((plane.map(|plane| local / plane), Slot { node: *node, cards }));
             }
         }
-        Some(slots)
+        slots.sort_by_key(|(turn, _)| *turn);
+        Some(slots.into_iter().map(|(_, slot)| slot).collect())
     }
 
     pub(super) fn give_back(&mut self, step: &StepSize, slots: &[Slot]) {
@@ -91,15 +129,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn size_from_an_earlier_version_has_no_wishes() {
+        let size: StepSize = postcard::from_bytes(&[3, 1, 0, 0, 2, 0, 1, 1]).unwrap();
+        assert_eq!(
+            (size.tasks, size.candidates, size.overlaps, size.wishes.plane),
+            (3, vec![0, 1], true, None)
+        );
+    }
+
+    #[test]
     fn steps_get_blocks_of_tasks_and_their_own_cards_until_the_job_is_full() {
-        let mut free = Allocation::of(&Shape {
-            nodes: 2,
-            tasks: 4,
-            cpus_per_task: 2,
-            cpus: 4,
-            memory_mib: None,
-            gpus: 2,
-        });
+        let mut free = Allocation::of([4, 4].into_iter(), 2);
         let step = |tasks| StepSize {
             tasks,
             cpus_per_task: 1,
@@ -107,6 +147,7 @@ mod tests {
             nodes: None,
             candidates: vec![0, 1],
             overlaps: false,
+            wishes: Wishes::default(),
         };
         let shown = |slots: &[Slot]| {
             slots.iter().map(|slot| (slot.node, slot.cards.clone().unwrap()[0])).collect::<Vec<_>>()

@@ -9,8 +9,9 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
-use super::allocation::{Slot, StepSize};
+use super::allocation::{Slot, StepSize, or_default};
 use crate::error::{self, Result, refuse};
+use crate::limits::Limits;
 use crate::plan::Streams;
 use crate::text::variable;
 
@@ -67,8 +68,21 @@ pub(super) struct Launch {
     pub(super) files: Streams,
     /// Positions among the cards of the node; `None` for all.
     pub(super) cards: Option<Vec<u32>>,
+    #[serde(deserialize_with = "or_default")]
+    pub(super) services: Services,
 }
 
+/// The parts of a launch that a runner of version 0.3.0 overlooks.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Services {
+    /// Its rank, if it gets PMI.
+    pub(super) rank: Option<usize>,
+    /// Whether it has a terminal, whose frames replace its input and output.
+    pub(super) has_terminal: bool,
+    pub(super) limits: Limits,
+}
+
+/// The workers of a job may differ in version, so new variants and fields come last.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Message {
     /// A node tells the first one its position and its address, and gets the `Roster`. It ends with this connection.
@@ -86,6 +100,14 @@ pub(super) enum Message {
     Requeue,
     Done,
     Refused(String),
+    /// Replaces `Done` as the answer to a launch that has PMI or a terminal.
+    Serving,
+    /// Bytes that a task has sent to PMI.
+    Request(Vec<u8>),
+    /// Opens the way back for the PMI of a step. On a task's own connection, unread input could block it.
+    Responses(u32),
+    Response(usize, Vec<u8>),
+    NeedsPmix,
 }
 
 /// One direction of a connection.
@@ -203,9 +225,11 @@ impl Roster {
 
     pub(crate) fn signal(&self, signal: u8, receivers: Receivers) -> Result<()> {
         // The job may end with its script, so the first node comes last.
-        (0..self.nodes.len())
-            .rev()
-            .try_for_each(|node| self.ask(node, &Message::Signal(signal, receivers)).map(drop))
+        let mut sent = Ok(());
+        for node in (0..self.nodes.len()).rev() {
+            sent = sent.and(self.ask(node, &Message::Signal(signal, receivers)).map(drop));
+        }
+        sent
     }
 
     /// Returns the job to the queue. It stops once this process has exited, so that the caller sees its success.

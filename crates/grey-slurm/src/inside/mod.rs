@@ -3,7 +3,10 @@
 
 mod allocation;
 mod channel;
+mod login;
 mod node;
+mod node_names;
+mod rank;
 mod runner;
 mod signals;
 pub(crate) mod step;
@@ -14,3 +17,4 @@ pub use channel::is_inside_job;
 pub(crate) use channel::{ROSTER_VARIABLE, Receivers, Roster, random_key};
 pub(crate) use runner::RUNNER_DIRECTORY;
 pub use runner::run_job;
+pub use task::{JOB_TERMINAL_ARGUMENT, STEP_TERMINAL_ARGUMENT};

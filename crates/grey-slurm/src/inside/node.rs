@@ -1,24 +1,27 @@
 //! The processes of a job on 1 node, and the requests of its other processes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use grey_sbatch::Shape;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 
 use super::allocation::{Allocation, StepSize};
 use super::channel::{Channel, Launch, Message, Receivers, Roster};
+use super::rank::Rank;
 use super::signals::{KILL, TERM};
 use super::task;
 use super::variables::{Variables, move_to_node};
 use crate::error::{Result, io, refuse};
-use crate::plan::{KILL_WAIT_SECONDS, Streams};
+use crate::plan::{JobPlan, KILL_WAIT_SECONDS, Streams};
 use crate::text::time::{date, now_ms};
 use crate::text::variable;
 
+/// Slurm's words for a step that can never fit its job.
+pub(super) const TOO_LARGE: &str = "More processors requested than permitted";
 /// The interval of checks that no event can replace.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -30,6 +33,8 @@ pub(super) struct Node {
     /// Set once all nodes have joined.
     pub(super) roster: OnceLock<Roster>,
     shape: Shape,
+    whole: Allocation,
+    has_unasked_gpus: bool,
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -38,6 +43,8 @@ struct State {
     script: Option<Pid>,
     /// The step and the process group of each task.
     tasks: Vec<(u32, Pid)>,
+    /// The tasks with PMI, by step and rank.
+    ranks: BTreeMap<(u32, usize), Arc<Rank>>,
     is_stopping: bool,
     joined: BTreeMap<usize, SocketAddr>,
     free: Allocation,
@@ -45,25 +52,47 @@ struct State {
 }
 
 impl Node {
-    pub(super) fn new(key: String, variables: Variables, files: Streams, shape: Shape) -> Node {
-        let (joined, free) = (BTreeMap::new(), Allocation::of(&shape));
-        let state =
-            Mutex::new(State { script: None, tasks: Vec::new(), is_stopping: false, joined, free, steps: 0 });
-        Node { key, variables, files, roster: OnceLock::new(), shape, state, changed: Condvar::new() }
+    pub(super) fn new(key: String, variables: Variables, files: Streams, plan: &JobPlan) -> Node {
+        let shape = plan.shape;
+        let whole = Allocation::of((0..shape.nodes).map(|node| plan.cpus_on(node)), shape.gpus);
+        let (ranks, joined, free) = (BTreeMap::new(), BTreeMap::new(), whole.clone());
+        let state = Mutex::new(State {
+            script: None,
+            tasks: Vec::new(),
+            ranks,
+            is_stopping: false,
+            joined,
+            free,
+            steps: 0,
+        });
+        Node {
+            key,
+            variables,
+            files,
+            roster: OnceLock::new(),
+            shape,
+            whole,
+            has_unasked_gpus: plan.has_unasked_gpus,
+            state,
+            changed: Condvar::new(),
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until `ready` has a value. Fails if the job stops first.
-    fn wait_for<T>(&self, mut ready: impl FnMut(&mut State) -> Option<T>) -> Result<T> {
-        let mut state = self.state();
+    /// Waits until `ready` has a value. Fails if the job stops first, or if the patience runs out.
+    fn wait_for<T>(&self, patience: Duration, mut ready: impl FnMut(&mut State) -> Option<T>) -> Result<T> {
+        let (mut state, begun) = (self.state(), Instant::now());
         while !state.is_stopping {
-            match ready(&mut state) {
-                Some(value) => return Ok(value),
-                None => state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
-            }
+            state = match (ready(&mut state), patience.checked_sub(begun.elapsed())) {
+                (Some(value), _) => return Ok(value),
+                (None, None) => return refuse("Unable to create step: Requested nodes are busy"),
+                (None, Some(rest)) => {
+                    self.changed.wait_timeout(state, rest).unwrap_or_else(PoisonError::into_inner).0
+                }
+            };
         }
         refuse("the job is ending")
     }
@@ -71,14 +100,14 @@ impl Node {
     /// The addresses of the other nodes, once all have joined.
     pub(super) fn wait_for_others(&self) -> Result<Vec<SocketAddr>> {
         let others = (self.shape.nodes as usize).saturating_sub(1);
-        self.wait_for(|state| {
+        self.wait_for(Duration::MAX, |state| {
             (state.joined.len() >= others).then(|| state.joined.values().copied().collect())
         })
     }
 
-    pub(super) fn start_script(&self, mut command: Command, truncates: bool) -> Result<Child> {
-        self.wait_for(|state| {
-            let spawned = task::spawn(&mut command, &self.variables, &self.files, truncates);
+    pub(super) fn start_script(&self, mut command: Command) -> Result<Child> {
+        self.wait_for(Duration::MAX, |state| {
+            let spawned = task::spawn(&mut command, &self.variables, &self.files);
             state.script = spawned.as_ref().ok().map(Pid::from_child);
             Some(spawned)
         })?
@@ -123,7 +152,7 @@ impl Node {
     pub(super) fn log(&self, line: &str) {
         if let Some(Ok(mut file)) = self.files.error.as_ref().map(|path| task::open_log(path, false)) {
             // A full disk must not keep the job from stopping.
-            drop(std::io::Write::write_all(&mut file, format!("slurmstepd: error: {line}\n").as_bytes()));
+            drop(std::io::Write::write_all(&mut file, format!("slurmstepd: {line}\n").as_bytes()));
         }
     }
 
@@ -135,7 +164,10 @@ impl Node {
         self.changed.notify_all();
         let [id, name] = ["SLURM_JOB_ID", "SLURMD_NODENAME"]
             .map(|name| self.variables.get(name).map_or("", String::as_str));
-        self.log(&format!("*** JOB {id} ON {name} CANCELLED AT {}{cause} ***", date(Some(now_ms()), "")));
+        self.log(&format!(
+            "error: *** JOB {id} ON {name} CANCELLED AT {}{cause} ***",
+            date(Some(now_ms()), "")
+        ));
         self.signal(TERM, Receivers::All);
     }
 
@@ -160,14 +192,29 @@ impl Node {
                 Ok(())
             }
             Message::Reserve(step) => self.reserve(&step, &mut channel),
-            Message::Launch(launch) => match self.launch(launch) {
-                Ok(child) => {
+            Message::Launch(mut launch) => match self.launch(&mut launch) {
+                Ok((child, rank)) => {
+                    let is_served = rank.is_some() || launch.services.has_terminal;
+                    // The task needs its attendant also if its `srun` is gone.
+                    drop(channel.outgoing.send(if is_served { &Message::Serving } else { &Message::Done }));
                     let group = Pid::from_child(&child);
-                    task::attend(child, channel, || self.state().tasks.retain(|(_, other)| *other != group));
+                    task::attend(child, rank.as_deref(), channel, || {
+                        let mut state = self.state();
+                        state.tasks.retain(|(_, other)| *other != group);
+                        launch.services.rank.and_then(|rank| state.ranks.remove(&(launch.step, rank)));
+                    });
                     return Ok(());
                 }
                 Err(error) => Err(error),
             },
+            Message::Responses(step) => {
+                channel.outgoing.send(&Message::Done)?;
+                while let Message::Response(rank, response) = channel.incoming.receive()? {
+                    let rank = self.state().ranks.get(&(step, rank)).cloned();
+                    rank.iter().for_each(|rank| rank.respond(&response));
+                }
+                Ok(())
+            }
             Message::Signal(number, receivers) => {
                 // The signal may end the job, and this process with it.
                 let answered = channel.outgoing.send(&Message::Done);
@@ -181,21 +228,24 @@ impl Node {
     }
 
     fn reserve(&self, step: &StepSize, channel: &mut Channel) -> Result<()> {
-        let Some(alone) = Allocation::of(&self.shape).take(step) else {
-            let Shape { nodes, cpus, gpus, .. } = self.shape;
+        let Some(alone) = self.whole.clone().take(step) else {
+            let (Shape { nodes, gpus, .. }, tasks) = (self.shape, step.tasks);
+            let cpus = self.variables.get("SLURM_JOB_CPUS_PER_NODE").map_or("", String::as_str);
             return refuse(format!(
-                "Unable to create step: More processors requested than permitted; the job has {nodes} node(s) with {cpus} processor(s) and {gpus} card(s) each"
+                "Unable to create step: {TOO_LARGE}; the step has {tasks} task(s), and the job has {nodes} node(s) with {cpus} CPU(s) and {gpus} GPU(s) each"
             ));
         };
-        let (number, slots) = self.wait_for(|state| {
+        let patience =
+            step.wishes.patience_seconds.map_or(Duration::MAX, |seconds| Duration::from_secs(seconds.into()));
+        let (number, slots) = self.wait_for(patience, |state| {
             let slots = if step.overlaps { alone.clone() } else { state.free.take(step)? };
             state.steps += 1;
             Some((state.steps - 1, slots))
         })?;
         hold(channel, &Message::Granted(number, slots.clone()));
         // Tasks are left if their `srun` was killed. A node that does not answer has ended with its tasks.
-        for slot in slots.chunk_by(|one, next| one.node == next.node).filter_map(<[_]>::first) {
-            drop(self.roster.wait().ask(slot.node, &Message::Signal(KILL, Receivers::Step(number))));
+        for node in slots.iter().map(|slot| slot.node).collect::<BTreeSet<_>>() {
+            drop(self.roster.wait().ask(node, &Message::Signal(KILL, Receivers::Step(number))));
         }
         if !step.overlaps {
             self.state().free.give_back(step, &slots);
@@ -204,29 +254,66 @@ impl Node {
         Ok(())
     }
 
-    fn launch(
-        &self,
-        Launch { step, command, directory, mut variables, files, cards }: Launch,
-    ) -> Result<Child> {
+    fn launch(&self, launch: &mut Launch) -> Result<(Child, Option<Arc<Rank>>)> {
+        let mut variables = std::mem::take(&mut launch.variables);
+        let Launch { step, command, directory, files, cards, services, .. } = &*launch;
         let Some((program, arguments)) = command.split_first() else { return refuse("no program is named") };
         self.roster.wait();
         move_to_node(&mut variables, &self.variables, cards.as_deref());
+        // As in Slurm, a task has these even if the caller of `srun` dropped them, which Snakemake does.
+        for name in
+            "JOB_ID JOBID JOB_NAME JOB_NODELIST NODELIST JOB_PARTITION JOB_USER JOB_UID JOB_GID".split(' ')
+        {
+            if let Some((name, value)) = self.variables.get_key_value(&format!("SLURM_{name}")) {
+                variables.entry(name.clone()).or_insert_with(|| value.clone());
+            }
+        }
+        if self.has_unasked_gpus && cards.is_none() {
+            // CUDA_VISIBLE_DEVICES stays, because it also hides the GPUs that the worker does not offer.
+            variables.remove("SLURM_GPUS_ON_NODE");
+        } else if let Some(all) = self.variables.get("SLURM_JOB_GPUS") {
+            let is_own = |position: &u32| cards.as_ref().is_none_or(|cards| cards.contains(position));
+            let own: Vec<&str> = all
+                .split(',')
+                .zip(0..)
+                .filter_map(|(gpu, position)| is_own(&position).then_some(gpu))
+                .collect();
+            variables.insert("SLURM_STEP_GPUS".to_owned(), own.join(","));
+        }
+        let rank = services
+            .rank
+            .map(|_| Rank::new(&mut variables).map(Arc::new))
+            .transpose()
+            .map_err(io("open", "the sockets for MPI"))?;
         // Slurm also finds a program in the working directory.
         let search = variables.get("PATH").map_or("", String::as_str).split(':').chain([""]);
         let mut places = search
             .filter(|_| !program.contains('/'))
-            .map(|entry| std::path::Path::new(&directory).join(entry).join(program));
-        let mut command = Command::new(places.find(|path| path.is_file()).unwrap_or_else(|| program.into()));
+            .map(|entry| std::path::Path::new(directory).join(entry).join(program));
+        let program = places.find(|path| path.is_file()).unwrap_or_else(|| program.into());
+        let mut command = if services.has_terminal {
+            let mut holder = services.limits.command(variable("GREY_BIN").unwrap_or_default());
+            holder.arg(task::STEP_TERMINAL_ARGUMENT).arg(program);
+            holder
+        } else {
+            services.limits.command(program)
+        };
         command
             .args(arguments)
-            .current_dir(&directory)
+            .current_dir(directory)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let mut state = self.state();
-        let child = task::spawn(&mut command, &variables, &files, false)?;
-        state.tasks.push((step, Pid::from_child(&child)));
-        Ok(child)
+        let mut spawn = || task::spawn(&mut command, &variables, files);
+        let child = match &rank {
+            // Every process starts under the lock of `state`.
+            Some(rank) => rank.bequeath(spawn).map_err(io("pass on", "the socket of PMI"))?,
+            None => spawn(),
+        }?;
+        state.tasks.push((*step, Pid::from_child(&child)));
+        state.ranks.extend(services.rank.map(|number| (*step, number)).zip(rank.clone()));
+        Ok((child, rank))
     }
 
     fn requeue(&self, channel: &mut Channel) -> Result<()> {

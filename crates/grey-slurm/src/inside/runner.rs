@@ -10,19 +10,23 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustix::fs::Mode;
-use rustix::process::{Resource, Rlimit, Signal};
+use rustix::process::Signal;
 
 use super::channel::{Channel, Message, ROSTER_VARIABLE, Receivers, Roster, random_key};
 use super::node::{Node, POLL_INTERVAL};
+use super::rank::is_of_rank;
 use super::variables::{self, count};
-use super::{signals, task};
+use super::{login, node_names, signals, task};
 use crate::error::{Result, SlurmError, io, refuse};
 use crate::names::install;
 use crate::plan::{JobPlan, KEY_VARIABLE, Program, SCRIPT, Streams};
-use crate::text::{host_name, note, variable};
+use crate::text::{note, variable};
 
 /// The directory below the task's `TMPDIR` with the roster, and with commands of the runner's own version.
 pub(crate) const RUNNER_DIRECTORY: &str = ".slurm";
+/// The path of this binary at the isolation level `full`, and the directories that vanish with a task there.
+const BINARY_IN_SANDBOX: &str = "/run/grey/grey";
+const PRIVATE_DIRECTORIES: [&str; 2] = ["/tmp", "/dev/shm"];
 /// The time for which a node tries to reach the first one.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 /// A stop this close to the time limit is taken for its end. The worker's clock starts before the runner's.
@@ -30,9 +34,7 @@ const LIMIT_SLACK: Duration = Duration::from_secs(5);
 
 /// Runs this node's part of the job with this plan, and returns the exit status.
 pub fn run_job(plan: &str) -> u8 {
-    let plan = serde_json::from_str(plan)
-        .map_err(|error| SlurmError::Refused(format!("the job cannot be read: {error}")));
-    match plan.and_then(run) {
+    match JobPlan::read(plan).and_then(run) {
         Ok(status) => {
             // The result of the task must show the signal. A new program has no handlers that would catch it.
             if let Some(signal) = status.signal() {
@@ -63,16 +65,6 @@ fn listen(host: &str, port: u16) -> std::io::Result<(TcpListener, SocketAddr)> {
     Ok((listener, SocketAddr::new(address.ip(), port)))
 }
 
-/// Each task of a step, and each step that waits, takes descriptors.
-fn raise_descriptors() {
-    let limit = rustix::process::getrlimit(Resource::Nofile);
-    // With the lower limit, fewer steps run at once.
-    let _ = rustix::process::setrlimit(
-        Resource::Nofile,
-        Rlimit { current: limit.maximum.min(Some(65_536)).max(limit.current), ..limit },
-    );
-}
-
 fn watch_signals(node: Arc<Node>, plan: &JobPlan) -> Result<()> {
     let (warning, started) = (plan.warning, Instant::now());
     let limit = Some(Duration::from_secs(plan.minutes.saturating_mul(60))).filter(|limit| !limit.is_zero());
@@ -90,25 +82,24 @@ fn watch_signals(node: Arc<Node>, plan: &JobPlan) -> Result<()> {
 fn run(plan: JobPlan) -> Result<ExitStatus> {
     let hosts: Vec<String> =
         variable("GREY_GANG_HOSTS").iter().flat_map(|hosts| hosts.split(',')).map(str::to_owned).collect();
-    let names = if hosts.is_empty() { vec![host_name()] } else { hosts.clone() };
+    let (names, remark) = node_names::of_job(&hosts);
     let (rank, directory) = (count("GREY_RANK").unwrap_or(0), required("TMPDIR")?.join(RUNNER_DIRECTORY));
     let roster_file = directory.join("roster");
     let mut variables = variables::of_job(&plan, rank, &names);
+    let login = if rank == 0 { login::add(&plan, &mut variables) } else { Ok(()) };
+    // A task of another job may have submitted this one.
+    variables.retain(|name, _| !is_of_rank(name));
     variables.insert(ROSTER_VARIABLE.to_owned(), roster_file.display().to_string());
     variables.entry("PATH".to_owned()).and_modify(|path| *path = format!("{}:{path}", directory.display()));
     let files =
         if rank == 0 { task::files(&plan.streams, &plan.workdir, &variables) } else { Streams::default() };
-    let node = Arc::new(Node::new(
-        variable(KEY_VARIABLE).map_or_else(random_key, Ok)?,
-        variables,
-        files,
-        plan.shape,
-    ));
+    let node =
+        Arc::new(Node::new(variable(KEY_VARIABLE).map_or_else(random_key, Ok)?, variables, files, &plan));
     watch_signals(node.clone(), &plan)?;
     DirBuilder::new().mode(0o700).create(&directory).map_err(io("create", directory.display()))?;
     install(&required("GREY_BIN")?, &directory)?;
     rustix::process::umask(Mode::from_bits_truncate(plan.umask.into()));
-    raise_descriptors();
+    task::raise_descriptors();
 
     let host = |rank: u32| hosts.get(rank as usize).map_or("127.0.0.1", String::as_str);
     let first_port = count("GREY_GANG_PORT").and_then(|port| port.try_into().ok()).unwrap_or(0);
@@ -125,7 +116,10 @@ fn run(plan: JobPlan) -> Result<ExitStatus> {
     let status = if rank == 0 {
         let nodes = names.into_iter().zip([address].into_iter().chain(node.wait_for_others()?)).collect();
         publish(Roster { key: node.key.clone(), ids: ids(&node), nodes })?;
-        run_script(&node, &plan, &directory).inspect_err(|error| node.log(&error.to_string()))?
+        begin_logs(&node, &plan, remark.as_deref())
+            .and(login)
+            .and_then(|()| run_script(&node, &plan, &directory))
+            .inspect_err(|error| node.log(&format!("error: {error}")))?
     } else {
         let (roster, mut channel) =
             join(&node, (host(0), first_port), &Message::Join(rank as usize, address))?;
@@ -160,13 +154,41 @@ fn join(node: &Node, first: (&str, u16), message: &Message) -> Result<(Roster, C
     }
 }
 
+fn begin_logs(node: &Node, plan: &JobPlan, remark: Option<&str>) -> Result<()> {
+    for path in node.files.output.iter().chain(&node.files.error) {
+        let is_sandboxed = variable("GREY_BIN").is_some_and(|binary| binary == BINARY_IN_SANDBOX);
+        if let Some(own) =
+            PRIVATE_DIRECTORIES.iter().find(|own| is_sandboxed && Path::new(path).starts_with(own))
+        {
+            return refuse(format!(
+                "the log {path} would be lost, because the job has its own {own}; write it into a shared directory"
+            ));
+        }
+        task::prepare_log(path, !plan.appends)?;
+    }
+    match remark {
+        Some(remark) if node.files.error.is_some() => node.log(&format!("note: {remark}")),
+        Some(remark) => note(&format!("slurmstepd: note: {remark}")),
+        None => {}
+    }
+    Ok(())
+}
+
 fn run_script(node: &Node, plan: &JobPlan, commands: &Path) -> Result<ExitStatus> {
     let (program, arguments) = match &plan.program {
         Program::Script(_, arguments) => (required("GREY_INPUTS")?.join(SCRIPT), arguments.clone()),
         Program::Wrap(line) => ("/bin/sh".into(), vec!["-c".to_owned(), line.clone()]),
         Program::Srun(arguments) => (commands.join("srun"), arguments.clone()),
+        Program::Command(words) => match words.split_first() {
+            Some((program, arguments)) => (program.into(), arguments.to_vec()),
+            None => return refuse("no program is named"),
+        },
+        // It inherits the task's channel.
+        Program::Terminal(words) => {
+            (required("GREY_BIN")?, [&[task::JOB_TERMINAL_ARGUMENT.to_owned()], words.as_slice()].concat())
+        }
     };
-    let mut command = Command::new(program);
+    let mut command = plan.limits.command(program);
     command.args(arguments);
-    node.start_script(command, !plan.appends)?.wait().map_err(io("wait for", "the script"))
+    node.start_script(command)?.wait().map_err(io("wait for", "the script"))
 }

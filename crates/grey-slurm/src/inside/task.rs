@@ -2,21 +2,37 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
+use std::os::unix::fs::FileTypeExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::{Mutex, PoisonError};
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group};
 
 use super::channel::{Channel, Message};
+use super::rank::Rank;
 use super::variables::Variables;
 use crate::error::{Result, io};
 use crate::plan::Streams;
 use crate::text::pattern::file_name;
 
+/// The argument of this binary that runs a program on a terminal, whose clients come through the task's channel.
+pub const JOB_TERMINAL_ARGUMENT: &str = "__job-terminal";
+/// The same for a terminal whose only client is at its standard input and output.
+pub const STEP_TERMINAL_ARGUMENT: &str = "__step-terminal";
 /// The most bytes of a stream in 1 message.
 const PIECE_BYTES: usize = 64 * 1024;
+
+/// Each task of a step, and each step that waits, takes descriptors.
+pub(super) fn raise_descriptors() {
+    let limit = rustix::process::getrlimit(Resource::Nofile);
+    // With the lower limit, fewer steps run at once.
+    let _ = rustix::process::setrlimit(
+        Resource::Nofile,
+        Rlimit { current: limit.maximum.min(Some(65_536)).max(limit.current), ..limit },
+    );
+}
 
 /// Passes a stream on in pieces, until its end or until `take` returns false.
 pub(super) fn pump(mut stream: impl Read, mut take: impl FnMut(Vec<u8>) -> bool) {
@@ -59,18 +75,21 @@ pub(super) fn open_log(path: &str, truncates: bool) -> Result<File> {
     open().map_err(io("open", path))
 }
 
+/// Creates or empties a log before its writers start. The reader of a named pipe would take this for its end.
+pub(super) fn prepare_log(path: &str, truncates: bool) -> Result<()> {
+    if std::fs::metadata(path).is_ok_and(|found| found.file_type().is_fifo()) {
+        return Ok(());
+    }
+    open_log(path, truncates).map(drop)
+}
+
 /// Starts a command in a process group of its own. Streams without a file stay as the command has them.
-pub(super) fn spawn(
-    command: &mut Command,
-    variables: &Variables,
-    files: &Streams,
-    truncates: bool,
-) -> Result<Child> {
+pub(super) fn spawn(command: &mut Command, variables: &Variables, files: &Streams) -> Result<Child> {
     if let Some(path) = &files.output {
-        command.stdout(open_log(path, truncates)?);
+        command.stdout(open_log(path, false)?);
     }
     if let Some(path) = &files.error {
-        command.stderr(open_log(path, truncates)?);
+        command.stderr(open_log(path, false)?);
     }
     if let Some(path) = &files.input {
         command.stdin(File::open(path).map_err(io("open", path))?);
@@ -80,11 +99,15 @@ pub(super) fn spawn(
 }
 
 /// Carries the streams of a task until its end. Calls `ended` before it reports that.
-pub(super) fn attend(mut child: Child, Channel { outgoing, mut incoming }: Channel, ended: impl FnOnce()) {
+pub(super) fn attend(
+    mut child: Child,
+    rank: Option<&Rank>,
+    Channel { outgoing, mut incoming }: Channel,
+    ended: impl FnOnce(),
+) {
     let outgoing = Mutex::new(outgoing);
     let send = |message| outgoing.lock().unwrap_or_else(PoisonError::into_inner).send(&message).is_ok();
     let (mut stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
-    send(Message::Done);
     // This reads on after the task has ended. Unread input would reset the connection, and lose the last output.
     std::thread::spawn(move || {
         while let Ok(Message::Data(_, bytes)) = incoming.receive() {
@@ -94,9 +117,11 @@ pub(super) fn attend(mut child: Child, Channel { outgoing, mut incoming }: Chann
     let status = std::thread::scope(|scope| {
         stdout.map(|pipe| scope.spawn(|| pump(pipe, |bytes| send(Message::Data(1, bytes)))));
         stderr.map(|pipe| scope.spawn(|| pump(pipe, |bytes| send(Message::Data(2, bytes)))));
+        rank.map(|rank| scope.spawn(|| rank.relay(send)));
         let status = child.wait();
         // Its other processes would keep the pipes open. There may be none.
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+        rank.into_iter().for_each(Rank::close);
         ended();
         status
     });

@@ -10,12 +10,12 @@ Examples:
   grey slurm install ~/.local/bin
   sbatch --wait --wrap 'echo hello'
 
-The commands find their cluster as `grey` does: by GREY_ADDR, GREY_CONTEXT or the current context, or else the local one.";
+The commands find their cluster as `grey` does: by GREY_ADDR, GREY_CONTEXT or the default context, or else the local one.";
 
 /// Commands about Slurm.
 #[derive(clap::Subcommand)]
 pub enum SlurmCommand {
-    /// Create sbatch, squeue, sacct, scancel, sinfo, srun, scontrol and sacctmgr in a directory
+    /// Create sbatch, squeue, sacct, scancel, sinfo, srun, salloc, scontrol and sacctmgr in a directory
     #[command(after_help = EXAMPLES)]
     Install {
         /// The directory, which belongs into PATH
@@ -50,16 +50,14 @@ pub fn slurm(SlurmCommand::Install { directory }: &SlurmCommand, output: &Output
 /// Acts as a command of Slurm or as the runner of a job, if the command line says so. Returns the exit status.
 #[cfg(unix)]
 pub fn run_if_named(words: &[std::ffi::OsString]) -> Option<u8> {
+    use super::inside::slurm_terminal::{SlurmTerminal, for_slurm};
+
     let (program, arguments) = words.split_first()?;
     let name = std::path::Path::new(program).file_name()?.to_str()?;
     match arguments {
+        [first, rest @ ..] if first == grey_slurm::LIMITS_ARGUMENT => Some(grey_slurm::run_limited(rest)),
         _ if grey_slurm::COMMANDS.contains(&name) => {
-            let told = |error: CliError| {
-                [error.message].into_iter().chain(error.hint).collect::<Vec<_>>().join("\n")
-            };
-            Some(grey_slurm::run(name, arguments, &|| {
-                cluster().map_err(|error| grey_slurm::SlurmError::Refused(told(error)))
-            }))
+            Some(grey_slurm::run(name, arguments, &|| cluster().map_err(for_slurm), &SlurmTerminal))
         }
         [first, plan] if first == grey_slurm::RUNNER_ARGUMENT => Some(grey_slurm::run_job(plan.to_str()?)),
         _ => None,
@@ -80,7 +78,7 @@ fn cluster() -> Result<grey_slurm::Cluster, CliError> {
     let client = if grey_slurm::is_inside_job() {
         target.client(&output)
     } else {
-        runtime.block_on(target.connect(&output))?.0
+        runtime.block_on(crate::cli::connection::session::connect_for_slurm(&target, &output))?
     };
     Ok(grey_slurm::Cluster {
         runtime,

@@ -5,4 +5,6 @@ pub mod files;
 pub mod forwarding;
 mod inspection;
 pub mod port;
+#[cfg(unix)]
+pub mod slurm_terminal;
 pub mod terminal;

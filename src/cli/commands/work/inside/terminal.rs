@@ -58,11 +58,30 @@ impl RemoteTerminal {
 
     /// Passes on keys and output. This terminal is raw until the future ends or is dropped.
     pub async fn converse(mut self, keyboard: &mut Keyboard, output: &Output) -> Result<Parting, CliError> {
-        let _raw = Raw::new(true)?;
-        tokio::select! {
-            parting = show(&mut self.screen, output) => Ok(parting.unwrap_or(Parting::Lost)),
-            () = send_keys(&self.input, keyboard) => Ok(closed()),
-        }
+        let mut frames = ExecFrames::default();
+        let receive = async || loop {
+            match frames.next_frame().ok()? {
+                Some(ExecFrame::Stdout(piece)) => return Some(piece),
+                Some(_) => return None,
+                None => frames.push(&self.screen.next().await.ok()??),
+            }
+        };
+        let send = async |frame: Bytes| drop(self.input.send(Ok(ExecFrame::Input(frame).encode())).await);
+        converse(receive, send, keyboard, output).await
+    }
+}
+
+/// Like [`RemoteTerminal::converse`], over any connection. `receive` notices a broken one, after its last output.
+pub(super) async fn converse(
+    receive: impl AsyncFnMut() -> Option<Bytes>,
+    send: impl AsyncFnMut(Bytes),
+    keyboard: &mut Keyboard,
+    output: &Output,
+) -> Result<Parting, CliError> {
+    let _raw = Raw::new(true)?;
+    tokio::select! {
+        parting = show(receive, output) => Ok(parting.unwrap_or(Parting::Lost)),
+        () = send_keys(send, keyboard) => Ok(closed()),
     }
 }
 
@@ -71,10 +90,8 @@ fn closed() -> Parting {
 }
 
 /// Sends keys and sizes until this terminal is closed.
-async fn send_keys(input: &Sender<io::Result<Bytes>>, keyboard: &mut Keyboard) {
+async fn send_keys(mut send: impl AsyncFnMut(Bytes), keyboard: &mut Keyboard) {
     let (mut sent_size, mut sent_at) = (None, Instant::now());
-    // The other direction notices a broken connection, after its last output.
-    let send = async |frame: Bytes| drop(input.send(Ok(ExecFrame::Input(frame).encode())).await);
     let mut keys = None;
     loop {
         // A command that is typed after a resize has to see the new size.
@@ -94,10 +111,10 @@ async fn send_keys(input: &Sender<io::Result<Bytes>>, keyboard: &mut Keyboard) {
 }
 
 /// Prints the program's output. `None` if the connection breaks.
-async fn show(screen: &mut Body, output: &Output) -> Option<Parting> {
-    let (mut of_channel, mut of_terminal) = (ExecFrames::default(), ExecFrames::default());
+async fn show(mut receive: impl AsyncFnMut() -> Option<Bytes>, output: &Output) -> Option<Parting> {
+    let mut frames = ExecFrames::default();
     loop {
-        match of_terminal.next_frame().ok()? {
+        match frames.next_frame().ok()? {
             Some(ExecFrame::Stdout(piece)) => {
                 output.before_bytes(&piece, true);
                 if !write(io::stdout().lock(), &piece).unwrap_or(false) {
@@ -110,11 +127,7 @@ async fn show(screen: &mut Body, output: &Output) -> Option<Parting> {
                 );
             }
             Some(_) => {}
-            None => match of_channel.next_frame().ok()? {
-                Some(ExecFrame::Stdout(piece)) => of_terminal.push(&piece),
-                Some(_) => return None,
-                None => of_channel.push(&screen.next().await.ok()??),
-            },
+            None => frames.push(&receive().await?),
         }
     }
 }
