@@ -28,9 +28,11 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, Parser};
 #[cfg(not(feature = "hosting"))]
 use client_only as hosting;
-use commands::access::{context, login, ui};
+use commands::access::{context, login, ui, user};
 use commands::evidence::{audit, verify};
-use commands::operate::{autoscale, bench, cluster, doctor, node, simulation, tenant, token, top, trust};
+use commands::operate::{
+    autoscale, bench, cluster, doctor, node, partition, simulation, tenant, token, top, trust,
+};
 use commands::work::{build_environment, events, job, run, schedule, secret, submit, task};
 use connection::global::node_directory;
 use connection::session::{self, Target};
@@ -182,10 +184,12 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, CliError> {
         Command::Ui(arguments) => ui::ui(&arguments, &target()?, output),
         Command::Events => events::events(&target()?, output),
         Command::Node(command) => node::node(&command, &target()?, output),
+        Command::Partition(command) => partition::partition(&command, &target()?, output),
         Command::Autoscale(arguments) => autoscale::autoscale(&arguments, &target()?, output),
         Command::Tenant(command) => tenant::tenant(&command, &target()?, output),
         Command::WhatIf(arguments) => simulation::simulate(&arguments, &target()?, output),
         Command::Token(command) => token::token(&command, &target()?, output),
+        Command::User(command) => user::user(&command, &target()?, output),
         Command::Schedule(command) => schedule::schedule(&command, &target()?, output),
         Command::Secret(command) => secret::secret(&command, &target()?, output),
         Command::Audit(command) => audit::audit(&command, target, output),

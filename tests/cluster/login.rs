@@ -139,6 +139,31 @@ fn people_and_ci_jobs_log_in_and_get_the_rights_of_their_rules() {
     assert!(ran.status == 2 && ran.errors.contains("no context `missing`"), "{}", ran.errors);
 }
 
+#[test]
+fn mapped_login_needs_a_verified_name_and_covers_each_of_its_tokens() {
+    let site = Site::new(vec![("k1", Key::ed25519())]);
+    let log_in = |subject: &str, is_verified: bool| {
+        let mut claims = site.claims();
+        (claims["sub"], claims["email"], claims["email_verified"]) =
+            (subject.into(), "ada@corp.example".into(), is_verified.into());
+        site.exchange(site.provider.token("k1", &claims), None).unwrap().token
+    };
+    let uid = |token: String| {
+        let identity = runtime().block_on(site.client(Some(token)).call(grey_api::calls::get_identity()));
+        identity.unwrap().user.map(|user| user.uid)
+    };
+    let earlier = log_in("u1", true);
+    let ran = site.cluster.grey(&["user", "map", "ada", "--login", "ada@corp.example", "--uid", "1501"]);
+    assert!(ran.text.contains("login corp:ada@corp.example"), "{}", ran.errors);
+    assert_eq!(
+        [earlier.clone(), log_in("u1", true), log_in("u2", false)].map(uid),
+        [Some(1_501), Some(1_501), None]
+    );
+    assert!(site.cluster.grey(&["user", "list"]).errors.contains("have no user: corp:sub:u2"));
+    assert_eq!(site.cluster.grey(&["user", "unmap", "ada", "--login", "ada@corp.example"]).status, 0);
+    assert_eq!(uid(earlier), None);
+}
+
 /// The claims of a job of GitLab that a member of the group `platform` has started.
 fn gitlab_job(site: &Site, project: &str) -> Value {
     json!({

@@ -31,7 +31,14 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("RegisterWorker", &[Call("Work")]),
     ("Plan", &[Server]),
     ("Report", &[Call("Work")]),
-    ("Cancel", &[Endpoint("post /v1/jobs/{id}/cancel"), Endpoint("post /v1/tasks/{id}/cancel")]),
+    (
+        "Cancel",
+        &[
+            Endpoint("post /v1/jobs/{id}/cancel"),
+            Endpoint("post /v1/tasks/{id}/cancel"),
+            Endpoint("post /v1/users/unmap"),
+        ],
+    ),
     ("Revoked", &[Call("Work")]),
     ("ChangeTimeout", &[Endpoint("post /v1/jobs/{id}/timeout"), Endpoint("post /v1/tasks/{id}/timeout")]),
     ("SuspectWorker", &[Server]),
@@ -114,6 +121,8 @@ pub const WAYS: &[(&str, &[Way])] = &[
         "SetDisconnect",
         &[Endpoint("post /v1/cluster/disconnect"), Endpoint("post /v1/tenants/{name}/disconnect")],
     ),
+    ("SetPartition", &[Endpoint("post /v1/cluster/partitions/{partition}")]),
+    ("DeletePartition", &[Endpoint("delete /v1/cluster/partitions/{partition}")]),
     ("SetPreemption", &[Endpoint("post /v1/cluster/preemption")]),
     ("Preempt", &[Server]),
     ("SaveState", &[Call("Work")]),
@@ -132,8 +141,13 @@ pub const WAYS: &[(&str, &[Way])] = &[
         ],
     ),
     ("SetEntering", &[Endpoint("post /v1/cluster/entering"), Endpoint("post /v1/tenants/{name}/entering")]),
+    ("SetTenantAliases", &[Endpoint("post /v1/tenants/{name}/aliases")]),
+    ("SetTenantMember", &[Endpoint("post /v1/tenants/{name}/members")]),
     ("SetTenantOwners", &[Endpoint("post /v1/tenants/{name}/owners")]),
     ("SetTenantUser", &[Endpoint("post /v1/tenants/{name}/user")]),
+    ("MapUser", &[Endpoint("post /v1/users")]),
+    ("UnmapUser", &[Endpoint("post /v1/users/unmap")]),
+    ("RequireUsers", &[Endpoint("post /v1/users/requirement")]),
     (
         "ReserveUpload",
         &[

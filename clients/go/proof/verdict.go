@@ -6,6 +6,8 @@ import (
 	"strings"
 )
 
+const userFlag = "user="
+
 var knownFlags = []string{"entered", "not-entered", "channel", "warning", "undeclared-reads"}
 
 // Verdict has the limits of a proof or a bundle that holds.
@@ -66,7 +68,9 @@ type findings struct {
 
 // execution notes the gaps and the open doors that a statement shows.
 func (f *findings) execution(task uint64, e *Execution) {
-	isUnknown := func(flag string) bool { return !slices.Contains(knownFlags, flag) }
+	isUnknown := func(flag string) bool {
+		return !slices.Contains(knownFlags, flag) && !strings.HasPrefix(flag, userFlag)
+	}
 	f.gaps.addIf(e.has("entered"), task, "entered", "had somebody enter, who could change the result")
 	f.gaps.addIf(!e.isSuccess(), task, "unsuccessful", "did not succeed")
 	f.gaps.addIf(e.has("channel"), task, "channel", "had a channel, over which the tenant could send any data")

@@ -16,6 +16,15 @@ func TestVerifyKeepsFlagsApartFromTheExecutor(t *testing.T) {
 	}
 }
 
+func TestFlagWithTheUserIsNoGap(t *testing.T) {
+	found := &findings{}
+	execution := &Execution{Outcome: "exited", ExitCode: new(uint32), Flags: []string{"not-entered", "user=ada:1500"}}
+	found.execution(7, execution)
+	if gaps := must(found.verdict(false)).Gaps; len(gaps) != 0 || execution.User() != "ada:1500" {
+		t.Errorf("%+v, %q", gaps, execution.User())
+	}
+}
+
 func TestFlagOfLaterVersionIsOneGapForAllTasks(t *testing.T) {
 	found := &findings{}
 	for task := uint64(7); task < 10; task++ {

@@ -44,7 +44,7 @@ type Execution struct {
 	// Executor is process or noop.
 	Executor string
 	// Flags are the signed facts about influences that no digest covers: entered, not-entered, channel, warning,
-	// undeclared-reads, and those of later versions.
+	// undeclared-reads, user=NAME:UID, and those of later versions.
 	Flags []string
 	// SandboxLevel is the isolation level that the worker enforced.
 	SandboxLevel string
@@ -68,6 +68,17 @@ type Execution struct {
 	judgedOwners []string
 	// execKey is sealed in version 2.
 	execKey digest
+}
+
+// User returns the name and the id of the Unix user as whom the task ran, as in ada:1500. It is empty unless an operator
+// had mapped the submitter to one.
+func (e *Execution) User() string {
+	for _, flag := range e.Flags {
+		if user, found := strings.CutPrefix(flag, userFlag); found {
+			return user
+		}
+	}
+	return ""
 }
 
 func (e *Execution) has(flag string) bool { return slices.Contains(e.Flags, flag) }

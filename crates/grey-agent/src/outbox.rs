@@ -113,7 +113,8 @@ pub(crate) fn hashed_bytes(tenant: &str, result: &AttemptResult) -> usize {
         .reads
         .as_ref()
         .map_or(0, |reads| content(&reads.list) + reads.not_cached.as_ref().map_or(0, String::len));
-    STATEMENT_BYTES + tenant.len() + outputs + reads + result.message.len()
+    let user = result.added.run_as.as_ref().map_or(0, |user| user.name.len());
+    STATEMENT_BYTES + tenant.len() + user + outputs + reads + result.message.len()
 }
 
 impl Outbox {

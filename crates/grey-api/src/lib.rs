@@ -34,6 +34,7 @@ pub use client::in_process::InProcessApi;
 pub use client::retry::{OUTAGE_PAUSE, Patience, RetryOptions};
 pub use client::slow_response::{Observer, SlowResponse};
 pub use client::task_stream::{TaskStream, TaskStreamError};
+pub use client::token::{TASK_CONTEXT, TENANT_HEADER};
 pub use client::trust::{MAX_TRUST_BYTES, Trust, TrustError};
 pub use client::{Answer, Client, ClientError};
 pub use code_login::{CodeLogin, client_authorization, code_challenge, login_scope};
@@ -47,9 +48,9 @@ pub use shell::{shell_line, shell_word};
 pub use suggest::closest_match;
 pub use types::access::{
     FeatureLevelRaised, JoinTokenCreated, JoinTokenList, JoinTokenRequest, JoinTokenStatus,
-    LeadershipTransferred, LeastIsolation, NodeList, NodeStatus, ServiceHalfLife, TenantDefaults, TenantList,
-    TenantRequest, TenantRoom, TenantStatus, TokenCreated, TokenList, TokenRequest, TokenStatus,
-    TransferRequest, WidestNetwork,
+    LeadershipTransferred, LeastIsolation, MemberList, MemberRequest, NodeList, NodeStatus, ServiceHalfLife,
+    TenantAliases, TenantDefaults, TenantList, TenantMember, TenantRequest, TenantRoom, TenantStatus,
+    TokenCreated, TokenList, TokenRequest, TokenStatus, TransferRequest, WidestNetwork,
 };
 pub use types::audit::{AuditEntry, AuditList};
 pub use types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing};
@@ -58,6 +59,7 @@ pub use types::cluster::backup::BackupStatus;
 pub use types::cluster::capacity::{Capacity, EqualWorkers};
 pub use types::cluster::clock::{AcceptClockRequest, ClockStatus, ServerClock};
 pub use types::cluster::health::{HealthFinding, HealthStatus};
+pub use types::cluster::partitions::{PartitionList, PartitionSettings, PartitionStatus, PartitionTerms};
 pub use types::cluster::preemption::Preemption;
 pub use types::cluster::sampling::{
     OutvotedTask, ReputationList, SamplingRequest, SamplingStatus, WorkerReputation,
@@ -89,7 +91,10 @@ pub use types::jobs::{
     StreamName, StreamedJob, TaskExplanation, TaskList, TaskRequest, TaskResult, TaskStatus, TimeoutChanged,
     TimeoutRequest,
 };
-pub use types::login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
+pub use types::login::{
+    LoginProvider, LoginProviders, LoginRequest, RootLoginRequest, UserMapping, UserMappingList,
+    UserMappingRequest, UserRequirement, UserUnmapRequest, UserUnmapped,
+};
 pub use types::page::{CommitTimes, Identity, JobStages, StageStatus, WebPage};
 pub use types::prices::{PriceChange, PriceList, PriceLists, price_micros};
 pub use types::proof::{ExecutionKey, Producer, ProvenanceInput, ProvenanceSource, TaskProvenance};
@@ -106,7 +111,7 @@ pub use types::schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleStatu
 pub use types::secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
 pub use types::storage::{StorageStatus, StorageUser};
 pub use types::surroundings::{MountRequest, TreeRequest};
-pub use types::tenant_trust::{PermittedOwners, TenantUser, TenantUserRequest};
+pub use types::tenant_trust::{MappedUser, PermittedOwners, TenantUser, TenantUserRequest};
 pub use types::usage::{
     FairnessReport, Outlook, TenantFairness, TenantWhatIf, UsageReport, UsageRow, WhatIf, WhatIfRequest,
 };

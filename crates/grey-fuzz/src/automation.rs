@@ -63,6 +63,7 @@ pub(crate) fn schedule(state: &State, bytes: &mut Bytes<'_>, submission: Submit)
                 name,
                 due,
                 submitter: String::new(),
+                added: Default::default(),
                 wall_ms: bytes.near(WALL_MS),
             })
         }

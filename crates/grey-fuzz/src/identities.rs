@@ -217,6 +217,7 @@ fn cluster_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
                 token: token(bytes),
                 issuer: String::new(),
                 subject: String::new(),
+                added: grey_core::LoginFields { login: bytes.chance(2).then(|| "lab:ada".to_owned()) },
                 nonce: Some(nonce),
             }))
         }
@@ -554,12 +555,67 @@ pub(crate) fn documents_corpus() -> Vec<Vec<u8>> {
     corpus
 }
 
+fn mapping(bytes: &mut Bytes<'_>) -> Command {
+    use grey_core::{MapUser, Person, RequireUsers, RunAs, UnmapUser};
+    let name = bytes.pick(&["", "root", "ada", "bob"]).unwrap_or_default().to_owned();
+    let uid = bytes.pick(&[0, 1_000, 1_001, u32::MAX]).unwrap_or_default();
+    let person =
+        if bytes.chance(2) { Person::Token(token(bytes).id) } else { Person::Login("lab:ada".to_owned()) };
+    match bytes.below(4) {
+        0 => Command::RequireUsers(RequireUsers { is_required: bytes.chance(2) }),
+        1 => Command::UnmapUser(UnmapUser { name, person: bytes.chance(2).then_some(person) }),
+        _ => Command::MapUser(MapUser { user: RunAs { name, uid }, person }),
+    }
+}
+
+fn partition(bytes: &mut Bytes<'_>) -> Command {
+    let name = bytes.pick(&["", "short", "GPU"]).unwrap_or_default().to_owned();
+    if bytes.chance(4) {
+        return Command::DeletePartition(grey_core::DeletePartition { name });
+    }
+    let [max_timeout_ms, default_timeout_ms] =
+        [(); 2].map(|()| bytes.pick(&[0, 1_000, 3_600_000, u64::MAX]).filter(|_| bytes.chance(2)));
+    let workers = bytes.chance(2).then(grey_core::WorkerSet::default);
+    let (is_default, shares_workers) = (bytes.chance(2), false);
+    let partition = grey_core::Partition {
+        name,
+        workers,
+        max_timeout_ms,
+        default_timeout_ms,
+        is_default,
+        shares_workers,
+    };
+    Command::SetPartition(grey_core::SetPartition { partition: partition.into() })
+}
+
 fn owners_or_user(bytes: &mut Bytes<'_>) -> Command {
+    if bytes.chance(3) {
+        return partition(bytes);
+    }
     let tenant = TenantId(bytes.below(4).into());
     if bytes.chance(2) {
         let owners =
             ["", "campus", "lab"].into_iter().filter(|_| bytes.chance(3)).map(str::to_owned).collect();
         return Command::SetTenantOwners(SetTenantOwners { tenant, owners });
+    }
+    if bytes.chance(2) {
+        return mapping(bytes);
+    }
+    if bytes.chance(3) {
+        let aliases = ["", "Proj_A", "proj_a", "Default"]
+            .into_iter()
+            .filter(|_| bytes.chance(3))
+            .map(str::to_owned)
+            .collect();
+        return Command::SetTenantAliases(grey_core::SetTenantAliases { tenant, aliases });
+    }
+    if bytes.chance(2) {
+        let person = grey_core::Person::Login(format!("corp:{}", bytes.below(3)));
+        return Command::SetTenantMember(grey_core::SetTenantMember {
+            tenant,
+            person,
+            is_member: bytes.chance(2),
+        });
     }
     let [uid, gid] = [(); 2].map(|()| bytes.pick(&[0, 1_000, 1_001, u32::MAX]).filter(|_| bytes.chance(2)));
     Command::SetTenantUser(SetTenantUser { tenant, uid, gid, reassigns: bytes.chance(2) })

@@ -1,5 +1,8 @@
 //! The flags of a statement: influences on an attempt that no digest covers.
 
+/// The beginning of the flag with the Unix user of an attempt, as in `process+not-entered+user=ada:1500`.
+pub const USER_FLAG: &str = "user=";
+
 /// A fact that follows the name of the executor in a statement, as in `process+not-entered`. Released verifiers refuse
 /// further members, and accept any name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -57,7 +57,7 @@ pub use checkpoint::SignedCheckpoint;
 pub use digest::{Digest, DigestBuilder, StreamDigest};
 pub use envelope::{Envelope, EnvelopeSignature, pre_authentication_encoding};
 pub use error::ProofError;
-pub use flags::Flag;
+pub use flags::{Flag, USER_FLAG};
 pub use keys::{SigningKey, VerifyingKey, derive_seed};
 pub use leaves_v2::AttemptLeaves;
 pub use log_tree::{LogTree, log_inclusion_path, log_root, stored_hash_count, stored_hash_index};

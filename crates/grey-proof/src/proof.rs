@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bundle::{BUNDLE_TYPE_V2, ProofBundle, ProofBundleV2};
 use crate::error::ProofError;
-use crate::flags::Flag;
+use crate::flags::{Flag, USER_FLAG};
 use crate::owner::split_tier;
 use crate::result::ResultManifest;
 use crate::root::{RootFile, pretty};
@@ -79,6 +79,11 @@ impl Proof {
     /// Whether the statement has a flag.
     pub fn has(&self, flag: Flag) -> bool {
         self.flags().any(|name| name == flag.name())
+    }
+
+    /// The name and the id of the Unix user as whom the attempt ran, as in `ada:1500`, if its submitter was mapped to one.
+    pub fn user(&self) -> Option<&str> {
+        self.flags().find_map(|flag| flag.strip_prefix(USER_FLAG))
     }
 
     /// The worker's trust tier, without its owner.

@@ -8,6 +8,7 @@ mod items;
 pub mod memory;
 mod parse;
 mod placeholders;
+mod placement;
 mod rejection;
 mod scripts;
 mod stages;
@@ -20,13 +21,14 @@ pub mod units;
 pub use calendar::Calendar;
 pub use devices::devices;
 pub use grey_core::{
-    Change, Definition, InputDifference, InputRole, Items, NEWEST_FEATURE_LEVEL, ProgramDifference,
-    SandboxLevel, Source, StageSubmission, Submit, TaskSpec, Tier, amount, input_differences, input_role,
-    is_environment_layer, is_place, limits, program_differences,
+    Change, Definition, GpuNeeds, InputDifference, InputRole, Items, NEWEST_FEATURE_LEVEL, ProgramDifference,
+    RUN_AS_VARIABLE, SandboxLevel, Source, StageSubmission, Submit, TaskSpec, Tier, amount,
+    input_differences, input_role, is_environment_layer, is_place, limits, program_differences,
 };
 pub use items::{INDEX_VARIABLE, ListedItem, MAX_ITEM_LINE_BYTES, names_index, parse_item};
 pub use parse::{named, ranges, refuse, value};
 pub use placeholders::{PATH_PLACEHOLDERS, PlaceholderError, fill_in, has_placeholder, variable_of_column};
+pub use placement::{named_partition, worker_set};
 pub use rejection::{placed, rejected};
 pub use stages::earlier_job;
 pub use submission::{JobFields, TaskGroup, check_job, checked, listed, push, submission};

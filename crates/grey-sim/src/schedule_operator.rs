@@ -72,7 +72,13 @@ fn run(name: String, progress: &ScheduleProgress, now_ms: u64) -> Option<Command
     let due_ms = progress.next_due_ms;
     let (next_ms, waits) = (due_ms + INTERVAL_MS, due_ms.is_multiple_of(3));
     let due = DueRun { expected_ms: due_ms, due_ms, next_ms, waits };
-    let body =
-        StartScheduledRun { tenant: TENANT, name, due: Some(due), submitter: String::new(), wall_ms: now_ms };
+    let body = StartScheduledRun {
+        tenant: TENANT,
+        name,
+        due: Some(due),
+        submitter: String::new(),
+        wall_ms: now_ms,
+        added: Default::default(),
+    };
     (due_ms <= now_ms).then_some(Command::StartScheduledRun(body))
 }

@@ -227,7 +227,8 @@ impl Names<'_> {
         let must_be_unique = matches!(purpose, Purpose::Change | Purpose::Delete);
         // An operator sees all tenants, in which others may have tokens of the same name.
         let default = (must_be_unique && user.role != "owner").then(|| "default".to_owned());
-        let tenant = user.tenant.or_else(|| self.target.tenant()).or(default);
+        // The lists of everybody else have exactly their own tenants.
+        let tenant = self.target.tenant().or(default).filter(|_| user.tenant.is_none());
         let text = path.map_or(Some(user.name.as_str()), |path| path.split('/').next());
         let text = text.filter(|text| {
             (1..=grey_request::limits::NAME_BYTES).contains(&text.trim().to_lowercase().len())
@@ -243,7 +244,8 @@ impl Names<'_> {
         for _ in 0..MAX_PAGES {
             let list = self.client.call(jobs.clone().before(before.as_deref())).await?;
             for job in list.jobs.into_iter().filter(is_meant) {
-                if job.submitter == user.name {
+                // A tenant's administrator can make a token of any name, and a rerun would lend its job this user.
+                if job.submitter == user.name && (user.user.is_none() || job.user == user.user) {
                     own.push(job);
                 } else if purpose == Purpose::Read && path.is_some() {
                     of_other.get_or_insert(job);

@@ -219,6 +219,7 @@ mod tests {
                 worker: None,
                 node: None,
                 command: vec!["make".to_owned(), "test".to_owned()],
+                user: None,
                 filled_command: None,
                 result: None,
                 kept: None,

@@ -5,9 +5,11 @@ use std::ffi::OsString;
 use clap::{Parser, Subcommand};
 
 use super::completions;
-use crate::cli::commands::access::{context, login, ui};
+use crate::cli::commands::access::{context, login, ui, user};
 use crate::cli::commands::evidence::{audit, verify};
-use crate::cli::commands::operate::{autoscale, bench, cluster, node, simulation, tenant, token, top, trust};
+use crate::cli::commands::operate::{
+    autoscale, bench, cluster, node, partition, simulation, tenant, token, top, trust,
+};
 use crate::cli::commands::work::{
     build_environment, events, image, job, map, run, schedule, secret, slurm, submit, task,
 };
@@ -106,6 +108,9 @@ pub enum Command {
     /// Run scripts and tools that were written for Slurm
     #[command(subcommand)]
     Slurm(slurm::SlurmCommand),
+    /// Manage named sets of workers, and their time limits
+    #[command(subcommand)]
+    Partition(partition::PartitionCommand),
     /// Start machines for waiting tasks, and stop idle ones
     #[command(after_help = autoscale::EXAMPLES)]
     Autoscale(autoscale::AutoscaleArguments),
@@ -118,6 +123,9 @@ pub enum Command {
     /// Manage tokens
     #[command(subcommand)]
     Token(token::TokenCommand),
+    /// Map people to Unix users
+    #[command(subcommand)]
+    User(user::UserCommand),
     /// Manage schedules: jobs that are submitted at due times
     #[command(subcommand)]
     Schedule(schedule::ScheduleCommand),

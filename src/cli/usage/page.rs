@@ -25,10 +25,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Check results (auditors)", &["verify", "audit"]),
-    ("Manage tenants (administrators)", &["tenant", "token", "whatif"]),
+    ("Manage tenants (administrators)", &["tenant", "token", "user", "whatif"]),
     (
         "Run a cluster (operators)",
-        &["cluster", "server", "worker", "node", "autoscale", "top", "trust", "config"],
+        &["cluster", "server", "worker", "node", "partition", "autoscale", "top", "trust", "config"],
     ),
     ("Measure and test (developers)", &["bench", "sim"]),
 ];

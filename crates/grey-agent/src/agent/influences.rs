@@ -10,6 +10,7 @@ impl Held {
     /// Completes the influences that the executor has found, if the assignment has asked for them.
     pub(super) fn note_influences(&mut self, result: &mut AttemptResult) {
         let options = &self.context.spec.options;
+        result.added.run_as = options.run_as.clone().map(Box::new);
         let found = result.added.influences.map_or(Entered::No, |influences| influences.entered);
         result.added.influences = options.entered.map(|at_start| Influences {
             entered: at_start.max(found),

@@ -582,6 +582,14 @@ fn a_forged_report_is_refused_before_it_is_proposed() {
     let mut forged = report.clone();
     forged.incarnation += 1;
     assert_eq!(check_report(&cluster.state, &forged, &verifying), Err(ReportRefusal::Unregistered));
+    let mut forged = report.clone();
+    forged.finished[0].result.added.run_as =
+        Some(grey_core::RunAs { name: "ada".to_owned(), uid: 1_500 }.into());
+    // The state alone refuses it, whatever the worker has signed.
+    assert_eq!(
+        grey_core::ReportCheck::new(&cluster.state, forged, &verifying).err(),
+        Some(ReportRefusal::BadSignature)
+    );
     let mut forged = report;
     forged.finished[0].tasks.count = u32::MAX;
     assert_eq!(check_report(&cluster.state, &forged, &verifying), Err(ReportRefusal::Malformed));

@@ -6,9 +6,9 @@ use crate::problem::{ErrorCode, Problem};
 use crate::rights::Role;
 use crate::types::access::{
     FeatureLevelRaised, JoinTokenCreated, JoinTokenList, JoinTokenRequest, JoinTokenStatus,
-    LeadershipTransferred, LeastIsolation, NodeList, NodeStatus, ServiceHalfLife, TenantDefaults, TenantList,
-    TenantRequest, TenantRoom, TenantStatus, TokenCreated, TokenList, TokenRequest, TokenStatus,
-    TransferRequest, WidestNetwork,
+    LeadershipTransferred, LeastIsolation, MemberList, MemberRequest, NodeList, NodeStatus, ServiceHalfLife,
+    TenantAliases, TenantDefaults, TenantList, TenantMember, TenantRequest, TenantRoom, TenantStatus,
+    TokenCreated, TokenList, TokenRequest, TokenStatus, TransferRequest, WidestNetwork,
 };
 use crate::types::audit::{AuditEntry, AuditList};
 use crate::types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing};
@@ -16,6 +16,7 @@ use crate::types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, Iss
 use crate::types::cluster::backup::BackupStatus;
 use crate::types::cluster::capacity::Capacity;
 use crate::types::cluster::clock::{AcceptClockRequest, ClockStatus, ServerClock};
+use crate::types::cluster::partitions::{PartitionList, PartitionSettings, PartitionStatus};
 use crate::types::cluster::preemption::Preemption;
 use crate::types::cluster::sampling::{
     OutvotedTask, ReputationList, SamplingRequest, SamplingStatus, WorkerReputation,
@@ -46,7 +47,10 @@ use crate::types::jobs::{
     StreamName, StreamedJob, TaskExplanation, TaskList, TaskRequest, TaskResult, TaskStatus, TimeoutChanged,
     TimeoutRequest,
 };
-use crate::types::login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
+use crate::types::login::{
+    LoginProvider, LoginProviders, LoginRequest, RootLoginRequest, UserMapping, UserMappingList,
+    UserMappingRequest, UserRequirement, UserUnmapRequest, UserUnmapped,
+};
 use crate::types::page::{CommitTimes, Identity, JobStages, StageStatus, WebPage};
 use crate::types::prices::{PriceChange, PriceList, PriceLists};
 use crate::types::proof::{ExecutionKey, Producer, TaskProvenance};
@@ -62,7 +66,7 @@ use crate::types::schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleSt
 use crate::types::secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
 use crate::types::storage::{StorageStatus, StorageUser};
 use crate::types::surroundings::{MountRequest, TreeRequest};
-use crate::types::tenant_trust::{PermittedOwners, TenantUser, TenantUserRequest};
+use crate::types::tenant_trust::{MappedUser, PermittedOwners, TenantUser, TenantUserRequest};
 use crate::types::usage::{
     FairnessReport, Outlook, TenantFairness, TenantWhatIf, UsageReport, UsageRow, WhatIf, WhatIfRequest,
 };
@@ -130,7 +134,14 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     TaskResult,
     TaskStatus,
     TimeoutChanged,
+    MemberList,
+    MemberRequest,
+    TenantAliases,
+    TenantMember,
     Capacity,
+    PartitionList,
+    PartitionSettings,
+    PartitionStatus,
     CacheSettings,
     TaskReads,
     JobCache,
@@ -165,6 +176,13 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     PermittedOwners,
     TenantUser,
     TenantUserRequest,
+    MappedUser,
+    UserMapping,
+    UserMappingList,
+    UserMappingRequest,
+    UserRequirement,
+    UserUnmapRequest,
+    UserUnmapped,
     DisconnectedAttempt,
     ClusterLoad,
     GroupUsage,

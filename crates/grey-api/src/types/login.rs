@@ -1,4 +1,4 @@
-//! Logins by OpenID Connect, and by the root key.
+//! Logins by OpenID Connect and by the root key, and the mappings of logins and tokens to Unix users.
 
 use core::fmt;
 
@@ -7,6 +7,9 @@ use base64::engine::general_purpose::STANDARD;
 use grey_proof::{Digest, DigestBuilder, SigningKey, VerifyingKey};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+use super::access::TokenStatus;
+use super::tenant_trust::MappedUser;
 
 /// An ID token to exchange for a token of this API.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -106,6 +109,78 @@ impl RootLoginRequest {
         let (Some(key), Ok(signature)) = (key, STANDARD.decode(&self.signature)) else { return false };
         key.id() == cluster && key.verify(&self.digest().0, &signature).is_ok()
     }
+}
+
+/// A token or a login whose tasks shall run as a Unix user.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserMappingRequest {
+    /// The name in the user database of the workers.
+    #[schema(max_length = 128)]
+    pub user: String,
+    /// The user id. Root and system users are refused.
+    pub uid: u32,
+    /// The id of a token, or at least 8 digits of it. It excludes `login`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    /// A login name, such as `campus:ada@lab.example`. The provider can be left out if there is only one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<String>,
+}
+
+/// The removal of 1 token or login of a user, or without both, of the whole user.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserUnmapRequest {
+    /// The name of the Unix user.
+    #[schema(max_length = 128)]
+    pub user: String,
+    /// The id of a token, or at least 8 digits of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    /// A login name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<String>,
+    /// Whether to cancel all unfinished jobs of the user. A user who has any is removed only with this.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub cancel: bool,
+}
+
+/// The result of such a removal.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UserUnmapped {
+    /// The number of jobs that it has cancelled.
+    pub cancelled_jobs: u64,
+}
+
+/// A Unix user, and everybody whose tasks run as it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UserMapping {
+    /// The user.
+    pub user: MappedUser,
+    /// Its tokens, without those of logins.
+    pub tokens: Vec<TokenStatus>,
+    /// Its login names.
+    pub logins: Vec<String>,
+}
+
+/// The mapped users of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UserMappingList {
+    /// The users, by name.
+    pub users: Vec<UserMapping>,
+    /// The login names that have a valid token and no user.
+    pub unmapped_logins: Vec<String>,
+    /// Whether tasks below the sandbox level `full` need a mapped submitter.
+    pub required: bool,
+}
+
+/// The treatment of submitters without a Unix user.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserRequirement {
+    /// Whether their tasks are refused below the sandbox level `full`, where they would run as the worker's user.
+    pub required: bool,
 }
 
 #[cfg(test)]

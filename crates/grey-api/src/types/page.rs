@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::tenant_trust::MappedUser;
+
 use super::words::StageState;
 
 /// The identity of the sender of a request.
@@ -12,6 +14,9 @@ pub struct Identity {
     pub name: String,
     /// Role of the token, or `owner`, who may do everything.
     pub role: String,
+    /// The Unix user of its tasks, if it is mapped to one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<MappedUser>,
     /// The tenant, for a role within a tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,

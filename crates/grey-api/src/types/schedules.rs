@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::jobs::JobRequest;
+use super::tenant_trust::MappedUser;
 use super::words::{MissedRunsRule, OverlapRule};
 
 /// A schedule to create or replace.
@@ -93,6 +94,9 @@ pub struct ScheduleStatus {
     pub changed_at_ms: u64,
     /// Name of the token that defined it.
     pub changed_by: String,
+    /// The Unix user of its due runs, if its author is mapped to one. Lists do not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<MappedUser>,
     /// The next due times; only the first one in lists.
     pub next: Vec<DueTime>,
     /// The reason why the run that is due has not been submitted yet.

@@ -1,4 +1,4 @@
-//! The owners that a tenant permits, and its Unix user.
+//! The owners that a tenant permits, its Unix user, and the Unix users of people.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -35,4 +35,19 @@ pub struct TenantUser {
     pub gid: u32,
     /// Whether an operator has chosen it. Tasks with mounts then run under no other user.
     pub chosen: bool,
+}
+
+/// The Unix user of a person, as whom all tasks of that person run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MappedUser {
+    /// The name in the user database of the workers.
+    pub name: String,
+    /// The user id.
+    pub uid: u32,
+}
+
+impl core::fmt::Display for MappedUser {
+    fn fmt(&self, formatter: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        write!(formatter, "{} (uid {})", self.name, self.uid)
+    }
 }

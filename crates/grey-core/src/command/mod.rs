@@ -62,11 +62,18 @@ declare_commands! {
         AllowUnprovedResults = 104, since BUILD_LEVEL => allow_unproved_results;
         SetEntering = 105, since ENTERING_LEVEL => set_entering;
         SetTenantOwners = 111, since TRUST_LEVEL => set_tenant_owners;
+        SetTenantAliases = 130, since SITE_LEVEL => set_tenant_aliases;
+        SetTenantMember = 131, since SITE_LEVEL => set_tenant_member;
         SetTenantUser = 112, since TRUST_LEVEL => set_tenant_user;
         SetSampling = 106, since TRUST_LEVEL => set_sampling;
         ClearSuspicion = 107, since TRUST_LEVEL => clear_suspicion;
         PruneUploads = 117, since TRUST_LEVEL => prune_uploads;
         AcceptTime = 119, since RESILIENCE_LEVEL => accept_time;
+        MapUser = 127, since SITE_LEVEL => map_user;
+        UnmapUser = 128, since SITE_LEVEL => unmap_user;
+        RequireUsers = 129, since SITE_LEVEL => require_users;
+        SetPartition = 134, since SITE_LEVEL => set_partition;
+        DeletePartition = 135, since SITE_LEVEL => delete_partition;
     }
     unaudited {
         Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;

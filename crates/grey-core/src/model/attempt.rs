@@ -6,10 +6,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::entering::{Entered, Influences};
 use super::ids::{Epoch, TaskRange};
-use super::level::{ENTERING_LEVEL, WATCH_LEVEL};
+use super::level::{ENTERING_LEVEL, SITE_LEVEL, WATCH_LEVEL};
 use super::tagged::tagged_fields;
 use super::tagged::tail::Tail;
 use super::task::{Architecture, BlobReference, DirectoryReference, SandboxLevel};
+use super::unix_user::RunAs;
 
 /// How an attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -200,6 +201,8 @@ tagged_fields! {
         reads: Box<Reads> = 2, since WATCH_LEVEL;
         /// Set if its assignment had the option `entered`.
         influences: Influences = 3, since ENTERING_LEVEL;
+        /// The option `run_as` of its task, which its statement names.
+        run_as: Box<RunAs> = 4, since SITE_LEVEL;
     }
 }
 

@@ -4,7 +4,7 @@
 use grey_proof::provenance::ManifestSalts;
 use grey_proof::{
     AttemptLeaves, AttemptStatement, Digest, DigestBuilder, ExecutionContext, ExecutionStatement,
-    ExecutionStatementV2, LeafSalts, ProofError, ReportHeader, StatementEncoder, StatementLeaves,
+    ExecutionStatementV2, LeafSalts, ProofError, ReportHeader, StatementEncoder, StatementLeaves, USER_FLAG,
     merkle_root, seal_exec_key,
 };
 
@@ -251,13 +251,17 @@ impl Signer {
     }
 
     fn context_v2(&self, context: &RunContext, run: &Finished) -> ExecutionContext {
+        let mut executor = run
+            .result
+            .flags()
+            .fold(context.executor.name().to_owned(), |text, flag| text + "+" + flag.name());
+        executor.extend(
+            run.result.added.run_as.as_ref().map(|user| format!("+{USER_FLAG}{}", user.as_variable())),
+        );
         ExecutionContext {
             certificate: self.certificate,
             cluster: self.cluster,
-            executor: run
-                .result
-                .flags()
-                .fold(context.executor.name().to_owned(), |text, flag| text + "+" + flag.name()),
+            executor,
             sandbox_level: run.result.sandbox.name().to_owned(),
             tenant: context.tenant.as_ref().to_owned(),
             tier: String::from(&*self.tier),
@@ -306,6 +310,7 @@ impl<'a> Contexts<'a> {
                 == (context.executor, run.result.sandbox, run.result.usage_source)
                 && of.result.has_undeclared_reads() == run.result.has_undeclared_reads()
                 && of.result.added.influences == run.result.added.influences
+                && of.result.added.run_as == run.result.added.run_as
                 && known.tenant == context.tenant
         });
         if let Some((.., digest)) = found {

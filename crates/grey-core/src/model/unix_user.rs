@@ -1,14 +1,17 @@
-//! The Unix users of tasks at the isolation level `full`.
+//! The Unix users of tasks: those of mapped people, and Grey's own at the isolation level `full`.
 //!
 //! Grey takes its own ids from a range that no distribution and no container manager assigns, and divides it into blocks.
 //! Users of single attempts count up from the start of a block, and those of tenants count down from its end. So a tenant
 //! never inherits the files that some attempt has left in a mount.
+
+use core::fmt;
 
 use grey_proof::{Digest, DigestBuilder};
 use serde::{Deserialize, Serialize};
 
 use super::ids::TenantId;
 use super::limits;
+use super::rejection::{Rejection, refuse};
 
 const FIRST_ID: u32 = 0x7000_0000;
 const BLOCK_IDS: u32 = 16_384;
@@ -25,6 +28,43 @@ const _: () = assert!(ATTEMPT_USERS as usize + limits::TENANTS <= BLOCK_IDS as u
 pub struct UnixUser {
     pub uid: u32,
     pub gid: u32,
+}
+
+/// The Unix account of the person who has submitted a task. The worker's user database has to agree with both parts, and
+/// gives the groups and the home directory.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RunAs {
+    pub name: String,
+    pub uid: u32,
+}
+
+impl RunAs {
+    /// Refuses the users of the system and of Grey, and names that no user database has.
+    pub fn check(&self) -> Result<(), Rejection> {
+        // Directory services have names such as `ada@lab.example` and `LAB\ada`.
+        let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-@\\$".contains(&byte);
+        if self.name.len() > limits::NAME_BYTES {
+            return refuse("user", "is too long", limits::NAME_BYTES as u64);
+        }
+        if self.name.is_empty() || self.name.starts_with(['-', '.']) || !self.name.bytes().all(is_usual) {
+            return refuse("user", "is not the name of a Unix user; write it as `id -un` prints it", 0);
+        }
+        if self.name == "root" {
+            return refuse("user", "is root, as whom no task may run; choose the person's own user", 0);
+        }
+        UnixUser::check_ordinary("uid", self.uid)
+    }
+
+    /// Its form in statements, execution keys and manifests. These are signed, so it never changes.
+    pub fn as_variable(&self) -> String {
+        format!("{}:{}", self.name, self.uid)
+    }
+}
+
+impl fmt::Display for RunAs {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} (uid {})", self.name, self.uid)
+    }
 }
 
 fn block_start(seed: &Digest, blocks: u32) -> u32 {
@@ -55,8 +95,18 @@ impl UnixUser {
     }
 
     /// Whether an id belongs neither to the system nor to Grey. The gap has systemd's dynamic users and `nobody`.
-    pub(crate) fn is_ordinary(id: u32) -> bool {
+    pub fn is_ordinary(id: u32) -> bool {
         matches!(id, 1_000..61_184 | 65_536..FIRST_ID)
+    }
+
+    pub(crate) fn check_ordinary(field: &str, id: u32) -> Result<(), Rejection> {
+        if Self::is_ordinary(id) {
+            return Ok(());
+        }
+        let problem = format!(
+            "is {id}, which belongs to the system or to Grey; choose from 1000 to 61183, or from 65536 to 1879048191"
+        );
+        refuse(field, &problem, 0)
     }
 
     /// Whether neither id is one of the system. A worker runs a task under no other user, whatever it is sent.

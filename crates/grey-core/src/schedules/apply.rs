@@ -12,8 +12,11 @@ use crate::audit::{Audited, Description, audit_text};
 use crate::command::level_of_entry;
 use crate::content::StoredBytes;
 use crate::jobs::{Submit, validate};
-use crate::model::{AUTOMATION_LEVEL, AfterJob, Answer, JobId, Rejection, TenantId, limits};
-use crate::state::{Stop, Transaction, too_many};
+use crate::model::{
+    AUTOMATION_LEVEL, AfterJob, Answer, JobId, Rejection, RunAs, SITE_LEVEL, TenantId, limits, tagged_fields,
+    tail,
+};
+use crate::state::{Stop, Transaction, refuse, too_many};
 
 /// Creates or replaces a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +101,15 @@ pub struct StartScheduledRun {
     pub submitter: String,
     /// Wall clock of the proposer, milliseconds since 1970.
     pub wall_ms: u64,
+    #[serde(with = "tail")]
+    pub added: RunFields,
+}
+
+tagged_fields! {
+    pub struct RunFields ends StartScheduledRun.added {
+        /// The Unix user of the person who demands the run. A due run has that of the schedule's author.
+        run_as: RunAs = 1, since SITE_LEVEL;
+    }
 }
 
 /// Gives up the runs that are due before `next_ms`. If this is the due time that the schedule has, its run remains due,
@@ -160,6 +172,21 @@ impl Transaction<'_> {
         base.check_quota(&run)?;
         base.check_known_secrets(&run)?;
         base.check_networks(&run)?;
+        base.check_run_as(&run)?;
+        // Otherwise its author could start the job of somebody else under its name, and lend it their user.
+        if let Some(user) = before
+            .as_ref()
+            .and_then(|before| before.definition.run_as())
+            .filter(|user| run.run_as() != Some(user))
+        {
+            return refuse(
+                "name",
+                &format!(
+                    "is that of a schedule of {user}, which nobody else may replace; choose another one"
+                ),
+                0,
+            );
+        }
         self.check_webhook(&run)?;
         let stored = self.hold_inputs(tenant, None, &run.inputs());
         before.iter().for_each(|before| self.let_go_of_schedule(tenant, before));
@@ -223,7 +250,7 @@ impl Transaction<'_> {
 
     /// Submits a run, unless the previous one has to end first. A refusal changes nothing, so the run remains due.
     pub(crate) fn start_scheduled_run(&mut self, body: StartScheduledRun) -> Result<Answer, Stop> {
-        let StartScheduledRun { tenant, name, due, submitter, wall_ms } = body;
+        let StartScheduledRun { tenant, name, due, submitter, wall_ms, added } = body;
         let key = (tenant, name);
         let (schedule, progress) = (self.rows.schedules.get(&key), self.rows.schedule_progress.get(&key));
         let (Some(schedule), Some(mut progress)) = (schedule.cloned(), progress.cloned()) else {
@@ -242,6 +269,9 @@ impl Transaction<'_> {
         let mut run = schedule.definition.run(&key.1, due_ms, wall_ms)?;
         if !submitter.is_empty() {
             run.submitter = submitter;
+        }
+        if due.is_none() {
+            run.set_run_as(added.run_as.as_ref());
         }
         let waits = due.is_some_and(|due| due.waits);
         if let Some(job) = progress.unfinished.last().copied()

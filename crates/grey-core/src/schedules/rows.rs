@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Command, Entry};
 use crate::content::StoredBytes;
 use crate::jobs::{Source, Submit};
-use crate::model::{DUE_VARIABLE, JobId, KeyId, Rejection, TenantId, limits};
+use crate::model::{DUE_VARIABLE, JobId, KeyId, Rejection, RunAs, TenantId, limits};
 use crate::state::State;
 use crate::table::RowIndex;
 
@@ -205,6 +205,11 @@ impl ScheduleDefinition {
             Command::Submit(submission) => Some(submission),
             _ => None,
         }
+    }
+
+    /// The Unix user of its due runs.
+    pub fn run_as(&self) -> Option<RunAs> {
+        self.submission()?.run_as().cloned()
     }
 
     /// The submission of a run.

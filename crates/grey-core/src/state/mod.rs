@@ -41,13 +41,15 @@ use crate::quotas::{HeldAmounts, QuotaRow, ResourceQuota};
 use crate::schedules::{DueSchedules, Schedule, ScheduleBytes, ScheduleProgress};
 use crate::secrets::SecretRow;
 use crate::table::{ChangedRows, Committer, EncodedRows, KeyedTable, Layer, Stored, Table, encode_row};
-use crate::tenants::{ChosenUsers, DisconnectSetting, Tenant};
+use crate::tenants::{ChosenUsers, DisconnectSetting, Person, Tenant, Uid, UserRow, UsersByPerson};
+use crate::tokens::GrantedJobs;
 use crate::verification::{
     MarkPage, Marks, Reputation, RequestedVerification, Sampling, Verification, VerifiedJob,
 };
 use crate::webhooks::{WebhookIndex, WebhookRow};
 use crate::workers::{
-    CapacityIndex, Disconnection, ParkedJobs, Restriction, SharedCards, Totals, Worker, WorkerBreakers,
+    CapacityIndex, Disconnection, ParkedJobs, Partition, Restriction, SharedCards, Totals, Worker,
+    WorkerBreakers,
 };
 
 /// The table of the row of the cluster as a whole, which has no key. It never gets a tail, so that every version can
@@ -153,6 +155,19 @@ declare::declare_state! {
         fetching: Table<TaskId, bool> = 92;
         /// The live tasks whose newest checkpoint was dropped, each with the worker that had it.
         dropped_checkpoints: Table<TaskId, Arc<str>> = 93;
+        users: KeyedTable<Uid, UserRow, UsersByPerson> = 94;
+        /// The login name behind each token that a login has made.
+        logins: KeyedTable<Digest, String> = 95;
+        /// Only the cluster has a row, with the number 0, while submitters need a Unix user.
+        requires_users: Table<TenantId, bool> = 96;
+        /// The tokens from which the live jobs with `api_access` have their right.
+        grantors: KeyedTable<JobId, Digest, GrantedJobs> = 97;
+        tenant_aliases: Table<TenantId, Vec<String>> = 98;
+        /// The further tenants of people, ascending. No list is empty.
+        members: KeyedTable<Person, Vec<TenantId>> = 99;
+        partitions: KeyedTable<KeyId, Arc<Partition>> = 101;
+        /// The names of the workers of each row of `gangs`, by rank.
+        gang_names: Table<TaskId, Arc<[Arc<str>]>> = 102;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

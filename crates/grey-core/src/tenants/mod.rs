@@ -1,21 +1,27 @@
 //! Tenants and their settings.
 
+mod aliases;
 mod apply;
 mod disconnect;
 mod entering;
 mod isolation;
+mod members;
 mod network;
 mod owners;
+mod people;
 mod rows;
 mod unproved;
 mod users;
 
+pub use aliases::*;
 pub use apply::*;
 pub use disconnect::*;
 pub use entering::*;
 pub use isolation::*;
+pub use members::*;
 pub use network::*;
 pub use owners::*;
+pub use people::*;
 pub use rows::*;
 pub use unproved::*;
 pub use users::*;

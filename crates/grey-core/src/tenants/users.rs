@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::people::Uid;
 use crate::audit::{Audited, Description};
 use crate::model::{Answer, Rejection, TRUST_LEVEL, TaskSpec, TenantId, UnixUser, limits};
 use crate::state::{State, Stop, Transaction, refuse};
@@ -45,6 +46,14 @@ impl State {
         self.tenant_users.get(&tenant)?.current
     }
 
+    /// The tenant whose chosen user has this id.
+    pub(super) fn tenant_with_user(&self, uid: u32) -> Option<TenantId> {
+        self.tenant_users
+            .keys()
+            .copied()
+            .find(|tenant| self.chosen_user(*tenant).is_some_and(|user| user.uid == uid))
+    }
+
     /// Whether a task runs only on workers that give it the user of its tenant. Nothing but a mount has files that outlast
     /// an attempt. The automatic user is not binding, or clusters whose workers are not root would stop.
     pub(crate) fn needs_user(&self, tenant: TenantId, spec: &TaskSpec) -> bool {
@@ -63,12 +72,16 @@ impl Transaction<'_> {
         let automatic = self.rows.base.automatic_id(tenant).ok_or(Rejection::UnknownTenant(tenant))?;
         let user = UnixUser { uid: uid.unwrap_or(automatic), gid: gid.unwrap_or(automatic) };
         for (field, id) in [("uid", user.uid), ("gid", user.gid)] {
-            if id != automatic && !UnixUser::is_ordinary(id) {
-                let problem = format!(
-                    "is {id}, which belongs to the system or to Grey; choose from 1000 to 61183, or from 65536 to 1879048191"
-                );
-                return refuse(field, &problem, 0);
+            if id != automatic {
+                UnixUser::check_ordinary(field, id)?;
             }
+        }
+        if let Some(row) = self.rows.users.get(&Uid(user.uid)) {
+            let problem = format!(
+                "is that of the mapped user `{}`, and every token of the tenant would get it; choose another one",
+                row.user.name
+            );
+            return refuse("uid", &problem, 0);
         }
         let mut row = self.rows.tenant_users.get(&tenant).cloned().unwrap_or_default();
         if user.uid != automatic && !row.reserved.contains(&user.uid) {

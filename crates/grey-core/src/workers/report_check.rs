@@ -83,7 +83,16 @@ impl ReportCheck {
         let envelope = state.certificate(&certificate).filter(|_| is_open).map(|(_, bytes)| bytes.to_vec());
         let (mut contexts, mut unhashed) = (Vec::new(), BTreeMap::new());
         if is_open {
-            let runs = report.finished.iter().zip(held_runs(state, &report)?).enumerate();
+            let held = held_runs(state, &report)?;
+            if report
+                .finished
+                .iter()
+                .zip(&held)
+                .any(|(run, held)| names_other_user(state, run, held.as_ref()))
+            {
+                return Err(ReportRefusal::BadSignature);
+            }
+            let runs = report.finished.iter().zip(held).enumerate();
             contexts.extend(runs.map(|(position, (run, held))| {
                 context(state, held?, (run.tasks.first, position), &mut unhashed)
             }));
@@ -194,6 +203,12 @@ struct Held {
     group: TaskId,
     /// Term and index of the entry that assigned each attempt.
     assigned: Vec<(u64, u64)>,
+}
+
+/// Whether the statements of a run would hide the Unix user of its task, or attribute it to somebody else.
+fn names_other_user(state: &State, run: &Finished, held: Option<&Held>) -> bool {
+    let spec = held.and_then(|held| state.specs.get(&held.group));
+    run.result.added.run_as.as_deref() != spec.and_then(|spec| spec.options.run_as.as_ref())
 }
 
 /// The context of a run, from its first task and its position in the report.

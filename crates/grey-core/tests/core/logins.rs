@@ -19,7 +19,13 @@ fn login(token: u8, nonce: Option<u8>) -> CreateLoginToken {
         created_by: "corp".to_owned(),
     };
     let nonce = nonce.map(|nonce| LoginNonce { digest: Digest([nonce; 32]), expires_wall_ms: 4_000 });
-    CreateLoginToken { token, issuer: "https://a".to_owned(), subject: "b".to_owned(), nonce }
+    CreateLoginToken {
+        token,
+        issuer: "https://a".to_owned(),
+        subject: "b".to_owned(),
+        nonce,
+        added: Default::default(),
+    }
 }
 
 fn ask(state: &mut State, body: CreateLoginToken) -> Result<Answer, Rejection> {

@@ -36,6 +36,10 @@ const OPTIONS: TaskOptions = TaskOptions {
     image_layers: None,
     environment_layers: None,
     architecture: None,
+    run_as: None,
+    placement: None,
+    worker_name: None,
+    gang_names: None,
     listed_blobs: None,
     output_bytes: None,
     links: None,
@@ -72,6 +76,8 @@ const OPTIONS: TaskOptions = TaskOptions {
     was_empty: None,
     partial_rerun: None,
     channel: None,
+    api_access: None,
+    grantor: None,
     no_entering: None,
     retimed: None,
     tally: None,
@@ -304,7 +310,7 @@ fn published_options_keep_their_form() {
         Abilities::for_all_options().numbers(),
         [
             1, 2, 5, 6, 8, 9, 13, 14, 20, 22, 23, 24, 27, 28, 31, 32, 33, 34, 35, 36, 42, 43, 44, 45, 46, 47,
-            50, 53, 54, 68, 256, 257, 258, 259, 260, 264
+            50, 53, 54, 68, 76, 256, 257, 258, 259, 260, 264, 268, 270, 271
         ]
     );
     assert_eq!(OPTIONS.required().iter().collect::<Vec<_>>(), [("stop_grace_ms", Ability::StopGrace)]);

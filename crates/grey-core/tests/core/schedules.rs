@@ -69,6 +69,7 @@ fn demanded(due: Option<DueRun>) -> Command {
         due,
         submitter,
         wall_ms: DUE_MS + 5,
+        added: Default::default(),
     })
 }
 

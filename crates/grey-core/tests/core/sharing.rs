@@ -1,9 +1,13 @@
 //! Long tasks of several tenants: preemption, guarantees, gangs, parts of cards and saved states.
 
+mod access;
 mod cards;
 mod entering;
 mod gangs;
 mod owners;
+mod partitions;
+mod people;
+mod placement;
 mod preemption;
 mod requeues;
 mod saved_states;

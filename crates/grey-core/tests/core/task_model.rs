@@ -98,6 +98,8 @@ fn cases() -> Vec<Case> {
         --
         // Work.
         workdir = Some(text()) => Miss, Keeps;
+        // Servers then replace it by the user who has asked for the rerun.
+        run_as = Some(grey_core::RunAs { name: text(), uid: 1_000 }) => Miss, Keeps;
         directories = Some(vec![InputDirectory { path: text(), content: directory }]) => Miss, Keeps;
         trees = Some(vec![TaskTree { place: "/".to_owned(), blob: blob(1, 1) }]) => Miss, Keeps;
         environment_layers = Some(vec![blob(1, 1)]) => Miss, Keeps;
@@ -119,9 +121,11 @@ fn cases() -> Vec<Case> {
         links = Some(StageLinks { roles: vec![InputRole::SameItem], ..StageLinks::default() }) => Hit, Keeps;
         // Such a task has no key.
         channel = set => Hit, Keeps;
+        api_access = set => Hit, Keeps;
         // Needs.
         sized_pools = set => Miss, Keeps;
         architecture = Some(grey_core::Architecture::named("aarch64")) => Miss, Keeps;
+        placement = Some(grey_core::PlacementRules { max_cpu_millicores: Some(1), ..Default::default() }.into()) => Miss, Keeps;
         card_part = Some(CardPart { tenant: TENANT, milli: 250 }) => Miss, Keeps;
         gpu_model = Some("a100".to_owned()) => Miss, Keeps;
         gpu_memory_bytes = Some(80 << 30) => Miss, Keeps;
@@ -152,6 +156,7 @@ fn cases() -> Vec<Case> {
         after_jobs = Some(vec![AfterJob { job: JobId(1), any_result: true, ended: None }]) => Hit, Drops;
         after_failure = Some(vec![JobId(1)]) => Hit, Drops;
         sealed_env = Some(Box::new(SealedVariables { key: digest, nonce: [0; 12], sealed: vec![1] })) => Hit, Drops;
+        grantor = Some(Box::new(digest)) => Hit, Drops;
         listed_bytes = Some(1) => Hit, Drops;
         listed_blobs = Some(Arc::from([blob(1, 1)])) => Hit, Drops;
         unmet_job = Some(JobId(1)) => Hit, Drops;
@@ -165,6 +170,8 @@ fn cases() -> Vec<Case> {
         // An attempt. One that began with a saved state had another input.
         saved_state = Some(directory) => Miss, Drops;
         rendezvous = Some(Rendezvous { hosts: vec![text()], port: 1 }) => Hit, Drops;
+        worker_name = Some(text().into()) => Hit, Drops;
+        gang_names = Some([text().into()].into()) => Hit, Drops;
         shared_card = Some(AttemptId { task: TaskId(1), epoch: Epoch(1) }) => Hit, Drops;
         restarts = Some(1) => Hit, Drops;
         entered = Some(grey_core::Entered::Yes) => Hit, Drops;
@@ -256,6 +263,7 @@ fn selection_differs_from_the_released_one_only_where_that_lacked_a_field() {
     let corrected = [
         "executor",
         "architecture",
+        "placement",
         "card_part",
         "gpu_model",
         "gpu_memory_bytes",

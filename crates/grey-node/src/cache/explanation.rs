@@ -158,6 +158,9 @@ fn of_program(now: &Program, then: &Program) -> Vec<String> {
         ProgramDifference::Command(at) => {
             format!("word {} of the command is {}, and was {}", at + 1, word(now, at), word(then, at))
         }
+        ProgramDifference::Variable(name, _) if name == grey_core::RUN_AS_VARIABLE => {
+            "it runs as another Unix user".to_owned()
+        }
         ProgramDifference::Variable(name, change) => match option_as_variable(&name) {
             Some(option) => format!("the option `{option}` {}", how(change)),
             None => format!("the variable {} {}", shown(&name), how(change)),

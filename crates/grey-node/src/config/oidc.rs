@@ -66,6 +66,8 @@ pub struct OidcProvider {
     pub scopes: Vec<String>,
     /// Whether rules also see the claims that the provider's UserInfo endpoint has about a person.
     pub userinfo: bool,
+    /// The claim with the login name of a person, in place of a verified `email`.
+    pub login_claim: Option<String>,
     /// The audience of accepted ID tokens, beside the clients.
     pub audience: String,
     /// The address at which browsers reach the web page; unset, nobody logs in there.
@@ -77,6 +79,11 @@ pub struct OidcProvider {
 }
 
 impl OidcProvider {
+    /// The beginning of its login names. It is never the beginning of those of another provider.
+    pub(crate) fn login_prefix(&self) -> String {
+        self.name.replace('%', "%25").replace(':', "%3A") + ":"
+    }
+
     /// The clients with which people log in.
     pub(crate) fn clients(&self) -> impl Iterator<Item = &str> {
         self.client_id.iter().chain(&self.cli_client_id).map(String::as_str)
@@ -185,6 +192,7 @@ fn provider(name: String, mut section: Section<'_>) -> Option<OidcProvider> {
     }
     let scopes = section.list("scopes", scope);
     let userinfo = section.flag("userinfo").unwrap_or(false);
+    let login_claim = section.parsed("login_claim", filled);
     let audience = section.parsed("audience", filled).or_else(|| client_id.clone().or(cli_client_id.clone()));
     if audience.is_none() && !["audience", "client_id", "cli_client_id"].iter().any(|name| section.has(name))
     {
@@ -210,6 +218,7 @@ fn provider(name: String, mut section: Section<'_>) -> Option<OidcProvider> {
         cli_client_secret,
         scopes,
         userinfo,
+        login_claim,
         audience,
         web_url,
         token_ms,

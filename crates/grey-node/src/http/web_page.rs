@@ -60,6 +60,7 @@ pub(crate) async fn identity(
     json(&Identity {
         name: principal.name().to_owned(),
         role: principal.role_name().to_owned(),
+        user: crate::submission::run_as::of(&node, &principal).as_ref().map(crate::views::mapped_user),
         tenant: principal.tenant().map(|tenant| node.tenant_name(tenant)),
     })
 }

@@ -117,6 +117,7 @@ fn fire(key: &Key, run: DueRun) -> StartScheduledRun {
         name: key.1.clone(),
         due: Some(run),
         submitter: String::new(),
+        added: Default::default(),
         wall_ms: wall_ms(),
     }
 }

@@ -2,6 +2,7 @@
 
 mod holder;
 mod keys;
+mod login_name;
 mod rules;
 mod token;
 mod userinfo;
@@ -32,6 +33,7 @@ const CLOCK_LEEWAY_S: u64 = 30;
 pub(crate) struct Identity {
     pub(crate) name: String,
     pub(crate) subject: String,
+    pub(crate) login: Option<String>,
     pub(crate) role: Role,
     pub(crate) tenant: Option<String>,
     pub(crate) nonce: Option<LoginNonce>,
@@ -144,7 +146,17 @@ impl Providers {
         while subject.len() > limits::LOGIN_TEXT_BYTES {
             subject.pop();
         }
-        Ok((provider, Identity { name: name(&claims), subject, role, tenant, nonce }))
+        Ok((
+            provider,
+            Identity {
+                name: name(&claims),
+                login: login_name::of(&claims, config),
+                subject,
+                role,
+                tenant,
+                nonce,
+            },
+        ))
     }
 
     pub(crate) async fn endpoints(&self, provider: &Provider) -> Result<Endpoints, String> {

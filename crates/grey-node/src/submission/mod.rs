@@ -6,7 +6,9 @@ pub(crate) mod claims;
 pub(crate) mod flow;
 mod local_worker;
 pub(crate) mod outputs;
+mod placement;
 pub(crate) mod rerun_spec;
+pub(crate) mod run_as;
 mod source_tasks;
 pub(crate) mod uploads;
 pub(crate) mod webhook;
@@ -73,6 +75,7 @@ pub(crate) async fn prepared(
             .hint("send several submissions, or one task with a `count`"));
     }
     let of_jobs = name_tasks_of_earlier_jobs(node, submitter.id, &mut groups).await?;
+    placement::complete(node, submitter, &mut groups).await?;
     let positions: Vec<usize> = groups.iter().map(|group| group.position).collect();
     let settings = TenantSettings {
         tenant: &submitter.tenant,
@@ -83,6 +86,7 @@ pub(crate) async fn prepared(
     let mut submission = submission(submitter.id, &settings, key, fields, groups, wall_ms())?;
     variable_set::seal(&node.keyring, node.signing.cluster, &sets, &mut submission).await?;
     submission.submitter = submitter.name.clone();
+    run_as::stamp(submitter, &mut submission);
     // Hints are no reason to refuse a task during an upgrade.
     let level = node.membership.borrow().feature_level;
     for options in submission.groups.iter_mut().map(|group| &mut group.spec.options) {

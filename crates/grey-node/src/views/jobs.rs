@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use grey_api::{ErrorCode, JobCounts, JobStatus, JobTally, Problem, TallyPart, shell_word};
+use grey_api::{ErrorCode, JobCounts, JobStatus, JobTally, MappedUser, Problem, TallyPart, shell_word};
 use grey_core::{
-    Counts, Flow, JobId, JobInfo, JobRecord, PartialRerun, State, TaskId, TaskRange, TaskSpec, TenantId,
-    WorkTally,
+    Counts, Flow, JobId, JobInfo, JobRecord, PartialRerun, RunAs, State, TaskId, TaskRange, TaskSpec,
+    TenantId, WorkTally,
 };
 
 use crate::node::Node;
@@ -31,6 +31,10 @@ pub(crate) fn job_command(info: &JobInfo, first: Option<&TaskSpec>) -> Option<St
         }
     }
     Some(line)
+}
+
+pub(crate) fn mapped_user(RunAs { name, uid }: &RunAs) -> MappedUser {
+    MappedUser { name: name.clone(), uid: *uid }
 }
 
 fn shown_tally(WorkTally { unit, parts, spare_tasks }: WorkTally) -> JobTally {
@@ -58,6 +62,7 @@ pub(crate) struct Produced {
     partial_rerun: Option<PartialRerun>,
     command: Option<String>,
     tally: Option<WorkTally>,
+    user: Option<MappedUser>,
 }
 
 impl Produced {
@@ -71,6 +76,7 @@ impl Produced {
             partial_rerun: first.and_then(|spec| spec.options.partial_rerun),
             command: info.and_then(|info| job_command(info, first)),
             tally: first.and_then(|spec| spec.options.tally.as_deref().cloned()),
+            user: first.and_then(|spec| spec.options.run_as.as_ref()).map(mapped_user),
         }
     }
 
@@ -83,6 +89,7 @@ impl Produced {
             partial_rerun: first.and_then(|spec| spec.options.partial_rerun),
             command: job_command(&record.info, first),
             tally: first.and_then(|spec| spec.options.tally.as_deref().cloned()),
+            user: first.and_then(|spec| spec.options.run_as.as_ref()).map(mapped_user),
         }
     }
 }
@@ -102,6 +109,7 @@ pub(crate) fn job_status(
         partial_rerun,
         command,
         tally,
+        user,
     } = produced;
     let content_deleted = ended_at_ms.is_some() && node.retention.applied.is_deleted(id);
     let kept = |bytes: u64, class| {
@@ -115,6 +123,7 @@ pub(crate) fn job_status(
         name: info.name.clone(),
         tenant: node.tenant_name(info.tenant),
         submitter: info.submitter.clone(),
+        user,
         labels: info.labels.iter().cloned().collect(),
         state: job_state(total, tally.as_ref()).to_owned(),
         command,

@@ -6,6 +6,7 @@ mod estimate;
 mod explanation;
 pub(crate) mod health;
 mod jobs;
+pub(crate) mod placement;
 pub(crate) mod quota;
 mod results;
 pub(crate) mod room;
@@ -25,8 +26,8 @@ pub(crate) mod webhook;
 
 pub(crate) use explanation::explanation;
 pub(crate) use jobs::{
-    Produced, TaskIds, ended_job, flow, groups, job, job_command, job_state, job_status, jobs_of, no_such,
-    tasks_of_job, tenant_of_ended_job, tenant_of_job, tenant_of_task,
+    Produced, TaskIds, ended_job, flow, groups, job, job_command, job_state, job_status, jobs_of,
+    mapped_user, no_such, tasks_of_job, tenant_of_ended_job, tenant_of_job, tenant_of_task,
 };
 pub(crate) use results::{
     add_running_times, attempt_with_files, dropped_checkpoint, ended_attempt, status_and_attempt,

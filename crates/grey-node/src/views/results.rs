@@ -177,6 +177,7 @@ pub(crate) fn status_and_attempt(
         worker: live.and_then(|live| live.worker.clone()),
         node: live.and_then(|live| live.node.clone()),
         command: facts.spec.command.clone(),
+        user: facts.spec.options.run_as.as_ref().map(super::jobs::mapped_user),
         filled_command: None,
         result,
         kept: kept.and_then(|kept| task_result(node, facts.task, facts.job, &kept)).map(Box::new),

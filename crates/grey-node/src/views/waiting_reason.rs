@@ -8,7 +8,7 @@ use grey_core::{
     WorkerId, amount, has_mount,
 };
 
-use super::quota;
+use super::{placement, quota};
 use crate::node::Node;
 use crate::worker::is_waiting_for_room;
 
@@ -30,6 +30,9 @@ fn gate_reason(state: &State, task: TaskId, spec: &TaskSpec, job: JobId) -> Opti
     if gate.unresolved.contains(task) {
         return Some(match state.workers_for(state.jobs().get(&job)?.info.tenant, spec).next() {
             Some(_) => "it waits for its lookup in the cache, or for an equal task that runs".to_owned(),
+            None if spec.options.run_as.is_some() && suited(state, spec).next().is_none() => {
+                no_room_reason(state, spec)
+            }
             None => "it waits for its lookup in the cache, which needs a worker that could run it".to_owned(),
         });
     }
@@ -184,6 +187,9 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
         return "every worker is lost; `grey node list` shows them".to_owned();
     }
     if let Some(members) = spec.options.gang.filter(|_| suited(state, spec).next().is_some()) {
+        if let Some(reason) = placement::gang_reason(state, spec, &Vec::from_iter(suited(state, spec))) {
+            return reason;
+        }
         return match suited(state, spec).map(|(_, worker)| u64::from(worker.most_members(spec))).sum::<u64>()
         {
             most if most < members.into() => {
@@ -231,9 +237,12 @@ pub(crate) fn unmet_need(state: &State, spec: &TaskSpec) -> String {
     if let Some(size) = gpu.memory_bytes.filter(|_| !any(&|one| gpu.accepts_memory(&one.labels))) {
         return format!("no worker has only cards with at least {}; {FOUND}", amount::size(size));
     }
+    if let Some(reason) = placement::unmet_rule(state, spec) {
+        return reason;
+    }
     let constraints = &spec.constraints;
     for label in &constraints.labels {
-        if !any(&|worker| worker.labels.binary_search(label).is_ok()) {
+        if !any(&|worker| worker.has_label(label)) {
             return format!("no worker has the label {}={}", label.0, label.1);
         }
     }
@@ -272,12 +281,22 @@ pub(crate) fn unmet_need(state: &State, spec: &TaskSpec) -> String {
         let why = "upgrade the workers, or load the module `overlay` of their kernel";
         return format!("no worker can show archives and images to tasks: {why}");
     }
+    if let Some(user) = &spec.options.run_as {
+        let mut unmapped = spec.clone();
+        unmapped.options.run_as = None;
+        if any(&|worker| worker.suits(&unmapped)) || !any(&|worker| worker.abilities.has(Ability::RunAs)) {
+            return format!(
+                "it runs as {user}, and no worker that could run it can switch users; that needs root, and `grey doctor` on a worker says more"
+            );
+        }
+    }
     for (name, ability) in spec.options.required().iter() {
         if !any(&|worker| worker.abilities.has(ability)) {
             return format!("no worker understands the option `{name}`; {UPGRADE}");
         }
     }
-    "no single worker meets all its requirements".to_owned()
+    let among = spec.partition().map_or_else(String::new, |name| format!(" of the partition `{name}`"));
+    format!("no single worker{among} meets all its requirements")
 }
 
 pub(super) fn has_room(state: &State, (id, worker): (&WorkerId, &Worker), spec: &TaskSpec) -> bool {

@@ -1,4 +1,4 @@
-//! Commands that name a cluster and log in to it.
+//! Commands that name a cluster, log in to it, and give people their Unix users.
 
 mod browser;
 pub mod context;
@@ -6,3 +6,4 @@ mod identity_provider;
 pub mod login;
 mod login_by_browser;
 pub mod ui;
+pub mod user;

@@ -1,7 +1,7 @@
 //! The circumstances under which an attempt ran, and the reader's requirements for them.
 
 use clap::builder::PossibleValuesParser;
-use grey_proof::{Digest, Flag, Proof};
+use grey_proof::{Digest, Flag, Proof, USER_FLAG};
 use grey_request::{SandboxLevel, TaskSpec, Tier};
 
 use super::verdict::{Door, Findings, Gap};
@@ -14,6 +14,8 @@ pub(super) const REQUIRED: &str = "required";
 #[derive(PartialEq, Eq)]
 pub(super) struct Circumstances {
     pub(super) tenant: String,
+    /// The name and the id of its Unix user, as in `ada:1500`.
+    pub(super) user: Option<String>,
     pub(super) worker: Digest,
     pub(super) owner: Option<String>,
     pub(super) tier: String,
@@ -31,13 +33,14 @@ impl Circumstances {
             (proof.claims(), |name| Flag::ALL.iter().copied().find(|flag| flag.name() == name));
         Circumstances {
             tenant: claims.tenant.to_owned(),
+            user: proof.user().map(str::to_owned),
             worker: claims.worker_id,
             owner: proof.owner().map(str::to_owned),
             tier: proof.tier().to_owned(),
             isolation: proof.isolation().to_owned(),
             usage: [claims.started_at_ms, claims.duration_us, claims.cpu_time_us, claims.peak_memory_bytes],
             is_noop: proof.executor() == "noop",
-            flags: proof.flags().map(known).collect(),
+            flags: proof.flags().filter(|flag| !flag.starts_with(USER_FLAG)).map(known).collect(),
         }
     }
 
@@ -46,8 +49,8 @@ impl Circumstances {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        let owner = self.owner.as_ref().map_or(0, String::len);
-        self.tenant.len() + owner + self.tier.len() + self.isolation.len() + self.flags.capacity()
+        let names: usize = self.owner.iter().chain(&self.user).map(String::len).sum();
+        self.tenant.len() + names + self.tier.len() + self.isolation.len() + self.flags.capacity()
     }
 
     /// Notes the gaps and the open doors of a task that ran like this.
@@ -96,12 +99,20 @@ impl Circumstances {
     }
 }
 
+/// The Unix user of a statement, for people.
+pub(super) fn shown_user(signed: &str) -> String {
+    signed.split_once(':').map_or_else(|| signed.to_owned(), |(name, uid)| format!("{name} (uid {uid})"))
+}
+
 /// The requirements of a reader, from flags or from a task file.
 #[derive(clap::Args)]
 pub(super) struct Requirements {
     /// Tenant that must have run the tasks
     #[arg(long, value_name = "NAME", help_heading = TRUST_SUBJECT)]
     pub(super) tenant: Option<String>,
+    /// Unix user as whom the tasks must have run
+    #[arg(long, value_name = "NAME", help_heading = TRUST_SUBJECT)]
+    user: Option<String>,
     /// Lowest tier that the workers may have
     #[arg(long, value_parser = PossibleValuesParser::new(Tier::ASKED_FOR.map(Tier::name)), help_heading = TRUST_SUBJECT)]
     tier: Option<String>,
@@ -128,11 +139,17 @@ impl Requirements {
             (None, None) => spec.constraints.sandbox,
         };
         let tier = Some(spec.constraints.tier.name().to_owned());
-        Requirements { tenant, tier, isolation: Some(isolation.name().to_owned()), reproduced: None }
+        Requirements {
+            tenant,
+            user: None,
+            tier,
+            isolation: Some(isolation.name().to_owned()),
+            reproduced: None,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.tenant.is_none() && self.tier.is_none() && self.isolation.is_none()
+        self.tenant.is_none() && self.user.is_none() && self.tier.is_none() && self.isolation.is_none()
     }
 
     /// Whether some workers would not meet them. Every program runs at least in a process group of its own.
@@ -149,6 +166,12 @@ impl Requirements {
     pub(super) fn unmet(&self, own: &Circumstances) -> Vec<String> {
         let (tiers, levels) = (Tier::ASKED_FOR.map(Tier::name), SandboxLevel::ALL.map(SandboxLevel::name));
         let isolation = self.isolation.as_ref().filter(|_| !own.is_noop);
+        let name = own.user.as_deref().and_then(|user| user.split(':').next());
+        let user = self.user.as_deref().filter(|user| name != Some(*user)).map(|user| {
+            let own = name
+                .map_or_else(|| "without a mapped user".to_owned(), |name| format!("as the user `{name}`"));
+            format!("ran {own}, where `{user}` is required")
+        });
         let unmet = [
             ("for the tenant", &own.tenant, self.tenant.as_ref().filter(|tenant| **tenant != own.tenant)),
             ("at the tier", &own.tier, self.tier.as_ref().filter(|tier| is_below(&tiers, &own.tier, tier))),
@@ -163,12 +186,18 @@ impl Requirements {
             .filter_map(|(what, own, required)| {
                 Some(format!("ran {what} `{own}`, where `{}` is required", required?))
             })
+            .chain(user)
             .collect()
     }
 
     /// Ends the check, which shows as holding only if the reader has asked for it.
     pub(super) fn end(&self, findings: &mut Findings) {
-        let all = [("tenant", &self.tenant), ("tier", &self.tier), ("isolation level", &self.isolation)];
+        let all = [
+            ("tenant", &self.tenant),
+            ("user", &self.user),
+            ("tier", &self.tier),
+            ("isolation level", &self.isolation),
+        ];
         let given = Vec::from_iter(
             all.iter().filter_map(|(what, value)| Some(format!("the {what} `{}`", value.as_ref()?))),
         );

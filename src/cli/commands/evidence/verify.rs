@@ -9,7 +9,7 @@ use grey_proof::{
 };
 
 use super::provenance::{self, Comparisons};
-use super::statements::{Circumstances, REQUIRED, Requirements, TRUST_SUBJECT};
+use super::statements::{Circumstances, REQUIRED, Requirements, TRUST_SUBJECT, shown_user};
 use super::verdict::{Findings, Gap, Verdict};
 use super::verify_usage;
 use crate::cli::connection::session::Target;
@@ -247,6 +247,7 @@ fn verify_proof(
         "root_class": root.class.name(),
         "task": format!("t{}", proof.claims().task_id),
         "owner": proof.owner(),
+        "user": proof.user(),
         "cosigners": verification.cosigners,
         "undeclared_reads": proof.has(Flag::UndeclaredReads),
         "statement": proof.statement_json(),
@@ -281,13 +282,14 @@ fn findings(proof: &Proof, verification: &Verification, requirements: &Requireme
 fn shown(proof: &Proof, root: &RootFile, cosigners: &[Digest], verdict: &Verdict) -> String {
     let statement = proof.claims();
     let mut text = format!(
-        "task t{} of job j{}, tenant {}, attempt {}: {}{}\n{}\n",
+        "task t{} of job j{}, tenant {}, attempt {}: {}{}\n{}{}\n",
         statement.task_id,
         statement.job_id,
         harmless(statement.tenant),
         statement.attempt_epoch,
         harmless(statement.outcome),
         statement.exit_code.map(|code| format!(" with {code}")).unwrap_or_default(),
+        proof.user().map(|user| format!("as the user {}\n", harmless(&shown_user(user)))).unwrap_or_default(),
         proof.owner().map(|owner| format!("on a worker of {}\n", harmless(owner))).unwrap_or_default(),
     );
     text.push_str(&verdict.shown_checks(12));

@@ -456,6 +456,11 @@ async fn show(client: &Client, job: &str, output: &Output) -> Result<u8, CliErro
         table
             + &hits(&status).map(|hits| hits + "\n").unwrap_or_default()
             + &tally_lines(&status)
+            + &status
+                .user
+                .as_ref()
+                .map(|user| format!("runs as {}\n", harmless(&user.to_string())))
+                .unwrap_or_default()
             + deleted
             + &commit_line(&status.labels)
             + &verdicts::line(&status)

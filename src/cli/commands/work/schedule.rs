@@ -248,6 +248,7 @@ async fn create(
     record_commit(&mut job, &prepared.inputs, output);
     warn_of_file_times(&job.tasks, output);
     restrict_cache(&mut job.tasks, &prepared.inputs, output);
+    client.act_for(job.tenant.as_deref());
     upload::send(&prepared.inputs, client, output).await?;
     environments.provide(&mut job, &arguments.setting, (target, client), output).await?;
     let zone = own(&arguments.zone, of_file.zone);
@@ -317,6 +318,7 @@ fn shown(schedule: &ScheduleStatus) -> String {
     );
     let command = harmless(&schedule.command.join(" "));
     text.push_str(&format!("each run: {} task(s), {command}\n", schedule.tasks));
+    text.extend(schedule.user.as_ref().map(|user| format!("runs as {}\n", harmless(&user.to_string()))));
     if schedule.paused {
         text.push_str("paused\n");
     }
@@ -377,6 +379,7 @@ pub fn schedule(command: &ScheduleCommand, target: &Target, output: &Output) -> 
             ScheduleCommand::Run(named) => {
                 let created = client.call(request(named, target, calls::run_schedule)?).await?;
                 output.result(&created, || format!("{}\n", created.job))?;
+                created.notes.iter().for_each(|note| output.note(&harmless(note)));
                 output.note(&format!("next: grey job wait {}", created.job));
             }
             ScheduleCommand::Remove(named) => {

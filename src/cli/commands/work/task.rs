@@ -281,6 +281,7 @@ fn status_text(status: &TaskStatus) -> String {
         status.attempt,
         harmless(&status.command.join(" ")),
     );
+    text.extend(status.user.as_ref().map(|user| format!("user      {}\n", harmless(&user.to_string()))));
     if let Some(item) = &status.item {
         text.push_str(&format!("item      {}\n", harmless(item)));
     }

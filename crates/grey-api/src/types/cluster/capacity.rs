@@ -5,13 +5,23 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::partitions::PartitionTerms;
+
+use crate::types::tenant_trust::MappedUser;
+
 /// The machines on which a tenant's tasks can run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Capacity {
     /// The tenant.
     pub tenant: String,
+    /// The Unix user as whom the tasks of the caller run, if an operator has mapped the caller to one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<MappedUser>,
     /// Whether its tasks may have the network of their worker.
     pub host_network: bool,
+    /// Whether its tasks may have `api_access`.
+    #[serde(default)]
+    pub api_access: bool,
     /// The lowest sandbox level at which its tasks run. Grey 0.3.0 does not state it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sandbox: Option<String>,
@@ -19,6 +29,19 @@ pub struct Capacity {
     pub fixed: bool,
     /// Its workers. Those that differ only in their names are listed together.
     pub workers: Vec<EqualWorkers>,
+    /// Whether tasks can have all `constraints`. Until an upgrade from Grey 0.3.0, only `labels`, `tier` and `sandbox` work.
+    #[serde(default)]
+    pub placement: bool,
+    /// The partitions, sorted by name, including those that only the label `partition` of its workers names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub partitions: Vec<PartitionTerms>,
+}
+
+impl Capacity {
+    /// The partition of a task that names this one, or none.
+    pub fn partition(&self, named: Option<&str>) -> Option<&PartitionTerms> {
+        self.partitions.iter().find(|terms| named.map_or(terms.default, |name| name == terms.name))
+    }
 }
 
 /// Workers of the same size, labels and use.
@@ -49,4 +72,7 @@ pub struct EqualWorkers {
     /// The architecture of their CPUs, such as `x86_64`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub architecture: Option<String>,
+    /// The names of their partitions, sorted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub partitions: Vec<String>,
 }

@@ -1,6 +1,7 @@
 //! Requests and responses about jobs and tasks.
 
 pub(crate) mod cache;
+mod constraints;
 pub(crate) mod overview;
 pub(crate) mod resources;
 mod results;
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use self::constraints::ConstraintsRequest;
 use self::overview::JobTally;
 use self::resources::TaskResources;
 pub use self::results::{ContentStatus, FileStatus, StreamName, TaskResult};
@@ -19,10 +21,11 @@ use super::directories::DirectoryRequest;
 use super::disconnect::DisconnectedAttempt;
 use super::samples::UsageSample;
 use super::surroundings::{MountRequest, TreeRequest};
+use super::tenant_trust::MappedUser;
 use super::webhooks::WebhookStatus;
 use super::words::{
-    AttemptOutcome, CachePolicy, EstimateSource, EventName, ExecutorName, JobState, NetworkName,
-    RequiredTier, SandboxName, TaskState, VerdictName, VerifyPolicy, WarningSignal,
+    AttemptOutcome, CachePolicy, EstimateSource, EventName, ExecutorName, JobState, NetworkName, TaskState,
+    VerdictName, VerifyPolicy, WarningSignal,
 };
 use crate::problem::Problem;
 
@@ -80,23 +83,6 @@ pub struct OutputsRequest {
     /// The directory for the files: a relative path without `..`.
     #[schema(min_length = 1, max_length = 1024)]
     pub path: String,
-}
-
-/// Requirements on the worker of a task.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ConstraintsRequest {
-    /// Labels that the worker must have.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub labels: BTreeMap<String, String>,
-    /// The lowest trust tier of the worker: `software` when left out, `measured-tpm`, `hardware-degraded`, `hardware`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<RequiredTier>)]
-    pub tier: Option<String>,
-    /// The lowest sandbox level of the worker: `none` when left out, `process-group`, `pid-namespace`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<SandboxName>)]
-    pub sandbox: Option<String>,
 }
 
 /// A new timeout for tasks that have not ended.
@@ -280,6 +266,10 @@ pub struct TaskRequest {
     /// cached. Before an upgrade of cluster and worker, the task runs without one.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub channel: bool,
+    /// Lets each attempt list, submit and cancel jobs of its tenant in the name of its submitter. Grey's clients find
+    /// the connection by themselves. The task never uses the cache. Workers of 0.3.0 ignore this field.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub api_access: bool,
     /// Requirements on the worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub constraints: Option<ConstraintsRequest>,
@@ -439,7 +429,7 @@ pub struct JobCreated {
     pub tasks: u32,
     /// Whether an earlier submission under the same idempotency key made it.
     pub duplicate: bool,
-    /// For a rerun: the ways in which it may differ from what its user expects.
+    /// For a rerun or the run of a schedule: the ways in which it may differ from what its user expects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
@@ -513,6 +503,9 @@ pub struct JobStatus {
     /// The submitter: the name of a token, or `owner` for jobs that came over the node's own socket.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub submitter: String,
+    /// The Unix user of its tasks, if its submitter is mapped to one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<MappedUser>,
     /// Labels.
     pub labels: BTreeMap<String, String>,
     /// Its state. Older servers do not send it.
@@ -585,6 +578,9 @@ pub struct TaskStatus {
     pub item: Option<String>,
     /// The tenant that owns the task.
     pub tenant: String,
+    /// Its Unix user, if its submitter is mapped to one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<MappedUser>,
     /// `pending`, `assigned`, `running`, `completed`, `failed` or `cancelled`.
     #[schema(value_type = TaskState)]
     pub state: String,

@@ -76,12 +76,16 @@ abilities! {
     NoIndex = 53,
     PlaceholdersEverywhere = 54,
     EnvironmentLayers = 68,
+    RunAs = 76,
     SizedPools = 256,
     LargeOutputs = 257,
     ReadCheck = 258,
     Channel = 259,
     User = 260,
     KeepOnCancel = 264,
+    ApiAccess = 268,
+    WorkerName = 270,
+    GangNames = 271,
 
     /// It signs statements of version 2.
     SignVersion2 = 0xf101,

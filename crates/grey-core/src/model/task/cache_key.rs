@@ -41,7 +41,7 @@ pub struct Selection {
     always: [Factor; 6],
     secret_env: Factor,
     /// Each of these counts under its name.
-    if_set: [(&'static str, Factor); 8],
+    if_set: [(&'static str, Factor); 9],
 }
 
 /// The parts of a cluster that select the result of a task.
@@ -63,6 +63,7 @@ impl Selection {
             devices,
             gpu: GpuNeeds { part, model, memory_bytes },
             constraints,
+            placement,
             architecture,
             isolation,
             gang,
@@ -103,6 +104,7 @@ impl Selection {
                     "warning",
                     Factor::new("it is warned of its timeout in another way or at another time", warning),
                 ),
+                ("placement", Factor::new("it has other constraints", placement)),
                 ("avoided_nodes", Factor::new("it avoids other workers", avoided_nodes)),
                 ("architecture", Factor::new("it asks for another CPU architecture", architecture)),
             ],
@@ -168,11 +170,13 @@ impl Work<'_> {
             mounts,
             network,
             channel,
+            api_access,
             // Like the other programs of the worker.
             own_binary: _,
             // These are text, or have digests.
             executor: _,
             command: _,
+            run_as: _,
             environment: _,
             stdin: _,
             files: _,
@@ -196,6 +200,8 @@ impl Work<'_> {
             Some("a directory of the worker")
         } else if *channel {
             Some("a channel")
+        } else if *api_access {
+            Some("access to the API")
         } else if mounts.is_some() {
             Some("mounts")
         } else {

@@ -7,12 +7,15 @@ use super::flow::Stage;
 use super::parts::Work;
 use super::spec::TaskSpec;
 use super::trees::{ENVIRONMENT_LAYER_NAMES, TaskTree};
+use crate::model::unix_user::RunAs;
 
 const SECRET_ENV: &str = "GREY_SECRET_ENV";
 const OUTPUT_PATHS: &str = "GREY_OUTPUT_PATHS";
 const WORKDIR: &str = "GREY_WORKDIR";
 const NO_INDEX: &str = "GREY_NO_INDEX";
 const PLACEHOLDERS: &str = "GREY_PLACEHOLDERS";
+/// The variable with the Unix user of a mapped person, in the form of [`RunAs::as_variable`].
+pub const RUN_AS_VARIABLE: &str = "GREY_RUN_AS";
 
 /// The options that execution keys and manifests both state as variables, under names that no task can set. Secret
 /// variables count only by their presence.
@@ -20,6 +23,7 @@ pub(super) fn as_variables(
     secret_env: Option<Digest>,
     output_paths: Option<&[String]>,
     workdir: Option<&str>,
+    run_as: Option<&RunAs>,
     no_index: bool,
     placeholders_everywhere: bool,
 ) -> impl Iterator<Item = (String, String)> {
@@ -28,6 +32,7 @@ pub(super) fn as_variables(
         // No path has an empty part.
         output_paths.map(|paths| (OUTPUT_PATHS, paths.join("//"))),
         workdir.map(|path| (WORKDIR, path.to_owned())),
+        run_as.map(|user| (RUN_AS_VARIABLE, user.as_variable())),
         no_index.then(|| (NO_INDEX, String::new())),
         placeholders_everywhere.then(|| (PLACEHOLDERS, "everywhere".to_owned())),
     ];
@@ -57,6 +62,7 @@ impl TaskSpec {
             command,
             environment,
             workdir,
+            run_as,
             stdin,
             files,
             directories,
@@ -74,6 +80,8 @@ impl TaskSpec {
             links,
             // A flag of the statement has it.
             channel: _,
+            // It works only over the network, which a proof states.
+            api_access: _,
             // These follow from the command, the image and the outputs.
             own_binary: _,
             image_layers: _,
@@ -98,7 +106,14 @@ impl TaskSpec {
         for mount in mounts.iter().flat_map(|mounts| &mounts.mounts) {
             parts.push(part("MOUNT", &mount.name, &mount.mode_and_place()));
         }
-        parts.extend(as_variables(secret_env, output_paths, workdir, no_index, placeholders_everywhere));
+        parts.extend(as_variables(
+            secret_env,
+            output_paths,
+            workdir,
+            run_as,
+            no_index,
+            placeholders_everywhere,
+        ));
         parts.extend(
             trees.iter().map(|TaskTree { place, blob }| part("TREE", place, &blob.digest.to_string())),
         );

@@ -47,6 +47,7 @@ impl Definition {
             command,
             environment,
             workdir,
+            run_as,
             stdin,
             files,
             directories,
@@ -66,6 +67,8 @@ impl Definition {
             executor: _,
             // A flag of the statement has it.
             channel: _,
+            // It works only over the network, which a proof states.
+            api_access: _,
             // These follow from the command, the image and the outputs.
             own_binary: _,
             image_layers: _,
@@ -86,7 +89,7 @@ impl Definition {
             |name: &str| (name == "GREY_INDEX" && index.is_some()) || (name == "GREY_ITEM" && item.is_some());
         let own = environment.iter().filter(|(name, _)| !is_taken(name)).cloned();
         let mut environment: Vec<_> = own
-            .chain(as_variables(secret_env, output_paths, workdir, no_index, placeholders_everywhere))
+            .chain(as_variables(secret_env, output_paths, workdir, run_as, no_index, placeholders_everywhere))
             .collect();
         environment.sort();
         let (secrets, placeholders) =

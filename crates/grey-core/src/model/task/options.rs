@@ -18,6 +18,7 @@ use super::gpu::CardPart;
 use super::job_options::{AfterJob, JobWebhook, PartialRerun, WorkTally};
 use super::links::{Placeholders, StageLinks};
 use super::mounts::TaskMounts;
+use super::placement::PlacementRules;
 use super::read_check::ReadCheck;
 use super::sandbox::TaskLimits;
 use super::secrets::{SealedVariables, TaskSecrets};
@@ -29,12 +30,13 @@ use crate::model::ids::{AttemptId, JobId};
 use crate::model::level::{
     ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, BUILD_LEVEL, DIRECTORY_LEVEL, ENTERING_LEVEL,
     FULL_ISOLATION_LEVEL, INPUTS_LEVEL, ITEM_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL,
-    OPTIONS_LEVEL, PIPELINE_LEVEL, PROJECT_LEVEL, SECRETS_LEVEL, SHARING_LEVEL, TASK_LIMITS_LEVEL,
-    TOLERANCE_LEVEL, TREES_LEVEL, TRUST_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL, WATCH_LEVEL,
+    OPTIONS_LEVEL, PIPELINE_LEVEL, PROJECT_LEVEL, SECRETS_LEVEL, SHARING_LEVEL, SITE_LEVEL,
+    TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, TRUST_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL,
+    WATCH_LEVEL,
 };
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
-use crate::model::unix_user::UnixUser;
+use crate::model::unix_user::{RunAs, UnixUser};
 
 /// Declares the options. A tag never changes its meaning or its type. Workers carry out the first list, whose tags are the
 /// numbers of their abilities, ascending. Hints exclude no worker, and reach those that have their ability. The last list
@@ -159,6 +161,8 @@ task_options! {
         placeholders_everywhere: () = PlaceholdersEverywhere, since ITEM_LEVEL;
         /// The archives of its environment, the lowest first.
         environment_layers: Vec<BlobReference> = EnvironmentLayers, since PROJECT_LEVEL;
+        /// Runs the task as the Unix user of its submitter, at every isolation level. Only servers set it.
+        run_as: RunAs = RunAs, since SITE_LEVEL;
     }
     hints: {
         /// The task names its processors, so the thread pools of its programs get that size.
@@ -173,6 +177,12 @@ task_options! {
         user: UnixUser = User, since TRUST_LEVEL;
         /// The report of a cancelled attempt has its output files. The cluster refuses it as a result all the same.
         keep_on_cancel: () = KeepOnCancel, since PROJECT_LEVEL;
+        /// The worker gives each attempt a token of the API.
+        api_access: () = ApiAccess, since SITE_LEVEL;
+        /// The name that the cluster has for the attempt's worker. Only assignments have it.
+        worker_name: Arc<str> = WorkerName, since SITE_LEVEL;
+        /// The names of the workers of the gang's members, by rank. Only assignments have it.
+        gang_names: Arc<[Arc<str>]> = GangNames, since SITE_LEVEL;
     }
     cluster: {
         /// Nodes and owners on which the task must not run, as ascending digests of parties. The re-executions of one
@@ -237,8 +247,12 @@ task_options! {
         reproducible: () = 62, since TRUST_LEVEL;
         /// The submitter's count of the job's work. The state sets it in the first group.
         tally: Box<WorkTally> = 72, since PROJECT_LEVEL;
+        /// The token from which a task with `api_access` has its right. Only submissions have it.
+        grantor: Box<Digest> = 79, since SITE_LEVEL;
         /// The CPU that its worker must have.
         architecture: Architecture = 69, since PROJECT_LEVEL;
+        /// Further rules for its worker, and for those of its gang.
+        placement: Arc<PlacementRules> = 81, since SITE_LEVEL;
     }
 }
 

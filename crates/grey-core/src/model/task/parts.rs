@@ -20,6 +20,7 @@ use super::links::{Placeholders, StageLinks};
 use super::mounts::TaskMounts;
 use super::network::TaskNetwork;
 use super::options::TaskOptions;
+use super::placement::PlacementRules;
 use super::read_check::ReadCheck;
 use super::sandbox::Isolation;
 use super::secrets::{SealedVariables, TaskSecrets};
@@ -28,7 +29,7 @@ use super::trees::TaskTree;
 use super::warning::TimeoutWarning;
 use crate::model::entering::Entered;
 use crate::model::ids::{AttemptId, JobId};
-use crate::model::unix_user::UnixUser;
+use crate::model::unix_user::{RunAs, UnixUser};
 
 /// A task, without anything of its job or of its attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,9 +49,13 @@ pub struct Work<'a> {
     pub own_binary: bool,
     pub environment: &'a [(String, String)],
     pub workdir: Option<&'a str>,
+    /// The user decides which files of the worker it can read and write.
+    pub run_as: Option<&'a RunAs>,
     pub stdin: Option<BlobReference>,
     /// Whether its tenant can send it data while it runs.
     pub channel: bool,
+    /// Whether it can use the API for its submitter.
+    pub api_access: bool,
     pub files: &'a [InputFile],
     pub directories: &'a [InputDirectory],
     pub trees: &'a [TaskTree],
@@ -81,6 +86,7 @@ pub struct Needs<'a> {
     pub devices: &'a [Devices],
     pub gpu: GpuNeeds<'a>,
     pub constraints: &'a Constraints,
+    pub placement: Option<&'a Arc<PlacementRules>>,
     pub architecture: Option<Architecture>,
     pub isolation: Isolation,
     /// The number of members of its gang.
@@ -151,12 +157,15 @@ pub struct JobFacts<'a> {
     pub was_retimed: bool,
     pub tally: Option<&'a WorkTally>,
     pub partial_rerun: Option<PartialRerun>,
+    pub grantor: Option<Digest>,
 }
 
 /// The facts that the assignment of one attempt has, and the others of its group do not share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AttemptFacts<'a> {
     pub rendezvous: Option<&'a Rendezvous>,
+    pub gang_names: Option<&'a [Arc<str>]>,
+    pub worker_name: Option<&'a str>,
     pub saved_state: Option<&'a DirectoryReference>,
     pub shared_card: Option<AttemptId>,
     pub restarts: Option<u32>,
@@ -178,8 +187,10 @@ impl TaskSpec {
             own_binary: options.own_binary.is_some(),
             environment: &self.environment,
             workdir: options.workdir.as_deref(),
+            run_as: options.run_as.as_ref(),
             stdin: self.stdin,
             channel: options.channel.is_some(),
+            api_access: options.api_access.is_some(),
             files: &self.inputs,
             directories: options.directories.as_deref().unwrap_or_default(),
             trees: options.trees.as_deref().unwrap_or_default(),
@@ -214,6 +225,7 @@ impl TaskSpec {
                 memory_bytes: options.gpu_memory_bytes,
             },
             constraints: &self.constraints,
+            placement: options.placement.as_ref(),
             architecture: options.architecture,
             isolation: match (options.full_isolation, options.limits) {
                 (Some(()), limits) => Isolation::Full(limits.unwrap_or_default()),
@@ -279,6 +291,7 @@ impl TaskSpec {
             was_retimed: options.retimed.is_some(),
             tally: options.tally.as_deref(),
             partial_rerun: options.partial_rerun,
+            grantor: options.grantor.as_deref().copied(),
         }
     }
 
@@ -287,6 +300,8 @@ impl TaskSpec {
         let options = &*self.options;
         AttemptFacts {
             rendezvous: options.rendezvous.as_ref(),
+            gang_names: options.gang_names.as_deref(),
+            worker_name: options.worker_name.as_deref(),
             saved_state: options.saved_state.as_ref(),
             shared_card: options.shared_card,
             restarts: options.restarts,
@@ -303,6 +318,7 @@ impl TaskSpec {
             != AttemptFacts {
                 entered: facts.entered.and(Some(Entered::No)),
                 user: facts.user,
+                worker_name: facts.worker_name,
                 ..AttemptFacts::default()
             }
     }
@@ -349,7 +365,9 @@ impl Task<'_> {
         let options = TaskOptions {
             own_binary: flag(work.own_binary),
             channel: flag(work.channel),
+            api_access: flag(work.api_access),
             workdir: work.workdir.map(str::to_owned),
+            run_as: work.run_as.cloned(),
             directories: list(work.directories),
             trees: list(work.trees),
             image_layers: list(work.image_layers),
@@ -376,6 +394,7 @@ impl Task<'_> {
             limits: needs.isolation.limits(),
             full_isolation: flag(needs.isolation.is_full()),
             gang: needs.gang,
+            placement: needs.placement.cloned(),
             warning: needs.warning,
             reexecutions: needs.reexecutions,
             avoided_nodes: needs.avoided_nodes.map(<[_]>::to_vec),
@@ -411,8 +430,11 @@ impl Task<'_> {
             retimed: flag(facts.was_retimed),
             tally: facts.tally.cloned().map(Box::new),
             partial_rerun: facts.partial_rerun,
+            grantor: facts.grantor.map(Box::new),
 
             rendezvous: attempt.rendezvous.cloned(),
+            gang_names: attempt.gang_names.map(Arc::from),
+            worker_name: attempt.worker_name.map(Arc::from),
             saved_state: attempt.saved_state.copied(),
             shared_card: attempt.shared_card,
             restarts: attempt.restarts,

@@ -38,6 +38,7 @@ pub fn log_of_tour() -> Vec<Vec<u8>> {
     tour.run_pipeline();
     tour.change_settings();
     tour.run_with_files();
+    tour.run_as_a_person();
     tour.run_build_actions();
     tour.run_on_gpus();
     tour.fail_gang();
@@ -206,6 +207,14 @@ impl Tour {
         self.accept(Command::SetTenantOwners(grey_core::SetTenantOwners { tenant: TenantId(1), owners }));
         let user = grey_core::SetTenantUser { tenant: TENANT, uid: Some(1_500), gid: None, reassigns: false };
         self.accept(Command::SetTenantUser(user));
+        let (aliases, person) =
+            (vec!["Proj_A.1".to_owned()], grey_core::Person::Login("corp:ada".to_owned()));
+        self.accept(Command::SetTenantAliases(grey_core::SetTenantAliases { tenant: TENANT, aliases }));
+        self.accept(Command::SetTenantMember(grey_core::SetTenantMember {
+            tenant: TENANT,
+            person,
+            is_member: true,
+        }));
         self.accept(Command::SetEntering(SetEntering { tenant: Some(TenantId(1)), is_allowed: false }));
         self.accept(Command::AllowUnprovedResults(AllowUnprovedResults { tenant: TENANT, is_allowed: true }));
         let setting = DisconnectSetting { default_ms: None, longest_ms: Some(3_600_000) };
@@ -248,6 +257,19 @@ impl Tour {
         }
         let times = RemovalTimes { at_ms: NOW, done_ms: NOW + 240_000 };
         self.accept(Command::PruneUploads(PruneUploads { tenant, times, pooled: Vec::new() }));
+    }
+
+    fn run_as_a_person(&mut self) {
+        use grey_core::{MapUser, Person, RequireUsers, RunAs, UnmapUser};
+        let (user, person) =
+            (RunAs { name: "ada".to_owned(), uid: 1_501 }, Person::Login("lab:ada".to_owned()));
+        self.accept(Command::MapUser(MapUser { user: user.clone(), person }));
+        self.accept(Command::RequireUsers(RequireUsers { is_required: true }));
+        self.submit(task(|options| options.run_as = Some(user.clone())), 1);
+        let [attempt] = self.start()[..] else { panic!() };
+        self.finish_with(attempt, |run| run.result.added.run_as = Some(user.clone().into()));
+        self.accept(Command::RequireUsers(RequireUsers { is_required: false }));
+        self.accept(Command::UnmapUser(UnmapUser { name: user.name, person: None }));
     }
 
     fn run_with_files(&mut self) {
@@ -362,7 +384,17 @@ impl Tour {
 
     /// One job runs because of the failure, and another one is cancelled by it.
     fn fail_gang(&mut self) {
-        let gang = TaskSpec { retries: Default::default(), ..task(|options| options.gang = Some(2)) };
+        let mut gang = TaskSpec { retries: Default::default(), ..task(|options| options.gang = Some(2)) };
+        let workers = grey_core::WorkerSet { avoided_names: vec!["other".to_owned()], ..Default::default() };
+        gang.options.placement =
+            Some(grey_core::PlacementRules { workers: workers.clone(), ..Default::default() }.into());
+        for name in ["long", "old"].map(str::to_owned) {
+            let partition =
+                grey_core::Partition { name, workers: Some(workers.clone()), ..Default::default() }.into();
+            self.accept(Command::SetPartition(grey_core::SetPartition { partition }));
+        }
+        self.accept(Command::DeletePartition(grey_core::DeletePartition { name: "old".to_owned() }));
+        gang.constraints.labels = vec![(grey_core::PARTITION_LABEL.to_owned(), "long".to_owned())];
         let (job, _) = self.submit(gang, 2);
         for awaits_failure in [true, false] {
             let later = task(|options| {
@@ -385,6 +417,7 @@ impl Tour {
             (options.resume, options.requeue, options.own_binary) = (Some(()), Some(()), Some(()));
             options.warning = Some(TimeoutWarning::DEFAULT);
             options.channel = Some(());
+            (options.api_access, options.grantor) = (Some(()), Some(Box::new(grey_core::OWNER_GRANTOR)));
             options.secret_env = Some(Digest([26; 32]));
             let sealed = SealedVariables { key: Digest([27; 32]), nonce: [3; 12], sealed: vec![4; 40] };
             options.sealed_env = Some(Box::new(sealed));

@@ -59,6 +59,7 @@ pub fn random_schedule(state: &State, kind: u8, name: u8, number: u8) -> Command
                 name,
                 due,
                 submitter: String::new(),
+                added: Default::default(),
                 wall_ms: WALL_MS,
             })
         }

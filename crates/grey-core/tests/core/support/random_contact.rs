@@ -9,6 +9,23 @@ use grey_proof::PriceList;
 
 use super::{held_by, pick_worker};
 
+/// The first user has the id that tenants choose. Random tasks have no user, so none is ever required.
+fn mapping(state: &State, number: u8, choice: u64) -> Command {
+    use grey_core::{MapUser, Person, RequireUsers, RunAs, UnmapUser};
+    let user = RunAs { name: format!("u{}", number % 2), uid: 1_000 + u32::from(number % 3) };
+    let person = state
+        .tokens()
+        .nth(number.into())
+        .map_or_else(|| Person::Login(number.to_string()), |row| Person::Token(row.id));
+    match choice % 6 {
+        0 => Command::RequireUsers(RequireUsers { is_required: false }),
+        kind @ (1 | 2) => {
+            Command::UnmapUser(UnmapUser { name: user.name, person: (kind == 1).then_some(person) })
+        }
+        _ => Command::MapUser(MapUser { user, person }),
+    }
+}
+
 pub fn command(state: &State, kind: u8, number: u8, ms: u64) -> Command {
     let Some((worker, row)) = pick_worker(state, number) else { return Command::Tick };
     let attempts = held_by(state, worker).into_iter();
@@ -33,6 +50,16 @@ pub fn command(state: &State, kind: u8, number: u8, ms: u64) -> Command {
             uid: (!ms.is_multiple_of(5)).then_some(1_000),
             gid: None,
             reassigns: ms.is_multiple_of(4),
+        }),
+        12 if ms % 12 == 5 => mapping(state, number, ms / 12),
+        12 if ms % 24 == 4 => Command::SetTenantAliases(grey_core::SetTenantAliases {
+            tenant: TenantId(number.into()),
+            aliases: (0..ms % 5).map(|alias| format!("Proj_{alias}")).collect(),
+        }),
+        12 if ms % 24 == 16 => Command::SetTenantMember(grey_core::SetTenantMember {
+            tenant: TenantId(number.into()),
+            person: grey_core::Person::Login("corp:ada".to_owned()),
+            is_member: !ms.is_multiple_of(5),
         }),
         12 => Command::SetQuotaCaps(SetQuotaCaps { is_on: number > 0 }),
         13 => {

@@ -258,6 +258,7 @@ impl Cluster {
                 token: token(chance),
                 issuer: "https://id.example".to_owned(),
                 subject: "somebody".to_owned(),
+                added: Default::default(),
                 nonce: Some(LoginNonce { digest: Digest([chance; 32]), expires_wall_ms: WALL_MS + 1 }),
             })),
             _ => Command::Tick,

@@ -24,6 +24,7 @@ use crate::problems::unreadable;
 use crate::submission::flow::{self, Form};
 use crate::submission::propose;
 use crate::submission::rerun_spec::for_single_rerun;
+use crate::submission::run_as;
 use crate::views;
 
 /// The advice for a selection that is too large: each group has a copy of the spec.
@@ -53,7 +54,7 @@ pub(crate) async fn rerun(
     let key = key(&headers, &job.tenant, &job.name, body.trim_end().as_bytes())?;
     let submit = async |again: Result<Again, Refusal>| {
         let (info, groups, flow) = again?;
-        let submission = Submit {
+        let mut submission = Submit {
             tenant: info.tenant,
             submitter: submitter.name.clone(),
             name: job.name.clone(),
@@ -64,6 +65,7 @@ pub(crate) async fn rerun(
             wall_ms: wall_ms(),
             within_quota: false,
         };
+        run_as::stamp_rerun(&submitter, &mut submission)?;
         propose(&node, submitter.scope, submission, &[], Some(id)).await.map_err(Refusal)
     };
     let proposed = match &selected {
@@ -91,6 +93,11 @@ pub(crate) async fn rerun(
     };
     let (mut new, level) = proposed.map_err(advised)?;
     new.notes = selected.map(|selected| selected.notes).unwrap_or_default();
+    new.notes.extend(run_as::change_note(
+        &job.id,
+        job.user.clone(),
+        submitter.run_as.as_ref().map(views::mapped_user),
+    ));
     created(&node, &headers, (new, level))
 }
 

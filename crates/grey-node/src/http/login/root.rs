@@ -61,6 +61,7 @@ pub(crate) async fn exchange(
     } else {
         let expires_wall_ms = request.time_ms.saturating_add(MAX_AGE_MS + 1);
         Command::CreateLoginToken(Box::new(CreateLoginToken {
+            added: Default::default(),
             token: row.clone(),
             issuer: ROOT_KEY_ACTOR.to_owned(),
             subject: cluster.to_string(),

@@ -107,11 +107,12 @@ pub(crate) async fn change_settings(
     json(&settings)
 }
 
-/// The key in the cache for a client's key. It is never that of another tenant, or of a proved result.
-fn unproved_key(tenant: TenantId, given: &str) -> Result<Digest, Refusal> {
+/// The key in the cache for a client's key. It is never that of another tenant or Unix user, or of a proved result.
+fn unproved_key(user: &Submitter, given: &str) -> Result<Digest, Refusal> {
     let mut key = DigestBuilder::domain("grey/cache/unproved/v1");
-    key.number(tenant.0.into());
+    key.number(user.id.0.into());
     key.field(&value::<Digest>("digest", given)?.0);
+    user.run_as.iter().for_each(|user| key.field(user.as_variable().as_bytes()));
     Ok(key.finish())
 }
 
@@ -122,9 +123,9 @@ pub(crate) async fn unproved(
     Path(given): Path<String>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let tenant = user(&node, &principal, &query)?.id;
-    let key = unproved_key(tenant, &given)?;
-    allows_unproved(&node, tenant).await?.then_some(()).ok_or_else(miss)?;
+    let user = user(&node, &principal, &query)?;
+    let key = unproved_key(&user, &given)?;
+    allows_unproved(&node, user.id).await?.then_some(()).ok_or_else(miss)?;
     node.control.read_with_history(|_| ()).await?;
     let holder = on_thread(&node, move |node| Lookup::new(node).holders(&[key])).await?.pop().flatten();
     let facts = views::facts(&node, holder.ok_or_else(miss)?).await?;
@@ -144,7 +145,7 @@ pub(crate) async fn store_unproved(
 ) -> Result<Response, Refusal> {
     let user = user(&node, &principal, &query)?;
     let (key, mut request): (_, UnprovedRequest) =
-        (unproved_key(user.id, &given)?, parse(&whole(body)?, "the result")?);
+        (unproved_key(&user, &given)?, parse(&whole(body)?, "the result")?);
     if !allows_unproved(&node, user.id).await? {
         let problem =
             Problem::new(ErrorCode::Forbidden, "the cache takes only results that the cluster has computed");

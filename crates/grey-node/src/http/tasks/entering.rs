@@ -6,13 +6,14 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{ErrorCode, ExecFrame, ExecFrames, Problem};
 use grey_core::{
-    Ability, AttemptId, Command, ENTERING_LEVEL, ExecEvent, ForbiddenBy, Phase, RecordExec, State, TaskId,
-    TenantId,
+    Ability, AttemptId, Command, ENTERING_LEVEL, ExecEvent, ForbiddenBy, Phase, RecordExec, RunAs, State,
+    TaskId, TenantId,
 };
 use grey_proof::Digest;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::node::Node;
+use crate::submission::run_as::must_be;
 use crate::worker::{MARK_PORT, NOT_MARKED, attend};
 
 /// Pieces that wait in each direction.
@@ -67,9 +68,14 @@ fn forbidden(task: TaskId, by: ForbiddenBy, tenant: &str) -> Problem {
         .hint(hint)
 }
 
-fn target(state: &State, task: TaskId, way: Ability) -> Option<Target> {
+fn target(state: &State, task: TaskId, way: Ability, caller: Option<&RunAs>) -> Option<Target> {
     let (held, (first, group)) = (held(state, task, way)?, state.group_of(task)?);
     let (tenant, spec) = (state.jobs().get(&group.job)?.info.tenant, state.spec(first)?);
+    if let Err(refusal) =
+        must_be(caller, spec.options.run_as.as_ref(), &format!("task {task}"), "enter it or connect to it")
+    {
+        return Some(Target { held, tenant, refusal: Some(refusal), unmarked: Vec::new() });
+    }
     if way == Ability::Channel {
         let refusal = spec.options.channel.is_none().then(|| {
             Problem::new(ErrorCode::Conflict, format!("task {task} has no channel"))
@@ -151,11 +157,13 @@ async fn mark_member(node: &Node, member: AttemptId) -> Result<(), Problem> {
 /// worker needs. Every way but [`Ability::Channel`] enters the task.
 pub(super) async fn open(
     node: &Node,
+    caller: Option<RunAs>,
     task: TaskId,
     way: Ability,
     program: String,
 ) -> Result<(RecordExec, Link), Problem> {
-    let found = node.control.read_with_history(move |state| target(state, task, way)).await?;
+    let found =
+        node.control.read_with_history(move |state| target(state, task, way, caller.as_ref())).await?;
     let Some(Target { held, tenant, refusal, unmarked }) = found else {
         // The task may not exist.
         crate::views::facts(node, task).await?;

@@ -19,6 +19,7 @@ use crate::auth::Principal;
 use crate::http::open_stream::Session;
 use crate::http::reply::{Refusal, typed, value};
 use crate::node::Node;
+use crate::submission::run_as;
 
 /// How long the client may take to name the program.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -61,7 +62,7 @@ pub(crate) async fn exec(
     request: Request,
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
-    let session = Session::open(&node, principal).await?;
+    let session = Session::open(&node, principal.clone()).await?;
     let mut body = request.into_body().into_data_stream();
     let mut frames = ExecFrames::default();
     let asked = async {
@@ -92,7 +93,7 @@ pub(crate) async fn exec(
         ExecFrame::Channel => (String::new(), Ability::Channel),
         _ => return Err(invalid("the port is 0; write 1 to 65535")),
     };
-    let (record, link) = open(&node, id, ability, program).await?;
+    let (record, link) = open(&node, run_as::of(&node, &principal), id, ability, program).await?;
     let begin = [asked.encode(), frames.into_rest()];
     for piece in begin.into_iter().filter(|piece| !piece.is_empty()) {
         link.input.send(piece).await.map_err(|_| invalid("the task has ended"))?;

@@ -17,6 +17,7 @@ use crate::http::query::{Parameters, wait};
 use crate::http::reply::{Refusal, json, parse, value, whole};
 use crate::node::Node;
 use crate::submission::checks::must_have_workers;
+use crate::submission::run_as::must_be_or_operate;
 use crate::views;
 use crate::views::verdicts::{compared_one, counted, of_task};
 
@@ -104,6 +105,14 @@ pub(super) async fn request_for(
         return Ok(());
     }
     let facts = views::facts(node, task).await?;
+    // Re-executions keep the user, because another one would see other files.
+    must_be_or_operate(
+        node,
+        principal,
+        facts.spec.options.run_as.as_ref(),
+        &format!("task {task}"),
+        "verify it",
+    )?;
     let tenant = node.tenant_name(facts.info.tenant);
     let named = matches!(principal.scope(), Scope::All).then_some(tenant.as_str());
     let submitter = auth::submitter_of(&node.membership(), principal, named)?;

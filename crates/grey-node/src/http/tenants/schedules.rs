@@ -11,8 +11,8 @@ use grey_api::{
     DueTime, ErrorCode, JobCreated, Problem, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun,
 };
 use grey_core::{
-    Answer, Command, Entry, MissedRuns, Overlap, PauseSchedule, Rejection, RemoveSchedule, RunOutcome,
-    Schedule, ScheduleDefinition, ScheduleProgress, SetSchedule, StartScheduledRun, TenantId,
+    Answer, Command, Entry, MissedRuns, Overlap, PauseSchedule, Rejection, RemoveSchedule, RunAs, RunFields,
+    RunOutcome, Schedule, ScheduleDefinition, ScheduleProgress, SetSchedule, StartScheduledRun, TenantId,
     check_schedule_name, limits,
 };
 use grey_replica::Replica;
@@ -25,7 +25,8 @@ use crate::http::reply::{Refusal, json, parse, whole};
 use crate::node::Node;
 use crate::schedules::next_run_ms;
 use crate::submission::checks::validate_and_measure;
-use crate::submission::{prepared, trace_job};
+use crate::submission::{prepared, run_as, trace_job};
+use crate::views::mapped_user;
 
 /// The due times that the status of a schedule has.
 const DUE_TIMES_SHOWN: usize = 5;
@@ -84,6 +85,7 @@ fn status(
         command: Vec::new(),
         changed_at_ms: definition.changed_wall_ms,
         changed_by: definition.changed_by.clone(),
+        user: None,
         next,
         delayed_by: Some(progress.delayed_by.clone()).filter(|reason| !reason.is_empty() && !progress.paused),
         runs: progress.runs.iter().rev().take(if shown == 1 { 1 } else { usize::MAX }).map(run).collect(),
@@ -110,8 +112,14 @@ async fn shown(node: &Node, tenant: TenantId, name: &str) -> Result<ScheduleStat
     let (schedule, progress) = stored(node, tenant, name).await?.ok_or_else(|| unknown(name))?;
     let mut status = status(node, (tenant, name), &schedule, &progress, DUE_TIMES_SHOWN);
     let first = schedule.definition.submission().and_then(|job| job.groups.into_iter().next());
+    status.user = first.as_ref().and_then(|group| group.spec.options.run_as.as_ref()).map(mapped_user);
     status.command = first.map(|group| group.spec.command).unwrap_or_default();
     Ok(status)
+}
+
+/// The Unix user of a schedule's due runs.
+async fn user_of(node: &Node, tenant: TenantId, name: &str) -> Result<Option<RunAs>, Refusal> {
+    Ok(stored(node, tenant, name).await?.ok_or_else(|| unknown(name))?.0.definition.run_as())
 }
 
 /// `GET /v1/schedules`.
@@ -174,6 +182,11 @@ pub(crate) async fn set(
     let (fields, groups) = listed(request.job)?;
     let submitter = auth::submitter_of(&node.membership(), &principal, fields.tenant.as_deref())?;
     let (tenant, name) = (submitter.id, request.name);
+    if groups.iter().any(|group| group.request.api_access) {
+        let detail =
+            "`api_access` needs a submitter, which a schedule lacks; give its tasks a token in `secrets`";
+        return Err(Problem::new(ErrorCode::InvalidRequest, detail).field("api_access").into());
+    }
     if groups.iter().any(|group| !group.request.secret_env.is_empty()) {
         return Err(grey_request::refuse(
             "secret_env",
@@ -226,6 +239,9 @@ pub(crate) async fn remove(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let tenant = tenant_of(&node, &principal, &query)?;
+    // A removal and a new schedule of the same name would amount to a replacement.
+    let user = user_of(&node, tenant, &name).await?;
+    run_as::must_be_or_operate(&node, &principal, user.as_ref(), "the schedule", "remove it")?;
     let status = shown(&node, tenant, &name).await?;
     node.control.propose(Command::RemoveSchedule(RemoveSchedule { tenant, name })).await?;
     json(&status)
@@ -239,6 +255,10 @@ pub(crate) async fn set_paused<const PAUSED: bool>(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let tenant = tenant_of(&node, &principal, &query)?;
+    if !PAUSED {
+        let user = user_of(&node, tenant, &name).await?;
+        run_as::must_be_or_operate(&node, &principal, user.as_ref(), "the schedule", "resume it")?;
+    }
     let body = PauseSchedule { tenant, name: name.clone(), paused: PAUSED };
     node.control.propose(Command::PauseSchedule(body)).await?;
     json(&shown(&node, tenant, &name).await?)
@@ -255,11 +275,14 @@ pub(crate) async fn submit(
     let tenant = tenant_of(&node, &principal, &query)?;
     node.must_have_room()?;
     let submitter = principal.name().chars().take(limits::NAME_BYTES / 4).collect();
-    let fire = StartScheduledRun { tenant, name, due: None, submitter, wall_ms: wall_ms() };
+    let added = RunFields { run_as: run_as::of(&node, &principal) };
+    let note =
+        run_as::change_note("the schedule", user_of(&node, tenant, &name).await?, added.run_as.clone());
+    let fire = StartScheduledRun { tenant, name, due: None, submitter, wall_ms: wall_ms(), added };
     match node.control.propose(Command::StartScheduledRun(fire)).await? {
         Answer::Submitted { job, tasks, duplicate } => {
             let (job, first_task, tasks) = (job.to_string(), tasks.first.to_string(), tasks.count);
-            let created = JobCreated { job, first_task, tasks, duplicate, notes: Vec::new() };
+            let created = JobCreated { job, first_task, tasks, duplicate, notes: Vec::from_iter(note) };
             trace_job(&node, Some(&headers), &created);
             json(&created)
         }

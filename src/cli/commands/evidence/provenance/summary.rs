@@ -7,6 +7,7 @@ use grey_proof::Flag;
 use grey_proof::provenance::Input;
 use serde::Serialize;
 
+use super::super::statements::shown_user;
 use super::chain::{Chain, ForLast};
 use crate::cli::output::harmless;
 
@@ -35,6 +36,8 @@ pub(super) struct Step {
     /// The steps whose files it got.
     from: BTreeSet<String>,
     outputs: BTreeSet<String>,
+    /// The Unix users of mapped submitters.
+    users: BTreeSet<String>,
     workers: BTreeSet<String>,
     /// The owners of these workers.
     owners: BTreeSet<String>,
@@ -83,6 +86,7 @@ pub(super) fn steps(chain: &Chain) -> Vec<Step> {
             .filter_map(|check| check.owner.as_ref())
             .for_each(|owner| add(&mut step.reproduced_by, owner));
         signed.owner.iter().for_each(|owner| add(&mut step.owners, owner));
+        signed.user.iter().for_each(|user| add(&mut step.users, &shown_user(user)));
         step.entered += u64::from(signed.has(Flag::Entered));
         step.undeclared_reads += u64::from(signed.has(Flag::UndeclaredReads));
         step.workers.insert(format!("{:.12} ({})", signed.worker.to_string(), signed.tier));
@@ -147,6 +151,7 @@ pub(super) fn text(chain: &Chain, steps: &[Step]) -> String {
             ("inputs", &step.inputs),
             ("files of", &step.from),
             ("outputs", &step.outputs),
+            ("user", &step.users),
             ("workers", &step.workers),
             ("owners", &step.owners),
             ("checkers", &step.reproduced_by),

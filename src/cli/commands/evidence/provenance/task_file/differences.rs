@@ -2,9 +2,21 @@
 
 use grey_proof::Flag;
 use grey_proof::provenance::{Item, Program};
-use grey_request::{ProgramDifference, TaskSpec, program_differences};
+use grey_request::{ProgramDifference, RUN_AS_VARIABLE, TaskSpec, program_differences};
 
 use crate::cli::commands::evidence::statements::Circumstances;
+
+/// No task file names a user. The statement does, and `--user` compares it.
+fn beside_the_user(own: &Program, signed: &Program) -> impl Iterator<Item = ProgramDifference> + use<> {
+    let differences = program_differences(own, signed).into_iter();
+    differences.filter(|one| !matches!(one, ProgramDifference::Variable(name, _) if name == RUN_AS_VARIABLE))
+}
+
+pub(super) fn is_same_program(own: &Program, signed: &Program) -> bool {
+    let has_user = || signed.environment.iter().any(|(name, _)| name == RUN_AS_VARIABLE);
+    own == signed
+        || (own.command == signed.command && has_user() && beside_the_user(own, signed).next().is_none())
+}
 
 pub(super) fn of_program(spec: &TaskSpec, own: &Program, signed: &Program) -> Vec<String> {
     // `--results` adds this pattern to a task that has a project and names no outputs.
@@ -23,7 +35,7 @@ pub(super) fn of_program(spec: &TaskSpec, own: &Program, signed: &Program) -> Ve
         }
         ProgramDifference::Placeholders => Some("other columns or placeholders".to_owned()),
     };
-    let mut found: Vec<String> = program_differences(own, signed).into_iter().filter_map(said).collect();
+    let mut found: Vec<String> = beside_the_user(own, signed).filter_map(said).collect();
     found.dedup();
     found
 }

@@ -214,7 +214,9 @@ impl Walk<'_, '_> {
             let (position, place) = (index as usize, definition.place(index, item.as_ref()));
             let fit = |task: &Task| {
                 let Some(inputs) = task.inputs() else { return 0 };
-                let has_program = task.program().is_some_and(|program| **program == definition.program);
+                let has_program = task
+                    .program()
+                    .is_some_and(|program| differences::is_same_program(&definition.program, program));
                 let has_place = (inputs.index, inputs.item.as_ref()) == place;
                 let has_files = inputs.given.files == definition.given.files;
                 [has_program, has_place, has_files, group.has_sources(position, inputs)]
