@@ -31,7 +31,7 @@ type Options struct {
 	// RootCertificates are the cluster's ca.pem. Addresses with https need them: the machine's certificate store does
 	// not count. If the servers show a certificate of their operator's, use the root of that one.
 	RootCertificates []byte
-	// Tenant is the tenant of jobs that name none.
+	// Tenant is the tenant of jobs that name none. A member of several tenants also uploads its files for this one.
 	Tenant string
 	// Retries is the retry policy; nil means [DefaultRetries].
 	Retries *RetryPolicy
@@ -123,12 +123,20 @@ func transport(to address, trust *tls.Config) *http.Transport {
 }
 
 // FromEnvironment creates a client for the cluster that GREY_ADDR, GREY_TOKEN and GREY_CA name. GREY_CA is a file.
-// Without GREY_ADDR it is the local cluster of [LocalDirectory], which must be running: `grey dev` starts it.
-// GREY_TENANT is the tenant of jobs that name none. Without GREY_ADDR, a GREY_CONTEXT other than
-// local is an error.
+// Without GREY_ADDR it is the cluster of the task, if that has api_access; else that of the machine, which
+// `grey context add --machine` sets; else the local cluster of [LocalDirectory], which must be running: `grey dev`
+// starts it. GREY_DATA selects the local one. GREY_TENANT is the tenant of jobs that name none. Without GREY_ADDR, a
+// GREY_CONTEXT other than local or that of the machine is an error.
 func FromEnvironment() (*Client, error) {
 	addresses, tenant := os.Getenv("GREY_ADDR"), os.Getenv("GREY_TENANT")
 	if addresses == "" {
+		provided, err := providedOptions()
+		if err != nil {
+			return nil, err
+		}
+		if provided != nil {
+			return New(*provided)
+		}
 		if name := os.Getenv("GREY_CONTEXT"); name != "" && name != "local" {
 			return nil, errors.New("grey: GREY_CONTEXT is set, but this client reads no contexts; set GREY_ADDR, " +
 				"GREY_TOKEN and GREY_CA, or unset it for the local cluster")

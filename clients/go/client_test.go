@@ -333,3 +333,34 @@ func TestJobsWithoutTenantGetThatOfTheEnvironment(t *testing.T) {
 		}
 	}
 }
+
+func TestTaskComesBeforeTheMachineWhoseUsersNeedAToken(t *testing.T) {
+	home := t.TempDir()
+	write := func(name, content string) string {
+		path := filepath.Join(home, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(content), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	for _, name := range []string{"GREY_ADDR", "GREY_TOKEN", "GREY_CONTEXT", "GREY_DATA", "GREY_TASK_CONTEXT"} {
+		t.Setenv(name, "")
+	}
+	t.Setenv("HOME", home)
+	t.Setenv("GREY_MACHINE_CONTEXT", write("machine", `{"name": "of-test", "addresses": ["http://127.0.0.1:1"]}`))
+	if _, err := FromEnvironment(); err == nil || !strings.Contains(err.Error(), "grey login") {
+		t.Fatal(err)
+	}
+	expect := func(token string) {
+		t.Helper()
+		if client, err := FromEnvironment(); err != nil || client.token != token {
+			t.Fatalf("the token is not %q: %v", token, err)
+		}
+	}
+	write(".config/grey/of-test.token", "own\n")
+	expect("own")
+	t.Setenv("GREY_TASK_CONTEXT", write("task", `{"addresses": ["http://127.0.0.1:2"], "ca": null, "token": "task"}`))
+	expect("task")
+	t.Setenv("GREY_TOKEN", "explicit")
+	expect("explicit")
+}

@@ -249,6 +249,9 @@ func (c *Client) send(ctx context.Context, number int, sent request) (*http.Resp
 	if c.token != "" {
 		built.Header.Set("Authorization", "Bearer "+c.token)
 	}
+	if c.tenant != "" {
+		built.Header.Set("Grey-Tenant", url.PathEscape(c.tenant))
+	}
 	response, err := c.http[number].Do(built)
 	var wrapped *url.Error
 	if errors.As(err, &wrapped) {

@@ -52,3 +52,15 @@ fn snakemake_builds_a_workflow_and_reports_a_failed_rule() {
         "1 in step 0\n2 in step 0\nSLURM status is: 'FAILED'\n",
     );
 }
+
+#[test]
+fn snakemake_runs_as_a_job() {
+    let script = r#"
+        sbatch -QW -t 10 -o log --wrap 'snakemake total -s $PROGRAMS/Snakefile --executor slurm --jobs 2 --slurm-init-seconds-before-status-checks 2' || cat log
+        cat total"#;
+    check(
+        &["snakemake-executor-plugin-slurm==2.8.0", "snakemake==9.27.2"],
+        script,
+        "1 in step 0\n2 in step 0\n",
+    );
+}

@@ -15,7 +15,7 @@ import pytest
 import grey
 from grey.local import find_binary
 
-VARIABLES = ("GREY_ADDR", "GREY_TOKEN", "GREY_CA", "GREY_CONTEXT", "GREY_DATA", "GREY_TENANT")
+VARIABLES = ("GREY_ADDR", "GREY_TOKEN", "GREY_CA", "GREY_CONTEXT", "GREY_DATA", "GREY_TENANT", "GREY_TASK_CONTEXT")
 SWITCHES = ("GREY_KEEP_LINKS", "GREY_REHASH")
 
 
@@ -23,6 +23,7 @@ SWITCHES = ("GREY_KEEP_LINKS", "GREY_REHASH")
 def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """The directory of the tests' cluster and contexts, which no variable of the caller changes."""
     directory = tmp_path_factory.mktemp("home")
+    os.environ["GREY_MACHINE_CONTEXT"] = ""
     for variable in (*VARIABLES, *SWITCHES):
         os.environ.pop(variable, None)
     os.environ["XDG_DATA_HOME"] = str(directory / "data")

@@ -90,3 +90,26 @@ def test_address_has_the_scheme_and_port_of_the_command_line(text, expected):
 def test_wrong_address_is_refused_with_examples(text):
     with pytest.raises(grey.ConfigurationError, match="examples: https://"):
         Address.parse(text)
+
+
+def test_task_comes_before_the_machine_whose_users_need_a_token(tmp_path, monkeypatch):
+    (tmp_path / "machine").write_text('{"name": "of-test", "addresses": ["http://127.0.0.1:1"]}')
+    (tmp_path / "task").write_text('{"addresses": ["http://127.0.0.1:2"], "ca": null, "token": "task"}')
+    monkeypatch.delenv("GREY_DATA", raising=False)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.delenv("XDG_CONFIG_HOME")
+    monkeypatch.setenv("GREY_MACHINE_CONTEXT", str(tmp_path / "machine"))
+    with pytest.raises(grey.ConfigurationError, match="no token for `of-test`"):
+        select()
+    token = tmp_path / ".config/grey/of-test.token"
+    token.parent.mkdir(parents=True)
+    token.write_text("own\n")
+    token.chmod(0o644)
+    with pytest.raises(grey.ConfigurationError, match="other users"):
+        select()
+    token.chmod(0o600)
+    assert (select().addresses[0].port, select().token) == (1, "own")
+    monkeypatch.setenv("GREY_TASK_CONTEXT", str(tmp_path / "task"))
+    assert (select().addresses[0].port, select().token) == (2, "task")
+    monkeypatch.setenv("GREY_TOKEN", "explicit")
+    assert select().token == "explicit"

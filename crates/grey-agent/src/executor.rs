@@ -15,6 +15,9 @@ use grey_proof::Digest;
 
 use crate::surroundings::Surroundings;
 
+/// The secret file with the connection of a task with `api_access`. No secret of a tenant can have this name.
+pub const CONTEXT_FILE: &str = ".context.json";
+
 /// The values of a task's secrets, by name.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct SecretValues {

@@ -16,8 +16,8 @@ mod surroundings;
 pub use agent::{Agent, AgentOptions, Output, Start, stopped_before_start, unstarted};
 pub use error::AgentError;
 pub use executor::{
-    Adoptable, Capabilities, Captured, CapturedFile, CompleteState, EventSink, Executed, Execution, Executor,
-    ExecutorEvent, OutputStream, SecretValues, StateError, StopReason, Tail,
+    Adoptable, CONTEXT_FILE, Capabilities, Captured, CapturedFile, CompleteState, EventSink, Executed,
+    Execution, Executor, ExecutorEvent, OutputStream, SecretValues, StateError, StopReason, Tail,
 };
 pub use lease::WorkerLeaseOptions;
 pub use surroundings::{SharedDirectory, ShownDevice, ShownFile, ShownLayer, ShownTree, Surroundings};

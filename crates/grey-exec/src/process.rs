@@ -14,7 +14,7 @@ use grey_agent::{
 };
 use grey_core::limits::WORKER_SLOTS;
 use grey_core::{
-    Abilities, Ability, Architecture, AttemptId, Influences, LimitsObstacle, Outcome, Resources,
+    Abilities, Ability, Architecture, AttemptId, Influences, LimitsObstacle, Outcome, Resources, RunAs,
     SandboxLevel, TaskLimits, TaskSpec, Tolerance,
 };
 
@@ -38,6 +38,8 @@ use crate::shim_client::connection::Found;
 use crate::shim_client::pending_control::PendingControl;
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
 use crate::usage::sampler::{MIN_PAUSE, Sampler};
+use crate::user;
+use crate::user::database::Accounts;
 
 /// The maximum of accepted, unfinished attempts: as many as a worker may hold.
 const ACCEPTED: usize = WORKER_SLOTS as usize;
@@ -91,6 +93,7 @@ struct Shared {
     shortages: Shortages,
     sampler: Sampler,
     inspector: Inspector,
+    accounts: Accounts,
     inputs: Inputs,
     limits: Result<Limits, Unenforceable>,
     /// Unset while the shim has an earlier version, which cannot enforce the level `full`.
@@ -200,11 +203,12 @@ impl ProcessExecutor {
         let internet = OnceLock::new();
         probe_network(&internet, &shim_client, probed.fence, &work, &confiner);
         let mut notes = probed.notes;
+        notes.push(user::description(probed.fence));
         notes.extend(isolation_notes(&limits, &confiner, &internet));
         let capabilities = Capabilities {
             sandbox: probed.fence.level(),
             resources: options.resources,
-            abilities: abilities(&shim_client, &limits, &confiner, &internet),
+            abilities: abilities(&shim_client, probed.fence, &limits, &confiner, &internet),
             notes,
         };
         let found = held.into_iter().map(|found| (found.attempt, found)).collect();
@@ -221,6 +225,7 @@ impl ProcessExecutor {
             shortages: Shortages::default(),
             sampler: Sampler::default(),
             inspector: Inspector::default(),
+            accounts: Accounts::default(),
             inputs: Inputs::default(),
             limits,
             confiner,
@@ -236,9 +241,11 @@ impl ProcessExecutor {
         Ok(ProcessExecutor { shared })
     }
 
-    /// A sentence about the first path of a list that a task would find changed on this machine. It blocks the thread.
-    pub fn first_change(&self, list: &ReadList) -> Option<String> {
-        self.shared.inspector.first_change(list)
+    /// A sentence about the first path of a list that a task of this user would find changed here. It blocks the thread.
+    pub fn first_change(&self, list: &ReadList, user: Option<&RunAs>) -> Option<String> {
+        let Shared { accounts, inspector, .. } = &*self.shared;
+        let change = accounts.with_rights_of(user, || inspector.first_change(list));
+        change.unwrap_or_else(|error| Some(error.to_string()))
     }
 
     /// Kills all attempts, so that none is left to the next executor.
@@ -475,6 +482,7 @@ fn isolation_notes(
 /// The abilities of this machine. Each task option also needs support by the shim.
 fn abilities(
     shim_client: &ShimClient,
+    fence: Fence,
     limits: &Result<Limits, Unenforceable>,
     confiner: &OnceLock<Result<Confiner, Unconfinable>>,
     internet: &OnceLock<Result<(), Unconnectable>>,
@@ -486,12 +494,13 @@ fn abilities(
             shim_client.takes_users()
                 && matches!(confiner.get(), Some(Ok(confiner)) if confiner.switches_users())
         }
+        Ability::RunAs => shim_client.takes_logins() && user::obstacle(fence).is_none(),
         Ability::Mounts => is_full && shim_client.takes_mounts(),
         Ability::Internet => matches!(internet.get(), Some(Ok(()))),
         Ability::HostNetwork => shim_client.takes_networks(),
         Ability::Trees => is_full && shim_client.takes_images() && image_root::is_supported(),
         Ability::Limits => shim_client.takes_limits() && limits.is_ok(),
-        Ability::Secrets => shim_client.takes_secrets(),
+        Ability::Secrets | Ability::ApiAccess => shim_client.takes_secrets(),
         Ability::ArrayPart => true,
         Ability::Workdir => shim_client.takes_workdirs(),
         Ability::EnvironmentLayers => shim_client.takes_environments(),
@@ -545,7 +554,7 @@ impl State {
 
 impl Shared {
     fn abilities(&self) -> Abilities {
-        abilities(&self.shim_client, &self.limits, &self.confiner, &self.internet)
+        abilities(&self.shim_client, self.fence, &self.limits, &self.confiner, &self.internet)
     }
 
     fn confiner(&self) -> Option<&Confiner> {
@@ -699,6 +708,7 @@ impl Shared {
             network: &self.options.network,
             sampler: &self.sampler,
             inspector: &self.inspector,
+            accounts: &self.accounts,
             inputs: &self.inputs,
         };
         let Queued { execution, pending_control, found } = queued;

@@ -1,11 +1,16 @@
 //! Authentication and authorization of requests. A request that this module does not allow is refused.
 
+mod members;
+pub(crate) mod task_token;
+
 use axum::http::{HeaderMap, Method, header};
 use grey_api::{ENDPOINTS, Endpoint, ErrorCode, Problem, Right, Role, Subject};
-use grey_core::{SandboxLevel, TaskDefaults, TenantId, TokenRole, TokenRow, limits};
+use grey_core::{RunAs, SandboxLevel, TaskDefaults, TenantId, TokenRole, TokenRow, limits};
 use grey_proof::{Digest, utc};
 use grey_trust::ApiToken;
 
+pub(crate) use self::members::{Visible, may_use};
+use self::task_token::TaskClaim;
 use crate::membership::MembershipView;
 
 /// The tenant of submissions that name none, if their sender belongs to no tenant.
@@ -37,9 +42,19 @@ pub(crate) enum Principal {
         token: Digest,
         name: String,
         role: Role,
-        /// `None` for roles of the cluster.
+        /// The tenant for which this request acts. `None` for roles of the cluster.
         tenant: Option<TenantId>,
+        extent: Extent,
     },
+}
+
+/// The ways in which the right of a bearer differs from that of one token in one tenant.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Extent {
+    /// All tenants of a member of several.
+    pub(crate) tenants: Vec<TenantId>,
+    /// The attempt that acts for the token, without knowing its secret.
+    pub(crate) task: Option<Box<TaskClaim>>,
 }
 
 /// The tenants that a principal may read and change.
@@ -70,7 +85,15 @@ impl Principal {
         }
     }
 
-    /// The tenant of its token.
+    /// The id of its token. An attempt has that of its submitter.
+    pub(crate) fn token(&self) -> Option<Digest> {
+        match self {
+            Principal::Bearer { token, .. } => Some(*token),
+            Principal::Nobody | Principal::Owner => None,
+        }
+    }
+
+    /// The tenant for which it acts.
     pub(crate) fn tenant(&self) -> Option<TenantId> {
         match self {
             Principal::Bearer { tenant, .. } => *tenant,
@@ -147,6 +170,12 @@ pub(crate) fn allowed_methods(path: &str) -> String {
     of_path.map(|endpoint| endpoint.method.to_ascii_uppercase()).collect::<Vec<_>>().join(", ")
 }
 
+fn shown_token(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    // The name of the scheme has no letter case (RFC 9110, section 11.1).
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
 /// Authenticates a request by its listener and its `Authorization` header.
 pub(crate) fn principal(
     entrance: &Entrance,
@@ -157,12 +186,11 @@ pub(crate) fn principal(
     if matches!(entrance, Entrance::Socket) {
         return Ok(Principal::Owner);
     }
-    let Some(shown) = headers.get(header::AUTHORIZATION) else { return Ok(Principal::Nobody) };
-    // The name of the scheme has no letter case (RFC 9110, section 11.1).
-    let shown = shown.to_str().ok().and_then(|value| value.split_once(' '));
-    let shown =
-        shown.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
-    let shown = shown.ok_or_else(|| unauthorized(entrance, "`Authorization` must read `Bearer TOKEN`"))?;
+    if !headers.contains_key(header::AUTHORIZATION) {
+        return Ok(Principal::Nobody);
+    }
+    let shown = shown_token(headers)
+        .ok_or_else(|| unauthorized(entrance, "`Authorization` must read `Bearer TOKEN`"))?;
     if let Entrance::Loopback { token } = entrance
         // Compare digests, so that the duration of the comparison reveals nothing about the token.
         && Digest::of(shown.as_bytes()) == Digest::of(token.as_bytes())
@@ -173,7 +201,7 @@ pub(crate) fn principal(
     let row =
         row.ok_or_else(|| unauthorized(entrance, "the token is unknown, was revoked, or has expired"))?;
     // Only a sender who knows the secret reaches the row, so the message may name the expiry.
-    bearer(row, wall_ms).ok_or_else(|| unauthorized(entrance, &expired(row.expires_wall_ms)))
+    bearer(membership, row, wall_ms).ok_or_else(|| unauthorized(entrance, &expired(row.expires_wall_ms)))
 }
 
 /// The error text for an expired token.
@@ -184,12 +212,13 @@ pub(crate) fn expired(at_wall_ms: u64) -> String {
     }
 }
 
-fn bearer(row: &TokenRow, wall_ms: u64) -> Option<Principal> {
+fn bearer(membership: &MembershipView, row: &TokenRow, wall_ms: u64) -> Option<Principal> {
     (wall_ms < row.expires_wall_ms).then(|| Principal::Bearer {
         token: row.id,
         name: row.name.clone(),
         role: role_of(row.role),
         tenant: row.tenant,
+        extent: Extent { tenants: members::tenants_of(membership, row), task: None },
     })
 }
 
@@ -209,6 +238,7 @@ pub(crate) fn unauthorized(entrance: &Entrance, detail: &str) -> Problem {
 
 /// Refuses a principal who may not use an endpoint.
 pub(crate) fn allow(entrance: &Entrance, principal: &Principal, endpoint: &Endpoint) -> Result<(), Problem> {
+    task_token::allow(principal, endpoint)?;
     if principal.may(endpoint.needs) {
         return Ok(());
     }
@@ -263,9 +293,13 @@ pub(crate) struct Submitter {
     pub(crate) name: String,
     /// The tenants whose blobs the submission may refer to.
     pub(crate) scope: Scope,
+    /// The Unix user to whom an operator has mapped the principal.
+    pub(crate) run_as: Option<RunAs>,
+    /// The token from which tasks with `api_access` get their right.
+    grantor: Digest,
 }
 
-/// Chooses the tenant of a submission. A tenant's principal submits for its own tenant only. Principals of
+/// Chooses the tenant of a submission. A tenant's principal submits for its own tenants only. Principals of
 /// the cluster may name any tenant, and submit for `default` if they name none.
 pub(crate) fn submitter_of(
     membership: &MembershipView,
@@ -291,22 +325,26 @@ pub(crate) fn submitter_and_suspension(
     principal: &Principal,
     named: Option<&str>,
 ) -> Result<(Submitter, bool), Problem> {
+    let id_of = |name: &str| membership.tenant_called(name).map(|entry| entry.id);
+    let named_id = named.map(id_of);
+    let principal = &principal.clone().acting_for(named_id.flatten());
     let own = match principal.scope() {
         Scope::All => None,
         Scope::Only(tenant) => Some(tenant),
         Scope::Nothing => return Err(Problem::new(ErrorCode::Forbidden, "the token belongs to no tenant")),
     };
-    let of_number = |id: TenantId| membership.tenants.iter().find(|(_, entry)| entry.id == id);
-    let found = match (own, named) {
-        (Some(own), None) => of_number(own),
-        (Some(own), Some(named)) => of_number(own).filter(|(name, _)| name.as_str() == named),
-        (None, named) => membership.tenants.get_key_value(named.unwrap_or(DEFAULT_TENANT)),
+    let id = match named_id {
+        Some(id) => id.filter(|id| principal.scope().has(*id)),
+        None => own.or_else(|| id_of(DEFAULT_TENANT)),
     };
+    let found = membership.tenants.iter().find(|(_, entry)| Some(entry.id) == id);
     let (name, entry) = found.ok_or_else(|| unknown_tenant(membership, principal, named))?;
     let (tenant, id, defaults, scope) = (name.clone(), entry.id, entry.defaults, principal.scope());
     let least_isolation = entry.least_isolation;
     let name = principal.name().chars().take(limits::NAME_BYTES / 4).collect();
-    Ok((Submitter { tenant, id, defaults, least_isolation, name, scope }, entry.suspended))
+    let grantor = principal.token().unwrap_or(grey_core::OWNER_GRANTOR);
+    let run_as = membership.run_as_of(&grantor);
+    Ok((Submitter { tenant, id, defaults, least_isolation, name, scope, run_as, grantor }, entry.suspended))
 }
 
 /// The tenants of a listing: all in the principal's scope, or only the named one.
@@ -316,7 +354,7 @@ pub(crate) fn listed(
     named: Option<&str>,
 ) -> Result<Scope, Problem> {
     let Some(named) = named else { return Ok(principal.scope()) };
-    let found = membership.tenants.get(named).filter(|entry| principal.scope().has(entry.id));
+    let found = membership.tenant_called(named).filter(|entry| principal.scope().has(entry.id));
     found.map(|entry| Scope::Only(entry.id)).ok_or_else(|| unknown_tenant(membership, principal, Some(named)))
 }
 
@@ -327,11 +365,14 @@ pub(crate) fn unknown_tenant(
     named: Option<&str>,
 ) -> Problem {
     let shown: String = named.unwrap_or(DEFAULT_TENANT).chars().take(limits::NAME_BYTES).collect();
-    let seen = membership.tenants.iter().filter(|(_, entry)| principal.scope().has(entry.id));
+    let visible = principal.visible();
+    let seen = membership.tenants.iter().filter(|(_, entry)| visible.has(entry.id));
+    let lead =
+        if principal.task().is_some() { "a task can use only its own tenant," } else { "the tenants are" };
     let names: Vec<&str> = seen.map(|(name, _)| name.as_str()).take(20).collect();
     Problem::new(ErrorCode::UnknownTenant, format!("tenant `{shown}` is unknown"))
         .field("tenant")
-        .hint(format!("the tenants are {}", names.join(", ")))
+        .hint(format!("{lead} {}", names.join(", ")))
 }
 
 #[cfg(test)]
@@ -516,6 +557,7 @@ mod tests {
                 "post /v1/tenants/{name}/secrets/{secret}",
                 "delete /v1/tenants/{name}/secrets/{secret}",
                 "post /v1/tenants/{name}/owners",
+                "get /v1/tenants/{name}/members",
                 "post /v1/cache",
             ],
         ),
@@ -530,12 +572,14 @@ mod tests {
                 "get /v1/cluster/clock",
                 "get /v1/cluster/trust-policy",
                 "get /v1/fairness",
+                "get /v1/users",
                 "post /v1/whatif",
                 "get /v1/nodes",
                 "get /v1/nodes/{id}",
                 "get /v1/nodes/{id}/reputation",
                 "get /v1/reputations",
                 "get /v1/cluster/sampling",
+                "get /v1/cluster/partitions",
             ],
         ),
         (
@@ -570,12 +614,19 @@ mod tests {
                 "post /v1/cluster/network",
                 "post /v1/cluster/disconnect",
                 "post /v1/cluster/preemption",
+                "post /v1/cluster/partitions/{partition}",
+                "delete /v1/cluster/partitions/{partition}",
                 "post /v1/cluster/sampling",
                 "post /v1/nodes/{id}/clear",
                 "post /v1/tenants/{name}/disconnect",
                 "post /v1/cluster/entering",
                 "post /v1/tenants/{name}/entering",
                 "post /v1/tenants/{name}/user",
+                "post /v1/users",
+                "post /v1/users/unmap",
+                "post /v1/users/requirement",
+                "post /v1/tenants/{name}/aliases",
+                "post /v1/tenants/{name}/members",
                 "post /v1/nodes/{id}/declare-off",
                 "post /v1/cluster/retention",
                 "post /v1/cluster/clock",
@@ -638,7 +689,13 @@ mod tests {
         // viewer, submitter, tenant-admin, operator, auditor, nobody, owner, audit-reader
         assert_eq!((of(OWN).as_str(), of(OTHER).as_str()), ("yyyyy.yy", "...yy.yy"));
         for (role, tenant) in [(Role::Viewer, None), (Role::Operator, Some(OWN))] {
-            let wrong = Principal::Bearer { token: token(9).id(), name: String::new(), role, tenant };
+            let wrong = Principal::Bearer {
+                token: token(9).id(),
+                name: String::new(),
+                role,
+                tenant,
+                extent: Extent::default(),
+            };
             assert_eq!(wrong.scope(), Scope::Nothing);
             assert!(submitter_of(&membership(), &wrong, None).is_err());
         }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use grey_core::{
-    AuthorityRow, JoinTokenRow, NodeRole, NodeRow, NodeStanding, SandboxLevel, SecretsKeyRow, State,
-    TaskDefaults, TenantId, TokenRow, TrustPolicyRow,
+    AuthorityRow, JoinTokenRow, NodeRole, NodeRow, NodeStanding, Person, RunAs, SandboxLevel, SecretsKeyRow,
+    State, TaskDefaults, TenantId, TokenRow, TrustPolicyRow,
 };
 use grey_proof::Digest;
 
@@ -58,7 +58,16 @@ pub(crate) struct MembershipView {
     pub(crate) secrets_key: Option<SecretsKeyRow>,
     /// The key that replaces it, during a replacement.
     pub(crate) next_secrets_key: Option<SecretsKeyRow>,
+    /// The login name behind each token that a login has made.
+    pub(crate) logins: BTreeMap<Digest, String>,
+    /// The Unix users of tokens, also of those of logins.
+    users: BTreeMap<Digest, RunAs>,
+    pub(crate) partitions: Vec<Arc<grey_core::Partition>>,
     tenant_names: BTreeMap<TenantId, Arc<str>>,
+    /// Tenants by their aliases in lower case.
+    aliases: BTreeMap<String, TenantId>,
+    /// The further tenants of people.
+    pub(crate) members: BTreeMap<grey_core::Person, Vec<TenantId>>,
     nodes: BTreeMap<Digest, NodeRow>,
     by_tls_key: BTreeMap<Digest, Digest>,
     join_tokens: BTreeMap<Digest, JoinTokenRow>,
@@ -90,14 +99,24 @@ impl MembershipView {
         let policy = state.trust_policy().map_or(Digest::ZERO, TrustPolicyRow::digest);
         let appraised_under = |node: &Digest| state.appraisal_of(node).map_or(Digest::ZERO, |row| row.policy);
         let outdated = state.nodes().map(|row| row.node).filter(|node| appraised_under(node) != policy);
+        let aliases =
+            |id: TenantId| state.aliases_of(id).iter().map(move |alias| (alias.to_ascii_lowercase(), id));
         MembershipView {
             outdated_appraisals: outdated.collect(),
+            aliases: state.tenants().keys().copied().flat_map(aliases).collect(),
+            members: state.members().map(|(person, tenants)| (person.clone(), tenants.clone())).collect(),
             tenants: state.tenants().iter().map(tenant).collect(),
             tenant_names: state.tenants().iter().map(|(id, tenant)| (*id, tenant.name.clone())).collect(),
             tokens: state.tokens().map(|row| (row.id, row.clone())).collect(),
+            logins: state.logins().clone(),
+            users: state
+                .tokens()
+                .filter_map(|row| Some((row.id, state.run_as_of(&state.person_of(&row.id))?.clone())))
+                .collect(),
             issuers: state.issuers().map(<[u8]>::to_vec).collect(),
             authority: state.issuing_authority().cloned(),
             feature_level: state.feature_level(),
+            partitions: state.partitions().cloned().collect(),
             secrets_key: state.secrets_key().copied(),
             next_secrets_key: state.next_secrets_key().copied(),
             join_tokens: state.join_tokens().map(|row| (row.id, row.clone())).collect(),
@@ -110,6 +129,33 @@ impl MembershipView {
         let nodes: BTreeMap<Digest, NodeRow> = rows.into_iter().map(|row| (row.node, row)).collect();
         let by_tls_key = nodes.values().map(|row| (row.tls_key, row.node)).collect();
         MembershipView { nodes, by_tls_key, ..MembershipView::default() }
+    }
+
+    /// The tenant that a client means by a name or an alias, in any letter case.
+    pub(crate) fn tenant_called(&self, name: &str) -> Option<&TenantEntry> {
+        self.tenants.get(name).or_else(|| {
+            let name = name.to_ascii_lowercase();
+            let aliased = self.aliases.get(&name).and_then(|id| self.tenant_names.get(id));
+            self.tenants.get(aliased.map_or(name.as_str(), |name| &**name))
+        })
+    }
+
+    /// The tenants of which the bearer of a token is a member.
+    pub(crate) fn further_tenants(&self, token: &Digest) -> &[TenantId] {
+        self.members.get(&self.person_of(token)).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn login_of(&self, token: &Digest) -> Option<&str> {
+        self.logins.get(token).map(String::as_str)
+    }
+
+    pub(crate) fn person_of(&self, token: &Digest) -> Person {
+        self.login_of(token).map_or(Person::Token(*token), |name| Person::Login(name.to_owned()))
+    }
+
+    /// The Unix user of the holder of a token.
+    pub(crate) fn run_as_of(&self, token: &Digest) -> Option<RunAs> {
+        self.users.get(token).cloned()
     }
 
     /// The name of a tenant, or its number if it is unknown.

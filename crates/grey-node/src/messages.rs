@@ -1,5 +1,6 @@
 //! Messages between the threads of a node.
 
+use std::net::SocketAddr;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
@@ -224,3 +225,9 @@ pub(crate) struct Received {
     /// Output files of other tasks.
     pub(crate) gathered: Vec<Input>,
 }
+
+/// The address and the token of the loopback listener, or the reason why it cannot be opened.
+pub(crate) type Opened = Result<(SocketAddr, String), String>;
+
+/// Requests for the loopback listener.
+pub(crate) type LoopbackRequests = tokio::sync::mpsc::Sender<oneshot::Sender<Opened>>;

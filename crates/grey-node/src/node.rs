@@ -15,7 +15,7 @@ use grey_blob::BlobStore;
 use grey_core::{Resources, TenantId};
 use grey_exec::ProcessExecutor;
 use grey_proof::PriceList;
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{Notify, watch};
 
 use crate::audit::{AuditRecords, RefusalTally};
 use crate::auth::Scope;
@@ -31,7 +31,7 @@ use crate::health::{Peers, ServerHealth};
 use crate::history::cache_index::Index;
 use crate::history::records::Records;
 use crate::membership::MembershipView;
-use crate::messages::Role;
+use crate::messages::{LoopbackRequests, Role};
 use crate::metrics::Meters;
 use crate::node_client::ClusterLink;
 use crate::oidc::Providers;
@@ -140,12 +140,6 @@ pub(crate) struct Node {
     /// Opens the loopback listener of a local cluster; `None` in other clusters, whose servers always listen.
     pub(crate) loopback: Option<LoopbackRequests>,
 }
-
-/// The address and the token of the loopback listener, or the reason why it cannot be opened.
-pub(crate) type Opened = Result<(SocketAddr, String), String>;
-
-/// Requests for the loopback listener.
-pub(crate) type LoopbackRequests = mpsc::Sender<oneshot::Sender<Opened>>;
 
 /// The time since the node last had an open request or live work.
 pub(crate) struct Activity {

@@ -14,7 +14,7 @@ use grey_proof::Digest;
 use crate::devices::devices;
 use crate::parse::{named, refuse, value};
 use crate::stages::continued_source;
-use crate::surroundings;
+use crate::{placement, surroundings};
 
 /// A tenant's settings for its tasks.
 pub struct TenantSettings<'a> {
@@ -69,7 +69,10 @@ fn use_cache(spec: &mut TaskSpec, policy: Option<&str>) -> Result<(), Problem> {
             ));
         }
     };
-    if is_cached && spec.executor == ExecutorKind::Process && spec.options.channel.is_none() {
+    if is_cached
+        && spec.executor == ExecutorKind::Process
+        && spec.options.channel.or(spec.options.api_access).is_none()
+    {
         spec.options.cache = Some(());
         spec.options.refresh = (policy == Some("refresh")).then_some(());
         spec.options.read_check = Some(match policy {
@@ -100,10 +103,10 @@ fn directory(request: DirectoryRequest) -> Result<InputDirectory, Problem> {
 }
 
 fn constraints(request: Option<ConstraintsRequest>) -> Result<Constraints, Problem> {
-    let request = request.unwrap_or_default();
+    let mut request = request.unwrap_or_default();
     let unset = Constraints::default();
     Ok(Constraints {
-        labels: request.labels.into_iter().collect(),
+        labels: placement::labels(&mut request)?,
         tier: named("constraints.tier", request.tier, &Tier::ASKED_FOR, Tier::name)?.unwrap_or(unset.tier),
         sandbox: named("constraints.sandbox", request.sandbox, &SandboxLevel::ALL, SandboxLevel::name)?
             .unwrap_or(unset.sandbox),
@@ -197,6 +200,7 @@ fn process_options(
         resume: request.resume.then_some(()),
         no_entering: (request.enter == Some(false)).then_some(()),
         channel: request.channel.then_some(()),
+        api_access: request.api_access.then_some(()),
         ..TaskOptions::default()
     })
 }
@@ -226,6 +230,9 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
     let (secret_env, warning) = (secret_env(&request)?, warning(&request)?);
     let own_binary = request.command.first().filter(|program| *program == TaskRequest::OWN_BINARY).map(drop);
     let (devices, card_part) = devices(&request)?;
+    let cpu_millicores = request.cpu_millicores.unwrap_or(defaults.resources.cpu_millicores);
+    let rules = |wanted| placement::rules(wanted, request.gang.is_some(), cpu_millicores);
+    let placement = request.constraints.as_ref().and_then(rules);
     let mut constraints = constraints(request.constraints.take())?;
     let of_process = process_options(&mut request, constraints.sandbox, settings)?;
     // A `noop` task runs no process, so it sees nothing, and needs no resources unless the request names some.
@@ -258,6 +265,7 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
         reproducible: request.reproducible.then_some(()),
         output_paths: (!output_paths.is_empty()).then(|| output_paths.into_iter().collect()),
         gang: request.gang,
+        placement,
         non_preemptible: (request.preemptible == Some(false)).then_some(()),
         preempts: request.preempt.then_some(()),
         card_part,

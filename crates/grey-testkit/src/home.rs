@@ -94,6 +94,8 @@ impl Home {
             .env_remove("GREY_ADDR")
             .env_remove("GREY_TOKEN")
             .env_remove("GREY_CONTEXT")
+            .env_remove("GREY_TASK_CONTEXT")
+            .env("GREY_MACHINE_CONTEXT", "")
             .env_remove("GREY_CA")
             .env_remove("GREY_TENANT")
             .env_remove("OTEL_EXPORTER_OTLP_ENDPOINT")

@@ -304,11 +304,10 @@ pub(crate) async fn list(session: Session, Query(query): Query<JobsQuery>) -> Re
         return Ok(Redirect::to("/ui/audit").into_response());
     }
     let tenants = async {
-        if user.identity.tenant.is_some() {
-            return Ok(Vec::new());
-        }
         let list = session.call(calls::list_tenants()).await?;
-        Ok::<_, Failure>(list.tenants.into_iter().map(|tenant| tenant.name).take(MAX_TENANTS).collect())
+        Ok::<Vec<String>, Failure>(
+            list.tenants.into_iter().map(|tenant| tenant.name).take(MAX_TENANTS).collect(),
+        )
     };
     let ((rows, next), tenants) = tokio::try_join!(rows(&session, &query), tenants)?;
     let next = next

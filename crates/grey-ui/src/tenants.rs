@@ -37,6 +37,7 @@ struct TenantRow {
     is_suspended: bool,
     /// The only owners that it permits; empty for all.
     owners: String,
+    aliases: String,
     chosen_uid: Option<u32>,
     weight: String,
     now: String,
@@ -141,6 +142,7 @@ pub(crate) async fn show(session: Session, Query(query): Query<TenantsQuery>) ->
             name: tenant.name.clone(),
             is_suspended: tenant.suspended,
             owners: tenant.owners.join(", "),
+            aliases: tenant.aliases.join(", "),
             chosen_uid: tenant.user.filter(|user| user.chosen).map(|user| user.uid),
             weight: tenant.weight_milli.to_string(),
             now: format!("{} running, {} waiting", number(running), number(tenant.waiting_tasks())),

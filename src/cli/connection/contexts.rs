@@ -10,6 +10,7 @@ use grey_request::text;
 use grey_taskfile::inputs::read_bounded;
 use serde::{Deserialize, Serialize};
 
+use super::provided::{self, Provided};
 use crate::cli::error::CliError;
 use crate::cli::system::{create_private_directory, home, is_open_to_others, private};
 
@@ -39,6 +40,9 @@ pub struct Context {
     /// The identity provider that the last `grey login --provider` named.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
+    /// The name of a context of the machine, for which each user has a file with a token.
+    #[serde(skip)]
+    pub of_machine: Option<String>,
 }
 
 impl fmt::Debug for Context {
@@ -58,6 +62,9 @@ pub struct Contexts {
     /// Contexts by name.
     #[serde(default, rename = "context", skip_serializing_if = "BTreeMap::is_empty")]
     pub named: BTreeMap<String, Context>,
+    /// The context of the machine, with its name. A context of the user with that name hides it.
+    #[serde(skip)]
+    pub machine: Option<(String, Context)>,
 }
 
 impl Context {
@@ -71,6 +78,9 @@ impl Context {
 
     /// The token. `token_file` overrides `token`.
     pub fn token(&self) -> Result<Option<String>, CliError> {
+        if let Some(name) = &self.of_machine {
+            return provided::token_file(name)?.as_deref().map(read_token).transpose();
+        }
         match &self.token_file {
             Some(path) => read_token(path).map(Some),
             None => Ok(self.token.clone()),
@@ -133,13 +143,61 @@ pub fn check_name(name: &str) -> Result<(), CliError> {
     )))
 }
 
-impl Contexts {
-    /// Reads the user's contexts. A missing file has none.
-    pub fn read() -> Result<Contexts, CliError> {
-        match file() {
-            Ok(path) => Contexts::read_from(&path),
-            Err(_) => Ok(Contexts::default()),
+/// Replaces a file atomically by one that only this user can read.
+fn write_private(path: &Path, text: &str) -> Result<(), CliError> {
+    let temporary = path.with_added_extension("new");
+    let write = || -> std::io::Result<()> {
+        if let Some(directory) = path.parent() {
+            create_private_directory(directory)?;
         }
+        // A file that an interrupted command left may have other permissions.
+        match std::fs::remove_file(&temporary) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let mut options = std::fs::OpenOptions::new();
+        let mut file = private(options.write(true).create_new(true)).open(&temporary)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        std::fs::rename(&temporary, path)
+    };
+    write().map_err(|error| CliError::io("write", path.display(), &error))
+}
+
+impl Contexts {
+    /// Reads the contexts of the user and of the machine. A missing file has none.
+    pub fn read() -> Result<Contexts, CliError> {
+        let mut contexts =
+            file().map_or_else(|_| Ok(Contexts::default()), |path| Contexts::read_from(&path))?;
+        if let Some(path) = provided::machine_file() {
+            let Provided { name, addresses, ca, token: _ } = Provided::read(&path)?;
+            check_name(&name)
+                .map_err(|error| CliError::usage(format!("{}: {}", path.display(), error.message)))?;
+            contexts.machine =
+                Some((name.clone(), Context { addresses, ca, of_machine: Some(name), ..Context::default() }));
+        }
+        Ok(contexts)
+    }
+
+    /// All contexts that have a name.
+    pub fn all(&self) -> impl Iterator<Item = (&String, &Context)> {
+        let machine = self.machine.iter().filter(|(name, _)| !self.named.contains_key(name));
+        self.named.iter().chain(machine.map(|(name, context)| (name, context)))
+    }
+
+    /// The user's choice, else the context of the machine. `None` stands for the local cluster.
+    pub fn default_name(&self) -> Option<&String> {
+        self.current.as_ref().or(self.machine.as_ref().map(|(name, _)| name)).filter(|name| *name != LOCAL)
+    }
+
+    /// Stores the token of a context. That of the machine stays out of the user's file, so it follows the operator's
+    /// changes.
+    pub fn set_token(&mut self, name: &str, context: Context, token: String) -> Result<(), CliError> {
+        if context.of_machine.is_some() {
+            return write_private(&provided::token_path(name)?, &format!("{token}\n"));
+        }
+        self.named.insert(name.to_owned(), Context { token: Some(token), token_file: None, ..context });
+        Ok(())
     }
 
     fn read_from(path: &Path) -> Result<Contexts, CliError> {
@@ -183,33 +241,20 @@ impl Contexts {
 
     fn write_to(&self, path: &Path) -> Result<(), CliError> {
         let text = toml::to_string(self).map_err(|error| CliError::failed(error.to_string()))?;
-        let temporary = path.with_extension("toml.new");
-        let write = || -> std::io::Result<()> {
-            if let Some(directory) = path.parent() {
-                create_private_directory(directory)?;
-            }
-            // A file that an interrupted command left may have other permissions.
-            match std::fs::remove_file(&temporary) {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-            let mut options = std::fs::OpenOptions::new();
-            let mut file = private(options.write(true).create_new(true)).open(&temporary)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            std::fs::rename(&temporary, path)
-        };
-        write().map_err(|error| CliError::io("write", path.display(), &error))
+        write_private(path, &text)
     }
 
     pub fn get(&self, name: &str) -> Result<&Context, CliError> {
-        self.named.get(name).ok_or_else(|| self.unknown(name))
+        self.all()
+            .find(|(known, _)| *known == name)
+            .map(|(_, context)| context)
+            .ok_or_else(|| self.unknown(name))
     }
 
     /// The error for an unknown context.
     pub fn unknown(&self, name: &str) -> CliError {
         let shown: String = name.chars().take(MAX_NAME_BYTES).collect();
-        let names: Vec<&str> = self.named.keys().map(String::as_str).collect();
+        let names: Vec<&str> = self.all().map(|(name, _)| name.as_str()).collect();
         let error = CliError::usage(format!("there is no context `{shown}`"));
         match closest_match(name, names.iter().copied()) {
             Some(near) => error.hint(format!("did you mean `{near}`?")),
@@ -233,7 +278,7 @@ mod tests {
             ..Context::default()
         };
         let named = BTreeMap::from([("production".to_owned(), context)]);
-        Contexts { current: Some("production".to_owned()), named }
+        Contexts { current: Some("production".to_owned()), named, machine: None }
     }
 
     #[test]

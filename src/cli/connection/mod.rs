@@ -7,6 +7,7 @@ pub mod names;
 #[cfg(any(test, not(feature = "hosting")))]
 #[cfg_attr(feature = "hosting", allow(dead_code, reason = "only its tests use it"))]
 pub mod no_start;
+pub mod provided;
 pub mod retry;
 pub mod routes;
 pub mod session;

@@ -12,9 +12,12 @@ pub fn checked_name<'a>(name: &'a str, what: &str) -> Result<&'a str, CliError> 
     Err(CliError::usage(format!("`{}` is not {what}", harmless(name))))
 }
 
-/// Checks the name of a tenant.
+/// Checks the name or the alias of a tenant. Calls encode the further characters of an alias.
 pub fn tenant_name(name: &str) -> Result<&str, CliError> {
-    checked_name(name, "a tenant's name")
+    if !matches!(name, "" | "." | "..") && name.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Ok(name);
+    }
+    Err(CliError::usage(format!("`{}` is not a tenant's name", harmless(name))))
 }
 
 /// Checks an identifier for use as a path segment.

@@ -9,6 +9,7 @@ use grey_api::{Address, Client, ClientError, Trust, calls};
 use super::choice::{Choice, Said};
 use super::contexts::{self, Context, Contexts};
 use super::global::Global;
+use super::provided::{self, Provided};
 use super::start::{start, warning_for_root};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
@@ -59,7 +60,13 @@ pub enum Target {
 impl Target {
     /// The cluster that options, environment and contexts name.
     pub fn of(global: &Global) -> Result<Target, CliError> {
-        match Target::remote(said(global)?.choice(|| Ok(Contexts::read()?.current))?)? {
+        let mut of_task = None;
+        let choice = said(global)?.choice(|| {
+            of_task = provided::task_file();
+            // A task may have no right to read the home directory of its submitter.
+            Ok(if of_task.is_some() { None } else { Contexts::read()?.default_name().cloned() })
+        })?;
+        match of_task.map_or_else(|| Target::remote(choice), |file| Remote::of_task(&file).map(Some))? {
             Some(remote) => Ok(Target::Remote(Box::new(remote))),
             None => Ok(Target::Local(data_dir(&said(global)?)?)),
         }
@@ -141,11 +148,18 @@ impl Target {
             }
             Target::Local(directory) => Client::new(Address::Unix(directory.join(SOCKET_FILE)), None),
         };
+        client.act_for(self.tenant().as_deref());
         client.with_observer(output.observer())
     }
 
     /// A client of the cluster. Starts the local one if it does not run, and returns whether it did.
     pub async fn connect(&self, output: &Output) -> Result<(Client, bool), CliError> {
+        if let Target::Remote(remote) = self
+            && let (None, Some(Context { of_machine: Some(name), .. })) =
+                (&remote.token, &remote.token_context)
+        {
+            return Err(provided::no_token(name));
+        }
         let client = self.client(output);
         let Target::Local(directory) = self else { return Ok((client, false)) };
         let deadline = Instant::now() + START_TIMEOUT;
@@ -184,6 +198,15 @@ impl Remote {
     fn at(addresses: &str) -> Result<Remote, CliError> {
         let (token, trust) = (environment_token()?, environment_trust()?);
         Remote::new(grey_api::addresses(addresses)?, trust, token)
+    }
+
+    /// The cluster of the task in which this command runs. `GREY_CA` does not count, because a job inherits it from
+    /// another machine.
+    fn of_task(file: &Path) -> Result<Remote, CliError> {
+        let Provided { addresses, ca, token, name: _ } = Provided::read(file)?;
+        let trust = ca.map(|pem| Trust::from_pem(pem.as_bytes())).transpose();
+        let trust = trust.map_err(|error| CliError::usage(format!("{}: `ca`: {error}", file.display())))?;
+        Remote::new(grey_api::addresses(&addresses.join(","))?, trust, environment_token()?.or(token))
     }
 
     /// The cluster of a context. Credentials of the environment override the context's, unless the command line
@@ -277,6 +300,19 @@ fn data_dir(said: &Said) -> Result<PathBuf, CliError> {
             .hint("set GREY_DATA, or give --data-dir DIR")
     })?;
     std::path::absolute(&directory).map_err(|error| CliError::io("use", directory.display(), &error))
+}
+
+/// Connects a command of Slurm, whose users do not expect their jobs to run on this machine.
+#[cfg(unix)]
+pub async fn connect_for_slurm(target: &Target, output: &Output) -> Result<Client, CliError> {
+    let (client, started) = target.connect(output).await?;
+    if started {
+        output.line_on_stderr(&format!(
+            "grey: started a local cluster in {}, so jobs run on this machine; `grey context` selects another cluster",
+            target.directory()?.display()
+        ));
+    }
+    Ok(client)
 }
 
 /// Connects to the cluster, and notes its address or data directory.

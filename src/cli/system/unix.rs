@@ -123,6 +123,25 @@ pub fn home() -> Option<PathBuf> {
     std::env::var_os("HOME").filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
+/// The home directory in the user database. `getent` also knows the users of a directory service, which a statically
+/// linked program does not see.
+pub fn home_of_account() -> Option<PathBuf> {
+    let uid = rustix::process::getuid().as_raw().to_string();
+    let entry = Command::new("/usr/bin/getent").args(["passwd", &uid]).output().ok()?.stdout;
+    let home = entry.split(|byte| *byte == b':').nth(5)?;
+    Some(PathBuf::from(OsString::from_vec(home.to_vec()))).filter(|home| home.is_absolute())
+}
+
+/// Lets all users read a file, or list a directory, whatever the umask is.
+pub fn open_to_all(path: &Path) -> io::Result<()> {
+    std::fs::set_permissions(path, Permissions::from_mode(if path.is_dir() { 0o755 } else { 0o644 }))
+}
+
+/// Whether other users cannot reach the files of a directory.
+pub fn is_closed_to_others(directory: &Path) -> bool {
+    directory.metadata().is_ok_and(|facts| facts.permissions().mode() & 0o001 == 0)
+}
+
 /// Whether a process has locked the data directory.
 pub fn is_locked(directory: &Path) -> bool {
     File::open(directory.join("lock")).is_ok_and(|file| {

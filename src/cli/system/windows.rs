@@ -86,6 +86,19 @@ pub fn bytes_of(path: &Path) -> Vec<u8> {
     path.to_string_lossy().replace('\\', "/").into_bytes()
 }
 
+pub fn home_of_account() -> Option<PathBuf> {
+    None
+}
+
+/// A file inherits the permissions of its directory.
+pub fn open_to_all(_: &std::path::Path) -> std::io::Result<()> {
+    Ok(())
+}
+
+pub fn is_closed_to_others(_: &std::path::Path) -> bool {
+    false
+}
+
 /// The user's home directory.
 pub fn home() -> Option<PathBuf> {
     ["HOME", "USERPROFILE"]

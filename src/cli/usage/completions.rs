@@ -112,7 +112,7 @@ fn with_states(command: Command) -> Command {
 pub fn live(what: Live, target: Result<Target, CliError>, output: &Output) -> Result<u8, CliError> {
     if what == Live::Contexts {
         let contexts = Contexts::read()?;
-        return contexts.named.keys().try_for_each(|name| output.line(name)).map(|()| 0);
+        return contexts.all().try_for_each(|(name, _)| output.line(name)).map(|()| 0);
     }
     let target = target?;
     let tenant = target.tenant();

@@ -116,7 +116,15 @@ class Client(Operations):
         selected = cluster.select(address, token=token, ca=ca, context=context, data_dir=data_dir)
         self._transport = Transport(selected)
         self._bucket = Bucket(self._transport)
-        self.tenant = selected.tenant
+
+    @property
+    def tenant(self) -> str | None:
+        """The tenant of jobs that name none. A member of several tenants also uploads its files for this one."""
+        return self._transport.tenant
+
+    @tenant.setter
+    def tenant(self, name: str | None) -> None:
+        self._transport.tenant = name
 
     @property
     def address(self) -> str:

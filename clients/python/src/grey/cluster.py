@@ -1,9 +1,10 @@
-"""Selects the cluster as the command line does: arguments, then the environment, then the current context."""
+"""Selects the cluster as the command line does: arguments, then the environment, then the default context."""
 
 from __future__ import annotations
 
 import contextlib
 import ipaddress
+import json
 import os
 import sys
 from dataclasses import dataclass, field
@@ -15,6 +16,7 @@ from .errors import ConfigurationError
 DEFAULT_PORT = 7654
 LOCAL = "local"
 MAX_ADDRESSES = 32
+MACHINE_FILE = "/etc/grey/context.json"
 
 
 @dataclass(frozen=True)
@@ -118,7 +120,9 @@ def select(
         if address and context:
             raise ConfigurationError("GREY_ADDR and GREY_CONTEXT both select a cluster", "unset one")
     if not address and not context and not data_dir and not variable("GREY_DATA"):
-        context = contexts().get("current")
+        if file := variable("GREY_TASK_CONTEXT"):
+            return of_task(Path(file), token)
+        context = contexts().get("current") or machine_context().get("name")
     if not address and (not context or context == LOCAL):
         directory = Path(data_dir).absolute() if data_dir else local_directory()
         socket = Address("unix", path=str(directory / "grey.sock"))
@@ -133,6 +137,9 @@ def select(
         (read(Path(ca), "`ca`") if ca else None) or first[1] or second[1],
         variable("GREY_TENANT") or own.tenant,
     )
+    if not cluster.token and not address and context not in contexts().get("context", {}):
+        hint = "run `grey login`; or ask the operator for a token, and paste it into `grey context token`"
+        raise ConfigurationError(f"you have no token for `{context}`, the cluster of this machine", hint)
     return checked(cluster)
 
 
@@ -201,6 +208,9 @@ def of_context(name: str) -> Cluster:
     """The cluster of a context."""
     known = contexts().get("context", {})
     if name not in known:
+        machine = machine_context()
+        if machine.get("name") == name:
+            return Cluster(tuple(map(Address.parse, machine["addresses"])), machine_token(name), machine.get("ca"))
         hint = f"the contexts are {', '.join(known)}" if known else "`grey context add NAME ADDRESS` creates one"
         raise ConfigurationError(f"there is no context `{name}`", hint)
     context = known[name]
@@ -212,3 +222,44 @@ def of_context(name: str) -> Cluster:
         context.get("ca"),
         context.get("tenant"),
     )
+
+
+def provided(path: Path, key: str) -> dict[str, Any]:
+    """The context that an operator or a worker has written. It must have `addresses` and `key`."""
+    try:
+        found = json.loads(read(path, "context"))
+    except json.JSONDecodeError as error:
+        raise ConfigurationError(f"{path} is not a context: {error}") from error
+    if not isinstance(found, dict) or not found.get("addresses") or not found.get(key):
+        raise ConfigurationError(f"{path} is not a context: it needs `addresses` and `{key}`")
+    return found
+
+
+def of_task(path: Path, token: str | None) -> Cluster:
+    """The cluster of a task with `api_access`. GREY_CA does not count: a job inherits it from another machine."""
+    own = provided(path, "token")
+    token = well_formed(token, "`token`") or well_formed(variable("GREY_TOKEN"), "GREY_TOKEN") or own["token"]
+    return checked(Cluster(tuple(map(Address.parse, own["addresses"])), token, own.get("ca"), variable("GREY_TENANT")))
+
+
+def machine_context() -> dict[str, Any]:
+    """The context that `grey context add --machine` writes; empty if there is none."""
+    usual = MACHINE_FILE if os.name == "posix" and os.path.lexists(MACHINE_FILE) else ""
+    file = os.environ.get("GREY_MACHINE_CONTEXT", usual)
+    return provided(Path(file), "name") if file else {}
+
+
+def machine_token(name: str) -> str | None:
+    """The user's token for the context of the machine. Some tools hide or replace HOME."""
+    homes = [variable("HOME")]
+    with contextlib.suppress(ImportError, KeyError):
+        import pwd  # noqa: PLC0415 - Windows lacks it
+
+        homes.append(pwd.getpwuid(os.getuid()).pw_dir)
+    paths = (Path(home, f".config/grey/{name}.token") for home in homes if home)
+    path = next(filter(os.path.exists, paths), None)
+    if path is None:
+        return None
+    if path.stat().st_mode & 0o077:
+        raise ConfigurationError(f"{path} has a token, and other users can read or write it", f"chmod 600 {path}")
+    return well_formed(read(path, f"context `{name}`"), f"the token in {path}")

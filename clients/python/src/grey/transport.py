@@ -223,6 +223,7 @@ class Transport:
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
+        self.tenant = cluster.tenant
         # The monotonic time of the last new connection; 0 before the first one.
         self.connected_at = 0.0
         self._current = 0
@@ -411,7 +412,8 @@ class Transport:
         raise refusal
 
     def _authorization(self) -> dict[str, str]:
-        return {"Authorization": f"Bearer {self.cluster.token}"} if self.cluster.token else {}
+        tenant = {"Grey-Tenant": quote(self.tenant, safe="")} if self.tenant else {}
+        return {"Authorization": f"Bearer {self.cluster.token}", **tenant} if self.cluster.token else {}
 
     def _attempt(
         self,

@@ -15,15 +15,15 @@ mod request_body;
 pub(crate) mod retry;
 pub(crate) mod slow_response;
 pub(crate) mod task_stream;
-mod token;
+pub(crate) mod token;
 pub(crate) mod trust;
 
 use std::fs::File;
 use std::io::Seek;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -141,6 +141,8 @@ enum Transport {
 pub struct Client {
     transport: Transport,
     token: Token,
+    /// The value of [`token::TENANT_HEADER`].
+    tenant: Mutex<Option<String>>,
     retries: Retries,
     /// Whether reads wait for an unreachable server.
     outlasts_restarts: AtomicBool,
@@ -169,6 +171,7 @@ impl Client {
         Client {
             transport,
             token: Token::new(token),
+            tenant: Mutex::default(),
             retries: Retries::new(Some(RetryOptions::default())),
             outlasts_restarts: AtomicBool::new(false),
             observer: None,
@@ -192,6 +195,15 @@ impl Client {
             network.trust = Some(trust);
         }
         self
+    }
+
+    /// Chooses the tenant of later requests that name none, such as uploads. It has an effect only for a member of
+    /// several tenants. `None` keeps the present choice.
+    pub fn act_for(&self, tenant: Option<&str>) {
+        if let Some(tenant) = tenant {
+            *self.tenant.lock().unwrap_or_else(PoisonError::into_inner) =
+                Some(crate::form::percent_encoded(tenant));
+        }
     }
 
     /// Asks `source` for another token when the cluster refuses the present one, and repeats the request with it.
@@ -333,6 +345,9 @@ impl Client {
         let mut head = hyper::Request::builder().method(&request.method).uri(&request.target);
         if let Some(token) = self.token.current() {
             head = head.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        }
+        if let Some(tenant) = &*self.tenant.lock().unwrap_or_else(PoisonError::into_inner) {
+            head = head.header(token::TENANT_HEADER, tenant);
         }
         for (name, value) in &request.headers {
             head = head.header(*name, value);

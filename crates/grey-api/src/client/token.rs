@@ -3,6 +3,11 @@
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
+/// The variable of a task with `api_access` that names a JSON file with `addresses`, `ca` and `token`.
+pub const TASK_CONTEXT: &str = "GREY_TASK_CONTEXT";
+/// The header by which a member of several tenants chooses the tenant of a request that names none, such as an upload.
+pub const TENANT_HEADER: &str = "grey-tenant";
+
 /// Returns the token that the user has now.
 pub(crate) type TokenSource = Box<dyn Fn() -> Option<String> + Send + Sync>;
 

@@ -103,6 +103,9 @@ pub struct TenantRequest {
 pub struct TenantStatus {
     /// Its name.
     pub name: String,
+    /// Its further names. Requests can use them in any letter case.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<String>,
     /// Whether the tenant is suspended and may submit nothing.
     pub suspended: bool,
     /// Share relative to others, in thousandths.
@@ -176,6 +179,11 @@ pub struct TenantRoom {
 }
 
 impl TenantStatus {
+    /// Whether a text is its name or one of its aliases.
+    pub fn is_called(&self, text: &str) -> bool {
+        self.aliases.iter().chain([&self.name]).any(|name| name.eq_ignore_ascii_case(text))
+    }
+
     /// Tasks that have not started, in the queue or on a worker.
     pub fn waiting_tasks(&self) -> u64 {
         let assigned = self.running_tasks.map_or(0, |running| self.held_tasks.saturating_sub(running));
@@ -188,6 +196,46 @@ impl TenantStatus {
 pub struct TenantList {
     /// The tenants.
     pub tenants: Vec<TenantStatus>,
+}
+
+/// The further names of a tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TenantAliases {
+    /// Up to 32 names of visible ASCII characters without commas. They replace the present ones.
+    pub aliases: Vec<String>,
+}
+
+/// A person who joins or leaves a tenant. It has either `token` or `login`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MemberRequest {
+    /// The id of a token, or at least its first 8 digits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    /// The name with which the person logs in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<String>,
+    /// Whether the person leaves the tenant.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub remove: bool,
+}
+
+/// A person who may use a tenant with a token of another one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TenantMember {
+    /// The name of the token or of the login.
+    pub name: String,
+    /// The id of the token; absent for a login.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+}
+
+/// The members of a tenant, by name. The tenant's own tokens are not listed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MemberList {
+    /// The members.
+    pub members: Vec<TenantMember>,
 }
 
 /// A token to create.

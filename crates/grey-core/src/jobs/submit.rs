@@ -41,7 +41,18 @@ impl State {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn submit(&mut self, body: Submit) -> Result<Answer, Stop> {
+    pub(crate) fn submit(&mut self, mut body: Submit) -> Result<Answer, Stop> {
+        let state = self.rows.base;
+        if !state.partitions.is_empty()
+            && body.key.as_ref().is_none_or(|key| !state.knows_key(body.tenant, &key.key))
+        {
+            state.apply_partitions(body.groups.iter_mut().map(|group| &mut group.spec))?;
+        }
+        self.create_job(body)
+    }
+
+    /// Re-executions begin here, because a later change of partitions must not prevent the check of a result.
+    pub(crate) fn create_job(&mut self, body: Submit) -> Result<Answer, Stop> {
         let total = validate::submission(&body)?;
         let tenant = self.rows.tenants.get(&body.tenant).ok_or(Rejection::UnknownTenant(body.tenant))?;
         if let Some(answer) = self.repeated(&body)? {
@@ -71,6 +82,7 @@ impl Transaction<'_> {
         self.rows.base.check_known_secrets(&body)?;
         self.check_webhook(&body)?;
         self.rows.base.check_networks(&body)?;
+        self.rows.base.check_run_as(&body)?;
         let awaited = self.awaited_jobs(&body)?;
         let usual = self.rows.base.default_rate();
         let charged = quota.charged(usual, u64::from(total), self.rows.meta.time_ms)?;
@@ -99,6 +111,7 @@ impl Transaction<'_> {
         self.reserve_verifications(job, body.tenant, tasks, &body.groups)?;
         let mut groups = body.flow.numbered(tasks.first, body.groups);
         self.insert_flow(job, body.flow, &groups);
+        self.hold_grant(job, groups.iter_mut().map(|(_, group)| &mut group.spec))?;
         self.hold_secret_envs(body.tenant, groups.iter_mut().map(|(_, group)| &mut group.spec))?;
         let least = self.least_isolation(body.tenant);
         for (_, group) in &mut groups {

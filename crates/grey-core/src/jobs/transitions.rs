@@ -312,6 +312,7 @@ impl Transaction<'_> {
         }
         self.rows.jobs.remove(&job);
         self.rows.job_services.remove(&job);
+        self.release_grant(job);
         self.release_secret_envs(row.info.tenant, groups.iter().map(|(_, spec)| spec))?;
         let flow = self.remove_flow(job);
         let inputs =

@@ -200,6 +200,7 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     check_devices(&spec.devices)?;
     cards(spec)?;
     check_labels("constraints.labels", &spec.constraints.labels)?;
+    spec.options.placement.iter().try_for_each(|rules| rules.check(spec.options.gang))?;
     if spec.timeout_ms == 0 || spec.timeout_ms > limits::TIMEOUT_MS {
         return refuse("timeout_ms", "is zero or too long", limits::TIMEOUT_MS);
     }
@@ -239,10 +240,16 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     }
     let has_note = spec.options.was_empty.or(spec.options.retimed).is_some()
         || spec.options.entered.is_some()
+        || spec.options.worker_name.is_some()
         || spec.options.tally.is_some()
         || spec.options.user.is_some();
     if spec.is_of_one_attempt() || spec.options.gang_end.is_some() || has_note {
         return refuse("options", "have a value that only the cluster sets", 0);
+    }
+    if spec.options.api_access.is_some()
+        && (spec.options.cache.is_some() || spec.options.reexecutions.is_some())
+    {
+        return refuse("api_access", "cannot be combined with `verify` or the cache; leave one out", 0);
     }
     if spec.options.channel.is_some() && (spec.stdin.is_some() || spec.options.cache.is_some()) {
         return refuse("channel", "cannot be combined with `stdin` or the cache; leave one out", 0);

@@ -3,6 +3,12 @@
 /// The most tenants of a cluster. A plan, a submission and the end of a half-life visit all of them.
 pub const TENANTS: usize = 10_000;
 
+/// The aliases of one tenant.
+pub const TENANT_ALIASES: usize = 32;
+
+/// The tenants of which one person is a member, beside that of the token.
+pub const PERSON_TENANTS: usize = 256;
+
 /// The most tenants of a cluster at its founding.
 pub const FOUNDING_TENANTS: usize = 1_024;
 
@@ -167,6 +173,12 @@ pub const TENANT_OWNERS: usize = 256;
 
 /// The most Unix users that an operator has chosen for one tenant, including former ones.
 pub const TENANT_USERS: usize = 64;
+
+/// Unix users of people.
+pub const MAPPED_USERS: usize = 65_536;
+
+/// The tokens and logins that are mapped to one Unix user.
+pub const USER_MAPPINGS: usize = 256;
 
 /// Tokens of the client API.
 pub const TOKENS: usize = 65_536;
@@ -464,6 +476,12 @@ pub const BACKOFF_LONGEST_MS: u64 = 30_000;
 
 /// Members of a gang.
 pub const GANG_MEMBERS: u32 = 1_024;
+
+/// Partitions that an operator defines.
+pub const PARTITIONS: usize = 256;
+
+/// Alternative sets of labels of a task or a partition.
+pub const LABEL_ALTERNATIVES: usize = 64;
 
 /// Tasks that wait for the room of preempted attempts at the same time.
 pub const CLAIMS: usize = 512;

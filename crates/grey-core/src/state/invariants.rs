@@ -15,6 +15,8 @@ impl State {
         self.check_workers(&sums)?;
         self.check_disconnections()?;
         self.check_gangs()?;
+        self.check_gang_names()?;
+        self.check_partitions()?;
         self.check_claims()?;
         self.check_saved_states()?;
         self.check_flows()?;
@@ -28,8 +30,10 @@ impl State {
         self.check_verifications()?;
         self.check_secrets()?;
         self.check_secret_envs()?;
+        self.check_grants()?;
         self.check_restarts()?;
         self.check_entered()?;
+        self.check_people()?;
         self.check_job_waits()?;
         self.check_schedules()?;
         self.check_webhooks()?;

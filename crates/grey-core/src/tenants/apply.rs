@@ -46,7 +46,9 @@ impl Transaction<'_> {
             return refuse("weight", "is zero or too large", u64::from(limits::WEIGHT_MILLI));
         }
         check_defaults(&body.defaults)?;
-        if self.rows.base.tenant_named(&body.name).is_some() {
+        if self.rows.base.tenant_named(&body.name).is_some()
+            || self.rows.base.tenant_with_alias(&body.name).is_some()
+        {
             return refuse("name", "belongs to another tenant", 0);
         }
         let last = self.rows.base.tenants().keys().next_back().copied();

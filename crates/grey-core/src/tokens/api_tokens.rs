@@ -157,7 +157,8 @@ impl Transaction<'_> {
         let (mut all, mut alike) = (0_usize, 0);
         for row in self.rows.base.tokens() {
             all += 1;
-            let counts = counts_expired || row.expires_wall_ms >= wall_ms;
+            let counts =
+                counts_expired || row.expires_wall_ms >= wall_ms || self.rows.base.is_grantor(&row.id);
             alike += usize::from(counts && row.tenant == body.token.tenant);
         }
         if all.saturating_sub(self.swept(wall_ms, |key| matches!(key, ClusterKey::Token(_))))
@@ -182,6 +183,7 @@ impl Transaction<'_> {
             return Err(Rejection::UnknownToken(body.id).into());
         }
         self.rows.cluster.remove(&key);
+        self.forget_token(&body.id);
         Ok(Answer::Identity)
     }
 }

@@ -20,6 +20,7 @@ impl State {
             self.cluster.index.expiring.len().saturating_sub(self.used_nonces()).saturating_sub(join_tokens);
         let expired = expired.filter(|(expires, key)| match key {
             ClusterKey::JoinToken(_) => *expires < confirmed_ms || join_tokens >= limits::JOIN_TOKENS,
+            ClusterKey::Token(id) if self.is_grantor(id) => false,
             ClusterKey::Token(_) => *expires < confirmed_ms || tokens >= limits::TOKENS,
             _ => true,
         });
@@ -45,6 +46,9 @@ impl Transaction<'_> {
     pub(crate) fn sweep(&mut self, wall_ms: u64) {
         for key in self.rows.base.expired_identities(wall_ms, limits::IDENTITIES_SWEPT) {
             self.rows.cluster.remove(&key);
+            if let ClusterKey::Token(id) = &key {
+                self.forget_token(id);
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::api_tokens::{CreateToken, TokenRow};
 use crate::audit::{Audited, Description, audit_text};
-use crate::model::{Answer, Rejection, limits};
+use crate::model::{Answer, Rejection, SITE_LEVEL, limits, tagged_fields, tail};
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
 /// Creates a token for an authenticated identity.
@@ -18,6 +18,15 @@ pub struct CreateLoginToken {
     pub subject: String,
     /// The nonce of a login that counts only once.
     pub nonce: Option<LoginNonce>,
+    #[serde(with = "tail")]
+    pub added: LoginFields,
+}
+
+tagged_fields! {
+    pub struct LoginFields ends CreateLoginToken.added {
+        /// The name of the [`Person`](crate::Person).
+        login: String = 1, since SITE_LEVEL;
+    }
 }
 
 impl Audited for CreateLoginToken {
@@ -26,6 +35,7 @@ impl Audited for CreateLoginToken {
             .describe_new_token("token.login", &self.token)
             .with("issuer", audit_text(&self.issuer))
             .with("subject", audit_text(&self.subject))
+            .with_some("login", self.added.login.as_deref().map(audit_text))
     }
 }
 
@@ -47,9 +57,10 @@ impl Transaction<'_> {
                 return Err(Rejection::OutOfBounds { field, problem, limit }.into());
             }
         }
-        let created_wall_ms = body.token.created_wall_ms;
+        let (id, created_wall_ms) = (body.token.id, body.token.created_wall_ms);
         // It removes expired nonces, too.
         let answer = self.create_token(CreateToken { token: body.token })?;
+        body.added.login.map_or(Ok(()), |name| self.note_login(id, name))?;
         let Some(nonce) = body.nonce else { return Ok(answer) };
         let key = ClusterKey::Nonce(nonce.digest);
         if self.rows.cluster.get(&key).is_some() {

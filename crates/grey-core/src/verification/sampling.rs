@@ -75,6 +75,7 @@ impl TaskSpec {
             ("`gang`", options.gang.is_some()),
             ("`resume`", options.resume.is_some()),
             ("a channel", options.channel.is_some()),
+            ("`api_access`", options.api_access.is_some()),
             ("an absolute `workdir`", options.workdir.as_ref().is_some_and(|path| path.starts_with('/'))),
             ("a result of its client", options.unproved_key.is_some()),
         ];

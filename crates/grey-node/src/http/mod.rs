@@ -136,8 +136,13 @@ fn tenant_routes(router: Routes) -> Routes {
         .route("/v1/tenants/{name}/isolation", post(task_bounds::of_tenant::<LeastIsolation>))
         .route("/v1/tenants/{name}/network", post(task_bounds::of_tenant::<WidestNetwork>))
         .route("/v1/tenants/{name}/disconnect", post(task_bounds::of_tenant::<DisconnectSetting>))
+        .route("/v1/tenants/{name}/aliases", post(tenants::members::set_aliases))
+        .route("/v1/tenants/{name}/members", get(tenants::members::list).post(tenants::members::set))
         .route("/v1/tenants/{name}/owners", post(tenants::trust::set_owners))
         .route("/v1/tenants/{name}/user", post(tenants::trust::set_user))
+        .route("/v1/users", get(tenants::people::list).post(tenants::people::map))
+        .route("/v1/users/unmap", post(tenants::people::unmap))
+        .route("/v1/users/requirement", post(tenants::people::require))
         .route("/v1/tenants/{name}/entering", post(task_bounds::of_tenant::<EnteringSetting>))
 }
 
@@ -184,6 +189,11 @@ fn cluster_routes(router: Routes) -> Routes {
         .route("/v1/cluster/half-life", post(cluster::half_life))
         .route("/v1/cluster/isolation", post(task_bounds::of_cluster::<LeastIsolation>))
         .route("/v1/cluster/network", post(task_bounds::of_cluster::<WidestNetwork>))
+        .route("/v1/cluster/partitions", get(cluster::partitions::list))
+        .route(
+            "/v1/cluster/partitions/{partition}",
+            post(cluster::partitions::set).delete(cluster::partitions::delete),
+        )
         .route("/v1/cluster/preemption", post(cluster::set_preemption))
         .route("/v1/cluster/disconnect", post(task_bounds::of_cluster::<DisconnectSetting>))
         .route("/v1/cluster/entering", post(task_bounds::of_cluster::<EnteringSetting>))

@@ -7,20 +7,52 @@ use std::time::Duration;
 use grey_api::{ErrorCode, Problem};
 use tokio::sync::watch;
 
-use crate::auth::Principal;
+use crate::auth::task_token::TaskClaim;
+use crate::auth::{Principal, may_use};
 use crate::clock::wall_ms;
 use crate::concurrency_limit::Permit;
+use crate::control_client::ControlClient;
 use crate::membership::MembershipView;
 use crate::node::Node;
 use crate::problems::gone;
 
 /// The longest time between 2 checks of the token's expiry. The wall clock may be set in the meantime.
 const MAX_TOKEN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The time between 2 checks of the right of an attempt that has an open stream.
+const TASK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The principal that the token of a task stands for at present.
+pub(super) async fn principal_of_task(
+    control: &ControlClient,
+    membership: &watch::Receiver<Arc<MembershipView>>,
+    claim: TaskClaim,
+) -> Result<Principal, Problem> {
+    let grant = control.read_local(move |replica| claim.grant(replica.state())).await?;
+    claim.principal(grant, &membership.borrow())
+}
+
+/// Gets the reason when the right of an attempt has ended. The checks stop when the receiver is dropped.
+fn watch_task(node: &Node, claim: TaskClaim) -> watch::Receiver<Option<Problem>> {
+    let (control, membership) = (node.control.clone(), node.membership.clone());
+    let (end, ended) = watch::channel(None);
+    tokio::spawn(async move {
+        while tokio::time::timeout(TASK_CHECK_INTERVAL, end.closed()).await.is_err() {
+            if let Err(problem) = principal_of_task(&control, &membership, claim).await {
+                end.send_replace(Some(problem));
+                break;
+            }
+        }
+    });
+    ended
+}
 
 /// An open stream of a principal.
 pub(super) struct Session {
     principal: Principal,
     membership: watch::Receiver<Arc<MembershipView>>,
+    task_end: Option<watch::Receiver<Option<Problem>>>,
+    /// The Unix user that the principal had at the start. The stream may enter or submit tasks as that user.
+    run_as: Option<grey_core::RunAs>,
     _place: Option<Permit>,
 }
 
@@ -28,19 +60,39 @@ impl Session {
     /// Opens a session, within the limit of open streams.
     pub(super) async fn open(node: &Node, principal: Principal) -> Result<Session, Problem> {
         let place = node.open_streams.take(principal.scope()).await?;
-        Ok(Session { principal, membership: node.membership.clone(), _place: Some(place) })
+        Ok(Session { _place: Some(place), ..Session::of_wait(node, principal) })
     }
 
     /// The session of a request that waits for the end of a task. It takes no place of a stream.
     pub(super) fn of_wait(node: &Node, principal: Principal) -> Session {
-        Session { principal, membership: node.membership.clone(), _place: None }
+        let task_end = principal.task().map(|claim| watch_task(node, claim));
+        let run_as = crate::submission::run_as::of(node, &principal);
+        Session { principal, run_as, membership: node.membership.clone(), task_end, _place: None }
     }
 
     /// The remaining validity of the token, or the reason why it is invalid. `None` for a principal without a token.
     fn left(&mut self) -> Result<Option<Duration>, Problem> {
         let Principal::Bearer { token, .. } = &self.principal else { return Ok(None) };
-        let row = self.membership.borrow_and_update().tokens.get(token).map(|row| row.expires_wall_ms);
-        let left_ms = row.map(|expires_wall_ms| expires_wall_ms.saturating_sub(wall_ms()));
+        let membership = self.membership.borrow_and_update();
+        if let Some(end) = &self.task_end {
+            return end.borrow().clone().map_or(Ok(Some(TASK_CHECK_INTERVAL)), Err);
+        }
+        let row = membership.tokens.get(token);
+        if row.is_some_and(|row| {
+            !self.principal.tenants().iter().all(|tenant| may_use(&membership, row, *tenant))
+        }) {
+            // A client that asks again gets what it may still see.
+            return Err(
+                Problem::new(ErrorCode::Unavailable, "the token has lost a tenant").retry_after_ms(100)
+            );
+        }
+        let left_ms = row.map(|row| row.expires_wall_ms.saturating_sub(wall_ms()));
+        if row.is_some() && self.run_as.is_some() && membership.run_as_of(token) != self.run_as {
+            return Err(Problem::new(
+                ErrorCode::Forbidden,
+                "an operator has unmapped the token from its Unix user",
+            ));
+        }
         match left_ms {
             Some(left_ms) if left_ms > 0 => Ok(Some(Duration::from_millis(left_ms))),
             Some(_) => Err(refused("the token has expired")),
@@ -104,12 +156,19 @@ mod tests {
     }
 
     fn session(membership: &watch::Receiver<Arc<MembershipView>>, principal: &Principal) -> Session {
-        Session { principal: principal.clone(), membership: membership.clone(), _place: None }
+        Session {
+            principal: principal.clone(),
+            run_as: None,
+            membership: membership.clone(),
+            task_end: None,
+            _place: None,
+        }
     }
 
     #[tokio::test]
     async fn session_ends_when_its_token_expires_or_is_revoked() {
         let bearer = Principal::Bearer {
+            extent: crate::auth::Extent::default(),
             token: TOKEN,
             name: "r".to_owned(),
             role: Role::Viewer,

@@ -75,7 +75,7 @@ fn tenant_of(
     let field = |code, detail: String| Err(Problem::new(code, detail).field("tenant"));
     match (principal.scope(), role.is_of_a_tenant(), named) {
         (Scope::All, true, Some(named)) => {
-            let entry = membership.tenants.get(named);
+            let entry = membership.tenant_called(named);
             Ok(Some(entry.ok_or_else(|| unknown_tenant(membership, principal, Some(named)))?.id))
         }
         (Scope::All, true, None) => field(
@@ -88,7 +88,7 @@ fn tenant_of(
             format!("a token of the role {role} belongs to no tenant; leave out `tenant`"),
         ),
         (Scope::Only(own), true, named) => {
-            let entry = named.map(|named| membership.tenants.get(named).map(|entry| entry.id));
+            let entry = named.map(|named| membership.tenant_called(named).map(|entry| entry.id));
             match entry {
                 None => Ok(Some(own)),
                 Some(Some(id)) if id == own => Ok(Some(own)),
@@ -242,12 +242,14 @@ mod tests {
     fn tenant_admin_creates_tokens_of_own_tenant_only() {
         let membership = membership();
         let admin = Principal::Bearer {
+            extent: crate::auth::Extent::default(),
             token: Digest([9; 32]),
             name: "t".to_owned(),
             role: Role::TenantAdmin,
             tenant: Some(TenantId(2)),
         };
         let operator = Principal::Bearer {
+            extent: crate::auth::Extent::default(),
             token: Digest([9; 32]),
             name: "o".to_owned(),
             role: Role::Operator,
@@ -284,6 +286,7 @@ mod tests {
             created_by: String::new(),
         };
         let admin = Principal::Bearer {
+            extent: crate::auth::Extent::default(),
             token: Digest([9; 32]),
             name: String::new(),
             role: Role::TenantAdmin,

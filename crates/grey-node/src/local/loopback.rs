@@ -1,4 +1,5 @@
-//! The loopback listener of a local cluster. The background process opens it when somebody wants to see its web page.
+//! The loopback listener of a local cluster. The background process opens it for its web page, and for tasks with
+//! `api_access`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -12,7 +13,8 @@ use tokio::task::JoinSet;
 
 use crate::files::secret;
 use crate::http;
-use crate::node::{Node, Opened};
+use crate::messages::Opened;
+use crate::node::Node;
 
 /// The token for the loopback interface. It stays the same for a data directory.
 pub(crate) fn token(data_dir: &std::path::Path) -> Result<String, crate::error::NodeError> {

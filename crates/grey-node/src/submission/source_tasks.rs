@@ -38,7 +38,7 @@ pub(super) async fn check_source_tasks(
     }
     let tasks: Vec<TaskId> = tasks.into_iter().collect();
     let (ended, mut reports) =
-        (views::facts_of_ended(node, &tasks, tasks.len(), scope).await?, LastReport::default());
+        (views::facts_of_ended(node, &tasks, tasks.len(), scope.into()).await?, LastReport::default());
     if let Some(task) = tasks.iter().find(|task| ended.iter().all(|facts| facts.task != **task)) {
         let problem = Problem::new(ErrorCode::NotEnded, format!("task {task} has not ended"));
         return Err(problem.field("inputs_from").hint(format!("`grey task wait {task}` waits for it")));

@@ -12,7 +12,7 @@ pub(crate) fn tenant_names(state: &State, tenants: &[TenantId]) -> Vec<String> {
 /// The tenants of these names, ascending.
 pub(crate) fn tenant_ids(directory: &MembershipView, names: &[String]) -> Result<Vec<TenantId>, Problem> {
     let id = |name: &String| {
-        directory.tenants.get(name).map(|tenant| tenant.id).ok_or_else(|| {
+        directory.tenant_called(name).map(|tenant| tenant.id).ok_or_else(|| {
             let detail = format!("there is no tenant `{}`", name.chars().take(64).collect::<String>());
             Problem::new(ErrorCode::NotFound, detail)
                 .field("tenants")

@@ -12,7 +12,7 @@ use super::jobs::{TaskIds, ended_job, no_such, without_record};
 use super::sharing::{after_preemption, reason_outside_queue, stopping_reason};
 use super::unfinished::unfinished;
 use super::waiting_reason::{assigned_reason, secrets_reason, unmet_job_reason, waiting_reason};
-use crate::auth::{self, Scope};
+use crate::auth::{self, Scope, Visible};
 use crate::node::Node;
 use crate::problems::unreadable;
 
@@ -266,13 +266,13 @@ pub(crate) async fn facts_of_ended(
     node: &Node,
     tasks: &[TaskId],
     limit: usize,
-    scope: Scope,
+    scope: Visible,
 ) -> Result<Vec<TaskFacts>, Problem> {
     let missing = |task: TaskId| auth::not_there(Subject::Task, &task.to_string());
     // Tasks that are in no live job have ended, if they exist.
     let (mut found, mut others) = (Vec::new(), Vec::new());
     for part in tasks.chunks(TASKS_READ) {
-        let part = part.to_vec();
+        let (part, scope) = (part.to_vec(), scope.clone());
         let read = node.control.read_with_history(move |state| {
             let (mut ended, mut others) = (Vec::new(), Vec::new());
             for task in part {
@@ -305,7 +305,7 @@ pub(crate) async fn facts_of_ended(
             let job = node.records.job_of(task).map_err(|error| unreadable(&error))?;
             let job = job.filter(|(_, record)| record.ended_at_ms > horizon_ms);
             let Some((job, record)) = job.filter(|(_, record)| scope.has(record.info.tenant)) else {
-                return Err(match scope {
+                return Err(match scope.scope {
                     Scope::All => without_record(node, "task", task.0, task.to_string()).await,
                     _ => missing(task),
                 });
@@ -372,7 +372,7 @@ pub(crate) async fn facts_of_live(
     node: &Node,
     from: TaskId,
     limit: usize,
-    scope: Scope,
+    scope: Visible,
     wanted: Option<&'static str>,
 ) -> Result<(Vec<TaskFacts>, Option<TaskId>), Problem> {
     node.control

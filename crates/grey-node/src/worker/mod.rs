@@ -25,6 +25,7 @@ mod start;
 mod thread;
 
 pub(crate) use blob_cache::BlobCache;
+pub(crate) use inputs::api_access::{ApiAccess, ApiRoute};
 pub(crate) use inputs::gather::Gatherer;
 pub(crate) use inputs::items::{ItemLists, List};
 pub(crate) use labels::OwnAddress;

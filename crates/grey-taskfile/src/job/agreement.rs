@@ -13,7 +13,7 @@ use crate::keys::schema::schema;
 use crate::words;
 
 /// Tasks that are accepted. Each is the only one of its job.
-const GOOD: [&str; 59] = [
+const GOOD: [&str; 63] = [
     r#"{"command":["x"],"gpu":0.25,"gpu_model":"a100","gpu_memory":"40GB","preempt":true}"#,
     r#"{"command":["x"],"gpu":"2","gang":4,"resume":true,"preemptible":false}"#,
     r#"{"command":["x"],"cache":true}"#,
@@ -57,6 +57,9 @@ const GOOD: [&str; 59] = [
     r#"{"command":["x"],"retries":{"failure":3,"infrastructure":65535}}"#,
     r#"{"command":["x"],"devices":{"gpu":1,"fpga_2":1024}}"#,
     r#"{"command":["x"],"constraints":{"labels":{"zone":"a"},"tier":"measured-tpm","sandbox":"pid-namespace"}}"#,
+    r#"{"command":["x"],"constraints":{"partition":"A_1","workers":["a","b"],"avoid_workers":"b","whole_worker":true}}"#,
+    r#"{"command":["x"],"constraints":{"any_labels":[{"a":"1","b":2},{"c":"3"}]}}"#,
+    r#"{"command":["x"],"gang":2,"constraints":{"distinct_workers":true,"same_label":"rack","include_workers":["a"]}}"#,
     r#"{"command":["x"],"constraints":{"labels":{"rack":7}}}"#,
     r#"{"command":["x"],"each":{"range":"1..1"},"after":[]}"#,
     r#"{"command":["x"],"name":null,"timeout":null,"each":null,"env":null,"retries":null,"executor":null}"#,
@@ -64,6 +67,7 @@ const GOOD: [&str; 59] = [
     r#"{"command":["x"],"count":"5"}"#,
     r#"{"command":["x"],"executor":"process"}"#,
     r#"{"command":["x"],"verify":"always"}"#,
+    r#"{"command":["x"],"api_access":true}"#,
     r#"{"command":["x"],"reproducible":true}"#,
     r#"{"command":["x"],"outputs":["a"],"keep_on_cancel":true}"#,
     r#"{"command":["x"],"secrets":["DB_PASSWORD","_a"],"secret_files":["tls.key","GREY_a-b"]}"#,

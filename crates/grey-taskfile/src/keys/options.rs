@@ -178,6 +178,8 @@ pub static OPTIONS: &[Field] = &[
     .flag(flag("preemptible", "false", TIME)),
     field("enter", "With `false`, nobody can enter the running task by `grey task exec` or `grey task port`.", Shape::Flag)
         .flag(flag("enter", "false", PLACEMENT)),
+    field("api_access", "Let the task list, submit and cancel jobs of its tenant, in the name of its submitter.", Shape::Flag)
+        .flag(flag("api-access", "false", PLACEMENT)),
     field("resume", "Give the next attempt the last state that the task has completed in `$GREY_STATE`.", Shape::Flag)
         .flag(flag("resume", "false", TIME)),
     field("retries", "Maximum number of retries.", Shape::Table(&RETRIES)),
@@ -300,6 +302,8 @@ const NAMES: Shape = Shape::List(&LABEL_VALUE, 0, 256);
 /// A word of a command.
 pub static WORD: Shape = Shape::Text(&ANY);
 pub static LABEL_VALUE: Shape = Shape::Text(&NAME);
+static LABEL_SET: Shape = Shape::Map(&LABEL, &LABEL_VALUE, limits::LABELS);
+static WORKER_NAME: Shape = Shape::Text(&LABEL);
 static DEVICE_COUNT: Shape = Shape::Whole(1, limits::DEVICES as u64);
 static SECRET_VARIABLE_NAME: Shape = Shape::Text(&SECRET_VARIABLE);
 static SECRET_NAME: Shape = Shape::Text(&SECRET);
@@ -356,43 +360,90 @@ static RETRIES: Table = Table {
     schema: None,
 };
 
-static CONSTRAINTS: Table = Table {
-    name: "Constraints",
-    about: "Requirements on the worker of a task.",
-    fields: &[&[
-        field(
-            "labels",
-            "Labels that the worker must have.",
-            Shape::Map(&LABEL, &LABEL_VALUE, limits::LABELS),
-        )
-        .flag(
-            flag("constraint", "KEY=VALUE", PLACEMENT)
-                .form(Form::Own(|text| words::label(text).map(entry)))
-                .conflict("a worker has only 1")
-                .help("Required label of the worker"),
-        ),
-        field(
-            "tier",
-            "The lowest trust tier of the worker: `software` when left out.",
-            Shape::Word(&["software", "measured-tpm", "hardware-degraded", "hardware"]),
-        )
-        .flag(flag("tier", "TIER", PLACEMENT)),
-        field(
-            "sandbox",
-            "The lowest sandbox level of the task: `none` when left out. At `limits` and `full`, the \
+static CONSTRAINTS: Table =
+    Table {
+        name: "Constraints",
+        about: "Requirements on the worker of a task.",
+        fields: &[&[
+            field(
+                "labels",
+                "Labels that the worker must have.",
+                Shape::Map(&LABEL, &LABEL_VALUE, limits::LABELS),
+            )
+            .flag(
+                flag("constraint", "KEY=VALUE", PLACEMENT)
+                    .form(Form::Own(|text| words::label(text).map(entry)))
+                    .conflict("a worker has only 1")
+                    .help("Required label of the worker"),
+            ),
+            field(
+                "tier",
+                "The lowest trust tier of the worker: `software` when left out.",
+                Shape::Word(&["software", "measured-tpm", "hardware-degraded", "hardware"]),
+            )
+            .flag(flag("tier", "TIER", PLACEMENT)),
+            field(
+                "sandbox",
+                "The lowest sandbox level of the task: `none` when left out. At `limits` and `full`, the \
              amounts that the task names are caps.",
-            Shape::Word(&["none", "process-group", "pid-namespace", "limits", "full"]),
-        )
-        .flag(flag("sandbox", "LEVEL", PLACEMENT)),
-    ]],
-    required: &[],
-    one_of: &[],
-    exclusive: &[],
-    short_for: None,
-    may_be_null: true,
-    is_useful_in_part: false,
-    schema: None,
-};
+                Shape::Word(&["none", "process-group", "pid-namespace", "limits", "full"]),
+            )
+            .flag(flag("sandbox", "LEVEL", PLACEMENT)),
+            field(
+                "partition",
+                "The partition of the worker: the default one when left out.",
+                Shape::Text(&LABEL),
+            )
+            .flag(flag("partition", "NAME", PLACEMENT)),
+            field(
+                "workers",
+                "The only workers that may run the task.",
+                Shape::List(&WORKER_NAME, 0, limits::WORKERS),
+            )
+            .flag(flag("workers", "NAME,...", PLACEMENT).form(Form::Own(worker_names))),
+            field(
+                "avoid_workers",
+                "Workers that must not run the task.",
+                Shape::List(&WORKER_NAME, 0, limits::WORKERS),
+            )
+            .flag(flag("avoid-workers", "NAME,...", PLACEMENT).form(Form::Own(worker_names))),
+            field(
+                "any_labels",
+                "Sets of labels, of which the worker must have at least 1.",
+                Shape::List(&LABEL_SET, 0, limits::LABEL_ALTERNATIVES),
+            )
+            .flag(
+                flag("any-labels", "KEY=VALUE,...", PLACEMENT)
+                    .form(Form::Own(|text| words::labels(text).map(|all| json!(all)))),
+            ),
+            field("whole_worker", "Run only on a worker whose CPU the task reserves in full.", Shape::Flag)
+                .flag(flag("whole-worker", "false", PLACEMENT)),
+            field("distinct_workers", "Give each member of a gang a worker of its own.", Shape::Flag)
+                .flag(flag("distinct-workers", "false", PLACEMENT)),
+            field("same_label", "A label whose value all workers of a gang must share.", Shape::Text(&LABEL))
+                .flag(flag("same-label", "KEY", PLACEMENT)),
+            field(
+                "include_workers",
+                "Workers that must each get a member of the gang.",
+                Shape::List(&WORKER_NAME, 0, limits::GANG_MEMBERS as usize),
+            )
+            .flag(flag("include-workers", "NAME,...", PLACEMENT).form(Form::Own(worker_names))),
+        ]],
+        required: &[],
+        one_of: &[],
+        exclusive: &[],
+        short_for: None,
+        may_be_null: true,
+        is_useful_in_part: false,
+        schema: None,
+    };
+
+fn worker_names(text: &str) -> Result<Json, String> {
+    match text.split(',').any(str::is_empty) {
+        true => Err("names of workers are written with commas, such as n1,n2".to_owned()),
+        false => Ok(text.split(',').collect()),
+    }
+}
 
 /// A table with 1 entry.
 fn entry((key, value): (String, impl serde::Serialize)) -> Json {

@@ -1,6 +1,6 @@
 //! `grey context`: named clusters of a user.
 
-use std::io::Read;
+use std::io::{BufRead, IsTerminal, Read};
 use std::path::PathBuf;
 
 use grey_api::Address;
@@ -9,8 +9,11 @@ use serde::Serialize;
 use crate::cli::connection::contexts::{
     Context, Contexts, LOCAL, check_name, read_token, read_trust, well_formed,
 };
+use crate::cli::connection::provided::{self, Provided};
 use crate::cli::error::CliError;
+use crate::cli::files::atomic_file::write_whole;
 use crate::cli::output::{Output, harmless, table};
+use crate::cli::system::{is_closed_to_others, open_to_all};
 
 /// Maximum size of a token on standard input.
 const MAX_TOKEN_BYTES: u64 = 4 * 1024;
@@ -22,9 +25,11 @@ Examples:
   grey context add production https://a.example.com:7654 https://b.example.com:7654 --ca ca.pem --token-file token --use
   grey --context production job list
   grey context use local                  back to the local cluster
+  sudo grey context add lab https://head:7654 --ca ca.pem --machine
 
-The first of these counts: --addr, --context or --data-dir; GREY_ADDR or GREY_CONTEXT; GREY_DATA; the current context;
-the local cluster. A cluster that does not answer is never replaced by another one.")]
+The first of these counts: --addr, --context or --data-dir; GREY_ADDR or GREY_CONTEXT; GREY_DATA; the context of a task
+with --api-access; the current context; that of the machine; the local cluster. A cluster that does not answer is never
+replaced by another one.")]
 pub enum ContextCommand {
     /// Show a context, without its token
     Show {
@@ -35,6 +40,11 @@ pub enum ContextCommand {
     List,
     /// Add a context
     Add(AddArguments),
+    /// Store your token for a context, from standard input
+    Token {
+        /// Name of the context [default: the current one]
+        name: Option<String>,
+    },
     /// Set the default context
     Use {
         /// Name of the context; `local` is the local cluster
@@ -73,6 +83,9 @@ pub struct AddArguments {
     /// Replace an existing context of the same name
     #[arg(long)]
     replace: bool,
+    /// Make it the default of all users of this machine, in /etc/grey/context.json; each has a token of their own
+    #[arg(long, conflicts_with_all = ["token", "token_file", "tenant", "and_use"])]
+    machine: bool,
 }
 
 /// A context without its token, for output.
@@ -90,11 +103,12 @@ fn shown<'a>(name: &'a str, context: &'a Context, contexts: &Contexts) -> Shown<
     let token = match (&context.token, &context.token_file) {
         (_, Some(path)) => format!("in {}", path.display()),
         (Some(_), None) => "kept".to_owned(),
+        (None, None) if context.of_machine.is_some() => format!("in ~/.config/grey/{name}.token"),
         (None, None) => "none".to_owned(),
     };
     Shown {
         id: name,
-        current: contexts.current.as_deref() == Some(name),
+        current: contexts.default_name().is_some_and(|current| current == name),
         addresses: &context.addresses,
         tenant: context.tenant.as_deref(),
         token,
@@ -130,12 +144,15 @@ fn described(context: &Shown<'_>) -> String {
 
 /// Runs a subcommand of `grey context`.
 pub fn context(command: &ContextCommand, output: &Output) -> Result<u8, CliError> {
+    if let ContextCommand::Add(arguments @ AddArguments { machine: true, .. }) = command {
+        return add_for_machine(arguments, output).map(|()| 0);
+    }
     let only_reads = matches!(command, ContextCommand::Show { .. } | ContextCommand::List);
     let _lock = (!only_reads).then(Contexts::lock).transpose()?;
     let mut contexts = Contexts::read()?;
     match command {
         ContextCommand::Show { name } => {
-            let Some(name) = name.as_ref().or(contexts.current.as_ref()) else {
+            let Some(name) = name.as_ref().or(contexts.default_name()) else {
                 output.note("there is no default context; commands use the local cluster");
                 return Ok(crate::cli::error::ANSWER_IS_NO);
             };
@@ -143,14 +160,21 @@ pub fn context(command: &ContextCommand, output: &Output) -> Result<u8, CliError
             output.result(&one, || described(&one))?;
         }
         ContextCommand::List => {
-            let all: Vec<Shown<'_>> =
-                contexts.named.iter().map(|(name, one)| shown(name, one, &contexts)).collect();
+            let all: Vec<Shown<'_>> = contexts.all().map(|(name, one)| shown(name, one, &contexts)).collect();
             output.results(&all, || listed(&all))?;
         }
         ContextCommand::Add(arguments) => add(arguments, contexts, output)?,
+        ContextCommand::Token { name } => {
+            let name = name.as_ref().or(contexts.default_name()).cloned();
+            let name = name.ok_or_else(|| CliError::usage("there is no default context; name one"))?;
+            let context = contexts.get(&name)?.clone();
+            contexts.set_token(&name, context, given_token("-")?)?;
+            contexts.write()?;
+            output.note(&format!("saved the token for `{name}`"));
+        }
         ContextCommand::Use { name } => {
             if name == LOCAL {
-                contexts.current = None;
+                contexts.current = contexts.machine.is_some().then(|| LOCAL.to_owned());
             } else {
                 contexts.get(name)?;
                 contexts.current = Some(name.clone());
@@ -161,7 +185,10 @@ pub fn context(command: &ContextCommand, output: &Output) -> Result<u8, CliError
         }
         ContextCommand::Remove { name } => {
             if contexts.named.remove(name).is_none() {
-                return Err(contexts.unknown(name));
+                contexts.get(name)?;
+                let file = provided::machine_path().unwrap_or_default();
+                let error = CliError::usage(format!("`{name}` is the context of this machine"));
+                return Err(error.hint(format!("its operator can delete {}", file.display())));
             }
             let was_current = contexts.current.as_deref() == Some(name);
             if was_current {
@@ -170,19 +197,15 @@ pub fn context(command: &ContextCommand, output: &Output) -> Result<u8, CliError
             contexts.write()?;
             output.note(&format!("removed context `{name}`"));
             if was_current {
-                output.note("the local cluster is now the default");
+                let default = contexts.default_name().map_or("the local cluster", String::as_str);
+                output.note(&format!("{default} is now the default"));
             }
         }
     }
     Ok(0)
 }
 
-fn add(arguments: &AddArguments, mut contexts: Contexts, output: &Output) -> Result<(), CliError> {
-    let name = &arguments.name;
-    check_name(name)?;
-    if contexts.named.contains_key(name) && !arguments.replace {
-        return Err(CliError::usage(format!("context `{name}` already exists")).hint("--replace replaces it"));
-    }
+fn of_arguments(arguments: &AddArguments) -> Result<Context, CliError> {
     let addresses = grey_api::addresses(&arguments.addresses.join(","))?;
     let ca = arguments.ca.as_deref().map(|path| read_trust(path).map(|(pem, _)| pem)).transpose()?;
     if let (Some(https), None) = (addresses.iter().find(|address| address.is_https()), &ca) {
@@ -200,14 +223,56 @@ fn add(arguments: &AddArguments, mut contexts: Contexts, output: &Output) -> Res
         }
         read_token(path)?;
     }
-    let context = Context {
+    Ok(Context {
         addresses: addresses.iter().map(Address::to_string).collect(),
         tenant: arguments.tenant.clone(),
         token: arguments.token.as_deref().map(given_token).transpose()?,
         token_file,
         ca,
         provider: None,
-    };
+        of_machine: None,
+    })
+}
+
+fn add_for_machine(arguments: &AddArguments, output: &Output) -> Result<(), CliError> {
+    check_name(&arguments.name)?;
+    let Context { addresses, ca, .. } = of_arguments(arguments)?;
+    let path = provided::machine_path().and_then(|path| std::path::absolute(path).ok());
+    let path = path.ok_or_else(|| {
+        CliError::usage("the machine's context has no place; set GREY_MACHINE_CONTEXT to a file")
+    })?;
+    if path.exists() && !arguments.replace {
+        return Err(
+            CliError::usage(format!("{} already exists", path.display())).hint("--replace replaces it")
+        );
+    }
+    let failed = |error| CliError::io("write", path.display(), &error);
+    if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
+        std::fs::create_dir(directory).and_then(|()| open_to_all(directory)).map_err(failed)?;
+    }
+    if let Some(closed) = path.ancestors().skip(1).find(|directory| is_closed_to_others(directory)) {
+        let error = CliError::usage(format!(
+            "users could not read {}, and would start local clusters",
+            path.display()
+        ));
+        return Err(error.hint(format!("chmod o+x {}", closed.display())));
+    }
+    let context = Provided { name: arguments.name.clone(), addresses, ca, token: None };
+    let text = serde_json::to_string_pretty(&context).map_err(|error| CliError::failed(error.to_string()))?;
+    write_whole(&path, format!("{text}\n").as_bytes())?;
+    open_to_all(&path).map_err(failed)?;
+    output
+        .note(&format!("saved {}; each user now runs `grey login` or `grey context token`", path.display()));
+    Ok(())
+}
+
+fn add(arguments: &AddArguments, mut contexts: Contexts, output: &Output) -> Result<(), CliError> {
+    let name = &arguments.name;
+    check_name(name)?;
+    if contexts.named.contains_key(name) && !arguments.replace {
+        return Err(CliError::usage(format!("context `{name}` already exists")).hint("--replace replaces it"));
+    }
+    let context = of_arguments(arguments)?;
     contexts.named.insert(name.clone(), context);
     if arguments.and_use {
         contexts.current = Some(name.clone());
@@ -236,7 +301,13 @@ fn given_token(given: &str) -> Result<String, CliError> {
     let mut text = given.to_owned();
     if given == "-" {
         text.clear();
-        let read = std::io::stdin().take(MAX_TOKEN_BYTES).read_to_string(&mut text);
+        let mut input = std::io::stdin().lock().take(MAX_TOKEN_BYTES);
+        // A person pastes the token and presses Enter.
+        let read = if input.get_ref().is_terminal() {
+            input.read_line(&mut text)
+        } else {
+            input.read_to_string(&mut text)
+        };
         read.map_err(|error| CliError::io("read", "standard input", &error))?;
     }
     well_formed(text.trim())

@@ -124,7 +124,7 @@ fn context(
                 return Err(CliError::usage("the local cluster needs no login")
                     .hint("name the context of another cluster: grey login NAME"));
             }
-            Choice::Local => contexts.current.clone(),
+            Choice::Local => contexts.default_name().cloned(),
             Choice::Addresses(addresses) => {
                 let error =
                     CliError::usage("--addr or GREY_ADDR selects a cluster, and a login needs a context");
@@ -137,11 +137,14 @@ fn context(
             .hint("grey login NAME https://grey.example.com:7654 --ca ca.pem")
     })?;
     check_name(&name)?;
-    let mut context = match contexts.named.get(&name) {
+    let mut context = match contexts.get(&name).ok() {
         Some(context) => context.clone(),
         None if arguments.addresses.is_empty() => return Err(contexts.unknown(&name)),
         None => Context::default(),
     };
+    if !arguments.addresses.is_empty() || arguments.ca.is_some() {
+        context.of_machine = None;
+    }
     if !arguments.addresses.is_empty() {
         let addresses = grey_api::addresses(&arguments.addresses.join(","))?;
         context.addresses = addresses.iter().map(ToString::to_string).collect();
@@ -345,8 +348,7 @@ pub fn login(arguments: &LoginArguments, said: &Said, output: &Output) -> Result
     let _lock = Contexts::lock()?;
     let mut contexts = Contexts::read()?;
     let provider = arguments.provider.clone().or(context.provider);
-    let context = Context { token: Some(created.token), token_file: None, provider, ..context };
-    contexts.named.insert(name.clone(), context);
+    contexts.set_token(&name, Context { provider, ..context }, created.token)?;
     if arguments.and_use {
         contexts.current = Some(name.clone());
     }

@@ -1,8 +1,11 @@
 //! `grey tenant`: manages the tenants of a cluster.
 
+mod members;
+
 use clap::builder::PossibleValuesParser;
 use grey_api::{CacheSettings, SandboxName, TenantDefaults, TenantRequest, TenantStatus, calls};
 
+use self::members::{ALIASES_EXAMPLES, AliasesArguments, MEMBERS_EXAMPLES, MembersArguments};
 use super::cluster::{NETWORKS, isolated, least_isolation, networked, widest_network};
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
 use super::entering::{Permission, entering_line};
@@ -74,6 +77,12 @@ pub enum TenantCommand {
         /// The setting; `allow` leaves it to the cluster and to each task
         permission: Permission,
     },
+    /// Show or set the further names of a tenant, such as the accounts in scripts for Slurm
+    #[command(after_help = ALIASES_EXAMPLES)]
+    Aliases(AliasesArguments),
+    /// List, add or remove the people who may use a tenant with the token of another one
+    #[command(after_help = MEMBERS_EXAMPLES)]
+    Members(MembersArguments),
     /// Show or set the only owners whose workers run a tenant's tasks. It also applies to tasks that wait
     #[command(after_help = OWNERS_EXAMPLES)]
     Owners(OwnersArguments),
@@ -273,6 +282,8 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
             TenantCommand::Entering { name, permission } => {
                 client.call(calls::set_tenant_entering(tenant_name(name)?, &permission.setting())).await?
             }
+            TenantCommand::Aliases(arguments) => arguments.apply(&client).await?,
+            TenantCommand::Members(arguments) => return arguments.apply(&client, output).await,
             TenantCommand::Owners(arguments) => arguments.apply(&client, output).await?,
             TenantCommand::User(arguments) => arguments.apply(&client, output).await?,
             TenantCommand::Cache { name, unproved } => {

@@ -92,12 +92,15 @@ impl UserArguments {
     }
 }
 
-/// The lines of `grey tenant show` about both settings.
+/// The lines of `grey tenant show` about its owners, its aliases and its user.
 pub fn trust_lines(tenant: &TenantStatus) -> String {
     let mut text = match tenant.owners.is_empty() {
         true => "owners    any\n".to_owned(),
         false => format!("owners    only {}\n", harmless(&tenant.owners.join(", "))),
     };
+    if !tenant.aliases.is_empty() {
+        text += &format!("aliases   {}\n", harmless(&tenant.aliases.join(", ")));
+    }
     text.extend(tenant.user.map(|user| {
         let origin = if user.chosen { "chosen" } else { "automatic" };
         format!("user      uid {}, gid {} ({origin}), at the sandbox level `full`\n", user.uid, user.gid)

@@ -164,7 +164,13 @@ async fn with_identities(client: &Client, name: &str, mut error: CliError) -> Cl
 /// Runs a subcommand of `grey token`.
 pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
     block_on(async {
-        let client = connect(target, output).await?;
+        let client = match (command, target) {
+            // The root key serves an operator who has no token.
+            (TokenCommand::Create(arguments), Target::Remote(_)) if arguments.root_key.is_some() => {
+                target.client(output)
+            }
+            _ => connect(target, output).await?,
+        };
         match command {
             TokenCommand::Create(arguments) => {
                 // The name is the token's identity, and the token itself would be lost.

@@ -75,6 +75,7 @@ pub fn environment(command: &EnvironmentCommand, target: &Target, output: &Outpu
     let mut request = JobRequest { tenant, tasks, ..JobRequest::default() };
     block_on(async {
         let client = connect(target, output).await?;
+        client.act_for(request.tenant.as_deref());
         upload::send(&inputs, &client, output).await?;
         for built in environments.provide(&mut request, &arguments.setting, (target, &client), output).await?
         {

@@ -79,6 +79,7 @@ pub fn stages(
     }
     let found = block_on(async {
         let client = connect(target, output).await?.with_retries(None);
+        client.act_for(request.job.tenant.as_deref());
         environments.look_up(&mut request.job, setting, (target, &client), output).await?;
         Ok(output.during("asking the cache", client.call(calls::dry_run_job(&request))).await?.stages)
     });

@@ -130,6 +130,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         if let Some(results) = &results {
             results.check().await?;
         }
+        client.act_for(request.tenant.as_deref());
         upload::send(&inputs, &client, output).await?;
         environments.provide(&mut request, &arguments.setting, (target, &client), output).await?;
         let submit = async || submit_job(target, &client, &request, None, output).await;

@@ -200,11 +200,7 @@ async fn tenant_of(client: &Client, argument: &TenantArgument, target: &Target) 
     if let Some(named) = argument.tenant.clone().or_else(|| target.tenant()) {
         return Ok(named);
     }
-    let seen = client.call(calls::list_tenants()).await?;
-    Ok(match seen.tenants.as_slice() {
-        [own] => own.name.clone(),
-        _ => DEFAULT_TENANT.to_owned(),
-    })
+    Ok(client.call(calls::get_identity()).await?.tenant.unwrap_or_else(|| DEFAULT_TENANT.to_owned()))
 }
 
 fn secret_name(name: &str) -> Result<&str, CliError> {
@@ -363,7 +359,7 @@ mod tests {
     #[test]
     fn path_names_one_secret() {
         assert_eq!(removal("acme", "tls.key").unwrap().target(), "/v1/tenants/acme/secrets/tls.key");
-        for (tenant, name) in [("a/b", "x"), ("a", "x/y"), ("a", ".."), ("a", "")] {
+        for (tenant, name) in [("..", "x"), ("a", "x/y"), ("a", ".."), ("a", "")] {
             assert!(removal(tenant, name).is_err());
         }
     }

@@ -10,9 +10,10 @@ use grey_api::{Client, StreamEnd, TaskStream, TaskStreamError};
 use tokio::sync::mpsc;
 
 use super::submit::SubmitArguments;
+use crate::cli::connection::routes::tenant_name;
 use crate::cli::error::CliError;
 use crate::cli::files::reading::{as_utf8, invalid};
-use crate::cli::output::{Output, harmless};
+use crate::cli::output::Output;
 use crate::cli::random::fresh_key;
 use crate::cli::system::interrupts;
 
@@ -178,10 +179,7 @@ pub async fn send(
     let (file, tenant) = (arguments.file.as_path(), arguments.tenant.clone().or(usual_tenant));
     let wrong = WrongLine::default();
     let pieces = pieces(lines, wrong.clone());
-    let plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    if let Some(tenant) = tenant.as_ref().filter(|tenant| !plain(tenant)) {
-        return Err(CliError::usage(format!("`{}` is not a tenant's name", harmless(tenant))));
-    }
+    tenant.as_deref().map(tenant_name).transpose()?;
     let key = arguments.key.clone().map_or_else(fresh_key, Ok)?;
     let mut stream = TaskStream::for_tenant(client, tenant.as_deref(), &key, pieces);
     let (mut jobs, mut duplicates) = (Vec::new(), 0u64);

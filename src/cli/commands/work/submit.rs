@@ -310,6 +310,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     block_on(async {
         check_results(results.as_ref()).await?;
         let client = connect(target, output).await?;
+        client.act_for(prepared.request.tenant.as_deref());
         upload::send(&prepared.inputs, &client, output).await?;
         environments.provide(&mut prepared.request, &arguments.setting, (target, &client), output).await?;
         // Retries would wait for room in the quota.

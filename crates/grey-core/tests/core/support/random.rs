@@ -310,6 +310,19 @@ fn with_options(mut command: Command, level: u16) -> Command {
                 let chosen = body.groups.iter_mut().filter(|group| group.count % 2 == 1);
                 chosen.for_each(|group| group.spec.options.keep_on_cancel = Some(()));
             }
+            if level >= grey_core::SITE_LEVEL {
+                let chosen = body
+                    .groups
+                    .iter_mut()
+                    .filter(|group| group.count % 5 == 2)
+                    .map(|group| &mut group.spec.options);
+                for options in
+                    chosen.filter(|options| options.cache.is_none() && options.reexecutions.is_none())
+                {
+                    (options.api_access, options.grantor) =
+                        (Some(()), Some(Box::new(grey_core::OWNER_GRANTOR)));
+                }
+            }
             if level >= TOLERANCE_LEVEL {
                 let chosen = body.groups.iter_mut().filter(|group| group.count.is_multiple_of(7));
                 chosen.for_each(|group| group.spec.options.disconnect_ms = Some(20_000));

@@ -139,7 +139,8 @@ async fn reexecutions(node: &Node, job: JobId, info: &JobInfo) -> Result<Vec<(Jo
     let (mut found, mut before) = (Vec::new(), end_of_reexecutions(node, job).await?);
     while let Some(end) = before.filter(|end| *end > job) {
         let (scope, labels) = (Scope::Only(info.tenant), vec![LabelFilter::of(VERIFIES_LABEL)?]);
-        let filter = JobFilter { since_ms: 0, scope, name: None, labels, state: None, search: None };
+        let filter =
+            JobFilter { since_ms: 0, scope: scope.into(), name: None, labels, state: None, search: None };
         let (page, next) = filter.page(node, end, JOBS_READ).await?;
         for other in &page {
             let task = other.labels.get(VERIFIES_LABEL).and_then(|task| task.parse::<TaskId>().ok());

@@ -17,7 +17,7 @@ use grey_api::{ErrorCode, Problem};
 use grey_core::{Event as CoreEvent, EventKind, JobId, TenantId};
 use grey_replica::Replica;
 
-use crate::auth::{Principal, Scope};
+use crate::auth::{Principal, Scope, Visible};
 use crate::http::open_stream::Session;
 use crate::http::reply::{Refusal, value};
 use crate::node::{ActivityGuard, Node};
@@ -70,7 +70,7 @@ enum Topic {
     /// One job. The stream ends with it.
     Job(JobId),
     /// All jobs of a scope. `known` has jobs with events that have not ended, and whether the scope covers them.
-    Scope { scope: Scope, known: BTreeMap<JobId, bool> },
+    Scope { scope: Visible, known: BTreeMap<JobId, bool> },
 }
 
 /// The tenant of a job of which this server has applied an event. The read is local, because a stream continues after its
@@ -112,8 +112,8 @@ impl Listener {
     async fn hears(&mut self, event: &CoreEvent) -> Result<bool, Problem> {
         let (scope, known) = match &mut self.topic {
             Topic::Job(job) => return Ok(*job == event.job),
-            Topic::Scope { scope: Scope::All, .. } => return Ok(true),
-            Topic::Scope { scope, known } => (*scope, known),
+            Topic::Scope { scope: Visible { scope: Scope::All, .. }, .. } => return Ok(true),
+            Topic::Scope { scope, known } => (&*scope, known),
         };
         let is_covered = match known.get(&event.job) {
             Some(is_covered) => *is_covered,
@@ -213,7 +213,7 @@ pub(crate) async fn all(
     let place = place(&node, &headers).await?;
     let Place { reader, has_gap } = place.unwrap_or(Place { reader: node.events.now(), has_gap: false });
     let gap = has_gap.then(|| Ok(lagged(&node, reader, None)));
-    let topic = Topic::Scope { scope: principal.scope(), known: BTreeMap::new() };
+    let topic = Topic::Scope { scope: principal.visible(), known: BTreeMap::new() };
     Ok(response(&node, stream::iter(gap).chain(Listener::new(&node, topic, reader).stream()), session))
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use grey_api::{ErrorCode, JobStatus, Problem};
 use grey_core::{Counts, JobId, JobInfo, TaskSpec, limits};
 
-use crate::auth::Scope;
+use crate::auth::Visible;
 use crate::history::records::Records;
 use crate::http::reply::Refusal;
 use crate::node::Node;
@@ -66,7 +66,7 @@ impl TextFilter {
 
 /// The jobs that a list shows.
 pub(crate) struct JobFilter {
-    pub(crate) scope: Scope,
+    pub(crate) scope: Visible,
     pub(crate) name: Option<String>,
     pub(crate) labels: Vec<LabelFilter>,
     pub(crate) state: Option<&'static str>,

@@ -49,7 +49,10 @@ pub(crate) async fn list(
     let before = query.get("before").map(|text| value::<JobId>("before", text)).transpose()?;
     let limit = page(&query)?;
     let named = query.get("tenant").map(String::as_str);
-    let scope = auth::listed(&node.membership(), &principal, named)?;
+    let scope = match named {
+        Some(_) => auth::listed(&node.membership(), &principal, named)?.into(),
+        None => principal.visible(),
+    };
     let state = query.get("state").map(|state| one_of("state", state, JobState::ALL)).transpose()?;
     let search = query.get("search").map(|text| TextFilter::of(text)).transpose()?;
     let since_ms = query.get("since_ms").map(|text| value("since_ms", text)).transpose()?.unwrap_or(0);
@@ -155,7 +158,7 @@ pub(crate) async fn task_page(
         }
         let (mut status, attempt) = views::status_and_attempt(node, facts, &mut reports)?;
         if let Some(attempt) = attempt {
-            note_shown(node, scope, facts.task, &attempt);
+            note_shown(node, scope.of_listed(facts.info.tenant), facts.task, &attempt);
         }
         if state.is_none_or(|state| status.state == state) {
             status.item = items.of(node, facts).await;

@@ -6,6 +6,7 @@ pub(crate) mod forward;
 pub(crate) mod leader_wait;
 mod request_id;
 pub(crate) mod shared_check;
+mod tenant_choice;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,12 +23,13 @@ use tracing::Instrument;
 use super::body_timeout::{MIN_UPLOAD_RATE, counted, until_received};
 use super::jobs::task_stream;
 use super::metered::{self, Reading};
-use super::open_stream::Session;
+use super::open_stream::{Session, principal_of_task};
 use super::reply::{PROBLEM_MEDIA_TYPE, Refusal, with_level};
 use super::tasks::{ended, logs};
 use super::tenants::simulation;
 use super::{blobs, query};
 use crate::audit::on_behalf_of;
+use crate::auth::task_token::TaskClaim;
 use crate::auth::{self, Entrance, Principal, Scope};
 use crate::clock::wall_ms;
 use crate::control_client::reading_own_change;
@@ -59,7 +61,17 @@ pub(crate) struct MiddlewareState {
 }
 
 impl MiddlewareState {
-    /// The sender of a request, as far as this server knows its token.
+    /// Authenticates a request. Only the token of a task costs a read of the state.
+    async fn authenticate(&self, headers: &HeaderMap) -> Result<Principal, Problem> {
+        let membership = self.node.membership();
+        match TaskClaim::of(headers, &membership, self.node.is_local) {
+            Some(claim) => principal_of_task(&self.node.control, &self.node.membership, claim).await,
+            None => auth::principal(&self.entrance, headers, &membership, wall_ms()),
+        }
+    }
+
+    /// The sender of a call of an adapter, as far as this server knows its token.
+    #[cfg(feature = "remote-execution")]
     pub(super) fn sender(&self, headers: &HeaderMap) -> Principal {
         auth::principal(&self.entrance, headers, &self.node.membership(), wall_ms())
             .unwrap_or(Principal::Nobody)
@@ -161,7 +173,7 @@ async fn handle_request(state: &MiddlewareState, request: Request, next: Next) -
         match leader_route(state, &request) {
             // Only the leader's state is certain to be current, so the leader authorizes the request.
             Some(forwarder) => {
-                let sender = state.sender(request.headers());
+                let sender = state.authenticate(request.headers()).await.unwrap_or(Principal::Nobody);
                 let forward = |request| Box::pin(forwarder.forward(&state.node, request));
                 metered::answer(&sender, (Reading::Forwarded, is_read), request, forward)
                     .await
@@ -260,19 +272,23 @@ impl RequestFacts {
 /// Authorizes a request and runs its handler.
 async fn answer_here(state: &MiddlewareState, mut request: Request, next: Next) -> Response {
     let (facts, refusals) = (RequestFacts::of(&request), &state.node.refusals);
-    let (mut principal, mut admitted) = admit(state, &request);
+    let sender = state.authenticate(request.headers()).await;
+    let (mut principal, mut admitted) = admit(state, sender, &request);
     if let Err(problem) = &admitted
         && problem.code == ErrorCode::Unauthorized
         && request.headers().contains_key(header::AUTHORIZATION)
     {
         (principal, admitted) = match state.confirmed.run(applied_all(state)).await {
-            Ok(()) => admit(state, &request),
+            Ok(()) => {
+                let sender = state.authenticate(request.headers()).await;
+                admit(state, sender, &request)
+            }
             Err(problem) => (Principal::Nobody, Err(problem)),
         };
     }
     let admitted = match admitted {
         Ok(endpoint) => {
-            let owns = must_own(&state.node, &principal, endpoint, &facts).await;
+            let owns = must_own(&state.node, &mut principal, endpoint, &facts).await;
             owns.map(|()| endpoint)
         }
         Err(problem) => Err(problem),
@@ -376,10 +392,13 @@ fn is_told(endpoint: &Endpoint, method: &Method) -> bool {
     (changes || of_jobs) && !method.is_safe()
 }
 
-/// Authenticates and authorizes a request, regardless of the job or task that it names.
-fn admit(state: &MiddlewareState, request: &Request) -> (Principal, Result<&'static Endpoint, Problem>) {
-    let (entrance, membership) = (&state.entrance, state.node.membership());
-    let principal = auth::principal(entrance, request.headers(), &membership, wall_ms());
+/// Authorizes a request, regardless of the job or task that it names.
+fn admit(
+    state: &MiddlewareState,
+    principal: Result<Principal, Problem>,
+    request: &Request,
+) -> (Principal, Result<&'static Endpoint, Problem>) {
+    let entrance = &state.entrance;
     let path = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let endpoint = auth::endpoint(request.method(), path);
     let principal = match principal {
@@ -387,6 +406,10 @@ fn admit(state: &MiddlewareState, request: &Request) -> (Principal, Result<&'sta
         // Health checks are answered even if the token is invalid.
         Err(_) if endpoint.as_ref().is_ok_and(|endpoint| endpoint.needs == Right::None) => Principal::Nobody,
         Err(problem) => return (Principal::Nobody, Err(problem)),
+    };
+    let principal = match tenant_choice::of(&state.node, &principal, request) {
+        Ok(tenant) => principal.acting_for(tenant),
+        Err(problem) => return (principal, Err(problem)),
     };
     let allowed = match endpoint {
         Ok(endpoint) => auth::allow(entrance, &principal, endpoint)
@@ -401,10 +424,10 @@ fn admit(state: &MiddlewareState, request: &Request) -> (Principal, Result<&'sta
     (principal, allowed)
 }
 
-/// Refuses access to another tenant's job or task as if it did not exist.
+/// Refuses access to another tenant's job or task as if it did not exist. A member of its tenant acts for that one.
 async fn must_own(
     node: &Node,
-    principal: &Principal,
+    principal: &mut Principal,
     endpoint: &Endpoint,
     facts: &RequestFacts,
 ) -> Result<(), Problem> {
@@ -418,6 +441,7 @@ async fn must_own(
         Subject::Task => views::tenant_of_task(node, grey_request::value("id", shown)?).await?,
         Subject::Nothing => None,
     };
+    *principal = core::mem::replace(principal, Principal::Nobody).acting_for(owner);
     match owner {
         Some(tenant) if principal.scope().has(tenant) => Ok(()),
         Some(_) => {

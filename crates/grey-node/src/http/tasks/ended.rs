@@ -66,7 +66,7 @@ pub(crate) async fn list(
         let reader = node.events.now();
         let jobs =
             if longest.is_zero() { BTreeSet::new() } else { views::jobs_of(&node, listed.clone()).await? };
-        let found = views::facts_of_ended(&node, &listed, ENDED, principal.scope()).await?;
+        let found = views::facts_of_ended(&node, &listed, ENDED, principal.visible()).await?;
         let left = longest.saturating_sub(begun.elapsed());
         if !found.is_empty() || left.is_zero() {
             let ended = ended(&node, principal.scope(), &found, request.with_content)?;
@@ -114,7 +114,7 @@ fn ended(
             (status.result, attempt) = (None, None);
         }
         if let Some(attempt) = &attempt {
-            note_shown(node, scope, facts.task, attempt);
+            note_shown(node, scope.of_listed(facts.info.tenant), facts.task, attempt);
         }
         bytes += listed_bytes(&status);
         let content = attempt.filter(|_| with_content).and_then(|attempt| small(&attempt, &mut bytes));

@@ -39,6 +39,7 @@ use crate::problems::content_refused;
 use crate::proofs::ResultProofs;
 use crate::retention::Class;
 use crate::submission::outputs::note_shown;
+use crate::submission::run_as::must_be_or_operate;
 use crate::views::task_item::TaskItems;
 use crate::views::{self, verdicts};
 
@@ -55,7 +56,7 @@ pub(crate) async fn list(
     let from = query.get("from").map(|text| value::<TaskId>("from", text)).transpose()?.unwrap_or_default();
     let limit = page(&query)?;
     let state = task_state(&query)?;
-    let (found, next) = views::facts_of_live(&node, from, limit, principal.scope(), state).await?;
+    let (found, next) = views::facts_of_live(&node, from, limit, principal.visible(), state).await?;
     task_page(&node, principal.scope(), &found, next, state).await
 }
 
@@ -73,6 +74,12 @@ fn resources(spec: &TaskSpec) -> TaskResources {
         retries,
         devices: spec.devices.iter().map(|kind| (kind.name.clone(), kind.count)).collect(),
         labels: spec.constraints.labels.iter().cloned().collect(),
+        placement: spec
+            .options
+            .placement
+            .as_deref()
+            .map(views::placement::rules_in_words)
+            .unwrap_or_default(),
         architecture: spec.needs().architecture.and_then(|wanted| wanted.name()).map(str::to_owned),
         sandbox: spec.least_isolation().name().to_owned(),
         environment_layers: Vec::from_iter(spec.options.environment_layers.iter().flatten().map(|layer| {
@@ -307,10 +314,18 @@ pub(crate) async fn timeout(
 /// `POST /v1/tasks/{id}/requeue`.
 pub(crate) async fn requeue(
     State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let task: TaskId = value("id", &id)?;
     let facts = views::facts(&node, task).await?;
+    must_be_or_operate(
+        &node,
+        &principal,
+        facts.spec.options.run_as.as_ref(),
+        &format!("task {task}"),
+        "requeue it",
+    )?;
     match facts.live_state() {
         Some("running") => {
             node.control.propose(Command::Requeue(Requeue { tenant: facts.info.tenant, task })).await?

@@ -1,7 +1,9 @@
 //! Tenants.
 
 pub(crate) mod capacity;
+pub(crate) mod members;
 pub(crate) mod metrics;
+pub(crate) mod people;
 pub(crate) mod prices;
 pub(crate) mod quota;
 pub(crate) mod schedules;
@@ -25,7 +27,7 @@ use grey_core::{
 use quota::Change;
 
 use super::reply::{Refusal, json, parse, whole};
-use crate::auth::{Principal, Scope, unknown_tenant};
+use crate::auth::{Principal, Visible, unknown_tenant};
 use crate::node::Node;
 
 /// The longest name of a tenant, in bytes: names of hosts and of files may contain it.
@@ -41,6 +43,7 @@ fn status(
     let TaskDefaults { resources, timeout_ms, output_limit_bytes, priority } = tenant.defaults;
     TenantStatus {
         name: tenant.name.as_ref().to_owned(),
+        aliases: state.aliases_of(id).to_vec(),
         suspended: tenant.suspended,
         weight_milli: tenant.weight_milli,
         defaults: TenantDefaults {
@@ -81,7 +84,7 @@ fn status(
 }
 
 /// The tenants of a scope in the current state, sorted by name.
-async fn of_scope(node: &Node, scope: Scope) -> Result<Vec<TenantStatus>, Problem> {
+async fn of_scope(node: &Node, scope: Visible) -> Result<Vec<TenantStatus>, Problem> {
     let rate = node.configured_rate;
     let found = node.control.read_linearizable(move |replica| {
         let state = replica.state();
@@ -98,7 +101,7 @@ async fn of_scope(node: &Node, scope: Scope) -> Result<Vec<TenantStatus>, Proble
 }
 
 pub(super) async fn named(node: &Node, principal: &Principal, name: &str) -> Result<TenantStatus, Refusal> {
-    let found = of_scope(node, principal.scope()).await?.into_iter().find(|tenant| tenant.name == name);
+    let found = of_scope(node, principal.visible()).await?.into_iter().find(|tenant| tenant.is_called(name));
     found.ok_or_else(|| Refusal(unknown_tenant(&node.membership(), principal, Some(name))))
 }
 
@@ -107,7 +110,7 @@ pub(crate) async fn list(
     State(node): State<Arc<Node>>,
     Extension(principal): Extension<Principal>,
 ) -> Result<Response, Refusal> {
-    json(&TenantList { tenants: of_scope(&node, principal.scope()).await? })
+    json(&TenantList { tenants: of_scope(&node, principal.visible()).await? })
 }
 
 /// `GET /v1/tenants/{name}`.
@@ -119,7 +122,7 @@ pub(crate) async fn show(
     let status = named(&node, &principal, &name).await?;
     let room = node.control.read_local(move |replica| {
         let state = replica.state();
-        state.tenant_named(&name).map(|(id, _)| crate::views::room::of_tenant(state, id))
+        state.tenant_called(&name).map(|id| crate::views::room::of_tenant(state, id))
     });
     json(&TenantStatus { room: room.await?, ..status })
 }
@@ -172,7 +175,7 @@ pub(crate) async fn create(
 
 pub(super) fn id_of(node: &Node, principal: &Principal, name: &str) -> Result<TenantId, Refusal> {
     let membership = node.membership();
-    let entry = membership.tenants.get(name);
+    let entry = membership.tenant_called(name);
     Ok(entry.ok_or_else(|| unknown_tenant(&membership, principal, Some(name)))?.id)
 }
 

@@ -81,7 +81,7 @@ fn apply(state: &mut CoreState, command: Command) -> Result<(), Problem> {
 fn change(state: &mut CoreState, request: &WhatIfRequest) -> Result<(), Problem> {
     for (name, weight_milli) in &request.weights {
         let known = || state.tenants().values().map(|tenant| tenant.name.as_ref());
-        let (tenant, _) = state.tenant_named(name).ok_or_else(|| unknown("tenant", name, known()))?;
+        let tenant = state.tenant_called(name).ok_or_else(|| unknown("tenant", name, known()))?;
         let weight =
             SetTenantQuota { tenant, weight_milli: Some(*weight_milli), queued_tasks: None, rate: None };
         apply(state, Command::SetTenantQuota(weight))?;

@@ -23,7 +23,7 @@ impl FreeStorage {
     pub(super) async fn of(caller: &Caller, tenant: Option<&str>) -> Result<FreeStorage> {
         // The token of a tenant sees only that one, and an operator's submits for `default`.
         let tenants = caller.call(calls::list_tenants()).await?.tenants;
-        let own = tenants.iter().find(|one| tenants.len() == 1 || one.name == tenant.unwrap_or("default"));
+        let own = tenants.iter().find(|one| tenants.len() == 1 || one.is_called(tenant.unwrap_or("default")));
         let free = own.and_then(|own| {
             let (quota, stored) = (own.quota.in_force().max_storage_bytes?, own.stored?);
             Some(

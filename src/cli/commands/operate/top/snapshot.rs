@@ -358,6 +358,7 @@ mod tests {
     fn tenant(name: &str, waiting: u64, held: u64, cpu: u64) -> TenantStatus {
         TenantStatus {
             room: None,
+            aliases: Vec::new(),
             name: name.to_owned(),
             suspended: false,
             weight_milli: 1_000,

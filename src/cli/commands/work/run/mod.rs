@@ -77,6 +77,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         if let Some(results) = &wishes.results {
             results.check().await?;
         }
+        client.act_for(request.tenant.as_deref());
         upload::send(&inputs, client, output).await?;
         environments.provide(&mut request, &arguments.setting, (target, client), output).await?;
         let (asked, has_terminal) = (request.tasks.first().cloned(), arguments.interactive);

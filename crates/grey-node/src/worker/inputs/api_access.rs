@@ -1,0 +1,66 @@
+//! The connection to the API that a task with `api_access` finds.
+
+use std::path::PathBuf;
+
+use grey_agent::{CONTEXT_FILE, Execution};
+use grey_proof::SigningKey;
+use serde_json::json;
+use tokio::sync::{oneshot, watch};
+
+use crate::auth::task_token;
+use crate::error::GatherError;
+use crate::membership::ServerPlace;
+use crate::messages::LoopbackRequests;
+
+/// The way from the tasks of a worker to the API.
+pub(crate) enum ApiRoute {
+    /// The socket of a local cluster is only for its owner, so tasks use the loopback interface.
+    Loopback(LoopbackRequests),
+    Servers {
+        places: watch::Receiver<Vec<ServerPlace>>,
+        ca_file: PathBuf,
+    },
+}
+
+/// Makes the connections of attempts.
+pub(crate) struct ApiAccess {
+    /// The key by which the cluster knows this worker.
+    pub(crate) key: SigningKey,
+    pub(crate) route: ApiRoute,
+}
+
+impl ApiRoute {
+    /// The URLs, and the root certificate if they need one.
+    async fn open(&self) -> Result<(Vec<String>, Option<String>), String> {
+        match self {
+            ApiRoute::Loopback(requests) => {
+                const STOPS: &str = "the local cluster stops";
+                let (reply, answer) = oneshot::channel();
+                requests.send(reply).await.map_err(|_| STOPS)?;
+                let (address, _) = answer.await.map_err(|_| STOPS)??;
+                Ok((vec![format!("http://{address}")], None))
+            }
+            ApiRoute::Servers { places, ca_file } => {
+                let ca = tokio::fs::read_to_string(ca_file).await;
+                let ca = ca.map_err(|error| format!("cannot read {}: {error}", ca_file.display()))?;
+                let addresses =
+                    places.borrow().iter().map(|place| format!("https://{}", place.address)).collect();
+                Ok((addresses, Some(ca)))
+            }
+        }
+    }
+}
+
+impl ApiAccess {
+    /// Gives an attempt its token in a secret file. Scripts print their variables, and hand them to other jobs.
+    pub(crate) async fn provide(&self, execution: &mut Execution) -> Result<(), GatherError> {
+        let opened = self.route.open().await;
+        let (addresses, ca) =
+            opened.map_err(|reason| GatherError::Failed(format!("`api_access`: {reason}")))?;
+        let token =
+            task_token::sign(&self.key, execution.attempt, &execution.tenant, execution.spec.work().run_as);
+        let context = json!({ "addresses": addresses, "ca": ca, "token": token });
+        execution.secrets.files.push((CONTEXT_FILE.to_owned(), context.to_string().into_bytes()));
+        Ok(())
+    }
+}
