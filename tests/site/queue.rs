@@ -80,7 +80,7 @@ fn script_gets_the_limits_of_sbatch_and_a_login_beneath_exported_variables() {
 fn unwritable_log_and_shared_nodes_are_explained() {
     let script = r#"
         mkdir taken; sbatch -QW -o taken --wrap true 2>&1 || scontrol show job 1
-        sbatch -W -N2 -o log --wrap 'echo "names: $(scontrol show hostnames | sort -u | wc -l) $OMPI_MCA_btl"' 2>&1; cat log
+        sbatch -W -N2 -o log --wrap 'echo "names: $(scontrol show hostnames | sort -u | wc -l) $OMPI_MCA_btl $TMPDIR"' 2>&1; cat log
         squeue --steps 2>&1 || sacct -lP -j 1"#;
     let parts = [
         "job 1 ended as FAILED: cannot open /",
@@ -88,9 +88,21 @@ fn unwritable_log_and_shared_nodes_are_explained() {
         "SystemComment=cannot open /",
         "taken: Is a directory",
         "the 2 nodes of the job may share a worker",
-        "names: 2 self,tcp",
+        "names: 2 self,tcp /tmp\n",
         "`--steps` is not supported",
         "JobID|JobIDRaw|JobName|Partition|MaxVMSize|MaxVMSizeNode|",
     ];
     assert_has(&locally(script), &parts);
+}
+
+#[test]
+fn singletons_of_the_same_moment_run_one_after_another() {
+    let script = r#"
+        sinfo >/dev/null
+        for n in 1 2 3 4; do
+            sbatch -Q -d singleton --wrap 'echo start >>log; until [ -e go ]; do sleep 0.1; done; echo end >>log' &
+        done; wait
+        squeue -ho %r | grep -c Dependency
+        touch go; sbatch -QW -d singleton --wrap true; xargs <log"#;
+    assert_eq!(locally(script), "3\nstart end start end start end start end\n");
 }

@@ -5,6 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use grey_sbatch::{JobOptions, values};
+use rustix::fs::Mode;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +39,8 @@ pub(crate) struct Limits {
     soft: Vec<(String, Option<u64>)>,
     /// Whether `--propagate` asks for them.
     are_demanded: bool,
+    /// It passes from process to process in the same way, whatever `--propagate` says.
+    umask: Option<u16>,
 }
 
 impl Limits {
@@ -54,11 +57,14 @@ impl Limits {
         let selected = RESOURCES
             .iter()
             .filter(|(name, _)| named.is_empty() || named.contains(&"ALL") || named.contains(name));
+        let mask = rustix::process::umask(Mode::RWXG | Mode::RWXO);
+        rustix::process::umask(mask);
         Ok(Limits {
             soft: selected
                 .map(|(name, resource)| ((*name).to_owned(), getrlimit(*resource).current))
                 .collect(),
             are_demanded: options.has("propagate"),
+            umask: u64::from(mask.bits()).try_into().ok(),
         })
     }
 
@@ -82,6 +88,9 @@ impl Limits {
 
     /// Sets each limit, up to the worker's hard one.
     fn apply(&self) {
+        if let Some(mask) = self.umask {
+            rustix::process::umask(Mode::from_bits_truncate(mask.into()));
+        }
         for limit @ (name, wanted) in &self.soft {
             let Some((_, resource)) = RESOURCES.iter().find(|(known, _)| known == name) else { continue };
             let maximum = getrlimit(*resource).maximum;

@@ -79,6 +79,8 @@ pub(crate) struct JobPlan {
     /// Whether the script gets the variables of a login.
     #[serde(default)]
     pub(crate) logs_in: bool,
+    /// The current group of a submitter as whom the job runs.
+    pub(crate) gid: Option<u32>,
     /// Whether the job has GPUs only because it has whole nodes.
     #[serde(default)]
     pub(crate) has_unasked_gpus: bool,
@@ -105,6 +107,16 @@ impl JobPlan {
 
     pub(crate) fn is_batch(&self) -> bool {
         self.program.is_batch()
+    }
+
+    /// A remark for the log if this process lacks the group that `newgrp` or `sg` had given the submitter.
+    pub(crate) fn lost_group(&self) -> Option<String> {
+        let own = rustix::process::getgid().as_raw();
+        let theirs = self.gid.filter(|gid| *gid != own)?;
+        Some(format!(
+            "the job has your primary group {own}, not the group {theirs} of its submission; \
+             `chmod g+s` gives new files the group of their directory"
+        ))
     }
 
     /// The CPUs of the job on the node at a position, as Slurm counts them.

@@ -61,6 +61,10 @@ pub(super) fn of_job(plan: &JobPlan, rank: u32, names: &[String]) -> Variables {
     let exported =
         own().filter_map(|(name, value)| Some((name.strip_prefix(EXPORT_PREFIX)?.to_owned(), value)));
     let mut variables: Variables = own().filter(|(name, _)| DEFAULTS.contains(&name.as_str())).collect();
+    // MPICH's `mpirun` hands the first node's variables to all ranks, and a task's own directory exists only there.
+    if plan.shape.nodes > 1 {
+        variables.insert("TMPDIR".to_owned(), "/tmp".to_owned());
+    }
     variables.extend(exported.filter(|(name, value)| name != "TMPDIR" || Path::new(value).is_dir()));
     // The submitter's way to the cluster has no token here, and would win over the job's own.
     if variable(grey_api::TASK_CONTEXT).is_some() {

@@ -4,6 +4,7 @@ mod environment;
 mod partitions;
 mod placement;
 mod request;
+mod singleton;
 
 pub(crate) use environment::exported;
 pub(crate) use partitions::max_seconds;

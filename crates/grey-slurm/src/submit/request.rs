@@ -9,9 +9,10 @@ use grey_api::{
 use grey_request::limits;
 use grey_sbatch::{Condition, JobOptions};
 use rustix::fs::Mode;
+use rustix::process::{getgid, getuid};
 
 use super::placement::{Placement, place};
-use super::{environment, partitions};
+use super::{environment, partitions, singleton};
 use crate::cluster::Cluster;
 use crate::error::{Result, SlurmError, io, refuse};
 use crate::inside::random_key;
@@ -20,7 +21,7 @@ use crate::plan::{
     JobPlan, KEY_VARIABLE, KILL_WAIT_SECONDS, Labels, POSITION_VARIABLE, Program, SCRIPT, Streams,
 };
 use crate::queue::{Row, Selection, State, number};
-use crate::text::{host_name, note, user_name};
+use crate::text::{host_name, note, user_name, variable};
 
 /// A warning that would be due before the start comes this long after it, as with Slurm's periodic check. The program
 /// needs the time to set up its handler.
@@ -29,7 +30,10 @@ const EARLY_WARNING_SECONDS: u64 = 30;
 const PRIORITY: i32 = 100;
 
 /// A job that is ready for the cluster.
-pub(crate) struct Submission(JobRequest);
+pub(crate) struct Submission {
+    request: JobRequest,
+    is_singleton: bool,
+}
 
 /// The absolute path of the working directory. Only the workers need to have it.
 fn workdir(options: &JobOptions, current: &std::path::Path) -> Result<String> {
@@ -100,12 +104,7 @@ fn elements(task: TaskRequest, plan: &JobPlan) -> Result<Vec<TaskRequest>> {
     }
 }
 
-fn add_dependencies(
-    cluster: &Cluster,
-    options: &JobOptions,
-    user: String,
-    request: &mut JobRequest,
-) -> Result<()> {
+fn add_dependencies(cluster: &Cluster, options: &JobOptions, request: &mut JobRequest) -> Result<()> {
     for (condition, id) in &options.dependencies {
         let job = match Selection::of_id(id).jobs(cluster)?.pop() {
             Some((job, None)) => job.status.id.clone(),
@@ -119,14 +118,6 @@ fn add_dependencies(
             Condition::NotOk => request.after_failure.push(job),
             Condition::Any => request.after_any.push(job),
         }
-    }
-    if options.is_singleton {
-        let (users, names, accounts) =
-            (vec![user], vec![request.name.clone()], request.tenant.as_slice().to_vec());
-        let earlier = Selection { users, names, accounts, ..Selection::default() }.jobs(cluster)?;
-        // In a longer chain, the newest ones wait for the others.
-        let room = limits::AFTER_JOBS.saturating_sub(options.dependencies.len());
-        request.after_any.extend(earlier.iter().rev().take(room).map(|(job, _)| job.status.id.clone()));
     }
     Ok(())
 }
@@ -155,9 +146,13 @@ fn capacity_of_account(cluster: &Cluster, account: Option<&str>) -> Result<Capac
         (Err(SlurmError::Cluster(error)), Some(name))
             if error.problem().is_some_and(|problem| invalid.contains(&problem.code)) =>
         {
+            let advice = match variable(grey_api::TASK_CONTEXT) {
+                Some(_) => "a job can submit only to its own account",
+                None => "`sacctmgr list account` lists yours",
+            };
             refuse(format!(
                 "Batch job submission failed: Invalid account or account/partition combination specified: \
-                 --account={name}: {error}; `sacctmgr list account` lists yours"
+                 --account={name}: {error}; {advice}"
             ))
         }
         (capacity, _) => capacity,
@@ -197,6 +192,11 @@ impl Submission {
             dependency: text("dependency"),
             least_cpus: Some(placement.least_cpus),
             logs_in,
+            gid: capacity
+                .user
+                .as_ref()
+                .filter(|user| user.uid == getuid().as_raw())
+                .map(|_| getgid().as_raw()),
             has_unasked_gpus: options.gpus.is_none() && placement.shape.gpus > 0,
             limits: soft_limits,
         };
@@ -237,13 +237,13 @@ impl Submission {
             tasks: elements(task, &plan)?,
             ..JobRequest::default()
         };
-        add_dependencies(cluster, options, user, &mut request)?;
+        add_dependencies(cluster, options, &mut request)?;
         placement.warnings.iter().for_each(|warning| note(&format!("{tool}: warning: {warning}")));
         placement.notes.extend(notes(options, &plan));
         if !options.has("quiet") {
             placement.notes.iter().for_each(|line| note(&format!("{tool}: note: {line}")));
         }
-        Ok(Submission(request))
+        Ok(Submission { request, is_singleton: options.is_singleton })
     }
 
     pub(crate) fn add_script(&mut self, cluster: &Cluster, script: Vec<u8>) -> Result<()> {
@@ -254,21 +254,23 @@ impl Submission {
             size_bytes: blob.size_bytes,
             executable: true,
         };
-        self.0.tasks.iter_mut().for_each(|task| task.inputs.push(input.clone()));
+        self.request.tasks.iter_mut().for_each(|task| task.inputs.push(input.clone()));
         Ok(())
     }
 
     pub(crate) fn add_stdin(&mut self, cluster: &Cluster, input: Vec<u8>) -> Result<()> {
         let blob = cluster.call(calls::upload_blob().with_bytes(input.into()))?;
         let stdin = BlobRequest { digest: blob.digest, size_bytes: blob.size_bytes };
-        self.0.tasks.iter_mut().for_each(|task| task.stdin = Some(stdin.clone()));
+        self.request.tasks.iter_mut().for_each(|task| task.stdin = Some(stdin.clone()));
         Ok(())
     }
 
     pub(crate) fn submit(&self, cluster: &Cluster) -> Result<JobCreated> {
-        cluster
-            .call(calls::submit_job(&self.0, Some(&random_key()?)))
-            .or_else(|error| refuse(format!("Batch job submission failed: {error}")))
+        let created = match self.is_singleton {
+            true => singleton::submit(cluster, &self.request),
+            false => cluster.call(calls::submit_job(&self.request, Some(&random_key()?))),
+        };
+        created.or_else(|error| refuse(format!("Batch job submission failed: {error}")))
     }
 }
 
