@@ -7,8 +7,10 @@ mod interop {
     mod backends;
     mod bazel;
     mod environments;
+    mod mpi;
     mod slurm;
     mod slurm_clients;
+    mod slurm_lab;
     mod story;
     mod torch;
 }

@@ -1,0 +1,57 @@
+//! Grey beside Debian's Slurm, each on a login host and 4 nodes with 2 users. The scripts are in the folder `lab`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use grey_testkit::{grey_binary, missing, repository, require, target_directory};
+
+fn lab(name: &str) -> PathBuf {
+    repository().join("tests/interop/lab").join(name)
+}
+
+fn run(script: &str, results: &Path, words: &[PathBuf]) {
+    if !["network-namespaces", "pip", "slurmctld", "mpich", "openmpi", "libpmi2"].into_iter().all(require) {
+        return;
+    }
+    let mut python = Command::new("python3");
+    python.arg("-B").arg(lab(script)).arg(grey_binary()).arg(results).args(words);
+    assert!(python.status().unwrap().success(), "the details are in {}", results.display());
+}
+
+fn results(name: &str) -> PathBuf {
+    target_directory().join("tmp/lab").join(name)
+}
+
+/// The packages on PyPI lack their tests, so `GREY_TEST_SLURM_SUITES` names a directory with the checkouts.
+fn foreign_suite(name: &str) {
+    let Some(checkouts) = std::env::var_os("GREY_TEST_SLURM_SUITES") else {
+        return missing("slurm-suites", "GREY_TEST_SLURM_SUITES is not set");
+    };
+    run("suite.py", &results(name), &[name.into(), Path::new(&checkouts).join(name)]);
+}
+
+/// `GREY_TEST_SLURM_CASES` may name a directory of further cases.
+#[test]
+fn scripts_behave_as_on_slurm() {
+    let further = std::env::var_os("GREY_TEST_SLURM_CASES").map(PathBuf::from);
+    for cases in std::iter::once(lab("cases")).chain(further) {
+        // Slurm's side of an earlier run would be used again.
+        drop(std::fs::remove_dir_all(results("cases")));
+        run("compare.py", &results("cases"), &[cases]);
+    }
+}
+
+#[test]
+fn suite_of_psij_passes_as_a_mapped_user() {
+    foreign_suite("psij-python");
+}
+
+#[test]
+fn slurm_tests_of_executorlib_pass_as_a_mapped_user() {
+    foreign_suite("executorlib");
+}
+
+#[test]
+fn snakemake_runs_as_a_job_that_submits_jobs() {
+    run("suite.py", &results("snakemake"), &["snakemake".into()]);
+}
