@@ -130,6 +130,9 @@ fn notes(options: &JobOptions, plan: &JobPlan) -> impl Iterator<Item = String> {
     let missing = directories.find(|directory| matches!(workdir.join(directory).try_exists(), Ok(false)));
     let notes = [
         (!options.ignored.is_empty()).then(|| format!("Grey ignores --{}", options.ignored.join(", --"))),
+        options.nice.filter(|nice| *nice < 0).map(|_| {
+            "a negative --nice puts the job before those of your colleagues; Slurm would refuse it".to_owned()
+        }),
         options.shards.map(|_| "Grey reserves a whole GPU for --gres=shard".to_owned()),
         options
             .has("workdir")
