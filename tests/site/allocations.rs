@@ -61,4 +61,7 @@ fn interrupt_while_waiting_and_hang_up_free_the_allocation() {
         shell("sacct -nXP -o state; salloc --exclusive -I25 echo free"),
         "CANCELLED\nCANCELLED\nfree\n"
     );
+    let mut third = open("srun cat");
+    third.read_until("cannot read this keyboard");
+    assert_eq!(third.finish().status, 0);
 }

@@ -89,6 +89,8 @@ fn srun_reads_its_options_as_slurm_does() {
         echo typed | srun -O -n2 -l --input=1 -o - cat
         srun -O -n2 -E -o 1 sh -c 'echo $SLURM_PROCID $SLURM_TASKS_PER_NODE $SLURM_STEP_NUM_TASKS'
         srun --external-launcher --no-kill --quit-on-interrupt --accel-bind=g -o file -e - sh -c 'echo error >&2'
+        srun bash -c 'echo late > >(sleep 0.3; cat)'
+        (umask 057; srun sh -c umask); SLURM_HOSTFILE=hosts fails true; fails -D /missing true
         mkfifo held; srun cat held & fails -I0 true 3>held; wait"#;
     let expected = [
         "First task exited 1s ago",
@@ -96,6 +98,10 @@ fn srun_reads_its_options_as_slurm_does() {
         "1: typed",
         "1 1 2",
         "error",
+        "late",
+        "0057",
+        "SLURM_HOSTFILE is not supported: unset it",
+        "0: cannot enter the directory /missing: No such file or directory (os error 2)",
         "Unable to create step: Requested nodes are busy",
     ];
     assert_eq!(locally(body), expected);

@@ -87,6 +87,9 @@ impl Attended<'_> {
             |name: &str| name == "-" || name.eq_ignore_ascii_case("all") || name.parse::<u32>().is_ok();
         let input =
             if options.text("input").is_none_or(is_stream) { standard_input(tool)? } else { Vec::new() };
+        if !has_terminal && std::io::stdin().is_terminal() && options.text("input").is_none_or(is_stream) {
+            self.tell("note: the job cannot read this keyboard, so its input is empty; srun --pty gives it a terminal");
+        }
         if !input.is_empty() {
             submission.add_stdin(cluster, input)?;
         }
@@ -119,6 +122,7 @@ impl Attended<'_> {
             self.tell(&format!("Relinquishing job allocation {id}"));
         }
         let Some(row) = failed else { return Ok(0) };
+        let has_overflowed = row.because.as_ref().is_some_and(|reason| reason.contains("output_limit"));
         // The program has reported a failure of its own.
         if row.state != State::Failed || row.exit.0 == 125 {
             note(&format!(
@@ -126,6 +130,9 @@ impl Attended<'_> {
                 row.state.words().1,
                 row.because.unwrap_or_default()
             ));
+        }
+        if has_overflowed {
+            note(&format!("{tool}: error: write large output to a file, as with srun -o FILE"));
         }
         Ok(row.exit.0.max(1))
     }

@@ -258,6 +258,7 @@ impl Node {
         let mut variables = std::mem::take(&mut launch.variables);
         let Launch { step, command, directory, files, cards, services, .. } = &*launch;
         let Some((program, arguments)) = command.split_first() else { return refuse("no program is named") };
+        std::fs::metadata(format!("{directory}/.")).map_err(io("enter the directory", directory))?;
         self.roster.wait();
         move_to_node(&mut variables, &self.variables, cards.as_deref());
         // As in Slurm, a task has these even if the caller of `srun` dropped them, which Snakemake does.

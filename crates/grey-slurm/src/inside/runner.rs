@@ -83,6 +83,7 @@ fn run(plan: JobPlan) -> Result<ExitStatus> {
     let hosts: Vec<String> =
         variable("GREY_GANG_HOSTS").iter().flat_map(|hosts| hosts.split(',')).map(str::to_owned).collect();
     let (names, remark) = node_names::of_job(&hosts);
+    let remark = remark.into_iter().chain(plan.lost_group()).reduce(|one, next| format!("{one}; {next}"));
     let (rank, directory) = (count("GREY_RANK").unwrap_or(0), required("TMPDIR")?.join(RUNNER_DIRECTORY));
     let roster_file = directory.join("roster");
     let mut variables = variables::of_job(&plan, rank, &names);

@@ -7,8 +7,9 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group};
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group, test_kill_process_group};
 
 use super::channel::{Channel, Message};
 use super::rank::Rank;
@@ -21,6 +22,9 @@ use crate::text::pattern::file_name;
 pub const JOB_TERMINAL_ARGUMENT: &str = "__job-terminal";
 /// The same for a terminal whose only client is at its standard input and output.
 pub const STEP_TERMINAL_ARGUMENT: &str = "__step-terminal";
+/// The time in which the helpers of an exited task, as in `> >(gzip >log.gz)`, can finish.
+const HELPER_TIMEOUT: Duration = Duration::from_secs(5);
+const HELPER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The most bytes of a stream in 1 message.
 const PIECE_BYTES: usize = 64 * 1024;
 
@@ -98,6 +102,18 @@ pub(super) fn spawn(command: &mut Command, variables: &Variables, files: &Stream
     spawned.map_err(io("execute", command.get_program().display()))
 }
 
+/// Returns whether the rest of a task's process group has exited in time.
+fn wait_for_helpers(group: Pid) -> bool {
+    let begun = Instant::now();
+    while test_kill_process_group(group).is_ok() {
+        if begun.elapsed() > HELPER_TIMEOUT {
+            return false;
+        }
+        std::thread::sleep(HELPER_POLL_INTERVAL);
+    }
+    true
+}
+
 /// Carries the streams of a task until its end. Calls `ended` before it reports that.
 pub(super) fn attend(
     mut child: Child,
@@ -119,8 +135,15 @@ pub(super) fn attend(
         stderr.map(|pipe| scope.spawn(|| pump(pipe, |bytes| send(Message::Data(2, bytes)))));
         rank.map(|rank| scope.spawn(|| rank.relay(send)));
         let status = child.wait();
-        // Its other processes would keep the pipes open. There may be none.
-        let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+        if !wait_for_helpers(Pid::from_child(&child)) {
+            // They would keep the pipes open. The last one may just have exited.
+            let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+            let seconds = HELPER_TIMEOUT.as_secs();
+            let line = format!(
+                "slurmstepd: note: killed the processes that outlived their task by {seconds} s; `wait` for them\n"
+            );
+            send(Message::Data(2, line.into_bytes()));
+        }
         rank.into_iter().for_each(Rank::close);
         ended();
         status

@@ -71,11 +71,13 @@ impl Step<'_> {
         let here = variable("SLURMD_NODENAME");
         let here = roster.nodes.iter().find(|(name, _)| Some(name) == here.as_ref()).or(roster.nodes.first());
         let plane = self.settings.turns.filter(|(name, _)| *name == "plane");
+        let hinted_threads = (options.text("hint") == Some("nomultithread")).then_some("1");
         for (names, value) in [
             ("CPUS_PER_TASK", self.own_cpus().map(|cpus| cpus.to_string())),
             ("NTASKS_PER_NODE", options.tasks_per_node.map(|tasks| tasks.to_string())),
             ("DIST_PLANESIZE", plane.map(|(_, size)| size.to_string())),
             ("JOB_NAME", options.text("job-name").map(str::to_owned)),
+            ("THREADS_PER_CORE", options.text("threads-per-core").or(hinted_threads).map(str::to_owned)),
             ("LABELIO", options.has("label").then(|| "1".to_owned())),
             ("OVERCOMMIT", options.has("overcommit").then(|| "1".to_owned())),
             ("LAUNCH_NODE_IPADDR SRUN_COMM_HOST", here.map(|(_, address)| address.ip().to_string())),

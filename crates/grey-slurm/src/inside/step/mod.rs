@@ -149,6 +149,14 @@ impl Step<'_> {
         if self.options.has("gpu-bind") {
             self.remark("Grey ignores --gpu-bind; --gpus-per-task gives each task its own GPUs");
         }
+        if self.options.has("constraint") && self.roster.nodes.len() > 1 {
+            self.remark("a step ignores --constraint, and may use any node of its job; choose with -w or -x");
+        }
+        if self.options.has("label")
+            && ["output", "error"].iter().any(|name| self.options.text(name).is_some_and(|path| path != "-"))
+        {
+            self.remark("lines in the files of -o and -e get no labels; redirect the output of srun instead");
+        }
         let (layout, _reservation) = self.reserve()?;
         let launches = self.launches(&layout, self.has_pmi(layout.slots.len()))?;
         // The launches have noted the user's own limit.

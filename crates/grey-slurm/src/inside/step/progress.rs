@@ -23,6 +23,7 @@ const NEEDS_PMIX: &str = "needs PMIx, as programs of Open MPI do, and srun has n
 /// The reasons to signal all tasks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Alarm {
+    TimeLimit,
     Terminate,
     Kill,
     /// The seconds of `--wait` are over.
@@ -51,7 +52,7 @@ impl<'a> Progress<'a> {
     /// Returns the highest exit status of the tasks.
     pub(super) fn follow(mut self, events: &Receiver<(usize, Event)>) -> u8 {
         if let Some(seconds @ 1..) = self.step.options.seconds {
-            self.set(Alarm::Terminate, seconds.max(60));
+            self.set(Alarm::TimeLimit, seconds.max(60));
         }
         loop {
             let next = self.alarms.iter().filter_map(|(alarm, due)| Some(((*due)?, *alarm))).min();
@@ -80,10 +81,14 @@ impl<'a> Progress<'a> {
 
     fn ring(&mut self, alarm: Alarm) {
         self.alarms.insert(alarm, None);
-        if let Alarm::Waited(seconds) = alarm {
-            note(&format!("srun: First task exited {seconds}s ago"));
+        match alarm {
+            Alarm::Waited(seconds) => note(&format!("srun: First task exited {seconds}s ago")),
+            Alarm::TimeLimit => {
+                note(&format!("srun: error: *** STEP {} CANCELLED DUE TO TIME LIMIT ***", self.layout.id()))
+            }
+            Alarm::Terminate | Alarm::Kill => {}
         }
-        let signal = if alarm == Alarm::Terminate { TERM } else { KILL };
+        let signal = if matches!(alarm, Alarm::TimeLimit | Alarm::Terminate) { TERM } else { KILL };
         // A node that does not answer has ended with its tasks.
         drop(self.step.roster.signal(signal, Receivers::Step(self.layout.step)));
         self.set(Alarm::Kill, KILL_WAIT_SECONDS);

@@ -51,6 +51,11 @@ fn turns(distribution: &str) -> Result<Option<(&'static str, usize)>> {
 
 impl Settings {
     pub(crate) fn of(options: &JobOptions) -> Result<Settings> {
+        if options.named.is_empty() && variable("SLURM_HOSTFILE").is_some() {
+            return refuse(
+                "SLURM_HOSTFILE is not supported: unset it, and use --nodelist and --distribution",
+            );
+        }
         let mpi = setting(options, "mpi", "MPI_TYPE");
         if let Some(other) = mpi.as_deref().filter(|name| !MPI_TYPES.contains(name)) {
             return refuse(format!(
