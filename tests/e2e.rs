@@ -16,6 +16,7 @@ mod projects;
 mod proofs;
 mod restart;
 mod sim;
+mod site;
 mod slurm;
 mod systemd;
 mod verdict;

@@ -65,7 +65,7 @@ const MAY_IMPORT: [(&str, &[&str]); 27] = [
         "fuzz",
         &[
             "proof", "core", "fixtures", "health", "agent", "replica", "store", "exec", "api", "request",
-            "node", "trust", "image", "attest", "wire", "taskfile",
+            "node", "trust", "image", "attest", "wire", "taskfile", "slurm",
         ],
     ),
 ];

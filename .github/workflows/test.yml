@@ -128,8 +128,31 @@ jobs:
           name: nightly-${{ matrix.part }}
           path: target/ci
           retention-days: 7
+  lab:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    name: nightly lab
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    # Debian's Slurm is the reference, and the hosts are namespaces.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          cache: lab
+      - run: cargo xtask nightly lab
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        if: always()
+        with:
+          name: nightly-lab
+          path: target/ci
+          retention-days: 7
   notify:
-    needs: [suite, client, coverage, nightly]
+    needs: [suite, client, coverage, nightly, lab]
     if: failure() && (github.ref == 'refs/heads/main' || github.ref_type == 'tag')
     uses: ./.github/workflows/notify.yml
     secrets:

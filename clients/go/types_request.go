@@ -107,6 +107,9 @@ type TaskRequest struct {
 	AfterAny []string `json:"after_any,omitempty"`
 	// Whether the array of `items_from` succeeds without files. It is then 1 completed task without a result.
 	AllowEmpty bool `json:"allow_empty,omitempty"`
+	// Lets each attempt list, submit and cancel jobs of its tenant in the name of its submitter. Grey's clients find
+	// the connection by themselves. The task never uses the cache. Workers of 0.3.0 ignore this field.
+	APIAccess bool `json:"api_access,omitempty"`
 	// The CPU that the worker must have, such as `x86_64` or `aarch64`.
 	Architecture string `json:"architecture,omitempty"`
 	// `on` takes an earlier result with the same key while all that it read is unchanged, unless the task has secrets,
@@ -220,6 +223,22 @@ type Constraints struct {
 	Tier string `json:"tier,omitempty"`
 	// The lowest sandbox level of the worker: `none` when left out, `process-group`, `pid-namespace`.
 	Sandbox string `json:"sandbox,omitempty"`
+	// Alternative sets of labels. The worker must have all labels of at least 1 set.
+	AnyLabels []map[string]string `json:"any_labels,omitempty"`
+	// Names of workers on which the task must not run.
+	AvoidWorkers []string `json:"avoid_workers,omitempty"`
+	// Whether each member of a gang needs a worker of its own. Workers with the same name count as 1.
+	DistinctWorkers bool `json:"distinct_workers,omitempty"`
+	// Names of workers that must each get a member of the gang. Further members may run elsewhere.
+	IncludeWorkers []string `json:"include_workers,omitempty"`
+	// The partition that the worker must be in; the default partition when left out. An unknown one is refused.
+	Partition string `json:"partition,omitempty"`
+	// The key of a label that the workers of all members of a gang must have, with the same value.
+	SameLabel string `json:"same_label,omitempty"`
+	// Whether the worker must have no more CPU than the task reserves, so that no other task with CPU runs beside it.
+	WholeWorker bool `json:"whole_worker,omitempty"`
+	// Names of workers. The task runs only on one of these.
+	Workers []string `json:"workers,omitempty"`
 }
 
 // Tree is an uploaded archive whose content the task sees, read-only.

@@ -173,6 +173,8 @@ type JobStatus struct {
 	Submitter string `json:"submitter"`
 	// Its work as its submitter has counted it.
 	Tally *JobTally `json:"tally"`
+	// The Unix user of its tasks, if its submitter is mapped to one.
+	User *MappedUser `json:"user"`
 	// Its verified tasks by verdict, if there are any. Lists of jobs do not have it.
 	Verification *VerdictCounts `json:"verification"`
 	// The delivery of its webhook, if it has one. Lists of jobs do not have it.
@@ -227,6 +229,8 @@ type TaskStatus struct {
 	ToleranceMS *uint64 `json:"tolerance_ms"`
 	// The latest sample of its running attempt.
 	Usage *UsageSample `json:"usage"`
+	// Its Unix user, if its submitter is mapped to one.
+	User *MappedUser `json:"user"`
 	// The verification of its result by re-execution, if there is one. Lists of tasks do not have it.
 	Verification *Verification `json:"verification"`
 	// The number of the worker that holds the attempt, such as `w3`. It is not the name of its node.
@@ -487,6 +491,14 @@ type JobTally struct {
 	SpareTasks uint64 `json:"spare_tasks"`
 }
 
+// MappedUser is the Unix user of a person, as whom all tasks of that person run.
+type MappedUser struct {
+	// The name in the user database of the workers.
+	Name string `json:"name"`
+	// The user id.
+	Uid uint32 `json:"uid"`
+}
+
 // VerdictCounts describes number of verified tasks of a job by verdict.
 type VerdictCounts struct {
 	// Without a verdict so far.
@@ -603,6 +615,8 @@ type TaskResources struct {
 	EnvironmentLayers []Content `json:"environment_layers"`
 	// Labels that the worker must have.
 	Labels map[string]string `json:"labels"`
+	// Its further rules for workers, each in words. Long lists of names are cut.
+	Placement []string `json:"placement"`
 }
 
 // UsageSample is the use of resources at one moment of an attempt. Workers do not sign it.

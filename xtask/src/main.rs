@@ -42,7 +42,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
        cargo xtask deploy gate COMMIT
        cargo xtask deploy rehearse [staging|faults|production]
        cargo xtask fuzz [TARGET] [--seconds N]
-       cargo xtask interop [api_clients|bazel|slurm|story|torch]
+       cargo xtask interop [api_clients|backends|bazel|environments|mpi|slurm|story|torch]
        cargo xtask nightly [PART]
        cargo xtask package [--binary FILE] [--to DIR]
        cargo xtask release [--client] [--trial] [--as-task] [--key FILE] [--to DIR]
@@ -85,7 +85,8 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
 Logs, reports and spans are in target/ci.";
 
 /// The modules of `tests/interop`.
-const FOREIGN_PROGRAMS: [&str; 5] = ["api_clients", "bazel", "slurm", "story", "torch"];
+const FOREIGN_PROGRAMS: [&str; 8] =
+    ["api_clients", "backends", "bazel", "environments", "mpi", "slurm", "story", "torch"];
 
 type Work = Box<dyn FnOnce() -> Result<(), String>>;
 

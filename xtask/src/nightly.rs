@@ -30,7 +30,7 @@ const NEW_SEEDS: Step = Step {
     words: &["test", "--test", "sim", "seeds::", "--", "--nocapture"],
 };
 
-pub const PARTS: [Part; 21] = [
+pub const PARTS: [Part; 22] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
     Part {
         name: "large",
@@ -128,7 +128,18 @@ pub const PARTS: [Part; 21] = [
             words: &["test", "--test", "e2e", "verdict::mutations::"],
         }],
     },
-    Part { name: "interop", steps: &[step(&["xtask", "interop"])] },
+    Part {
+        name: "interop",
+        steps: &[step(&[
+            "test",
+            "--test=interop",
+            "--",
+            "--skip=slurm_lab::",
+            "--skip=mpi::",
+            "--test-threads=1",
+        ])],
+    },
+    Part { name: "lab", steps: &[step(&[".ci/lab"])] },
     Part { name: "fuzz", steps: &[step(&["xtask", "fuzz"])] },
     Part {
         name: "benchmarks",

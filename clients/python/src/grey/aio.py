@@ -63,9 +63,14 @@ if TYPE_CHECKING:
         LoginRequest,
         MachinePools,
         MachinesWanted,
+        MemberList,
+        MemberRequest,
         NodeList,
         NodeStatus,
         OutputBlobs,
+        PartitionList,
+        PartitionSettings,
+        PartitionStatus,
         PermittedOwners,
         Preemption,
         PriceChange,
@@ -98,6 +103,7 @@ if TYPE_CHECKING:
         TaskStatus,
         TaskUsage,
         TaskVerification,
+        TenantAliases,
         TenantRequest,
         TenantStatus,
         TenantUserRequest,
@@ -111,6 +117,12 @@ if TYPE_CHECKING:
         UnprovedResult,
         UploadsDeleted,
         UsageReport,
+        UserMapping,
+        UserMappingList,
+        UserMappingRequest,
+        UserRequirement,
+        UserUnmapped,
+        UserUnmapRequest,
         VerificationsRequested,
         VerifyTasksRequest,
         WaitingTasks,
@@ -571,6 +583,18 @@ class AsyncClient:
         """Set the widest network of tenants without a setting of their own."""
         return await self._run(self.client.set_network, body)
 
+    async def list_partitions(self) -> PartitionList:
+        """List the partitions with their definitions."""
+        return await self._run(self.client.list_partitions)
+
+    async def delete_partition(self, partition: str) -> PartitionStatus:
+        """Delete the definition of a partition that has no unfinished job."""
+        return await self._run(self.client.delete_partition, partition)
+
+    async def set_partition(self, partition: str, body: PartitionSettings) -> PartitionStatus:
+        """Create a partition, or replace its definition."""
+        return await self._run(self.client.set_partition, partition, body)
+
     async def set_preemption(self, body: Preemption) -> Preemption:
         """Turn preemption on or off.
 
@@ -883,6 +907,10 @@ class AsyncClient:
         """Get a tenant."""
         return await self._run(self.client.get_tenant, tenant)
 
+    async def set_tenant_aliases(self, tenant: str, body: TenantAliases) -> TenantStatus:
+        """Set the further names of a tenant."""
+        return await self._run(self.client.set_tenant_aliases, tenant, body)
+
     async def set_tenant_disconnect(self, tenant: str, body: DisconnectSetting) -> TenantStatus:
         """Set the default and the cap of a tenant's tolerance for lost contact."""
         return await self._run(self.client.set_tenant_disconnect, tenant, body)
@@ -894,6 +922,14 @@ class AsyncClient:
     async def set_tenant_isolation(self, tenant: str, body: LeastIsolation) -> TenantStatus:
         """Set the least sandbox level of a tenant's tasks."""
         return await self._run(self.client.set_tenant_isolation, tenant, body)
+
+    async def list_tenant_members(self, tenant: str) -> MemberList:
+        """List the people who may use a tenant with a token of another one."""
+        return await self._run(self.client.list_tenant_members, tenant)
+
+    async def set_tenant_member(self, tenant: str, body: MemberRequest) -> MemberList:
+        """Add a member to a tenant, or remove one."""
+        return await self._run(self.client.set_tenant_member, tenant, body)
 
     async def set_tenant_network(self, tenant: str, body: WidestNetwork) -> TenantStatus:
         """Set the widest network of a tenant's tasks at the sandbox level `full`."""
@@ -937,6 +973,22 @@ class AsyncClient:
     async def set_tenant_user(self, tenant: str, body: TenantUserRequest) -> TenantStatus:
         """Choose the Unix user of a tenant's tasks at the sandbox level `full`."""
         return await self._run(self.client.set_tenant_user, tenant, body)
+
+    async def list_users(self) -> UserMappingList:
+        """List the Unix users of people, with their tokens and logins."""
+        return await self._run(self.client.list_users)
+
+    async def map_user(self, body: UserMappingRequest) -> UserMapping:
+        """Run the later jobs of a token or a login as a Unix user."""
+        return await self._run(self.client.map_user, body)
+
+    async def require_users(self, body: UserRequirement) -> UserRequirement:
+        """Refuse or accept tasks below the sandbox level `full` from submitters without a Unix user."""
+        return await self._run(self.client.require_users, body)
+
+    async def unmap_user(self, body: UserUnmapRequest) -> UserUnmapped:
+        """Remove a Unix user, or one of its tokens and logins."""
+        return await self._run(self.client.unmap_user, body)
 
     async def verify_tasks(self, body: VerifyTasksRequest) -> VerificationsRequested:
         """Request the verification of up to 1000 finished tasks."""

@@ -44,9 +44,14 @@ if TYPE_CHECKING:
         LoginRequest,
         MachinePools,
         MachinesWanted,
+        MemberList,
+        MemberRequest,
         NodeList,
         NodeStatus,
         OutputBlobs,
+        PartitionList,
+        PartitionSettings,
+        PartitionStatus,
         PermittedOwners,
         Preemption,
         PriceChange,
@@ -74,6 +79,7 @@ if TYPE_CHECKING:
         TaskReads,
         TaskStatus,
         TaskUsage,
+        TenantAliases,
         TenantRequest,
         TenantStatus,
         TenantUserRequest,
@@ -84,6 +90,12 @@ if TYPE_CHECKING:
         UnprovedRequest,
         UnprovedResult,
         UploadsDeleted,
+        UserMapping,
+        UserMappingList,
+        UserMappingRequest,
+        UserRequirement,
+        UserUnmapped,
+        UserUnmapRequest,
         VerificationsRequested,
         VerifyTasksRequest,
         WaitingTasks,
@@ -242,6 +254,21 @@ class Operations:
     def set_network(self, body: WidestNetwork) -> WidestNetwork:
         """Set the widest network of tenants without a setting of their own."""
         return cast("WidestNetwork", self.request("POST", "/v1/cluster/network", json=body, repeatable=True))
+
+    def list_partitions(self) -> PartitionList:
+        """List the partitions with their definitions."""
+        return cast("PartitionList", self.request("GET", "/v1/cluster/partitions"))
+
+    def delete_partition(self, partition: str) -> PartitionStatus:
+        """Delete the definition of a partition that has no unfinished job."""
+        return cast("PartitionStatus", self.request("DELETE", f"/v1/cluster/partitions/{quote(partition, safe='')}"))
+
+    def set_partition(self, partition: str, body: PartitionSettings) -> PartitionStatus:
+        """Create a partition, or replace its definition."""
+        return cast(
+            "PartitionStatus",
+            self.request("POST", f"/v1/cluster/partitions/{quote(partition, safe='')}", json=body, repeatable=True),
+        )
 
     def set_preemption(self, body: Preemption) -> Preemption:
         """Turn preemption on or off.
@@ -612,6 +639,13 @@ class Operations:
         """Get a tenant."""
         return cast("TenantStatus", self.request("GET", f"/v1/tenants/{quote(tenant, safe='')}"))
 
+    def set_tenant_aliases(self, tenant: str, body: TenantAliases) -> TenantStatus:
+        """Set the further names of a tenant."""
+        return cast(
+            "TenantStatus",
+            self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/aliases", json=body, repeatable=True),
+        )
+
     def set_tenant_disconnect(self, tenant: str, body: DisconnectSetting) -> TenantStatus:
         """Set the default and the cap of a tenant's tolerance for lost contact."""
         return cast(
@@ -631,6 +665,17 @@ class Operations:
         return cast(
             "TenantStatus",
             self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/isolation", json=body, repeatable=True),
+        )
+
+    def list_tenant_members(self, tenant: str) -> MemberList:
+        """List the people who may use a tenant with a token of another one."""
+        return cast("MemberList", self.request("GET", f"/v1/tenants/{quote(tenant, safe='')}/members"))
+
+    def set_tenant_member(self, tenant: str, body: MemberRequest) -> MemberList:
+        """Add a member to a tenant, or remove one."""
+        return cast(
+            "MemberList",
+            self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/members", json=body, repeatable=True),
         )
 
     def set_tenant_network(self, tenant: str, body: WidestNetwork) -> TenantStatus:
@@ -702,6 +747,22 @@ class Operations:
             "TenantStatus",
             self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/user", json=body, repeatable=True),
         )
+
+    def list_users(self) -> UserMappingList:
+        """List the Unix users of people, with their tokens and logins."""
+        return cast("UserMappingList", self.request("GET", "/v1/users"))
+
+    def map_user(self, body: UserMappingRequest) -> UserMapping:
+        """Run the later jobs of a token or a login as a Unix user."""
+        return cast("UserMapping", self.request("POST", "/v1/users", json=body))
+
+    def require_users(self, body: UserRequirement) -> UserRequirement:
+        """Refuse or accept tasks below the sandbox level `full` from submitters without a Unix user."""
+        return cast("UserRequirement", self.request("POST", "/v1/users/requirement", json=body))
+
+    def unmap_user(self, body: UserUnmapRequest) -> UserUnmapped:
+        """Remove a Unix user, or one of its tokens and logins."""
+        return cast("UserUnmapped", self.request("POST", "/v1/users/unmap", json=body))
 
     def verify_tasks(self, body: VerifyTasksRequest) -> VerificationsRequested:
         """Request the verification of up to 1000 finished tasks."""

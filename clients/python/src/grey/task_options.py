@@ -9,6 +9,7 @@ TASK_MEMBERS: dict[str, type] = {
     "after": list,
     "after_any": list,
     "allow_empty": bool,
+    "api_access": bool,
     "architecture": str,
     "cache": str,
     "channel": bool,
@@ -120,8 +121,14 @@ if TYPE_CHECKING:
         rehash: bool | None
         enter: bool | None
         reproducible: bool | None
+        api_access: bool | None
         keep_on_cancel: bool | None
         extras: Sequence[str] | None
         groups: Sequence[str] | None
         refresh_environment: bool | None
         architecture: str | None
+        partition: str | None
+        workers: Sequence[str] | None
+        avoid_workers: Sequence[str] | None
+        any_labels: Sequence[Mapping[str, str]] | None
+        whole_worker: bool | None

@@ -282,8 +282,16 @@ class _Capacity(TypedDict):
 class Capacity(_Capacity, total=False):
     """The machines on which a tenant's tasks can run."""
 
+    # Whether its tasks may have `api_access`.
+    api_access: bool
+    # The partitions, sorted by name, including those that only the label `partition` of its workers names.
+    partitions: list[PartitionTerms]
+    # Whether tasks can have all `constraints`. Until an upgrade from Grey 0.3.0, only `labels`, `tier` and `sandbox`
+    # work.
+    placement: bool
     # The lowest sandbox level at which its tasks run. Grey 0.3.0 does not state it.
     sandbox: str | None
+    user: MappedUser | None
 
 
 class _ClockStatus(TypedDict):
@@ -408,10 +416,26 @@ class CommitTimes(TypedDict):
 class ConstraintsRequest(TypedDict, total=False):
     """Requirements on the worker of a task."""
 
+    # Alternative sets of labels. The worker must have all labels of at least 1 set.
+    any_labels: list[dict[str, str]]
+    # Names of workers on which the task must not run.
+    avoid_workers: list[str]
+    # Whether each member of a gang needs a worker of its own. Workers with the same name count as 1.
+    distinct_workers: bool
+    # Names of workers that must each get a member of the gang. Further members may run elsewhere.
+    include_workers: list[str]
     # Labels that the worker must have.
     labels: dict[str, str]
+    # The partition that the worker must be in; the default partition when left out. An unknown one is refused.
+    partition: str | None
+    # The key of a label that the workers of all members of a gang must have, with the same value.
+    same_label: str | None
     sandbox: SandboxName | None
     tier: RequiredTier | None
+    # Whether the worker must have no more CPU than the task reserves, so that no other task with CPU runs beside it.
+    whole_worker: bool
+    # Names of workers. The task runs only on one of these.
+    workers: list[str]
 
 
 class ContentDeleted(TypedDict):
@@ -471,14 +495,20 @@ class _DemandKind(TypedDict):
 class DemandKind(_DemandKind, total=False):
     """Tasks of a tenant that have the same requirements, and wait only for a worker."""
 
+    # Alternative sets of labels, of which a worker must have 1.
+    any_labels: list[dict[str, str]]
     # The devices of each task by kind. A part of a card counts as 1.
     devices: dict[str, int]
+    # Whether each member of a gang needs a worker of its own.
+    distinct_workers: bool
     # The time that each task is expected to need in milliseconds, if it is known.
     expected_ms: int | None
     # The number of tasks that must start together, if they are members of gangs.
     gang: int | None
     # The labels that a worker must have.
     labels: dict[str, str]
+    # Whether only workers with certain names can run the tasks, so that further machines do not help.
+    named_workers: bool
     # A worker must belong to one of these owners, if there are any.
     owners: list[str]
 
@@ -639,6 +669,8 @@ class EqualWorkers(_EqualWorkers, total=False):
     architecture: str | None
     # Their owner.
     owner: str | None
+    # The names of their partitions, sorted.
+    partitions: list[str]
     # The highest sandbox level that they offer.
     sandbox: str | None
 
@@ -867,6 +899,7 @@ class Identity(_Identity, total=False):
 
     # The tenant, for a role within a tenant.
     tenant: str | None
+    user: MappedUser | None
 
 
 class _InputRequest(TypedDict):
@@ -982,7 +1015,7 @@ class _JobCreated(TypedDict):
 class JobCreated(_JobCreated, total=False):
     """An accepted job. It is on the disks of a quorum."""
 
-    # For a rerun: the ways in which it may differ from what its user expects.
+    # For a rerun or the run of a schedule: the ways in which it may differ from what its user expects.
     notes: list[str]
 
 
@@ -1094,6 +1127,7 @@ class JobStatus(_JobStatus, total=False):
     # The submitter: the name of a token, or `owner` for jobs that came over the node's own socket.
     submitter: str
     tally: JobTally | None
+    user: MappedUser | None
     verification: VerdictCounts | None
     webhook: WebhookStatus | None
 
@@ -1302,6 +1336,33 @@ class MachinesWanted(TypedDict):
     machines: list[int]
 
 
+class MappedUser(TypedDict):
+    """The Unix user of a person, as whom all tasks of that person run."""
+
+    # The name in the user database of the workers.
+    name: str
+    # The user id.
+    uid: int
+
+
+class MemberList(TypedDict):
+    """The members of a tenant, by name. The tenant's own tokens are not listed."""
+
+    # The members.
+    members: list[TenantMember]
+
+
+class MemberRequest(TypedDict, total=False):
+    """A person who joins or leaves a tenant. It has either `token` or `login`."""
+
+    # The name with which the person logs in.
+    login: str | None
+    # Whether the person leaves the tenant.
+    remove: bool
+    # The id of a token, or at least its first 8 digits.
+    token: str | None
+
+
 class _MountRequest(TypedDict):
     # The name by which the operators of workers declare it.
     name: str
@@ -1475,6 +1536,62 @@ class OutvotedTask(TypedDict):
     task: str
     # The tenant.
     tenant: str
+
+
+class PartitionList(TypedDict):
+    """The partitions of a cluster."""
+
+    # Sorted by name.
+    partitions: list[PartitionStatus]
+
+
+class PartitionSettings(TypedDict, total=False):
+    """The definition of a partition. Workers with the label `partition=NAME` are always in it."""
+
+    # Whether it has all workers. It excludes `workers` and `any_labels`.
+    all: bool
+    # Alternative sets of labels. Its workers have all labels of at least 1 set, and one of the names if there are
+    # any.
+    any_labels: list[dict[str, str]]
+    # Whether it gets the tasks that name no partition. It replaces the previous default.
+    default: bool
+    # The timeout of its tasks that have none, in milliseconds; else the tenant's default, up to the maximum.
+    default_timeout_ms: int | None
+    # The longest timeout of its tasks, in milliseconds.
+    max_timeout_ms: int | None
+    # Whether several nodes of a Slurm job may run on the same worker.
+    shared_nodes: bool
+    # The names of its workers.
+    workers: list[str]
+
+
+class PartitionStatus(TypedDict):
+    """A partition, as operators see it."""
+
+    # Its name.
+    name: str
+    # Its definition. It is empty if only labels of workers name the partition.
+    settings: PartitionSettings
+    # The number of its workers.
+    workers: int
+
+
+class _PartitionTerms(TypedDict):
+    # Whether it gets the tasks that name no partition.
+    default: bool
+    # Its name.
+    name: str
+    # Whether several nodes of a Slurm job may run on the same worker.
+    shared_nodes: bool
+
+
+class PartitionTerms(_PartitionTerms, total=False):
+    """The rules of a partition for its tasks."""
+
+    # The timeout of its tasks that have none, in milliseconds.
+    default_timeout_ms: int | None
+    # The longest timeout of its tasks, in milliseconds.
+    max_timeout_ms: int | None
 
 
 class PermittedOwners(TypedDict):
@@ -1900,6 +2017,7 @@ class ScheduleStatus(_ScheduleStatus, total=False):
     command: list[str]
     # The reason why the run that is due has not been submitted yet.
     delayed_by: str | None
+    user: MappedUser | None
 
 
 class _ScheduledRun(TypedDict):
@@ -2223,6 +2341,9 @@ class TaskRequest(TypedDict, total=False):
     after_any: list[str]
     # Whether the array of `items_from` succeeds without files. It is then 1 completed task without a result.
     allow_empty: bool
+    # Lets each attempt list, submit and cancel jobs of its tenant in the name of its submitter. Grey's clients find
+    # the connection by themselves. The task never uses the cache. Workers of 0.3.0 ignore this field.
+    api_access: bool
     # The CPU that the worker must have, such as `x86_64` or `aarch64`.
     architecture: str | None
     cache: CachePolicy | None
@@ -2380,6 +2501,8 @@ class TaskResources(_TaskResources, total=False):
     environment_layers: list[ContentStatus]
     # Labels that the worker must have.
     labels: dict[str, str]
+    # Its further rules for workers, each in words. Long lists of names are cut.
+    placement: list[str]
 
 
 class _TaskResult(TypedDict):
@@ -2482,6 +2605,7 @@ class TaskStatus(_TaskStatus, total=False):
     # the lease of 3 s. Lists of tasks do not have it.
     tolerance_ms: int | None
     usage: UsageSample | None
+    user: MappedUser | None
     verification: TaskVerification | None
     # The number of the worker that holds the attempt, such as `w3`. It is not the name of its node.
     worker: str | None
@@ -2519,6 +2643,13 @@ class TaskVerification(_TaskVerification, total=False):
     # Whether the cluster has drawn the task as a sample.
     sampled: bool
     verdict: VerdictName | None
+
+
+class TenantAliases(TypedDict):
+    """The further names of a tenant."""
+
+    # Up to 32 names of visible ASCII characters without commas. They replace the present ones.
+    aliases: list[str]
 
 
 class TenantDefaults(TypedDict, total=False):
@@ -2567,6 +2698,18 @@ class TenantList(TypedDict):
 
     # The tenants.
     tenants: list[TenantStatus]
+
+
+class _TenantMember(TypedDict):
+    # The name of the token or of the login.
+    name: str
+
+
+class TenantMember(_TenantMember, total=False):
+    """A person who may use a tenant with a token of another one."""
+
+    # The id of the token; absent for a login.
+    token: str | None
 
 
 class TenantQuota(TypedDict, total=False):
@@ -2653,6 +2796,8 @@ class _TenantStatus(TypedDict):
 class TenantStatus(_TenantStatus, total=False):
     """A tenant."""
 
+    # Its further names. Requests can use them in any letter case.
+    aliases: list[str]
     disconnect: DisconnectSetting | None
     # Whether its own setting forbids entering running tasks.
     forbids_entering: bool
@@ -2953,6 +3098,74 @@ class UsedAmount(TypedDict):
     highest: int
     # Half of the amounts are at most this one.
     median: int
+
+
+class UserMapping(TypedDict):
+    """A Unix user, and everybody whose tasks run as it."""
+
+    # Its login names.
+    logins: list[str]
+    # Its tokens, without those of logins.
+    tokens: list[TokenStatus]
+    # The user.
+    user: MappedUser
+
+
+class UserMappingList(TypedDict):
+    """The mapped users of a cluster."""
+
+    # Whether tasks below the sandbox level `full` need a mapped submitter.
+    required: bool
+    # The login names that have a valid token and no user.
+    unmapped_logins: list[str]
+    # The users, by name.
+    users: list[UserMapping]
+
+
+class _UserMappingRequest(TypedDict):
+    # The user id. Root and system users are refused.
+    uid: int
+    # The name in the user database of the workers.
+    user: str
+
+
+class UserMappingRequest(_UserMappingRequest, total=False):
+    """A token or a login whose tasks shall run as a Unix user."""
+
+    # A login name, such as `campus:ada@lab.example`. The provider can be left out if there is only one.
+    login: str | None
+    # The id of a token, or at least 8 digits of it. It excludes `login`.
+    token: str | None
+
+
+class UserRequirement(TypedDict):
+    """The treatment of submitters without a Unix user."""
+
+    # Whether their tasks are refused below the sandbox level `full`, where they would run as the worker's user.
+    required: bool
+
+
+class _UserUnmapRequest(TypedDict):
+    # The name of the Unix user.
+    user: str
+
+
+class UserUnmapRequest(_UserUnmapRequest, total=False):
+    """The removal of 1 token or login of a user, or without both, of the whole user."""
+
+    # Whether to cancel all unfinished jobs of the user. A user who has any is removed only with this.
+    cancel: bool
+    # A login name.
+    login: str | None
+    # The id of a token, or at least 8 digits of it.
+    token: str | None
+
+
+class UserUnmapped(TypedDict):
+    """The result of such a removal."""
+
+    # The number of jobs that it has cancelled.
+    cancelled_jobs: int
 
 
 class VerdictCounts(TypedDict):

@@ -27,7 +27,7 @@ pub const NEWEST_FEATURE_LEVEL: u16 = OPEN_LEVEL;
 pub const fn draft_of(level: u16) -> Option<u32> {
     match level {
         35 => Some(4),
-        36 => Some(5),
+        36 => Some(6),
         _ => None,
     }
 }
@@ -169,3 +169,6 @@ pub const RESILIENCE_LEVEL: u16 = OPEN_LEVEL;
 
 /// Introduces the environments of tasks, and the files of cancelled tasks.
 pub const PROJECT_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces mapped users, the rights of jobs, aliases of tenants, partitions, and the choice of workers by name.
+pub const SITE_LEVEL: u16 = OPEN_LEVEL;

@@ -6,6 +6,7 @@ mod exec;
 mod inspect;
 pub(crate) mod lease;
 mod passage;
+mod process_ids;
 pub(crate) mod program;
 pub(crate) mod secret_files;
 mod supervise;
@@ -146,6 +147,9 @@ fn guard(
     lease.follow().map_err(Failure::at(Stage::Process))?;
     if fence == Fence::UserNamespaces {
         owner.map().map_err(Failure::at(Stage::Fence))?;
+    }
+    if rustix::process::getpid() == Pid::INIT {
+        process_ids::spread();
     }
     let plan = read_plan(plan).map_err(Failure::at(Stage::Plan))?;
     // The lock shows the next worker that this attempt may still have processes.

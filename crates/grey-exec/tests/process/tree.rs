@@ -312,7 +312,7 @@ fn unprivileged_worker_uses_user_namespaces() {
     std::os::unix::fs::chown(root.path(), Some(65_534), Some(65_534)).unwrap();
     let output = Command::new("/proc/self/exe")
         .args(["play-worker".as_ref(), root.path().as_os_str()])
-        .args(["sh", "-c", "sleep 0.3; id -u; echo $$"])
+        .args(["sh", "-c", "sleep 0.3; id -u; echo $PPID"])
         .uid(65_534)
         .gid(65_534)
         .output()
@@ -321,7 +321,7 @@ fn unprivileged_worker_uses_user_namespaces() {
     let lines: Vec<&str> = said.lines().collect();
     assert_eq!(lines.get(1), Some(&"started"), "{said} {}", String::from_utf8_lossy(&output.stderr));
     let isolated = lines.first() == Some(&"level pid-namespace");
-    let expected = if isolated { r#"Exited(0) "65534\n2\n" "# } else { r#"Exited(0) "65534\n"# };
+    let expected = if isolated { r#"Exited(0) "65534\n1\n" "# } else { r#"Exited(0) "65534\n"# };
     assert!(lines.get(2).is_some_and(|line| line.starts_with(expected)), "{said}");
 }
 

@@ -292,7 +292,7 @@ mod tests {
             (_, Shape::Word(words) | Shape::Switch(words)) => words[words.len() - 1].to_owned(),
             ("preemptible" | "enter", _) => "false".to_owned(),
             (_, Shape::Flag) => "true".to_owned(),
-            (_, Shape::Map(..)) => "gpu=2".to_owned(),
+            ("any-labels", _) | (_, Shape::Map(..)) => "gpu=2".to_owned(),
             _ => "data".to_owned(),
         }
     }
@@ -305,7 +305,10 @@ mod tests {
         std::fs::create_dir(directory.path().join("data.tar.d")).unwrap();
         let command = ["echo".to_owned(), "a \"b\"\n\u{7f}".to_owned()];
         for flag in task_flags() {
-            let task = flagged(&[(flag.long(), &example(&flag, file.to_str().unwrap()))]);
+            let value = example(&flag, file.to_str().unwrap());
+            let mut words = vec![(flag.long(), value.as_str())];
+            words.extend((flag.long() == "include-workers").then_some(("gang", "2")));
+            let task = flagged(&words);
             let request = task.request(&command, &mut Inputs::default()).unwrap();
             let field = format!("/{}", flag.api_field().replace('.', "/"));
             let keys = |wanted: WantedEnvironment| (wanted.choice, wanted.extras, wanted.groups);

@@ -66,25 +66,25 @@ pub struct AddArguments {
     #[arg(required = true, value_name = "ADDRESS")]
     addresses: Vec<String>,
     /// Root certificate (PEM) of the cluster, needed for https; the context stores a copy
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Access")]
     ca: Option<PathBuf>,
     /// The token, or `-` to read it from standard input; the context stores it
-    #[arg(long, value_name = "TOKEN", conflicts_with = "token_file")]
+    #[arg(long, value_name = "TOKEN", conflicts_with = "token_file", help_heading = "Access")]
     token: Option<String>,
     /// A file to read the token from at each use
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Access")]
     token_file: Option<PathBuf>,
     /// Default tenant for submissions
-    #[arg(long, short, value_name = "TENANT")]
+    #[arg(long, short, value_name = "TENANT", help_heading = "Access")]
     tenant: Option<String>,
     /// Make it the default context
-    #[arg(long = "use")]
+    #[arg(long = "use", help_heading = "Saving")]
     and_use: bool,
     /// Replace an existing context of the same name
-    #[arg(long)]
+    #[arg(long, help_heading = "Saving")]
     replace: bool,
     /// Make it the default of all users of this machine, in /etc/grey/context.json; each has a token of their own
-    #[arg(long, conflicts_with_all = ["token", "token_file", "tenant", "and_use"])]
+    #[arg(long, conflicts_with_all = ["token", "token_file", "tenant", "and_use"], help_heading = "Saving")]
     machine: bool,
 }
 
