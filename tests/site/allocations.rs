@@ -61,7 +61,18 @@ fn interrupt_while_waiting_and_hang_up_free_the_allocation() {
         shell("sacct -nXP -o state; salloc --exclusive -I25 echo free"),
         "CANCELLED\nCANCELLED\nfree\n"
     );
-    let mut third = open("srun cat");
-    third.read_until("cannot read this keyboard");
+    let mut third = open("srun tr a-z A-Z");
+    third.type_keys(b"typed\n\x04");
+    third.read_until("TYPED");
     assert_eq!(third.finish().status, 0);
+}
+
+#[test]
+fn srun_passes_on_input_that_begins_after_its_job_and_needs_no_end_of_it() {
+    let script = r#"
+        after() { until [ -e $1 ]; do sleep 0.1; done; }
+        { after begun; seq 100000; } | srun sh -c 'touch begun; wc -l; ! env | grep ^RUNNER_'
+        after finished | { srun echo silent; touch finished; }"#;
+    let home = Home::new();
+    assert_eq!(with_slurm_commands(&mut home.command_of(Path::new("bash"), &[]), script), "100000\nsilent\n");
 }

@@ -106,3 +106,11 @@ fn singletons_of_the_same_moment_run_one_after_another() {
         touch go; sbatch -QW -d singleton --wrap true; xargs <log"#;
     assert_eq!(locally(script), "3\nstart end start end start end start end\n");
 }
+
+#[test]
+fn srun_and_salloc_take_options_from_variables_unless_a_flag_is_given() {
+    let script = r#"
+        SLURM_LABELIO=1 SLURM_TIMELIMIT=5 SLURM_NTASKS=99999 srun -n1 squeue -ho %l </dev/null
+        SALLOC_TIMELIMIT=7 salloc -Q squeue -ho %l </dev/null"#;
+    assert_eq!(locally(script), "0: 5:00\n7:00\n");
+}

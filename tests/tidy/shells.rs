@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{files, is_test, root, sources};
 
 /// The only production files that start a process.
-const START_PROCESSES: [&str; 21] = [
+const START_PROCESSES: [&str; 22] = [
     // The activation scripts of the user's installed conda environment.
     "crates/grey-environment/src/local/activation.rs",
     // Python with fixed scripts, and `ldd`, inside of a build task.
@@ -25,6 +25,8 @@ const START_PROCESSES: [&str; 21] = [
     "crates/grey-exec/src/user/database.rs",
     // The tools that list graphics cards.
     "crates/grey-node/src/worker/devices/vendor_tools.rs",
+    // `mkfifo`, for the input of a job.
+    "crates/grey-slurm/src/inside/live_input.rs",
     // The login shell of a job's user, with a fixed script.
     "crates/grey-slurm/src/inside/login.rs",
     // A shell that ends a job's task with the signal of its script.

@@ -20,6 +20,8 @@ pub(crate) const EXPORT_PREFIX: &str = "EXPORTED_";
 pub(crate) const KEY_VARIABLE: &str = "RUNNER_KEY";
 /// The variable with the position of a gang in its array.
 pub(crate) const POSITION_VARIABLE: &str = "RUNNER_POSITION";
+/// The variable that says that the standard input of a job arrives while it runs.
+pub(crate) const LIVE_INPUT_VARIABLE: &str = "RUNNER_LIVE_INPUT";
 /// The time between `SIGTERM` and `SIGKILL`: Slurm's `KillWait`.
 pub(crate) const KILL_WAIT_SECONDS: u64 = 30;
 /// The variables that tell a gang its network interface, each with the text before that name.

@@ -375,7 +375,7 @@ fn an_entry_of_a_newer_version_halts_and_a_damaged_body_is_a_refusal() {
     newer[0] = u8::try_from(grey_core::NEWEST_FEATURE_LEVEL).unwrap() + 1;
     assert!(apply(&mut state, 1, 2, &newer).unwrap_err().must_halt());
     let mut unknown = Entry { time_ms: 1, command: Command::Tick }.encode().unwrap();
-    unknown[2] = 127;
+    unknown[2..4].fill(0xff);
     assert!(apply(&mut state, 1, 2, &unknown).unwrap_err().must_halt());
     let mut trailing = Entry { time_ms: 1, command: Command::Tick }.encode().unwrap();
     trailing.push(0);

@@ -20,8 +20,10 @@ use crate::text::note;
 
 /// The most bytes of standard input for a new job.
 const MAX_INPUT_BYTES: usize = 256 << 20;
-/// The time for which a pipe may be silent before a new job starts without it. Many callers never close it.
+/// The time for which a pipe may be silent before a new job starts. Many callers never close it.
 const INPUT_TIMEOUT: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
+/// The time within which a job reports its end, if that end has broken off its input.
+const END_TIMEOUT_MS: u64 = 10_000;
 /// The time after which a job that has not started counts as queued.
 const QUEUED_TIMEOUT: Duration = Duration::from_secs(2);
 /// The bounds of the pause before the next request about a job that has not started.
@@ -40,16 +42,11 @@ pub trait Terminal: Sync {
     fn follow_step(&self, socket: UnixStream) -> Result<()>;
 }
 
-fn standard_input(tool: &str) -> Result<Vec<u8>> {
+/// All of standard input, so that the job's proof covers it; `None` if it has to be passed on while the job runs.
+fn standard_input() -> Result<Option<Vec<u8>>> {
     let (stdin, mut input) = (std::io::stdin(), Vec::new());
-    if stdin.is_terminal() {
-        return Ok(input);
-    }
-    if poll(&mut [PollFd::new(&stdin, PollFlags::IN)], Some(&INPUT_TIMEOUT)) == Ok(0) {
-        note(&format!(
-            "{tool}: note: standard input has no data yet, so the job gets none; write it to a file first"
-        ));
-        return Ok(input);
+    if stdin.is_terminal() || poll(&mut [PollFd::new(&stdin, PollFlags::IN)], Some(&INPUT_TIMEOUT)) == Ok(0) {
+        return Ok(None);
     }
     stdin.take(MAX_INPUT_BYTES as u64 + 1).read_to_end(&mut input).map_err(io("read", "standard input"))?;
     if input.len() > MAX_INPUT_BYTES {
@@ -58,7 +55,7 @@ fn standard_input(tool: &str) -> Result<Vec<u8>> {
             MAX_INPUT_BYTES >> 20
         ));
     }
-    Ok(input)
+    Ok(Some(input))
 }
 
 pub(super) struct Attended<'a> {
@@ -85,13 +82,13 @@ impl Attended<'_> {
         let mut submission = Submission::of(cluster, tool, options, name, (program, Streams::default()))?;
         let is_stream =
             |name: &str| name == "-" || name.eq_ignore_ascii_case("all") || name.parse::<u32>().is_ok();
-        let input =
-            if options.text("input").is_none_or(is_stream) { standard_input(tool)? } else { Vec::new() };
-        if !has_terminal && std::io::stdin().is_terminal() && options.text("input").is_none_or(is_stream) {
-            self.tell("note: the job cannot read this keyboard, so its input is empty; srun --pty gives it a terminal");
-        }
-        if !input.is_empty() {
-            submission.add_stdin(cluster, input)?;
+        let reads_input = !has_terminal && options.text("input").is_none_or(is_stream);
+        let input = if reads_input { standard_input()? } else { Some(Vec::new()) };
+        let is_live = input.is_none();
+        match input {
+            None => submission.expect_live_input(),
+            Some(input) if input.is_empty() => {}
+            Some(input) => submission.add_stdin(cluster, input)?,
         }
         // A signal during the submission must not leave the job behind.
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
@@ -103,7 +100,13 @@ impl Attended<'_> {
         let followed = cluster.block_on(async {
             let attended = async {
                 self.await_start(&job, patience).await?;
-                if has_terminal { self.converse(&job).await } else { copy_output(cluster, &job).await }
+                if has_terminal {
+                    return self.converse(&job).await;
+                }
+                tokio::select! {
+                    copied = copy_output(cluster, &job) => copied,
+                    Err(error) = self.pass_input(&job), if is_live => Err(error),
+                }
             };
             tokio::select! {
                 followed = attended => return followed,
@@ -135,6 +138,19 @@ impl Attended<'_> {
             note(&format!("{tool}: error: write large output to a file, as with srun -o FILE"));
         }
         Ok(row.exit.0.max(1))
+    }
+
+    /// A failure does not stop the job, because most programs never read their input.
+    async fn pass_input(&self, job: &JobCreated) -> Result<()> {
+        if let Err(error) = super::entering::pass_input(self.cluster, number(&job.first_task)).await
+            && !self.first_task(job, END_TIMEOUT_MS).await?.ended()
+        {
+            note(&format!(
+                "{}: warning: the job gets no more input, and waits if it needs some: {error}",
+                self.tool
+            ));
+        }
+        Ok(())
     }
 
     /// The first task, after its end or at most `wait_ms`.

@@ -1,6 +1,8 @@
 //! The commands, and the parts of a command line that all of them have.
 
 mod attended;
+mod entering;
+mod input_variables;
 mod sacct;
 mod sacctmgr;
 mod salloc;

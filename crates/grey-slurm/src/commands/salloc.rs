@@ -11,7 +11,7 @@ use crate::plan::Program;
 use crate::text::variable;
 
 pub(super) fn run(given: &Parsed, connect: Connect, terminal: &dyn Terminal) -> Result<u8> {
-    let options = super::srun::options(given, SALLOC_OPTIONS)?;
+    let options = super::srun::options(&super::input_variables::of_salloc(), given, SALLOC_OPTIONS)?;
     if given.operands.first().is_some_and(|word| word == ":") {
         return refuse("`:` is not supported: Grey has no heterogeneous jobs; ask for nodes of one size");
     }

@@ -16,27 +16,6 @@ use crate::text::{note, print};
 /// The most bytes of a script, as in Slurm.
 const MAX_SCRIPT_BYTES: usize = 4 << 20;
 
-/// The options that variables set. After `SBATCH_`, a variable has the name behind the colon, or that of its option.
-const VARIABLES: &str = "account array:ARRAY_INX batch bb:BURST_BUFFER clusters constraint container core-spec \
-    cpus-per-gpu distribution error exclusive export get-user-env gpu-bind gpus gpus-per-node gpus-per-socket \
-    gpus-per-task gres hint input job-name mem:MEM_PER_NODE mem-per-cpu mem-per-gpu network no-requeue open-mode \
-    output overcommit partition qos requeue reservation signal threads-per-core time:TIMELIMIT wait";
-/// The options among them that are only on or off.
-const SWITCHES: [&str; 6] = ["exclusive", "get-user-env", "no-requeue", "overcommit", "requeue", "wait"];
-
-/// The option that the variable of an entry of [`VARIABLES`] gives.
-fn of_variable(entry: &'static str) -> Option<Given> {
-    let (name, end) = entry.split_once(':').unwrap_or((entry, entry));
-    let variable = format!("SBATCH_{}", end.to_ascii_uppercase().replace('-', "_"));
-    let value = std::env::var(&variable).ok()?;
-    let written = format!("{variable}={value}");
-    match (SWITCHES.contains(&name), value.as_str()) {
-        (true, "0" | "no") | (false, "") => None,
-        (true, "1" | "yes" | "exclusive") => Some(Given { name, written, value: String::new() }),
-        _ => Some(Given { name, written, value }),
-    }
-}
-
 /// Reads a script. One that an editor of Windows has saved becomes one that Linux can run.
 fn read_script(path: Option<&String>) -> Result<Vec<u8>> {
     let source: Box<dyn Read> = match path {
@@ -72,7 +51,7 @@ fn read_script(path: Option<&String>) -> Result<Vec<u8>> {
 
 /// The options of the script, of variables and of the command line. Each replaces those before it.
 fn options(script: &[u8], command_line: &Parsed) -> Result<JobOptions> {
-    let of_variables = VARIABLES.split_whitespace().filter_map(of_variable);
+    let of_variables = super::input_variables::of_sbatch().into_iter();
     let later: Vec<Given> = of_variables.chain(command_line.options.iter().cloned()).collect();
     let (mut options, mut problems) = (JobOptions::default(), Vec::new());
     for (number, line) in directives(&String::from_utf8_lossy(script)) {

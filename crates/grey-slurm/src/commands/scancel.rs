@@ -1,11 +1,11 @@
 //! `scancel`.
 
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
-use grey_api::{ExecEnd, ExecFrame, ExecFrames, ExecRequest, calls};
+use grey_api::calls;
 use grey_sbatch::{Parsed, values};
 
 use crate::cluster::{Cluster, Connect};
-use crate::error::{Result, SlurmError, refuse};
+use crate::error::{Result, refuse};
 use crate::inside::{ROSTER_VARIABLE, RUNNER_DIRECTORY, Receivers, Roster};
 use crate::queue::{CONCURRENT_REQUESTS, Row, Selection, State};
 use crate::text::note;
@@ -98,22 +98,6 @@ async fn send_signal(cluster: &Cluster, id: u64, signal: u8, flag: &str) -> Resu
     let line = format!(
         "cd \"$TMPDIR/{RUNNER_DIRECTORY}\" && {ROSTER_VARIABLE}=roster exec ./scancel -s {signal} {flag} {id}"
     );
-    let request = ExecRequest { command: vec!["/bin/sh".to_owned(), "-c".to_owned(), line], terminal: None };
-    let (sender, pieces) = tokio::sync::mpsc::channel(1);
-    // The channel is empty and open.
-    drop(sender.try_send(Ok(ExecFrame::Request(request).encode())));
-    let mut body = cluster.client.exchange(calls::exec_in_task(&format!("t{id}")), pieces).await?;
-    let (mut frames, mut said) = (ExecFrames::default(), String::new());
-    while let Some(piece) = body.next().await? {
-        frames.push(&piece);
-        while let Some(frame) = frames.next_frame().map_err(|error| SlurmError::Refused(error.to_string()))? {
-            match frame {
-                ExecFrame::End(ExecEnd { exit_code: 0, .. }) => return Ok(()),
-                ExecFrame::End(end) => said.extend(end.problem),
-                ExecFrame::Stderr(bytes) => said = String::from_utf8_lossy(&bytes).into_owned(),
-                _ => {}
-            }
-        }
-    }
-    refuse(format!("job {id} did not get the signal: {said}"))
+    let sent = super::entering::run(cluster, id, line, async || None).await;
+    sent.or_else(|error| refuse(format!("job {id} did not get the signal: {error}")))
 }

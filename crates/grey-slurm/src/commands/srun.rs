@@ -30,9 +30,14 @@ const OF_STEP: [&str; 11] = [
 ];
 
 /// The options of `srun` or `salloc`, whose tables these are.
-pub(super) fn options(given: &Parsed, tables: &'static [&'static str]) -> Result<JobOptions> {
+pub(super) fn options(
+    of_variables: &[Given],
+    given: &Parsed,
+    tables: &'static [&'static str],
+) -> Result<JobOptions> {
     let mut options = JobOptions::of(tables);
-    let problems: Vec<_> = given.options.iter().filter_map(|option| options.apply(option).err()).collect();
+    let problems: Vec<_> =
+        of_variables.iter().chain(&given.options).filter_map(|option| options.apply(option).err()).collect();
     without(&problems).map(|()| options)
 }
 
@@ -58,7 +63,7 @@ pub(super) fn run(given: &Parsed, connect: Connect, terminal: &dyn Terminal) -> 
     {
         return Err(other.unsupported("run a program in another job with `grey task exec`").into());
     }
-    let options = options(given, SRUN_OPTIONS)?;
+    let options = options(&super::input_variables::of_srun(roster.is_some()), given, SRUN_OPTIONS)?;
     let settings = Settings::of(&options)?;
     let has_terminal = given.has("pty") && std::io::stdin().is_terminal();
     if given.has("pty") && !has_terminal {

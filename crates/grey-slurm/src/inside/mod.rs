@@ -3,6 +3,7 @@
 
 mod allocation;
 mod channel;
+pub(crate) mod live_input;
 mod login;
 mod node;
 mod node_names;

@@ -19,7 +19,7 @@ use super::variables::{self, count};
 use super::{login, node_names, signals, task};
 use crate::error::{Result, SlurmError, io, refuse};
 use crate::names::install;
-use crate::plan::{JobPlan, KEY_VARIABLE, Program, SCRIPT, Streams};
+use crate::plan::{JobPlan, KEY_VARIABLE, LIVE_INPUT_VARIABLE, Program, SCRIPT, Streams};
 use crate::text::{note, variable};
 
 /// The directory below the task's `TMPDIR` with the roster, and with commands of the runner's own version.
@@ -191,5 +191,8 @@ fn run_script(node: &Node, plan: &JobPlan, commands: &Path) -> Result<ExitStatus
     };
     let mut command = plan.limits.command(program);
     command.args(arguments);
+    if variable(LIVE_INPUT_VARIABLE).is_some() {
+        command.stdin(super::live_input::open(commands)?);
+    }
     node.start_script(command)?.wait().map_err(io("wait for", "the script"))
 }

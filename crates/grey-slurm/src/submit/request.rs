@@ -18,7 +18,8 @@ use crate::error::{Result, SlurmError, io, refuse};
 use crate::inside::random_key;
 use crate::limits::Limits;
 use crate::plan::{
-    JobPlan, KEY_VARIABLE, KILL_WAIT_SECONDS, Labels, POSITION_VARIABLE, Program, SCRIPT, Streams,
+    JobPlan, KEY_VARIABLE, KILL_WAIT_SECONDS, LIVE_INPUT_VARIABLE, Labels, POSITION_VARIABLE, Program,
+    SCRIPT, Streams,
 };
 use crate::queue::{Row, Selection, State, number};
 use crate::text::{host_name, note, user_name, variable};
@@ -266,6 +267,12 @@ impl Submission {
         let stdin = BlobRequest { digest: blob.digest, size_bytes: blob.size_bytes };
         self.request.tasks.iter_mut().for_each(|task| task.stdin = Some(stdin.clone()));
         Ok(())
+    }
+
+    pub(crate) fn expect_live_input(&mut self) {
+        for task in &mut self.request.tasks {
+            task.env.insert(LIVE_INPUT_VARIABLE.to_owned(), "1".to_owned());
+        }
     }
 
     pub(crate) fn submit(&self, cluster: &Cluster) -> Result<JobCreated> {

@@ -44,25 +44,31 @@ pub struct SetArguments {
     /// Name: letters, digits, `_`, `.` and `-`
     name: String,
     /// Take all workers
-    #[arg(long, conflicts_with_all = ["workers", "labels"])]
+    #[arg(long, conflicts_with_all = ["workers", "labels"], help_heading = "Workers")]
     all: bool,
     /// Take the workers with these names
-    #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with = "labels")]
+    #[arg(
+        long,
+        value_name = "NAME,...",
+        value_delimiter = ',',
+        conflicts_with = "labels",
+        help_heading = "Workers"
+    )]
     workers: Vec<String>,
     /// Take the workers that have all of these labels; may be repeated for further workers
-    #[arg(long, value_name = "KEY=VALUE,...", value_parser = words::labels)]
+    #[arg(long, value_name = "KEY=VALUE,...", value_parser = words::labels, help_heading = "Workers")]
     labels: Vec<BTreeMap<String, String>>,
     /// Longest timeout of a task [default: 30d]
-    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
+    #[arg(long, value_parser = units::duration_ms, value_name = "TIME", help_heading = "Rules")]
     max_timeout: Option<u64>,
     /// Timeout of a task that has none [default: that of its tenant, up to the longest]
-    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
+    #[arg(long, value_parser = units::duration_ms, value_name = "TIME", help_heading = "Rules")]
     default_timeout: Option<u64>,
     /// Give it the tasks that name no partition
-    #[arg(long)]
+    #[arg(long, help_heading = "Rules")]
     default: bool,
     /// Let several nodes of a Slurm job run on the same worker
-    #[arg(long)]
+    #[arg(long, help_heading = "Rules")]
     shared_nodes: bool,
 }
 
