@@ -190,7 +190,7 @@ impl Contexts {
         self.current.as_ref().or(self.machine.as_ref().map(|(name, _)| name)).filter(|name| *name != LOCAL)
     }
 
-    /// Stores the token of a context. That of the machine stays out of the user's file, so it follows the operator's
+    /// Stores the token of a context. The machine's one stays out of the user's file, so it follows the operator's
     /// changes.
     pub fn set_token(&mut self, name: &str, context: Context, token: String) -> Result<(), CliError> {
         if context.of_machine.is_some() {
