@@ -165,12 +165,12 @@ fn task_inherits_no_descriptors_or_signal_handlers() {
 
 fn pid_namespace_hides_other_processes() {
     let rig = Rig::new();
-    let executed =
-        rig.run(script("echo $$; ls -d /proc/[0-9]* | wc -l; kill -KILL 1; kill -TERM 1; cat /proc/1/comm"));
+    let executed = rig
+        .run(script("echo $PPID; ls -d /proc/[0-9]* | wc -l; kill -KILL 1; kill -TERM 1; cat /proc/1/comm"));
     assert_eq!(executed.outcome, Outcome::Exited(0), "{}", text(&executed.stderr));
     let output = text(&executed.stdout);
     let lines: Vec<&str> = output.lines().collect();
-    assert_eq!(lines.first(), Some(&"2"), "the program is not the second process: {lines:?}");
+    assert_eq!(lines.first(), Some(&"1"), "its guard is not the first process: {lines:?}");
     assert!(lines[1].parse::<u32>().unwrap() <= 5, "other processes are seen: {lines:?}");
 }
 
