@@ -96,6 +96,11 @@ class Site:
         return [name for name, nodes in self.features.items() if node in nodes]
 
 
+def seen_by(pid: int, path: str) -> str:
+    """The way to an absolute path in the mount namespace of another process."""
+    return f"/proc/{pid}/root{path}"
+
+
 def wait_until(subject: str, is_true: Callable[[], object], seconds: float = 180) -> None:
     deadline = time.monotonic() + seconds
     while not is_true():
@@ -167,14 +172,14 @@ class Hosts:
 
     def _first_process(self) -> int:
         pid = int((self.directory / "pid").read_text())
-        if not self.directory.samefile(f"/proc/{pid}/root{INSIDE}"):
+        if not self.directory.samefile(seen_by(pid, INSIDE)):
             raise FileNotFoundError(f"the lab in {self.directory} is down")
         return pid
 
     def command(self, user: str, host: str, *words: str) -> list[str]:
         """A command line that runs `words` on a host. A user has the variables and the directory of a new login."""
         holder = (self.directory / "hosts" / host / "pid").read_text().strip()
-        spaces = f"/proc/{self._first_process()}/root/proc/{holder}/ns"
+        spaces = seen_by(self._first_process(), f"/proc/{holder}/ns")
         line = [
             "nsenter",
             f"--mount={spaces}/mnt",
