@@ -56,18 +56,24 @@ fn log_records_cluster_changes_of_disconnected_clients() {
         listed.lines().filter(|name| name.starts_with("gone-")).count()
     };
     assert_eq!(made(), 0);
-    // When: a client creates tenants, and never waits for an answer.
-    for number in 0..20 {
-        let body = format!("{{\"name\": \"gone-{number}\"}}");
-        let length = body.len();
-        let head = "Host: localhost\r\nContent-Type: application/json";
-        let request =
-            format!("POST /v1/tenants HTTP/1.1\r\n{head}\r\nContent-Length: {length}\r\n\r\n{body}");
-        let mut stream = UnixStream::connect(home.data().join("grey.sock")).unwrap();
-        stream.write_all(request.as_bytes()).unwrap();
-    }
+    // When: a client creates tenants, and never reads an answer. The server may drop a request whose client has left at
+    // once, so each stays a little longer.
+    let mut number = 0;
+    wait_until("some of them are made", || {
+        for _ in 0..20 {
+            let body = format!("{{\"name\": \"gone-{number}\"}}");
+            let length = body.len();
+            let head = "Host: localhost\r\nContent-Type: application/json";
+            let request =
+                format!("POST /v1/tenants HTTP/1.1\r\n{head}\r\nContent-Length: {length}\r\n\r\n{body}");
+            let mut stream = UnixStream::connect(home.data().join("grey.sock")).unwrap();
+            stream.write_all(request.as_bytes()).unwrap();
+            std::thread::sleep(std::time::Duration::from_micros(100 * number));
+            number += 1;
+        }
+        made() > 0
+    });
     // Then: the log has a line for each created tenant.
-    wait_until("some of them are made", || made() > 0);
     wait_until("each is told of", || home.log().matches("cluster change requested").count() >= made());
 }
 
