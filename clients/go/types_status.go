@@ -209,7 +209,7 @@ type TaskStatus struct {
 	FilledCommand []string `json:"filled_command"`
 	// Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
 	Index *uint32 `json:"index"`
-	// Its item in its array, as in `GREY_ITEM`,.
+	// Its item in its array, as in `GREY_ITEM`.
 	Item string `json:"item"`
 	// The files and streams of a cancelled task with `keep_on_cancel`. They are no result: they have no proof, and
 	// neither later tasks nor the cache get them.
@@ -224,6 +224,8 @@ type TaskStatus struct {
 	Result *TaskResult `json:"result"`
 	// The time since the start of its running attempt, in milliseconds.
 	RunningMS uint64 `json:"running_ms"`
+	// Whether the task is cancelled, and its processes may still run.
+	Stopping bool `json:"stopping"`
 	// The longest time for which its running attempt goes on without contact, in milliseconds; absent while that is
 	// the lease of 3 s. Lists of tasks do not have it.
 	ToleranceMS *uint64 `json:"tolerance_ms"`

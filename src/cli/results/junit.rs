@@ -224,6 +224,7 @@ mod tests {
                 result: None,
                 kept: None,
                 awaits_files: false,
+                stopping: false,
                 verification: None,
                 resources: None,
                 running_ms: None,

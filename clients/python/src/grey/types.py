@@ -2590,7 +2590,7 @@ class TaskStatus(_TaskStatus, total=False):
     filled_command: list[str] | None
     # Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
     index: int | None
-    # Its item in its array, as in `GREY_ITEM`,.
+    # Its item in its array, as in `GREY_ITEM`.
     item: str | None
     kept: TaskResult | None
     # The name of the node that holds the attempt.
@@ -2601,6 +2601,8 @@ class TaskStatus(_TaskStatus, total=False):
     result: TaskResult | None
     # The time since the start of its running attempt, in milliseconds.
     running_ms: int | None
+    # Whether the task is cancelled, and its processes may still run.
+    stopping: bool
     # The longest time for which its running attempt goes on without contact, in milliseconds; absent while that is
     # the lease of 3 s. Lists of tasks do not have it.
     tolerance_ms: int | None
@@ -3228,11 +3230,16 @@ class VerifyTasksRequest(_VerifyTasksRequest, total=False):
     workers: int
 
 
-class WaitingTasks(TypedDict):
-    """The tasks of a job that have neither started nor ended."""
-
-    # Ranges such as `t9..t12`, lowest first.
+class _WaitingTasks(TypedDict):
+    # Those that have neither started nor ended, as ranges such as `t9..t12`, lowest first.
     tasks: list[TasksText]
+
+
+class WaitingTasks(_WaitingTasks, total=False):
+    """The tasks of a job that wait to start or to stop."""
+
+    # The cancelled ones whose processes may still run, in the same form.
+    stopping: list[TasksText]
 
 
 class WebPage(TypedDict):

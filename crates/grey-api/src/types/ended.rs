@@ -66,10 +66,14 @@ pub struct SmallContent {
     pub files: BTreeMap<String, String>,
 }
 
-/// The tasks of a job that have neither started nor ended.
+/// The tasks of a job that wait to start or to stop.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct WaitingTasks {
-    /// Ranges such as `t9..t12`, lowest first.
+    /// Those that have neither started nor ended, as ranges such as `t9..t12`, lowest first.
     #[schema(value_type = Vec<TasksText>)]
     pub tasks: Vec<String>,
+    /// The cancelled ones whose processes may still run, in the same form.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<TasksText>)]
+    pub stopping: Vec<String>,
 }

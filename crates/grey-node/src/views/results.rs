@@ -182,6 +182,7 @@ pub(crate) fn status_and_attempt(
         result,
         kept: kept.and_then(|kept| task_result(node, facts.task, facts.job, &kept)).map(Box::new),
         awaits_files: awaits_files(facts),
+        stopping: facts.is_stopping(),
         verification: None,
         resources: None,
         running_ms: None,

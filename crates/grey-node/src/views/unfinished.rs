@@ -61,21 +61,30 @@ pub(crate) fn unfinished(
     (found, next)
 }
 
-/// The pending and assigned tasks of a live job, ascending.
-pub(crate) fn waiting_ranges(state: &State, job: JobId) -> Option<Vec<TaskRange>> {
+/// The pending and assigned tasks of a live job, and the cancelled ones that have not stopped.
+pub(crate) fn waiting_ranges(state: &State, job: JobId) -> Option<[Vec<TaskRange>; 2]> {
     let tasks = state.jobs().get(&job)?.info.tasks;
-    let live = state.live().range(tasks.first..tasks.end());
-    let live = live.filter(|(_, live)| matches!(name(&live.phase), Some("pending" | "assigned")));
-    let mut ranges: Vec<TaskRange> = live.map(|(task, _)| TaskRange::single(*task)).collect();
+    let (mut ranges, mut stopping) = (Vec::new(), Vec::new());
+    for (task, live) in state.live().range(tasks.first..tasks.end()) {
+        match name(&live.phase) {
+            Some("running") => {}
+            Some(_) => ranges.push(TaskRange::single(*task)),
+            None => stopping.push(TaskRange::single(*task)),
+        }
+    }
     ranges
         .extend(state.groups().range(tasks.first..tasks.end()).flat_map(|(_, group)| group.pending.ranges()));
     let gated = state.gates().get(&job).into_iter().flat_map(|gate| [&gate.waiting, &gate.unresolved]);
     ranges.extend(gated.flat_map(|set| set.within(tasks)));
+    Some([ranges, stopping].map(joined))
+}
+
+fn joined(mut ranges: Vec<TaskRange>) -> Vec<TaskRange> {
     ranges.sort_by_key(|range| range.first);
     ranges.dedup_by(|next, before| {
         let follows = before.end() == next.first;
         before.count += if follows { next.count } else { 0 };
         follows
     });
-    Some(ranges)
+    ranges
 }

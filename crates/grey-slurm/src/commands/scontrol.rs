@@ -85,7 +85,11 @@ fn show(entity: &str, name: Option<&str>, given: &Parsed, connect: Connect) -> R
         }
         "config" | "conf" => return Ok(configuration()),
         "job" | "jobid" => {
-            let selection = Selection { needs_plans: true, ..name.map(Selection::of_id).unwrap_or_default() };
+            let selection = Selection {
+                needs_plans: true,
+                shows_completing: true,
+                ..name.map(Selection::of_id).unwrap_or_default()
+            };
             let cluster = connect()?;
             // Clients split a single line at its spaces, and expect a key in each part.
             let space = if given.has("oneliner") { "_" } else { " " };

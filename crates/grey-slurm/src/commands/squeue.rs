@@ -158,6 +158,7 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     if given.has("start") {
         selection.states.get_or_insert(vec![State::Pending]);
     }
+    selection.shows_completing = true;
     selection.needs_plans =
         given.has("json") || table.columns.iter().any(|column| PLANNED.contains(&column.field.1));
     if selection.states.iter().flatten().any(|state| state.has_ended()) {

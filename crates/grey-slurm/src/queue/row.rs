@@ -26,6 +26,8 @@ pub(crate) struct Row {
     /// The positions of its elements, ascending.
     pub(crate) positions: Vec<u32>,
     pub(crate) state: State,
+    /// Whether processes may still run, although the state is final.
+    pub(super) is_stopping: bool,
     /// The exit status, and the signal that ended the script.
     pub(crate) exit: (u8, u8),
     pub(crate) started_at_ms: Option<u64>,
@@ -45,6 +47,7 @@ impl Row {
             job: job.clone(),
             positions,
             state: State::Pending,
+            is_stopping: false,
             exit: (0, 0),
             started_at_ms: None,
             elapsed_ms: 0,
@@ -60,7 +63,8 @@ impl Row {
     pub(super) fn of(job: &Rc<Job>, position: u32, tasks: &[TaskStatus]) -> Row {
         let state = tasks.iter().map(State::of).max().unwrap_or(State::Pending);
         let because = tasks.iter().find_map(|task| task.reason.clone());
-        let mut row = Row { state, because, ..Row::waiting(job, vec![position]) };
+        let is_stopping = tasks.iter().any(|task| task.stopping);
+        let mut row = Row { state, is_stopping, because, ..Row::waiting(job, vec![position]) };
         if state == State::Running {
             row.elapsed_ms = tasks.iter().filter_map(|task| task.running_ms).max().unwrap_or(0);
             row.started_at_ms = Some(now_ms().saturating_sub(row.elapsed_ms));
@@ -213,7 +217,7 @@ impl Row {
             State::Timeout => "TimeLimit",
             State::NodeFail => "NodeDown",
             State::OutOfMemory => "OutOfMemory",
-            State::Running | State::Completed | State::Cancelled => "None",
+            State::Running | State::Completing | State::Completed | State::Cancelled => "None",
         }
     }
 

@@ -47,6 +47,8 @@ pub(crate) struct Selection {
     pub(crate) span: Span,
     /// Whether the rows show more than the labels of a job have.
     pub(crate) needs_plans: bool,
+    /// Whether a job is `COMPLETING` until its processes have stopped. Accounting shows its final state at once.
+    pub(crate) shows_completing: bool,
 }
 
 /// A job, and the positions of its selected elements unless all are.
@@ -125,7 +127,8 @@ impl Selection {
         let jobs =
             calls::list_jobs().limit(PAGE).label(label.as_str()).name(only(&self.names)).read_as::<Page>();
         let jobs = &match self.span {
-            Span::Live => jobs.state("active"),
+            // The state `active` would leave out a cancelled job whose processes still run.
+            Span::Live => jobs.since_ms(u64::MAX),
             Span::Since(since_ms) => jobs.since_ms(since_ms),
         };
         let selected =
@@ -174,6 +177,9 @@ impl Selection {
             .map(|selected| self.rows_of(cluster, selected))
             .buffered(CONCURRENT_REQUESTS);
         rows.extend(cluster.block_on(read.try_concat())?);
+        for row in rows.iter_mut().filter(|row| self.shows_completing && row.is_stopping) {
+            row.state = State::Completing;
+        }
         rows.retain(|row| self.span != Span::Live || !row.state.has_ended());
         rows.retain(|row| self.states.as_ref().is_none_or(|states| states.contains(&row.state)));
         let nodes = BTreeSet::from_iter(&self.nodes);
@@ -195,25 +201,25 @@ impl Selection {
             read_rows(cluster, &job, 0..1, None).await?;
         }
         // Tasks move from waiting to running, so this order misses none.
-        let WaitingTasks { tasks } = cluster.client.call(calls::get_waiting_tasks(&job.status.id)).await?;
-        let ranges = tasks.iter().filter_map(|range| range.split_once(".."));
-        let tasks = ranges.flat_map(|(first, last)| number(first)..=number(last));
+        let WaitingTasks { tasks, stopping } =
+            cluster.client.call(calls::get_waiting_tasks(&job.status.id)).await?;
         let is_selected =
             |position: &u32| positions.as_ref().is_none_or(|positions| positions.contains(position));
-        let first_nodes =
-            tasks.filter_map(|task| Some(job.position_of(task)).filter(|at| job.task_at(*at) == task));
+        let first_nodes = numbers(&tasks)
+            .filter_map(|task| Some(job.position_of(task)).filter(|at| job.task_at(*at) == task));
         let mut waiting: BTreeSet<u32> = first_nodes.filter(is_selected).collect();
         let mut rows = Vec::new();
-        if self.span == Span::Live {
+        let mut others: Vec<u32> = if self.span == Span::Live {
             rows = read_rows(cluster, &job, 0..job.elements(), Some("running")).await?;
             rows.retain(|row| row.positions.iter().all(is_selected));
+            numbers(&stopping).map(|task| job.position_of(task)).filter(is_selected).collect()
         } else {
-            let others: Vec<u32> =
-                (0..job.elements()).filter(|at| is_selected(at) && !waiting.contains(at)).collect();
-            for run in others.chunk_by(|one, next| one + 1 == *next) {
-                let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
-                rows.extend(read_rows(cluster, &job, *first..last + 1, None).await?);
-            }
+            (0..job.elements()).filter(|at| is_selected(at) && !waiting.contains(at)).collect()
+        };
+        others.dedup();
+        for run in others.chunk_by(|one, next| one + 1 == *next) {
+            let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
+            rows.extend(read_rows(cluster, &job, *first..last + 1, None).await?);
         }
         for position in rows.iter().flat_map(|row| &row.positions) {
             waiting.remove(position);
@@ -221,6 +227,14 @@ impl Selection {
         rows.extend((!waiting.is_empty()).then(|| Row::waiting(&job, waiting.into_iter().collect())));
         Ok(rows)
     }
+}
+
+/// The tasks of ranges such as `t9..t12`.
+fn numbers(ranges: &[String]) -> impl Iterator<Item = u64> {
+    ranges
+        .iter()
+        .filter_map(|range| range.split_once(".."))
+        .flat_map(|(first, last)| number(first)..=number(last))
 }
 
 /// The value of a filter that has exactly 1, which the server can apply.

@@ -8,6 +8,7 @@ use crate::error::{Result, refuse};
 pub(crate) enum State {
     Pending,
     Running,
+    Completing,
     Completed,
     Cancelled,
     Failed,
@@ -17,13 +18,14 @@ pub(crate) enum State {
 }
 
 /// States that filters may name, and that no job of Grey has.
-const OTHER_STATES: &str = "CG COMPLETING CF CONFIGURING S SUSPENDED ST STOPPED PR PREEMPTED BF BOOT_FAIL DL DEADLINE \
+const OTHER_STATES: &str = "CF CONFIGURING S SUSPENDED ST STOPPED PR PREEMPTED BF BOOT_FAIL DL DEADLINE \
     RQ REQUEUED RH REQUEUE_HOLD RF REQUEUE_FED RS RESIZING RV REVOKED SE SPECIAL_EXIT SI SIGNALING SO STAGE_OUT";
 
 impl State {
-    const ALL: [State; 8] = [
+    const ALL: [State; 9] = [
         State::Pending,
         State::Running,
+        State::Completing,
         State::Completed,
         State::Cancelled,
         State::Failed,
@@ -37,6 +39,7 @@ impl State {
         match self {
             State::Pending => ("PD", "PENDING"),
             State::Running => ("R", "RUNNING"),
+            State::Completing => ("CG", "COMPLETING"),
             State::Completed => ("CD", "COMPLETED"),
             State::Cancelled => ("CA", "CANCELLED"),
             State::Failed => ("F", "FAILED"),
@@ -47,7 +50,7 @@ impl State {
     }
 
     pub(crate) fn has_ended(self) -> bool {
-        self > State::Running
+        self > State::Completing
     }
 
     /// The states that a filter names; `None` if it names none.

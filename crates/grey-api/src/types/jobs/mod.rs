@@ -573,7 +573,7 @@ pub struct TaskStatus {
     /// Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<u32>,
-    /// Its item in its array, as in `GREY_ITEM`,.
+    /// Its item in its array, as in `GREY_ITEM`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<String>,
     /// The tenant that owns the task.
@@ -611,6 +611,9 @@ pub struct TaskStatus {
     /// Whether `kept` is still to come, because the cancelled attempt has not stopped or its files are on their way.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub awaits_files: bool,
+    /// Whether the task is cancelled, and its processes may still run.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub stopping: bool,
     /// The verification of its result by re-execution, if there is one. Lists of tasks do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<TaskVerification>,

@@ -149,7 +149,8 @@ impl JobFilter {
         before: JobId,
         limit: usize,
     ) -> Result<(Vec<Found>, Option<JobId>), Problem> {
-        if self.state == Some("active") {
+        // No job has ended at a time that has no date.
+        if self.state == Some("active") || grey_proof::utc(self.since_ms).is_none() {
             return Ok((Vec::new(), None));
         }
         let (mut found, mut below, mut checked) = (Vec::new(), before, 0);

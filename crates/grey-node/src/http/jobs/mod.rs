@@ -120,9 +120,10 @@ pub(crate) async fn waiting(
         // This fails if the job is unknown.
         views::job(&node, id).await?;
     }
-    let tasks =
-        ranges.iter().flatten().map(|range| format!("{}..{}", range.first, TaskId(range.end().0 - 1)));
-    json(&WaitingTasks { tasks: tasks.collect() })
+    let [tasks, stopping] = ranges.unwrap_or_default().map(|ranges| {
+        ranges.iter().map(|range| format!("{}..{}", range.first, TaskId(range.end().0 - 1))).collect()
+    });
+    json(&WaitingTasks { tasks, stopping })
 }
 
 /// The request's `state` of tasks.
