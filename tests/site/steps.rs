@@ -106,3 +106,28 @@ fn srun_reads_its_options_as_slurm_does() {
     ];
     assert_eq!(locally(body), expected);
 }
+
+#[test]
+fn step_waits_for_the_memory_of_another_one() {
+    let body = r"
+        mkfifo begun; srun -O --mem=200 sh -c 'echo >begun; exec sleep 100' & read <begun
+        srun -O -I --mem=100 echo fits; fails -O -I --mem=101 true";
+    let home = Home::new();
+    let log = with_slurm_commands(&mut home.command_of(Path::new("bash"), &[]), &job("--mem=300", body));
+    assert!(log.starts_with("fits\nUnable to create step: Requested nodes are busy\n"), "{log}");
+}
+
+#[test]
+fn cancelled_job_is_completing_until_it_has_stopped() {
+    let script = r#"
+        mkfifo begun go
+        for options in '' -a7; do
+            id=$(sbatch --parsable $options --wrap 'trap "read _ <go; exit" TERM; echo >begun; while :; do sleep 0.05; done')
+            read <begun; scancel $id
+            squeue -h -o %T; sacct -nXP -o State -j $id
+            echo >go; while squeue -h | grep -q .; do sleep 0.05; done
+        done"#;
+    let home = Home::new();
+    let log = with_slurm_commands(&mut home.command_of(Path::new("bash"), &[]), script);
+    assert_eq!(log, "COMPLETING\nCANCELLED\n".repeat(2));
+}

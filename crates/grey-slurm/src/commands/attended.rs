@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::LocalBoxFuture;
 use grey_api::{Client, JobCreated, StreamName, TaskStatus, calls};
-use grey_sbatch::JobOptions;
+use grey_sbatch::{JobOptions, values};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -85,6 +85,11 @@ impl Attended<'_> {
         let reads_input = !has_terminal && options.text("input").is_none_or(is_stream);
         let input = if reads_input { standard_input()? } else { Some(Vec::new()) };
         let is_live = input.is_none();
+        if *tool == "salloc" && input.as_ref().is_some_and(|input| !input.is_empty()) {
+            note(
+                "salloc: warning: the command gets all of standard input; in a `while read` loop, add </dev/null",
+            );
+        }
         match input {
             None => submission.expect_live_input(),
             Some(input) if input.is_empty() => {}
@@ -106,6 +111,7 @@ impl Attended<'_> {
                 tokio::select! {
                     copied = copy_output(cluster, &job) => copied,
                     Err(error) = self.pass_input(&job), if is_live => Err(error),
+                    Err(error) = self.pass_signals(id), if *tool == "srun" => Err(error),
                 }
             };
             tokio::select! {
@@ -138,6 +144,25 @@ impl Attended<'_> {
             note(&format!("{tool}: error: write large output to a file, as with srun -o FILE"));
         }
         Ok(row.exit.0.max(1))
+    }
+
+    /// Passes `SIGUSR1` and `SIGUSR2` on to the tasks.
+    async fn pass_signals(&self, id: u64) -> Result<()> {
+        let watch = |kind| signal(kind).map_err(io("handle", "signals"));
+        let (mut first, mut second) =
+            (watch(SignalKind::user_defined1())?, watch(SignalKind::user_defined2())?);
+        loop {
+            let name = tokio::select! {
+                _ = first.recv() => "USR1",
+                _ = second.recv() => "USR2",
+            };
+            // The numbers are those of the workers, which may differ from this system's.
+            if let Some(number) = values::signal(name)
+                && let Err(error) = super::scancel::send_signal(self.cluster, id, number, "").await
+            {
+                note(&format!("{}: warning: {error}", self.tool));
+            }
+        }
     }
 
     /// A failure does not stop the job, because most programs never read their input.

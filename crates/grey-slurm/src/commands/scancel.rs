@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, Connect};
 use crate::error::{Result, refuse};
 use crate::inside::{ROSTER_VARIABLE, RUNNER_DIRECTORY, Receivers, Roster};
 use crate::queue::{CONCURRENT_REQUESTS, Row, Selection, State};
-use crate::text::note;
+use crate::text::{note, variable};
 
 pub(super) const OPTIONS: &str = "u,users/user= me n,names/name/jobname= A,accounts/account= p,partitions/partition= \
     t,states/state= w,nodelist= s,signal= b,batch f,full Q,quiet ctld H,hurry";
@@ -42,6 +42,14 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
         && roster.has_id(id)
     {
         return roster.signal(signal, receivers).map(|()| 0);
+    }
+    if let Some(own) = variable("SLURM_JOB_ID").filter(|own| ids.contains(own))
+        && variable("SLURM_ARRAY_JOB_ID").as_ref() == Some(&own)
+    {
+        let index = variable("SLURM_ARRAY_TASK_ID").unwrap_or_default();
+        note(&format!(
+            "scancel: note: {own} is the id of the whole array; {own}_{index} names only this element"
+        ));
     }
     let cluster = connect()?;
     let mut selection = Selection::of(given, ids, &cluster)?;
@@ -94,7 +102,7 @@ fn all(cluster: &Cluster, requests: impl Iterator<Item = impl Future<Output = Re
 }
 
 /// Runs `scancel` inside of a job, where it reaches the runners.
-async fn send_signal(cluster: &Cluster, id: u64, signal: u8, flag: &str) -> Result<()> {
+pub(super) async fn send_signal(cluster: &Cluster, id: u64, signal: u8, flag: &str) -> Result<()> {
     let line = format!(
         "cd \"$TMPDIR/{RUNNER_DIRECTORY}\" && {ROSTER_VARIABLE}=roster exec ./scancel -s {signal} {flag} {id}"
     );

@@ -1,4 +1,6 @@
-//! The processors and cards of a job, which its steps share. A step waits until it fits.
+//! The CPUs, GPUs and memory of a job, which its steps share. A step waits until it fits.
+
+use std::collections::BTreeSet;
 
 use grey_sbatch::Gpus;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -39,6 +41,10 @@ pub(super) struct Wishes {
     pub(super) plane: Option<usize>,
     /// The time after which the step gives up waiting for room.
     pub(super) patience_seconds: Option<u32>,
+    /// The memory that it reserves on each node.
+    pub(super) memory_mib: u64,
+    /// Whether it reserves all GPUs of its nodes if it names none.
+    pub(super) is_exclusive: bool,
 }
 
 /// The room of 1 task.
@@ -48,9 +54,16 @@ pub(super) struct Slot {
     pub(super) cards: Option<Vec<u32>>,
 }
 
-/// The free processors and cards of each node.
+/// The part of a node that no step has reserved.
 #[derive(Clone)]
-pub(super) struct Allocation(Vec<(u32, Vec<u32>)>);
+struct Free {
+    cpus: u32,
+    cards: Vec<u32>,
+    memory_mib: u64,
+}
+
+#[derive(Clone)]
+pub(super) struct Allocation(Vec<Free>);
 
 /// Shares tasks among nodes with some room: 1 for each, and then up to the next multiple of `plane` in turn.
 fn deal(nodes: &[(usize, usize)], tasks: usize, plane: usize) -> Vec<usize> {
@@ -64,8 +77,9 @@ fn deal(nodes: &[(usize, usize)], tasks: usize, plane: usize) -> Vec<usize> {
 
 impl Allocation {
     /// For nodes with these numbers of CPUs.
-    pub(super) fn of(cpus: impl Iterator<Item = u32>, gpus: u32) -> Allocation {
-        Allocation(cpus.map(|cpus| (cpus, (0..gpus).collect())).collect())
+    pub(super) fn of(cpus: impl Iterator<Item = u32>, gpus: u32, memory_mib: Option<u64>) -> Allocation {
+        let memory_mib = memory_mib.unwrap_or(u64::MAX);
+        Allocation(cpus.map(|cpus| Free { cpus, cards: (0..gpus).collect(), memory_mib }).collect())
     }
 
     /// Takes room for all tasks of a step, in the order of their ranks, or takes nothing.
@@ -78,7 +92,9 @@ impl Allocation {
             Some(Gpus::PerTask(count)) => (0, count as usize),
         };
         let room = |node: &usize| {
-            let (cpus, cards) = self.0.get(*node).filter(|(_, cards)| cards.len() >= shared_cards)?;
+            let fits =
+                |free: &&Free| free.cards.len() >= shared_cards && free.memory_mib >= step.wishes.memory_mib;
+            let Free { cpus, cards, .. } = self.0.get(*node).filter(fits)?;
             let tasks = cards
                 .len()
                 .checked_div(own_cards)
@@ -100,7 +116,8 @@ impl Allocation {
         }
         let mut slots = Vec::new();
         for tasks in chosen.chunk_by(usize::eq) {
-            let (cpus, cards) = self.0.get_mut(*tasks.first()?)?;
+            let Free { cpus, cards, memory_mib } = self.0.get_mut(*tasks.first()?)?;
+            *memory_mib -= step.wishes.memory_mib;
             let shared: Vec<u32> = cards.drain(..shared_cards).collect();
             for (local, node) in tasks.iter().enumerate() {
                 *cpus -= step.cpus_per_task;
@@ -114,8 +131,12 @@ impl Allocation {
     }
 
     pub(super) fn give_back(&mut self, step: &StepSize, slots: &[Slot]) {
+        let mut seen = BTreeSet::new();
         for slot in slots {
-            let Some((cpus, cards)) = self.0.get_mut(slot.node) else { continue };
+            let Some(Free { cpus, cards, memory_mib }) = self.0.get_mut(slot.node) else { continue };
+            if seen.insert(slot.node) {
+                *memory_mib += step.wishes.memory_mib;
+            }
             *cpus += step.cpus_per_task;
             cards.extend(slot.cards.iter().flatten());
             cards.sort_unstable();
@@ -139,7 +160,7 @@ mod tests {
 
     #[test]
     fn steps_get_blocks_of_tasks_and_their_own_cards_until_the_job_is_full() {
-        let mut free = Allocation::of([4, 4].into_iter(), 2);
+        let mut free = Allocation::of([4, 4].into_iter(), 2, None);
         let step = |tasks| StepSize {
             tasks,
             cpus_per_task: 1,

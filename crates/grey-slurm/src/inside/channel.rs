@@ -80,6 +80,8 @@ pub(super) struct Services {
     /// Whether it has a terminal, whose frames replace its input and output.
     pub(super) has_terminal: bool,
     pub(super) limits: Limits,
+    /// Whether its `srun` is in the process group of the script or of a task, and so passes their signals on.
+    pub(super) has_relay: bool,
 }
 
 /// The workers of a job may differ in version, so new variants and fields come last.

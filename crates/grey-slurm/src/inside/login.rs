@@ -49,6 +49,8 @@ fn of_login(job: &Variables) -> Result<Variables> {
     let mut command = Command::new(shell);
     command.env_clear().env("SHELL", shell).envs(variable("PATH").map(|path| ("PATH", path)));
     command.envs(["HOME", "USER", "LOGNAME"].into_iter().filter_map(|name| Some((name, of_account(name)?))));
+    // Slurm logs in through `su`, whose PAM modules set it.
+    command.envs(of_account("USER").map(|user| ("MAIL", format!("/var/mail/{user}"))));
     if let Some(home) = of_account("HOME").filter(|home| Path::new(home).join(".").is_dir()) {
         command.current_dir(home);
     }

@@ -6,13 +6,13 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use grey_sbatch::Shape;
+use grey_sbatch::{Gpus, Shape};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 
 use super::allocation::{Allocation, StepSize};
 use super::channel::{Channel, Launch, Message, Receivers, Roster};
 use super::rank::Rank;
-use super::signals::{KILL, TERM};
+use super::signals::{KILL, RELAYED, TERM};
 use super::task;
 use super::variables::{Variables, move_to_node};
 use crate::error::{Result, io, refuse};
@@ -39,10 +39,15 @@ pub(super) struct Node {
     changed: Condvar,
 }
 
+struct RunningTask {
+    step: u32,
+    group: Pid,
+    has_relay: bool,
+}
+
 struct State {
     script: Option<Pid>,
-    /// The step and the process group of each task.
-    tasks: Vec<(u32, Pid)>,
+    tasks: Vec<RunningTask>,
     /// The tasks with PMI, by step and rank.
     ranks: BTreeMap<(u32, usize), Arc<Rank>>,
     is_stopping: bool,
@@ -54,7 +59,8 @@ struct State {
 impl Node {
     pub(super) fn new(key: String, variables: Variables, files: Streams, plan: &JobPlan) -> Node {
         let shape = plan.shape;
-        let whole = Allocation::of((0..shape.nodes).map(|node| plan.cpus_on(node)), shape.gpus);
+        let whole =
+            Allocation::of((0..shape.nodes).map(|node| plan.cpus_on(node)), shape.gpus, shape.memory_mib);
         let (ranks, joined, free) = (BTreeMap::new(), BTreeMap::new(), whole.clone());
         let state = Mutex::new(State {
             script: None,
@@ -135,8 +141,12 @@ impl Node {
         if state.is_stopping && matches!(receivers, Receivers::Step(_)) {
             return;
         }
+        // Many programs save their work at the first signal, and quit at the second one.
+        let is_relayed = receivers == Receivers::All && !state.is_stopping && RELAYED.contains(&signal);
         // Each of the processes may just have ended.
-        for (step, group) in &state.tasks {
+        for RunningTask { step, group, .. } in
+            state.tasks.iter().filter(|task| !(is_relayed && task.has_relay))
+        {
             if [Receivers::All, Receivers::Steps, Receivers::Step(*step)].contains(&receivers) {
                 let _ = kill_process_group(*group, signal);
             }
@@ -189,9 +199,13 @@ impl Node {
                 self.state().joined.insert(rank, address);
                 self.changed.notify_all();
                 hold(&mut channel, &Message::Roster(self.roster.wait().clone()));
+                // The other runners outlive this one, unless they are killed.
+                if !self.is_stopping() {
+                    self.log(&format!("error: Node failure on {}", self.roster.wait().name(rank)));
+                }
                 Ok(())
             }
-            Message::Reserve(step) => self.reserve(&step, &mut channel),
+            Message::Reserve(step) => self.reserve(step, &mut channel),
             Message::Launch(mut launch) => match self.launch(&mut launch) {
                 Ok((child, rank)) => {
                     let is_served = rank.is_some() || launch.services.has_terminal;
@@ -200,7 +214,7 @@ impl Node {
                     let group = Pid::from_child(&child);
                     task::attend(child, rank.as_deref(), channel, || {
                         let mut state = self.state();
-                        state.tasks.retain(|(_, other)| *other != group);
+                        state.tasks.retain(|task| task.group != group);
                         launch.services.rank.and_then(|rank| state.ranks.remove(&(launch.step, rank)));
                     });
                     return Ok(());
@@ -227,10 +241,19 @@ impl Node {
         done.or_else(|error| channel.outgoing.send(&Message::Refused(error.to_string())))
     }
 
-    fn reserve(&self, step: &StepSize, channel: &mut Channel) -> Result<()> {
+    fn reserve(&self, mut step: StepSize, channel: &mut Channel) -> Result<()> {
+        if step.wishes.is_exclusive && self.shape.gpus > 0 && !self.has_unasked_gpus {
+            step.gpus.get_or_insert(Gpus::PerNode(self.shape.gpus));
+        }
+        let step = &step;
         let Some(alone) = self.whole.clone().take(step) else {
             let (Shape { nodes, gpus, .. }, tasks) = (self.shape, step.tasks);
             let cpus = self.variables.get("SLURM_JOB_CPUS_PER_NODE").map_or("", String::as_str);
+            if let Some(own) = self.shape.memory_mib.filter(|own| *own < step.wishes.memory_mib) {
+                return refuse(format!(
+                    "Unable to create step: Memory required by task is not available; --mem is above the job's {own} MiB"
+                ));
+            }
             return refuse(format!(
                 "Unable to create step: {TOO_LARGE}; the step has {tasks} task(s), and the job has {nodes} node(s) with {cpus} CPU(s) and {gpus} GPU(s) each"
             ));
@@ -312,7 +335,11 @@ impl Node {
             Some(rank) => rank.bequeath(spawn).map_err(io("pass on", "the socket of PMI"))?,
             None => spawn(),
         }?;
-        state.tasks.push((*step, Pid::from_child(&child)));
+        state.tasks.push(RunningTask {
+            step: *step,
+            group: Pid::from_child(&child),
+            has_relay: services.has_relay,
+        });
         state.ranks.extend(services.rank.map(|number| (*step, number)).zip(rank.clone()));
         Ok((child, rank))
     }

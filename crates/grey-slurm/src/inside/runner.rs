@@ -91,7 +91,12 @@ fn run(plan: JobPlan) -> Result<ExitStatus> {
     // A task of another job may have submitted this one.
     variables.retain(|name, _| !is_of_rank(name));
     variables.insert(ROSTER_VARIABLE.to_owned(), roster_file.display().to_string());
-    variables.entry("PATH".to_owned()).and_modify(|path| *path = format!("{}:{path}", directory.display()));
+    variables.entry("PATH".to_owned()).and_modify(|path| {
+        // A job that submits its successor passes on the directory of its own commands.
+        let kept: Vec<&str> =
+            path.split(':').filter(|entry| !entry.ends_with(&format!("/tmp/{RUNNER_DIRECTORY}"))).collect();
+        *path = format!("{}:{}", directory.display(), kept.join(":"));
+    });
     let files =
         if rank == 0 { task::files(&plan.streams, &plan.workdir, &variables) } else { Streams::default() };
     let node =

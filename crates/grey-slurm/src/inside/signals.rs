@@ -10,6 +10,8 @@ use crate::error::{Result, io};
 /// The numbers of signals on Linux, where jobs run.
 pub(super) const KILL: u8 = 9;
 pub(super) const TERM: u8 = 15;
+/// The signals that `srun` passes on to its tasks.
+pub(super) const RELAYED: [Signal; 5] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::USR1, Signal::USR2];
 
 /// Calls `handle` for each of these signals that arrives from now on.
 pub(super) fn watch(signals: &[Signal], handle: impl Fn(Signal) + Send + 'static) -> Result<()> {

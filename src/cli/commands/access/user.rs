@@ -145,6 +145,9 @@ pub fn user(command: &UserCommand, target: &Target, output: &Output) -> Result<u
                 let done = client.call(calls::unmap_user(&request)).await?;
                 output.result(&done, || format!("unmapped; {} job(s) cancelled\n", done.cancelled_jobs))?;
                 output.note("tokens stay valid without the user; `grey token revoke` ends one");
+                if !client.call(calls::list_users()).await?.required {
+                    output.note(NOT_REQUIRED);
+                }
             }
             UserCommand::Require { setting } => {
                 let done =

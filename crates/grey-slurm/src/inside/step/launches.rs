@@ -140,6 +140,8 @@ impl Step<'_> {
             .to_string();
         let (common, cpus, limits) =
             (self.common_variables(layout), self.cpus_of_job(), Limits::of(self.options)?);
+        let has_relay =
+            variable("SLURM_TASK_PID") == Some(rustix::process::getpgrp().as_raw_nonzero().to_string());
         let launch = |(rank, slot): (usize, &Slot)| {
             let (mut variables, position, tasks) =
                 (common.clone(), layout.position(slot), layout.slots.len());
@@ -167,6 +169,7 @@ impl Step<'_> {
                     rank: has_pmi.then_some(rank),
                     has_terminal: self.terminal.is_some() && rank == 0,
                     limits: limits.clone(),
+                    has_relay,
                 },
             }
         };

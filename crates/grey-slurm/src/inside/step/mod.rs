@@ -14,7 +14,6 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use grey_sbatch::JobOptions;
 use launches::Layout;
 use progress::Progress;
-use rustix::process::Signal;
 pub(crate) use settings::{MPI_TYPES, Settings, patience_seconds};
 use streams::{Event, Input, broadcast_input, gather};
 
@@ -146,8 +145,8 @@ impl Step<'_> {
 
     /// Runs the step, and returns the highest exit status of its tasks.
     pub(crate) fn run(&self) -> Result<u8> {
-        if self.options.has("gpu-bind") {
-            self.remark("Grey ignores --gpu-bind; --gpus-per-task gives each task its own GPUs");
+        for name in ["gpu-bind", "gres-flags"].iter().filter(|name| self.options.has(name)) {
+            self.remark(&format!("Grey ignores --{name}; --gpus-per-task gives each task its own GPUs"));
         }
         if self.options.has("constraint") && self.roster.nodes.len() > 1 {
             self.remark("a step ignores --constraint, and may use any node of its job; choose with -w or -x");
@@ -176,7 +175,7 @@ impl Step<'_> {
             return Ok(NOT_STARTED);
         }
         let (roster, tasks) = (self.roster.clone(), Receivers::Step(layout.step));
-        signals::watch(&[Signal::TERM, Signal::INT, Signal::HUP, Signal::USR1, Signal::USR2], move |got| {
+        signals::watch(&signals::RELAYED, move |got| {
             drop(roster.signal(got.as_raw().try_into().unwrap_or(TERM), tasks));
         })?;
         std::thread::scope(|scope| {

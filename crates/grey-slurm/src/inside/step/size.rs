@@ -85,13 +85,6 @@ impl Step<'_> {
 
     pub(super) fn size(&self) -> Result<StepSize> {
         let (options, (mut candidates, mut required)) = (self.options, self.nodes()?);
-        if let (Some(Memory::PerNode(asked)), Some(own @ 1..)) = (options.memory, count("SLURM_MEM_PER_NODE"))
-            && asked > u64::from(own)
-        {
-            return refuse(format!(
-                "Unable to create step: Memory required by task is not available; --mem is above the job's {own} MiB"
-            ));
-        }
         let available = u32::try_from(candidates.len()).unwrap_or(u32::MAX);
         let (least, most) = options.nodes.unwrap_or((1, available));
         let tasks = self.tasks(&candidates, most.min(available)).max(1);
@@ -124,6 +117,8 @@ impl Step<'_> {
                 required,
                 plane: self.settings.turns.map(|(_, ranks)| ranks),
                 patience_seconds: patience_seconds(options)?,
+                memory_mib: if let Some(Memory::PerNode(size)) = options.memory { size } else { 0 },
+                is_exclusive: options.has("exclusive") || options.has("exact"),
             },
         })
     }
