@@ -23,8 +23,8 @@ fn build() -> Result<(), String> {
     run(Command::new(root().join("deploy/image/build")).arg(binary).env("GREY_TAG", TAG))
 }
 
-/// A line of text for each finding of a report, and whether it blocks: a secret does, and a critical
-/// vulnerability once it has a fix.
+/// A line of text for each finding of a report, and whether it blocks: a secret does, and a high or critical
+/// vulnerability, also without a fix.
 fn findings(report: &Value, ignored: &[&str]) -> Result<Vec<(String, bool)>, String> {
     let targets = report["Results"].as_array().ok_or("Trivy found no packages in the image")?;
     let all = targets.iter().filter_map(|target| target["Vulnerabilities"].as_array()).flatten();
@@ -33,7 +33,7 @@ fn findings(report: &Value, ignored: &[&str]) -> Result<Vec<(String, bool)>, Str
         let (id, severity, fixed) = (text("VulnerabilityID"), text("Severity"), text("FixedVersion"));
         let fix = if fixed.is_empty() { "no fix".to_owned() } else { format!("fixed in {fixed}") };
         let line = format!("{id}, {severity}: {}: {fix}", text("PkgName"));
-        (!ignored.contains(&id)).then_some((line, severity == "CRITICAL" && !fixed.is_empty()))
+        (!ignored.contains(&id)).then_some((line, matches!(severity, "HIGH" | "CRITICAL")))
     });
     let secrets = targets.iter().flat_map(|target| {
         let (file, found) = (target["Target"].as_str().unwrap_or_default(), target["Secrets"].as_array());
@@ -82,15 +82,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn critical_findings_with_a_fix_block_unless_they_are_ignored() {
+    fn high_and_critical_findings_block_even_without_a_fix_unless_they_are_ignored() {
         let report = json!({"Results": [{"Target": "clean"}, {"Vulnerabilities": [
             {"VulnerabilityID": "A", "PkgName": "p", "Severity": "CRITICAL", "FixedVersion": "2"},
             {"VulnerabilityID": "B", "PkgName": "p", "Severity": "CRITICAL"},
             {"VulnerabilityID": "C", "PkgName": "p", "Severity": "HIGH", "FixedVersion": "2"},
             {"VulnerabilityID": "D", "PkgName": "p", "Severity": "CRITICAL", "FixedVersion": "2"},
+            {"VulnerabilityID": "E", "PkgName": "p", "Severity": "HIGH"},
+            {"VulnerabilityID": "F", "PkgName": "p", "Severity": "MEDIUM", "FixedVersion": "2"},
         ]}]});
         let found = findings(&report, &["D"]).unwrap();
-        assert_eq!(found.iter().map(|(_, blocks)| *blocks).collect::<Vec<_>>(), [true, false, false]);
+        assert_eq!(
+            found.iter().map(|(_, blocks)| *blocks).collect::<Vec<_>>(),
+            [true, true, true, true, false]
+        );
         assert_eq!(found[0].0, "A, CRITICAL: p: fixed in 2");
         assert!(findings(&json!({}), &[]).is_err(), "an image that was not understood is not clean");
         let leaked = json!({"Results": [{"Target": "/key", "Secrets": [{"Title": "a key"}]}]});

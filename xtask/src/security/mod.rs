@@ -1,12 +1,16 @@
 //! Scans for vulnerable dependencies, licences, secrets and risky code.
 
+mod exceptions;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
 
 use cvss::{Cvss, Severity};
 use serde_json::Value;
+use toml::value::Date;
 
+use self::exceptions::today;
 use crate::pipeline::{NOT_RUN, Pipeline};
 use crate::process::{cargo, output_of, read_text, results, root, run, write};
 use crate::tools::{from_conda, listed};
@@ -32,21 +36,10 @@ const GO_UNAVAILABLE: i32 = 69;
 pub const SCANS: [&str; 8] =
     ["advisories", "gosec", "govulncheck", "image", "licenses", "secrets", "sbom", "static"];
 
-/// Refuses a configuration of cargo-deny that ignores an advisory without a reason.
-fn check_reasons(text: &str) -> Result<(), String> {
-    let settings: Value = toml::from_str(text).map_err(|error| format!("deny.toml: {error}"))?;
-    let mut ignored = settings["advisories"]["ignore"].as_array().into_iter().flatten();
-    match ignored.find(|entry| entry["reason"].as_str().is_none_or(|reason| reason.trim().is_empty())) {
-        Some(entry) => Err(format!("deny.toml ignores {entry} without a `reason`")),
-        None => Ok(()),
-    }
-}
-
 /// The configuration of cargo-deny, which may get another database of advisories.
 fn configuration(database: Option<&str>) -> Result<PathBuf, String> {
     let file = root().join("deny.toml");
     let text = read_text(&file)?;
-    check_reasons(&text)?;
     let Some(database) = database else { return Ok(file) };
     let changed = results().join("deny.toml");
     let copies = root().join("target/advisories");
@@ -82,7 +75,7 @@ fn judge_advisories(output: &str) -> Result<Vec<(String, bool)>, String> {
         let is_vulnerability = fields["code"] == "vulnerability";
         let rating = advisory["cvss"].as_str().and_then(|vector| vector.parse::<Cvss>().ok());
         let blocks =
-            is_vulnerability && rating.as_ref().is_none_or(|rating| rating.severity() == Severity::Critical);
+            is_vulnerability && rating.as_ref().is_none_or(|rating| rating.severity() >= Severity::High);
         let score =
             rating.map_or_else(|| "no score".to_owned(), |rating| format!("CVSS {:.1}", rating.score()));
         found.push((format!("{}, {score}: {}: {}", text("id"), text("package"), text("title")), blocks));
@@ -96,20 +89,23 @@ fn judge_advisories(output: &str) -> Result<Vec<(String, bool)>, String> {
     }
 }
 
-/// Critical advisories fail, others are printed.
-fn advisories(database: Option<&str>) -> Result<(), String> {
+/// High and critical advisories fail, others are printed.
+fn advisories(database: Option<&str>, today: Date) -> Result<(), String> {
+    exceptions::check_advisories(&read_text(&root().join("deny.toml"))?, today)?;
     let ran = deny(&["--format", "json", "check", "advisories"], database)?.output();
     let ran = ran.map_err(|error| format!("cargo-deny does not run: {error}"))?;
     let found = judge_advisories(&String::from_utf8_lossy(&ran.stderr))?;
-    conclude(&found, "update the crates, or ignore them in deny.toml with a reason")
+    conclude(&found, "update the crates, or ignore them in deny.toml with a date and a reason")
 }
 
 fn image(is_deep: bool) -> Result<(), String> {
     let known = read_text(&root().join(IGNORED_IN_IMAGE))?;
-    let found = image_scan::scan(&ignored_findings(IGNORED_IN_IMAGE, &known)?, is_deep)?;
+    let found = image_scan::scan(&exceptions::in_list(IGNORED_IN_IMAGE, &known, today()?)?, is_deep)?;
     conclude(
         &found,
-        &format!("update the base image or the crates, or ignore them in {IGNORED_IN_IMAGE} with a reason"),
+        &format!(
+            "update the base image or the crates, or ignore them in {IGNORED_IN_IMAGE} with a date and a reason"
+        ),
     )
 }
 
@@ -133,7 +129,7 @@ fn conclude(found: &[(String, bool)], remedy: &str) -> Result<(), String> {
     }
     match found.iter().filter(|(_, blocks)| *blocks).count() {
         0 => Ok(()),
-        count => Err(format!("{count} critical advisories: {remedy}")),
+        count => Err(format!("{count} blocking findings: {remedy}")),
     }
 }
 
@@ -141,23 +137,12 @@ fn licenses() -> Result<(), String> {
     run(&mut deny(&["check", "licenses", "bans", "sources"], None)?)
 }
 
-/// The identifiers of known findings in the text of a file. Each needs a reason.
-fn ignored_findings<'a>(file: &str, text: &'a str) -> Result<Vec<&'a str>, String> {
-    let lines = text.lines().enumerate().filter(|(_, line)| !line.starts_with('#') && !line.is_empty());
-    lines
-        .map(|(number, line)| match line.split_once(' ') {
-            Some((identifier, reason)) if !reason.trim().is_empty() => Ok(identifier),
-            _ => Err(format!("{file}, line {}: a reason must follow the identifier", number + 1)),
-        })
-        .collect()
-}
-
 /// Searches all commits. Any finding fails.
 fn secrets() -> Result<(), String> {
     let scanner = listed("secrets", "betterleaks/bin/betterleaks")?;
     let (ignored, report) = (results().join("secrets.ignored"), results().join("secrets.json"));
     let known = read_text(&root().join(IGNORED_SECRETS))?;
-    write(&ignored, ignored_findings(IGNORED_SECRETS, &known)?.join("\n").as_bytes())?;
+    write(&ignored, exceptions::in_list(IGNORED_SECRETS, &known, today()?)?.join("\n").as_bytes())?;
     // Wheels do not keep the mode of this file.
     run(Command::new("chmod").arg("+x").arg(&scanner))?;
     let mut scan = Command::new(scanner);
@@ -166,7 +151,7 @@ fn secrets() -> Result<(), String> {
         .arg("--output")
         .arg(report);
     run(scan.current_dir(root())).map_err(|error| {
-        format!("{error}: revoke each secret first; a finding that is none goes to {IGNORED_SECRETS} with its reason")
+        format!("{error}: revoke each secret first; a finding that is none goes to {IGNORED_SECRETS} with a date and a reason")
     })
 }
 
@@ -194,7 +179,7 @@ pub fn security(only: Option<&str>, database: Option<&str>, is_deep: bool) -> Re
     let mut pipeline = Pipeline::new("security");
     for scan in SCANS.into_iter().filter(|scan| only.is_none_or(|only| only == *scan)) {
         pipeline.stage(scan, || match scan {
-            "advisories" => advisories(database),
+            "advisories" => advisories(database, today()?),
             "gosec" | "govulncheck" => go(scan, is_deep),
             "image" => image(is_deep),
             "licenses" => licenses(),
@@ -210,8 +195,11 @@ pub fn security(only: Option<&str>, database: Option<&str>, is_deep: bool) -> Re
 mod tests {
     use super::*;
 
+    /// No exception has expired on this day, so that the verdict of a test does not change with time.
+    const LONG_AGO: Date = Date { year: 2000, month: 1, day: 1 };
+
     #[test]
-    fn critical_and_unrated_vulnerabilities_block_and_others_warn() {
+    fn high_critical_and_unrated_vulnerabilities_block_and_others_warn() {
         let finding = |code: &str, cvss: &str| {
             format!(
                 r#"{{"type":"diagnostic","fields":{{"code":"{code}","severity":"error","advisory":{{"id":"X","package":"p","title":"t","cvss":{cvss}}}}}}}"#
@@ -229,21 +217,12 @@ mod tests {
         let found = judge_advisories(&output.join("\n")).unwrap();
         assert_eq!(
             found.iter().map(|(_, blocks)| *blocks).collect::<Vec<_>>(),
-            [true, false, true, false, true, false]
+            [true, true, true, false, true, false]
         );
         assert!(!judge_advisories("error: unexpected argument").unwrap_err().starts_with(NOT_RUN));
         let unreachable =
             judge_advisories("failed to fetch advisory database https://example.com").unwrap_err();
         assert!(unreachable.starts_with(NOT_RUN), "{unreachable}");
-    }
-
-    #[test]
-    fn ignored_advisory_needs_a_reason_in_any_spelling() {
-        let check = |entry: &str| check_reasons(&format!("[advisories]\nignore = [{entry}]"));
-        assert_eq!(check("{ id = 'X', reason = 'unused code' }"), Ok(()));
-        for entry in ["'X'", "{ id = 'X' }", "{ id = 'X', reason = ' ' }"] {
-            assert!(check(entry).unwrap_err().contains("without a `reason`"), "{entry}");
-        }
     }
 
     /// An advisory for a crate that Grey links, as the database has it.
@@ -311,19 +290,17 @@ For a test.
             assert_eq!(server.0.try_wait().unwrap(), None, "the daemon has ended");
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
-        let judged = advisories(Some(&format!("git://localhost:{port}/db")));
+        let judged = advisories(Some(&format!("git://localhost:{port}/db")), LONG_AGO);
         std::fs::remove_dir_all(directory).unwrap();
-        assert!(judged.unwrap_err().starts_with("1 critical advisories"));
+        assert!(judged.unwrap_err().starts_with("1 blocking findings"));
     }
 
     #[test]
-    fn every_ignored_finding_has_a_reason() {
-        assert!(configuration(None).is_ok());
+    fn every_exception_has_a_date_and_a_reason() {
+        let text = |file| read_text(&root().join(file)).unwrap();
+        exceptions::check_advisories(&text("deny.toml"), LONG_AGO).unwrap();
         for file in [IGNORED_SECRETS, IGNORED_IN_IMAGE] {
-            ignored_findings(file, &read_text(&root().join(file)).unwrap()).unwrap();
+            exceptions::in_list(file, &text(file), LONG_AGO).unwrap();
         }
-        let ignored_secrets = |text| ignored_findings(IGNORED_SECRETS, text);
-        assert_eq!(ignored_secrets("# title\nab a reason\n").unwrap(), ["ab"]);
-        assert!(ignored_secrets("ab \n").is_err() && ignored_secrets("ab").is_err());
     }
 }
