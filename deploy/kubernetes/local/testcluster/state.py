@@ -67,7 +67,8 @@ class Cluster:
     def last_words(self, name: str) -> str:
         log = self / f"logs/{name}.log"
         lines = log.read_text(errors="replace").splitlines()[-12:] if log.exists() else []
-        return "\n  ".join([f"the process `{name}` has exited", *lines])
+        # The name comes last, because the node's log quotes this text and is cut in turn.
+        return "\n".join([*(f"  {line}" for line in lines), f"the process `{name}` has exited"]).lstrip()
 
     def ensure_alive(self) -> None:
         # The others exit with the node, and only its log says why.
