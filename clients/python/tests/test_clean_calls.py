@@ -216,6 +216,13 @@ def test_write_through_the_map_of_a_much_earlier_call_is_seen(client, project):
     assert check_steps(client, steps, grey.Options(project=project)) == 2
 
 
+@pytest.mark.usefixtures("on_disk")
+def test_calls_share_a_process_of_a_python_that_was_built_for_an_old_c_library(client, tmp_path, project):
+    (tmp_path / "sitecustomize.py").write_text("import os; vars(os).pop('O_PATH', 0); vars(os).pop('O_TMPFILE', 0)")
+    options = grey.Options(project=project, env={"PYTHONPATH": str(tmp_path)})
+    assert in_turn(client, lambda flag: hasattr(os, flag), ["O_PATH", "O_TMPFILE"], options=options) == ([False] * 2, 1)
+
+
 def test_directories_that_are_not_the_tasks_own_keep_their_files(client, tmp_path):
     def write(name):
         Path.home().joinpath(name).touch()

@@ -13,7 +13,7 @@ from stat import S_ISDIR
 
 from .baseline import Baseline, entries_of, status_of
 from .connection import SOCKET, scratch_directory
-from .formats import KEPT_RESULT, RESULT, STREAM_FILE, VALUE_FILE
+from .formats import KEPT_RESULT, O_PATH, RESULT, STREAM_FILE, VALUE_FILE
 from .holdings import open_files, outline, running_beside
 from .initialized import initialized, initialized_classes, used_objects
 from .loading import WORK
@@ -88,7 +88,7 @@ class Cleaner:
         try:
             exempt = {*own, *mount_points()} - {*roots}
             self.baseline = Baseline(roots, lambda path: path in exempt or path.startswith(values))
-            self.directory = os.open(".", os.O_PATH)
+            self.directory = os.open(".", O_PATH)
         except OSError as error:
             self.give_up(error)
             return
@@ -175,7 +175,7 @@ class Cleaner:
                 baseline.adopt()
                 if not self.reason and not os.path.samestat(directory, os.stat(".")):  # noqa: PTH116
                     os.close(self.directory)
-                    self.directory = os.open(".", os.O_PATH)
+                    self.directory = os.open(".", O_PATH)
             except OSError as error:
                 self.give_up(error)
             baseline.added |= added

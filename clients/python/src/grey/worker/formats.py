@@ -27,6 +27,9 @@ RESULT = "calls.result"
 KEPT_RESULT = f"{RESULT}.large"
 # The files in `TMPDIR` with the output of a process's calls.
 STREAM_FILE = "calls.{}"
+# Flags of Linux that `os` lacks if Python was built for an old C library, as conda-forge's 3.12.3 was. The second one
+# goes together with `O_DIRECTORY`.
+O_PATH, O_TMPFILE = 0o10000000, 0o20000000
 
 # Arguments of the launcher. `SERVE` is a task that takes calls, and `CONNECT` the program that connects it to a client.
 SERVE = "--serve"

@@ -7,7 +7,7 @@ import io
 import os
 import sys
 
-from .formats import PLAIN
+from .formats import O_TMPFILE, PLAIN
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ def maps_set_times(directory: str) -> bool:
     try:
         import mmap  # noqa: PLC0415 - Debian's `python3-minimal` lacks it
 
-        with open(os.open(directory, os.O_TMPFILE | os.O_RDWR, 0o600), "r+b", 0) as file:  # noqa: PTH123
+        with open(os.open(directory, O_TMPFILE | os.O_DIRECTORY | os.O_RDWR, 0o600), "r+b", 0) as file:  # noqa: PTH123
             file.write(b"0")
             with mmap.mmap(file.fileno(), 0) as view:
                 byte = view[0]
