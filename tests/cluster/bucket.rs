@@ -3,6 +3,7 @@
 mod mock;
 mod stores;
 
+use std::ffi::OsString;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -10,10 +11,18 @@ use grey_api::{BlobParts, BlobRequest, Client, ErrorCode, PartClient, PartError,
 use grey_proof::Digest;
 use grey_testkit::bucket::TestBucket;
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::python::installed;
 use grey_testkit::switch::Weather;
 use grey_testkit::{Ran, code, finish, repository, require, runtime, wait_until};
 
 use super::uploads::{client, inputs_bytes, limited_tenant};
+
+/// A `PYTHONPATH` with the client and its dependencies. The distribution's packages would serve only its own Python.
+fn python_path() -> Option<OsString> {
+    require("python3").then_some(())?;
+    let dependencies = installed(&["cloudpickle==3.1.1", "tomli; python_version < '3.11'"])?;
+    Some(std::env::join_paths([repository().join("clients/python/src"), dependencies]).unwrap())
+}
 
 fn founded(bucket: &TestBucket, servers: usize) -> TestCluster {
     let cluster = TestCluster::new(servers);
@@ -100,9 +109,7 @@ fn content_bypasses_the_servers_and_leaves_the_bucket_with_its_job() {
 
 #[test]
 fn python_writes_to_the_bucket_and_a_client_without_parts_through_the_server() {
-    let Some(bucket) = TestBucket::start().filter(|_| require("python3") && require("cloudpickle")) else {
-        return;
-    };
+    let (Some(packages), Some(bucket)) = (python_path(), TestBucket::start()) else { return };
     let cluster = founded(&bucket, 1);
     let (digest, script) = (
         Digest::of(&data(&cluster)).to_string(),
@@ -111,7 +118,7 @@ fn python_writes_to_the_bucket_and_a_client_without_parts_through_the_server() {
     // Content that passes the disk leaves its folder behind.
     let blobs = cluster.path("s1/blobs");
     let mut python = cluster.command_of("python3".as_ref(), &["-B", "-c", script]);
-    let ran = Ran::of(python.env("PYTHONPATH", repository().join("clients/python/src")).output().unwrap());
+    let ran = Ran::of(python.env("PYTHONPATH", packages).output().unwrap());
     assert_eq!((ran.text.trim(), bucket.keys_with(&digest).len()), (digest.as_str(), 4), "{}", ran.errors);
     assert!(!blobs.join(&digest[..2]).exists());
     let relayed = runtime().block_on(cluster.client(1).post_blob(vec![7; 9 << 20].into())).unwrap().digest;

@@ -4,10 +4,10 @@ use grey_api::{BlobRequest, calls};
 use grey_proof::Digest;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::metrics::{free_port, scrape};
-use grey_testkit::{Ran, repository, require, runtime, wait_until};
+use grey_testkit::{Ran, runtime, wait_until};
 
 use super::mock::{DENIED, MockStore, State};
-use super::start_worker;
+use super::{python_path, start_worker};
 
 const KEYS: &str = "[default]\naws_access_key_id = a\naws_secret_access_key = b\n";
 
@@ -203,13 +203,11 @@ fn clients_and_a_worker_without_a_way_to_the_bucket_try_it_once() {
     assert!(round_trip(&cluster, 1).errors.contains("relayed"));
     let tries = store.requests_with(".0 signed");
     assert!(round_trip(&cluster, 2).errors.contains("relayed"));
-    if require("python3") && require("cloudpickle") {
+    if let Some(packages) = python_path() {
         std::fs::write(cluster.path("in"), vec![3; 1 << 20]).unwrap();
         let mut python =
             cluster.command_of("python3".as_ref(), &["-B", "-c", "import grey; grey.Client().upload('in')"]);
-        assert!(
-            python.env("PYTHONPATH", repository().join("clients/python/src")).status().unwrap().success()
-        );
+        assert!(python.env("PYTHONPATH", packages).status().unwrap().success());
     }
     // The worker's probes in the background name the first input.
     let first = Digest::of(&vec![1; 1 << 20]).to_string();
