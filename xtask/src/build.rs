@@ -8,12 +8,13 @@ use crate::tools::{listed, missing};
 
 type Stage = (&'static str, fn() -> Result<(), String>);
 
-pub const STAGES: [Stage; 6] = [
+pub const STAGES: [Stage; 7] = [
     ("format", format),
     ("clippy", clippy),
     ("debug", debug),
     ("release", release),
     ("go", go),
+    ("scripts", scripts),
     ("workflows", workflows),
 ];
 
@@ -42,6 +43,10 @@ fn release() -> Result<(), String> {
 
 fn go() -> Result<(), String> {
     run(Command::new(root().join(".ci/go")).args(["lint", "systems"]))
+}
+
+fn scripts() -> Result<(), String> {
+    run(&mut Command::new(root().join(".ci/scripts")))
 }
 
 /// Checks `.github`: `actionlint` finds mistakes, `zizmor` finds weaknesses.
