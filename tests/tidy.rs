@@ -1,8 +1,10 @@
 //! Rules of the workspace: allowed imports between crates and folders, the length of files, and no leftovers.
 
+mod commands;
 mod folder_tests;
 mod folders;
 mod imports;
+mod runners;
 mod shells;
 mod workflows;
 

@@ -8,7 +8,9 @@ on:
       # These crates take no part in a benchmark.
       - "!crates/grey-fuzz/**"
       - "!crates/grey-ui/**"
+      - src/**
       - Cargo.lock
+      - Cargo.toml
   schedule:
     - cron: "0 4 * * *"
   workflow_dispatch:
@@ -26,8 +28,8 @@ jobs:
       matrix:
         figure: [consensus, scheduler, network, memory]
     name: ${{ matrix.figure }}
-    runs-on: ubuntu-latest
-    timeout-minutes: 75
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
@@ -46,8 +48,8 @@ jobs:
           retention-days: 30
   compare:
     if: github.event_name == 'pull_request'
-    runs-on: ubuntu-latest
-    timeout-minutes: 75
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
@@ -65,7 +67,7 @@ jobs:
           retention-days: 30
   report:
     if: github.event_name != 'pull_request'
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0

@@ -16,10 +16,10 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [format, clippy, debug, release, go, workflows]
+        stage: [format, clippy, debug, release, go, scripts, workflows]
     name: ${{ matrix.stage }}
-    runs-on: ubuntu-latest
-    timeout-minutes: 30
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
@@ -37,8 +37,8 @@ jobs:
           path: target/ci
           retention-days: 7
   advisories:
-    # Advice only: `security` blocks critical advisories.
-    runs-on: ubuntu-latest
+    # Advice only: `security` blocks high and critical advisories.
+    runs-on: ubuntu-24.04
     timeout-minutes: 20
     continue-on-error: true
     steps:

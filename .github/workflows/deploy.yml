@@ -30,7 +30,7 @@ env:
 jobs:
   gate:
     if: ${{ !inputs.rollback }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 160
     permissions:
       actions: read
@@ -57,7 +57,7 @@ jobs:
           GH_TOKEN: ${{ github.token }}
   dev:
     needs: gate
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     permissions:
       attestations: write
@@ -126,7 +126,7 @@ jobs:
   staging:
     needs: dev
     if: github.event_name == 'push' || inputs.environment != 'dev'
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     environment: staging
     concurrency:
@@ -151,7 +151,7 @@ jobs:
     # The environment's reviewers approve this job. A push to main ends in staging.
     needs: [dev, staging]
     if: inputs.environment == 'production' || github.event_name == 'push' && github.ref_type == 'tag'
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 180
     environment: production
     concurrency:
@@ -175,7 +175,7 @@ jobs:
           VERSION: ${{ needs.dev.outputs.version }}
   rollback:
     if: inputs.rollback && inputs.environment != 'dev'
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     # An environment of its own, so that nobody has to approve a rollback.
     environment: ${{ inputs.environment }}-rollback

@@ -8,7 +8,7 @@ on:
 permissions: {}
 jobs:
   slack:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 5
     steps:
       - name: Post to Slack

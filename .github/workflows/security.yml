@@ -25,7 +25,7 @@ jobs:
       matrix:
         scan: [advisories, gosec, govulncheck, image, licenses, secrets, sbom, static]
     name: ${{ matrix.scan }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
@@ -52,8 +52,8 @@ jobs:
       matrix:
         suite: [attestation, tenant_isolation, state_authorization, injection]
     name: ${{ matrix.suite }}
-    runs-on: ubuntu-latest
-    timeout-minutes: 45
+    runs-on: ubuntu-24.04
+    timeout-minutes: 75
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
@@ -62,7 +62,7 @@ jobs:
         with:
           cache: test
           tests: true
-      - run: cargo xtask test --suite "$SUITE"
+      - run: .ci/as-root cargo xtask test --suite "$SUITE"
         env:
           SUITE: ${{ matrix.suite }}
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
@@ -73,7 +73,7 @@ jobs:
           retention-days: 30
   fuzz:
     if: github.event_name == 'schedule' || inputs.deep_scan
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 100
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0

@@ -32,8 +32,8 @@ jobs:
           - properties
           - pipelines
     name: ${{ matrix.suite }}
-    runs-on: ubuntu-latest
-    timeout-minutes: 45
+    runs-on: ubuntu-24.04
+    timeout-minutes: 75
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
@@ -44,7 +44,7 @@ jobs:
           tests: true
       - run: .ci/client
         if: matrix.suite == 'process'
-      - run: cargo xtask test --suite "$SUITE"
+      - run: .ci/as-root cargo xtask test --suite "$SUITE"
         env:
           SUITE: ${{ matrix.suite }}
       - name: Keep the output and the cluster's logs
@@ -60,8 +60,8 @@ jobs:
       matrix:
         client: [go, python, web]
     name: ${{ matrix.client }}
-    runs-on: ubuntu-latest
-    timeout-minutes: 45
+    runs-on: ubuntu-24.04
+    timeout-minutes: 75
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
@@ -70,7 +70,7 @@ jobs:
         with:
           cache: clients
           tests: true
-      - run: cargo xtask test --client "$CLIENT"
+      - run: .ci/as-root cargo xtask test --client "$CLIENT"
         env:
           CLIENT: ${{ matrix.client }}
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
@@ -80,7 +80,7 @@ jobs:
           path: target/ci
           retention-days: 7
   coverage:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
@@ -91,7 +91,7 @@ jobs:
           cache: coverage
           tests: true
       - run: .ci/client
-      - run: cargo xtask coverage
+      - run: .ci/as-root cargo xtask coverage
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         if: always()
         with:
@@ -105,9 +105,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [upgrade, large, hosts, chaos, load, seeds, more-seeds, mutants, plain-copy, limits, containers, deployment, install, git-oracle, cache-model, verdict, interop]
+        part: [upgrade, large, hosts, chaos, load, seeds, more-seeds, mutants, plain-copy, containers, test-cluster, deployment, install, git-oracle, cache-model, verdict, interop]
     name: nightly ${{ matrix.part }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
@@ -119,7 +119,39 @@ jobs:
         with:
           cache: test
           tests: true
-      - run: cargo xtask nightly "$PART"
+      - run: .ci/as-root cargo xtask nightly "$PART"
+        env:
+          PART: ${{ matrix.part }}
+          TEST_CLUSTER_BACKEND: kind
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        if: always()
+        with:
+          name: nightly-${{ matrix.part }}
+          path: target/ci
+          retention-days: 7
+  debian:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lab, limits]
+    name: nightly ${{ matrix.part }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # Debian's Slurm is the reference of `lab`, and Ubuntu has no package of User Mode Linux for `limits`.
+    container:
+      image: rust:1.95-bookworm
+      # The lab's hosts need namespaces and cgroups. The overlays of tasks cannot write to the container's own overlay.
+      options: --privileged --init --cgroupns host --volume /tmp --volume /var/tmp
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          cache: debian-${{ matrix.part }}
+      - run: .ci/require --install
+      - run: .ci/as-root cargo xtask nightly "$PART"
         env:
           PART: ${{ matrix.part }}
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
@@ -128,31 +160,8 @@ jobs:
           name: nightly-${{ matrix.part }}
           path: target/ci
           retention-days: 7
-  lab:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    name: nightly lab
-    runs-on: ubuntu-latest
-    timeout-minutes: 120
-    # Debian's Slurm is the reference, and the hosts are namespaces.
-    container:
-      image: rust:1.95-bookworm
-      options: --privileged --init
-    steps:
-      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
-        with:
-          persist-credentials: false
-      - uses: ./.github/actions/setup
-        with:
-          cache: lab
-      - run: cargo xtask nightly lab
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
-        if: always()
-        with:
-          name: nightly-lab
-          path: target/ci
-          retention-days: 7
   notify:
-    needs: [suite, client, coverage, nightly, lab]
+    needs: [suite, client, coverage, nightly, debian]
     if: failure() && (github.ref == 'refs/heads/main' || github.ref_type == 'tag')
     uses: ./.github/workflows/notify.yml
     secrets:

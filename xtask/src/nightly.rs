@@ -30,7 +30,7 @@ const NEW_SEEDS: Step = Step {
     words: &["test", "--test", "sim", "seeds::", "--", "--nocapture"],
 };
 
-pub const PARTS: [Part; 22] = [
+pub const PARTS: [Part; 23] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
     Part {
         name: "large",
@@ -106,6 +106,7 @@ pub const PARTS: [Part; 22] = [
         name: "containers",
         steps: &[step(&["xtask", "chaos", "--target", "compose", "--minutes", "10"])],
     },
+    Part { name: "test-cluster", steps: &[step(&["./deploy/kubernetes/local/selftest"])] },
     Part { name: "deployment", steps: &[step(&["xtask", "deploy", "rehearse"])] },
     Part { name: "models", steps: &[step(&["xtask", "verify", "--extended", "models"])] },
     Part { name: "simulation", steps: &[step(&["xtask", "verify", "--extended", "simulation"])] },

@@ -6,20 +6,27 @@ inputs:
     description: Names the cache. Jobs that build the same share one.
     required: true
   tests:
-    description: With `true`, the job gets the programs and rights that tests need.
+    description: With `true`, the job gets the programs that tests need. It runs them through `.ci/as-root`.
     default: "false"
 runs:
   using: composite
   steps:
     - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt,llvm-tools && rustup default 1.95
       shell: bash
-    - name: Give the tests their programs and rights
+    # Data for incremental builds would only fill the disk and the cache.
+    - run: printf '[build]\nincremental = false\n' >>"${CARGO_HOME:-$HOME/.cargo}/config.toml"
+      shell: bash
+    - name: Prepare the machine for tests
       if: inputs.tests == 'true'
-      # Ubuntu restricts user namespaces, and the runner's user has no delegated control group.
       run: |
         .ci/require --install
+        # Some tests become an ordinary user, for whom Ubuntu restricts user namespaces and closes the checkout.
         sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
-        printf '[target.%s]\nrunner = "%s"\n' "$(rustc --print host-tuple)" "$PWD/.ci/as-root" >>~/.cargo/config.toml
+        chmod o+x "$HOME"
+      shell: bash
+    - name: Make room for several builds and the images of a cluster
+      if: inputs.tests == 'true' && runner.environment == 'github-hosted'
+      run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
       shell: bash
     - uses: actions/cache@0057852bfaa89a56745cba8c7296529d2fc39830 # v4.3.0
       with:

@@ -40,6 +40,8 @@ def start(hosts: Hosts, site: Site) -> None:
         text += f"PartitionName={name} Nodes={','.join(partition.get('nodes', site.nodes))}"
         text += f" MaxTime={partition.get('minutes', 'INFINITE')} Default={'NO' if at else 'YES'}\n"
     hosts.write("slurm/slurm.conf", text)
+    # Slurm uses no cgroups here, but its plugin for version 2 does not load without systemd.
+    hosts.write("slurm/cgroup.conf", "CgroupPlugin=cgroup/v1\n")
     gpus = f"Name=gpu Type={site.gpu_type} File=/run/gpu[0-{site.gpus - 1}] Flags=nvidia_gpu_env\n"
     hosts.write("slurm/gres.conf", gpus + "".join(f"Name={kind} Count={n}\n" for kind, n in site.devices.items()))
     devices = f"for n in $(seq 0 {site.gpus - 1}); do mknod /run/gpu$n c 1 3; done"

@@ -85,6 +85,8 @@ fn environment() -> Result<BTreeMap<&'static str, String>, String> {
 /// Builds the binary of a commit as a task, into a directory of the release, and keeps the proof.
 pub fn build(kind: Kind, source: &Source, release: &Path, binaries: &str) -> Result<PathBuf, String> {
     let grey = runner()?;
+    // The task has no network, and needs more crates than a build of `grey` downloads.
+    run(cargo().args(["fetch", "--locked"]))?;
     let directory = target_directory()?.join("release-task");
     let _ = fs::remove_dir_all(&directory);
     create_directory(&directory)?;
