@@ -1,4 +1,4 @@
-# Findings that stay, with their reasons.
+# Findings that stay, with their reasons. Those that concern only some workers are in their annotations.
 skip-download: true
 skip-check:
   # A limit of processor time delays heartbeats, and so costs elections and leases. Memory has limits.

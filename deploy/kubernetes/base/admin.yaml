@@ -36,6 +36,7 @@ spec:
             - name: GREY_ADDR
               valueFrom: { configMapKeyRef: { name: grey-servers, key: addresses } }
             - { name: GREY_OPERATOR, value: /etc/grey/operator }
+            - { name: HOME, value: /tmp }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -45,6 +46,9 @@ spec:
             limits: { memory: 128Mi }
           volumeMounts:
             - { name: operator, mountPath: /etc/grey/operator, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
       volumes:
         - name: operator
           secret: { secretName: grey-operator, defaultMode: 0440 }
+        - name: tmp
+          emptyDir: { sizeLimit: 1Gi }

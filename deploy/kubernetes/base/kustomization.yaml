@@ -11,3 +11,7 @@ resources:
   - admin.yaml
   - disruption.yaml
   - network.yaml
+configMapGenerator:
+  # Further names in the servers' certificates, with commas. The map is generated so that a change restarts the servers.
+  - name: grey-public
+    literals: [names=127.0.0.1]

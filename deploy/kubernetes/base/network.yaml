@@ -36,7 +36,7 @@ spec:
         - { port: 53, protocol: UDP }
         - { port: 53, protocol: TCP }
 ---
-# Tasks reach the servers and nothing else. An overlay adds what its tasks need.
+# Workers reach only the servers and DNS. An overlay adds what its tasks need, such as the component `gangs`.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,4 +1,15 @@
-# Stable names of the servers: grey-server-0.grey-server and so on. Nodes and clients use them.
+# The address for clients. Every ready server answers every request.
+apiVersion: v1
+kind: Service
+metadata:
+  name: grey
+spec:
+  selector:
+    app.kubernetes.io/component: server
+  ports:
+    - { name: api, port: 7654 }
+---
+# Stable names by which nodes reach the servers: grey-server-0.grey-server and so on.
 apiVersion: v1
 kind: Service
 metadata:
@@ -22,6 +33,8 @@ spec:
   # After an outage no server is ready before a majority runs, so all of them start at once. Updates go one by one.
   podManagementPolicy: Parallel
   minReadySeconds: 10
+  # The default is stated so that `kubectl apply` frees servers that an interrupted deployment has held back.
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
   selector:
     matchLabels:
       app.kubernetes.io/component: server
@@ -89,7 +102,17 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: GREY_DATA, value: /var/lib/grey/node }
             - { name: GREY_LISTEN, value: "0.0.0.0:7654" }
+            # The cluster stores this address, so it cannot change. Clients do not need it.
             - { name: GREY_ADVERTISE, value: "$(GREY_NODE_NAME).grey-server:7654" }
+            - name: NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            - name: PUBLIC_NAMES
+              valueFrom: { configMapKeyRef: { name: grey-public, key: names } }
+            # `localhost` is for `kubectl port-forward`.
+            - name: GREY_CERTIFICATE_NAMES
+              value: "grey,grey.$(NAMESPACE),grey.$(NAMESPACE).svc,grey.$(NAMESPACE).svc.cluster.local,\
+                grey-server.$(NAMESPACE),grey-server.$(NAMESPACE).svc,grey-server.$(NAMESPACE).svc.cluster.local,\
+                $(GREY_NODE_NAME).grey-server.$(NAMESPACE),localhost,$(PUBLIC_NAMES)"
             - name: GREY_JOIN
               valueFrom: { configMapKeyRef: { name: grey-servers, key: join } }
             - { name: GREY_JOIN_TOKEN_FILE, value: /run/grey/join.token }
@@ -101,8 +124,8 @@ spec:
           # At its start a server reads its log first.
           startupProbe:
             httpGet: { path: /health/live, port: api, scheme: HTTPS }
-            periodSeconds: 5
-            failureThreshold: 120
+            periodSeconds: 2
+            failureThreshold: 300
           livenessProbe:
             httpGet: { path: /health/live, port: api, scheme: HTTPS }
             periodSeconds: 10
@@ -110,8 +133,13 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: { path: /health/ready, port: api, scheme: HTTPS }
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 5
+            # No server is ready during an election, which must not empty the Service.
+            failureThreshold: 8
+          lifecycle:
+            # Services stop sending new connections before the server stops listening.
+            preStop: { sleep: { seconds: 3 } }
           securityContext: *confined
           resources:
             requests: { cpu: 500m, memory: 1Gi }

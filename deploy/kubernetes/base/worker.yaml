@@ -1,4 +1,5 @@
 # Each pod is a new worker. Before it ends, it drains and leaves the cluster.
+# These workers have no privileges, and so cannot keep tenants apart. The component `isolation` changes that.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -48,8 +49,13 @@ spec:
             - { name: GREY_JOIN_TOKEN_FILE, value: /run/grey/token }
             - { name: GREY_EPHEMERAL, value: "true" }
             - { name: GREY_DRAIN_ON_TERM, value: 600s }
-            # Less than the container's limit, which also covers the worker. At that limit, Kubernetes kills all tasks.
-            - { name: GREY_WORKER_MEMORY, value: 3584MiB }
+            # A worker offers its container's limits, which it finds by itself, or else these requests.
+            - name: CPU_REQUEST
+              valueFrom: { resourceFieldRef: { resource: requests.cpu, divisor: 1m } }
+            - name: MEMORY_REQUEST
+              valueFrom: { resourceFieldRef: { resource: requests.memory, divisor: 1Mi } }
+            - { name: GREY_WORKER_CPU_REQUEST, value: "$(CPU_REQUEST)m" }
+            - { name: GREY_WORKER_MEMORY_REQUEST, value: "$(MEMORY_REQUEST)MiB" }
             - { name: GREY_METRICS_LISTEN, value: "0.0.0.0:7656" }
             - { name: GREY_LOG_FORMAT, value: json }
           ports:
@@ -63,7 +69,7 @@ spec:
             terminationGracePeriodSeconds: 10
           readinessProbe:
             httpGet: { path: /metrics, port: metrics }
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 5
           securityContext:
             allowPrivilegeEscalation: false

@@ -1,9 +1,11 @@
-# One server and one worker, in a namespace of its own.
+# One server and one unprivileged worker, for a single tenant.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: grey-development
 resources:
   - ../../base
+components:
+  - ../../components/gangs
 images:
   - { name: grey, newTag: 0.4.0 }
   - { name: grey-worker, newTag: 0.4.0 }

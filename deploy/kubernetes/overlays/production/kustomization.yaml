@@ -4,9 +4,11 @@ namespace: grey-production
 resources:
   - ../../base
 components:
+  - ../../components/isolation
   - ../../components/edge
   - ../../components/egress
-  - ../../components/monitoring
+  - ../../components/gangs
+  # With the Prometheus operator, add ../../components/monitoring.
 images:
   - { name: grey, newTag: 0.4.0 }
   - { name: grey-worker, newTag: 0.4.0 }

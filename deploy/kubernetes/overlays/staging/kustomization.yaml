@@ -5,8 +5,10 @@ namespace: grey-staging
 resources:
   - ../../base
 components:
+  - ../../components/isolation
   - ../../components/egress
-  - ../../components/monitoring
+  - ../../components/gangs
+  # With the Prometheus operator, add ../../components/monitoring.
 images:
   - { name: grey, newTag: 0.4.0 }
   - { name: grey-worker, newTag: 0.4.0 }
