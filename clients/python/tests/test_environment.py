@@ -26,8 +26,8 @@ PROGRAM = """
 import grey
 
 def use():
-    import greeting, spread.far, spread.near, tool, greeting._opcode
-    return greeting.hello(), spread.far.NAME, spread.near.NAME, tool.NAME, greeting._opcode.__name__
+    import greeting, spread.far, spread.near, tool, greeting._lsprof
+    return greeting.hello(), spread.far.NAME, spread.near.NAME, tool.NAME, greeting._lsprof.__name__
 
 with grey.Executor(options=grey.Options(environment="local")) as executor:
     calls = [executor.submit(use) for _ in range(5)]
@@ -56,7 +56,8 @@ def python(tmp_path):
     site = next((tmp_path / "venv").glob("lib/python*/site-packages"))
     hello = 'from pathlib import Path\n\ndef hello():\n    return (Path(__file__).parent / "text").read_text()\n'
     write(site, {"greeting/__init__.py": hello, "greeting/text": "hello"})
-    compiled = Path(importlib.util.find_spec("_opcode").origin)
+    # Debian and Ubuntu build most other compiled modules into the interpreter.
+    compiled = Path(importlib.util.find_spec("_lsprof").origin)
     (site / "greeting" / compiled.name).write_bytes(compiled.read_bytes())
     # One package consists of two directories, and the second one is that of an editable installation.
     write(site, {"spread/far.py": "NAME = 'far'\n"})
@@ -76,7 +77,7 @@ def test_local_environment_reaches_workers_whose_python_lacks_it(client, python,
     ran = subprocess.run([python, program], capture_output=True, text=True, timeout=100, check=False)
     assert ran.returncode == 0, ran.stderr
     first, second = ran.stdout.splitlines()[:2]
-    assert first == "hello far near tool greeting._opcode 1"
+    assert first == "hello far near tool greeting._lsprof 1"
     assert second.startswith("the worker has no module `greeting`.")
 
 
@@ -108,8 +109,8 @@ EDITABLE = """
 import importlib, pathlib, grey, reader
 
 def use():
-    import reader._opcode
-    return reader.read(), reader.VERSION, reader._opcode.__name__
+    import reader._lsprof
+    return reader.read(), reader.VERSION, reader._lsprof.__name__
 
 with grey.Executor(options=grey.Options(environment=ENVIRONMENT)) as executor:
     print(*executor.submit(use).result())
@@ -129,12 +130,13 @@ def test_imported_editable_package_has_its_data_and_compiled_modules(client, pyt
         "from importlib.resources import files\nVERSION = 1\nread = lambda: (files(__name__) / 'text').read_text()\n"
     )
     write(tmp_path / "project/reader", {"__init__.py": source, "text": "data"})
-    compiled = Path(importlib.util.find_spec("_opcode").origin)
+    # Debian and Ubuntu build most other compiled modules into the interpreter.
+    compiled = Path(importlib.util.find_spec("_lsprof").origin)
     (tmp_path / "project/reader" / compiled.name).write_bytes(compiled.read_bytes())
     write(tmp_path / directory, {"program.py": EDITABLE.replace("ENVIRONMENT", repr(kind))})
     program = tmp_path / directory / "program.py"
     ran = subprocess.run([python, program], capture_output=True, text=True, timeout=100, check=False)
-    assert ran.stdout.splitlines() == ["data 1 reader._opcode", "data 22 reader._opcode"], ran.stderr
+    assert ran.stdout.splitlines() == ["data 1 reader._lsprof", "data 22 reader._lsprof"], ran.stderr
 
 
 LATE_IMPORT = """
