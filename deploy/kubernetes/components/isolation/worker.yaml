@@ -28,7 +28,7 @@ spec:
             - -ec
             - |
               for cgroups in $(grep -E ' - cgroup2? ' /proc/self/mountinfo | cut -d ' ' -f 5); do
-                mount -o remount,bind,rw "$cgroups"
+                mount -o remount,bind,rw "$cgroups" || { grey doctor; exit 1; }
               done
               exec grey "$@"
             - sh
