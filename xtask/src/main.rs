@@ -40,7 +40,8 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
        cargo xtask deploy dev|staging|production|edge VERSION [--approve] [--urgent]
        cargo xtask deploy staging|production|edge --rollback
        cargo xtask deploy gate COMMIT
-       cargo xtask deploy rehearse [staging|faults|production]
+       cargo xtask deploy rehearse [staging|faults|production|SCENARIO]… [--keep | --again]
+       cargo xtask deploy rehearse manual [STEP]… [--keep]
        cargo xtask fuzz [TARGET] [--seconds N]
        cargo xtask interop [api_clients|backends|bazel|environments|mpi|slurm|story|torch]
        cargo xtask nightly [PART]
@@ -56,7 +57,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
 
   bench     figures against their thresholds; throughput against that of another revision, in pairs of runs (10) of so
             many tasks (50000); or a report about costs, scaling and the busiest thread
-  build     builds and lints: format, clippy, debug, release, go, workflows
+  build     builds and lints: format, clippy, debug, release, go, scripts, workflows
   chaos     a cluster of real processes under sustained load and faults of processes, machines, links and cables, for so
             many minutes (10); with a state of N MiB, and with N waiting tasks of so many other tenants (1), where that is
             asked for. The cluster is first upgraded from the revision's version. With the target `compose` the nodes are
@@ -64,7 +65,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
   costs     minutes and cost of each pipeline, from the spans in DIR (target/ci/spans)
   coverage  lines that tests cover, for each workflow in .ci/coverage; fails below its target
   deploy    a version into an environment on Kubernetes, step by step; it goes back by itself if it does not work;
-            gate waits until the other pipelines of a commit have passed; rehearse does all of it on containers here
+            gate waits until the other pipelines of a commit have passed; rehearse does all of it on a test cluster
   fuzz      every fuzz target for so many seconds (120), or one target
   interop   foreign programs work on Grey; it installs them
   nightly   what takes too long for every change, or one part of it; each part ends within 90 minutes

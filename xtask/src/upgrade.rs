@@ -50,7 +50,7 @@ fn commit_of(revision: &str) -> Result<String, String> {
 }
 
 /// The whole name of a revision.
-fn resolve(revision: &str) -> Result<String, String> {
+pub fn resolve(revision: &str) -> Result<String, String> {
     let revision = commit_of(revision)?;
     let asked = git()
         .args(["rev-parse", "--verify", "--quiet", "--end-of-options"])
@@ -103,9 +103,14 @@ pub fn build_release(revision: &str) -> Result<PathBuf, String> {
     build(&resolve(revision)?, DIST)
 }
 
+/// The debug binary of a revision.
+pub fn build_debug(revision: &str) -> Result<PathBuf, String> {
+    build(&resolve(revision)?, "dev")
+}
+
 /// Upgrades a cluster from a revision's binary to this one's.
 pub fn run_from(revision: &str) -> Result<(), String> {
-    let binary = build(&resolve(revision)?, "dev")?;
+    let binary = build_debug(revision)?;
     eprintln!("upgrading from {revision}");
     run_suite("upgrade", "test", &[("GREY_UPGRADE_FROM", &binary.to_string_lossy())])
 }

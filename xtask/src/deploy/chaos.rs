@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::cluster::{is_member, leader, members, rows, text, wait_for};
+use super::docker::{Machine, NEW};
 use super::engine::{Operator, answer_of};
-use super::rehearsal::machine::{Machine, NEW};
 use super::rehearsal::traffic::Tenant;
 use crate::process::{results, root, run, text_of, write};
 
@@ -103,7 +103,7 @@ impl Composed {
             }
             Err(_) => {
                 let machine = Machine::start()?;
-                machine.build_image(NEW, &[])?;
+                machine.build_image(NEW)?;
                 Composed { own_engine: Some(machine), program, tag: NEW.to_owned() }
             }
         };

@@ -1,14 +1,20 @@
 //! The operator's view of a cluster, through `grey` in one of its containers.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::engine::{Engine, Node, Operator};
+use super::engine::{ADMIN, Engine, Node, Operator};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Restarts after which a node that is not ready is given up.
 const MAX_FAILED_STARTS: u32 = 3;
+/// How long the pull of an image may keep failing. Kubernetes tries again after 10 s.
+const MAX_FAILED_PULLS: Duration = Duration::from_secs(30);
+/// Begins a script that writes files. In the manifests of 0.3.0, the operator's pod can write only there.
+pub const IN_SCRATCH: &str =
+    r#"scratch=$(mktemp -d -p /dev/shm) && trap 'rm -r "$scratch"' EXIT && cd "$scratch" || exit 1"#;
 
 /// Each line of a text as JSON. Other lines are left out.
 pub fn rows(text: &str) -> Vec<Value> {
@@ -63,6 +69,14 @@ exit 4"
     ))
 }
 
+/// Runs `grey` once and briefly, for a rollback, which must go on when the new version has stopped the cluster.
+pub fn try_grey(engine: &dyn Operator, arguments: &str) -> Option<Vec<Value>> {
+    check_words(arguments).ok()?;
+    // A server that has just lost its address costs the client 3 s.
+    let said = engine.operate(&format!("timeout 10 grey-operate --quiet {arguments} -o jsonl"));
+    said.ok().map(|text| rows(&text))
+}
+
 pub fn members(engine: &dyn Operator) -> Result<Vec<Value>, String> {
     grey(engine, "node list -o jsonl").map(|text| rows(&text))
 }
@@ -82,15 +96,19 @@ pub fn levels(engine: &dyn Operator) -> Result<(u64, u64), String> {
         .ok_or_else(|| "the cluster does not tell its feature level".to_owned())
 }
 
-/// Runs a command for each node, in one call. All of them run even if one fails.
-pub fn for_each(engine: &dyn Operator, command: &str, nodes: &[String]) -> Result<(), String> {
-    if nodes.is_empty() {
-        return Ok(());
-    }
-    nodes.iter().try_for_each(|node| check_words(node))?;
-    let calls =
-        nodes.iter().map(|node| format!("grey-operate --quiet {command} {node} >/dev/null || failed=1\n"));
-    engine.operate(&format!("failed=0\n{}exit $failed", calls.collect::<String>())).map(drop)
+pub fn is_listed(members: &[Value], name: &str) -> bool {
+    members.iter().any(|member| text(member, "name") == name)
+}
+
+/// Removes a server from the cluster, unless it has left already. Afterwards no majority counts on its disk.
+pub fn remove_server(engine: &dyn Operator, server: &str, limit: Duration) -> Result<(), String> {
+    wait_for(&format!("{server} leaves the cluster"), limit, || {
+        if !is_listed(&members(engine)?, server) {
+            return Ok(Some(()));
+        }
+        grey(engine, &format!("node remove {server}"))?;
+        Ok((!is_listed(&members(engine)?, server)).then_some(()))
+    })
 }
 
 /// Whether the cluster works with a node: a worker is present, or a server has all entries.
@@ -103,7 +121,19 @@ pub fn is_member(members: &[Value], name: &str) -> bool {
     })
 }
 
-/// Waits until a set has its size, so many of its nodes have a version, and all of them work in the cluster.
+/// Fails unless all nodes are ready and work in the cluster.
+fn check_working(engine: &dyn Engine, nodes: &[Node]) -> Result<(), String> {
+    if let Some(node) = nodes.iter().find(|node| !node.is_ready) {
+        return Err(format!("{} is not ready", node.name));
+    }
+    let members = members(engine)?;
+    match nodes.iter().find(|node| node.set != ADMIN && !is_member(&members, &node.name)) {
+        Some(node) => Err(format!("{} does not work in the cluster", node.name)),
+        None => Ok(()),
+    }
+}
+
+/// Waits until a set has its size, at least so many of its nodes have a version, and all of them work in the cluster.
 pub fn settle(
     engine: &dyn Engine,
     set: &str,
@@ -113,22 +143,49 @@ pub fn settle(
     limit: Duration,
 ) -> Result<(), String> {
     let name = format!("{set} with {updated} of {size} node(s) of version {version}");
-    let mut failed = None;
+    let mut first_failed_pull = None;
     wait_for(&name, limit, || {
-        let nodes: Vec<Node> = engine.nodes()?.into_iter().filter(|node| node.set == set).collect();
-        let new = nodes.iter().filter(|node| node.version == version);
-        if let Some(node) = new.clone().find(|node| !node.is_ready && node.restarts >= MAX_FAILED_STARTS) {
-            failed = Some(format!("{} has restarted {} times and is not ready", node.name, node.restarts));
-            return Ok(Some(()));
+        let nodes = engine.nodes_of(set)?;
+        let new: Vec<&Node> = nodes.iter().filter(|node| node.version == version).collect();
+        for node in new.iter().filter(|node| !node.is_ready) {
+            let Node { name, restarts, .. } = node;
+            if *restarts >= MAX_FAILED_STARTS {
+                return Ok(Some(Err(format!("{name} has restarted {restarts} times and is not ready"))));
+            }
+            if let Some(image) = &node.missing_image
+                && first_failed_pull.get_or_insert_with(Instant::now).elapsed() > MAX_FAILED_PULLS
+            {
+                return Ok(Some(Err(format!("{name} cannot pull the image {image}"))));
+            }
         }
-        let is_whole = nodes.len() == size as usize && new.count() == updated as usize;
-        if !is_whole || !nodes.iter().all(|node| node.is_ready) {
-            return Ok(None);
+        if nodes.len() != size as usize || new.len() < updated as usize {
+            return Err(format!("it has {} of {}", new.len(), nodes.len()));
         }
-        let members = members(engine)?;
-        Ok(nodes.iter().all(|node| is_member(&members, &node.name)).then_some(()))
-    })?;
-    failed.map_or(Ok(()), Err)
+        check_working(engine, &nodes).map(|()| Some(Ok(())))
+    })?
+}
+
+/// Checks that sets run a version and nothing else. Somebody may have changed a set since its step.
+pub fn confirm(engine: &dyn Engine, sets: &[&str], version: &str, limit: Duration) -> Result<(), String> {
+    for set in sets {
+        let now = engine.existing(set)?;
+        if now.version != version {
+            return Err(format!("something else has given {set} the version {}", now.version));
+        }
+        settle(engine, set, now.size, version, now.size, limit)?;
+    }
+    // Servers and workers have different images, of which one may have got the tag by mistake.
+    let (nodes, members) = (engine.nodes()?, members(engine)?);
+    let is_new = |name: &str| nodes.iter().any(|node| node.name == name && sets.contains(&node.set.as_str()));
+    let new = members.iter().filter(|member| is_new(text(member, "name")));
+    let reported: BTreeSet<&str> = new.filter_map(|member| member["version"].as_str()).collect();
+    match Vec::from_iter(reported).as_slice() {
+        several @ [_, _, ..] => Err(format!("the images of {version} hold Grey {}", several.join(" and "))),
+        one => {
+            println!("the nodes of {version} report Grey {}", one.concat());
+            Ok(())
+        }
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use super::cluster::grey;
 use super::engine::{Engine, PREVIOUS_VERSION};
 use super::judge::Sample;
 use super::rollout::{Change, Event, Order, Rollout, Step, Tolerance};
@@ -14,6 +13,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_BLIND_TIME: Duration = Duration::from_secs(60);
 /// How long a step may wait for enough measurements.
 const MAX_DELAY: Duration = Duration::from_secs(120);
+/// How much longer tasks may take on a new version.
+const LATENCY_TOLERANCE_MS: u64 = 500;
 
 /// How an environment gets a new version.
 pub trait Strategy {
@@ -40,15 +41,18 @@ pub struct Driver<'a> {
     pub version: &'a str,
     /// Steps last this many times shorter than they should.
     pub speed: u32,
-    /// How much longer tasks may take on the new version.
-    pub latency_tolerance_ms: u64,
 }
 
 impl Driver<'_> {
     fn sample(&self, sampler: &mut Sampler<'_>, strategy: &mut dyn Strategy) -> Result<Sample, String> {
         let (begun, (new, old)) = (Instant::now(), strategy.labels());
         loop {
-            match strategy.hold().and_then(|()| sampler.sample(new, old)) {
+            let held = strategy.hold();
+            // Nodes that crash cannot hold their place, and the sample says why.
+            let sampled = sampler.sample(new, old);
+            match sampled
+                .and_then(|sample| if sample.has_fatal_exits() { Ok(sample) } else { held.map(|()| sample) })
+            {
                 Err(error) if begun.elapsed() > MAX_BLIND_TIME => {
                     return Err(format!("the new version cannot be measured: {error}"));
                 }
@@ -62,7 +66,7 @@ impl Driver<'_> {
     pub fn run(&self, steps: Vec<Step>, strategy: &mut dyn Strategy) -> Result<Outcome, String> {
         let mut rollout = Rollout::new(
             steps,
-            Tolerance { delay: MAX_DELAY * self.speed, latency_ms: self.latency_tolerance_ms },
+            Tolerance { delay: MAX_DELAY * self.speed, latency_ms: LATENCY_TOLERANCE_MS },
         );
         let mut sampler = Sampler::new(self.engine, self.version)?;
         let begun = Instant::now();
@@ -102,7 +106,7 @@ impl Driver<'_> {
 
 /// Updates a set, and notes the version before.
 pub fn update(engine: &dyn Engine, set: &str, version: &str, from: u32) -> Result<(), String> {
-    let now = engine.set(set)?.ok_or_else(|| format!("there is no {set}"))?;
+    let now = engine.existing(set)?;
     if now.version != version {
         engine.note(set, PREVIOUS_VERSION, &now.version)?;
     }
@@ -117,13 +121,4 @@ pub fn updated_to(engine: &dyn Engine, set: &str) -> Result<Option<String>, Stri
     // After an interrupted rollback, only some of its nodes have that version.
     let of_nodes = engine.nodes()?.into_iter().filter(|node| node.set == set).map(|node| node.version);
     Ok([now.version].into_iter().chain(of_nodes).find(|version| *version != before))
-}
-
-/// Takes the update of a set back.
-pub fn take_back(engine: &dyn Engine, set: &str, wrong_server: Option<&str>) -> Result<(), String> {
-    if let Some(wrong) = wrong_server {
-        grey(engine, &format!("node remove {wrong}"))?;
-    }
-    engine.undo(set, wrong_server)?;
-    engine.note(set, PREVIOUS_VERSION, "")
 }

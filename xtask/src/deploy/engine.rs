@@ -1,5 +1,5 @@
 //! The port to the software that runs containers. A *set* is a number of equal nodes: a StatefulSet,
-//! Deployment or DaemonSet of Kubernetes, or a group of Docker containers.
+//! Deployment or DaemonSet of Kubernetes. Unit tests keep sets in memory.
 
 use std::process::Command;
 
@@ -12,6 +12,8 @@ pub const CANARY: &str = "grey-worker-canary";
 pub const GREEN_WORKERS: &str = "grey-worker-green";
 /// The workers on edge nodes.
 pub const EDGE: &str = "grey-edge";
+/// The pod for the operator's commands. It has a version, but is no member of the cluster.
+pub const ADMIN: &str = "grey-admin";
 
 /// Notes on sets: the version before the last update; the feature level that it understands; the size before a canary
 /// took some of the workers' places; and the role of a colour in staging.
@@ -19,6 +21,10 @@ pub const PREVIOUS_VERSION: &str = "grey/previous-version";
 pub const PREVIOUS_LEVEL: &str = "grey/previous-level";
 pub const WHOLE_SIZE: &str = "grey/whole-size";
 pub const ROLE: &str = "grey/role";
+/// The version whose rollout or rollback has begun and not ended.
+pub const UNFINISHED: &str = "grey/unfinished";
+/// The feature level that the last rollout put in force, for a rollback while no server answers.
+pub const RAISED_LEVEL: &str = "grey/raised-level";
 /// Roles of colours: the one that runs the tasks, the one that did so before it, and one that is being removed. A colour
 /// that joins has none.
 pub const ACTIVE: &str = "active";
@@ -29,7 +35,7 @@ pub const LEAVING: &str = "leaving";
 pub const DIVERGED_STATUS: i64 = 3;
 
 /// A node as the engine sees it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Node {
     pub name: String,
     pub set: String,
@@ -39,6 +45,30 @@ pub struct Node {
     pub restarts: u32,
     /// Exit status of its last process that ended.
     pub last_exit: Option<i64>,
+    /// An image of it that cannot be pulled.
+    pub missing_image: Option<String>,
+}
+
+impl Node {
+    pub fn is_server(&self) -> bool {
+        self.set == SERVERS || self.set == GREEN_SERVERS
+    }
+
+    pub fn is_worker(&self) -> bool {
+        !self.is_server() && self.set != ADMIN
+    }
+
+    /// Whether it is a server that does not start with the state on its disk.
+    pub fn refuses_its_state(&self) -> bool {
+        self.is_server() && !self.is_ready && self.last_exit == Some(DIVERGED_STATUS)
+    }
+}
+
+/// The disk with which a server starts again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Disk {
+    Kept,
+    Empty,
 }
 
 /// A set's version and size, as they are asked for.
@@ -62,13 +92,15 @@ pub trait Engine: Operator {
     /// Creates a set like another one, of a version. Its servers join as spares. Its workers have the label
     /// `track=TRACK`.
     fn copy(&self, from: &str, to: &str, version: &str, size: u32, track: &str) -> Result<(), String>;
+    /// From now on, servers of a copied set join with a vote, as one must that replaces a lost one.
+    fn join_as_voters(&self, set: &str) -> Result<(), String>;
     /// Drains workers that are too many.
     fn resize(&self, set: &str, size: u32) -> Result<(), String>;
     /// Replaces nodes by those of another version: all, or the servers from a number on.
     fn update(&self, set: &str, version: &str, from: u32) -> Result<(), String>;
-    /// Gives a set its noted earlier version, first where a node does not work. A server with a wrong state has left the
-    /// cluster, and starts with an empty disk.
-    fn undo(&self, set: &str, wrong_server: Option<&str>) -> Result<(), String>;
+    /// Gives servers a version for their next restart, and restarts none until the next update.
+    fn prepare(&self, set: &str, version: &str) -> Result<(), String>;
+    fn restart(&self, server: &str, disk: Disk) -> Result<(), String>;
     /// Removes a set with its disks. Its workers are drained.
     fn delete(&self, set: &str) -> Result<(), String>;
     /// Keeps a note with a set, as an annotation. An empty value removes it.
@@ -76,6 +108,20 @@ pub trait Engine: Operator {
     fn noted(&self, set: &str, key: &str) -> Result<Option<String>, String>;
     /// The metrics of a worker, as text for Prometheus.
     fn metrics(&self, worker: &str) -> Result<String, String>;
+
+    fn nodes_of(&self, set: &str) -> Result<Vec<Node>, String> {
+        Ok(self.nodes()?.into_iter().filter(|node| node.set == set).collect())
+    }
+
+    fn existing(&self, set: &str) -> Result<Set, String> {
+        self.set(set)?
+            .ok_or_else(|| format!("there is no {set}: check the context of kubectl, and GREY_NAMESPACE"))
+    }
+
+    /// The names of a set's servers, also of those that have no pod at the moment.
+    fn servers_of(&self, set: &str) -> Result<Vec<String>, String> {
+        Ok((0..self.existing(set)?.size).map(|number| format!("{set}-{number}")).collect())
+    }
 }
 
 /// Runs a script in a container, and returns its standard output. An error has what the script says, without its text.

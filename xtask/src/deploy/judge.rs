@@ -55,8 +55,15 @@ pub struct Sample {
     /// Restarts of nodes of the new version.
     pub restarts: u32,
     pub states: Vec<StateHash>,
-    /// A server of the new version that has ended because its state differs.
+    /// A server that has exited because its state differs.
     pub diverged: Option<String>,
+}
+
+impl Sample {
+    /// Whether the exits of nodes prove a fault, whatever probes would show.
+    pub fn has_fatal_exits(&self) -> bool {
+        self.diverged.is_some() || self.restarts > MAX_RESTARTS
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,28 +1,41 @@
 //! Sets of pods, through `kubectl` with its present context.
 
+use std::ffi::OsString;
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::cluster::wait_for;
 use super::engine::{
-    EDGE, Engine, GREEN_SERVERS, Node, Operator, PREVIOUS_VERSION, SERVERS, Set, answer_of, tag_of, with_tag,
+    ADMIN, Disk, EDGE, Engine, GREEN_SERVERS, Node, Operator, SERVERS, Set, WORKERS, answer_of, tag_of,
+    with_tag,
 };
-use crate::process::{output_of, text_of};
+use crate::process::{output_of, temporary_directory, text_of, write};
 
 /// Selects all pods of Grey in a namespace.
-const ALL: &str = "app.kubernetes.io/name=grey,app.kubernetes.io/component!=admin";
+pub const ALL: &str = "app.kubernetes.io/name=grey";
 /// Separates copies from the set that they were made of.
 const INSTANCE: &str = "app.kubernetes.io/instance";
-/// Time for a server's pod to start again.
-const POD_LIMIT: Duration = Duration::from_secs(60);
+/// How long a call of Kubernetes is repeated, so that one lost request does not end a rollback.
+const RETRY_LIMIT: Duration = Duration::from_secs(10);
+/// Time for a script of the operator, in seconds.
+const SCRIPT_LIMIT_S: &str = "600";
+/// `kubectl apply` finds in this annotation what a changed manifest has dropped. Sets that no manifest names keep it
+/// under another key, so that `--prune` leaves them alone.
+const APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+const APPLIED_TO_ORIGINAL: &str = "grey/last-applied-configuration";
 /// Metadata that a new object must not have.
 const OF_ONE_OBJECT: [&str; 7] =
     ["uid", "resourceVersion", "creationTimestamp", "generation", "managedFields", "annotations", "selfLink"];
 
 pub struct Kubernetes {
     namespace: String,
+    /// The program that runs `kubectl`, and its first arguments.
+    program: (OsString, Vec<OsString>),
+    /// The operator's pod when the nodes were last listed. `kubectl` by itself may choose one that is ending.
+    admin: Mutex<Option<String>>,
 }
 
 fn kind(set: &str) -> &'static str {
@@ -33,8 +46,34 @@ fn kind(set: &str) -> &'static str {
     }
 }
 
-fn image(template: &Value) -> &str {
-    template["spec"]["containers"][0]["image"].as_str().unwrap_or_default()
+pub fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// Grey's container in a pod or a template. A service mesh may put its own one first.
+fn main_container(pod: &Value) -> &Value {
+    let all = &pod["spec"]["containers"];
+    items(all)
+        .find(|one| matches!(one["name"].as_str(), Some("server" | "worker" | "admin")))
+        .unwrap_or(&all[0])
+}
+
+fn image(container: &Value) -> &str {
+    container["image"].as_str().unwrap_or_default()
+}
+
+fn version_of(pod: &Value) -> &str {
+    tag_of(image(main_container(pod)))
+}
+
+/// Whether a container has an image of Grey. The sidecars of other programs have tags of their own.
+fn is_of_grey(container: &Value, pod: &Value) -> bool {
+    container["name"] == "join" || tag_of(image(container)) == version_of(pod)
+}
+
+/// The ConfigMap that makes the new servers of a set spares while it exists. Its removal restarts no pod.
+fn spare_setting(set: &str) -> String {
+    format!("{set}-spare")
 }
 
 /// The set of a pod, from its owner. A Deployment owns pods through a ReplicaSet, whose name ends with a hash.
@@ -52,40 +91,49 @@ fn nodes_in(pods: &Value) -> Vec<Node> {
     let pods = pods["items"].as_array().into_iter().flatten();
     let node = |pod: &Value| {
         let name = pod["metadata"]["name"].as_str()?.to_owned();
-        let conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
-        let main = pod["spec"]["containers"][0]["name"].as_str()?;
-        let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
-        let status = containers.find(|status| status["name"] == main).cloned().unwrap_or_default();
+        let (main, status) = (&main_container(pod)["name"], &pod["status"]);
+        let own = items(&status["containerStatuses"]).find(|one| one["name"] == *main);
+        let with_init = || items(&status["initContainerStatuses"]).chain(own);
+        let exit = |state: &str| own?[state]["terminated"]["exitCode"].as_i64();
+        let lacks_image = |one: &&Value| {
+            let reason = one["state"]["waiting"]["reason"].as_str();
+            matches!(reason, Some("ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull"))
+        };
+        let restarts: u64 = with_init().filter_map(|one| one["restartCount"].as_u64()).sum();
         Some(Node {
             name,
             set: set_of(pod)?,
-            version: tag_of(pod["spec"]["containers"][0]["image"].as_str()?).to_owned(),
-            is_ready: conditions.into_iter().any(|one| one["type"] == "Ready" && one["status"] == "True"),
-            restarts: status["restartCount"].as_u64().and_then(|count| count.try_into().ok()).unwrap_or(0),
-            last_exit: status["lastState"]["terminated"]["exitCode"].as_i64(),
+            version: version_of(pod).to_owned(),
+            is_ready: items(&status["conditions"])
+                .any(|one| one["type"] == "Ready" && one["status"] == "True"),
+            restarts: restarts.try_into().unwrap_or(u32::MAX),
+            last_exit: exit("state").or_else(|| exit("lastState")),
+            missing_image: with_init().find(lacks_image).map(|one| image(one).to_owned()),
         })
     };
-    pods.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()).filter_map(node).collect()
+    // An evicted pod stays listed beside its successor.
+    let is_over = |pod: &Value| matches!(pod["status"]["phase"].as_str(), Some("Failed" | "Succeeded"));
+    pods.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null() && !is_over(pod))
+        .filter_map(node)
+        .collect()
 }
 
 /// Containers with another tag, by name: a patch changes nothing else of them.
 fn retagged(template: &Value, version: &str) -> Value {
     let containers = |kind: &str| {
-        let all = template["spec"][kind].as_array().into_iter().flatten();
-        let changed = all.map(|container| {
-            let image = with_tag(container["image"].as_str().unwrap_or_default(), version);
-            json!({"name": container["name"], "image": image})
-        });
+        let all = items(&template["spec"][kind]).filter(|container| is_of_grey(container, template));
+        let changed = all.map(
+            |container| json!({"name": container["name"], "image": with_tag(image(container), version)}),
+        );
         changed.collect::<Vec<_>>()
     };
     json!({"initContainers": containers("initContainers"), "containers": containers("containers")})
 }
 
 /// Sets a variable of a container, or adds it. A variable may only refer to earlier ones, so that a new one comes first.
-fn set_variable(container: &mut Value, name: &str, value: &str) {
+fn set_variable(container: &mut Value, variable: Value) {
     let Some(variables) = container.get_mut("env").and_then(Value::as_array_mut) else { return };
-    let variable = json!({"name": name, "value": value});
-    match variables.iter_mut().find(|known| known["name"] == name) {
+    match variables.iter_mut().find(|known| known["name"] == variable["name"]) {
         Some(known) => *known = variable,
         None => variables.insert(0, variable),
     }
@@ -101,6 +149,13 @@ fn copied(like: &Value, to: &str, version: &str, size: u32, track: &str) -> Valu
         metadata.retain(|key, _| !OF_ONE_OBJECT.contains(&key.as_str()));
     }
     object["metadata"]["name"] = json!(to);
+    if let Some(applied) =
+        [APPLIED, APPLIED_TO_ORIGINAL].iter().find_map(|key| like["metadata"]["annotations"].get(key))
+    {
+        let key = if [SERVERS, WORKERS].contains(&to) { APPLIED } else { APPLIED_TO_ORIGINAL };
+        object["metadata"]["annotations"] = json!({key: applied});
+    }
+    let spare = json!({"configMapKeyRef": {"name": spare_setting(to), "key": "spare", "optional": true}});
     let spec = &mut object["spec"];
     spec["replicas"] = json!(size);
     spec["selector"]["matchLabels"][INSTANCE] = json!(to);
@@ -117,11 +172,12 @@ fn copied(like: &Value, to: &str, version: &str, size: u32, track: &str) -> Valu
         for container in
             spec["template"]["spec"].get_mut(kind).and_then(Value::as_array_mut).into_iter().flatten()
         {
-            let image = with_tag(container["image"].as_str().unwrap_or_default(), version);
-            container["image"] = json!(image);
+            if is_of_grey(container, &like["spec"]["template"]) {
+                container["image"] = json!(with_tag(image(container), version));
+            }
             match container["name"].as_str() {
-                Some("server") => set_variable(container, "GREY_SPARE", "true"),
-                Some("worker") => set_variable(container, "GREY_TRACK", track),
+                Some("server") => set_variable(container, json!({"name": "GREY_SPARE", "valueFrom": spare})),
+                Some("worker") => set_variable(container, json!({"name": "GREY_TRACK", "value": track})),
                 _ => {}
             }
         }
@@ -131,21 +187,38 @@ fn copied(like: &Value, to: &str, version: &str, size: u32, track: &str) -> Valu
 
 impl Kubernetes {
     pub fn new(namespace: &str) -> Kubernetes {
-        Kubernetes { namespace: namespace.to_owned() }
+        Kubernetes::through(&Command::new("kubectl"), namespace)
     }
 
-    fn kubectl(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new("kubectl");
-        command.args(["--namespace", &self.namespace]).args(arguments).stdin(Stdio::null());
+    /// The same with another command in the place of `kubectl`.
+    pub fn through(kubectl: &Command, namespace: &str) -> Kubernetes {
+        let program = (kubectl.get_program().to_owned(), kubectl.get_args().map(OsString::from).collect());
+        Kubernetes { namespace: namespace.to_owned(), program, admin: Mutex::default() }
+    }
+
+    pub fn kubectl(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(&self.program.0);
+        command
+            .args(&self.program.1)
+            .args(["--namespace", &self.namespace])
+            .args(arguments)
+            .stdin(Stdio::null());
         command
     }
 
-    fn run(&self, arguments: &[&str]) -> Result<(), String> {
-        output_of(&mut self.kubectl(arguments)).map(drop)
+    /// The output of a call that may be repeated.
+    fn output(&self, arguments: &[&str]) -> Result<Vec<u8>, String> {
+        wait_for("Kubernetes accepts a call", RETRY_LIMIT, || {
+            output_of(&mut self.kubectl(arguments)).map(Some)
+        })
     }
 
-    fn json(&self, arguments: &[&str]) -> Result<Value, String> {
-        let output = output_of(&mut self.kubectl(arguments))?;
+    pub fn run(&self, arguments: &[&str]) -> Result<(), String> {
+        self.output(arguments).map(drop)
+    }
+
+    pub fn json(&self, arguments: &[&str]) -> Result<Value, String> {
+        let output = self.output(arguments)?;
         if output.is_empty() {
             return Ok(Value::Null);
         }
@@ -153,40 +226,54 @@ impl Kubernetes {
     }
 
     /// A set as Kubernetes has it, or null.
-    fn object(&self, set: &str) -> Result<Value, String> {
+    pub fn object(&self, set: &str) -> Result<Value, String> {
         self.json(&["get", kind(set), set, "--ignore-not-found", "--output", "json"])
     }
 
-    fn patch(&self, set: &str, change: &Value) -> Result<(), String> {
+    pub fn create(&self, object: &Value) -> Result<(), String> {
+        let directory = temporary_directory("object")?;
+        let file = directory.path().join("object.json");
+        write(&file, object.to_string().as_bytes())?;
+        output_of(self.kubectl(&["create", "--filename"]).arg(file)).map(drop)
+    }
+
+    /// Gives a set another version, and servers the strategy by which they get it.
+    fn retag(&self, set: &str, version: &str, strategy: Value) -> Result<(), String> {
+        let containers = retagged(&self.object(set)?["spec"]["template"], version);
+        let mut change = json!({"spec": {"template": {"spec": containers}}});
+        if kind(set) == "statefulset" {
+            change["spec"]["updateStrategy"] = strategy;
+        }
         self.run(&["patch", kind(set), set, "--type", "strategic", "--patch", &change.to_string()])
     }
 
-    fn hold(&self, set: &str, from: u32) -> Result<(), String> {
-        let strategy = json!({"type": "RollingUpdate", "rollingUpdate": {"partition": from}});
-        self.patch(set, &json!({"spec": {"updateStrategy": strategy}}))
+    fn remove(&self, kind: &str, name: &str) -> Result<(), String> {
+        self.run(&["delete", kind, name, "--wait=false", "--ignore-not-found"])
     }
 
-    /// Starts a server's pod again, with an empty disk if its state is wrong, and waits until it is ready.
-    fn restart(&self, server: &str, wrong: bool) -> Result<(), String> {
-        if wrong {
-            self.run(&["delete", "pvc", &format!("data-{server}"), "--wait=false"])?;
-        }
-        self.run(&["delete", "pod", server])?;
-        wait_for(&format!("{server} is ready"), POD_LIMIT, || {
-            Ok(self.nodes()?.iter().any(|node| node.name == server && node.is_ready).then_some(()))
-        })
+    fn admin(&self) -> MutexGuard<'_, Option<String>> {
+        self.admin.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Operator for Kubernetes {
     fn operate(&self, script: &str) -> Result<String, String> {
-        answer_of(&mut self.kubectl(&["exec", "deploy/grey-admin", "--", "sh", "-c", script]))
+        if self.admin().is_none() {
+            self.nodes()?;
+        }
+        let pod =
+            self.admin().clone().ok_or_else(|| format!("{ADMIN} has no ready pod in {}", self.namespace))?;
+        answer_of(&mut self.kubectl(&["exec", &pod, "--", "timeout", SCRIPT_LIMIT_S, "sh", "-c", script]))
+            .inspect_err(|_| *self.admin() = None)
     }
 }
 
 impl Engine for Kubernetes {
     fn nodes(&self) -> Result<Vec<Node>, String> {
-        self.json(&["get", "pods", "--selector", ALL, "--output", "json"]).map(|pods| nodes_in(&pods))
+        let nodes = nodes_in(&self.json(&["get", "pods", "--selector", ALL, "--output", "json"])?);
+        *self.admin() =
+            nodes.iter().find(|node| node.set == ADMIN && node.is_ready).map(|node| node.name.clone());
+        Ok(nodes)
     }
 
     fn set(&self, set: &str) -> Result<Option<Set>, String> {
@@ -198,17 +285,23 @@ impl Engine for Kubernetes {
         let size =
             object["spec"]["replicas"].as_u64().or(object["status"]["desiredNumberScheduled"].as_u64());
         let size = size.and_then(|size| size.try_into().ok()).unwrap_or(0);
-        Ok(Some(Set { version: tag_of(image(&object["spec"]["template"])).to_owned(), size }))
+        Ok(Some(Set { version: version_of(&object["spec"]["template"]).to_owned(), size }))
     }
 
     fn copy(&self, from: &str, to: &str, version: &str, size: u32, track: &str) -> Result<(), String> {
-        let object = copied(&self.object(from)?, to, version, size, track);
-        let file = std::env::temp_dir().join(format!("{to}-{}.json", std::process::id()));
-        crate::process::write(&file, object.to_string().as_bytes())?;
-        let created = self.run(&["create", "--filename", &file.to_string_lossy()]);
-        // It has no secret, and the next call replaces it.
-        let _ = std::fs::remove_file(&file);
-        created
+        if kind(to) == "statefulset" {
+            // The disks of an earlier set of this name may still be on their way out.
+            let disks: Vec<String> = (0..size).map(|number| format!("pvc/data-{to}-{number}")).collect();
+            output_of(self.kubectl(&["wait", "--for=delete", "--timeout=120s"]).args(disks))
+                .map_err(|error| format!("an earlier {to} has left its disks; delete them: {error}"))?;
+            self.remove("configmap", &spare_setting(to))?;
+            self.run(&["create", "configmap", &spare_setting(to), "--from-literal=spare=true"])?;
+        }
+        self.create(&copied(&self.object(from)?, to, version, size, track))
+    }
+
+    fn join_as_voters(&self, set: &str) -> Result<(), String> {
+        self.remove("configmap", &spare_setting(set))
     }
 
     fn resize(&self, set: &str, size: u32) -> Result<(), String> {
@@ -216,53 +309,35 @@ impl Engine for Kubernetes {
     }
 
     fn update(&self, set: &str, version: &str, from: u32) -> Result<(), String> {
-        let object = self.object(set)?;
-        let mut change =
-            json!({"spec": {"template": {"spec": retagged(&object["spec"]["template"], version)}}});
-        if kind(set) == "statefulset" {
-            let strategy = json!({"type": "RollingUpdate", "rollingUpdate": {"partition": from}});
-            change["spec"]["updateStrategy"] = strategy;
-        }
-        self.patch(set, &change)
+        self.retag(set, version, json!({"type": "RollingUpdate", "rollingUpdate": {"partition": from}}))
     }
 
-    fn undo(&self, set: &str, wrong_server: Option<&str>) -> Result<(), String> {
-        // The revision before may have the same version, for example after `kubectl rollout restart`.
-        let before = self.noted(set, PREVIOUS_VERSION)?.ok_or_else(|| format!("{set} was not updated"))?;
-        if kind(set) != "statefulset" {
-            return self.update(set, &before, 0);
+    fn prepare(&self, set: &str, version: &str) -> Result<(), String> {
+        // A partition would not do: pods below it start with the last version that all of them have had.
+        self.retag(set, version, json!({"type": "OnDelete", "rollingUpdate": null}))?;
+        wait_for(&format!("Kubernetes notices the change of {set}"), RETRY_LIMIT * 6, || {
+            let object = self.object(set)?;
+            Ok((object["status"]["observedGeneration"] == object["metadata"]["generation"]).then_some(()))
+        })
+    }
+
+    fn restart(&self, server: &str, disk: Disk) -> Result<(), String> {
+        if disk == Disk::Empty {
+            self.remove("pvc", &format!("data-{server}"))?;
         }
-        // Kubernetes would first stop the last server, which may work. So it stops none until the broken ones are back.
-        let size = self.set(set)?.map_or(0, |set| set.size);
-        self.update(set, &before, size)?;
-        for server in self.nodes()?.into_iter().filter(|node| node.set == set) {
-            let is_wrong = wrong_server == Some(server.name.as_str());
-            if is_wrong || !server.is_ready {
-                self.restart(&server.name, is_wrong)?;
-            }
-        }
-        self.hold(set, 0)
+        // A server that hangs must not use up the time of the rollback. It loses nothing when it is killed.
+        self.run(&["delete", "pod", server, "--grace-period=15", "--wait=false", "--ignore-not-found"])
     }
 
     fn delete(&self, set: &str) -> Result<(), String> {
-        let has_disk = |node: &Node| node.set == set && kind(set) == "statefulset";
-        let servers: Vec<Node> = self.nodes()?.into_iter().filter(has_disk).collect();
-        // The next set of this name needs new disks. They go first, because only the set tells their names; Kubernetes
-        // keeps each until its pod has ended.
-        for server in &servers {
-            self.run(&[
-                "delete",
-                "pvc",
-                &format!("data-{}", server.name),
-                "--wait=false",
-                "--ignore-not-found",
-            ])?;
+        if kind(set) == "statefulset" {
+            // The disks go first, because only the set tells their names. Kubernetes keeps each until its pod has ended.
+            self.servers_of(set)?
+                .iter()
+                .try_for_each(|server| self.remove("pvc", &format!("data-{server}")))?;
+            self.remove("configmap", &spare_setting(set))?;
         }
-        self.run(&["delete", kind(set), set, "--wait=false"])?;
-        for server in &servers {
-            self.run(&["wait", "--for=delete", &format!("pod/{}", server.name), "--timeout=120s"])?;
-        }
-        Ok(())
+        self.remove(kind(set), set)
     }
 
     fn note(&self, set: &str, key: &str, value: &str) -> Result<(), String> {
@@ -275,7 +350,7 @@ impl Engine for Kubernetes {
     }
 
     fn metrics(&self, worker: &str) -> Result<String, String> {
-        text_of(&mut self.kubectl(&["exec", worker, "--", "grey-metrics"]))
+        text_of(&mut self.kubectl(&["exec", worker, "--", "timeout", "5", "grey-metrics"]))
     }
 }
 
@@ -344,7 +419,11 @@ mod tests {
         });
         let green = copied(&like, GREEN_SERVERS, "2", 3, "green");
         let container = &green["spec"]["template"]["spec"]["containers"][0];
-        assert_eq!(container["env"][0], json!({"name": "GREY_SPARE", "value": "true"}));
+        let setting = json!({"name": "grey-server-green-spare", "key": "spare", "optional": true});
+        assert_eq!(
+            container["env"][0],
+            json!({"name": "GREY_SPARE", "valueFrom": {"configMapKeyRef": setting}})
+        );
         assert_eq!(green["spec"]["serviceName"], "grey-server");
         assert_eq!(green["spec"]["updateStrategy"]["rollingUpdate"]["partition"], 0);
         assert!(green["spec"]["volumeClaimTemplates"][0]["status"].is_null());
@@ -359,6 +438,46 @@ mod tests {
             "containers": [{"name": "worker", "image": image}, {"name": "sidecar", "image": image}],
         });
         assert_eq!(patch, expected);
+    }
+
+    #[test]
+    fn sidecar_of_another_program_keeps_its_tag() {
+        let mut set = workers();
+        let proxy = json!({"name": "proxy", "image": "envoy:7"});
+        set["spec"]["template"]["spec"]["containers"].as_array_mut().unwrap().insert(0, proxy.clone());
+        assert!(!retagged(&set["spec"]["template"], "2").to_string().contains("envoy"));
+        let copy = &copied(&set, "copy", "2", 1, "canary")["spec"]["template"];
+        assert_eq!((&copy["spec"]["containers"][0], version_of(copy)), (&proxy, "2"));
+    }
+
+    #[test]
+    fn applied_manifest_returns_to_blue_through_green() {
+        let mut blue = workers();
+        blue["metadata"]["annotations"] = json!({APPLIED: "{}"});
+        let green = copied(&blue, "grey-worker-green", "2", 1, "green");
+        assert!(green["metadata"]["annotations"][APPLIED].is_null());
+        assert_eq!(
+            copied(&green, WORKERS, "3", 1, "stable")["metadata"]["annotations"],
+            json!({APPLIED: "{}"})
+        );
+    }
+
+    #[test]
+    fn faults_of_init_containers_count_and_evicted_pods_do_not() {
+        let pod = |phase: &str| {
+            json!({
+                "metadata": {"name": "a", "ownerReferences": [{"name": SERVERS}]},
+                "spec": {"containers": [{"name": "server", "image": "grey:2"}]},
+                "status": {"phase": phase, "initContainerStatuses": [
+                    {"image": "grey-worker:2", "restartCount": 3, "state": {"waiting": {"reason": "ErrImagePull"}}},
+                ]},
+            })
+        };
+        let nodes = nodes_in(&json!({"items": [pod("Pending"), pod("Failed")]}));
+        assert_eq!(
+            (nodes.len(), nodes[0].restarts, nodes[0].missing_image.as_deref()),
+            (1, 3, Some("grey-worker:2"))
+        );
     }
 
     /// A set of an environment's manifests after a patch by `kubectl`, which needs no cluster for that.

@@ -21,7 +21,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use driver::{Driver, Outcome, Strategy};
-use engine::{Engine, is_tag};
+use engine::{ADMIN, EDGE, Engine, SERVERS, WORKERS, is_tag};
 use kubernetes::Kubernetes;
 use notify::Notifier;
 use production::Production;
@@ -32,8 +32,9 @@ use crate::process::{root, run};
 
 /// Time for the nodes of one change to start, on a cluster that may have to fetch the image and find room.
 const NODE_LIMIT: Duration = Duration::from_secs(600);
-/// How much longer tasks may take on a new version.
-const LATENCY_TOLERANCE_MS: u64 = 500;
+/// Divides the time for which each step is watched. The thresholds and the least number of samples stay.
+const SPEED_VARIABLE: &str = "GREY_DEPLOY_SPEED";
+const MAX_SPEED: u32 = 600;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Environment {
@@ -75,14 +76,13 @@ pub enum Request {
     Ship { to: Environment, version: String, is_approved: bool, is_urgent: bool },
     RollBack(Environment),
     Gate(String),
-    Rehearse(Option<rehearsal::Part>),
+    Rehearse(rehearsal::Choice),
 }
 
 /// Reads the words after `deploy`.
 pub fn parse(words: &[&str]) -> Option<Request> {
     Some(match *words {
-        ["rehearse"] => Request::Rehearse(None),
-        ["rehearse", part] => Request::Rehearse(Some(rehearsal::Part::parse(part)?)),
+        ["rehearse", ref names @ ..] => Request::Rehearse(rehearsal::parse(names)?),
         ["gate", commit] if commit.chars().all(|letter| letter.is_ascii_hexdigit()) => {
             Request::Gate(commit.to_owned())
         }
@@ -120,16 +120,27 @@ fn approve(environment: Environment, version: &str, is_approved: bool) -> Result
     if answer.trim() == version { Ok(()) } else { Err(format!("{version} was not approved")) }
 }
 
+fn speed(text: &str) -> Result<u32, String> {
+    let speed = text.parse().ok().filter(|speed| (1..=MAX_SPEED).contains(speed));
+    speed.ok_or_else(|| format!("{SPEED_VARIABLE} is `{text}`; write a whole number from 1 to {MAX_SPEED}"))
+}
+
+/// Refuses an installation to which no rollback could return.
+fn check_tags(engine: &dyn Engine) -> Result<(), String> {
+    engine.existing(ADMIN)?;
+    for set in [SERVERS, WORKERS, EDGE, ADMIN] {
+        if engine.set(set)?.is_some_and(|set| !is_tag(&set.version)) {
+            return Err(format!("the image of {set} has no tag to go back to: give it one in the overlay"));
+        }
+    }
+    Ok(())
+}
+
 /// An environment, and how fast its steps go.
 struct Target<'a> {
     engine: &'a dyn Engine,
     environment: Environment,
     speed: u32,
-    latency_tolerance_ms: u64,
-    /// Steps that a rehearsal leaves out.
-    skipped_steps: usize,
-    /// Time for the nodes of one change to start.
-    limit: Duration,
     notifier: &'a Notifier,
 }
 
@@ -137,22 +148,24 @@ impl Target<'_> {
     /// Brings a version into the environment. It goes back by itself if it does not work.
     fn ship(&self, version: &str) -> Result<Outcome, String> {
         let (engine, name) = (self.engine, self.environment.name());
-        let latency_tolerance_ms = self.latency_tolerance_ms;
-        let driver = Driver { engine, version, speed: self.speed, latency_tolerance_ms };
+        check_tags(engine)?;
+        let driver = Driver { engine, version, speed: self.speed };
         let (steps, mut strategy): (Vec<Step>, Box<dyn Strategy>) = match self.environment {
             Environment::Staging => {
-                (rollout::blue_green(), Box::new(Staging::new(engine, version, self.limit)?))
+                (rollout::blue_green(), Box::new(Staging::new(engine, version, NODE_LIMIT)?))
             }
-            Environment::Edge => {
-                (rollout::edge(), Box::new(Production::new(engine, version, self.limit)?.on_edge()))
-            }
-            Environment::Production | Environment::Development => {
-                let production = Production::new(engine, version, self.limit)?;
+            environment => {
+                let production = Production::new(engine, version, NODE_LIMIT)?;
+                let production =
+                    if environment == Environment::Edge { production.on_edge() } else { production };
                 (production.steps()?, Box::new(production))
             }
         };
         self.notifier.tell(&format!("{name}: {version} is on its way"));
-        let steps = steps.into_iter().skip(self.skipped_steps).collect();
+        if self.speed > 1 {
+            self.notifier
+                .tell(&format!("{name}: {SPEED_VARIABLE} makes each watch {} times shorter", self.speed));
+        }
         let outcome = driver.run(steps, strategy.as_mut());
         self.notifier.tell(&match &outcome {
             Ok(Outcome::Finished) => format!("{name}: {version} is there"),
@@ -169,11 +182,11 @@ impl Target<'_> {
         let (engine, name) = (self.engine, self.environment.name());
         let version;
         let mut strategy: Box<dyn Strategy> = match self.environment {
-            Environment::Staging => Box::new(Staging::to_take_back(engine, self.limit)?),
+            Environment::Staging => Box::new(Staging::to_take_back(engine, NODE_LIMIT)?),
             environment => {
                 let is_edge = environment == Environment::Edge;
                 version = production::last_version(engine, is_edge)?;
-                let last = Production::to_take_back(engine, &version, self.limit)?;
+                let last = Production::to_take_back(engine, &version, NODE_LIMIT)?;
                 Box::new(if is_edge { last.on_edge() } else { last })
             }
         };
@@ -194,20 +207,13 @@ fn on_kubernetes<T>(
     let namespace = if environment == Environment::Staging { "grey-staging" } else { "grey-production" };
     let namespace = std::env::var("GREY_NAMESPACE").unwrap_or_else(|_| namespace.to_owned());
     let (engine, notifier) = (Kubernetes::new(&namespace), Notifier::from_environment());
-    work(&Target {
-        engine: &engine,
-        environment,
-        speed: 1,
-        latency_tolerance_ms: LATENCY_TOLERANCE_MS,
-        skipped_steps: 0,
-        limit: NODE_LIMIT,
-        notifier: &notifier,
-    })
+    let speed = std::env::var(SPEED_VARIABLE).map_or(Ok(1), |text| speed(&text))?;
+    work(&Target { engine: &engine, environment, speed, notifier: &notifier })
 }
 
 pub fn deploy(request: Request) -> Result<(), String> {
     match request {
-        Request::Rehearse(part) => rehearsal::rehearse(part),
+        Request::Rehearse(choice) => rehearsal::rehearse(&choice),
         Request::Gate(commit) => gate::wait(&commit),
         Request::RollBack(environment) => on_kubernetes(environment, |target| target.roll_back()).map(drop),
         Request::Ship { to: Environment::Development, version, .. } => {
@@ -252,6 +258,14 @@ mod tests {
             "rehearse all",
         ] {
             assert_eq!(request(line), None, "{line}");
+        }
+    }
+
+    #[test]
+    fn speed_is_a_bounded_whole_number() {
+        assert_eq!(speed("60"), Ok(60));
+        for text in ["", "0", "601", "1.5", "fast"] {
+            assert!(speed(text).unwrap_err().contains("from 1 to 600"), "{text}");
         }
     }
 

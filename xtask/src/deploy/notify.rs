@@ -17,10 +17,6 @@ impl Notifier {
         Notifier { webhook: std::env::var(VARIABLE).ok().filter(|webhook| !webhook.is_empty()) }
     }
 
-    pub fn to(webhook: String) -> Notifier {
-        Notifier { webhook: Some(webhook) }
-    }
-
     /// Prints and posts a message. A channel that does not answer stops no deployment.
     pub fn tell(&self, text: &str) {
         println!("{text}");
@@ -51,4 +47,29 @@ fn post(webhook: &str, text: &str) -> Result<(), String> {
     }
     let status = child.wait().map_err(|error| format!("curl does not end: {error}"))?;
     if status.success() { Ok(()) } else { Err(format!("curl ended with {status}")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn channel_hears_what_a_notifier_tells() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let webhook = Some(format!("http://{}/deploys", listener.local_addr().unwrap()));
+        let (sender, heard) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            let (mut stream, mut request) = (listener.accept().unwrap().0, Vec::new());
+            BufReader::new(&stream).read_until(b'}', &mut request).unwrap();
+            sender.send(String::from_utf8(request).unwrap()).unwrap();
+            stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").unwrap();
+        });
+        Notifier { webhook }.tell("production: \"1\" is there");
+        let request = heard.try_recv().unwrap();
+        assert!(request.starts_with("POST /deploys "), "{request}");
+        assert!(request.ends_with(r#"{"text":"production: \"1\" is there"}"#), "{request}");
+    }
 }

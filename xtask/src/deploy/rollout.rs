@@ -15,6 +15,8 @@ pub enum Change {
     /// So many servers have it.
     Servers(u32),
     Edge,
+    /// The operator's pod follows, and all sets are checked once more.
+    Confirm,
     FeatureLevel,
     /// Servers and workers of the other colour join, without votes.
     Green,
@@ -30,6 +32,7 @@ impl Change {
             Change::Workers(percent) => format!("{percent} % of the workers have the new version"),
             Change::Servers(count) => format!("{count} server(s) have the new version"),
             Change::Edge => "the edge nodes have the new version".to_owned(),
+            Change::Confirm => "the new version runs everywhere".to_owned(),
             Change::FeatureLevel => "the newest feature level is in force".to_owned(),
             Change::Green => "the new version has joined without votes".to_owned(),
             Change::Switch => "the new version leads and runs the tasks".to_owned(),
@@ -44,13 +47,13 @@ pub struct Step {
     pub watch: Duration,
 }
 
-const fn step(change: Change, minutes: u64) -> Step {
+pub const fn step(change: Change, minutes: u64) -> Step {
     Step { change, watch: Duration::from_secs(60 * minutes) }
 }
 
 /// Staging: tests of the new version before the switch, and again after it.
 pub fn blue_green() -> Vec<Step> {
-    vec![step(Change::Green, 1), step(Change::Switch, 1)]
+    vec![step(Change::Green, 1), step(Change::Switch, 1), step(Change::Confirm, 0)]
 }
 
 /// Production: a canary, all workers, one server after another, the edge. The feature level rises last, because no
@@ -62,13 +65,13 @@ pub fn canary(servers: u32, has_edge: bool) -> Vec<Step> {
     if has_edge {
         steps.push(step(Change::Edge, 1));
     }
-    steps.push(step(Change::FeatureLevel, 0));
+    steps.extend([step(Change::Confirm, 0), step(Change::FeatureLevel, 0)]);
     steps
 }
 
 /// The edge nodes alone.
 pub fn edge() -> Vec<Step> {
-    vec![step(Change::Edge, 1)]
+    vec![step(Change::Edge, 1), step(Change::Confirm, 0)]
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -212,6 +215,7 @@ mod tests {
             (Change::Servers(2), 1_020),
             (Change::Servers(3), 1_080),
             (Change::Edge, 1_140),
+            (Change::Confirm, 1_200),
             (Change::FeatureLevel, 1_200),
         ];
         assert_eq!((changes, end), (expected.to_vec(), Order::Finish));

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::cluster::{rows, text};
-use super::engine::{DIVERGED_STATUS, Engine, GREEN_SERVERS, Node, SERVERS};
+use super::cluster::{IN_SCRATCH, rows, text};
+use super::engine::{DIVERGED_STATUS, Engine, Node};
 use super::judge::{Count, Sample, StateHash};
 
 /// Probes on workers of each version.
 const PROBES: u32 = 5;
+/// A probe starts a program and prints a line, which has this SHA-256.
+const PROBE: &str = "env true && echo probe";
+const PROBE_DIGEST: &str = "25be323556dad377abb57fe7ec8c4b99a6527f488dda28d0c9b686528659c909";
 /// Time for all probes of a sample, in seconds.
 const PROBE_LIMIT_S: u64 = 20;
 /// Workers of each version whose metrics are read.
@@ -27,8 +30,10 @@ fn probes(new: Labels, old: Option<Labels>) -> Value {
     let task = |name: &str, labels: Labels| {
         let labels: BTreeMap<&str, &str> = labels.iter().copied().collect();
         json!({
-            "name": name, "count": PROBES, "command": ["true"], "cpu": "10m", "memory": "8MiB", "priority": 200,
+            "name": name, "count": PROBES, "command": ["sh", "-c", PROBE], "memory": "8MiB", "priority": 200,
             "timeout": format!("{PROBE_LIMIT_S}s"), "constraints": {"labels": labels},
+            // With any reservation, a probe would wait on a busy worker, and a sound version would look slow.
+            "cpu": "0",
             // A retry on another worker would hide the failure.
             "retries": {"failure": 0, "infrastructure": 0},
         })
@@ -38,15 +43,14 @@ fn probes(new: Labels, old: Option<Labels>) -> Value {
     json!({"version": 1, "name": "rollout-probe", "task": tasks})
 }
 
-/// Runs the probes, and prints their job, their tasks, the nodes and the state of each server. The file needs a place
-/// that can be written: the container's own disk is read-only in Kubernetes.
+/// Runs the probes, and prints their job, their tasks, the nodes and the state of each server.
 fn script(probes: &Value) -> String {
     format!(
-        r#"cd "$(dirname "$GREY_JOIN_TOKEN_FILE")" || exit 1
+        r#"{IN_SCRATCH}
 cat >probe.json <<'END'
 {probes}
 END
-job=$(grey-operate --quiet submit probe.json) || exit 1
+job=$(timeout {PROBE_LIMIT_S} grey-operate --quiet submit probe.json) || exit 1
 timeout {PROBE_LIMIT_S} grey-operate --quiet job wait "$job" >/dev/null 2>&1
 grey-operate --quiet job status "$job" -o jsonl || exit 1
 grey-operate --quiet task list --job "$job" --limit 0 -o jsonl || exit 1
@@ -58,7 +62,6 @@ for server in $(sed -n 's/.*"address":"\([^"]*\)".*/\1/p' nodes); do
 done
 wait
 cat state.*
-rm -f state.* nodes probe.json
 "#
     )
 }
@@ -69,7 +72,7 @@ fn probe(task: &Value, submitted_ms: u64) -> (bool, u64) {
     match (result["started_at_ms"].as_u64(), result["duration_us"].as_u64()) {
         (Some(started_ms), Some(ran_us)) => {
             let latency_ms = (started_ms + ran_us / 1_000).saturating_sub(submitted_ms);
-            (task["state"] != "completed", latency_ms)
+            (task["state"] != "completed" || result["stdout"]["digest"] != PROBE_DIGEST, latency_ms)
         }
         _ => (true, 1_000 * PROBE_LIMIT_S),
     }
@@ -116,10 +119,6 @@ fn attempts(metrics: &str, failures: &[&str]) -> Count {
     count
 }
 
-fn is_server(node: &Node) -> bool {
-    node.set == SERVERS || node.set == GREEN_SERVERS
-}
-
 /// Takes samples of a cluster in which some nodes have a new version.
 pub struct Sampler<'a> {
     engine: &'a dyn Engine,
@@ -148,7 +147,7 @@ impl<'a> Sampler<'a> {
     /// probes and restarts show it.
     fn attempts_of(&mut self, nodes: &[&Node]) -> Count {
         let mut sum = Count::default();
-        let workers = nodes.iter().filter(|node| node.is_ready && !is_server(node));
+        let workers = nodes.iter().filter(|node| node.is_ready && node.is_worker());
         for worker in workers.take(MAX_SCRAPED_WORKERS) {
             let Ok(metrics) = self.engine.metrics(&worker.name) else { continue };
             let now = attempts(&metrics, self.failures);
@@ -164,14 +163,26 @@ impl<'a> Sampler<'a> {
 
     /// Measures now. The labels are those of workers of the new and of the old version.
     pub fn sample(&mut self, new: Labels, old: Option<Labels>) -> Result<Sample, String> {
-        let output = self.engine.operate(&script(&probes(new, old)))?;
+        let output = self.engine.operate(&script(&probes(new, old)));
         let nodes = self.engine.nodes()?;
-        let mut sample = read(&output, &nodes, self.version)?;
         let (news, olds): (Vec<&Node>, Vec<&Node>) =
             nodes.iter().partition(|node| node.version == self.version);
-        sample.restarts = news.iter().map(|node| self.restarts(node)).sum();
-        let diverged = news.iter().find(|node| is_server(node) && node.last_exit == Some(DIVERGED_STATUS));
-        sample.diverged = diverged.map(|node| node.name.clone());
+        let diverged = news.iter().find(|node| node.is_server() && node.last_exit == Some(DIVERGED_STATUS));
+        let diverged = diverged.or_else(|| olds.iter().find(|node| node.refuses_its_state()));
+        let exits = Sample {
+            restarts: news.iter().map(|node| self.restarts(node)).sum(),
+            diverged: diverged.map(|node| node.name.clone()),
+            ..Sample::default()
+        };
+        // Servers that crash may leave nobody to run the probes.
+        if output.is_err() && exits.has_fatal_exits() {
+            return Ok(exits);
+        }
+        let mut sample = Sample {
+            restarts: exits.restarts,
+            diverged: exits.diverged,
+            ..read(&output?, &nodes, self.version)?
+        };
         let failures = if old.is_some() { FAILED_STARTS } else { OF_WORKER };
         if std::mem::replace(&mut self.failures, failures) != failures {
             self.counted.clear();
@@ -185,6 +196,7 @@ impl<'a> Sampler<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::deploy::engine::SERVERS;
 
     #[test]
     fn output_of_the_script_becomes_a_sample() {
@@ -193,11 +205,10 @@ mod tests {
             set: SERVERS.to_owned(),
             version: version.to_owned(),
             is_ready: true,
-            restarts: 0,
-            last_exit: None,
+            ..Node::default()
         };
         let output = r#"{"id":"j4","name":"rollout-probe","created_at_ms":1000,"first_task":"t7","tasks":3}
-{"id":"t7","name":"new","state":"completed","command":["true"],"result":{"started_at_ms":1200,"duration_us":50000}}
+{"id":"t7","name":"new","state":"completed","command":["true"],"result":{"started_at_ms":1200,"duration_us":50000,"stdout":{"digest":"RIGHT"}}}
 {"id":"t8","name":"new","state":"pending","command":["true"]}
 {"id":"t9","name":"old","state":"failed","command":["true"],"result":{"started_at_ms":1100,"duration_us":1000}}
 {"id":"ab","name":"grey-server-0","role":"server","server":1,"leads":true}
@@ -205,7 +216,8 @@ mod tests {
 {"server":2,"leader":1,"applied_index":70,"state_hash":"ff"}
 "#;
         let nodes = [node("grey-server-0", "1"), node("grey-server-1", "2")];
-        let sample = read(output, &nodes, "2").unwrap();
+        let sample = read(&output.replace("RIGHT", PROBE_DIGEST), &nodes, "2").unwrap();
+        assert_eq!(read(output, &nodes, "2").unwrap().new.probes.failed, 2, "a wrong output is a failure");
         assert_eq!(
             (sample.new.probes, sample.new.latencies_ms),
             (Count { ended: 2, failed: 1 }, vec![250, 20_000])

@@ -1,4 +1,4 @@
-//! Rollouts and rollbacks on an engine in memory. `cargo xtask deploy rehearse` runs them on containers.
+//! Rollouts and rollbacks on an engine in memory. `cargo xtask deploy rehearse` runs them on real pods.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -6,15 +6,22 @@ use std::sync::Mutex;
 use serde_json::json;
 
 use super::*;
-use crate::deploy::engine::{Operator, PREVIOUS_VERSION, Set};
+use crate::deploy::engine::{DIVERGED_STATUS, Disk, Operator};
 use crate::deploy::sample::Sampler;
 
 #[derive(Default)]
 struct Machines {
-    /// Each set, and the number of its first node with the set's version.
-    sets: BTreeMap<String, (Set, u32)>,
-    /// The version of the other nodes of a set.
-    replaced: BTreeMap<String, String>,
+    sets: BTreeMap<String, Set>,
+    /// The version of each server. The other nodes have that of their set.
+    servers: BTreeMap<String, String>,
+    is_held: bool,
+    /// Servers that crash with version 2, that refuse their disk, and that have left the cluster.
+    crashing: Vec<&'static str>,
+    diverged: Option<&'static str>,
+    removed: Option<String>,
+    restarted: Vec<(String, Disk)>,
+    /// The version that servers report, whatever their tag says.
+    mistagged: Option<&'static str>,
     notes: BTreeMap<(String, String), String>,
     /// The feature level in force, and the one that all servers understand.
     levels: (u64, u64),
@@ -29,9 +36,12 @@ struct Memory(Mutex<Machines>);
 impl Memory {
     /// 3 servers, 2 workers and 1 edge node of version 1.
     fn new() -> Memory {
-        let sets = [(SERVERS, 3), (WORKERS, 2), (EDGE, 1)]
-            .map(|(name, size)| (name.to_owned(), (Set { version: "1".to_owned(), size }, 0)));
-        Memory(Mutex::new(Machines { sets: sets.into(), levels: (1, 1), ..Machines::default() }))
+        let sets = [(SERVERS, 3), (WORKERS, 2), (EDGE, 1), (ADMIN, 1)]
+            .map(|(name, size)| (name.to_owned(), Set { version: "1".to_owned(), size }));
+        let engine =
+            Memory(Mutex::new(Machines { sets: sets.into(), levels: (1, 1), ..Machines::default() }));
+        engine.update(SERVERS, "1", 0).unwrap();
+        engine
     }
 
     fn with<T>(&self, change: impl FnOnce(&mut Machines) -> T) -> T {
@@ -63,11 +73,22 @@ impl Memory {
 
 impl Operator for Memory {
     fn operate(&self, script: &str) -> Result<String, String> {
+        if self.nodes_of(SERVERS)?.iter().filter(|server| server.is_ready).count() < 2 {
+            return Err("no majority".to_owned());
+        }
         if script.contains("node list") {
-            let member = |node: Node| format!("{}\n", json!({ "name": node.name, "presence": "present" }));
-            return Ok(self.nodes()?.into_iter().map(member).collect());
+            let (removed, mistagged) = self.with(|machines| (machines.removed.clone(), machines.mistagged));
+            let member = |node: Node| {
+                let version = mistagged.filter(|_| node.is_server()).unwrap_or(&node.version);
+                format!("{}\n", json!({ "name": node.name, "presence": "present", "version": version }))
+            };
+            let nodes = self.nodes()?.into_iter();
+            return Ok(nodes.filter(|node| Some(&node.name) != removed.as_ref()).map(member).collect());
         }
         self.with(|machines| {
+            if let Some((_, rest)) = script.split_once("node remove ") {
+                machines.removed = rest.split(' ').next().map(str::to_owned);
+            }
             machines.changes.extend((!script.contains("cluster status")).then(|| script.to_owned()));
             Ok(json!({ "feature_level": machines.levels.0, "understood_by_all": machines.levels.1 })
                 .to_string())
@@ -77,51 +98,66 @@ impl Operator for Memory {
 
 impl Engine for Memory {
     fn nodes(&self) -> Result<Vec<Node>, String> {
-        let (sets, unready_set) = self.with(|machines| (machines.sets.clone(), machines.unready_set));
+        let machines = self.0.lock().unwrap();
         let mut nodes = Vec::new();
-        for (name, (set, from)) in sets {
-            let before = self.with(|machines| machines.replaced.get(&name).cloned()).unwrap_or_default();
-            nodes.extend((0..set.size).map(|number| Node {
-                name: format!("{name}-{number}"),
-                set: name.clone(),
-                version: if number < from { before.clone() } else { set.version.clone() },
-                is_ready: name != unready_set,
-                restarts: self.with(|machines| machines.restarts),
-                last_exit: None,
-            }));
+        for (set, wanted) in &machines.sets {
+            for name in (0..wanted.size).map(|number| format!("{set}-{number}")) {
+                let version = machines.servers.get(&name).unwrap_or(&wanted.version).clone();
+                let crashes = version == "2" && machines.crashing.contains(&name.as_str());
+                let last_exit = (machines.diverged == Some(name.as_str())).then_some(DIVERGED_STATUS);
+                let is_ready = set != machines.unready_set && !crashes && last_exit.is_none();
+                let (set, restarts) = (set.clone(), machines.restarts);
+                nodes.push(Node { name, set, version, is_ready, restarts, last_exit, missing_image: None });
+            }
         }
         Ok(nodes)
     }
 
     fn set(&self, set: &str) -> Result<Option<Set>, String> {
-        Ok(self.with(|machines| machines.sets.get(set).map(|(set, _)| set.clone())))
+        Ok(self.with(|machines| machines.sets.get(set).cloned()))
     }
 
     fn copy(&self, _: &str, to: &str, version: &str, size: u32, _: &str) -> Result<(), String> {
-        self.with(|machines| {
-            machines.sets.insert(to.to_owned(), (Set { version: version.to_owned(), size }, 0))
-        });
+        self.with(|machines| machines.sets.insert(to.to_owned(), Set { version: version.to_owned(), size }));
         Ok(())
     }
 
+    fn join_as_voters(&self, set: &str) -> Result<(), String> {
+        Err(format!("{set} has no spares in production"))
+    }
+
     fn resize(&self, set: &str, size: u32) -> Result<(), String> {
-        self.with(|machines| machines.sets.get_mut(set).unwrap().0.size = size);
+        self.with(|machines| machines.sets.get_mut(set).unwrap().size = size);
         Ok(())
     }
 
     fn update(&self, set: &str, version: &str, from: u32) -> Result<(), String> {
-        let Set { size, version: before } = self.set(set)?.unwrap();
-        if before != version {
-            self.with(|machines| machines.replaced.insert(set.to_owned(), before));
-        }
         self.with(|machines| {
-            machines.sets.insert(set.to_owned(), (Set { version: version.to_owned(), size }, from))
+            machines.sets.get_mut(set).unwrap().version = version.to_owned();
+            if set == SERVERS {
+                machines
+                    .servers
+                    .extend((from..3).map(|number| (format!("{set}-{number}"), version.to_owned())));
+                machines.is_held = from > 0;
+            }
         });
         Ok(())
     }
 
-    fn undo(&self, set: &str, _: Option<&str>) -> Result<(), String> {
-        self.update(set, &self.noted(set, PREVIOUS_VERSION)?.unwrap(), 0)
+    fn prepare(&self, set: &str, version: &str) -> Result<(), String> {
+        self.update(set, version, 3)
+    }
+
+    fn restart(&self, server: &str, disk: Disk) -> Result<(), String> {
+        self.with(|machines| {
+            machines.servers.insert(server.to_owned(), machines.sets[SERVERS].version.clone());
+            machines.restarted.push((server.to_owned(), disk));
+            if disk == Disk::Empty {
+                assert_eq!(machines.removed.take().as_deref(), Some(server), "a member has lost its disk");
+                machines.diverged = None;
+            }
+        });
+        Ok(())
     }
 
     fn delete(&self, set: &str) -> Result<(), String> {
@@ -158,7 +194,7 @@ fn repeated_rollback_cordons_no_worker_that_stays() {
     for cordons in [true, false] {
         assert!(engine.roll_back().unwrap_err().contains("the servers stay"));
         assert_eq!(engine.versions(), ["2", "1", "1"]);
-        assert_eq!(engine.take_changes().contains("node cordon grey-worker-0"), cordons);
+        assert_eq!(engine.take_changes().contains("node cordon grey-edge-0 grey-worker-0"), cordons);
     }
 }
 
@@ -196,8 +232,8 @@ fn stuck_rollback_of_a_canary_goes_no_further_when_it_is_repeated() {
 fn interrupted_rollback_of_the_servers_goes_on() {
     let engine = Memory::new();
     engine.ship("2", usize::MAX);
-    [EDGE, WORKERS].iter().try_for_each(|set| take_back(&engine, set, None)).unwrap();
-    engine.update(SERVERS, "1", 3).unwrap();
+    [EDGE, WORKERS].iter().try_for_each(|set| engine.update(set, "1", 0)).unwrap();
+    engine.prepare(SERVERS, "1").unwrap();
     engine.roll_back().unwrap();
     assert!(engine.nodes().unwrap().iter().all(|node| node.version == "1"));
 }
@@ -230,4 +266,106 @@ fn restarts_before_a_rollout_do_not_count() {
     let sampler = Sampler::new(&engine, "1").unwrap();
     engine.with(|machines| machines.restarts = 5);
     assert_eq!(sampler.restarts(&engine.nodes().unwrap()[0]), 1);
+}
+
+/// The number of changes after which all servers have the new version.
+const ALL_SERVERS: usize = 6;
+
+#[test]
+fn crashing_servers_go_back_first_also_when_nobody_answers() {
+    for crashing in [vec!["grey-server-0"], vec!["grey-server-0", "grey-server-1", "grey-server-2"]] {
+        let engine = Memory::new();
+        let mut production = engine.ship("2", ALL_SERVERS);
+        engine.with(|machines| machines.crashing = crashing);
+        let mut sampler = Sampler::new(&engine, "2").unwrap();
+        engine.with(|machines| machines.restarts = 2);
+        if engine.operate("").is_err() {
+            assert!(sampler.sample(STABLE, None).unwrap().has_fatal_exits());
+        }
+        production.roll_back(None).unwrap();
+        engine.with(|machines| {
+            assert_eq!(machines.restarted[0], ("grey-server-0".to_owned(), Disk::Kept));
+            assert_eq!((machines.restarted.len(), machines.is_held), (3, false));
+        });
+    }
+}
+
+#[test]
+fn failed_rollback_does_not_hold_the_servers() {
+    let engine = Memory::new();
+    engine.ship("2", ALL_SERVERS);
+    engine.with(|machines| machines.unready_set = SERVERS);
+    assert!(engine.roll_back().unwrap_err().contains("0 of 3 servers work"));
+    assert!(!engine.with(|machines| machines.is_held));
+}
+
+#[test]
+fn silent_servers_stay_once_the_level_was_raised() {
+    let engine = Memory::new();
+    engine.ship("2", ALL_SERVERS);
+    engine.with(|machines| machines.levels.1 = 2);
+    engine.ship("2", usize::MAX);
+    engine.with(|machines| machines.unready_set = SERVERS);
+    engine.roll_back().unwrap_err();
+    assert_eq!(engine.versions(), ["2", "1", "1"]);
+}
+
+#[test]
+fn disk_is_emptied_only_where_the_new_version_has_written() {
+    for (diverged, is_new) in [("grey-server-1", true), ("grey-server-0", false)] {
+        let engine = Memory::new();
+        engine.ship("2", ALL_SERVERS - 1);
+        engine.with(|machines| machines.diverged = Some(diverged));
+        assert_eq!(engine.roll_back().is_ok(), is_new);
+        assert_eq!(
+            engine.with(|machines| machines.restarted.contains(&(diverged.to_owned(), Disk::Empty))),
+            is_new
+        );
+    }
+}
+
+#[test]
+fn no_server_stops_while_another_is_down() {
+    let engine = Memory::new();
+    let mut production = engine.ship("2", 4);
+    engine.with(|machines| machines.crashing = vec!["grey-server-2"]);
+    production.change(Change::Servers(2)).unwrap_err();
+    assert_eq!(engine.nodes_of(SERVERS).unwrap()[1].version, "1");
+}
+
+#[test]
+fn unfinished_rollout_is_watched_again_and_keeps_other_versions_out() {
+    for done in 1..=ALL_SERVERS + 1 {
+        let engine = Memory::new();
+        assert!(!engine.ship("2", done).steps().unwrap()[0].watch.is_zero());
+        assert!(
+            Production::new(&engine, "3", Duration::ZERO).is_err_and(|error| error.contains("rollout of 2"))
+        );
+        engine.ship("2", usize::MAX);
+        let nodes = engine.nodes().unwrap();
+        assert!(nodes.len() == 7 && nodes.iter().all(|node| node.version == "2"), "{done}: {nodes:?}");
+    }
+}
+
+#[test]
+fn version_that_does_not_run_is_no_success() {
+    let engine = Memory::new();
+    let mut production = engine.ship("2", ALL_SERVERS + 1);
+    engine.update(WORKERS, "1", 0).unwrap();
+    assert!(production.change(Change::Confirm).unwrap_err().contains("grey-worker the version 1"));
+    engine.update(WORKERS, "2", 0).unwrap();
+    engine.with(|machines| machines.mistagged = Some("1"));
+    assert!(production.change(Change::Confirm).unwrap_err().contains("hold Grey 1 and 2"));
+    engine.with(|machines| machines.mistagged = None);
+    production.change(Change::Confirm).unwrap();
+    engine.with(|machines| machines.unready_set = WORKERS);
+    assert!(production.steps().unwrap_err().contains("grey-worker-0 is not ready"));
+}
+
+#[test]
+fn edge_without_nodes_gets_the_version_for_its_first_one() {
+    let engine = Memory::new();
+    engine.resize(EDGE, 0).unwrap();
+    assert!(engine.ship("2", usize::MAX).on_edge().steps().unwrap_err().contains("no edge nodes"));
+    assert_eq!(engine.versions(), ["2"; 3]);
 }

@@ -1,195 +1,169 @@
-//! `cargo xtask deploy rehearse`: staging, production, the edge and their rollbacks, on containers of this machine.
+//! `cargo xtask deploy rehearse`: the manual, and every kind of rollout and rollback under load, on real pods.
 
-pub mod machine;
+mod installation;
+mod manual;
+mod scenarios;
+mod site;
+pub mod test_cluster;
 pub mod traffic;
+mod versions;
 
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
+use std::time::Instant;
 
-use machine::{FAULTY, Faulty, Machine, NEW, NEWER, OLD};
-use traffic::{Channel, Tenant};
+use installation::{Client, install_release};
+use scenarios::{PARTS, Part, Scenario};
+use site::Site;
+use test_cluster::TestCluster;
+use traffic::Tenant;
+use versions::RELEASED;
 
-use super::cluster::{levels, settle};
-use super::docker::Docker;
-use super::driver::Outcome;
-use super::engine::{ACTIVE, CANARY, EDGE, Engine, GREEN_SERVERS, GREEN_WORKERS, ROLE, SERVERS, WORKERS};
-use super::notify::Notifier;
-use super::{Environment, Target};
 use crate::pipeline::Pipeline;
+use crate::process::run;
 
-/// The minutes of production are seconds here.
-const SPEED: u32 = 60;
-/// Time for the nodes of one change to start, on a busy machine.
-const NODE_LIMIT: Duration = Duration::from_secs(180);
-/// How much longer tasks may take on a new version, on a busy machine and after 10 of them.
-const LATENCY_TOLERANCE_MS: u64 = 3_000;
-/// Steps of production that change workers.
-const WORKER_STEPS: usize = 3;
-/// Limits of the time until the old version does all the work again.
-const SWITCH_BACK_LIMIT: Duration = Duration::from_secs(30);
-const ROLLBACK_LIMIT: Duration = Duration::from_secs(120);
-const STAGING: [(&str, u32); 2] = [(SERVERS, 3), (WORKERS, 2)];
-const GREEN: [(&str, u32); 2] = [(GREEN_SERVERS, 3), (GREEN_WORKERS, 2)];
-const SMALL_PRODUCTION: [(&str, u32); 3] = [(SERVERS, 3), (WORKERS, 4), (EDGE, 1)];
-const PRODUCTION: [(&str, u32); 3] = [(SERVERS, 3), (WORKERS, 10), (EDGE, 2)];
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
-    Staging,
-    /// New versions with faults, in production.
-    Faults,
-    /// A new version that works, in production, and the edge.
-    Production,
+/// The parts of a rehearsal that somebody has asked for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Choice {
+    /// Steps of the manual's test, which repeat on a kept cluster. An empty list is the whole test.
+    manual: Option<Vec<String>>,
+    scenarios: Vec<&'static str>,
+    keeps_cluster: bool,
+    /// The scenarios run on a kept cluster, with its images and installations.
+    is_again: bool,
 }
 
-impl Part {
-    pub fn parse(name: &str) -> Option<Part> {
-        Some(match name {
-            "staging" => Part::Staging,
-            "faults" => Part::Faults,
-            "production" => Part::Production,
-            _ => return None,
-        })
-    }
+/// The scenario of a name, or those of a part.
+fn named(name: &str) -> Vec<&'static str> {
+    let all = PARTS.iter().flat_map(|part| part.scenarios.iter().map(|(scenario, _)| [part.name, *scenario]));
+    all.filter(|names| names.contains(&name)).map(|[_, scenario]| scenario).collect()
 }
 
-fn check(is_so: bool, claim: &str) -> Result<(), String> {
-    if is_so { Ok(()) } else { Err(format!("this is wrong: {claim}")) }
+/// Reads the words after `rehearse`.
+pub fn parse(words: &[&str]) -> Option<Choice> {
+    let names: Vec<&str> =
+        words.iter().copied().filter(|word| !["--keep", "--again"].contains(word)).collect();
+    let keeps_cluster = names.len() < words.len();
+    let (manual, scenarios) = match names.as_slice() {
+        // The whole rehearsal has 2 clusters, one after the other.
+        [] if keeps_cluster => return None,
+        [] => (Some(Vec::new()), PARTS.iter().flat_map(|part| named(part.name)).collect()),
+        ["manual", steps @ ..] => (Some(steps.iter().map(|step| (*step).to_owned()).collect()), Vec::new()),
+        names if names.iter().any(|name| named(name).is_empty()) => return None,
+        names => (None, names.iter().flat_map(|name| named(name)).collect()),
+    };
+    Some(Choice { manual, scenarios, keeps_cluster, is_again: words.contains(&"--again") })
 }
 
-/// A cluster of the old version, with a tenant whose jobs run throughout.
-struct Rehearsal<'a> {
-    machine: &'a Machine,
-    docker: &'a Docker,
-    channel: &'a Channel,
-    notifier: &'a Notifier,
-}
-
-impl Rehearsal<'_> {
-    fn target(&self, environment: Environment) -> Target<'_> {
-        let (engine, notifier) = (self.docker, self.notifier);
-        let latency_tolerance_ms = LATENCY_TOLERANCE_MS;
-        let limit = NODE_LIMIT;
-        Target { engine, environment, speed: SPEED, latency_tolerance_ms, skipped_steps: 0, limit, notifier }
+impl Choice {
+    fn of(&self, part: &Part) -> impl Iterator<Item = &'static (&'static str, Scenario)> {
+        part.scenarios.iter().filter(|(name, _)| self.scenarios.contains(name))
     }
 
-    fn ship(&self, environment: Environment, version: &str) -> Result<(), String> {
-        match self.target(environment).ship(version)? {
-            Outcome::Finished => self.channel.has(&format!("{version} is there")),
-            Outcome::RolledBack { reason, .. } => Err(format!("{version} was rolled back: {reason}")),
+    /// Installs the release, and runs the scenarios on it.
+    fn run_part(&self, cluster: &TestCluster, part: &Part) -> Result<(), String> {
+        let site = Site::new(cluster, &format!("grey-{}", part.name));
+        if site.sets()?.is_empty() {
+            install_release(&site, part.overlay)
+                .map_err(|error| format!("the installation of {}: {error}", part.name))?;
         }
+        let client = Client::start(&site.engine)?;
+        let (installed, mut errors) = (site.sets()?, Vec::new());
+        for (name, scenario) in self.of(part) {
+            if site.sets()? != installed {
+                errors
+                    .push(format!("{name}: not run, because an earlier scenario has left the sets changed"));
+                continue;
+            }
+            site.say(&format!("-- {name}"));
+            let begun = Instant::now();
+            match Tenant::start(&client).and_then(|tenant| scenario.run(&site).and(tenant.check())) {
+                Ok(jobs) => {
+                    let seconds = begun.elapsed().as_secs();
+                    site.say(&format!("-- {name} passed in {seconds} s, and so did all {jobs} jobs"));
+                }
+                Err(error) => {
+                    site.say(&format!("-- {name} failed: {error}"));
+                    errors.push(format!("{name}: {error}"));
+                }
+            }
+        }
+        if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
     }
 
-    /// Ships a version with a fault, which must be found and taken back in time.
-    fn fail(&self, environment: Environment, faulty: &Faulty) -> Result<(), String> {
-        // A fault of servers needs no new workers before.
-        let skipped_steps = if faulty.is_of_servers { WORKER_STEPS } else { 0 };
-        let target = Target { skipped_steps, ..self.target(environment) };
-        let Outcome::RolledBack { reason, lasted } = target.ship(faulty.version)? else {
-            return Err(format!("the version `{}` was accepted", faulty.version));
-        };
-        check(reason.contains(faulty.reason), &format!("`{reason}` says `{}`", faulty.reason))?;
-        check(lasted < ROLLBACK_LIMIT, &format!("the rollback took {lasted:?}"))?;
-        self.channel.has(&format!("{} was rolled back", faulty.version))
-    }
-
-    /// Checks that sets have a version and their whole size.
-    fn runs(&self, sets: &[(&str, u32)], version: &str) -> Result<(), String> {
-        check(self.docker.set(CANARY)?.is_none(), "no canary remains")?;
-        sets.iter().try_for_each(|(set, size)| settle(self.docker, set, *size, version, *size, NODE_LIMIT))
-    }
-
-    /// Checks the colour that the last switch chose. The switch itself has checked the leader, whom an election can
-    /// change at any time.
-    fn is_active(&self, servers: &str) -> Result<(), String> {
-        check(
-            self.docker.noted(servers, ROLE)?.as_deref() == Some(ACTIVE),
-            &format!("{servers} has the leadership"),
-        )
-    }
-
-    fn staging(&self) -> Result<(), String> {
-        self.ship(Environment::Staging, NEW)?;
-        self.is_active(GREEN_SERVERS)?;
-        // The next version takes the place of the first one, and gives it back to the second.
-        self.ship(Environment::Staging, NEWER)?;
-        self.is_active(SERVERS)?;
-        let lasted = self.target(Environment::Staging).roll_back()?;
-        check(lasted < SWITCH_BACK_LIMIT, &format!("the switch back took {lasted:?}"))?;
-        self.is_active(GREEN_SERVERS)?;
-        // This one does not get as far as the switch.
-        self.fail(Environment::Staging, &FAULTY[0])?;
-        self.is_active(GREEN_SERVERS)?;
-        self.runs(&GREEN, NEW)
-    }
-
-    fn faults(&self) -> Result<(), String> {
-        for faulty in &FAULTY {
-            self.fail(Environment::Production, faulty)?;
-            self.runs(&SMALL_PRODUCTION, OLD)?;
+    fn import(&self, cluster: &TestCluster) -> Result<(), String> {
+        let needed =
+            PARTS.iter().flat_map(|part| self.of(part)).flat_map(|(_, scenario)| scenario.versions());
+        for (tag, version) in
+            BTreeMap::from_iter(needed.chain([&RELEASED]).map(|version| (version.tag, version)))
+        {
+            cluster.import(version, None, &[tag])?;
         }
         Ok(())
     }
 
-    fn production(&self) -> Result<(), String> {
-        let before = levels(self.docker)?;
-        self.ship(Environment::Production, NEW)?;
-        self.runs(&PRODUCTION, NEW)?;
-        let now = levels(self.docker)?;
-        check(now.0 == now.1 && now.0 > before.1, &format!("the level rose from {before:?} to {now:?}"))?;
-        // The edge has its own way back, by an annotation.
-        self.fail(Environment::Edge, &FAULTY[0])?;
-        self.runs(&PRODUCTION, NEW)
+    /// Runs the parts side by side, because they mostly wait for pods.
+    fn run_scenarios(&self, cluster: &TestCluster) -> Result<(), String> {
+        let errors: Vec<String> = std::thread::scope(|scope| {
+            let parts = PARTS.iter().filter(|part| self.of(part).next().is_some());
+            let threads = Vec::from_iter(parts.map(|part| scope.spawn(|| self.run_part(cluster, part))));
+            let results = threads
+                .into_iter()
+                .map(|thread| thread.join().unwrap_or(Err("a part has panicked".to_owned())));
+            results.filter_map(Result::err).collect()
+        });
+        if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
     }
 
-    /// Founds a cluster, and runs a part on it.
-    fn on_cluster(
+    fn on_empty_cluster(
         &self,
-        part: &str,
-        sets: &[(&str, u32)],
-        work: impl FnOnce(&Self) -> Result<(), String>,
+        name: &str,
+        work: impl FnOnce(&TestCluster) -> Result<(), String>,
     ) -> Result<(), String> {
-        let begun = Instant::now();
-        let worked = self.docker.found(OLD).and_then(|()| {
-            for (set, size) in sets {
-                self.docker.create(set, OLD, *size)?;
-                settle(self.docker, set, *size, OLD, *size, NODE_LIMIT)?;
-            }
-            println!("{:>5} s  a cluster of the old version works", begun.elapsed().as_secs());
-            let tenant = Tenant::start(self.docker)?;
-            work(self)?;
-            let jobs = tenant.check()?;
-            println!("{:>5} s  all {jobs} jobs that ran meanwhile have succeeded", begun.elapsed().as_secs());
-            Ok(())
-        });
-        self.machine.keep_logs(part)?;
-        self.machine.clear()?;
-        worked
+        let cluster = TestCluster::new()?;
+        run(&mut cluster.command("up"))?;
+        let worked = work(&cluster).and(cluster.keep_logs(name)).and(run(&mut cluster.command("check")));
+        if self.keeps_cluster { worked } else { worked.and(run(&mut cluster.command("down"))) }
     }
 }
 
-/// Runs one part, or all of them.
-pub fn rehearse(only: Option<Part>) -> Result<(), String> {
+pub fn rehearse(choice: &Choice) -> Result<(), String> {
     let mut pipeline = Pipeline::new("deploy");
-    let (machine, channel) = (Machine::start()?, Channel::open()?);
-    let notifier = Notifier::to(channel.address.clone());
-    pipeline.stage("images", || machine.build_images());
-    if pipeline.has_failed() {
-        return pipeline.finish();
+    if let Some(steps) = &choice.manual {
+        pipeline.stage("manual", || match steps.is_empty() {
+            true => choice.on_empty_cluster("manual", |cluster| manual::run(cluster, steps)),
+            false => manual::run(&TestCluster::new()?, steps),
+        });
     }
-    type Work = fn(&Rehearsal<'_>) -> Result<(), String>;
-    let parts: [(Part, &str, &[(&str, u32)], Work); 3] = [
-        (Part::Staging, "staging", &STAGING, |rehearsal| rehearsal.staging()),
-        (Part::Faults, "faults", &SMALL_PRODUCTION, |rehearsal| rehearsal.faults()),
-        (Part::Production, "production", &PRODUCTION, |rehearsal| rehearsal.production()),
-    ];
-    for (_, name, sets, work) in parts.into_iter().filter(|(part, ..)| only.is_none_or(|only| only == *part))
-    {
-        pipeline.stage(name, || {
-            let docker = Docker::new(&machine.socket(), 3);
-            let rehearsal =
-                Rehearsal { machine: &machine, docker: &docker, channel: &channel, notifier: &notifier };
-            rehearsal.on_cluster(name, sets, work)
+    if !choice.scenarios.is_empty() {
+        pipeline.stage("rollouts", || match choice.is_again {
+            true => choice.run_scenarios(&TestCluster::new()?),
+            false => choice.on_empty_cluster("rollouts", |cluster| {
+                choice.import(cluster)?;
+                choice.run_scenarios(cluster)
+            }),
         });
     }
     pipeline.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scenarios_are_chosen_by_their_name_or_their_part() {
+        let chosen = parse(&["edge-fails", "staging", "--keep"]).unwrap();
+        assert!(chosen.keeps_cluster && chosen.manual.is_none());
+        assert_eq!(PARTS.iter().map(|part| chosen.of(part).count()).collect::<Vec<_>>(), [5, 0, 1]);
+        assert_eq!(parse(&["staging", "edge-fail"]), None);
+    }
+
+    #[test]
+    fn manual_lists_every_scenario() {
+        let page =
+            crate::process::read_text(&crate::process::root().join("docs/internals/deployment.md")).unwrap();
+        for name in parse(&[]).unwrap().scenarios {
+            assert!(page.contains(&format!("`{name}`")), "{name}");
+        }
+    }
 }

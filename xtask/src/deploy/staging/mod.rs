@@ -5,11 +5,18 @@
 
 use std::time::{Duration, Instant};
 
-use super::cluster::{for_each, grey, leader, levels, members, settle, text, wait_for};
+use super::cluster::{
+    IN_SCRATCH, confirm, grey, is_listed, leader, levels, members, remove_server, settle, text, wait_for,
+};
 use super::driver::Strategy;
-use super::engine::{ACTIVE, EARLIER, Engine, GREEN_SERVERS, GREEN_WORKERS, LEAVING, ROLE, SERVERS, WORKERS};
+use super::engine::{
+    ACTIVE, ADMIN, EARLIER, Engine, GREEN_SERVERS, GREEN_WORKERS, LEAVING, ROLE, SERVERS, WORKERS,
+};
 use super::rollout::Change;
 use super::sample::Labels;
+
+/// Time for a running server to take the leadership.
+const TRANSFER_LIMIT: Duration = Duration::from_secs(60);
 
 /// Sets of a colour, and the value of the label `track` of its workers.
 #[derive(Debug, PartialEq, Eq)]
@@ -49,7 +56,7 @@ fn role(engine: &dyn Engine, servers: &str) -> Result<Option<String>, String> {
 impl<'a> Staging<'a> {
     pub fn new(engine: &'a dyn Engine, version: &'a str, limit: Duration) -> Result<Staging<'a>, String> {
         let (blue, green) = (role(engine, SERVERS)?, role(engine, GREEN_SERVERS)?);
-        // An earlier colour without an active one is left by an interrupted switch or rollback.
+        // An earlier colour without an active one is left by a deployment or rollback that was interrupted.
         let is_green = matches!(green.as_deref(), Some(ACTIVE))
             || green.as_deref() == Some(EARLIER) && blue.as_deref() != Some(ACTIVE);
         let (old, new) = if is_green { (&GREEN, &BLUE) } else { (&BLUE, &GREEN) };
@@ -68,11 +75,27 @@ impl<'a> Staging<'a> {
         Ok(now)
     }
 
-    fn nodes_of(&self, set: &str) -> Result<Vec<String>, String> {
-        let nodes = self.engine.nodes()?.into_iter().filter(|node| node.set == set);
-        let mut names: Vec<String> = nodes.map(|node| node.name).collect();
-        names.sort();
-        Ok(names)
+    /// Cordons or uncordons the workers of a colour. One that has never joined gets no tasks anyway.
+    fn tell_workers(&self, colour: &Colour, verb: &str) -> Result<(), String> {
+        wait_for(&format!("`node {verb}` for {}", colour.workers), self.limit, || {
+            let members = members(self.engine)?;
+            let workers = self.engine.nodes_of(colour.workers)?.into_iter().map(|node| node.name);
+            let joined: Vec<String> = workers.filter(|name| is_listed(&members, name)).collect();
+            if !joined.is_empty() {
+                grey(self.engine, &format!("node {verb} {}", joined.join(" ")))?;
+            }
+            Ok(Some(()))
+        })
+    }
+
+    /// Gives the operator's pod the version of a colour.
+    fn operate_as(&self, colour: &Colour) -> Result<(), String> {
+        let (admin, version) = (self.engine.existing(ADMIN)?, self.engine.existing(colour.workers)?.version);
+        if admin.version == version {
+            return Ok(());
+        }
+        self.engine.update(ADMIN, &version, 0)?;
+        settle(self.engine, ADMIN, admin.size, &version, admin.size, self.limit)
     }
 
     /// Gives servers votes, and waits for these.
@@ -99,9 +122,13 @@ impl<'a> Staging<'a> {
             self.engine.note(self.new.servers, ROLE, LEAVING)?;
         }
         if role(self.engine, self.old.servers)?.as_deref() == Some(EARLIER) {
+            // The new version's client may be its broken part.
+            self.operate_as(self.old)?;
             self.give(self.old, self.new)?;
+            return self.engine.note(self.old.servers, ROLE, ACTIVE);
         }
-        Ok(())
+        self.lead(self.old, self.limit.min(TRANSFER_LIMIT))?;
+        self.tell_workers(self.new, "cordon")
     }
 
     /// Removes the new colour, while the old one does all the work.
@@ -113,12 +140,9 @@ impl<'a> Staging<'a> {
         if self.engine.set(self.new.servers)?.is_none() {
             return Ok(());
         }
-        self.promote(&self.nodes_of(self.old.servers)?)?;
-        let present = members(self.engine)?;
-        for server in self.nodes_of(self.new.servers)? {
-            if present.iter().any(|member| text(member, "name") == server) {
-                grey(self.engine, &format!("node remove {server}"))?;
-            }
+        self.promote(&self.engine.servers_of(self.old.servers)?)?;
+        for server in self.engine.servers_of(self.new.servers)? {
+            remove_server(self.engine, &server, self.limit)?;
         }
         self.engine.delete(self.new.servers)
     }
@@ -126,9 +150,10 @@ impl<'a> Staging<'a> {
     /// Runs a task on the new version, and verifies its proof with the signatures of 2 servers, if there are 2.
     fn prove(&self, servers: usize) -> Result<(), String> {
         let script = format!(
-            "cd \"$(dirname \"$GREY_JOIN_TOKEN_FILE\")\" && grey-operate --quiet cluster root >root.json &&
-            grey-operate --quiet run --constraint track={} --proof proof.json -- true &&
-            grey-operate --quiet verify --root root.json --quorum {} proof.json && rm root.json proof.json",
+            "{IN_SCRATCH}
+            grey-operate --quiet cluster root >root.json &&
+            timeout 60 grey-operate --quiet run --cpu 0 --memory 8MiB --constraint track={} --proof proof.json -- true &&
+            grey-operate --quiet verify --root root.json --quorum {} proof.json",
             self.new.track,
             servers.min(2),
         );
@@ -147,8 +172,7 @@ impl<'a> Staging<'a> {
             grey(self.engine, "cluster upgrade")?;
         }
         let (old, new, version) = (self.old, self.new, self.version);
-        let size =
-            |set: &str| Ok::<u32, String>(self.engine.set(set)?.ok_or(format!("there is no {set}"))?.size);
+        let size = |set: &str| self.engine.existing(set).map(|set| set.size);
         let (servers, workers) = (size(old.servers)?, size(old.workers)?);
         self.engine.copy(old.servers, new.servers, version, servers, new.track)?;
         self.engine.copy(old.workers, new.workers, version, workers, new.track)?;
@@ -157,14 +181,18 @@ impl<'a> Staging<'a> {
     }
 
     /// Makes a server of a colour lead, unless one does. An election can always choose another one.
-    fn lead(&self, colour: &Colour) -> Result<(), String> {
-        let servers = self.nodes_of(colour.servers)?;
-        let first = servers.first().ok_or_else(|| format!("{} has no server", colour.servers))?;
+    fn lead(&self, colour: &Colour, limit: Duration) -> Result<(), String> {
+        let servers = self.engine.servers_of(colour.servers)?;
+        // The first one may be down, and the last one may have no vote.
+        let mut candidates = servers.iter().cycle();
         let is_led =
             || Ok::<bool, String>(leader(self.engine)?.is_some_and(|leads| servers.contains(&leads)));
-        wait_for(&format!("{first} leads"), self.limit, || {
-            if !is_led()? {
-                grey(self.engine, &format!("cluster transfer {first}"))?;
+        wait_for(&format!("a server of {} leads", colour.servers), limit, || {
+            if is_led()? {
+                return Ok(Some(()));
+            }
+            if let Some(server) = candidates.next() {
+                grey(self.engine, &format!("cluster transfer {server}"))?;
             }
             Ok(is_led()?.then_some(()))
         })
@@ -172,10 +200,9 @@ impl<'a> Staging<'a> {
 
     /// Gives a colour the leadership and the tasks. Workers of the other one finish the tasks that they run.
     fn give(&self, to: &Colour, from: &Colour) -> Result<(), String> {
-        self.lead(to)?;
-        for_each(self.engine, "node uncordon", &self.nodes_of(to.workers)?)?;
-        for_each(self.engine, "node cordon", &self.nodes_of(from.workers)?)?;
-        self.engine.note(to.servers, ROLE, ACTIVE)
+        self.lead(to, self.limit.min(TRANSFER_LIMIT))?;
+        self.tell_workers(to, "uncordon")?;
+        self.tell_workers(from, "cordon")
     }
 }
 
@@ -184,13 +211,22 @@ impl Strategy for Staging<'_> {
         match change {
             Change::Green => self.join(),
             Change::Switch => {
-                let servers = self.nodes_of(self.new.servers)?;
+                let servers = self.engine.servers_of(self.new.servers)?;
                 self.prove(servers.len())?;
                 let voting = servers.get(..votes(servers.len() as u32)).unwrap_or(&servers);
                 self.promote(voting)?;
                 self.has_switched = true;
                 self.engine.note(self.old.servers, ROLE, EARLIER)?;
                 self.give(self.new, self.old)
+            }
+            Change::Confirm => {
+                self.operate_as(self.new)?;
+                confirm(self.engine, &[self.new.servers, self.new.workers], self.version, self.limit)?;
+                // An old worker whose pod was replaced meanwhile has joined without a cordon.
+                self.give(self.new, self.old)?;
+                self.engine.join_as_voters(self.new.servers)?;
+                // Only now may the next deployment remove the old colour.
+                self.engine.note(self.new.servers, ROLE, ACTIVE)
             }
             _ => Err("staging has 2 colours and no canary".to_owned()),
         }
@@ -201,7 +237,7 @@ impl Strategy for Staging<'_> {
     }
 
     fn hold(&mut self) -> Result<(), String> {
-        if self.has_switched { self.lead(self.new) } else { Ok(()) }
+        if self.has_switched { self.lead(self.new, Duration::ZERO) } else { Ok(()) }
     }
 
     fn roll_back(&mut self, _: Option<&str>) -> Result<Duration, String> {

@@ -6,9 +6,9 @@ use std::sync::{Mutex, MutexGuard};
 use serde_json::json;
 
 use super::*;
-use crate::deploy::engine::{Node, Operator, Set};
+use crate::deploy::engine::{Disk, Node, Operator, Set};
 
-#[derive(Default)]
+#[derive(Default, Clone)]
 struct Machines {
     sets: BTreeMap<String, Set>,
     roles: BTreeMap<String, String>,
@@ -17,6 +17,9 @@ struct Machines {
     leader: String,
     cordoned: BTreeSet<String>,
     changes_left: usize,
+    admin: String,
+    /// Sets whose next server joins as a spare.
+    of_spares: BTreeSet<String>,
 }
 
 struct Memory(Mutex<Machines>);
@@ -25,12 +28,21 @@ impl Memory {
     /// A blue cluster that has got these versions.
     fn after(versions: &[&str]) -> Memory {
         let leader = format!("{SERVERS}-0");
-        let engine = Memory(Mutex::new(Machines { leader, changes_left: usize::MAX, ..Machines::default() }));
+        let engine = Memory(Mutex::new(Machines {
+            leader,
+            admin: "first".into(),
+            changes_left: usize::MAX,
+            ..Machines::default()
+        }));
         engine.copy("", SERVERS, "first", 3, "").unwrap();
         engine.copy("", WORKERS, "first", 2, "").unwrap();
         engine.machines().servers.values_mut().for_each(|votes| *votes = true);
         versions.iter().for_each(|version| engine.deploy(version).unwrap());
         engine
+    }
+
+    fn fork(&self) -> Memory {
+        Memory(Mutex::new(self.machines().clone()))
     }
 
     fn machines(&self) -> MutexGuard<'_, Machines> {
@@ -55,7 +67,8 @@ impl Memory {
     fn deploy(&self, version: &str) -> Result<(), String> {
         let mut staging = Staging::new(self, version, Duration::ZERO)?;
         staging.change(Change::Green)?;
-        staging.change(Change::Switch)
+        staging.change(Change::Switch)?;
+        staging.change(Change::Confirm)
     }
 
     fn roll_back(&self) -> Result<(), String> {
@@ -85,11 +98,15 @@ impl Operator for Memory {
             return Ok(nodes.into_iter().filter_map(member).collect());
         }
         for call in script.split("grey-operate --quiet ").skip(1) {
-            match call.split(' ').take(3).collect::<Vec<_>>()[..] {
+            match call.split(' ').take_while(|word| *word != "&&").collect::<Vec<_>>()[..] {
                 ["node", "promote", name] => self.change(|all| _ = all.servers.insert(name.into(), true)),
                 ["node", "remove", name] => self.change(|all| _ = all.servers.remove(name)),
-                ["node", "cordon", name] => self.change(|all| _ = all.cordoned.insert(name.into())),
-                ["node", "uncordon", name] => self.change(|all| _ = all.cordoned.remove(name)),
+                ["node", "cordon", ref names @ ..] => names
+                    .iter()
+                    .try_for_each(|name| self.change(|all| _ = all.cordoned.insert((*name).into()))),
+                ["node", "uncordon", ref names @ ..] => {
+                    names.iter().try_for_each(|name| self.change(|all| _ = all.cordoned.remove(*name)))
+                }
                 ["cluster", "transfer", name] => self.change(|all| all.leader = name.into()),
                 _ => Ok(()),
             }?;
@@ -105,20 +122,22 @@ impl Engine for Memory {
             set: name.clone(),
             version: set.version.clone(),
             is_ready: true,
-            restarts: 0,
-            last_exit: None,
+            ..Node::default()
         };
         let sets = &self.machines().sets;
         Ok(sets.iter().flat_map(|(name, set)| (0..set.size).map(|number| node(name, set, number))).collect())
     }
 
     fn set(&self, set: &str) -> Result<Option<Set>, String> {
-        Ok(self.machines().sets.get(set).cloned())
+        let machines = self.machines();
+        let admin = (set == ADMIN).then(|| Set { version: machines.admin.clone(), size: 0 });
+        Ok(admin.or_else(|| machines.sets.get(set).cloned()))
     }
 
     fn copy(&self, _: &str, to: &str, version: &str, size: u32, _: &str) -> Result<(), String> {
         self.change(|machines| {
             assert_eq!(machines.sets.insert(to.into(), Set { version: version.into(), size }), None, "{to}");
+            machines.of_spares.insert(to.into());
             for name in (0..size).map(|number| format!("{to}-{number}")) {
                 machines.cordoned.remove(&name);
                 machines.servers.extend(to.contains("server").then_some((name, false)));
@@ -130,12 +149,21 @@ impl Engine for Memory {
         Err(format!("staging does not resize {set}"))
     }
 
-    fn update(&self, set: &str, _: &str, _: u32) -> Result<(), String> {
-        Err(format!("staging does not update {set}"))
+    fn join_as_voters(&self, set: &str) -> Result<(), String> {
+        self.change(|machines| _ = machines.of_spares.remove(set))
     }
 
-    fn undo(&self, set: &str, _: Option<&str>) -> Result<(), String> {
-        Err(format!("staging does not undo {set}"))
+    fn update(&self, set: &str, version: &str, _: u32) -> Result<(), String> {
+        assert_eq!(set, ADMIN);
+        self.change(|machines| machines.admin = version.into())
+    }
+
+    fn prepare(&self, set: &str, _: &str) -> Result<(), String> {
+        Err(format!("staging does not change the version of {set}"))
+    }
+
+    fn restart(&self, server: &str, _: Disk) -> Result<(), String> {
+        Err(format!("staging does not restart {server}"))
     }
 
     fn delete(&self, set: &str) -> Result<(), String> {
@@ -170,28 +198,52 @@ fn old_servers_keep_the_majority_beside_new_ones() {
 
 #[test]
 fn rollback_ends_a_deployment_wherever_both_were_interrupted() {
-    for (history, deployed, rolled_back) in HISTORIES
-        .iter()
-        .flat_map(|history| (1..25).flat_map(move |one| (0..20).map(move |two| (history, one, two))))
-    {
-        let engine = Memory::after(history);
-        engine.ends_within(deployed, || engine.deploy("bad"));
-        if !engine.ends_within(rolled_back, || engine.roll_back()) && engine.machines().sets.len() > 2 {
-            engine.roll_back().unwrap();
+    for history in HISTORIES {
+        let start = Memory::after(history);
+        for deployed in 1.. {
+            let interrupted = start.fork();
+            let is_deployed = interrupted.ends_within(deployed, || interrupted.deploy("bad"));
+            for rolled_back in 0.. {
+                let engine = interrupted.fork();
+                let is_back = engine.ends_within(rolled_back, || engine.roll_back())
+                    || engine.machines().sets.len() == 2;
+                if !is_back {
+                    engine.roll_back().unwrap();
+                }
+                let case = format!("{history:?}, {deployed} and {rolled_back} changes");
+                assert_eq!(engine.working(), ["good"; 3], "{case}");
+                let machines = engine.machines();
+                assert_eq!((machines.sets.len(), machines.admin.as_str()), (2, "good"), "{case}");
+                if is_back {
+                    break;
+                }
+            }
+            if is_deployed {
+                break;
+            }
         }
-        let found = (engine.working(), engine.machines().sets.len());
-        assert_eq!(
-            found,
-            (vec!["good".to_owned(); 3], 2),
-            "{history:?}, {deployed} and {rolled_back} changes"
-        );
     }
+}
+
+#[test]
+fn replaced_server_of_the_active_colour_is_no_spare() {
+    assert!(!Memory::after(&["good"]).machines().of_spares.contains(GREEN_SERVERS));
+}
+
+#[test]
+fn version_that_was_not_watched_to_the_end_is_no_way_back() {
+    let engine = Memory::after(&["good"]);
+    let mut staging = Staging::new(&engine, "unproven", Duration::ZERO).unwrap();
+    [Change::Green, Change::Switch].into_iter().for_each(|change| staging.change(change).unwrap());
+    engine.deploy("newest").unwrap();
+    engine.roll_back().unwrap();
+    assert_eq!(engine.working(), ["good"; 3]);
 }
 
 #[test]
 fn deployment_after_an_interrupted_one_leads_back_to_the_last_whole_one() {
     for (history, changes) in
-        HISTORIES.iter().flat_map(|history| (0..25).map(move |changes| (history, changes)))
+        HISTORIES.iter().flat_map(|history| (0..32).map(move |changes| (history, changes)))
     {
         let engine = Memory::after(history);
         let last = if engine.ends_within(changes, || engine.deploy("next")) { "next" } else { "good" };
