@@ -223,6 +223,10 @@ func TestHTTPSTrustsOnlyTheGivenRoot(t *testing.T) {
 	if _, err := stranger.Job(within(t), "j1"); err == nil || !strings.Contains(err.Error(), "certificate of this cluster") {
 		t.Error(err)
 	}
+	misnamed := connect(t, Options{Address: strings.Replace(server.URL, "127.0.0.1", "localhost", 1), RootCertificates: root})
+	if _, err := misnamed.Job(within(t), "j1"); err == nil || !strings.Contains(err.Error(), "GREY_CERTIFICATE_NAMES") {
+		t.Error(err)
+	}
 	for name, options := range map[string]Options{
 		"no root":       {Address: server.URL},
 		"no PEM":        {Address: server.URL, RootCertificates: []byte("x")},

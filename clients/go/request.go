@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -198,6 +199,10 @@ func (c *Client) open(ctx context.Context, sent request) (*http.Response, addres
 			}
 			defer response.Body.Close()
 			return nil, to, refusalOf(response, to)
+		}
+		if errors.As(err, new(x509.HostnameError)) {
+			return nil, to, fmt.Errorf("grey: %s has a certificate for other names: %w; use one of them, or restart "+
+				"every server with this host in --certificate-name (GREY_CERTIFICATE_NAMES)", to, err)
 		}
 		if isDistrusted(err) {
 			return nil, to, fmt.Errorf("grey: %s does not have a certificate of this cluster: %w; compare GREY_CA with "+

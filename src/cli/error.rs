@@ -111,7 +111,8 @@ fn certificate_hint(message: &str) -> Option<&'static str> {
         Some("`grey` needs TLS 1.3, also from a proxy; for nginx, write `ssl_protocols TLSv1.2 TLSv1.3;`")
     } else if message.contains("not valid for name") {
         Some(
-            "write the host as in the server's `--advertise`, or give the servers this one as `--certificate-name`",
+            "write the host as in the server's `--advertise`, or restart every server with this host in \
+             `--certificate-name` (GREY_CERTIFICATE_NAMES)",
         )
     } else if has(["Expired", "certificate expired"]) {
         Some(

@@ -216,6 +216,11 @@ def test_https_address_is_verified_by_the_root_certificate(tmp_path):
         with grey.Client(address, token=token, ca=tmp_path / "server/ca.pem") as client:
             wait_for(client)
             assert client.submit({"command": ["true"]})["tasks"] == 1
+        with (
+            grey.Client(f"https://127.0.0.1:{port}", token=token, ca=tmp_path / "server/ca.pem") as client,
+            pytest.raises(grey.UnreachableError, match="GREY_CERTIFICATE_NAMES"),
+        ):
+            client.cluster()
         run("cluster", "init", "--data-dir", str(tmp_path / "other"), "--name", "b", "--listen", "127.0.0.1:1")
         with (
             grey.Client(address, token=token, ca=tmp_path / "other/ca.pem") as client,

@@ -22,6 +22,7 @@ from urllib.parse import quote, urlencode
 from . import cancellation, local
 from .errors import BrokenConnectionError, ConfigurationError, GreyError, RefusedError, UnreachableError
 from .failover import Watchdog
+from .worker.formats import O_PATH
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -50,6 +51,8 @@ MAX_IDLE = 8
 BROKEN = (http.client.HTTPException, OSError)
 # A server that expects TLS begins its answer to plain HTTP so.
 TLS_ALERT = "\x15\x03"
+# OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH.
+NAME_MISMATCHES = (62, 64)
 # A write fails so if the server has closed the connection.
 CLOSED_BY_SERVER = (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError)
 # A proxy answers so while a server restarts, and after its own time limit.
@@ -106,7 +109,7 @@ class UnixConnection(http.client.HTTPConnection):
             self.sock.connect(self.path)
             return
         directory, name = os.path.split(self.path)
-        descriptor = os.open(directory, os.O_PATH | os.O_DIRECTORY)
+        descriptor = os.open(directory, O_PATH | os.O_DIRECTORY)
         try:
             self.sock.connect(f"/proc/self/fd/{descriptor}/{name}")
         finally:
@@ -506,7 +509,7 @@ class Transport:
         return self._connect_to_any()
 
     def _connect_to_any(self) -> http.client.HTTPConnection:
-        reasons = []
+        reasons, hint = [], None
         for _ in self.cluster.addresses:
             address = self.address
             connection = self._connection_to(address)
@@ -515,6 +518,11 @@ class Transport:
             except OSError as error:
                 connection.close()
                 reasons.append(f"{address}: {error}")
+                if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in NAME_MISMATCHES:
+                    hint = (
+                        "write the host as in the server's `--advertise`, or restart every server with this host in "
+                        "`--certificate-name` (GREY_CERTIFICATE_NAMES)"
+                    )
                 self._leave(address)
             else:
                 self.connected_at = time.monotonic()
@@ -525,7 +533,7 @@ class Transport:
                 if self._watchdog:
                     self._watchdog.watch(connection.sock, address)
                 return connection
-        raise UnreachableError(f"no cluster answers at {'; '.join(reasons)}")
+        raise UnreachableError(f"no cluster answers at {'; '.join(reasons)}", hint)
 
     def _connection_to(self, address: Address) -> http.client.HTTPConnection:
         if address.scheme == "unix":
