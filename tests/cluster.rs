@@ -23,6 +23,7 @@ mod login;
 mod maintenance;
 mod mounts;
 mod no_quorum;
+mod one_address;
 mod outages;
 mod owners;
 mod ports;

@@ -170,6 +170,7 @@ fn worker_that_reaches_only_the_proxy_works_and_is_not_ready_without_it() {
     hosts.add_worker("w1", &["--join", &endpoint]);
     let times_ready = || hosts.log("w1").matches(" ready ").count();
     wait_until("the worker is ready", || times_ready() == 1);
+    hosts.ok(&["run", "--api-access", "--", "@grey", "job", "list"]);
     hosts.random_file("input", 2_000_000);
     hosts.succeeds(&hosts.submit_reader("input", json!({})));
     let task = hosts.start_long_task(json!({ "disconnect": "1h" }));

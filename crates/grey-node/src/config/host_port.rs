@@ -62,10 +62,13 @@ impl FromStr for HostPort {
 /// The further hosts under which clients reach a server. A certificate has no ports.
 pub(super) fn certificate_names(section: &mut Section<'_>) -> Vec<String> {
     const KEY: &str = "certificate_names";
-    let names = section.list(KEY, |text| match text.trim().parse::<std::net::Ipv6Addr>() {
+    let mut names = section.list(KEY, |text| match text.trim().parse::<std::net::Ipv6Addr>() {
         Ok(address) => Ok(address.to_string()),
+        // A template that joins several lists leaves an empty item for each empty one.
+        Err(_) if text.trim().is_empty() => Ok(String::new()),
         Err(_) => text.trim().parse().map(|HostPort { host, .. }| host.trim_end_matches('.').to_owned()),
     });
+    names.retain(|name| !name.is_empty());
     if names.len() > MAX_CERTIFICATE_NAMES {
         section.wrong(KEY, format!("it has {} names; the limit is {MAX_CERTIFICATE_NAMES}", names.len()));
     }

@@ -28,6 +28,7 @@ pub(super) struct Detours {
     /// Spreads the workers over the servers.
     rotation: usize,
     failed: Mutex<BTreeMap<Digest, Instant>>,
+    last_proxy: Mutex<Option<String>>,
 }
 
 impl Detours {
@@ -36,7 +37,7 @@ impl Detours {
         configured: Vec<String>,
         rotation: usize,
     ) -> Detours {
-        Detours { places, configured, rotation, failed: Mutex::default() }
+        Detours { places, configured, rotation, failed: Mutex::default(), last_proxy: Mutex::default() }
     }
 
     /// A copy for a caller whose failures say nothing about those of others.
@@ -64,6 +65,16 @@ impl Detours {
 
     pub(super) fn knows(&self, key: Digest) -> bool {
         self.places.borrow().iter().any(|place| place.tls_key == key)
+    }
+
+    pub(super) fn succeeded(&self, detour: Option<&Detour>) {
+        if let Some(Detour::Proxy(address)) = detour {
+            *self.last_proxy.lock().unwrap_or_else(PoisonError::into_inner) = Some(address.clone());
+        }
+    }
+
+    pub(super) fn last_proxy(&self) -> Option<String> {
+        self.last_proxy.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(super) fn all_failed(&self, key: Digest) {

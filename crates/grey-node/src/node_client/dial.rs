@@ -132,6 +132,11 @@ impl Dialler {
         &self.troubles
     }
 
+    /// The address of the proxy that this worker has needed last to reach a server.
+    pub(crate) fn last_proxy(&self) -> Option<String> {
+        self.detours.as_ref()?.last_proxy()
+    }
+
     /// Connects to a server of the cluster at `address`. With `key`, only the server with that TLS key is accepted.
     pub(crate) async fn dial(&self, address: &str, key: Option<Digest>) -> io::Result<Dialled> {
         self.start(address, key, self.reach(address, key).await?).await
@@ -185,7 +190,10 @@ impl Dialler {
         trying.push(self.through(untried.next()?, address, key).boxed());
         while !trying.is_empty() {
             match timeout(NEXT_DETOUR_AFTER, trying.next()).await {
-                Ok(Some(Ok(secured))) => return Some(secured),
+                Ok(Some(Ok(secured))) => {
+                    detours.succeeded(secured.detour.as_ref());
+                    return Some(secured);
+                }
                 Ok(Some(Err(error))) => tracing::debug!(address, %error, "a detour to a server failed"),
                 Ok(None) | Err(_) => {}
             }

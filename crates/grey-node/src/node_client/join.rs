@@ -1,5 +1,6 @@
 //! The handshake of a node that joins a cluster or renews its certificate.
 
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use grey_core::NodeRole;
@@ -24,6 +25,9 @@ pub(crate) const CHALLENGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The shortest wait before a node that was not admitted retries. `RETRY_BACKOFF` adds a random backoff.
 const MIN_RETRY_MS: u64 = 500;
 const RETRY_BACKOFF: BackoffOptions = BackoffOptions { first_ms: 500, longest_ms: 15_000 };
+/// The tries of a round beyond one for each address. A load balancer that chooses among 3 servers at random misses the
+/// leader in 1 of 130 such rounds.
+const FURTHER_TRIES: usize = 12;
 /// The version of this handshake.
 pub(crate) const JOIN_VERSION: u32 = 1;
 
@@ -53,6 +57,64 @@ pub(crate) struct Joining {
 pub(crate) enum Answered {
     Accepted(Box<Accept>),
     Rejected(Reject),
+}
+
+/// The order in which a node asks servers to admit it. Only the leader can, and behind a load balancer the node may
+/// not reach the leader's own address. It then asks the balancer again.
+#[derive(Default)]
+struct Round {
+    waiting: VecDeque<String>,
+    tries_left: usize,
+    /// The last server that has named a leader, and that leader.
+    referral: Option<(String, String)>,
+    unreachable_leaders: BTreeSet<String>,
+    reasons: Vec<String>,
+}
+
+impl Round {
+    fn new(addresses: &[String]) -> Round {
+        let tries_left = addresses.len() + FURTHER_TRIES;
+        Round { waiting: addresses.iter().cloned().collect(), tries_left, ..Round::default() }
+    }
+
+    fn next_address(&mut self) -> Option<String> {
+        self.tries_left = self.tries_left.checked_sub(1)?;
+        self.waiting.pop_front()
+    }
+
+    fn failed(&mut self, address: &str, reason: &str) {
+        let reason = format!("{address}: {reason}");
+        if !self.reasons.contains(&reason) {
+            self.reasons.push(reason);
+        }
+    }
+
+    fn referred(&mut self, address: String, leader: String) {
+        self.failed(&address, &format!("the leader is {leader}"));
+        if self.unreachable_leaders.contains(&leader) {
+            self.waiting.push_back(address);
+        } else {
+            self.waiting.push_front(leader.clone());
+            self.referral = Some((address, leader));
+        }
+    }
+
+    fn unreachable(&mut self, address: &str, reason: &str) {
+        self.failed(address, reason);
+        if let Some((referrer, leader)) = self.referral.take_if(|(_, leader)| leader == address) {
+            self.unreachable_leaders.insert(leader);
+            self.waiting.push_back(referrer);
+        }
+    }
+
+    fn explanation(mut self) -> String {
+        if !self.unreachable_leaders.is_empty() {
+            let advice = "only the leader admits nodes, so let this node reach it, or name a TCP load balancer in \
+                          --join that spreads one client's connections over all servers";
+            self.reasons.push(advice.to_owned());
+        }
+        self.reasons.join("; ")
+    }
 }
 
 impl Joining {
@@ -146,34 +208,66 @@ impl Joining {
         addresses: &[String],
         token: &JoinToken,
     ) -> Result<Result<Accept, String>, NodeError> {
-        let mut waiting: Vec<String> = addresses.iter().rev().cloned().collect();
-        let (mut tried, mut reasons) = (0, Vec::new());
-        // Each server may name another leader, so the number of tries is limited.
-        while let Some(address) = waiting.pop().filter(|_| tried < addresses.len() + 8) {
-            tried += 1;
+        let mut round = Round::new(addresses);
+        while let Some(address) = round.next_address() {
             let answered = match dialler.dial(&address, None).await {
                 Ok(dialled) => self.ask(&dialled, &token.cluster(), Some(token)).await,
-                Err(error) => Err(error.to_string()),
+                Err(error) => {
+                    round.unreachable(&address, &error.to_string());
+                    continue;
+                }
             };
             match answered {
                 Ok(Answered::Accepted(accept)) => return Ok(Ok(*accept)),
                 Ok(Answered::Rejected(Reject {
                     code: RejectCode::NotLeader, leader: Some(leader), ..
-                })) => {
-                    reasons.push(format!("{address}: the leader is {leader}"));
-                    waiting.push(leader);
-                }
+                })) => round.referred(address, leader),
                 Ok(Answered::Rejected(Reject {
                     code: RejectCode::NotLeader | RejectCode::Unavailable | RejectCode::Expired,
                     detail,
                     ..
                 }))
-                | Err(detail) => reasons.push(format!("{address}: {detail}")),
+                | Err(detail) => round.failed(&address, &detail),
                 Ok(Answered::Rejected(reject)) => {
                     return Err(NodeError::NotAdmitted { server: address, reason: reject.detail });
                 }
             }
         }
-        Ok(Err(reasons.join("; ")))
+        Ok(Err(round.explanation()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The addresses of a round in which all others name `leader`, and its explanation.
+    fn asked(addresses: &[&str], at_leader: fn(&mut Round, &str, &str)) -> (Vec<String>, String) {
+        let mut round = Round::new(&Vec::from_iter(addresses.iter().map(ToString::to_string)));
+        let mut asked = Vec::new();
+        while let Some(address) = round.next_address() {
+            asked.push(address.clone());
+            match address.as_str() {
+                "leader" => at_leader(&mut round, &address, "no"),
+                _ => round.referred(address, "leader".to_owned()),
+            }
+        }
+        (asked, round.explanation())
+    }
+
+    #[test]
+    fn balancers_are_asked_in_turn_while_the_leader_cannot_be_reached() {
+        let (asked, explanation) = asked(&["a", "b"], Round::unreachable);
+        assert_eq!(asked[..6], ["a", "leader", "b", "a", "b", "a"]);
+        assert_eq!(asked.len(), 2 + FURTHER_TRIES);
+        let reasons = "a: the leader is leader; leader: no; b: the leader is leader; only the leader admits";
+        assert!(explanation.starts_with(reasons), "{explanation}");
+    }
+
+    #[test]
+    fn leader_that_answers_ends_the_round() {
+        let (asked, explanation) = asked(&["a"], Round::failed);
+        assert_eq!(asked, ["a", "leader"]);
+        assert_eq!(explanation, "a: the leader is leader; leader: no");
     }
 }

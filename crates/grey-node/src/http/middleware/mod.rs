@@ -115,6 +115,7 @@ pub(crate) async fn guard(
     if request.version() == Version::HTTP_10 {
         request.headers_mut().insert(logs::UNFRAMED, HeaderValue::from_static("1"));
     }
+    let may_close = state.forwarder.is_some() && request.version() == Version::HTTP_11;
     let mut response = handle_request(&state, request, next).instrument(span.clone()).await;
     if response.body().size_hint().exact().is_none() {
         // Otherwise nginx holds streams back until its buffer is full.
@@ -137,6 +138,10 @@ pub(crate) async fn guard(
     // Only refusals by this server carry a code. Another server counts its own.
     if let Some(code) = refused {
         meters.refused(code);
+    }
+    if may_close && refused == Some(ErrorCode::Unavailable) {
+        // This server may be cut off. Behind a load balancer, only a new connection takes the retry to another one.
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if let Some(traced) = traced {
         traced.answered(response.status(), refused.map(ErrorCode::name));

@@ -11,6 +11,7 @@ use crate::auth::task_token;
 use crate::error::GatherError;
 use crate::membership::ServerPlace;
 use crate::messages::LoopbackRequests;
+use crate::node_client::Dialler;
 
 /// The way from the tasks of a worker to the API.
 pub(crate) enum ApiRoute {
@@ -18,6 +19,7 @@ pub(crate) enum ApiRoute {
     Loopback(LoopbackRequests),
     Servers {
         places: watch::Receiver<Vec<ServerPlace>>,
+        dialler: Dialler,
         ca_file: PathBuf,
     },
 }
@@ -40,12 +42,14 @@ impl ApiRoute {
                 let (address, _) = answer.await.map_err(|_| STOPS)??;
                 Ok((vec![format!("http://{address}")], None))
             }
-            ApiRoute::Servers { places, ca_file } => {
+            ApiRoute::Servers { places, dialler, ca_file } => {
                 let ca = tokio::fs::read_to_string(ca_file).await;
                 let ca = ca.map_err(|error| format!("cannot read {}: {error}", ca_file.display()))?;
-                let addresses =
-                    places.borrow().iter().map(|place| format!("https://{}", place.address)).collect();
-                Ok((addresses, Some(ca)))
+                let mut hosts: Vec<String> =
+                    places.borrow().iter().map(|place| place.address.clone()).collect();
+                // It comes last, because the servers' certificates may lack its name.
+                hosts.extend(dialler.last_proxy());
+                Ok((hosts.iter().map(|host| format!("https://{host}")).collect(), Some(ca)))
             }
         }
     }
