@@ -14,5 +14,6 @@ mod mounts;
 pub(crate) mod plain_copy;
 mod registries;
 mod resources;
+mod rights;
 mod shared_inputs;
 mod users;

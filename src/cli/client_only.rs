@@ -110,9 +110,11 @@ pub fn rekey(_: &RekeyArguments, _: &Target, _: &Output) -> Refused {
     Err(refuse("cluster rekey"))
 }
 
-pub fn look_at_directory(_: &Path, _: &mut Vec<Finding>) {}
+pub fn look_at_directory(_: &Path, _: &mut Vec<Finding>) -> bool {
+    true
+}
 
-pub fn look_at_sandbox(findings: &mut Vec<Finding>) {
+pub fn look_at_sandbox(_: Option<&Path>, findings: &mut Vec<Finding>) {
     findings.push(finding("sandbox", true, "none: a client-only build runs no tasks on this machine"));
 }
 

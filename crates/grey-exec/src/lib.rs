@@ -39,6 +39,7 @@ mod reads;
 mod sandbox;
 mod shim;
 mod shim_client;
+mod trial;
 mod usage;
 mod user;
 
@@ -47,7 +48,8 @@ pub use error::ExecError;
 pub use exec::{ExecNews, ExecReports, ExecStreams, resize};
 pub use noop::{NoopExecutor, date_attempts_by};
 pub use os::clock::boot_ns;
-pub use os::machine::machine_resources;
+pub use os::machine::{Allotment, machine_resources};
+pub use os::restrictions::Restrictions;
 pub use os::system::{close_on_exec, raise_descriptors};
 pub use port::SocketReports;
 pub use process::{ProcessExecutor, ProcessOptions};

@@ -1,33 +1,23 @@
-//! Probes which isolation of attempts works on this machine.
+//! Probes which fence around attempts works on this machine.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use grey_core::{FullObstacle, NetworkObstacle, SandboxLevel};
+use grey_core::SandboxLevel;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::pipe::PipeFlags;
 
-use crate::directory::WorkDirectory;
 use crate::error::ExecError;
-use crate::guard::enter_sandbox;
 use crate::os::clock::{monotonic_ns, timespec};
 use crate::os::fence::Fence;
 use crate::protocol::message::{Clock, End, PROBE, ToShim};
-use crate::protocol::plan::{LAUNCH_ARGUMENT, Plan, Report, ResourceCaps};
+use crate::protocol::plan::{LAUNCH_ARGUMENT, Plan, Report};
 use crate::protocol::record;
-use crate::sandbox::network::namespace::open_devices;
-use crate::sandbox::network::spec::{Gateway, Network};
-use crate::sandbox::prepare::{Confiner, Sees, Unconfinable};
-use crate::sandbox::seccomp::{self, Sockets};
-use crate::sandbox::spec::Confinement;
 use crate::shim_client::connection::{Found, Outgoing};
 use crate::shim_client::mailbox::{Ending, Mailbox};
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
-
-/// The memory cap of a probe, which writes a few small files.
-const PROBE_MEMORY_BYTES: u64 = 16 * 1024 * 1024;
 
 /// The result of a probe.
 pub(crate) struct Probe {
@@ -47,7 +37,7 @@ impl Fence {
     }
 }
 
-enum Answer {
+pub(crate) enum Answer {
     Works {
         /// Why `/proc` could not be mounted.
         proc_error: Option<io::Error>,
@@ -92,105 +82,8 @@ pub(crate) fn probe(shim_client: &ShimClient, highest: SandboxLevel) -> Result<P
     Err(ExecError::Launcher { path: shim_client.path().to_path_buf(), reason: notes.join(" ") })
 }
 
-/// Tries the level `full` with a directory like that of an attempt. `held` are the surroundings of attempts that go on.
-pub(crate) fn probe_full<'a>(
-    shim_client: &ShimClient,
-    fence: Fence,
-    work: &WorkDirectory,
-    has_limits: bool,
-    held: impl Iterator<Item = &'a Confinement>,
-) -> Result<Confiner, Unconfinable> {
-    let refused = |obstacle, detail: String| Unconfinable { obstacle, detail };
-    if !has_limits {
-        return Err(refused(FullObstacle::NoLimits, "see above".to_owned()));
-    }
-    if seccomp::with_sockets(Sockets::Internet).is_none() {
-        return Err(refused(FullObstacle::UnknownProcessor, std::env::consts::ARCH.to_owned()));
-    }
-    if fence == Fence::UserNamespaces && rustix::process::geteuid().is_root() {
-        // Files in `/proc/sys` would belong to the tasks.
-        return Err(refused(FullObstacle::NoOwnUser, "Grey has only a user namespace".to_owned()));
-    }
-    let no_root = |error: io::Error| refused(FullObstacle::NoPrivateRoot, error.to_string());
-    let confiner = Confiner::new(fence, work.path());
-    if let Some(view) = confiner.view_of(work.path()).map_err(no_root)? {
-        return Err(refused(FullObstacle::DataIsVisible, view.display().to_string()));
-    }
-    held.for_each(|confinement| confiner.reserve(confinement));
-    let directory = work.create(PROBE, &Arc::from("")).map_err(no_root)?;
-    let answer = try_full(shim_client, fence, &confiner, &directory.path, None, Sees::Own);
-    let takes_prepared = shim_client.takes_prepared()
-        && works(&answer)
-        && works(&try_full(shim_client, fence, &confiner, &directory.path, None, Sees::Common(Vec::new())));
-    let removed = work.discard(PROBE);
-    match answer.map_err(|error| refused(FullObstacle::NoNamespaces, error.to_string()))? {
-        Ok(Answer::Works { .. }) => {
-            let confiner = if takes_prepared { confiner } else { confiner.without_prepared_root() };
-            removed.map(|()| confiner).map_err(no_root)
-        }
-        Ok(Answer::Refused(error, step)) => {
-            let obstacle = match step {
-                enter_sandbox::USER_REFUSED => FullObstacle::NoOwnUser,
-                enter_sandbox::FILTER_REFUSED => FullObstacle::NoFilter,
-                _ => FullObstacle::NoPrivateRoot,
-            };
-            Err(refused(obstacle, error.to_string()))
-        }
-        Err(error) => Err(refused(FullObstacle::NoNamespaces, error.to_string())),
-    }
-}
-
-/// Whether a probe has succeeded.
-fn works(answer: &io::Result<Result<Answer, ExecError>>) -> bool {
-    matches!(answer, Ok(Ok(Answer::Works { .. })))
-}
-
-fn try_full(
-    shim_client: &ShimClient,
-    fence: Fence,
-    confiner: &Confiner,
-    directory: &Path,
-    network: Option<Network>,
-    sees: Sees,
-) -> io::Result<Result<Answer, ExecError>> {
-    let (confinement, _confined) =
-        confiner.confine(None, directory, PROBE_MEMORY_BYTES, network.as_ref(), sees)?;
-    let (resource_caps, confinement) = (Some(ResourceCaps::default()), Some(confinement));
-    Ok(ask(shim_client, &Plan { resource_caps, confinement, network, ..plan(fence, directory) }))
-}
-
-/// Why tasks cannot have the network `internet` here.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}: {detail}", .obstacle.explanation())]
-pub(crate) struct Unconnectable {
-    pub(crate) obstacle: NetworkObstacle,
-    /// The system's error.
-    pub(crate) detail: String,
-}
-
-/// Tries the network `internet`, on a machine that can enforce the level `full`. Sends no packet.
-pub(crate) fn probe_internet(
-    shim_client: &ShimClient,
-    fence: Fence,
-    work: &WorkDirectory,
-    confiner: &Confiner,
-) -> Result<(), Unconnectable> {
-    let refused = |obstacle, detail: String| Unconnectable { obstacle, detail };
-    open_devices().map_err(|error| refused(NetworkObstacle::NoDevice, error.to_string()))?;
-    let failed = |error: io::Error| refused(NetworkObstacle::Refused, error.to_string());
-    let directory = work.create(PROBE, &Arc::from("")).map_err(failed)?;
-    let network = Network::Internet(Gateway::default());
-    let answer = try_full(shim_client, fence, confiner, &directory.path, Some(network), Sees::Own);
-    let removed = work.discard(PROBE);
-    match answer.map_err(failed)? {
-        Ok(Answer::Works { .. }) => removed.map_err(failed),
-        Ok(Answer::Refused(error, _)) => Err(failed(error)),
-        Err(error) => Err(refused(NetworkObstacle::Refused, error.to_string())),
-    }
-}
-
 /// A plan that only tries a fence.
-fn plan(fence: Fence, directory: &Path) -> Plan {
+pub(crate) fn plan(fence: Fence, directory: &Path) -> Plan {
     Plan {
         login: None,
         layers: Vec::new(),
@@ -211,7 +104,7 @@ fn plan(fence: Fence, directory: &Path) -> Plan {
     }
 }
 
-fn ask(shim_client: &ShimClient, plan: &Plan) -> Result<Answer, ExecError> {
+pub(crate) fn ask(shim_client: &ShimClient, plan: &Plan) -> Result<Answer, ExecError> {
     let failed = |reason: String| ExecError::Launcher { path: shim_client.path().to_path_buf(), reason };
     let unusable = |error: io::Error| failed(format!("it does not start: {error}"));
     let mailbox = Arc::new(Mailbox::new().map_err(unusable)?);

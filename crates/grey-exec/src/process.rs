@@ -1,11 +1,12 @@
 //! Native processes, a bounded number at a time.
 
 mod entering;
+mod offer;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use grey_agent::{
@@ -14,9 +15,10 @@ use grey_agent::{
 };
 use grey_core::limits::WORKER_SLOTS;
 use grey_core::{
-    Abilities, Ability, Architecture, AttemptId, Influences, LimitsObstacle, Outcome, Resources, RunAs,
-    SandboxLevel, TaskLimits, TaskSpec, Tolerance,
+    Abilities, AttemptId, Influences, LimitsObstacle, Outcome, Resources, RunAs, SandboxLevel, TaskLimits,
+    TaskSpec, Tolerance,
 };
+use offer::{abilities, findings};
 
 use crate::attempt::limits::Limits;
 use crate::attempt::shortage::{Shortages, Waits, attempts_with_descriptors, is_shortage};
@@ -27,18 +29,18 @@ use crate::error::ExecError;
 use crate::inputs::Inputs;
 use crate::os::clock::monotonic_ns;
 use crate::os::fence::Fence;
+use crate::os::machine::memory_for_all_tasks;
 use crate::output::capture::Brought;
 use crate::output::state;
-use crate::probe::{Unconnectable, probe, probe_full, probe_internet, without_earlier_probe};
+use crate::probe::{probe, without_earlier_probe};
 use crate::reads::{Inspector, ReadList};
-use crate::sandbox::image_root;
 use crate::sandbox::network::spec::NetworkOptions;
-use crate::sandbox::prepare::{Confiner, Unconfinable};
+use crate::sandbox::prepare::Confiner;
 use crate::shim_client::connection::Found;
 use crate::shim_client::pending_control::PendingControl;
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
+use crate::trial::{Trial, Tried};
 use crate::usage::sampler::{MIN_PAUSE, Sampler};
-use crate::user;
 use crate::user::database::Accounts;
 
 /// The maximum of accepted, unfinished attempts: as many as a worker may hold.
@@ -72,6 +74,8 @@ pub struct ProcessOptions {
     pub default_limits: TaskLimits,
     /// The rules for tasks with the network `internet`.
     pub network: NetworkOptions,
+    /// Attempts that would run below this level are refused.
+    pub least_isolation: SandboxLevel,
 }
 
 /// Runs every attempt as native processes of this machine, behind the strongest fence that works here.
@@ -96,10 +100,7 @@ struct Shared {
     accounts: Accounts,
     inputs: Inputs,
     limits: Result<Limits, Unenforceable>,
-    /// Unset while the shim has an earlier version, which cannot enforce the level `full`.
-    confiner: OnceLock<Result<Confiner, Unconfinable>>,
-    /// Whether tasks can have the network `internet`. Unset without a `confiner`.
-    internet: OnceLock<Result<(), Unconnectable>>,
+    tried: Tried,
     state: Mutex<State>,
     /// Notified of every attempt that is queued for an idle thread.
     queued: Condvar,
@@ -178,37 +179,17 @@ impl ProcessExecutor {
         let going_on: Vec<AttemptId> = held.iter().map(|found| found.attempt).collect();
         work.sweep(&going_on)?;
         let probed = probe(&shim_client, highest)?;
-        let limits = match groups {
-            Ok(_) if probed.fence.level() < SandboxLevel::PidNamespace => Err(Unenforceable {
-                obstacle: LimitsObstacle::NoNamespace,
-                detail: "processes could outlive their control group".to_owned(),
-            }),
-            groups => groups.map(|groups| Limits::new(groups, options.default_limits, options.resources)),
-        };
-        if let Ok(limits) = &limits {
-            let kept = held
-                .iter()
-                .filter_map(|found| Some(found.kept.resource_caps.as_ref()?.group.number))
-                .collect();
-            if let Err(error) = limits.groups().sweep(&kept) {
-                tracing::warn!(%error, "control groups of an earlier worker were not removed");
-            }
-        }
-        let confiner = OnceLock::new();
-        if shim_client.takes_full() {
-            let going_on = held.iter().filter_map(|found| found.kept.confinement.as_ref());
-            let probed = probe_full(&shim_client, probed.fence, &work, limits.is_ok(), going_on);
-            let _ = confiner.set(probed);
-        }
-        let internet = OnceLock::new();
-        probe_network(&internet, &shim_client, probed.fence, &work, &confiner);
+        let (trial, tried) =
+            (Trial { shim_client: &shim_client, fence: probed.fence, work: &work }, Tried::default());
+        let limits = groups.and_then(|groups| limits(&trial, groups, &held, &options));
+        let confined: Vec<_> = held.iter().filter_map(|found| found.kept.confinement.as_ref()).collect();
+        trial.complete(&tried, limits.as_ref().ok().map(Limits::groups), &confined);
         let mut notes = probed.notes;
-        notes.push(user::description(probed.fence));
-        notes.extend(isolation_notes(&limits, &confiner, &internet));
+        notes.extend(findings(&limits, &tried).into_iter().map(|(Ok(note) | Err(note))| note));
         let capabilities = Capabilities {
             sandbox: probed.fence.level(),
             resources: options.resources,
-            abilities: abilities(&shim_client, probed.fence, &limits, &confiner, &internet),
+            abilities: abilities(&shim_client, &limits, &tried),
             notes,
         };
         let found = held.into_iter().map(|found| (found.attempt, found)).collect();
@@ -228,8 +209,7 @@ impl ProcessExecutor {
             accounts: Accounts::default(),
             inputs: Inputs::default(),
             limits,
-            confiner,
-            internet,
+            tried,
             state,
             queued: Condvar::new(),
         };
@@ -243,9 +223,17 @@ impl ProcessExecutor {
 
     /// A sentence about the first path of a list that a task of this user would find changed here. It blocks the thread.
     pub fn first_change(&self, list: &ReadList, user: Option<&RunAs>) -> Option<String> {
+        if self.shared.options.least_isolation == SandboxLevel::Full {
+            return Some("tasks cannot read the files of this worker".to_owned());
+        }
         let Shared { accounts, inspector, .. } = &*self.shared;
         let change = accounts.with_rights_of(user, || inspector.first_change(list));
         change.unwrap_or_else(|error| Some(error.to_string()))
+    }
+
+    /// A sentence about each part of the isolation that does not work here, with the reason.
+    pub fn shortcomings(&self) -> Vec<String> {
+        findings(&self.shared.limits, &self.shared.tried).into_iter().filter_map(Result::err).collect()
     }
 
     /// Kills all attempts, so that none is left to the next executor.
@@ -302,7 +290,11 @@ impl Executor for ProcessExecutor {
 
     /// An attempt that is not adoptable fails at once.
     fn adopt(&self, execution: Execution) {
+        let (attempt, is_refused) = (execution.attempt, self.shared.refusal(&execution.spec).is_some());
         self.shared.clone().accept(execution, true);
+        if is_refused {
+            self.stop(attempt, StopReason::Infrastructure);
+        }
     }
 
     fn hold_until(&self, lease_end_ns: u64) {
@@ -400,11 +392,9 @@ impl Executor for ProcessExecutor {
             Ok(false) => {}
             Ok(true) => {
                 tracing::info!("replaced the shim of an earlier version");
-                let Shared { shim_client, fence, work, limits, confiner, internet, .. } = &*self.shared;
-                confiner.get_or_init(|| {
-                    probe_full(shim_client, *fence, work, limits.is_ok(), std::iter::empty())
-                });
-                probe_network(internet, shim_client, *fence, work, confiner);
+                let Shared { shim_client, fence, work, limits, tried, .. } = &*self.shared;
+                let trial = Trial { shim_client, fence: *fence, work };
+                trial.complete(tried, limits.as_ref().ok().map(Limits::groups), &[]);
                 (self.shared.sink)(ExecutorEvent::Abilities(self.shared.abilities()));
             }
             Err(error) => {
@@ -436,91 +426,28 @@ fn control_groups(work: &WorkDirectory, cpu_millicores: u64) -> Result<Groups, U
     Groups::open(&mounted, work.path(), cpu_millicores)
 }
 
-/// Finds out whether tasks can have the network `internet`, unless that is known.
-fn probe_network(
-    internet: &OnceLock<Result<(), Unconnectable>>,
-    shim_client: &ShimClient,
-    fence: Fence,
-    work: &WorkDirectory,
-    confiner: &OnceLock<Result<Confiner, Unconfinable>>,
-) {
-    if let Some(Ok(confiner)) = confiner.get()
-        && shim_client.takes_networks()
-    {
-        internet.get_or_init(|| probe_internet(shim_client, fence, work, confiner));
+/// Tries the level `limits`, after it has removed the groups of earlier attempts that are not `held`.
+fn limits(
+    trial: &Trial<'_>,
+    groups: Groups,
+    held: &[Found],
+    options: &ProcessOptions,
+) -> Result<Limits, Unenforceable> {
+    if trial.fence.level() < SandboxLevel::PidNamespace {
+        let detail = "processes could outlive their control group".to_owned();
+        return Err(Unenforceable { obstacle: LimitsObstacle::NoNamespace, detail });
     }
-}
-
-/// The isolation that this machine enforces, and the reasons for any that it does not, for `grey doctor`.
-fn isolation_notes(
-    limits: &Result<Limits, Unenforceable>,
-    confiner: &OnceLock<Result<Confiner, Unconfinable>>,
-    internet: &OnceLock<Result<(), Unconnectable>>,
-) -> Vec<String> {
-    let mut notes = Vec::new();
-    notes.push(match limits {
-        Ok(limits) => format!(
-            "The level `limits` caps memory, processor time, processes, disk and open files, with {}.",
-            limits.groups().description()
-        ),
-        Err(why) => format!("The level `limits` cannot be enforced: {why}."),
-    });
-    notes.push(match confiner.get() {
-        Some(Ok(confiner)) => confiner.description(),
-        Some(Err(why)) => format!("The level `full` cannot be enforced: {why}."),
-        None => {
-            "The level `full` can be enforced once the tasks of the previous version have ended.".to_owned()
-        }
-    });
-    notes.extend(internet.get().map(|internet| match internet {
-        Ok(()) => "Tasks at the level `full` can have the network `internet`.".to_owned(),
-        Err(why) => format!("Tasks cannot have the network `internet`: {why}."),
-    }));
-    notes
-}
-
-/// The abilities of this machine. Each task option also needs support by the shim.
-fn abilities(
-    shim_client: &ShimClient,
-    fence: Fence,
-    limits: &Result<Limits, Unenforceable>,
-    confiner: &OnceLock<Result<Confiner, Unconfinable>>,
-    internet: &OnceLock<Result<(), Unconnectable>>,
-) -> Abilities {
-    let is_full = matches!(confiner.get(), Some(Ok(_)));
-    let is_supported = |ability: &Ability| match ability {
-        Ability::FullIsolation => is_full,
-        Ability::User => {
-            shim_client.takes_users()
-                && matches!(confiner.get(), Some(Ok(confiner)) if confiner.switches_users())
-        }
-        Ability::RunAs => shim_client.takes_logins() && user::obstacle(fence).is_none(),
-        Ability::Mounts => is_full && shim_client.takes_mounts(),
-        Ability::Internet => matches!(internet.get(), Some(Ok(()))),
-        Ability::HostNetwork => shim_client.takes_networks(),
-        Ability::Trees => is_full && shim_client.takes_images() && image_root::is_supported(),
-        Ability::Limits => shim_client.takes_limits() && limits.is_ok(),
-        Ability::Secrets | Ability::ApiAccess => shim_client.takes_secrets(),
-        Ability::ArrayPart => true,
-        Ability::Workdir => shim_client.takes_workdirs(),
-        Ability::EnvironmentLayers => shim_client.takes_environments(),
-        Ability::Warning => shim_client.takes_warnings(),
-        _ => shim_client.takes_grace(),
-    };
-    let not_full = confiner.get().and_then(|confiner| confiner.as_ref().err());
-    let no_internet = internet.get().and_then(|internet| internet.as_ref().err());
-    let options: Abilities = Abilities::for_all_options().iter().filter(is_supported).collect();
-    options
-        .with(limits.as_ref().err().map(|why| Ability::NoLimits(why.obstacle)))
-        .with(not_full.map(|why| Ability::NoFullIsolation(why.obstacle)))
-        .with(no_internet.map(|why| Ability::NoInternet(why.obstacle)))
-        .with(shim_client.takes_programs().then_some(Ability::Exec))
-        .with(shim_client.takes_sockets().then_some(Ability::Port))
-        .with(shim_client.takes_grace().then_some(Ability::TrackEntering))
-        .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Tolerance))
-        .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Return))
-        .with(shim_client.takes_grace().then_some(Ability::Interruption))
-        .with([Ability::Samples, Ability::Architecture(Architecture::named(std::env::consts::ARCH))])
+    let kept = held.iter().filter_map(|found| Some(found.kept.resource_caps.as_ref()?.group.number));
+    if let Err(error) = groups.sweep(&kept.collect()) {
+        tracing::warn!(%error, "control groups of an earlier worker were not removed");
+    }
+    if let Err(error) = groups.limit_all(memory_for_all_tasks(options.resources.memory_bytes)) {
+        tracing::warn!(%error, "the memory of all tasks together is not capped, so they can use the worker's reserve");
+    }
+    if trial.shim_client.takes_limits() {
+        trial.limits(&groups)?;
+    }
+    Ok(Limits::new(groups, options.default_limits, options.resources))
 }
 
 impl State {
@@ -554,11 +481,29 @@ impl State {
 
 impl Shared {
     fn abilities(&self) -> Abilities {
-        abilities(&self.shim_client, self.fence, &self.limits, &self.confiner, &self.internet)
+        abilities(&self.shim_client, &self.limits, &self.tried)
+    }
+
+    /// The message for a task below the worker's least isolation. The worker cannot raise its level, because the task's
+    /// cache key and manifest name the files and the network that it has below `full`.
+    fn refusal(&self, spec: &TaskSpec) -> Option<String> {
+        let least = self.options.least_isolation;
+        let level = match (spec.options.limits, spec.options.full_isolation) {
+            (Some(_), Some(())) => SandboxLevel::Full,
+            (Some(_), None) => SandboxLevel::Limits,
+            (None, _) => self.fence.level(),
+        };
+        (level < least).then(|| {
+            let least = least.name();
+            format!(
+                "its worker runs no task below the isolation level `{least}`; submit it with `--sandbox {least}`, or ask \
+                 the operator to run `grey cluster isolation {least}`"
+            )
+        })
     }
 
     fn confiner(&self) -> Option<&Confiner> {
-        self.confiner.get().and_then(|confiner| confiner.as_ref().ok())
+        self.tried.confiner()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -744,6 +689,10 @@ impl Shared {
             let level = self.capabilities.sandbox;
             Ran::Ended(Box::new(never_ran(attempt, level, outcome, message)))
         };
+        if let Some(message) = self.refusal(&execution.spec) {
+            // As a fault of the worker, it would open the circuit breaker for all tenants.
+            return never(Outcome::InputRefused, &message);
+        }
         loop {
             let mut lacked = match attempt::run(ground, execution, pending_control, brought, started) {
                 Ran::Lacked(error) => Some(error),

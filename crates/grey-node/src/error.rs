@@ -52,6 +52,9 @@ pub enum NodeError {
         /// Its complaint.
         reason: String,
     },
+    /// The worker cannot enforce the level that its operator demands.
+    #[error("the worker's setting `isolation` demands the level `{least}`. {reasons}")]
+    Isolation { least: &'static str, reasons: String },
     /// The worker's labels or devices are invalid.
     #[error("the worker's {reason}; give others with --label and --device")]
     Worker {

@@ -17,13 +17,18 @@ const FIRST_FILE: &str = "certificates.json";
 /// The only format that this version reads and writes.
 const FORMAT: &str = "5";
 
+/// Whether a server or worker has joined a cluster with this data directory.
+pub fn is_node_directory(data_dir: &Path) -> bool {
+    // Only a local cluster has `FIRST_FILE`.
+    data_dir.join(NODE_FILE).exists() && !data_dir.join(FIRST_FILE).exists()
+}
+
 /// Refuses the data directory of a server or worker, in which a local cluster would create another root key.
 ///
 /// # Errors
 /// [`NodeError::NotLocal`], or [`NodeError::ForeignFile`].
 pub fn check_local_directory(data_dir: &Path) -> Result<(), NodeError> {
-    // Only a local cluster has `FIRST_FILE`.
-    if data_dir.join(NODE_FILE).exists() && !data_dir.join(FIRST_FILE).exists() {
+    if is_node_directory(data_dir) {
         return Err(NodeError::NotLocal { directory: data_dir.display().to_string() });
     }
     check_foreign_files(data_dir)

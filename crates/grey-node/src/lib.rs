@@ -64,7 +64,7 @@ pub use cluster::{
 pub use config::{Intake, Retention};
 pub use credentials::certify;
 pub use error::NodeError;
-pub use format::check_local_directory;
+pub use format::{check_local_directory, is_node_directory};
 pub use grey_store::{StoreError, lacks_inodes};
 pub use local::{LocalOptions, Ready, SOCKET_FILE, run_local};
 pub use server::disk_floor_bytes;

@@ -3,17 +3,23 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use grey_node::{Inspection, disk_floor_bytes, lacks_inodes};
+use clap::{Args, FromArgMatches};
+use grey_node::config::WorkerConfig;
+use grey_node::{Inspection, disk_floor_bytes, is_node_directory, lacks_inodes};
 
+use super::node_config::WorkerArguments;
 use super::serve::LAUNCHER;
 use crate::cli::connection::start::check_directory;
 use crate::cli::output::finding::{Finding, finding};
+use crate::cli::system::is_locked;
 use crate::cli::units;
 
 /// The state of a local cluster that does not answer.
 pub const OFF: &str = "the local cluster does not run; the first command starts it";
 
-pub fn look_at_directory(directory: &Path, findings: &mut Vec<Finding>) {
+/// Returns whether the directory is one for a local cluster.
+pub fn look_at_directory(directory: &Path, findings: &mut Vec<Finding>) -> bool {
+    let is_local = !is_node_directory(directory);
     // The first start creates the directory, so check its nearest existing ancestor.
     let existing: Option<PathBuf> =
         directory.ancestors().find(|ancestor| ancestor.is_dir()).map(Path::to_path_buf);
@@ -27,7 +33,7 @@ pub fn look_at_directory(directory: &Path, findings: &mut Vec<Finding>) {
     let floor_bytes = disk_floor_bytes(total_bytes);
     let problem = if !writable {
         "; the directory is not writable".to_owned()
-    } else if let Err(error) = check_directory(directory) {
+    } else if is_local && let Err(error) = check_directory(directory) {
         format!("; {}", error.message)
     } else if existing.as_deref().is_some_and(lacks_inodes) {
         "; the disk has no free inodes".to_owned()
@@ -38,10 +44,25 @@ pub fn look_at_directory(directory: &Path, findings: &mut Vec<Finding>) {
     };
     let says = format!("{}, {} free{problem}", directory.display(), units::shown_size(free_bytes));
     findings.push(finding("data", problem.is_empty(), says));
+    if !is_local {
+        let runs = is_locked(directory);
+        let state = if runs { "runs" } else { "does not run" };
+        let says =
+            format!("the server or worker of this directory {state}; --addr or --context checks its cluster");
+        findings.push(finding("node", runs, says));
+    }
+    is_local
 }
 
-pub fn look_at_sandbox(findings: &mut Vec<Finding>) {
-    match Inspection::of_this_machine(Path::new(LAUNCHER)) {
+/// The worker that `grey worker` would be with the variables of this process, as in its pod.
+fn worker_in(directory: &Path) -> Option<WorkerConfig> {
+    let matches = WorkerArguments::augment_args(clap::Command::default()).try_get_matches_from(["worker"]);
+    WorkerArguments::from_arg_matches(&matches.ok()?).ok()?.config(Some(directory)).ok()
+}
+
+pub fn look_at_sandbox(directory: Option<&Path>, findings: &mut Vec<Finding>) {
+    let worker = directory.filter(|directory| is_node_directory(directory)).and_then(worker_in);
+    match Inspection::of_this_machine(Path::new(LAUNCHER), worker.as_ref()) {
         Ok(inspection) => {
             findings.push(finding("sandbox", true, inspection.sandbox));
             findings.extend(inspection.notes.into_iter().map(|note| finding("sandbox", true, note)));

@@ -325,9 +325,18 @@ pub struct WorkerArguments {
     /// Most cores for tasks [default: all of the machine's or the container's]
     #[arg(long, env = "GREY_WORKER_CPUS", value_name = "COUNT", help_heading = "Offers to tasks")]
     cpus: Option<u32>,
-    /// Most memory for tasks, such as 60GiB [default: all of the machine's or the container's]
+    /// Most memory for tasks, such as 60GiB [default: all of the machine's, or the container's less a reserve]
     #[arg(long, env = "GREY_WORKER_MEMORY", value_name = "SIZE", help_heading = "Offers to tasks")]
     memory: Option<String>,
+    /// CPU request of the worker's pod, such as 500m; it counts if the pod has no CPU limit
+    #[arg(long, env = "GREY_WORKER_CPU_REQUEST", value_name = "CPUS", help_heading = "Offers to tasks")]
+    cpu_request: Option<String>,
+    /// Memory request of the worker's pod; it counts if the pod has no memory limit
+    #[arg(long, env = "GREY_WORKER_MEMORY_REQUEST", value_name = "SIZE", help_heading = "Offers to tasks")]
+    memory_request: Option<String>,
+    /// Refuse tasks below this isolation level, such as full, and start only if it works here [default: none]
+    #[arg(long, env = "GREY_WORKER_ISOLATION", value_name = "LEVEL", help_heading = "Offers to tasks")]
+    isolation: Option<String>,
     /// SIGTERM ends the worker permanently: its tasks have this time to end, and others run again elsewhere [default:
     /// SIGTERM means a restart, and tasks continue]
     #[arg(long, env = "GREY_DRAIN_ON_TERM", value_name = "TIME", help_heading = "Node")]
@@ -533,6 +542,9 @@ impl WorkerArguments {
         }
         for (key, value) in [
             ("memory", &self.memory),
+            ("cpu_request", &self.cpu_request),
+            ("memory_request", &self.memory_request),
+            ("isolation", &self.isolation),
             ("drain_on_term", &self.drain_on_term),
             ("upload_timeout", &self.upload_timeout),
             ("idle_exit", &self.idle_exit),

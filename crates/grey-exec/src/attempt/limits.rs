@@ -13,6 +13,8 @@ use crate::protocol::plan::ResourceCaps;
 
 /// The default maximum of processes and threads of a task.
 const DEFAULT_PROCESSES: u32 = 4_096;
+/// The largest step by which the memory of a task grows.
+const HUGE_PAGE_BYTES: u64 = 2 * 1024 * 1024;
 /// The shortest interval between 2 measurements of a task's files.
 const MIN_DISK_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest.
@@ -198,6 +200,16 @@ impl<'a> Capped<'a> {
         }
         let cap_bytes = self.resource_caps.group.caps.memory_bytes;
         let used_bytes = usage.peak_memory_bytes.unwrap_or(cap_bytes);
+        if used_bytes < cap_bytes.saturating_sub(cap_bytes / 10).saturating_sub(HUGE_PAGE_BYTES) {
+            let message = format!(
+                "the worker ran out of memory while the task used {} of its cap of {}, so the system killed {} of its \
+                 processes; reserve memory for all tasks with `memory` or `--memory`",
+                shown(used_bytes),
+                shown(cap_bytes),
+                usage.memory_kills,
+            );
+            return Some((Outcome::OutOfMemory, message));
+        }
         let message = format!(
             "the task used {} of memory, and its cap is {}, so the system killed {} of its processes; write \
              `memory = \"{}\"` or `--memory {}` to raise the cap",

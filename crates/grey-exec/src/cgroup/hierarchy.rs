@@ -155,7 +155,19 @@ impl Hierarchy {
         optional(write(&with_swap, &memory_cap))?;
         write(&self.file(group, quota_of, "cpu.cfs_period_us"), &PERIOD_US.to_string())?;
         let quota = quota_us.map_or("-1".to_owned(), |quota_us| quota_us.to_string());
-        write(&self.file(group, quota_of, "cpu.cfs_quota_us"), &quota)
+        let file = self.file(group, quota_of, "cpu.cfs_quota_us");
+        match write(&file, &quota) {
+            // Version 1 refuses a quota above that of the worker's container, which then applies instead.
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => write(&file, "-1"),
+            written => written,
+        }
+    }
+
+    pub(crate) fn limit_all(&self, memory_bytes: Option<u64>) -> io::Result<()> {
+        let (file, none) =
+            if self.is_version_2() { ("memory.max", "max") } else { ("memory.limit_in_bytes", "-1") };
+        let cap = memory_bytes.map_or(none.to_owned(), |bytes| bytes.to_string());
+        write(&memory(&self.found).join(&self.name).join(file), &cap)
     }
 
     /// Gives a group time on busy processors in proportion to what its task has reserved.

@@ -19,6 +19,8 @@ use grey_proof::Digest;
 use hierarchy::Hierarchy;
 pub(crate) use hierarchy::PROCESSES;
 
+use crate::os::restrictions::Restrictions;
+
 /// The most groups that wait for another attempt.
 const SPARE_GROUPS: usize = 64;
 /// Memory that an ended attempt may leave in its group, such as cached files, in bytes. It would count for the next one.
@@ -29,7 +31,7 @@ const EMPTY_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Why limits cannot be enforced here.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}: {detail}", .obstacle.explanation())]
+#[error("{}: {detail}", Restrictions::here().explain_limits(*.obstacle))]
 pub(crate) struct Unenforceable {
     pub(crate) obstacle: LimitsObstacle,
     /// The file or controller in question, and the system's error.
@@ -136,15 +138,15 @@ impl Groups {
 
     /// Ends the processes of earlier workers and removes their groups, except for those of attempts that go on.
     pub(crate) fn sweep(&self, kept: &BTreeSet<u64>) -> io::Result<()> {
-        let mut last = 0;
-        for number in self.hierarchy.numbers()? {
-            last = last.max(number);
+        let numbers = self.hierarchy.numbers()?;
+        // Even after an error, no new group may get the number of one that has processes.
+        self.pool().next = numbers.last().map_or(1, |last| last.saturating_add(1));
+        for number in numbers {
             if !kept.contains(&number) {
                 self.end(number)?;
                 self.hierarchy.remove(number)?;
             }
         }
-        self.pool().next = last.saturating_add(1);
         Ok(())
     }
 
@@ -243,11 +245,21 @@ impl Groups {
     /// `cgroup.kill`, some kernels kill each process that is cloned into the group.
     pub(crate) fn put_back(&self, group: Group) -> io::Result<()> {
         if !self.hierarchy.processes(group.number)?.is_empty() {
-            self.end(group.number)?;
-            return self.hierarchy.remove(group.number);
+            return self.discard(&group);
         }
         let before = self.hierarchy.counters(group.number)?;
         self.keep(Group { before, ..group })
+    }
+
+    /// Removes a group with the processes that are left in it.
+    pub(crate) fn discard(&self, group: &Group) -> io::Result<()> {
+        self.end(group.number)?;
+        self.hierarchy.remove(group.number)
+    }
+
+    /// Caps the memory of all attempts together, or lifts the cap of an earlier worker.
+    pub(crate) fn limit_all(&self, memory_bytes: Option<u64>) -> io::Result<()> {
+        self.hierarchy.limit_all(memory_bytes)
     }
 
     /// Keeps a group without processes for another attempt. `group` has its present counters.

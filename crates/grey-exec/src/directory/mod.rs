@@ -394,7 +394,7 @@ impl WorkDirectory {
 }
 
 /// Opens a directory after giving its owner every right on it, as a task may have taken them away.
-fn open_writable(parent: &OwnedFd, name: &CStr) -> io::Result<OwnedFd> {
+pub(crate) fn open_writable(parent: &OwnedFd, name: &CStr) -> io::Result<OwnedFd> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let handle = rustix::fs::openat(parent, name, flags, Mode::empty())?;
     let mode = Mode::from_raw_mode(rustix::fs::fstat(&handle)?.st_mode);

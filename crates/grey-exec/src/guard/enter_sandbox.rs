@@ -8,7 +8,6 @@ use std::path::Path;
 
 use grey_core::UnixUser;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, Stat};
-use rustix::mount::MountPropagationFlags;
 use rustix::process::{Gid, Uid};
 
 use super::Failure;
@@ -21,7 +20,7 @@ use crate::sandbox::network::gateway::Started;
 use crate::sandbox::network::namespace;
 use crate::sandbox::network::spec::Network;
 use crate::sandbox::private_root::{self, LARGE_TEMPORARY_FILES, SHARED_MEMORY, TEMPORARY_FILES};
-use crate::sandbox::privileges::{self, NotGivenUp};
+use crate::sandbox::privileges;
 use crate::sandbox::seccomp::Sockets;
 use crate::sandbox::spec::Confinement;
 
@@ -36,25 +35,6 @@ const STDIN: &str = "stdin";
 
 fn at(stage: Stage, position: u64) -> impl FnOnce(io::Error) -> Failure {
     move |error| Failure { stage, error, position }
-}
-
-/// Tries everything on this process, which must end afterwards.
-pub(crate) fn try_out(
-    thread: &SingleThread,
-    directory: &Path,
-    confinement: &Confinement,
-    network: Option<&Network>,
-) -> Result<(), Failure> {
-    let entered = namespace::enter(thread, confinement, network, &CgroupHandles::default());
-    entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
-    private_root::enter(thread, directory, confinement, &[], MountPropagationFlags::PRIVATE)
-        .map_err(at(Stage::Fence, ROOT_REFUSED))?;
-    let allowed = rustix::thread::set_no_new_privs(true).map_err(io::Error::from);
-    allowed.map_err(at(Stage::Fence, USER_REFUSED))?;
-    restrict(directory, confinement, &[], network).map_err(|refused| match refused {
-        NotGivenUp::Identity(error) => at(Stage::Fence, USER_REFUSED)(error),
-        NotGivenUp::Filter(error) => at(Stage::Fence, FILTER_REFUSED)(error),
-    })
 }
 
 /// Gives the attempt's files to its user.
@@ -153,7 +133,7 @@ pub(crate) fn restrict(
     confinement: &Confinement,
     groups: &[Gid],
     network: Option<&Network>,
-) -> Result<(), NotGivenUp> {
+) -> io::Result<()> {
     let own = [SHARED_MEMORY, TEMPORARY_FILES, LARGE_TEMPORARY_FILES].map(Path::new);
     let shared = confinement
         .entries

@@ -9,6 +9,7 @@ mod passage;
 mod process_ids;
 pub(crate) mod program;
 pub(crate) mod secret_files;
+pub(crate) mod stand_in;
 mod supervise;
 mod task_channel;
 mod terminal;
@@ -161,7 +162,7 @@ fn guard(
     }
     let paths = plan.resource_caps.as_ref().map_or(&[][..], |resource_caps| &resource_caps.cgroup_files);
     let cgroups = CgroupHandles::open(paths).map_err(Failure::at(Stage::Process))?;
-    if !plan.probe && (plan.confinement.is_some() || plan.login.is_some()) {
+    if plan.confinement.is_some() || plan.login.is_some() {
         enter_sandbox::give_files(&plan, [&stdout, &stderr], |source, target| copy(channel, source, target))?;
     }
     let (mut stdin, gateway) = match &plan.confinement {
@@ -173,15 +174,11 @@ fn guard(
             let stdin = open_stdin(&plan).map_err(Failure::at(Stage::Stdin))?;
             let refused = raise_fence(thread, fence, &plan).map_err(Failure::at(Stage::Fence))?;
             if plan.probe {
+                cgroups.enter().map_err(Failure::at(Stage::Fence))?;
                 send(channel, Report::Probed(refused.map_or(0, Errno::raw_os_error)));
                 return Ok(());
             }
             (stdin, None)
-        }
-        Some(confinement) if plan.probe => {
-            enter_sandbox::try_out(thread, &plan.directory, confinement, plan.network.as_ref())?;
-            send(channel, Report::Probed(0));
-            return Ok(());
         }
         Some(confinement) => enter_sandbox::enter(thread, &plan, confinement, &cgroups)?,
     };
@@ -192,6 +189,10 @@ fn guard(
         .map_err(Failure::at(Stage::Stdin))?;
     // The files exist as long as this guard holds them.
     let _secrets = secret_files::place(fence, &plan)?;
+    let opened = Opened { stdin, stdout, stderr, cgroups, is_terminal: false };
+    if plan.probe {
+        return stand_in::run(thread, &plan, &opened).map(|()| send(channel, Report::Probed(0)));
+    }
     // Do not start an attempt that was stopped, or that has lost its shim or its lease.
     if lease.is_over() {
         send(channel, Report::LeaseEnded);
@@ -204,7 +205,7 @@ fn guard(
         thread,
         LeaseWatch::new(lease, slot).map_err(Failure::at(Stage::Process))?,
         &plan,
-        &Opened { stdin, stdout, stderr, cgroups, is_terminal: false },
+        &opened,
         (gateway, task_channel),
         channel,
     )

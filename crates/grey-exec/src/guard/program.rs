@@ -16,7 +16,7 @@ use crate::os::fence::Fence;
 use crate::os::system::{self, Forked, SingleThread};
 use crate::protocol::plan::{NotStarted, Plan, ResourceCaps, SEARCH_PATH, Stage};
 use crate::reads::tracer::Tracer;
-use crate::sandbox::privileges::{self, NotGivenUp};
+use crate::sandbox::privileges;
 use crate::sandbox::spec::Entry;
 
 /// The interpreter of scripts that name none.
@@ -162,7 +162,7 @@ pub(super) fn prepare(
         let _ = system::unshare(thread, rustix::thread::UnshareFlags::NEWCGROUP);
         let groups = plan.login.as_ref().map_or(&[][..], |login| &login.identity.groups);
         let confined = enter_sandbox::restrict(&plan.directory, confinement, groups, plan.network.as_ref());
-        confined.map_err(NotGivenUp::into_error).map_err(failed(Stage::Fence))?;
+        confined.map_err(failed(Stage::Fence))?;
     } else if let Some(login) = &plan.login {
         privileges::become_user(&login.identity).map_err(failed(Stage::Fence))?;
     }

@@ -8,6 +8,51 @@ use grey_core::limits::RESOURCE_TOTAL;
 
 use crate::error::ExecError;
 
+/// A worker keeps this part of its container's memory for itself, up to `MAX_RESERVE_BYTES`.
+const RESERVE_PART: u64 = 8;
+const MAX_RESERVE_BYTES: u64 = 512 * 1024 * 1024;
+
+/// The settings that decide which part of a machine a worker offers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Allotment {
+    /// The operator's choice, which wins as far as the machine has it.
+    pub cpu_millicores: Option<u64>,
+    pub memory_bytes: Option<u64>,
+    /// The requests of the worker's pod. Each counts only without a limit.
+    pub requested_cpu_millicores: Option<u64>,
+    pub requested_memory_bytes: Option<u64>,
+}
+
+impl Allotment {
+    /// The part of [`machine_resources`] that a worker offers in the cgroups of this process.
+    pub fn of(&self, machine: Resources) -> Resources {
+        self.within(machine, cpu_limit_millicores(), memory_limit_bytes())
+    }
+
+    fn within(&self, machine: Resources, cpu_limit: Option<u64>, memory_limit: Option<u64>) -> Resources {
+        let cpu = self.cpu_millicores.or(cpu_limit).or(self.requested_cpu_millicores);
+        let memory = self.memory_bytes.or(memory_limit.or(self.requested_memory_bytes).map(without_reserve));
+        // The machine's amount counts whole cores only.
+        let most_cpu = machine.cpu_millicores.max(cpu_limit.unwrap_or(0));
+        Resources {
+            cpu_millicores: most_cpu.min(cpu.unwrap_or(u64::MAX)),
+            memory_bytes: machine.memory_bytes.min(memory.unwrap_or(u64::MAX)),
+            ..machine
+        }
+    }
+}
+
+fn without_reserve(bytes: u64) -> u64 {
+    bytes.saturating_sub((bytes / RESERVE_PART).min(MAX_RESERVE_BYTES))
+}
+
+/// The cap on all tasks together that keeps a container below its limit, at which Kubernetes kills the worker, too.
+pub(crate) fn memory_for_all_tasks(offered_bytes: u64) -> Option<u64> {
+    memory_limit_bytes()
+        .filter(|limit| offered_bytes < *limit)
+        .map(|limit| without_reserve(limit).max(offered_bytes))
+}
+
 /// Processor, memory and disk of this machine, as far as this process may use them: processors by affinity and control
 /// group, memory by the machine's total and the control groups above this process, disk by the free space at `path`.
 /// Each is at most `RESOURCE_TOTAL`.
@@ -24,7 +69,7 @@ pub fn machine_resources(path: &Path) -> Result<Resources, ExecError> {
         rustix::fs::statvfs(path).map_err(io::Error::from).map_err(unreadable("the free disk space"))?;
     let resources = Resources {
         cpu_millicores: (processors.get() as u64).saturating_mul(1_000),
-        memory_bytes: control_group_limits().fold(total, u64::min),
+        memory_bytes: memory_limit_bytes().unwrap_or(total),
         disk_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
     };
     Ok(Resources {
@@ -40,25 +85,46 @@ fn memory_total_bytes(information: &str) -> Option<u64> {
     kibibytes.checked_mul(1_024)
 }
 
-/// The memory limits of the control groups above this process, for cgroup versions 1 and 2.
-fn control_group_limits() -> impl Iterator<Item = u64> {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let files: Vec<PathBuf> = groups.lines().flat_map(limit_files).collect();
-    files.into_iter().filter_map(|file| std::fs::read_to_string(file).ok()?.trim().parse().ok())
+/// The lowest memory limit of the cgroups above this process, if the machine has more.
+fn memory_limit_bytes() -> Option<u64> {
+    let limit =
+        |group: &Path| number(group, "memory.max", 0).or_else(|| number(group, "memory.limit_in_bytes", 0));
+    let total = memory_total_bytes(&std::fs::read_to_string("/proc/meminfo").ok()?)?;
+    lowest("memory", limit).filter(|limit| *limit < total)
 }
 
-/// The files that may limit the memory of the group that a line of `/proc/self/cgroup` names, and of those above it.
-fn limit_files(line: &str) -> Vec<PathBuf> {
+/// The lowest CPU quota of these cgroups, up to the cores on which this process may run.
+fn cpu_limit_millicores() -> Option<u64> {
+    let limit = lowest("cpu", |group| {
+        let quota_us = number(group, "cpu.max", 0).or_else(|| number(group, "cpu.cfs_quota_us", 0))?;
+        let period_us = number(group, "cpu.max", 1).or_else(|| number(group, "cpu.cfs_period_us", 0))?;
+        quota_us.saturating_mul(1_000).checked_div(period_us)
+    })?;
+    let cores = rustix::thread::sched_getaffinity(None).ok()?.count();
+    Some(limit.min(u64::from(cores).saturating_mul(1_000)))
+}
+
+/// A word of a cgroup's file; `None` for `max` and `-1`, which mean no limit.
+fn number(group: &Path, file: &str, position: usize) -> Option<u64> {
+    std::fs::read_to_string(group.join(file)).ok()?.split_ascii_whitespace().nth(position)?.parse().ok()
+}
+
+fn lowest(controller: &str, limit: impl Fn(&Path) -> Option<u64>) -> Option<u64> {
+    let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
+    groups.lines().flat_map(|line| directories(line, controller)).filter_map(|group| limit(&group)).min()
+}
+
+/// The directories of the group that a line of `/proc/self/cgroup` names, and of those above it. A container has its own
+/// group in the last one.
+fn directories(line: &str, controller: &str) -> Vec<PathBuf> {
     let mut fields = line.splitn(3, ':').skip(1);
     let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { return Vec::new() };
-    let (root, file) = if controllers.is_empty() {
-        (Path::new("/sys/fs/cgroup"), "memory.max")
-    } else if controllers.split(',').any(|controller| controller == "memory") {
-        (Path::new("/sys/fs/cgroup/memory"), "memory.limit_in_bytes")
-    } else {
+    // The line of version 2 names no controller.
+    let Some(name) = controllers.split(',').find(|name| ["", controller].contains(name)) else {
         return Vec::new();
     };
-    Path::new(group.trim_start_matches('/')).ancestors().map(|group| root.join(group).join(file)).collect()
+    let root = Path::new("/sys/fs/cgroup").join(name);
+    Path::new(group.trim_start_matches('/')).ancestors().map(|group| root.join(group)).collect()
 }
 
 #[cfg(test)]
@@ -72,15 +138,32 @@ mod tests {
     }
 
     #[test]
-    fn memory_limit_files_cover_cgroup_and_its_ancestors() {
-        let paths = |line: &str| -> Vec<String> {
-            limit_files(line).iter().map(|path| path.display().to_string()).collect()
+    fn offer_is_the_choice_or_the_limit_or_the_request_or_the_machine() {
+        let offer = |allotment: Allotment, cpu_millicores, cpu_limit, memory_limit: Option<u64>| {
+            let machine =
+                Resources { cpu_millicores, memory_bytes: memory_limit.unwrap_or(64 << 30), disk_bytes: 1 };
+            let offered = allotment.within(machine, cpu_limit, memory_limit);
+            (offered.cpu_millicores, offered.memory_bytes >> 20)
         };
+        let none = Allotment::default();
+        let pod =
+            Allotment { requested_cpu_millicores: Some(250), requested_memory_bytes: Some(1 << 30), ..none };
+        let chosen = Allotment { cpu_millicores: Some(1_000), memory_bytes: Some(8 << 30), ..pod };
+        assert_eq!(offer(none, 8_000, None, None), (8_000, 65_536));
+        assert_eq!(offer(pod, 8_000, None, None), (250, 896));
+        assert_eq!(offer(pod, 1_000, Some(500), Some(2 << 30)), (500, 1_792));
+        assert_eq!(offer(pod, 2_000, Some(2_500), Some(16 << 30)), (2_500, 15_872));
+        assert_eq!(offer(chosen, 1_000, Some(500), Some(2 << 30)), (1_000, 2_048));
+    }
+
+    #[test]
+    fn limits_are_read_from_the_cgroup_and_its_ancestors() {
+        let paths = |line: &str| directories(line, "memory");
         assert_eq!(
             paths("0::/a/b"),
-            ["/sys/fs/cgroup/a/b/memory.max", "/sys/fs/cgroup/a/memory.max", "/sys/fs/cgroup/memory.max"]
+            ["/sys/fs/cgroup/a/b", "/sys/fs/cgroup/a", "/sys/fs/cgroup"].map(PathBuf::from)
         );
-        assert_eq!(paths("9:memory:/"), ["/sys/fs/cgroup/memory/memory.limit_in_bytes"]);
+        assert_eq!(paths("9:memory:/"), [PathBuf::from("/sys/fs/cgroup/memory")]);
         assert!(paths("3:cpu,cpuacct:/a").is_empty() && paths("nonsense").is_empty());
     }
 

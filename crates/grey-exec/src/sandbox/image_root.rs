@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
-use rustix::mount::{FsOpenFlags, MountAttrFlags, fsopen};
+use rustix::mount::MountAttrFlags;
 
 use super::private_root::{
     DEVICE_FILES, PROCESSES, TEMPORARY_FILES, attach, below, copy, new_mount, open_in,
@@ -111,15 +111,6 @@ impl ImageRoot {
             .and_then(|file| file.take(ACCOUNTS_BYTES).read_to_end(&mut content));
         if read.is_ok() { content } else { Vec::new() }
     }
-}
-
-/// Whether the system has overlays. It loads their driver if this process may mount.
-pub(crate) fn is_supported() -> bool {
-    let is_listed = || {
-        let known = std::fs::read_to_string("/proc/filesystems");
-        known.is_ok_and(|known| known.lines().any(|line| line.ends_with("overlay")))
-    };
-    fsopen(c"overlay", FsOpenFlags::FSOPEN_CLOEXEC).is_ok() || is_listed()
 }
 
 /// The entries of a private root for a task with an image, from those without one.

@@ -16,6 +16,7 @@ use super::prepared_root::{Prepared, PreparedRoots};
 use super::spec::{Confinement, Entry, EntryContent, SYSTEM};
 use crate::os::fence::Fence;
 use crate::os::namespace_file::NamespaceFile;
+use crate::os::restrictions::Restrictions;
 use crate::user::database::Account;
 
 /// Settings that programs need. None is secret.
@@ -47,7 +48,7 @@ const PROCESSOR_SET: &str = "/sys/fs/cgroup/cpuset/cpuset.cpus";
 
 /// Why the level `full` cannot be enforced here.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}: {detail}", .obstacle.explanation())]
+#[error("{}: {detail}", Restrictions::here().explain_full(*.obstacle))]
 pub(crate) struct Unconfinable {
     pub(crate) obstacle: FullObstacle,
     /// The system's error.

@@ -13,22 +13,6 @@ use super::seccomp::{self, Sockets};
 use crate::os::system;
 use crate::user::Identity;
 
-/// The step that failed, with its error.
-#[derive(Debug)]
-pub(crate) enum NotGivenUp {
-    /// Changing the user, or dropping capabilities.
-    Identity(io::Error),
-    /// Restricting files or system calls.
-    Filter(io::Error),
-}
-
-impl NotGivenUp {
-    pub(crate) fn into_error(self) -> io::Error {
-        let (NotGivenUp::Identity(error) | NotGivenUp::Filter(error)) = self;
-        error
-    }
-}
-
 /// Leaves this process without capabilities, as `user` if there is one, and able to write only to `writable` and to open
 /// only these sockets. It must have `no_new_privs`.
 pub(crate) fn give_up(
@@ -36,10 +20,10 @@ pub(crate) fn give_up(
     groups: &[Gid],
     writable: &[&Path],
     sockets: Sockets,
-) -> Result<(), NotGivenUp> {
-    change_identity(user, groups).map_err(NotGivenUp::Identity)?;
-    landlock::restrict(writable).map_err(NotGivenUp::Filter)?;
-    filter(sockets).map_err(NotGivenUp::Filter)
+) -> io::Result<()> {
+    change_identity(user, groups)?;
+    landlock::restrict(writable)?;
+    filter(sockets)
 }
 
 fn filter(sockets: Sockets) -> io::Result<()> {

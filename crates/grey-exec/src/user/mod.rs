@@ -12,6 +12,7 @@ use rustix::thread::{CapabilitySet, CapabilitySets};
 
 use crate::encoding::{path, put, put_length, take, take_list, take_u32};
 use crate::os::fence::Fence;
+use crate::os::restrictions::own_capabilities;
 
 /// The capabilities with which a worker starts, watches, stops and cleans up after the tasks of other users.
 const NEEDED: CapabilitySet = CapabilitySet::SETUID
@@ -30,18 +31,9 @@ pub(crate) fn obstacle(fence: Fence) -> Option<String> {
     if fence != Fence::Namespaces {
         return Some("the worker cannot create namespaces as root, which needs CAP_SYS_ADMIN".to_owned());
     }
-    let own = rustix::thread::capabilities(None).map_or(CapabilitySet::empty(), |sets| sets.effective);
     let lacking: Vec<_> =
-        NEEDED.difference(own).iter_names().map(|(name, _)| format!("CAP_{name}")).collect();
+        NEEDED.difference(own_capabilities()).iter_names().map(|(name, _)| format!("CAP_{name}")).collect();
     (!lacking.is_empty()).then(|| format!("the worker lacks {}", lacking.join(", ")))
-}
-
-/// One sentence for `grey doctor`.
-pub(crate) fn description(fence: Fence) -> String {
-    match obstacle(fence) {
-        None => "Tasks of mapped people run as their Unix users.".to_owned(),
-        Some(why) => format!("Tasks of mapped people cannot run here: {why}."),
-    }
 }
 
 fn keep_only(kept: CapabilitySet) -> io::Result<()> {

@@ -187,6 +187,7 @@ pub(crate) fn options(work_dir: &Path, max_running: usize) -> ProcessOptions {
         resources: Resources { cpu_millicores: 2_000, memory_bytes: 1 << 30, disk_bytes: 1 << 30 },
         default_limits: TaskLimits::default(),
         network: NetworkOptions::default(),
+        least_isolation: SandboxLevel::None,
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use grey_agent::Executor;
 use grey_blob::BlobStore;
-use grey_core::{CertifiedTier, NodeRole, Signer, Tier, certified_tier, validate};
+use grey_core::{CertifiedTier, NodeRole, SandboxLevel, Signer, Tier, certified_tier, validate};
 use grey_exec::{NetworkOptions, ProcessExecutor};
 use grey_proof::{Digest, Envelope};
 use grey_store::DirectoryDisk;
@@ -32,7 +32,7 @@ use crate::credentials::{
 };
 use crate::error::NodeError;
 use crate::files::lock_after_predecessor;
-use crate::format::{check_node_directory, until_directory_is_gone};
+use crate::format::{check_node_directory, is_node_directory, until_directory_is_gone};
 use crate::health::report_troubles;
 use crate::http::metrics_listener;
 use crate::membership::RenewalCall;
@@ -43,6 +43,7 @@ use crate::spawn::spawn_task;
 use crate::startup::runtime;
 use crate::traces::{SpanSource, Traces};
 use crate::worker::devices::gpus::{Offer, offer};
+use crate::worker::inspection::{Inspection, must_enforce};
 use crate::worker::{
     ApiAccess, ApiRoute, BlobCache, Executors, Here, LocalLogs, OwnAddress, WorkerKind, WorkerOptions,
     find_servers, follow_renewal_calls, link_to_leader, process_options, start_worker,
@@ -85,6 +86,10 @@ pub fn run_worker(
     let lock = lock_after_predecessor(directory)?;
     lock.check_sockets()?;
     check_node_directory(directory)?;
+    if config.least_isolation > SandboxLevel::None && !is_node_directory(directory) {
+        // A worker that cannot start must not use up its token, or leave a node in the cluster.
+        Inspection::of_this_machine(&launcher, Some(config))?;
+    }
     let secret = node_secret(directory)?;
     let joining = Joining {
         role: NodeRole::Worker,
@@ -130,16 +135,27 @@ async fn start_executors(
     worker: Sender<WorkerMessage>,
 ) -> Result<Executors, NodeError> {
     let mut options = process_options(&config.data_dir, launcher)?;
-    let resources = &mut options.resources;
-    resources.memory_bytes = resources.memory_bytes.min(config.memory_bytes.unwrap_or(u64::MAX));
-    resources.cpu_millicores = resources.cpu_millicores.min(config.cpu_millicores.unwrap_or(u64::MAX));
+    options.resources = config.allotment.of(options.resources);
+    if options.resources.cpu_millicores < 1_000 {
+        tracing::warn!(
+            cpu_millicores = options.resources.cpu_millicores,
+            "this worker offers less than the 1 CPU that tasks reserve by default, so it gets only smaller ones; \
+             `--cpus 1` offers a whole one"
+        );
+    }
+    options.least_isolation = config.least_isolation;
     options.shim_socket = Some(config.data_dir.join(SHIM_SOCKET_FILE));
     options.default_limits = config.default_limits;
     options.network = NetworkOptions {
         allow: config.network_allow.clone(),
         cluster: follow_addresses(&config.servers, link.servers(), link.places.clone()).await,
     };
-    Executors::start(options, worker)
+    let executors = Executors::start(options, worker)?;
+    must_enforce(&executors.process, config.least_isolation)?;
+    for reason in executors.process.shortcomings() {
+        tracing::info!(reason, "a part of the sandbox is not offered");
+    }
+    Ok(executors)
 }
 
 /// Opens the worker's blobs, and starts the task that removes those that it no longer needs.
@@ -250,10 +266,8 @@ async fn work(
     let first = first_renewal(config, &signer, &has_registered);
     let (leader, said) = unbounded_channel();
     let blobs = start_blob_cache(config, &link, worker.clone())?;
-    let route = ApiRoute::Servers {
-        places: link.places.clone(),
-        ca_file: data_dir.join(crate::credentials::CA_FILE),
-    };
+    let ca_file = data_dir.join(crate::credentials::CA_FILE);
+    let route = ApiRoute::Servers { places: link.places.clone(), dialler: link.dialler.clone(), ca_file };
     let options = WorkerOptions {
         data_dir,
         name: config.name.clone(),

@@ -1,8 +1,10 @@
-//! Default caps of tasks at the isolation level `limits`.
+//! The bounds of a worker's tasks: their resources, their least isolation, and their default caps.
 
-use grey_core::{TaskLimits, limits};
+use grey_core::{SandboxLevel, TaskLimits, limits};
+use grey_exec::Allotment;
 use grey_request::units::size_bytes;
 use grey_taskfile::document::Section;
+use grey_taskfile::words;
 
 fn amount(section: &mut Section<'_>, name: &'static str, least: u64, most: u64) -> Option<u64> {
     let number = section.number(name)?;
@@ -31,4 +33,27 @@ pub(super) fn default_limits(mut section: Section<'_>) -> TaskLimits {
     };
     section.end();
     default_limits
+}
+
+/// Reads the keys of `[worker]` about its CPUs and memory.
+pub(super) fn allotment(section: &mut Section<'_>) -> Allotment {
+    let cpus = section.number("cpus");
+    let cpu_millicores = cpus.and_then(|cpus| cpus.checked_mul(1_000)).filter(|cpu| *cpu > 0);
+    if cpus.is_some() && cpu_millicores.is_none() {
+        section.wrong("cpus", "it must be a number of cores, at least 1".to_owned());
+    }
+    Allotment {
+        cpu_millicores,
+        memory_bytes: section.parsed("memory", size_bytes),
+        // Kubernetes passes a missing request as 0.
+        requested_cpu_millicores: section.parsed("cpu_request", words::cpu_millicores).filter(|cpu| *cpu > 0),
+        requested_memory_bytes: section.parsed("memory_request", size_bytes).filter(|bytes| *bytes > 0),
+    }
+}
+
+pub(super) fn isolation(text: &str) -> Result<SandboxLevel, String> {
+    let level = SandboxLevel::ALL.into_iter().find(|level| level.name() == text);
+    level.ok_or_else(|| {
+        format!("it is `{text}`; write one of {}", SandboxLevel::ALL.map(SandboxLevel::name).join(", "))
+    })
 }

@@ -28,8 +28,8 @@ pub use attestation::AttestationConfig;
 pub use backup::{BackupConfig, BackupPlace};
 pub use content::KeyProvider;
 use grey_api::DEFAULT_PORT;
-use grey_core::{Devices, GPU, OLDEST_FEATURE_LEVEL, TaskLimits, validate};
-use grey_exec::AddressRange;
+use grey_core::{Devices, GPU, OLDEST_FEATURE_LEVEL, SandboxLevel, TaskLimits, validate};
+use grey_exec::{AddressRange, Allotment};
 use grey_health::{DetectorOptions, HeartbeatOptions};
 use grey_proof::PriceList;
 use grey_replica::ExpiryOptions;
@@ -208,8 +208,8 @@ pub struct WorkerConfig {
     pub cdi_dirs: Vec<PathBuf>,
     /// The most bytes of unpacked archives and images; unset, a part of the disk.
     pub trees_bytes: Option<u64>,
-    /// The most memory that the worker offers to tasks, in bytes; unset, all of the machine's.
-    pub memory_bytes: Option<u64>,
+    /// The CPUs and memory that it offers to tasks.
+    pub allotment: Allotment,
     /// How long copies of inputs and outputs stay after their last use.
     pub cache_time: Duration,
     /// Caps of tasks at the level `limits` that name none.
@@ -226,8 +226,8 @@ pub struct WorkerConfig {
     pub deadline: Option<Duration>,
     /// Whether it leaves the cluster at its end, and joins as a new worker at its next start.
     pub is_ephemeral: bool,
-    /// The most processors that the worker offers to tasks; unset, all of the machine's.
-    pub cpu_millicores: Option<u64>,
+    /// The level below which it runs no task.
+    pub least_isolation: SandboxLevel,
     /// The address that serves its metrics; unset, no metrics are served.
     pub metrics_listen: Option<SocketAddr>,
     pub log: LogConfig,
@@ -573,7 +573,7 @@ fn worker(
     let mounts = mounts::mounts(section.section("mounts"), &[data_dir.as_deref(), server_data_dir]);
     let cdi_dirs = section.list("cdi_dirs", directory);
     let trees_bytes = section.parsed("trees_size", size_bytes);
-    let memory_bytes = section.parsed("memory", size_bytes);
+    let allotment = limits::allotment(&mut section);
     let cache_time = section.parsed("cache_time", duration_ms).map_or(CACHE_TIME, Duration::from_millis);
     let default_limits = limits::default_limits(section.section("limits"));
     let network_allow = network_allow(section.section("network"));
@@ -581,11 +581,7 @@ fn worker(
     let upload_timeout = section.parsed("upload_timeout", lifetime).unwrap_or(UPLOAD_TIMEOUT);
     let [idle_exit, deadline] = ["idle_exit", "deadline"].map(|key| section.parsed(key, lifetime));
     let is_ephemeral = section.flag("ephemeral").unwrap_or(false) || idle_exit.or(deadline).is_some();
-    let cpus = section.number("cpus");
-    let cpu_millicores = cpus.and_then(|cpus| cpus.checked_mul(1_000)).filter(|cpu| *cpu > 0);
-    if cpus.is_some() && cpu_millicores.is_none() {
-        section.wrong("cpus", "it must be a number of cores, at least 1".to_owned());
-    }
+    let least_isolation = section.parsed("isolation", limits::isolation).unwrap_or(SandboxLevel::None);
     let sorted: Vec<(String, String)> = labels.clone().into_iter().collect();
     let counted: Vec<Devices> =
         devices.iter().map(|(name, count)| Devices { name: name.clone(), count: *count }).collect();
@@ -609,7 +605,7 @@ fn worker(
         mounts,
         cdi_dirs,
         trees_bytes,
-        memory_bytes,
+        allotment,
         cache_time,
         default_limits,
         network_allow,
@@ -618,7 +614,7 @@ fn worker(
         idle_exit,
         deadline,
         is_ephemeral,
-        cpu_millicores,
+        least_isolation,
         metrics_listen,
         log,
         traces,

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use grey_core::{
-    Ability, Exclusion, FullObstacle, InputRole, Job, JobId, JobWait, LimitsObstacle, NetworkObstacle,
-    Presence, Resources, SandboxLevel, State, TaskId, TaskMount, TaskMounts, TaskSpec, Worker, WorkerHealth,
-    WorkerId, amount, has_mount,
+    Ability, Exclusion, InputRole, Job, JobId, JobWait, NetworkObstacle, Presence, Resources, SandboxLevel,
+    State, TaskId, TaskMount, TaskMounts, TaskSpec, Worker, WorkerHealth, WorkerId, amount, has_mount,
 };
+use grey_exec::Restrictions;
 
 use super::{placement, quota};
 use crate::node::Node;
@@ -258,13 +258,17 @@ pub(crate) fn unmet_need(state: &State, spec: &TaskSpec) -> String {
         return format!("no worker enforces {}", constraints.sandbox.name());
     }
     if spec.options.limits.is_some() && !any(&|worker| worker.isolation() >= SandboxLevel::Limits) {
-        let obstacle = state.workers().values().find_map(|worker| worker.abilities.limits_obstacle());
-        let why = obstacle.map_or(UPGRADE, LimitsObstacle::explanation);
+        let obstacle = state.workers().values().find_map(|worker| {
+            Some(Restrictions::of(&worker.abilities).explain_limits(worker.abilities.limits_obstacle()?))
+        });
+        let why = obstacle.as_deref().unwrap_or(UPGRADE);
         return format!("no worker enforces limits: {why}");
     }
     if spec.options.full_isolation.is_some() && !any(&|worker| worker.isolation() >= SandboxLevel::Full) {
-        let obstacle = state.workers().values().find_map(|worker| worker.abilities.full_obstacle());
-        let why = obstacle.map_or(UPGRADE, FullObstacle::explanation);
+        let obstacle = state.workers().values().find_map(|worker| {
+            Some(Restrictions::of(&worker.abilities).explain_full(worker.abilities.full_obstacle()?))
+        });
+        let why = obstacle.as_deref().unwrap_or(UPGRADE);
         return format!("no worker enforces the sandbox level `full`: {why}");
     }
     if let Some(mounts) = &spec.options.mounts

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender};
 use std::thread::JoinHandle;
 
 use grey_agent::{Agent, AgentOptions, EventSink, Executor, WorkerLeaseOptions};
-use grey_core::{FromWorker, Signer, TaskLimits};
+use grey_core::{FromWorker, SandboxLevel, Signer, TaskLimits};
 use grey_exec::{
     NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, machine_resources, raise_descriptors,
 };
@@ -54,6 +54,7 @@ pub(crate) fn process_options(data_dir: &Path, launcher: PathBuf) -> Result<Proc
         resources: machine_resources(data_dir)?,
         default_limits: TaskLimits::default(),
         network: NetworkOptions::default(),
+        least_isolation: SandboxLevel::None,
     })
 }
 

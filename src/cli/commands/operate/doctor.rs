@@ -26,13 +26,14 @@ pub fn doctor(target: Result<&Target, &CliError>, output: &Output) -> Result<u8,
     let mut findings = vec![finding("version", true, env!("CARGO_PKG_VERSION"))];
     match target {
         Ok(Target::Local(directory)) => {
-            look_at_directory(directory, &mut findings);
-            look_at_cluster(&Target::Local(directory.clone()), output, &mut findings)?;
+            if look_at_directory(directory, &mut findings) {
+                look_at_cluster(&Target::Local(directory.clone()), output, &mut findings)?;
+            }
         }
         Ok(remote @ Target::Remote(_)) => look_at_cluster(remote, output, &mut findings)?,
         Err(error) => findings.push(finding("data", false, error.message.clone())),
     }
-    look_at_sandbox(&mut findings);
+    look_at_sandbox(target.ok().and_then(|target| target.directory().ok()), &mut findings);
     let well = findings.iter().all(|finding| finding.well);
     output.result(&findings, || in_lines(&findings))?;
     Ok(if well { 0 } else { ANSWER_IS_NO })

@@ -7,9 +7,10 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use grey_api::{ErrorCode, NodeList, NodeStatus, Problem};
 use grey_core::{
-    Closure, Command, CordonNode, DeclareOff, FullObstacle, LimitsObstacle, NodeRole, NodeRow, NodeStanding,
-    NodeVersion, Presence, SetNodeStanding, SetQuarantine, SetSpare, Worker, WorkerId,
+    Closure, Command, CordonNode, DeclareOff, NodeRole, NodeRow, NodeStanding, NodeVersion, Presence,
+    SetNodeStanding, SetQuarantine, SetSpare, Worker, WorkerId,
 };
+use grey_exec::Restrictions;
 use grey_proof::Digest;
 use grey_replica::FollowerState;
 
@@ -33,8 +34,8 @@ struct Announced {
     closure: Option<Closure>,
     shut_executors: Vec<String>,
     sandbox: &'static str,
-    limits_missing: Option<&'static str>,
-    full_missing: Option<&'static str>,
+    limits_missing: Option<String>,
+    full_missing: Option<String>,
 }
 
 fn status(
@@ -65,8 +66,8 @@ fn status(
         shut_executors: announced.map(|announced| announced.shut_executors.clone()).unwrap_or_default(),
         replication: None,
         sandbox: announced.map(|announced| announced.sandbox.to_owned()),
-        limits_missing: announced.and_then(|announced| announced.limits_missing).map(str::to_owned),
-        full_missing: announced.and_then(|announced| announced.full_missing).map(str::to_owned),
+        limits_missing: announced.and_then(|announced| announced.limits_missing.clone()),
+        full_missing: announced.and_then(|announced| announced.full_missing.clone()),
         appraisal: None,
         shape: None,
         join_token: None,
@@ -84,6 +85,7 @@ pub(crate) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Proble
             let breakers = state.breakers(*id).into_iter().flat_map(|row| &row.executors);
             let shut = breakers.filter(|breaker| breaker.is_shut());
             let shut_executors = shut.map(|breaker| breaker.executor.name().to_owned()).collect();
+            let restrictions = Restrictions::of(&worker.abilities);
             let obstacle = worker.abilities.limits_obstacle();
             let announced = Announced {
                 worker: *id,
@@ -94,8 +96,8 @@ pub(crate) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Proble
                 slots: worker.slots,
                 shut_executors,
                 sandbox: worker.isolation().name(),
-                limits_missing: obstacle.map(LimitsObstacle::explanation),
-                full_missing: worker.abilities.full_obstacle().map(FullObstacle::explanation),
+                limits_missing: obstacle.map(|why| restrictions.explain_limits(why)),
+                full_missing: worker.abilities.full_obstacle().map(|why| restrictions.explain_full(why)),
             };
             (worker.node, announced)
         });
@@ -450,8 +452,8 @@ mod tests {
             slots: 4,
             shut_executors: vec!["process".to_owned()],
             sandbox: "pid-namespace",
-            limits_missing: Some("no groups"),
-            full_missing: Some("no limits"),
+            limits_missing: Some("no groups".to_owned()),
+            full_missing: Some("no limits".to_owned()),
         };
         let worker = status(&row(1, "w", None), None, 1, Some(&announced));
         assert_eq!((worker.address, worker.leads, worker.held), (None, false, Some(3)));

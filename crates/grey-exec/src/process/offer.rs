@@ -1,0 +1,96 @@
+//! The results of the trials, as abilities for the cluster and as sentences for people.
+
+use grey_core::{Abilities, Ability, Architecture};
+use rustix::thread::CapabilitySet;
+
+use crate::attempt::limits::Limits;
+use crate::cgroup::Unenforceable;
+use crate::os::restrictions::{Restrictions, own_capabilities};
+use crate::shim_client::ShimClient;
+use crate::trial::Tried;
+
+/// A sentence about each part of the isolation: `Ok` if it works, and otherwise the reason.
+pub(super) fn findings(limits: &Result<Limits, Unenforceable>, tried: &Tried) -> Vec<Result<String, String>> {
+    let mut findings = Vec::new();
+    findings.push(match limits {
+        Ok(limits) => Ok(format!(
+            "The level `limits` caps memory, processor time, processes, disk and open files, with {}.",
+            limits.groups().description()
+        )),
+        Err(why) => Err(format!("The level `limits` cannot be enforced: {why}.")),
+    });
+    findings.push(match tried.full.get() {
+        Some(Ok(confiner)) => Ok(confiner.description()),
+        Some(Err(why)) => Err(format!("The level `full` cannot be enforced: {why}.")),
+        None => {
+            Err("The level `full` can be enforced once the tasks of the previous version have ended."
+                .to_owned())
+        }
+    });
+    if tried.confiner().is_some_and(|confiner| confiner.switches_users())
+        && !own_capabilities().contains(CapabilitySet::SYS_PTRACE)
+    {
+        findings
+            .push(Err("Disk caps miss open files that a task has deleted: the worker lacks CAP_SYS_PTRACE."
+                .to_owned()));
+    }
+    findings.extend(tried.internet.get().map(|internet| match internet {
+        Ok(()) => Ok("Tasks at the level `full` can have the network `internet`.".to_owned()),
+        Err(why) => Err(format!("Tasks cannot have the network `internet`: {why}.")),
+    }));
+    findings.extend(tried.images.get().map(|images| match images {
+        Ok(()) => Ok("Tasks at the level `full` can have images and archives.".to_owned()),
+        Err(why) => {
+            Err(format!("Tasks cannot have images and archives, which need an overlay mount: {why}."))
+        }
+    }));
+    findings.extend(tried.mapped_users.get().map(|users| match users {
+        Ok(()) => Ok("Tasks of mapped people run as their Unix users.".to_owned()),
+        Err(why) => Err(format!("Tasks of mapped people cannot run here: {why}.")),
+    }));
+    findings
+}
+
+/// The abilities of this machine. Each task option also needs support by the shim.
+pub(super) fn abilities(
+    shim_client: &ShimClient,
+    limits: &Result<Limits, Unenforceable>,
+    tried: &Tried,
+) -> Abilities {
+    let Tried { full: confiner, internet, images, mapped_users } = tried;
+    let is_full = matches!(confiner.get(), Some(Ok(_)));
+    let is_supported = |ability: &Ability| match ability {
+        Ability::FullIsolation => is_full,
+        Ability::User => {
+            shim_client.takes_users()
+                && matches!(confiner.get(), Some(Ok(confiner)) if confiner.switches_users())
+        }
+        Ability::RunAs => matches!(mapped_users.get(), Some(Ok(()))),
+        Ability::Mounts => is_full && shim_client.takes_mounts(),
+        Ability::Internet => matches!(internet.get(), Some(Ok(()))),
+        Ability::HostNetwork => shim_client.takes_networks(),
+        Ability::Trees => matches!(images.get(), Some(Ok(()))),
+        Ability::Limits => shim_client.takes_limits() && limits.is_ok(),
+        Ability::Secrets | Ability::ApiAccess => shim_client.takes_secrets(),
+        Ability::ArrayPart => true,
+        Ability::Workdir => shim_client.takes_workdirs(),
+        Ability::EnvironmentLayers => shim_client.takes_environments(),
+        Ability::Warning => shim_client.takes_warnings(),
+        _ => shim_client.takes_grace(),
+    };
+    let not_full = confiner.get().and_then(|confiner| confiner.as_ref().err());
+    let no_internet = internet.get().and_then(|internet| internet.as_ref().err());
+    let options: Abilities = Abilities::for_all_options().iter().filter(is_supported).collect();
+    let options = if is_full { options } else { Restrictions::here().added_to(&options) };
+    options
+        .with(limits.as_ref().err().map(|why| Ability::NoLimits(why.obstacle)))
+        .with(not_full.map(|why| Ability::NoFullIsolation(why.obstacle)))
+        .with(no_internet.map(|why| Ability::NoInternet(why.obstacle)))
+        .with(shim_client.takes_programs().then_some(Ability::Exec))
+        .with(shim_client.takes_sockets().then_some(Ability::Port))
+        .with(shim_client.takes_grace().then_some(Ability::TrackEntering))
+        .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Tolerance))
+        .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Return))
+        .with(shim_client.takes_grace().then_some(Ability::Interruption))
+        .with([Ability::Samples, Ability::Architecture(Architecture::named(std::env::consts::ARCH))])
+}
