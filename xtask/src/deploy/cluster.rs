@@ -165,6 +165,20 @@ pub fn settle(
     })?
 }
 
+/// Cordons the workers of deleted pods. One that was just starting can miss its signal, and would take tasks until
+/// Kubernetes kills it.
+pub fn cordon_ending(engine: &dyn Engine, limit: Duration) -> Result<(), String> {
+    wait_for("the workers of deleted pods are cordoned", limit, || {
+        let (mut ending, mut open) = (engine.ending()?, members(engine)?);
+        open.retain(|member| member["presence"] == "present" && member["cordoned"] != true);
+        ending.retain(|name| is_listed(&open, name));
+        if !ending.is_empty() {
+            grey(engine, &format!("node cordon {}", ending.join(" ")))?;
+        }
+        Ok(Some(()))
+    })
+}
+
 /// Checks that sets run a version and nothing else. Somebody may have changed a set since its step.
 pub fn confirm(engine: &dyn Engine, sets: &[&str], version: &str, limit: Duration) -> Result<(), String> {
     for set in sets {
@@ -174,6 +188,7 @@ pub fn confirm(engine: &dyn Engine, sets: &[&str], version: &str, limit: Duratio
         }
         settle(engine, set, now.size, version, now.size, limit)?;
     }
+    cordon_ending(engine, limit)?;
     // Servers and workers have different images, of which one may have got the tag by mistake.
     let (nodes, members) = (engine.nodes()?, members(engine)?);
     let is_new = |name: &str| nodes.iter().any(|node| node.name == name && sets.contains(&node.set.as_str()));

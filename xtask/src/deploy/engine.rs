@@ -88,6 +88,8 @@ pub trait Operator: Sync {
 pub trait Engine: Operator {
     /// All nodes, without those that are ending.
     fn nodes(&self) -> Result<Vec<Node>, String>;
+    /// The names of the nodes that have been told to exit, and have not yet.
+    fn ending(&self) -> Result<Vec<String>, String>;
     fn set(&self, set: &str) -> Result<Option<Set>, String>;
     /// Creates a set like another one, of a version. Its servers join as spares. Its workers have the label
     /// `track=TRACK`.

@@ -276,6 +276,12 @@ impl Engine for Kubernetes {
         Ok(nodes)
     }
 
+    fn ending(&self) -> Result<Vec<String>, String> {
+        let pods = self.json(&["get", "pods", "--selector", ALL, "--output", "json"])?;
+        let ending = items(&pods["items"]).filter(|pod| !pod["metadata"]["deletionTimestamp"].is_null());
+        Ok(ending.filter_map(|pod| pod["metadata"]["name"].as_str().map(str::to_owned)).collect())
+    }
+
     fn set(&self, set: &str) -> Result<Option<Set>, String> {
         let object = self.object(set)?;
         if object.is_null() {

@@ -4,7 +4,7 @@ mod servers;
 
 use std::time::{Duration, Instant};
 
-use super::cluster::{confirm, grey, is_listed, levels, settle, try_grey};
+use super::cluster::{confirm, cordon_ending, grey, is_listed, levels, settle, try_grey};
 use super::driver::{Strategy, update, updated_to};
 use super::engine::{
     ADMIN, CANARY, EDGE, Engine, Node, PREVIOUS_LEVEL, PREVIOUS_VERSION, RAISED_LEVEL, SERVERS, Set,
@@ -293,6 +293,7 @@ impl Strategy for Production<'_> {
             self.engine.resize(CANARY, 0)?;
         }
         sets().chain(has_canary.then_some(WORKERS)).try_for_each(|set| self.settle_back(set))?;
+        cordon_ending(self.engine, self.limit)?;
         let lasted = begun.elapsed();
         // Until here, the canary and the notes tell a repeated rollback what is left to do.
         if has_canary {

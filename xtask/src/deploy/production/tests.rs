@@ -15,6 +15,7 @@ struct Machines {
     /// The version of each server. The other nodes have that of their set.
     servers: BTreeMap<String, String>,
     is_held: bool,
+    ending: Vec<String>,
     /// Servers that crash with version 2, that refuse their disk, and that have left the cluster.
     crashing: Vec<&'static str>,
     diverged: Option<&'static str>,
@@ -82,7 +83,8 @@ impl Operator for Memory {
                 let version = mistagged.filter(|_| node.is_server()).unwrap_or(&node.version);
                 format!("{}\n", json!({ "name": node.name, "presence": "present", "version": version }))
             };
-            let nodes = self.nodes()?.into_iter();
+            let ending = self.ending()?.into_iter().map(|name| Node { name, ..Node::default() });
+            let nodes = self.nodes()?.into_iter().chain(ending);
             return Ok(nodes.filter(|node| Some(&node.name) != removed.as_ref()).map(member).collect());
         }
         self.with(|machines| {
@@ -111,6 +113,10 @@ impl Engine for Memory {
             }
         }
         Ok(nodes)
+    }
+
+    fn ending(&self) -> Result<Vec<String>, String> {
+        Ok(self.with(|machines| machines.ending.clone()))
     }
 
     fn set(&self, set: &str) -> Result<Option<Set>, String> {
@@ -368,4 +374,13 @@ fn edge_without_nodes_gets_the_version_for_its_first_one() {
     engine.resize(EDGE, 0).unwrap();
     assert!(engine.ship("2", usize::MAX).on_edge().steps().unwrap_err().contains("no edge nodes"));
     assert_eq!(engine.versions(), ["2"; 3]);
+}
+
+#[test]
+fn worker_that_misses_its_signal_gets_no_tasks_after_a_rollback() {
+    let engine = Memory::new();
+    engine.ship("2", 1);
+    engine.with(|machines| machines.ending.push("deaf".to_owned()));
+    engine.roll_back().unwrap();
+    assert!(engine.take_changes().contains("node cordon deaf"));
 }

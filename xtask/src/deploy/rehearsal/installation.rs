@@ -67,7 +67,7 @@ pub fn install_release(site: &Site<'_>, environment: &str) -> Result<(), String>
     )?;
     kubectl("create secret generic grey-worker-token --from-file token")?;
     // The kubelet would take up to 2 minutes to notice the secret.
-    kubectl("delete pods --field-selector status.phase=Pending --wait=false")?;
+    kubectl("delete pods --field-selector status.phase=Pending --grace-period=1 --wait=false")?;
     wait_for_workers(site, environment, RELEASED.tag)
 }
 

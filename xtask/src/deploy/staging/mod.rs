@@ -6,7 +6,8 @@
 use std::time::{Duration, Instant};
 
 use super::cluster::{
-    IN_SCRATCH, confirm, grey, is_listed, leader, levels, members, remove_server, settle, text, wait_for,
+    IN_SCRATCH, confirm, cordon_ending, grey, is_listed, leader, levels, members, remove_server, settle,
+    text, wait_for,
 };
 use super::driver::Strategy;
 use super::engine::{
@@ -245,6 +246,7 @@ impl Strategy for Staging<'_> {
         self.give_up_new()?;
         let lasted = begun.elapsed();
         self.remove_new()?;
+        cordon_ending(self.engine, self.limit)?;
         Ok(lasted)
     }
 }

@@ -128,6 +128,10 @@ impl Engine for Memory {
         Ok(sets.iter().flat_map(|(name, set)| (0..set.size).map(|number| node(name, set, number))).collect())
     }
 
+    fn ending(&self) -> Result<Vec<String>, String> {
+        Ok(Vec::new())
+    }
+
     fn set(&self, set: &str) -> Result<Option<Set>, String> {
         let machines = self.machines();
         let admin = (set == ADMIN).then(|| Set { version: machines.admin.clone(), size: 0 });
