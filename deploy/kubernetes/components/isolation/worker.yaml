@@ -27,6 +27,7 @@ spec:
             - sh
             - -ec
             - |
+              trap 'exit 143' TERM
               for cgroups in $(grep -E ' - cgroup2? ' /proc/self/mountinfo | cut -d ' ' -f 5); do
                 mount -o remount,bind,rw "$cgroups" || { grey doctor; exit 1; }
               done
