@@ -11,7 +11,7 @@ use blocks::Blocks;
 
 use super::site::Site;
 use super::test_cluster::TestCluster;
-use super::versions::{CRASHING, NEW};
+use super::versions::{FAILING, NEW};
 use crate::pipeline::Pipeline;
 use crate::process::{self, read_text, results, root, run_logged, write};
 
@@ -71,8 +71,8 @@ impl Trial<'_> {
                 Site::new(self.cluster, NAMESPACE).ship("production", &tag)
             }
             "rollback" => {
-                self.cluster.import(&CRASHING, Some(REGISTRY), &[CRASHING.tag])?;
-                Site::new(self.cluster, NAMESPACE).refuse("production", &CRASHING)
+                self.cluster.import(&FAILING, Some(REGISTRY), &[FAILING.tag])?;
+                Site::new(self.cluster, NAMESPACE).refuse("production", &FAILING)
             }
             _ => {
                 let mut script = self.cluster.run(root().join("deploy/rehearsal/manual/steps").join(name));
