@@ -65,6 +65,7 @@ pub fn grey(engine: &dyn Operator, arguments: &str) -> Result<String, String> {
   [ $code = 4 ] || exit $code
   sleep $pause
 done
+echo 'no leader has answered 5 calls of: grey {arguments}' >&2
 exit 4"
     ))
 }

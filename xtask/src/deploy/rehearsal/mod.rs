@@ -21,6 +21,9 @@ use versions::RELEASED;
 use crate::pipeline::Pipeline;
 use crate::process::run;
 
+/// With less, servers miss their heartbeats and keep electing leaders.
+const CORES_OF_A_PART: usize = 2;
+
 /// The parts of a rehearsal that somebody has asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Choice {
@@ -61,7 +64,7 @@ impl Choice {
 
     /// Installs the release, and runs the scenarios on it.
     fn run_part(&self, cluster: &TestCluster, part: &Part) -> Result<(), String> {
-        let site = Site::new(cluster, &format!("grey-{}", part.name));
+        let site = Site::new(cluster, &part.namespace());
         if site.sets()?.is_empty() {
             install_release(&site, part.overlay)
                 .map_err(|error| format!("the installation of {}: {error}", part.name))?;
@@ -101,16 +104,27 @@ impl Choice {
         Ok(())
     }
 
-    /// Runs the parts side by side, because they mostly wait for pods.
+    /// Runs parts side by side if the machine has the cores, because they mostly wait for pods.
     fn run_scenarios(&self, cluster: &TestCluster) -> Result<(), String> {
-        let errors: Vec<String> = std::thread::scope(|scope| {
-            let parts = PARTS.iter().filter(|part| self.of(part).next().is_some());
-            let threads = Vec::from_iter(parts.map(|part| scope.spawn(|| self.run_part(cluster, part))));
-            let results = threads
-                .into_iter()
-                .map(|thread| thread.join().unwrap_or(Err("a part has panicked".to_owned())));
-            results.filter_map(Result::err).collect()
-        });
+        let parts = Vec::from_iter(PARTS.iter().filter(|part| self.of(part).next().is_some()));
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let mut errors = Vec::new();
+        for together in parts.chunks((cores / CORES_OF_A_PART).max(1)) {
+            std::thread::scope(|scope| {
+                let threads =
+                    Vec::from_iter(together.iter().map(|part| scope.spawn(|| self.run_part(cluster, part))));
+                for thread in threads {
+                    errors.extend(thread.join().unwrap_or(Err("a part has panicked".to_owned())).err());
+                }
+            });
+            // Idle servers would take CPU from the next part.
+            if !self.keeps_cluster {
+                errors.extend(cluster.keep_logs("rollouts").err());
+                for namespace in together.iter().map(|part| part.namespace()) {
+                    errors.extend(cluster.remove(&namespace).err());
+                }
+            }
+        }
         if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
     }
 

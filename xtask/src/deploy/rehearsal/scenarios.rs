@@ -45,6 +45,12 @@ pub struct Part {
     pub scenarios: &'static [(&'static str, Scenario)],
 }
 
+impl Part {
+    pub fn namespace(&self) -> String {
+        format!("grey-{}", self.name)
+    }
+}
+
 pub const PARTS: &[Part] = &[
     Part {
         name: STAGING,

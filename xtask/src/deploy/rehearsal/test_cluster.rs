@@ -120,6 +120,14 @@ impl TestCluster {
         text_of(image.args(registry.into_iter().flat_map(|registry| ["--registry", registry]))).map(drop)
     }
 
+    /// Removes a namespace, without waiting for its workers to drain.
+    pub fn remove(&self, namespace: &str) -> Result<(), String> {
+        let engine = self.kubernetes(namespace);
+        engine.run(&["delete", "namespace", namespace, "--ignore-not-found", "--wait=false"])?;
+        engine.run(&["delete", "pods", "--all", "--grace-period=1", "--wait=false"])?;
+        engine.run(&["wait", "--for=delete", "--timeout=120s", "namespace", namespace])
+    }
+
     /// Keeps the events and the nodes' logs of all namespaces in `target/ci/logs/rehearsal`.
     pub fn keep_logs(&self, part: &str) -> Result<(), String> {
         let names =
