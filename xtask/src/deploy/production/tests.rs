@@ -248,7 +248,7 @@ fn interrupted_rollback_of_the_servers_goes_on() {
 fn diverged_server_is_removed_once() {
     let engine = Memory::new();
     engine.ship("2", 4).roll_back(Some("grey-server-2")).unwrap();
-    assert_eq!(engine.take_changes().matches("node remove").count(), 1);
+    assert_eq!(engine.take_changes().matches("grey-operate --quiet node remove").count(), 1);
     assert_eq!(engine.versions(), ["1"; 3]);
 }
 
