@@ -2,6 +2,7 @@
 #![allow(unsafe_code, reason = "rustix has no ptrace")]
 
 use std::io;
+use std::os::unix::fs::FileExt;
 
 use libc::c_long;
 use rustix::process::Pid;
@@ -91,8 +92,23 @@ pub(crate) fn read(process: Pid, address: u64, buffer: &mut [u8]) -> io::Result<
     match usize::try_from(count) {
         Ok(count) if count == buffer.len() => Ok(()),
         Ok(_) => Err(io::Error::from_raw_os_error(libc::EFAULT)),
-        Err(_) => Err(io::Error::last_os_error()),
+        Err(_) => match io::Error::last_os_error() {
+            // The default seccomp filter of some container runtimes allows `ptrace`, but not this call.
+            error if error.raw_os_error() == Some(libc::EPERM) => {
+                read_file(process, address, buffer).ok_or(error)?
+            }
+            error => Err(error),
+        },
     }
+}
+
+/// The slower way to the same memory; `None` if it is closed, too.
+fn read_file(process: Pid, address: u64, buffer: &mut [u8]) -> Option<io::Result<()>> {
+    let memory = std::fs::File::open(format!("/proc/{}/mem", process.as_raw_nonzero())).ok()?;
+    Some(memory.read_exact_at(buffer, address).map_err(|error| match error.raw_os_error() {
+        Some(libc::EIO) | None => io::Error::from_raw_os_error(libc::EFAULT),
+        _ => error,
+    }))
 }
 
 /// A path in the memory of a process. Fails with `EFAULT` where the kernel would not take it either.
@@ -108,4 +124,22 @@ pub(crate) fn read_text(process: Pid, address: u64) -> io::Result<Vec<u8>> {
         }
     }
     Err(io::Error::from_raw_os_error(libc::EFAULT))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_file_reads_and_fails_as_the_system_call_does() {
+        let (process, text) = (rustix::process::getpid(), *b"path");
+        for address in [text.as_ptr().expose_provenance() as u64, 0] {
+            let (mut called, mut opened) = ([0; 4], [0; 4]);
+            let results =
+                [read(process, address, &mut called), read_file(process, address, &mut opened).unwrap()];
+            let [expected, actual] = results.map(|result| result.map_err(|error| error.raw_os_error()));
+            assert_eq!((actual, opened), (expected, called));
+            assert_eq!(opened == text, address != 0);
+        }
+    }
 }
