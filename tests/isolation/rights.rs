@@ -13,14 +13,19 @@ fn without(lacking: &str, command: &Command) -> Command {
     let kept: Vec<&str> = LEAST.into_iter().filter(|name| *name != lacking).collect();
     let mut bounded = Command::new("setpriv");
     bounded.arg(format!("--bounding-set=-all,+{}", kept.join(",+")));
-    bounded.arg("--inh-caps=-all").arg(command.get_program()).args(command.get_args());
+    bounded.arg("--inh-caps=-all");
+    through(bounded, command)
+}
+
+fn through(mut wrapper: Command, command: &Command) -> Command {
+    wrapper.arg(command.get_program()).args(command.get_args());
     for (name, value) in command.get_envs() {
         match value {
-            Some(value) => bounded.env(name, value),
-            None => bounded.env_remove(name),
+            Some(value) => wrapper.env(name, value),
+            None => wrapper.env_remove(name),
         };
     }
-    bounded
+    wrapper
 }
 
 fn demanding_full(cluster: &TestCluster, name: &str, token: &str, lacking: &str) -> Command {
@@ -100,4 +105,23 @@ fn doctor_beside_a_worker_is_content_while_that_runs() {
     );
     cluster.terminate("w1");
     assert_eq!(doctor().status, 1);
+}
+
+#[test]
+fn first_process_of_a_container_obeys_sigterm_while_it_joins() {
+    if !require("root") {
+        return;
+    }
+    let token = TestCluster::founded(1).token("worker");
+    let (home, silent) = (grey_testkit::Home::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    silent.set_nonblocking(true).unwrap();
+    let mut worker = home.command(&["worker", "--join", &silent.local_addr().unwrap().to_string()]);
+    let mut container = Command::new("unshare");
+    container.args(["--pid", "--mount-proc", "--kill-child"]);
+    let mut container = through(container, worker.env("GREY_JOIN_TOKEN", token)).spawn().unwrap();
+    wait_until("the worker tries to join", || silent.accept().is_ok());
+    let first = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", container.id())).unwrap();
+    assert!(Command::new("kill").arg(first.trim()).status().unwrap().success());
+    wait_until("it has exited", || container.try_wait().unwrap().is_some());
+    assert_eq!(container.wait().unwrap().code(), Some(143));
 }

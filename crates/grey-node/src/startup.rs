@@ -1,5 +1,7 @@
 //! Starts a node with all of its loops, whether it is a local cluster or one server of several, and waits for its end.
 
+pub(crate) mod signals;
+
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
@@ -138,9 +140,7 @@ pub(crate) async fn wait_for_end(
     ended: &Notify,
     idle_exit: Option<Duration>,
 ) -> Result<(), NodeError> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut terminated = signal(SignalKind::terminate()).map_err(NodeError::io("watch", "SIGTERM"))?;
-    let mut interrupted = signal(SignalKind::interrupt()).map_err(NodeError::io("watch", "SIGINT"))?;
+    let (mut terminated, mut interrupted) = signals::take_over()?;
     let mut look = tokio::time::interval(CHECK_INTERVAL);
     let mut gone = core::pin::pin!(until_directory_is_gone(&node.data_dir));
     loop {

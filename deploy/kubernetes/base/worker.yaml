@@ -56,6 +56,8 @@ spec:
               valueFrom: { resourceFieldRef: { resource: requests.memory, divisor: 1Mi } }
             - { name: GREY_WORKER_CPU_REQUEST, value: "$(CPU_REQUEST)m" }
             - { name: GREY_WORKER_MEMORY_REQUEST, value: "$(MEMORY_REQUEST)MiB" }
+            # The worker cannot see the sizeLimit of `data`. The rest of that volume is for unpacked images.
+            - { name: GREY_WORKER_DISK, value: 16GiB }
             - { name: GREY_METRICS_LISTEN, value: "0.0.0.0:7656" }
             - { name: GREY_LOG_FORMAT, value: json }
           ports:

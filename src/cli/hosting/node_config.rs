@@ -328,6 +328,9 @@ pub struct WorkerArguments {
     /// Most memory for tasks, such as 60GiB [default: all of the machine's, or the container's less a reserve]
     #[arg(long, env = "GREY_WORKER_MEMORY", value_name = "SIZE", help_heading = "Offers to tasks")]
     memory: Option<String>,
+    /// Most disk space to offer to tasks, for a volume whose limit `df` does not show [default: the free space]
+    #[arg(long, env = "GREY_WORKER_DISK", value_name = "SIZE", help_heading = "Offers to tasks")]
+    disk: Option<String>,
     /// CPU request of the worker's pod, such as 500m; it counts if the pod has no CPU limit
     #[arg(long, env = "GREY_WORKER_CPU_REQUEST", value_name = "CPUS", help_heading = "Offers to tasks")]
     cpu_request: Option<String>,
@@ -542,6 +545,7 @@ impl WorkerArguments {
         }
         for (key, value) in [
             ("memory", &self.memory),
+            ("disk", &self.disk),
             ("cpu_request", &self.cpu_request),
             ("memory_request", &self.memory_request),
             ("isolation", &self.isolation),

@@ -18,6 +18,7 @@ pub struct Allotment {
     /// The operator's choice, which wins as far as the machine has it.
     pub cpu_millicores: Option<u64>,
     pub memory_bytes: Option<u64>,
+    pub disk_bytes: Option<u64>,
     /// The requests of the worker's pod. Each counts only without a limit.
     pub requested_cpu_millicores: Option<u64>,
     pub requested_memory_bytes: Option<u64>,
@@ -37,7 +38,7 @@ impl Allotment {
         Resources {
             cpu_millicores: most_cpu.min(cpu.unwrap_or(u64::MAX)),
             memory_bytes: machine.memory_bytes.min(memory.unwrap_or(u64::MAX)),
-            ..machine
+            disk_bytes: machine.disk_bytes.min(self.disk_bytes.unwrap_or(u64::MAX)),
         }
     }
 }
@@ -154,6 +155,13 @@ mod tests {
         assert_eq!(offer(pod, 1_000, Some(500), Some(2 << 30)), (500, 1_792));
         assert_eq!(offer(pod, 2_000, Some(2_500), Some(16 << 30)), (2_500, 15_872));
         assert_eq!(offer(chosen, 1_000, Some(500), Some(2 << 30)), (1_000, 2_048));
+    }
+
+    #[test]
+    fn offered_disk_is_at_most_the_size_of_the_volume() {
+        let machine = Resources { cpu_millicores: 1, memory_bytes: 1, disk_bytes: 100 };
+        let offer = |disk_bytes| Allotment { disk_bytes, ..Allotment::default() }.of(machine).disk_bytes;
+        assert_eq!([None, Some(20), Some(200)].map(offer), [100, 20, 100]);
     }
 
     #[test]

@@ -151,6 +151,7 @@ pub fn run_server(
     access: Option<BucketAccess>,
     on_ready: Box<dyn FnOnce(&ServerReady) + '_>,
 ) -> Result<(), NodeError> {
+    crate::startup::signals::exit_until_started()?;
     config.retention.check()?;
     grey_exec::raise_descriptors();
     let directory = config.data_dir.as_path();

@@ -78,6 +78,7 @@ pub fn run_worker(
     launcher: PathBuf,
     on_ready: Box<dyn FnOnce(&WorkerReady) + '_>,
 ) -> Result<(), NodeError> {
+    crate::startup::signals::exit_until_started()?;
     let deadline = config.deadline.map(|time| Instant::now() + time);
     let offered = offer(&config.labels, &config.devices, config.finds_cards)?;
     validate::worker(&crate::config::all_labels(&config.mounts, &offered.labels), &offered.devices)
@@ -278,7 +279,7 @@ async fn work(
         offer,
         mounts: &config.mounts,
         cdi_dirs: &config.cdi_dirs,
-        trees_bytes: config.trees_bytes,
+        trees_bytes: config.trees_bytes.or(config.allotment.disk_bytes.map(|bytes| bytes / 4)),
         disk: Arc::new(disk),
         blobs: blobs.clone(),
         items: Arc::default(),

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use grey_core::limits;
 use grey_store::JOURNAL_FILE;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -38,8 +37,7 @@ pub(super) async fn until_end(
     config: &WorkerConfig,
     deadline: Option<Instant>,
 ) -> Result<Membership, NodeError> {
-    let mut terminated = signal(SignalKind::terminate()).map_err(NodeError::io("watch", "SIGTERM"))?;
-    let mut interrupted = signal(SignalKind::interrupt()).map_err(NodeError::io("watch", "SIGINT"))?;
+    let (mut terminated, mut interrupted) = crate::startup::signals::take_over()?;
     let idle = async {
         match config.idle_exit {
             Some(time) if ask(worker, |waiter| WorkerMessage::WhenIdle(time, waiter)).await => {}

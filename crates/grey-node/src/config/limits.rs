@@ -35,7 +35,7 @@ pub(super) fn default_limits(mut section: Section<'_>) -> TaskLimits {
     default_limits
 }
 
-/// Reads the keys of `[worker]` about its CPUs and memory.
+/// Reads the keys of `[worker]` about its CPUs, memory and disk.
 pub(super) fn allotment(section: &mut Section<'_>) -> Allotment {
     let cpus = section.number("cpus");
     let cpu_millicores = cpus.and_then(|cpus| cpus.checked_mul(1_000)).filter(|cpu| *cpu > 0);
@@ -45,6 +45,7 @@ pub(super) fn allotment(section: &mut Section<'_>) -> Allotment {
     Allotment {
         cpu_millicores,
         memory_bytes: section.parsed("memory", size_bytes),
+        disk_bytes: section.parsed("disk", size_bytes),
         // Kubernetes passes a missing request as 0.
         requested_cpu_millicores: section.parsed("cpu_request", words::cpu_millicores).filter(|cpu| *cpu > 0),
         requested_memory_bytes: section.parsed("memory_request", size_bytes).filter(|bytes| *bytes > 0),

@@ -208,7 +208,7 @@ pub struct WorkerConfig {
     pub cdi_dirs: Vec<PathBuf>,
     /// The most bytes of unpacked archives and images; unset, a part of the disk.
     pub trees_bytes: Option<u64>,
-    /// The CPUs and memory that it offers to tasks.
+    /// The resources that it offers to tasks.
     pub allotment: Allotment,
     /// How long copies of inputs and outputs stay after their last use.
     pub cache_time: Duration,
