@@ -52,10 +52,13 @@ const START_PROCESSES: [&str; 22] = [
     "src/cli/terminal_task/program.rs",
 ];
 /// The pipelines' files that run a script. `check_words` and `is_tag` check the texts that become part of one.
-const RUN_SCRIPTS: [&str; 5] = [
+const RUN_SCRIPTS: [&str; 7] = [
     "xtask/src/deploy/chaos.rs",
-    "xtask/src/deploy/docker.rs",
     "xtask/src/deploy/kubernetes.rs",
+    // The fixed scripts of a rehearsal's load, and of the probes.
+    "xtask/src/deploy/rehearsal/installation.rs",
+    "xtask/src/deploy/rehearsal/traffic.rs",
+    "xtask/src/deploy/sample.rs",
     "xtask/src/process.rs",
     "xtask/src/release/task.rs",
 ];

@@ -78,6 +78,8 @@ pub fn apply_manifests(site: &Site<'_>, environment: &str, tag: &str) -> Result<
     run(Command::new("cp").arg("-R").arg(root().join("deploy/kubernetes")).arg(&manifests))?;
     let overlay = overlay(site, &manifests, environment, tag)?;
     grey(&site.engine, "cluster isolation full")?;
+    // This overlay has no monitoring, and `install` fails for what is left of a component.
+    site.engine.run(&["delete", "networkpolicy", "grey-metrics", "--ignore-not-found"])?;
     text_of(site.cluster.run(manifests.join("install")).arg(overlay).arg(directory.path().join("keys")))?;
     wait_for_workers(site, environment, tag)
 }
