@@ -153,6 +153,8 @@ fn silent_receiver_delays_no_other_and_a_killed_cluster_sends_the_rest() {
     assert_eq!(webhook(&home, "j21")["state"], "pending");
     home.kill_9();
     drop(silent);
+    // A process that another test is starting has a copy of the socket until its `exec`.
+    wait_until("the port is closed", || std::net::TcpStream::connect(("127.0.0.2", dead)).is_err());
     let revived = Receiver::new_at("127.0.0.2", dead, &[]);
     let started = home.command(&["job", "list"]).env("GREY_WEBHOOK_ALLOW", &hosts).output().unwrap();
     assert!(started.status.success());
