@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{TaskStatus, WaitingTasks, calls};
@@ -14,13 +15,16 @@ use super::state::State;
 use crate::cluster::Cluster;
 use crate::error::{Result, SlurmError};
 use crate::plan::{JobPlan, Labels};
-use crate::text::user_name;
+use crate::text::{user_name, variable};
 
 pub(crate) const CONCURRENT_REQUESTS: usize = 16;
 /// The most items of a page of the API.
 const PAGE: u64 = 1_000;
 /// The parts of a long list of jobs that are read at the same time, so that the server writes while the client reads.
 const LANES: u64 = 4;
+/// How long, and how often, a command in a job asks whether the cluster has heard of the job's start.
+const START_LIMIT: Duration = Duration::from_secs(30);
+const START_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The ended jobs that a listing has.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -113,6 +117,7 @@ impl Selection {
     /// The selected jobs, oldest first. Unknown ids select nothing.
     pub(crate) fn jobs(&self, cluster: &Cluster) -> Result<Vec<Selected>> {
         let mut found = cluster.block_on(async {
+            wait_for_own_start(cluster).await;
             if self.ids.is_empty() { self.listed(cluster).await } else { self.named(cluster).await }
         })?;
         found.retain(|(job, _)| self.matches(&job.status));
@@ -226,6 +231,19 @@ impl Selection {
         }
         rows.extend((!waiting.is_empty()).then(|| Row::waiting(&job, waiting.into_iter().collect())));
         Ok(rows)
+    }
+}
+
+/// A worker reports a start only after the script has begun. Until then, a job would find itself pending, and
+/// `scancel --state=PENDING` would cancel it.
+async fn wait_for_own_start(cluster: &Cluster) {
+    let Some(own) = variable("GREY_TASK") else { return };
+    let begun = Instant::now();
+    // With other credentials, the task may be hidden. Any other error shows in the command's own requests.
+    while cluster.client.call(calls::get_task(&own)).await.is_ok_and(|task| task.state == "assigned")
+        && begun.elapsed() < START_LIMIT
+    {
+        tokio::time::sleep(START_INTERVAL).await;
     }
 }
 
