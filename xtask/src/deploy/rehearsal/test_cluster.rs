@@ -120,12 +120,12 @@ impl TestCluster {
         text_of(image.args(registry.into_iter().flat_map(|registry| ["--registry", registry]))).map(drop)
     }
 
-    /// Removes a namespace, without waiting for its workers to drain.
+    /// Deletes a namespace, and waits until its pods are gone. Its workers get no time to drain.
     pub fn remove(&self, namespace: &str) -> Result<(), String> {
         let engine = self.kubernetes(namespace);
         engine.run(&["delete", "namespace", namespace, "--ignore-not-found", "--wait=false"])?;
-        engine.run(&["delete", "pods", "--all", "--grace-period=1", "--wait=false"])?;
-        engine.run(&["wait", "--for=delete", "--timeout=120s", "namespace", namespace])
+        // The empty namespace can stay for minutes: Kubernetes looks again only after half of its pods' grace period.
+        engine.run(&["delete", "pods", "--all", "--grace-period=1", "--timeout=120s"])
     }
 
     /// Keeps the events and the nodes' logs of all namespaces in `target/ci/logs/rehearsal`.
