@@ -30,7 +30,7 @@ const NEW_SEEDS: Step = Step {
     words: &["test", "--test", "sim", "seeds::", "--", "--nocapture"],
 };
 
-pub const PARTS: [Part; 23] = [
+pub const PARTS: [Part; 25] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
     Part {
         name: "large",
@@ -107,7 +107,10 @@ pub const PARTS: [Part; 23] = [
         steps: &[step(&["xtask", "chaos", "--target", "compose", "--minutes", "10"])],
     },
     Part { name: "test-cluster", steps: &[step(&["./deploy/kubernetes/local/selftest"])] },
-    Part { name: "deployment", steps: &[step(&["xtask", "deploy", "rehearse"])] },
+    // With its builds, the whole rehearsal takes longer on 2 cores than one part may.
+    Part { name: "kubernetes", steps: &[step(&["xtask", "deploy", "rehearse", "manual"])] },
+    Part { name: "deployment", steps: &[step(&["xtask", "deploy", "rehearse", "staging", "production"])] },
+    Part { name: "rollbacks", steps: &[step(&["xtask", "deploy", "rehearse", "faults"])] },
     Part { name: "models", steps: &[step(&["xtask", "verify", "--extended", "models"])] },
     Part { name: "simulation", steps: &[step(&["xtask", "verify", "--extended", "simulation"])] },
     Part { name: "install", steps: &[step(&[".ci/install"])] },
