@@ -1,4 +1,5 @@
-//! The first step of every plan: the room and the quota of claims are taken before any tenant has its turn.
+//! The first step of every plan. Tasks that have preempted others get their room and quota before any tenant has a
+//! turn, so that no other task can take the room that their victims release.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,8 @@ use crate::preemption::Claim;
 use crate::quotas::QuotaRoom;
 
 impl<'a> Planner<'a> {
-    /// Places the tasks whose claimed room is free, and sets aside that of the others. Returns the rest of their tenants'
-    /// quotas.
+    /// Places each task whose claimed room is free by now, and sets the room aside for those that still wait. Returns
+    /// the quota that their tenants have left.
     pub(super) fn place_claims(&mut self) -> BTreeMap<TenantId, QuotaRoom<'a>> {
         let mut quotas = BTreeMap::new();
         for (task, claim) in &self.room.state.claims {

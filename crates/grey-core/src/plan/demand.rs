@@ -13,24 +13,26 @@ use crate::state::State;
 use crate::tenants::is_permitted;
 use crate::workers::{Applicant, Partition, Restriction};
 
-/// The groups of waiting tasks that are counted for all tenants together, and at least for each.
+/// The most groups of waiting tasks that are counted, divided among the tenants. Each tenant gets at least
+/// [`GROUPS_OF_A_TENANT`].
 const GROUPS_COUNTED: usize = 16_384;
 const GROUPS_OF_A_TENANT: usize = 16;
 
 /// The most kinds of demand.
 const KINDS: usize = 1_024;
 
-/// A new machine takes about this long to start, so shorter tasks share their room one after the other.
+/// A new machine takes about this long to start. Shorter tasks are assumed to run one after another within this time,
+/// so that a burst of them does not start a machine each.
 const START_MS: u64 = 60_000;
 
 /// Waiting tasks of a tenant that have the same requirements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Demand {
-    /// Its time is rounded up to seconds.
+    /// The tasks as a restricted worker sees them. The time that they need is rounded up to whole seconds.
     pub applicant: Applicant,
     /// The specification of one of the tasks.
     pub spec: Arc<TaskSpec>,
-    /// The only owners that their tenant permits, ascending. Empty for all.
+    /// The owners whose workers the tenant permits, sorted. Empty if it permits all.
     pub owners: Vec<String>,
     /// The definition of their partition.
     pub partition: Option<Arc<Partition>>,
@@ -90,7 +92,8 @@ pub fn demand(state: &State) -> Vec<Demand> {
     kinds.into_values().collect()
 }
 
-/// The workers that a pool of machines starts. They are expected to meet all requirements that it does not describe.
+/// Describes the workers that a pool of machines starts. They are assumed to meet any requirement that is not
+/// described here.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shape {
     pub cpu_millicores: u64,
@@ -99,7 +102,7 @@ pub struct Shape {
     pub devices: BTreeMap<String, u32>,
     /// Sorted by key.
     pub labels: Vec<(String, String)>,
-    /// Its deadline counts from the start of a worker.
+    /// The tasks that such a worker accepts. The deadline is relative to the worker's start.
     pub restriction: Restriction,
     pub owner: Option<String>,
 }
@@ -167,7 +170,7 @@ impl Shape {
     }
 }
 
-/// The machines that each pool needs for the demand, up to the number that it can have. Earlier pools get the tasks first.
+/// How many machines each pool needs to meet the demand, up to the pool's maximum. Tasks go to earlier pools first.
 pub fn machines_for(demand: &[Demand], pools: &[(Shape, u32)]) -> Vec<u32> {
     let at_once = |kind: &Demand| match kind.applicant.needs_ms {
         needs_ms @ 1..START_MS => {
@@ -176,7 +179,7 @@ pub fn machines_for(demand: &[Demand], pools: &[(Shape, u32)]) -> Vec<u32> {
         _ => kind.tasks,
     };
     let mut left: Vec<(&Demand, u64)> = demand.iter().map(|kind| (kind, at_once(kind))).collect();
-    // Small tasks fill the gaps of large ones.
+    // Large tasks are packed first, so that small ones can fill the gaps.
     left.sort_by_key(|(Demand { spec, .. }, _)| core::cmp::Reverse((spec.devices.len(), spec.resources)));
     let fill = |(shape, most): &(Shape, u32)| {
         let (empty, mut machines) = (Machine::of(shape), Vec::<Machine<'_>>::new());

@@ -13,14 +13,13 @@ use crate::state::State;
 /// Pairs of a group and a worker that are checked at most, so that the state's thread is not blocked.
 const MAX_PAIRS_CHECKED: usize = 20_000;
 
-/// The sum of the tasks that start earlier.
+/// Adds up the work that starts before the task in question.
 struct Forecast<'a> {
     state: &'a State,
     totals: [u64; 3],
-    /// The processors and the memory of the workers that take tasks. `totals` includes cordoned ones.
+    /// The CPU and memory of the workers that take tasks. Unlike `totals`, it leaves out cordoned workers.
     usable: [u64; 2],
-    /// The time for which these tasks use the whole cluster, in units of 1 / [`PARTS`] microseconds: by processors and
-    /// by memory.
+    /// How long this work would occupy all CPUs, and how long all memory, in units of 1 / [`PARTS`] microseconds.
     needed: [u128; 2],
     /// The longest expected duration of a task.
     longest_us: u64,
@@ -53,15 +52,16 @@ impl<'a> Forecast<'a> {
             .count();
         match suiting {
             0 => Some(Suited::None),
-            // The sum of the free room says nothing about when the right workers are free together.
+            // This gang needs particular workers, and total capacity does not tell when those are free at the same
+            // time.
             _ if spec.options.gang.is_some() && spec.options.placement.is_some() => None,
             _ if suiting == workers.len() => Some(Suited::All),
-            // Only a part of the workers suits the task. The rule does not decide the order there.
+            // Only some workers can run the task, so service alone does not decide when it starts.
             _ => None,
         }
     }
 
-    /// The tasks of a key. `None` if the rule alone does not decide when they are placed.
+    /// The tasks of a key. `None` if service alone does not decide when they are placed.
     fn waiting(&self, key: &ReadyKey, weight_milli: u32) -> Option<Waiting<'a>> {
         let job = self.state.groups.get(&key.group)?.job;
         let is_limited = self.state.flows.get(&job).is_some_and(|flow| flow.parallel.is_some());
@@ -82,15 +82,15 @@ impl<'a> Forecast<'a> {
         let resources = &waiting.spec.resources;
         let amounts = [resources.cpu_millicores, resources.memory_bytes];
         for ((needed, amount), total) in self.needed.iter_mut().zip(amounts).zip(self.usable) {
-            // Below 2^48 * 2^42 * 2^20, before the count.
+            // This cannot overflow: the factors are below 2^48, 2^42 and 2^20.
             let one =
                 u128::from(amount.min(limits::RESOURCE_TOTAL)) * u128::from(waiting.duration_us) * PARTS;
             *needed = needed.saturating_add((one / u128::from(total)).saturating_mul(count));
         }
     }
 
-    /// Adds the tenant's waiting tasks until it reaches this service, or until one of its own tasks. Returns its
-    /// service then.
+    /// Adds a tenant's waiting tasks to the forecast, in queue order, until it reaches the service or the task that
+    /// `until` names. Returns the tenant's service at that point.
     fn pass(&mut self, tenant: TenantId, until: Until) -> Option<u128> {
         let weight_milli = self.state.tenants.get(&tenant)?.weight_milli;
         let mut total = self.state.service_so_far(tenant);
@@ -158,7 +158,8 @@ enum Until {
     Service(u128),
 }
 
-/// Whether a tenant's waiting tasks can reach its quota before they fill the cluster. Storage fills up as tasks end.
+/// Whether a tenant's waiting tasks could reach its quota before they fill the cluster. A storage quota always could,
+/// because finished tasks add to it.
 fn may_reach_quota(state: &State, tenant: TenantId) -> bool {
     let [cpu_millicores, memory_bytes, _] = state.totals.divisors();
     let cluster = Resources { cpu_millicores, memory_bytes, disk_bytes: u64::MAX };

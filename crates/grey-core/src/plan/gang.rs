@@ -11,14 +11,14 @@ use crate::workers::{FreeCapacity, Roster, Site};
 /// Workers and attempts that a plan checks for all gangs together. Further gangs wait for the next plans.
 const MAX_CHECKED: usize = 2 * limits::WORKERS;
 
-/// The workers that are compared for the reservation of a gang, beyond 1 for each member.
+/// How many more workers than a gang has members are compared for its reservation.
 const FURTHER_WORKERS: usize = 32;
 
 /// Workers of 1 site on which members could start at once.
 pub(super) struct Seats<'a> {
-    /// Each with its number of members.
+    /// Each worker, with the number of members that fit on it.
     pub(super) workers: Vec<(FreeCapacity, u32)>,
-    /// The other members.
+    /// Tracks the members that still need a worker.
     pub(super) roster: Roster<'a>,
 }
 
@@ -56,7 +56,7 @@ impl<'a> Planner<'a> {
             };
             let Some(row) = state.workers.get(worker) else { continue };
             let seats = sites.entry(row.site_for(spec)).or_insert_with(|| Seats::none(spec));
-            // A reservation admits 1 task at a time.
+            // A reservation checks backfill one task at a time, so a reserved worker gets only one member.
             let admitted = if room.reserved.contains_key(worker) { 1 } else { seat.slots_free };
             let limits = [admitted, room.times_devices_free(spec, *worker), room.probes_left(spec, *worker)];
             let count = limits.into_iter().fold(times_fitting(&spec.resources, &seat.free), u32::min);
@@ -110,7 +110,8 @@ impl<'a> Planner<'a> {
             let Some(row) = seat.and_then(|_| state.workers.get(worker)) else { continue };
             let empty = || Compared { workers: 0, openings: Vec::new(), roster: Roster::of(spec) };
             let site = sites.entry(row.site_for(spec)).or_insert_with(empty);
-            // The search goes on for workers without which the gang cannot start, however loaded they are.
+            // Even with enough workers to compare, keep adding those that the gang cannot start without, however busy
+            // they are.
             if (site.workers < enough || site.roster.allowed(&row.name) > 0)
                 && let Some(timeline) = Timeline::of(state, *worker, group)
             {

@@ -13,11 +13,11 @@ const WHOLE: u128 = 1 << 60;
 /// A part of the cluster in which tenants are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Account<'a> {
-    /// All processors and memory.
+    /// All CPUs and memory.
     Cluster,
     /// The devices of a kind.
     Devices(&'a str),
-    /// The processors and the memory of the workers with a label or a tier.
+    /// The CPUs and memory of the workers with a label or a tier.
     Workers(Pool),
 }
 
@@ -29,7 +29,8 @@ impl<'a> Account<'a> {
         devices.chain(pools.map(Account::Workers)).chain([Account::Cluster])
     }
 
-    /// Whether the account decides on a task with such devices. A task with devices is judged by these alone.
+    /// Whether this account decides about preemption for a task. Only device accounts do for a task with devices, and
+    /// only the other accounts do for a task without.
     pub(super) fn judges(self, spec: &TaskSpec) -> bool {
         matches!(self, Account::Devices(_)) != spec.devices.is_empty()
     }
@@ -45,9 +46,9 @@ impl<'a> Account<'a> {
     }
 }
 
-/// A tenant in an account.
+/// How much a tenant holds in one account.
 struct Standing {
-    /// Its holdings beyond its guarantee. They are negative below it.
+    /// The amounts that it holds beyond its guarantee. They are negative while it is below the guarantee.
     excess: [i128; 2],
     /// The account's totals, times the tenant's weight.
     divisors: [u128; 2],
@@ -67,7 +68,7 @@ impl Standing {
     }
 }
 
-/// The holdings of tenants, with the changes of a search.
+/// The holdings of all tenants, including the preemptions that the current search has chosen.
 pub(super) struct Holdings<'a> {
     state: &'a State,
     known: BTreeMap<(TenantId, Account<'a>), Standing>,
@@ -91,7 +92,8 @@ impl<'a> Holdings<'a> {
                     let used = state.running.in_pool(tenant, pool);
                     ([used.cpu_millicores, used.memory_bytes], [0; 2], [cpu, memory])
                 }
-                // Shares of devices are compared only with each other, so any total serves.
+                // Shares of one kind of device are compared only with each other, so the total cancels out and any
+                // value will do.
                 Account::Devices(name) => {
                     let held = state.held.of(tenant, &QuotaResource::Devices(name.to_owned()));
                     let guaranteed =
@@ -116,14 +118,15 @@ impl<'a> Holdings<'a> {
         }
     }
 
-    /// The largest part of an account's resources that a tenant holds beyond its guarantee, over its weight.
+    /// A tenant's dominant share of an account: the largest fraction of any resource that it holds beyond its
+    /// guarantee, divided by its weight.
     pub(super) fn share(&mut self, tenant: TenantId, account: Account<'a>) -> u128 {
         let standing = self.standing(tenant, account);
         standing.size(standing.excess)
     }
 
-    /// The share without `members` attempts of a task. It counts as 0 if it is smaller than these, so that a tenant is not
-    /// left with crumbs for another one's crumbs.
+    /// The share that a tenant keeps if it loses `members` attempts of a task. It is 0 if the tenant would keep less
+    /// than it loses. This stops a tiny task from preempting an attempt that is most of what another tenant has.
     pub(super) fn rest(
         &mut self,
         tenant: TenantId,
@@ -136,7 +139,7 @@ impl<'a> Holdings<'a> {
         if rest >= standing.size(account.amounts(spec, members)) { rest } else { 0 }
     }
 
-    /// Whether the holdings of a tenant lie within its guarantee, in the accounts that decide on a task.
+    /// Whether a tenant is within its guarantee in the accounts that matter for this task (see [`Account::judges`]).
     pub(super) fn is_guaranteed(&mut self, tenant: TenantId, spec: &'a TaskSpec) -> bool {
         let mut accounts = Account::all_of(spec).filter(|account| account.judges(spec));
         accounts.all(|account| matches!(account, Account::Workers(_)) || self.share(tenant, account) == 0)

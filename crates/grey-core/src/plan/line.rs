@@ -9,7 +9,8 @@ use crate::quotas::QuotaRoom;
 use crate::state::State;
 use crate::tenants::Tenant;
 
-/// Kinds of a tenant's tasks that a plan skips because they cannot be placed. Real tenants have far fewer kinds.
+/// The most kinds of unplaceable tasks that a plan skips before it gives up on a tenant. Real tenants have far fewer
+/// kinds.
 pub(super) const KINDS_PASSED_OVER: usize = 16_384;
 
 /// Kinds of a tenant's tasks that can borrow turns in their pools. Later ones wait for the tenant's own turns.
@@ -42,12 +43,14 @@ pub(super) struct Line<'a> {
     pub(super) tenant: TenantId,
     pub(super) weight_milli: u32,
     main: Queue<'a>,
-    /// 1 queue for each kind with its pools, so that its tasks can be placed before earlier ones of `main`.
+    /// A separate queue for each kind of task that needs pools, so that a borrowed turn can place such a task ahead
+    /// of earlier ones in `main`.
     pub(super) pool_queues: Vec<(&'a [PoolUse], Queue<'a>)>,
     pub(super) passed_over: usize,
-    /// The room of the tenant's quota beside the placements of this plan.
+    /// The quota that the tenant has left after the placements of this plan so far.
     pub(super) quota: QuotaRoom<'a>,
-    /// Service from turns of other tenants, which the tenant's own turn does not include yet.
+    /// Service charged for borrowed turns. It is added to the tenant's position in the order when its own turn comes
+    /// up.
     pub(super) borrowed: u128,
 }
 
@@ -83,7 +86,7 @@ pub(super) struct Lines<'a> {
     state: &'a State,
     places: Vec<Place<'a>>,
     lines: Vec<Line<'a>>,
-    /// The quotas of the tenants that have claims, without these.
+    /// The quota that tenants with claims have left once those claims are counted.
     pub(super) after_claims: BTreeMap<TenantId, QuotaRoom<'a>>,
 }
 

@@ -1,7 +1,19 @@
-//! The planner, a pure function of the state. The same state gives the same plan, byte for byte.
+//! The planner decides which waiting task runs on which worker. It is a pure function: the same state gives the same
+//! plan, byte for byte. Start reading at `service_share.rs`, which has the main loop.
 //!
 //! It uses indexes that the state updates with its rows. So its cost depends on the tasks that it places and checks,
 //! not on the number of workers, tenants or tasks.
+//!
+//! The files of this folder share these terms:
+//!
+//! - *Service* is how much of the cluster a tenant has used over time, divided by its weight. The waiting tenant with
+//!   the least service gets the next *turn* to place a task.
+//! - *Room* is free capacity, on a worker or under a quota. A *seat* is the planner's record of one worker's room.
+//! - Tasks are of one *kind* if they have the same requirements. A *run* is a range of waiting tasks of one group.
+//! - A *pool* is a scarce part of the cluster that tenants share separately, such as the GPUs.
+//! - A *prefetched* task is assigned to a full worker, and waits there. The worker is then *overfull*.
+//! - A *reservation* keeps small tasks from taking the room that a large task is waiting for.
+//! - A *victim* is an attempt that is preempted. A *claim* keeps its room for the task that preempted it.
 
 mod claims;
 mod demand;
@@ -36,8 +48,9 @@ use crate::state::State;
 use crate::workers::Plan;
 
 impl State {
-    /// Whether the leader must append an entry at this time, so that cluster time advances: for a deadline, or for
-    /// waiting tasks. Their plan depends on how long the attempts have run.
+    /// Whether the leader must append an entry just to advance cluster time. It must when a deadline is due. It also
+    /// must when tasks wait and the log has been quiet, because the plan for them depends on how long attempts have
+    /// been running.
     pub fn needs_tick(&self, now_ms: u64) -> bool {
         let is_quiet = now_ms >= self.meta.time_ms.saturating_add(self.stalled_ms());
         let may_preempt_after_revocation = || !self.seats.overfull.is_empty() && self.preemption().is_some();

@@ -1,7 +1,8 @@
-//! The order of the tenants that wait for the same pool (`fair_share/pool.rs`).
+//! Orders the tenants that wait for the same pool, such as the GPUs (`fair_share/pool.rs`).
 //!
-//! Service in the whole cluster decides when a task of a pool is placed, and service in the pool decides whose. So a
-//! tenant lends its turn to a rival with less service in the pool.
+//! Turns go by service in the whole cluster. By that alone, a tenant with a large CPU job would never get a GPU. So
+//! when a tenant is about to place a task in a pool, it *lends* its turn to any rival that has had less service in
+//! that pool, and the rival's task is placed instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,23 +12,25 @@ use crate::model::{TaskId, TaskSpec, TenantId, limits};
 use crate::state::State;
 use crate::workers::Worker;
 
-/// Turns that a tenant declines in a plan. It gets no further offers then, so that a plan stays short.
+/// How often a tenant may be offered a turn in a pool that it cannot use. After that it gets no more offers in this
+/// plan, which keeps planning fast.
 const MAX_DECLINED: u8 = 4;
 
-/// Workers that a plan checks for earlier tasks of borrowers. Further such tasks count as unplaceable.
+/// The most workers that a plan checks to see whether a borrower's earlier tasks could run anywhere. Beyond this
+/// limit, it assumes that they cannot.
 const WORKERS_CHECKED: usize = 4 * limits::WORKERS;
 
 /// The tenants that wait for each pool, by their places in [`Lines`].
 pub(super) struct PoolOrder {
-    /// Service in a pool, including this plan.
+    /// Each tenant's service in each pool, including this plan.
     service: BTreeMap<(Pool, usize), u128>,
-    /// The same by service, without the tenants that take no more turns of this plan.
+    /// The same entries sorted by service, without the tenants that get no more offers in this plan.
     waiting: BTreeSet<(Pool, u128, usize)>,
     declined: BTreeMap<(Pool, usize), u8>,
-    /// Whether a worker suits the tasks of a group, as far as the plan needed it.
+    /// Caches whether any worker could run the tasks of a group.
     placeable: BTreeMap<TaskId, bool>,
     workers_checked: usize,
-    /// At most 2 of the tenants that wait for room, once the plan has needed them.
+    /// Up to 2 tenants that wait for room, found on first use. Two are enough to tell whether any tenant has a rival.
     waiting_for_room: Option<Vec<TenantId>>,
 }
 
@@ -68,8 +71,9 @@ impl PoolOrder {
         })
     }
 
-    /// The place and the pool queue of the tenant that gets a worker before the tenant at `place`, whose task has `pools`.
-    /// The first pool that 2 tasks share decides between them.
+    /// Finds the tenant that should get `worker` instead of the tenant at `place`, whose task needs `pools`. Returns
+    /// the rival's place and its pool queue. If two tasks have several pools in common, service in the first one
+    /// decides.
     pub(super) fn rival(
         &mut self,
         state: &State,
@@ -105,15 +109,16 @@ impl PoolOrder {
         None
     }
 
-    /// Whether a task must leave its tenant's share to an earlier one outside of the pool. Borrowed turns add to the
-    /// tenant's service, so they could delay its own turns for ever. A task with devices waits for these, and not for a
-    /// turn.
+    /// Whether the tenant should decline to borrow a turn, for the sake of an earlier task of its own outside the
+    /// pool. Borrowed turns add to its service, so constant borrowing could postpone for ever the turn that this
+    /// earlier task needs. Earlier tasks with devices are ignored, because they wait for a device and not for a turn.
     fn delays_earlier_task(&mut self, state: &State, tenant: TenantId, key: &ReadyKey, pool: Pool) -> bool {
         let Some(own) = state.groups.get(&key.group) else { return false };
         let earlier = state.allowed_kinds(tenant).take_while(|(other, _)| *other < key);
         earlier.filter(|(_, spec)| spec.devices.is_empty()).any(|(other, spec)| {
             let Some(group) = state.groups.get(&other.group) else { return false };
-            // The earlier job could use the workers of a label, but no devices.
+            // Attempts in the pool count only if they compete with the earlier job. Those on labelled workers do,
+            // since it could run there too. Those of another job on devices do not.
             let is_compared = group.job == own.job || !pool.has_devices;
             let in_pool = if is_compared { state.held_in(tenant, pool) } else { 0 };
             let is_behind = state.jobs.get(&group.job).is_some_and(|job| job.held() <= in_pool)
@@ -126,7 +131,8 @@ impl PoolOrder {
         })
     }
 
-    /// Whether another tenant waits with tasks without devices. Otherwise no service delays the tenant's own turn.
+    /// Whether another tenant waits with tasks that need no devices. If none does, more service cannot delay this
+    /// tenant's turn.
     fn has_rival_for_room(&mut self, state: &State, tenant: TenantId) -> bool {
         let waiting = self.waiting_for_room.get_or_insert_with(|| {
             let mut check = RoomCheck::of(state);
@@ -154,7 +160,8 @@ fn takes(state: &State, worker: &Worker, group: TaskId, spec: &TaskSpec) -> bool
     worker.suits(spec) && (state.tenant_owners.is_empty() || is_permitted())
 }
 
-/// A tenant's first task that needs `pool` and none of `decided`, and that suits the worker, with its pool queue.
+/// A tenant's first task that needs `pool` and could run on the worker, with its pool queue. Tasks that also need a
+/// pool in `decided` are skipped, because they were already compared in that pool.
 fn first_in_pool<'a>(
     state: &State,
     line: &mut Line<'a>,

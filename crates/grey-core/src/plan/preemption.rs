@@ -1,8 +1,11 @@
-//! The search for victims. Like a plan, it is a pure function of the state and of the time.
+//! Chooses the running attempts to preempt. Like a plan, this is a pure function of the state and the time.
 //!
-//! A task that has waited may preempt attempts of a tenant whose share (`holdings.rs`) exceeds that of the task's own
-//! tenant with the task, and is still as large without the attempt. So the victim cannot preempt in return. The youngest
-//! attempts go first, those that turn out to be needless are spared, and none stops unless the task then fits.
+//! A task that has waited long enough may preempt a tenant that holds a larger share (`holdings.rs`). The shares are
+//! compared as they would be afterwards: the victim's tenant, without the victim, must still hold at least as much as
+//! the waiting tenant with its new task. Otherwise the two could preempt each other back and forth.
+//!
+//! The youngest attempts are chosen first, because they lose the least work. The search spares any that it turns out
+//! not to need, and stops none unless the waiting task then fits.
 
 use core::cmp::Reverse;
 use std::collections::btree_map::Entry;
@@ -19,16 +22,20 @@ use crate::preemption::{Claim, NewClaim, Preempt, PreemptionSetting};
 use crate::quotas::QuotaRoom;
 use crate::state::State;
 
-/// The attempts among which a search finds its victims. Each search begins at another worker.
+/// The most attempts that one search considers as victims. Each search begins at a different worker, so all are
+/// considered over time.
 const MAX_ATTEMPTS_CHECKED: usize = 4_096;
 
-/// The comparisons of a task with a worker or an attempt in a search. Further tasks wait for the next one.
+/// The most comparisons of a task with a worker or an attempt in one search. The remaining tasks wait for the next
+/// search.
 const MAX_STEPS: usize = 16_384;
 
-/// The workers with enough victims that are compared for a task. The members of a gang share them.
+/// How many workers with enough victims are compared to find the cheapest one. A gang divides this number among its
+/// members.
 const COMPARED_WORKERS: u32 = 16;
 
-/// The claims of waiting tasks that may preempt at a cluster time. There are none while preemption is off.
+/// Decides which waiting tasks preempt which attempts at cluster time `now_ms`. The result is empty while preemption
+/// is off.
 pub fn preempt(state: &State, now_ms: u64) -> Preempt {
     let Some(setting) = state.preemption() else { return Preempt::default() };
     let has_waited = |group: TaskId| {
@@ -70,23 +77,24 @@ pub fn preempt(state: &State, now_ms: u64) -> Preempt {
     Preempt { claims: search.claims }
 }
 
-/// The waiting tasks of a tenant, and the rest of the first run.
+/// The waiting tasks of a tenant, and the remainder of the run that the search is working on.
 type Queue<'a> = (InOrder<'a>, Option<Run<'a>>);
 
 struct Search<'a> {
     state: &'a State,
     setting: PreemptionSetting,
-    /// It has the claims and the reservations, and finds free room.
+    /// Finds the room that is free without preemption, allowing for existing claims and reservations.
     planner: Planner<'a>,
-    /// The task of each reservation.
+    /// The task for which each reserved worker is kept.
     reserved_for: BTreeMap<WorkerId, TaskId>,
-    /// The room of quotas beside claims, once the leaving attempts have ended.
+    /// The quota that each tenant will have left once its claims are placed and its interrupted attempts have
+    /// stopped.
     quotas: BTreeMap<TenantId, QuotaRoom<'a>>,
     holdings: Holdings<'a>,
-    /// Workers with attempts that leave or may be preempted, the least work first.
+    /// The workers to search, each with its possible victims. Those where the least work would be lost come first.
     candidates: Vec<(WorkerId, Vec<Victim<'a>>)>,
     spaces: BTreeMap<WorkerId, Space<'a>>,
-    /// The keys of the victims so far.
+    /// The victims chosen so far, by [`Victim::key`].
     stopped: BTreeSet<TaskId>,
     claims: Vec<NewClaim>,
     steps: usize,
@@ -98,13 +106,13 @@ struct Claimant<'a> {
     tenant: TenantId,
     spec: &'a TaskSpec,
     is_guaranteed: bool,
-    /// The priority below which it preempts its own tenant.
+    /// It may preempt attempts of its own tenant that have a priority below this one.
     preempts_below: u8,
-    /// Whether only its victims can make room in its tenant's quota.
+    /// Whether its tenant is at its quota, so that it can start only by preempting that tenant's own attempts.
     lacks_quota: bool,
     workers: Vec<WorkerId>,
     victims: Vec<Victim<'a>>,
-    /// The workers that it has changed.
+    /// Copies of the workers' room with this claimant's changes. They are dropped if it turns out not to fit.
     spaces: BTreeMap<WorkerId, Space<'a>>,
 }
 
@@ -151,7 +159,9 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// Counts earlier claims as held, and neither their victims nor prefetched attempts.
+    /// Counts earlier preemptions as if they were complete, so that the search does not correct the same imbalance
+    /// twice: claims count as held, and their victims do not. Prefetched attempts do not count either, as they are
+    /// not running.
     fn anticipate(&mut self) {
         let state = self.state;
         for (task, claim) in &state.claims {
@@ -183,7 +193,8 @@ impl<'a> Search<'a> {
 
     fn find_candidates(&mut self, now_ms: u64) {
         let state = self.state;
-        // A prime step reaches all workers, however many a search covers.
+        // The starting point moves by a prime each second, so that every worker is reached even if one search covers
+        // few.
         let first = (now_ms / 1_000).wrapping_mul(7_919) % (u64::from(state.meta.workers_registered) + 1);
         let first = WorkerId(u32::try_from(first).unwrap_or(0));
         let mut checked = 0;
@@ -199,7 +210,8 @@ impl<'a> Search<'a> {
                 state.prefetched_on(*worker).iter().map(|attempt| attempt.task).collect();
             let victims = tasks.difference(&prefetched).filter_map(|task| Victim::of(state, *task, now_ms));
             let mut victims: Vec<Victim<'a>> = victims.collect();
-            // Devices come first, because no other victim helps a task that lacks them.
+            // Attempts with devices come first, because stopping any other attempt does not help a task that lacks
+            // devices.
             victims.sort_by_cached_key(|one| (one.spec.devices.is_empty(), one.work(), Reverse(one.attempt)));
             self.candidates.push((*worker, victims));
         }
@@ -216,7 +228,7 @@ impl<'a> Search<'a> {
     fn make_room(&mut self, tenant: TenantId, run: &Run<'a>) -> Option<()> {
         let (state, task, members) = (self.state, run.range.first, run.spec.members());
         let spec: &'a TaskSpec = state.spec(run.group)?;
-        // A victim does not preempt its own tenant, or it could pass the preemption on for ever.
+        // A task that was itself preempted may not preempt its own tenant, or each preemption could trigger another.
         let preempts_own = spec.options.preempts.is_some() && !state.interruptions.contains_key(&task);
         let lacks_quota = self.quota(tenant).times(spec) < members;
         let is_held_back = (lacks_quota && !preempts_own)
@@ -239,7 +251,7 @@ impl<'a> Search<'a> {
         };
         self.planner.room.end =
             self.planner.end_of(run.group, self.planner.expected_us(run, spec.timeout_ms));
-        // A guarantee goes before the reservations of others.
+        // A task within its tenant's guarantee ignores reservations, so they are set aside during its search.
         let reserved = claimant.is_guaranteed.then(|| core::mem::take(&mut self.planner.room.reserved));
         let found = self.find_workers(&mut claimant).and_then(|()| self.quota_after(&claimant));
         self.planner.room.reserved.extend(reserved.into_iter().flatten());
@@ -254,7 +266,8 @@ impl<'a> Search<'a> {
         Some(())
     }
 
-    /// The quota of a claimant's tenant with the claimant and without its victims, if that has room.
+    /// The quota that the claimant's tenant has left once the victims have stopped and the claimant has started.
+    /// `None` if the claimant would exceed the quota.
     fn quota_after(
         &mut self,
         Claimant { tenant, spec, victims, .. }: &Claimant<'a>,
@@ -277,7 +290,8 @@ impl<'a> Search<'a> {
             room.suitable(spec, *worker).and_then(|mut seat| room.take(&mut seat, spec, 1));
             room.settle();
         }
-        // Free room is for the planner to give away, in the order of tenants.
+        // If the room is already free, the task gets no claim unless it is guaranteed: a claim would let it bypass
+        // the planner's fair order of tenants.
         if waits || is_guaranteed {
             for worker in &workers {
                 revoked.extend(
@@ -299,7 +313,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The room of a worker for a claimant, with its changes so far.
+    /// The room that a claimant can use on a worker, including the changes that it has made so far.
     fn space_for(&mut self, claimant: &Claimant<'a>, worker: WorkerId) -> Option<Space<'a>> {
         if let Some(changed) = claimant.spaces.get(&worker) {
             return Some(changed.clone());
@@ -315,7 +329,8 @@ impl<'a> Search<'a> {
         Some(space)
     }
 
-    /// Gives all members workers at 1 site. The site with the most free room goes first, as it needs the fewest victims.
+    /// Finds workers for all members within one site. The site with the most free room is tried first, as it needs
+    /// the fewest victims.
     fn find_workers(&mut self, claimant: &mut Claimant<'a>) -> Option<()> {
         let (state, spec) = (self.state, claimant.spec);
         let free = if claimant.lacks_quota { BTreeMap::new() } else { self.planner.seats_for(spec) };
@@ -369,7 +384,7 @@ impl<'a> Search<'a> {
                     self.steps += 1;
                 }
             }
-            // These workers may have room for further members, and the others never will.
+            // Only the workers that could take this member are tried for the next one. The others would fail again.
             open.extend(options.iter().rev().map(|(place, _)| *place));
             let cost =
                 |victims: &[Victim<'_>]| (victims.iter().map(Victim::work).sum::<u128>(), victims.len());
@@ -382,7 +397,7 @@ impl<'a> Search<'a> {
         Some(())
     }
 
-    /// Gives the next member a worker, on which these attempts stop.
+    /// Puts the next member on `worker`, and counts `victims` as stopped.
     fn take(
         &mut self,
         claimant: &mut Claimant<'a>,
@@ -406,7 +421,8 @@ impl<'a> Search<'a> {
         Some(())
     }
 
-    /// The attempts of a candidate that must stop for the next member. `None` if they do not suffice.
+    /// The attempts to stop so that the next member fits on the candidate worker at `place`. `None` if stopping all
+    /// that may be stopped is not enough.
     fn victims_on(&mut self, claimant: &Claimant<'a>, place: usize) -> Option<Vec<Victim<'a>>> {
         let (state, spec, worker) = (self.state, claimant.spec, self.candidates.get(place)?.0);
         self.steps += 1;
@@ -430,7 +446,7 @@ impl<'a> Search<'a> {
         }
         taken.iter().for_each(|victim| self.set_stopped(victim, false));
         space.fits(spec).then_some(())?;
-        // The last one is needed, and has perhaps made earlier ones needless.
+        // The last victim is certainly needed. It may free so much that some of the earlier ones can be spared.
         for spared in (0..taken.len().saturating_sub(1)).rev() {
             let mut space = before.clone();
             let others = taken.iter().enumerate().filter(|(number, _)| *number != spared);
@@ -448,7 +464,8 @@ impl<'a> Search<'a> {
         let accounts =
             Account::all_of(victim.spec).filter(|account| account.judges(victim.spec)).filter(is_shared);
         let mut accounts = accounts.peekable();
-        // Devices would idle if a task without them took the room.
+        // Only a task that needs the same kind of device may preempt an attempt with devices, or these would sit
+        // idle.
         if accounts.peek().is_none() {
             return false;
         }

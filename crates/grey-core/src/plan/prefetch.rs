@@ -1,8 +1,9 @@
-//! Prefetching. A full worker holds a task, and starts it as soon as an attempt ends there. It prefetches as many short
-//! tasks as it completes within [`CONTROL_LOOP_US`], beside its attempts that have turned out to be long.
+//! Prefetching sends a task to a worker that is still full. The worker starts it the moment an attempt finishes,
+//! instead of idling until the next plan arrives. With short tasks, a worker gets as many as it can finish within
+//! [`CONTROL_LOOP_US`] on the capacity that its long attempts leave.
 //!
-//! A prefetched task takes the room of the next attempt that ends, and the worker gets no other task meanwhile. So a long
-//! task is prefetched only where that costs no other task its turn.
+//! This has a price: a prefetched task takes the next room that becomes free, and the worker gets no other task until
+//! then. So a long task is prefetched only where it does not take another task's turn.
 
 use core::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,12 +18,12 @@ use crate::workers::{FULL, FreeCapacity};
 /// fill this time.
 pub(super) const CONTROL_LOOP_US: u64 = 50_000;
 
-/// The run time from which an attempt is long, whatever its job's mean, in milliseconds. It covers late reports of short
-/// ones.
+/// An attempt that has run for this many milliseconds counts as long, whatever the mean of its job. The margin keeps
+/// a short attempt whose report is late from counting as long.
 const LONG_RUN_MS: u64 = 4 * CONTROL_LOOP_US / 1_000;
 
-/// A full worker on which nothing has started for this long prefetches no task, in milliseconds. Its attempts may run for
-/// hours, and a prefetch saves only [`CONTROL_LOOP_US`].
+/// A full worker is *stalled* if nothing has started on it for this many milliseconds. It prefetches nothing then:
+/// the task could be stuck there for hours, only to save [`CONTROL_LOOP_US`].
 const STALLED_MS: u64 = 100 * CONTROL_LOOP_US / 1_000;
 
 /// Attempts of a worker that are checked for long ones.
@@ -31,23 +32,24 @@ const MAX_LONG_CHECKED: usize = 256;
 /// Attempts of a full worker that are checked to see whether a task fits once one of them has ended.
 const MAX_OCCUPANTS_CHECKED: usize = 64;
 
-/// The first tasks without room, for which a worker prefetches at most 1 short task.
+/// How many of the first blocked tasks prefetching gives way to. A worker that one of them could use prefetches no
+/// long task, and at most one short task.
 pub(super) const GIVES_WAY_TO: usize = 8;
 
 /// A task that fits nowhere.
 #[derive(Clone, Copy)]
 pub(super) struct Candidate<'a> {
     pub(super) tenant: TenantId,
-    /// The service of its turn.
+    /// The tenant's service at the turn in which the task is considered.
     pub(super) service: u128,
     pub(super) spec: &'a TaskSpec,
     pub(super) expected_us: u64,
-    /// Whether it must stay in the queue until it can start: it is a victim, or the quota of its tenant or the limit of its
-    /// job allows no further task.
+    /// Whether the task should wait in the queue and not on a worker. This holds if it was preempted, or if it is the
+    /// last task that its tenant's quota or its job's limit allows.
     pub(super) stays_queued: bool,
 }
 
-/// An attempt whose end makes room.
+/// An attempt on a worker, seen as the room that it will release.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ending {
     pub(super) resources: Resources,
@@ -66,38 +68,40 @@ impl Ending {
 pub(super) struct Prefetches {
     /// The room that was free on each worker before the plan made it overfull.
     pub(super) free_before: BTreeMap<WorkerId, Resources>,
-    /// Tenants whose quota has stopped a task, with the service of that turn.
+    /// Tenants that have hit their quota in this plan, each with its service at that turn.
     pub(super) limited_tenants: BTreeMap<TenantId, u128>,
-    /// The same for the limits of jobs.
+    /// Likewise, jobs that have hit their limit of parallel tasks.
     pub(super) limited_jobs: BTreeMap<JobId, u128>,
-    /// The workers on which this plan has placed tasks that have a limit, with their owners.
+    /// For each worker, the tenants and jobs with a quota or limit whose tasks this plan has placed there.
     pub(super) placed_limited: BTreeMap<WorkerId, BTreeSet<(TenantId, JobId)>>,
-    /// The resources of each worker's long attempts, as far as the plan needed them.
+    /// Caches the resources that long attempts hold on each worker.
     long_running: RefCell<BTreeMap<WorkerId, Resources>>,
-    /// Whether each worker is stalled before this plan, as far as the plan needed it.
+    /// Caches whether each worker was stalled before this plan.
     stalled: RefCell<BTreeMap<WorkerId, bool>>,
-    /// The attempts of each worker before this plan, as far as the plan needed them.
+    /// Caches the attempts that each worker had before this plan.
     endings: RefCell<BTreeMap<WorkerId, Vec<Ending>>>,
-    /// The owners of each worker's attempts, as far as the plan needed them.
+    /// Caches the tenants and jobs of each worker's attempts.
     owners: RefCell<BTreeMap<WorkerId, BTreeSet<(TenantId, JobId)>>>,
 }
 
 impl State {
-    /// [`STALLED_MS`], or the wait of preemption if that is shorter: a prefetched task cannot preempt.
+    /// The time after which a worker counts as stalled. It is [`STALLED_MS`], unless tasks may preempt after a
+    /// shorter wait: a prefetched task cannot preempt, so it has to be back in the queue by then.
     pub(super) fn stalled_ms(&self) -> u64 {
         self.preemption().map_or(STALLED_MS, |setting| setting.wait_ms.clamp(LONG_RUN_MS, STALLED_MS))
     }
 }
 
 impl Planner<'_> {
-    /// The number of such tasks that a worker without room may prefetch now, if any.
+    /// How many tasks like this one a full worker may prefetch now. `None` if it may prefetch none.
     pub(super) fn prefetch(&self, seat: &FreeCapacity, task: &Candidate<'_>) -> Option<u32> {
         let Candidate { spec, expected_us, .. } = *task;
-        // The task would start in the room of the victims.
+        // A prefetched task would take the room that the victims release, which belongs to the claim.
         if self.room.claimed.contains(&seat.worker) {
             return None;
         }
-        // Short tasks beyond the first would keep a worker full for ever, so they stop for a task that goes before them.
+        // Whether a blocked task could use this worker. A steady supply of prefetched short tasks would keep the
+        // worker full for ever, so they give way to such a task.
         let waits_here = |tenant: TenantId, first: &TaskSpec| {
             self.room.state.permits_worker(tenant, seat.worker)
                 && self.room.suitable_to_wait(first, seat.worker).is_some()
@@ -106,15 +110,16 @@ impl Planner<'_> {
         if spec.devices.is_empty() && self.keeps_processors(seat.worker, expected_us) {
             return None;
         }
-        // Revocation takes the largest tasks of a plan for the prefetched ones, and would think that this one runs.
+        // This task fits the room that was free before the plan prefetched a larger one here. Revocation assumes that
+        // the largest tasks of a plan are the prefetched ones, so it would wrongly think that this one is running.
         if self.prefetches.free_before.get(&seat.worker).is_some_and(|free| spec.resources.fits(free)) {
             return None;
         }
         let is_short = expected_us <= CONTROL_LOOP_US;
         let overtakes =
             self.blocked.iter().take(GIVES_WAY_TO).any(|first| waits_here(first.tenant, first.spec));
-        // The task would take the room for which an earlier one waits. A short one returns it soon, but only to the next
-        // short one.
+        // Do not take room that an earlier task is waiting for. Even a short task must not: it releases the room
+        // soon, but the next prefetched short task would take it again.
         let room = seat.free.saturating_add(&spec.resources);
         let takes_room = |(tenant, first): &(TenantId, &TaskSpec)| {
             first.resources.fits(&room) && waits_here(*tenant, first)
@@ -135,19 +140,22 @@ impl Planner<'_> {
         is_prefetched.then_some(count)
     }
 
-    /// Whether a task could wait long on a worker, or would take the room that another one needs first. A task that
-    /// `overtakes` a held back one counts as long, or it would always take the room before that one.
+    /// Whether a task should not be prefetched here, because it could wait for a long time or take room that another
+    /// task should get first. A short task that `overtakes` a blocked one is treated as long, or it would win the
+    /// room every time.
     pub(super) fn is_held_back(&self, seat: &FreeCapacity, task: &Candidate<'_>, overtakes: bool) -> bool {
         let needs = &task.spec.resources;
         let fits_beside_long = || needs.fits(&seat.capacity.saturating_sub(&self.long_running(seat.worker)));
         if needs.fits(&seat.free) || (task.expected_us <= CONTROL_LOOP_US && fits_beside_long()) {
             return false;
         }
-        // It could not take the room that becomes free elsewhere, and nor could another task of its owner.
+        // While it waited here, it could not use room that becomes free elsewhere. If it is the last task that a
+        // limit allows, no other task of its tenant or job could either.
         if task.stays_queued {
             return true;
         }
-        // The processors would idle until the attempt with the memory or the disk space ends.
+        // If the task waits for memory or disk space, CPUs may sit idle until it starts, so only a short wait is
+        // acceptable.
         let idles_processors = !Resources { cpu_millicores: 0, ..*needs }.fits(&seat.free)
             && (needs.cpu_millicores <= seat.free.cpu_millicores
                 || !self.fits_after_each(seat.worker, &seat.free, task.spec));
@@ -158,8 +166,9 @@ impl Planner<'_> {
             || ((overtakes || task.expected_us > 1_000 * LONG_RUN_MS) && self.runs_limited(seat.worker, task))
     }
 
-    /// Whether a worker runs attempts of a tenant or a job that goes before a task, and that is at its limit. These cannot
-    /// prefetch, so each end of their attempts would lose them its room.
+    /// Whether the worker runs attempts of a tenant or job that is at its limit and whose turn comes before this
+    /// task's. Being at the limit, it cannot prefetch. So whenever one of its attempts finished, it would lose the
+    /// room to the prefetched task.
     fn runs_limited(&self, worker: WorkerId, task: &Candidate<'_>) -> bool {
         let (state, Prefetches { limited_tenants, limited_jobs, placed_limited, owners, .. }) =
             (self.room.state, &self.prefetches);
@@ -180,8 +189,9 @@ impl Planner<'_> {
         })
     }
 
-    /// Whether a worker must not prefetch a task without devices, because an earlier one waits for its devices. The end of
-    /// an attempt with devices would start a long task, and the devices would idle until another one ends.
+    /// Whether a worker must keep its CPUs for an earlier task that waits for its devices. If it prefetched a long
+    /// task without devices, that task would take the CPUs when an attempt with devices finished, and the devices
+    /// would sit idle.
     fn keeps_processors(&self, worker: WorkerId, expected_us: u64) -> bool {
         let waits = |with_devices: bool| {
             self.blocked.iter().take(GIVES_WAY_TO).any(|first| {
@@ -190,12 +200,12 @@ impl Planner<'_> {
                     && self.room.suitable_to_wait(first.spec, worker).is_some()
             })
         };
-        // Short tasks would overtake the long ones that this rule holds back.
+        // Once a task without devices is blocked, short tasks are held back too, or they would overtake it.
         waits(true) && (expected_us > 1_000 * LONG_RUN_MS || waits(false))
     }
 
-    /// The number of such tasks that a full worker may hold beyond its running ones. 0 while their devices are in use,
-    /// because the processor that is reserved for them would be idle meanwhile.
+    /// How many tasks like this one a full worker may hold in addition to its running ones. It is 0 while the devices
+    /// that they need are busy, because the CPUs set aside for them would idle in the meantime.
     pub(super) fn prefetched_by(&self, seat: &FreeCapacity, spec: &TaskSpec, expected_us: u64) -> u32 {
         match self.room.times_devices_free(spec, seat.worker) {
             0 => 0,
@@ -203,7 +213,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether the attempts of a worker have run for [`State::stalled_ms`], without those that `is_prefetched`.
+    /// Whether every attempt on a worker, apart from the prefetched ones, has run for at least [`State::stalled_ms`].
     pub(super) fn is_stalled(&self, worker: WorkerId, is_prefetched: impl Fn(TaskId) -> bool) -> bool {
         let (state, stalled_ms) = (self.room.state, self.room.state.stalled_ms());
         let is_old = |task: &TaskId| {
@@ -214,7 +224,7 @@ impl Planner<'_> {
         tasks.len() <= MAX_LONG_CHECKED && tasks.iter().all(|task| is_old(task) || is_prefetched(*task))
     }
 
-    /// Like [`Planner::prefetched_by`], for processors, memory and disk only.
+    /// Like [`Planner::prefetched_by`], but considers only CPU, memory and disk.
     pub(super) fn fitting_beyond(&self, seat: &FreeCapacity, spec: &TaskSpec, expected_us: u64) -> u32 {
         #[cfg(feature = "mutants")]
         if self.room.state.makes(crate::Mutant::PrefetchWithoutBound) {
@@ -235,15 +245,17 @@ impl Planner<'_> {
             };
             let room = room.saturating_sub(&seat.charged);
             if spec.resources.fits(&room) {
-                // At most 1 capacity at a time, so that several workers share a run.
+                // Hand out no more at a time than the empty worker could run, so that the tasks spread over several
+                // workers.
                 return times_fitting(&spec.resources, &room).min(times_fitting(&spec.resources, capacity));
             }
         }
         u32::from(seat.load() <= FULL && self.fits_after_one(seat.worker, &seat.free, spec))
     }
 
-    /// The resources of a worker's attempts that take [`LONG_RUN_MS`], by their job's measured mean or by their run time.
-    /// Short tasks cannot count on them, even if both belong to the same job: its durations can differ widely.
+    /// The resources held by a worker's long attempts: those whose run time so far, or whose job's measured mean, is
+    /// at least [`LONG_RUN_MS`]. Short tasks cannot expect this room to become free soon. This holds even within one
+    /// job, whose tasks can differ widely in duration.
     fn long_running(&self, worker: WorkerId) -> Resources {
         let state = self.room.state;
         *self.prefetches.long_running.borrow_mut().entry(worker).or_insert_with(|| {
@@ -260,19 +272,19 @@ impl Planner<'_> {
         })
     }
 
-    /// Whether a task fits on a worker beside the room `free` once one attempt has ended there.
+    /// Whether the worker has an attempt whose room, added to `free`, is enough for the task.
     fn fits_after_one(&self, worker: WorkerId, free: &Resources, spec: &TaskSpec) -> bool {
         self.has_ending(worker, |ending| ending.leaves(free, &spec.resources))
     }
 
-    /// Like [`Planner::fits_after_one`], whichever attempt ends.
+    /// Whether the task will fit no matter which of the worker's attempts finishes first.
     pub(super) fn fits_after_each(&self, worker: WorkerId, free: &Resources, spec: &TaskSpec) -> bool {
         !self.has_ending(worker, |ending| !ending.leaves(free, &spec.resources))
     }
 
-    /// Whether one of a worker's attempts `is_wanted`, including the last one of this plan.
+    /// Whether any attempt on a worker satisfies `is_wanted`, including the last one that this plan placed there.
     fn has_ending(&self, worker: WorkerId, is_wanted: impl Fn(&Ending) -> bool) -> bool {
-        // The plan's own task mostly decides, and saves reading the worker's attempts.
+        // The task that this plan placed usually settles the question, which saves reading the worker's attempts.
         if self.placed.get(&worker).is_some_and(&is_wanted) {
             return true;
         }
@@ -281,7 +293,8 @@ impl Planner<'_> {
     }
 }
 
-/// The shortest attempt of each size on a worker. Attempts that need no room leave none.
+/// The shortest attempt of each size on a worker. Attempts that reserve nothing are left out, as they release
+/// nothing.
 fn endings(state: &State, worker: WorkerId) -> Vec<Ending> {
     let ending = |task: &TaskId| {
         let live = state.live.get(task)?;

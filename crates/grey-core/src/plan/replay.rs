@@ -29,7 +29,7 @@ pub struct Replay {
     pub jobs: Vec<ReplayedJob>,
     /// Attempts that were preempted.
     pub preempted: u64,
-    /// Their run time times their thousandths of cores, in milliseconds.
+    /// The work that they lost, in millicores times milliseconds.
     pub lost_work: u128,
 }
 

@@ -1,8 +1,11 @@
-//! Reservations of workers for tasks that need more room than 1 ending attempt leaves. Without them smaller tasks
-//! would take every part as it becomes free.
+//! Reserves workers for large tasks, which need more room than one finishing attempt releases. Without a reservation,
+//! smaller tasks would take each bit of room as it became free, and the large task would never start.
 //!
 //! Reservations are not stored. Each plan derives them from the state, in the same order of tenants and tasks as
 //! placements.
+//!
+//! An attempt is *late* if it has overrun its expected duration by more than half the time that the large task has
+//! waited.
 
 use crate::fair_share::expected_us;
 use crate::jobs::Group;
@@ -10,7 +13,7 @@ use crate::model::{Devices, JobId, Resources, TaskId, TaskSpec, WorkerId, times_
 use crate::state::State;
 use crate::workers::{Applicant, Worker};
 
-/// Attempts of a worker that are checked at most for a reservation.
+/// A worker with more attempts than this is not reserved, which bounds the cost of a plan.
 const OCCUPANTS: usize = 1_024;
 
 /// A worker that is reserved for a large task.
@@ -18,13 +21,15 @@ const OCCUPANTS: usize = 1_024;
 pub(super) struct Reservation {
     /// The time at which enough attempts are expected to have ended, in cluster milliseconds.
     pub(super) starts_ms: u64,
-    /// The same if late attempts end at once. Tasks without a measured duration must be expected to end by then.
+    /// The start time if all late attempts finished right now. A task whose duration is only a guess must be expected
+    /// to finish by this earlier time to backfill.
     earliest_ms: u64,
-    /// The job of each late attempt that the task waits for. Its mean duration is no measure.
+    /// The job of each late attempt that the large task waits for. The mean duration of these jobs has proved
+    /// unreliable.
     late: Vec<JobId>,
-    /// The room that remains beside the large task at that time.
+    /// The room that will be left over once the large task has started.
     spare: Resources,
-    /// The devices that remain beside it, of the kinds that it needs.
+    /// The devices that will be left over, for each kind that the large task needs.
     spare_devices: Vec<Devices>,
 }
 
@@ -33,14 +38,15 @@ fn devices_of(spec: &TaskSpec, name: &str) -> u32 {
     spec.devices.iter().find(|kind| kind.name == name).map_or(0, |kind| kind.count)
 }
 
-/// Whether a task needs more devices than any 1 attempt of a worker holds. Free ones do not count, because smaller tasks
-/// would take them meanwhile.
+/// Whether several attempts on a worker must finish before a task has enough devices. Devices that are free now do
+/// not count, because smaller tasks would take them in the meantime.
 pub(super) fn needs_devices_of_several(state: &State, worker: WorkerId, spec: &TaskSpec) -> bool {
     let count: u64 = spec.devices.iter().map(|kind| u64::from(kind.count)).sum();
     if count == 0 || (count == 1 && !state.shared_cards.contains_key(&worker)) {
         return false;
     }
-    // The end of a part makes room only for the tenant's own parts.
+    // Tenants never share a GPU. So an attempt with a fraction of one makes room only for fractions of the same
+    // tenant.
     let frees_enough = |ending: &TaskSpec| {
         ending
             .options
@@ -57,7 +63,8 @@ pub(super) fn needs_devices_of_several(state: &State, worker: WorkerId, spec: &T
         .any(|ending| frees_enough(ending))
 }
 
-/// The free resources of which a task finds enough. Smaller tasks would take the others before an attempt adds to them.
+/// The free resources that a task can count on. A resource of which too little is free counts as 0, because smaller
+/// tasks would take it before a finishing attempt adds to it.
 pub(super) fn sufficient(free: &Resources, needed: &Resources) -> Resources {
     let enough = |free: u64, needed: u64| if free >= needed { free } else { 0 };
     Resources {
@@ -72,17 +79,17 @@ pub(super) fn sufficient(free: &Resources, needed: &Resources) -> Resources {
 pub(super) struct End {
     /// In cluster milliseconds.
     pub(super) time_ms: u64,
-    /// Its job, if attempts of it have ended, so that the time is no guess.
+    /// The task's job, if `time_ms` is based on finished attempts of that job. `None` if it is a guess.
     pub(super) measured_by: Option<JobId>,
     /// The time at which its timeout and its stop grace have passed.
     pub(super) latest_ms: Option<u64>,
-    /// The task, if any worker has a restriction.
+    /// The facts by which restricted workers accept or refuse the task. `None` if no worker is restricted.
     pub(super) applicant: Option<Applicant>,
 }
 
 /// An attempt on a worker that may be reserved.
 struct Occupant<'a> {
-    /// Its expected end, or else the present time, in cluster milliseconds.
+    /// Its expected end, or the present time if that has passed, in cluster milliseconds.
     ends_ms: u64,
     /// The time since its expected end, if it is late.
     late_ms: Option<u64>,
@@ -91,10 +98,12 @@ struct Occupant<'a> {
     spec: &'a TaskSpec,
 }
 
-/// The attempts of a worker, for a task of `group`. `None` if they are more than [`OCCUPANTS`].
+/// The attempts on a worker, with the times at which a task of `group` can expect them to finish. `None` if there are
+/// more than [`OCCUPANTS`].
 fn occupants<'a>(state: &'a State, worker: WorkerId, group: &Group) -> Option<Vec<Occupant<'a>>> {
     let now_ms = state.meta.time_ms;
-    // The limit grows with the wait, so that a stream of late attempts cannot starve the task.
+    // A late attempt can cost the task its reservation. So the longer the task has waited, the more overrun is
+    // tolerated, or a stream of slightly late attempts would starve it.
     let tolerated_ms = now_ms.saturating_sub(group.queued_at_ms) / 2;
     let ending = |task: &TaskId| {
         let live = state.live.get(task)?;
@@ -116,7 +125,7 @@ fn occupants<'a>(state: &'a State, worker: WorkerId, group: &Group) -> Option<Ve
 pub(super) struct Timeline<'a> {
     row: &'a Worker,
     now_ms: u64,
-    /// Ascending by their end. A late attempt is expected to overrun by as much again.
+    /// Sorted by expected end. An attempt that is 5 minutes late is expected to need another 5 minutes.
     ends: Vec<Occupant<'a>>,
 }
 
@@ -132,11 +141,12 @@ impl<'a> Timeline<'a> {
         self.ends.len()
     }
 
-    /// The time at which each further member of a gang fits, ascending.
+    /// The times at which the worker has room for the first member of a gang, for the second, and so on.
     pub(super) fn openings(&self, spec: &TaskSpec) -> Vec<u64> {
         let (mut charged, mut openings) = (Resources::default(), Vec::new());
         let mut devices = vec![0u32; spec.devices.len()];
-        // From the empty worker back to the present, each attempt delays the members that it displaces.
+        // Go backwards in time: start with the empty worker, and add the attempts from the last to finish to the
+        // first. A member that an attempt pushes out has to wait for that attempt.
         let mut ends = self.ends.iter().rev();
         loop {
             let mut fitting = match spec.resources.fits(&self.row.capacity.saturating_sub(&charged)) {
@@ -169,7 +179,8 @@ impl<'a> Timeline<'a> {
         self.ends.iter().filter(move |one| one.ends_ms <= time_ms && one.late_ms.is_some()).map(|one| one.job)
     }
 
-    /// The reservation for `members` of a gang that starts at a time. It waits for late attempts of the jobs in `late`.
+    /// Reserves this worker for `members` of a gang that starts at `starts_ms`. `late` has the jobs of the late
+    /// attempts that the gang waits for.
     pub(super) fn reservation(
         &self,
         spec: &TaskSpec,
@@ -193,18 +204,22 @@ impl<'a> Timeline<'a> {
 
 impl Reservation {
     /// Reserves a worker for a task of `group` that does not fit there yet. `None` if the worker holds more than
-    /// [`OCCUPANTS`] attempts, or if the task needs the room of 1 late attempt: it may run for hours beside an idle worker.
-    /// Tasks with devices or a raised priority are worth that.
+    /// [`OCCUPANTS`] attempts.
+    ///
+    /// It is also `None` if the task would wait for exactly one late attempt, which could run for hours while the
+    /// rest of the worker sits idle. Tasks with devices or a raised priority are worth that risk, and get their
+    /// reservation.
     pub(super) fn of(state: &State, worker: WorkerId, spec: &TaskSpec, group: TaskId) -> Option<Reservation> {
         let (row, group) = (state.workers.get(&worker)?, state.groups.get(&group)?);
         let mut ends = occupants(state, worker, group)?;
         let mut reservation = Reservation::after(row, spec, &mut ends)?;
         if !reservation.late.is_empty() {
-            // A late attempt is expected to overrun by as much again.
+            // Estimate again, assuming that each late attempt needs as much more time as it has already overrun.
             ends.iter_mut()
                 .for_each(|one| one.ends_ms = one.ends_ms.saturating_add(one.late_ms.unwrap_or(0)));
             reservation = match Reservation::after(row, spec, &mut ends)? {
-                // The room of the other attempts is enough, so none of it is spare.
+                // The task can start without the late attempts. It needs the room of the others then, so the spare
+                // room of the first estimate does not apply.
                 without_late if without_late.late.is_empty() => without_late,
                 Reservation { starts_ms, late, .. } => Reservation { starts_ms, late, ..reservation },
             };
@@ -217,7 +232,7 @@ impl Reservation {
     /// The reservation for a task that starts once enough of a worker's attempts have ended.
     fn after(row: &Worker, spec: &TaskSpec, ends: &mut [Occupant<'_>]) -> Option<Reservation> {
         ends.sort_unstable_by_key(|one| (one.ends_ms, one.task));
-        // Both include the large task.
+        // `charged` and `devices` both include the large task.
         let mut charged =
             ends.iter().fold(spec.resources, |sum, one| sum.saturating_add(&one.spec.resources));
         let mut devices = spec.devices.clone();
@@ -246,7 +261,8 @@ impl Reservation {
         None
     }
 
-    /// An equal time is too late: each attempt that has just begun would admit the next one of its length, for ever.
+    /// Whether a smaller task will finish before the large one starts. The comparison is strict: otherwise an attempt
+    /// that has just started would admit another of the same length, and so on for ever.
     fn is_in_time(&self, end: End) -> bool {
         let is_measured = end.measured_by.is_some_and(|job| !self.late.contains(&job));
         end.time_ms < if is_measured { self.starts_ms } else { self.earliest_ms }

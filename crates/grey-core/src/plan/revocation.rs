@@ -66,11 +66,12 @@ pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<At
                 return asked;
             }
             if one.spec.resources.fits(&seat.free) {
-                // The attempt fits beside them, so it is not waiting.
+                // The attempt fits beside the started ones, so it is not waiting.
                 seat.charge(&one.spec.resources);
                 continue;
             }
-            // Half the estimate leaves a margin, so that a small change of the estimate moves no task.
+            // Halving the expected duration allows more prefetched tasks than the planner would send. With this
+            // margin, a small change of the estimate does not move tasks back and forth.
             let keeps = state.permits(one.tenant, row.owner())
                 && !row.lacks_devices(one.spec)
                 && planner.fitting_beyond(&seat, one.spec, one.expected_us / 2) > 0;
@@ -107,7 +108,7 @@ impl State {
     }
 }
 
-/// Attempts that an overcharged worker cannot have started, in the order of their assignment.
+/// The attempts that an overfull worker cannot have started for lack of room, in the order of their assignment.
 fn prefetched<'a>(state: &'a State, worker: WorkerId, row: &Worker) -> Vec<Prefetched<'a>> {
     let assigned = state.occupants.get(&worker).into_iter().flatten().filter_map(|task| {
         let live = state.live.get(task)?;
@@ -119,7 +120,7 @@ fn prefetched<'a>(state: &'a State, worker: WorkerId, row: &Worker) -> Vec<Prefe
             assigned_index: live.assigned_index,
             group: live.group,
             spec,
-            // The planner has prefetched the attempt with this estimate, and would do so again.
+            // This must be the planner's estimate, or the planner would prefetch a revoked attempt again.
             expected_us: expected_us(&service).min(spec.timeout_ms.saturating_mul(1_000)),
             tenant: job.info.tenant,
             charge: service.charged / u128::from(job.held().max(1)),
@@ -127,7 +128,8 @@ fn prefetched<'a>(state: &'a State, worker: WorkerId, row: &Worker) -> Vec<Prefe
         })
     });
     let mut assigned: Vec<Prefetched<'a>> = assigned.collect();
-    // Within a plan, tasks that fit are placed before prefetched ones, so the larger ones came later.
+    // The order within one plan is not recorded. But a plan places the tasks that fit before it prefetches any, so
+    // the larger ones came later.
     assigned.sort_unstable_by_key(|one| (one.assigned_index, one.spec.resources, one.attempt));
     let (mut charged, mut first) = (row.charged, assigned.len());
     while let Some(last) = first.checked_sub(1).and_then(|last| assigned.get(last)) {
@@ -141,12 +143,14 @@ fn prefetched<'a>(state: &'a State, worker: WorkerId, row: &Worker) -> Vec<Prefe
 }
 
 impl Prefetched<'_> {
-    /// Whether waiting tasks go before this attempt and have reserved its worker, or could take its place there.
-    /// In that case 1 of them counts as placed.
+    /// Whether this attempt should make way for a waiting task whose turn comes first, and which has either reserved
+    /// this worker or could be prefetched here instead. In the second case that task is counted as placed, so that it
+    /// displaces only one attempt.
     fn gives_way(&self, blocked: &mut [Blocked<'_>], planner: &Planner<'_>, seat: &FreeCapacity) -> bool {
         let state = planner.room.state;
         let own = state.service_so_far(self.tenant).saturating_sub(self.charge);
-        // The task would be placed again in the turn of the first tenant that lends it.
+        // If this task could borrow an earlier turn in its pool, the planner would place it again in that turn. So
+        // compare with the lender's service.
         let lender =
             planner.lenders.iter().find(|other| other.service < own && self.borrows_from(other, state));
         let service = lender.map_or(own, |lender| lender.service);
@@ -166,7 +170,8 @@ impl Prefetched<'_> {
 && state.permits_worker(tenant, seat.worker)
                 && planner.room.suitable_to_wait(spec, seat.worker).is_some()
                 && planner.prefetched_by(seat, spec, expected_us) > 0
-                // Only the first tasks keep this attempt from returning. Others must take its place.
+                // The first blocked tasks stop the planner from prefetching this attempt again. A later one does not,
+                // so revoking helps it only if it can be prefetched here itself.
                 && (*place < GIVES_WAY_TO
                     || !planner.is_held_back(seat, &Candidate { tenant, service, spec, expected_us, stays_queued }, false))
         };
@@ -176,7 +181,8 @@ impl Prefetched<'_> {
         true
     }
 
-    /// Whether the tenant of other tasks has more service in the first pool that they share with this one.
+    /// Whether this task could borrow the turn of `other`, because its tenant has less service in the first pool that
+    /// both need.
     fn borrows_from(&self, other: &Lender<'_>, state: &State) -> bool {
         let Some(used) = shared_pool(self.spec, other.spec) else { return false };
         let weight_milli = state.tenants.get(&self.tenant).map_or(1, |row| row.weight_milli);

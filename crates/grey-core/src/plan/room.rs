@@ -12,7 +12,7 @@ use crate::model::{
 use crate::state::State;
 use crate::workers::{ByRoom, CapacityIndex, Exclusion, FreeCapacity, SharedCards};
 
-/// Task sizes without a fitting worker that a plan remembers.
+/// How many sizes of task a plan remembers as fitting nowhere.
 const UNPLACEABLE_CACHE_SIZE: usize = 16;
 
 /// Sets of requirements whose workers a plan remembers.
@@ -22,19 +22,19 @@ const CONSTRAINT_CACHE_SIZE: usize = 64;
 /// is.
 const SPARSE_MATCH_RATIO: usize = 4;
 
-/// Workers that a plan checks at most for tasks that their tenant's quota has no room for.
+/// The most workers that a plan checks to see whether tasks that are blocked by a quota could run anywhere.
 const QUOTA_WORKERS_CHECKED: usize = 16_384;
 
 static NONE: CapacityIndex = CapacityIndex::EMPTY;
 
-/// The end of an index by free resources.
+/// A key that sorts after every entry of the index by free resources.
 const AFTER_ALL: ByRoom = (u64::MAX, u64::MAX, WorkerId(u32::MAX));
 
-/// The seats of the state, with the changes of the plan.
+/// The free capacity of each worker: the state's index, overlaid with the changes that this plan has made.
 pub(crate) struct Room<'a> {
     pub(crate) state: &'a State,
-    /// The seat of the last placement, and the specification of its task. `moved` and `seats` have the seat only after
-    /// [`Room::settle`], because the next tasks mostly go to the same worker.
+    /// The seat of the last placement, and the specification of its task. The next tasks usually go to the same
+    /// worker, so the seat is written to `moved` and `seats` only by [`Room::settle`].
     open: Option<(FreeCapacity, &'a TaskSpec)>,
     pub(crate) moved: BTreeMap<WorkerId, FreeCapacity>,
     pub(crate) seats: CapacityIndex,
@@ -44,16 +44,16 @@ pub(crate) struct Room<'a> {
     owns_index: bool,
     /// Changed seats that were skipped in the state's index so far.
     pub(crate) skipped: usize,
-    /// For an amount of free cpu, the first seat of the state's index from there on that this plan has not changed. A
-    /// changed seat stays changed, so later searches begin here.
+    /// For each amount of free CPU, the first seat in the state's index with at least that much that this plan has
+    /// not changed. Later searches begin there, so they do not skip the same changed seats again.
     first_unchanged: BTreeMap<u64, ByRoom>,
-    /// Tasks that fit nowhere. Free room only shrinks during a plan.
+    /// Tasks that fit nowhere. This stays true for the rest of the plan, because free room only shrinks.
     unfit: Vec<&'a TaskSpec>,
     /// Sets of requirements, with the workers that meet them.
     kinds: Vec<(&'a TaskSpec, Vec<WorkerId>)>,
     /// Devices that this plan has assigned.
     devices: BTreeMap<(WorkerId, &'a str), u64>,
-    /// The shared cards of the workers on which this plan has placed parts of cards.
+    /// The shared GPUs of the workers on which this plan has placed tasks that need a fraction of one.
     cards: BTreeMap<WorkerId, SharedCards>,
     /// Probes that this plan has assigned to executors with a half-open breaker.
     probes: BTreeMap<(WorkerId, ExecutorKind), u32>,
@@ -61,15 +61,17 @@ pub(crate) struct Room<'a> {
     pub(crate) looked_at: usize,
     /// Workers that were checked for tasks without room in their tenant's quota.
     checked_for_quota: usize,
-    /// The number of tasks that a job may still have held, for jobs with such a limit.
+    /// How many more tasks each job may place, for jobs that have such a limit.
     rooms: BTreeMap<JobId, u32>,
-    /// Workers with a claim. They get no part of a card, which could refill a card that its victims are leaving.
+    /// Workers with a claim. They get no task that needs a fraction of a GPU, because it could land on the GPU that
+    /// the victims are vacating.
     pub(super) claimed: BTreeSet<WorkerId>,
     /// Workers that are reserved for a large task.
     pub(super) reserved: BTreeMap<WorkerId, Reservation>,
     /// The expected end of the task that is being placed.
     pub(super) end: End,
-    /// Whether a restricted worker has excluded that task. Then others of its kind may still fit.
+    /// Set if a restricted worker has refused the task that is being placed. Other tasks of its kind may then still
+    /// fit.
     pub(super) exclusion: Cell<Option<Exclusion>>,
 }
 
@@ -77,7 +79,8 @@ pub(crate) struct Room<'a> {
 pub(crate) struct Run<'a> {
     pub(crate) group: TaskId,
     pub(crate) job: JobId,
-    /// The requirements of the tasks. See [`KindFacts`](crate::fair_share::KindFacts) for its other fields.
+    /// The requirements of the tasks. Its other fields may belong to another task of the same kind: see
+    /// [`KindFacts`](crate::fair_share::KindFacts).
     pub(crate) spec: &'a TaskSpec,
     /// The next tasks.
     pub(crate) range: TaskRange,
@@ -181,8 +184,9 @@ impl<'a> Room<'a> {
         }
     }
 
-    /// The seat of the last placement, if it has room for a further task with the same requirements. It is the tightest
-    /// fit then: it was that before, it has less room now, and no other seat has changed.
+    /// A shortcut that returns the seat of the last placement, if it has room for another task with the same
+    /// requirements. It must still be the tightest fit, because it has only become fuller and no other seat has
+    /// changed.
     pub(crate) fn fitting_again(&self, spec: &TaskSpec) -> Option<(FreeCapacity, u32)> {
         let (seat, last) = self.open.as_ref()?;
         let is_alike =
@@ -200,7 +204,7 @@ impl<'a> Room<'a> {
         (count > 0).then_some((*seat, count))
     }
 
-    /// Takes tasks from a limited job's allowance. Returns the number of tasks that the job may have held.
+    /// Counts up to `count` tasks against their job's limit, if it has one. Returns how many the limit allows.
     pub(crate) fn take_of_job(&mut self, group: TaskId, count: u32) -> u32 {
         match self.limited_job(group).and_then(|job| self.rooms.get_mut(&job)) {
             Some(room) => {
@@ -257,7 +261,8 @@ impl<'a> Room<'a> {
         let room = match self.state.flows.get(&job).and_then(|flow| flow.parallel) {
             _ if self.state.has_parked(job) => 0,
             Some(parallel) => parallel.saturating_sub(held),
-            // Each placement of a re-execution changes the nodes that the others avoid, so a plan has only one.
+            // Re-executions avoid each other's nodes. Each placement changes where the others may go, so a plan
+            // places only one.
             None => 1,
         };
         Some(*self.rooms.entry(job).or_insert(room))
@@ -414,8 +419,9 @@ impl<'a> Room<'a> {
         if self.owns_index { &NONE } else { &self.state.seats }
     }
 
-    /// Copies the state's index once that is cheaper. Skipping the seats that this plan changed costs more with each
-    /// placement. The copy is made when the skipped seats outnumber the index.
+    /// Switches to a private copy of the state's index once that pays. Until then, every search has to skip the seats
+    /// that this plan has changed, which costs more with each placement. The copy is made when more seats have been
+    /// skipped than the index has.
     pub(crate) fn copy_index_if_cheaper(&mut self) {
         if self.owns_index || self.skipped <= self.state.seats.by_free_resources.len() {
             return;

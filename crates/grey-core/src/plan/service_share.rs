@@ -1,10 +1,10 @@
-//! Fair share by service over time. The tenant with the least service over its weight goes next. Within
-//! a tenant the order is priority with age, then submission. Tenants that wait for the same pool lend each other their
-//! turns (`pool_order.rs`).
+//! The main loop of the planner, which shares the cluster by service over time. The tenant with the least service for
+//! its weight goes next. Its tasks go by priority, which rises as they wait, and then by submission. Tenants that
+//! wait for the same pool lend each other their turns (`pool_order.rs`).
 //!
-//! A task goes to the worker with the tightest fit. If it fits nowhere, a full worker may prefetch it (`prefetch.rs`).
-//! All other tasks wait in the queue, where later tasks can still overtake them. A task that needs more room than the
-//! next ending attempt may leave gets a reservation.
+//! A task goes to the worker with the tightest fit. If it fits nowhere, a full worker may prefetch it
+//! (`prefetch.rs`). All other tasks wait in the queue, where later tasks can still overtake them. If one finishing
+//! attempt may not release enough room for a task, the task reserves a worker (`reservation.rs`).
 
 use core::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
@@ -20,25 +20,26 @@ use crate::model::{Placement, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, l
 use crate::state::State;
 use crate::workers::{ByLoad, Exclusion, FULL, FreeCapacity, Plan};
 
-/// The version in plans of this rule.
+/// The version of this scheduling rule, which every plan records.
 pub const VERSION: u16 = 6;
 
 /// Full workers that are checked for a task.
 const MAX_FULL_WORKERS_CHECKED: usize = 32;
 
-/// Reservations of a plan. Further large tasks wait for the next plans.
+/// The most reservations in one plan. Further large tasks wait for a later plan.
 const RESERVATIONS: usize = 16;
 
-/// Tasks without room that a plan returns. They may replace prefetched tasks.
+/// The most blocked tasks that a plan remembers. Revocation checks whether they should replace prefetched tasks.
 const BLOCKED_KEPT: usize = 64;
 
-/// Groups that a plan skips one by one because they would outlast the deadline of a worker. Then it skips whole kinds.
+/// How many groups a plan skips one by one because they would run past a worker's deadline. After that it skips whole
+/// kinds, which is faster but can miss a shorter task.
 const TOO_LONG_SKIPPED: usize = 256;
 
 /// Workers that are compared for a reservation.
 const RESERVED_AMONG: usize = 4;
 
-/// A tenant with waiting tasks. The lowest is next.
+/// A waiting tenant's position in the order of turns. The lowest goes next.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Turn {
     service: u128,
@@ -48,7 +49,7 @@ struct Turn {
     place: usize,
 }
 
-/// Waiting tasks for which the plan found no room. They are the first of their kind.
+/// Waiting tasks for which the plan found no room. Only the first run of each kind is recorded.
 #[derive(Clone, Copy)]
 pub(super) struct Blocked<'a> {
     pub(super) tenant: TenantId,
@@ -65,7 +66,8 @@ pub(super) struct Blocked<'a> {
     pub(super) count: u32,
 }
 
-/// A turn that its tenant may lend as soon as its task finds a place.
+/// A turn in which a task that needs a pool was not placed. Once there is room, a rival in that pool may borrow the
+/// turn.
 pub(super) struct Lender<'a> {
     pub(super) tenant: TenantId,
     pub(super) service: u128,
@@ -78,11 +80,11 @@ struct Step {
     count: u32,
     /// The service that the tenant of the tasks is charged.
     service: u128,
-    /// The place of that tenant. It is another one if the turn was lent.
+    /// The place of that tenant in [`Lines`]. If the turn was lent, this is the borrower.
     place: usize,
 }
 
-/// The place of a task.
+/// Where a task goes.
 enum Choice {
     /// This worker, for at most this many tasks.
     Place(FreeCapacity, u32),
@@ -116,7 +118,7 @@ struct Offer<'a> {
     within_quota: u32,
     /// Whether a quota or the job limits the number of attempts.
     has_limit: bool,
-    /// The service of the turn.
+    /// The service of the tenant whose turn this is.
     service: u128,
 }
 
@@ -138,21 +140,22 @@ pub(super) struct Planner<'a> {
     totals: [u64; 3],
     /// The task that the plan placed last on each worker, if it needs room.
     pub(super) placed: BTreeMap<WorkerId, Ending>,
-    /// The last entry of `placed`.
+    /// The latest write to `placed`, kept to avoid repeating it.
     last_placed: Option<(WorkerId, Ending)>,
     charges: Charges,
-    /// Unset until a task of a pool finds a place.
+    /// Built on first use, so that plans without pools do not pay for it.
     pool_order: Option<PoolOrder>,
     pub(super) prefetches: Prefetches,
-    /// Tasks without room of the first tenants, at most [`BLOCKED_KEPT`].
+    /// The first tasks that found no room, in the order of turns, at most [`BLOCKED_KEPT`].
     pub(super) blocked: Vec<Blocked<'a>>,
-    /// The smallest of all tasks without room, at most [`BLOCKED_KEPT`]: none needs at least as much as another one.
+    /// The smallest tasks that found no room, at most [`BLOCKED_KEPT`]. A task is left out if another one in the list
+    /// would fit wherever it does.
     pub(super) smallest_blocked: Vec<(TenantId, &'a TaskSpec)>,
-    /// The workers of the owners that tenants permit, as far as the plan needed them.
+    /// Caches the workers of each set of owners that a tenant permits.
     permitted_workers: BTreeMap<&'a [String], Vec<WorkerId>>,
-    /// The task of each reservation.
+    /// The task for which each reserved worker is kept.
     pub(super) reserved_for: BTreeMap<WorkerId, Blocked<'a>>,
-    /// The first turns for tasks of pools that have not led to a placement, at most [`BLOCKED_KEPT`].
+    /// The first turns in which a task that needs a pool was not placed, at most [`BLOCKED_KEPT`].
     pub(super) lenders: Vec<Lender<'a>>,
 }
 
@@ -160,8 +163,8 @@ pub(super) fn plan(state: &State, budget: u32) -> Plan {
     Plan { version: VERSION, placements: Planner::new(state).fill(budget) }
 }
 
-/// The service that a plan adds to each tenant for the workers that it reserves. A reservation takes its tenant's turn,
-/// although no entry records it.
+/// The service that a plan charges each tenant for its reservations. A reservation uses up a turn just as a placement
+/// does, but the log does not record it, so it has to be computed by planning.
 pub fn reserved_service(state: &State) -> BTreeMap<TenantId, u128> {
     let (mut planner, mut sums) = (Planner::new(state), BTreeMap::<TenantId, u128>::new());
     planner.fill(limits::PLAN_TASKS);
@@ -172,7 +175,7 @@ pub fn reserved_service(state: &State) -> BTreeMap<TenantId, u128> {
     sums
 }
 
-/// The first tasks that wait in a queue. They stay in it.
+/// Returns the first run of a queue without removing it.
 fn next_run<'a>(state: &'a State, queue: &mut Queue<'a>) -> Result<(&'a ReadyKey, Run<'a>), NoOffer> {
     let (key, needs) = queue.waiting.peek_with_needs().ok_or(NoOffer::Ended)?;
     let spec: &'a TaskSpec = match needs {
@@ -231,7 +234,7 @@ impl<'a> Planner<'a> {
         // Building the heap takes 1 pass over all waiting tenants. It sorts only those whose turn comes.
         let mut turns: BinaryHeap<_> = turns.collect();
         while left > 0 && self.placements.len() < limits::PLAN_PLACEMENTS && self.room.with_slots > 0 {
-            // The next tenant is one of the two below the first one in the heap.
+            // The runner-up is one of the two children of the heap's root.
             let next = turns.as_slice().iter().skip(1).take(2).map(|next| next.0.service).min();
             let Some(mut first) = turns.peek_mut() else { break };
             let turn = &mut first.0;
@@ -240,7 +243,7 @@ impl<'a> Planner<'a> {
                 turn.service = turn.service.saturating_add(core::mem::take(&mut line.borrowed));
                 continue;
             }
-            // The tenant goes on until it has as much service as the next one.
+            // The tenant keeps its turn until its service has caught up with the runner-up's.
             let ahead = next.map(|service| service.saturating_sub(turn.service));
             let step = match self.next_step(turn, &mut lines, left, ahead) {
                 Ok(step) => step,
@@ -256,14 +259,15 @@ impl<'a> Planner<'a> {
             } else if let Some(line) = lines.line(step.place) {
                 line.borrowed = line.borrowed.saturating_add(step.service);
             }
-            // A gang is placed as a whole, also beyond the budget.
+            // A gang is placed whole, even if that exceeds the budget.
             left = left.saturating_sub(step.count);
         }
         self.room.settle();
         core::mem::take(&mut self.placements)
     }
 
-    /// Places the tenant's next task and further ones of its run, at most `most`, or the task of a rival in its pool.
+    /// Plays one turn. It places up to `most` tasks from the tenant's next run, or lends the turn to a rival in the
+    /// same pool.
     fn next_step(
         &mut self,
         turn: &Turn,
@@ -275,7 +279,7 @@ impl<'a> Planner<'a> {
         let line = lines.line(turn.place).ok_or(NoOffer::Ended)?;
         let queue = line.first_queue();
         let offer = self.offer(line, queue, turn.service)?;
-        // This many tasks take the tenant past the next one.
+        // The number of tasks after which the tenant has more service than the runner-up.
         let in_turn = match ahead {
             Some(ahead) if ahead < offer.charge => 1,
             Some(ahead) => u32::try_from(ahead / offer.charge + 1).unwrap_or(u32::MAX),
@@ -308,7 +312,8 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Finds a place for the next tasks of a queue, and takes them out of it. `service` is that of the turn.
+    /// Finds a worker for the next tasks of a queue, and takes them out of the queue. `service` belongs to the tenant
+    /// whose turn it is, which is the lender if the turn is borrowed.
     fn offer(&mut self, line: &mut Line<'a>, id: QueueId, service: u128) -> Result<Offer<'a>, NoOffer> {
         let state = self.room.state;
         if !line.is_open() {
@@ -376,7 +381,8 @@ impl<'a> Planner<'a> {
             self.reserved_for.insert(worker, blocked());
         }
         let Some(choice) = choice else {
-            // A shorter task of the same kind may follow.
+            // The task would run past a worker's deadline. Skip only its group, as a shorter task of the same kind
+            // may follow.
             if self.room.exclusion.get() == Some(Exclusion::Deadline)
                 && self.skipped_as_too_long < TOO_LONG_SKIPPED
             {
@@ -428,8 +434,8 @@ impl<'a> Planner<'a> {
         let Offer { key, run, choice, expected_us, charge, within_quota, has_limit, service } = offer;
         let members = run.spec.members();
         let (placed, count) = match choice {
-            // The task takes its quota. Later tasks of the tenant would take it, and the next plan would make no
-            // reservation.
+            // A reservation counts against the quota. Otherwise the tenant's later tasks would use the quota up, and
+            // the large task would lose its reservation in the next plan.
             Choice::Reserve(_) => (0, 1),
             Choice::ReserveGang(reservations) => {
                 let (tenant, rank, spec) = (line.tenant, (key.rank, run.group), run.spec);
@@ -491,7 +497,7 @@ impl<'a> Planner<'a> {
 
     pub(super) fn end_of(&self, group: TaskId, expected_us: u64) -> End {
         let state = self.room.state;
-        // Only reservations read it.
+        // Only reservations need the job, so the lookup is skipped when there are none.
         let job = (!self.room.reserved.is_empty()).then(|| Some(state.groups.get(&group)?.job)).flatten();
         let after = |duration_ms: u64| state.meta.time_ms.saturating_add(duration_ms);
         End {
@@ -542,7 +548,7 @@ impl<'a> Planner<'a> {
                 None => self.reserve_for_gang(group, spec).map(Choice::ReserveGang),
             };
         }
-        // Only a worker on which the task starts at once is preferred, so nothing waits for one.
+        // Prefer a worker that already has the task's input, but only if the task can start there at once.
         if let Some(workers) = self.room.state.workers_with_input(task.tenant, group) {
             self.room.end = self.end_of(group, expected_us);
             if let Some(choice) = self.place_among(spec, Some(workers)) {
@@ -553,7 +559,8 @@ impl<'a> Planner<'a> {
             return Some(Choice::Place(seat, fitting));
         }
         let is_short = expected_us <= CONTROL_LOOP_US;
-        // Short tasks can fit where others do not, even on a reserved worker.
+        // This shortcut is not for short tasks, which can be prefetched or backfill where a long task of the same
+        // size cannot.
         if !is_short && self.room.reserved.is_empty() && self.room.is_unfit(spec) {
             return None;
         }
@@ -567,7 +574,7 @@ impl<'a> Planner<'a> {
         let prefetch = |planner: &Planner<'_>, seat: &FreeCapacity| {
             Some(Choice::Place(*seat, planner.prefetch(seat, task)?))
         };
-        // Mostly the least loaded worker of all prefetches the task.
+        // Try the least loaded worker before building a list, because it usually takes the task.
         let first = if rare.is_none() { self.least_loaded_of_all(spec) } else { None };
         if let Some(choice) = first.iter().find(is_free).and_then(|seat| prefetch(self, seat)) {
             return Some(choice);
@@ -603,7 +610,8 @@ impl<'a> Planner<'a> {
                 self.room.looked_at += state.workers.len();
                 state.workers.keys().copied().filter(|worker| state.permits_worker(tenant, *worker)).collect()
             });
-        // A search among these says nothing about the tasks of other tenants.
+        // If the task fits on none of these workers, another tenant's task of the same kind may still fit elsewhere.
+        // This mark keeps the kind from being remembered as unfit.
         self.room.exclusion.set(self.room.exclusion.get().max(Some(Exclusion::Owner)));
         (workers.len() < state.workers.len() / 2).then(|| workers.clone())
     }
@@ -659,8 +667,8 @@ impl<'a> Planner<'a> {
         seats
     }
 
-    /// Reserves the worker on which a task is expected to start first. Only for tasks that need more room than
-    /// some attempt holds. All others find room in their turn.
+    /// Reserves the worker on which a task is expected to start first. A task that fits whichever attempt finishes
+    /// next needs no reservation, because it will find room in its turn.
     fn reserve(&mut self, spec: &TaskSpec, group: TaskId, seats: &[FreeCapacity]) -> Option<WorkerId> {
         if self.room.reserved.len() >= RESERVATIONS {
             return None;
@@ -678,7 +686,8 @@ impl<'a> Planner<'a> {
                         ))
                     || match self.room.times_devices_free(spec, seat.worker) {
                         0 => needs_devices_of_several(self.room.state, seat.worker, spec),
-                        // A stalled worker does not prefetch the task, and others would take the devices meanwhile.
+                        // The devices are free but the rest is not. A stalled worker does not prefetch the task, so
+                        // without a reservation other tasks would take the devices in the meantime.
                         _ => !spec.devices.is_empty(),
                     })
         };

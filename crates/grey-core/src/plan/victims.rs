@@ -15,12 +15,12 @@ pub(super) struct Victim<'a> {
     pub(super) tenant: TenantId,
     pub(super) spec: &'a TaskSpec,
     pub(super) run_ms: u64,
-    /// The part of its run time that no saved state has.
+    /// The run time since its last checkpoint, or since its start if it has none.
     pub(super) unsaved_ms: u64,
 }
 
 impl<'a> Victim<'a> {
-    /// The attempt of a task, unless it is protected or stops already.
+    /// The task's attempt as a possible victim. `None` if it is not preemptible, is parked, or is already stopping.
     pub(super) fn of(state: &'a State, task: TaskId, now_ms: u64) -> Option<Victim<'a>> {
         let live = state.live.get(&task)?;
         let spec = state.specs.get(&live.group).filter(|spec| spec.options.non_preemptible.is_none())?;
@@ -40,12 +40,12 @@ impl<'a> Victim<'a> {
         })
     }
 
-    /// The same for all members of a gang.
+    /// Identifies the victim. All members of a gang have the same key, because they stop together.
     pub(super) fn key(&self) -> TaskId {
         if self.spec.options.gang.is_some() { self.group } else { self.attempt.task }
     }
 
-    /// The work that its preemption loses.
+    /// The work that preempting it would lose: reserved CPU times the time since its last checkpoint.
     pub(super) fn work(&self) -> u128 {
         let size = u128::from(self.spec.resources.cpu_millicores.max(1)) * u128::from(self.spec.members());
         size * u128::from(self.unsaved_ms)
@@ -64,7 +64,7 @@ pub(super) fn is_leaving(state: &State, task: TaskId) -> bool {
         || state.live.get(&task).is_some_and(|live| matches!(live.phase, Phase::Stopping { .. }))
 }
 
-/// The room of a worker once its leaving attempts have ended, and its prefetched ones have returned.
+/// The room that a worker will have once its stopping attempts are gone and its prefetched ones are revoked.
 #[derive(Clone)]
 pub(super) struct Space<'a> {
     capacity: Resources,
@@ -72,7 +72,7 @@ pub(super) struct Space<'a> {
     /// The free devices of each kind. A claim can make them negative.
     devices: BTreeMap<&'a str, i64>,
     cards: SharedCards,
-    /// Whether an attempt is about to leave.
+    /// Whether an attempt is stopping here, so that some of the room is not free yet.
     pub(super) has_leaving: bool,
     pub(super) prefetched: Vec<AttemptId>,
 }
@@ -104,7 +104,8 @@ impl<'a> Space<'a> {
         Some(space)
     }
 
-    /// Whether the attempts of a worker can be interrupted, and it takes a task afterwards.
+    /// Whether preempting on this worker can help: it must be able to interrupt attempts, and have a slot for the new
+    /// task.
     pub(super) fn is_open(state: &State, worker: WorkerId) -> bool {
         state
             .workers
@@ -134,7 +135,7 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// Takes the free room away, so that a task gets only that of its victims.
+    /// Counts all free room as used, so that a task can fit only into the room that its victims release.
     pub(super) fn close(&mut self) {
         self.charged = self.charged.saturating_add(&self.capacity.saturating_sub(&self.charged));
         self.devices.values_mut().for_each(|free| *free = (*free).min(0));

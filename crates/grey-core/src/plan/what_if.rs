@@ -52,7 +52,7 @@ pub struct Outlook {
     pub tenants: BTreeMap<TenantId, TenantOutlook>,
 }
 
-/// Ends of short attempts within this time belong to the same reports.
+/// Short attempts that finish within this time of each other are reported together.
 const REPORT_INTERVAL_MS: u64 = 50;
 
 struct Attempt {
@@ -85,15 +85,16 @@ pub(super) struct Simulation {
     guessed_us: BTreeMap<JobId, u64>,
     /// The cluster time from which the next search for attempts to revoke is due.
     revoke_at_ms: u64,
-    /// The same for victims.
+    /// The cluster time from which the next search for attempts to preempt is due.
     preempt_at_ms: u64,
-    /// The cluster time of the last start or submission. Only these lead to preemptions, after a wait.
+    /// The cluster time of the last start or submission. Only these events lead to preemptions, so searches stop some
+    /// time after the last one.
     active_at_ms: u64,
-    /// The work of interrupted tasks that resume, in microseconds.
+    /// The run time that interrupted tasks have saved in checkpoints, in microseconds.
     saved_us: BTreeMap<TaskId, u64>,
     /// Jobs whose duration is known, in microseconds, each with the cluster time of its last start.
     pub(super) known: BTreeMap<JobId, (u64, Option<u64>)>,
-    /// The run time of interrupted attempts times their thousandths of cores, in microseconds.
+    /// The work that interrupted attempts have lost, in millicores times microseconds.
     pub(super) lost_work: u128,
     pub(super) outlook: Outlook,
 }
@@ -107,7 +108,8 @@ impl State {
         }
     }
 
-    /// Adds a healthy worker like another one. It holds nothing. Only for simulations: no node has it.
+    /// Adds an empty, healthy copy of a worker. This is only for simulations, because no real node stands behind the
+    /// copy.
     pub fn add_worker_like(&mut self, worker: WorkerId) -> Option<WorkerId> {
         let row = self.workers.get(&worker)?.clone();
         let number = self.meta.workers_registered.checked_add(1)?;
@@ -117,7 +119,7 @@ impl State {
             node: Digest::of(&number.to_be_bytes()),
             charged: Resources::default(),
             held: 0,
-            // A worker that drains, or whose disk is full, asks for no attempts.
+            // A worker that drains or has a full disk offers 0 slots, and the copy must not inherit that.
             slots: if row.slots == 0 { limits::WORKER_SLOTS } else { row.slots },
             devices,
             cordoned: false,
@@ -185,7 +187,7 @@ impl Simulation {
             .iter()
             .map(|(task, live)| (live.clock.map_or(u64::MAX, |clock| clock.started_ms), *task))
             .collect();
-        // The earliest attempt of a job decides `guessed_us` for the others.
+        // Oldest first, because a job's longest-running attempt sets `guessed_us` for the others.
         live.sort_unstable();
         for (_, task) in live {
             simulation.take_over(task);
@@ -218,7 +220,7 @@ impl Simulation {
         })
     }
 
-    /// Takes over an attempt that a worker holds in the present state.
+    /// Adds to the simulation an attempt that a worker already holds.
     fn take_over(&mut self, task: TaskId) -> Option<()> {
         let live = self.state.live.get(&task)?;
         let (phase, clock) = (live.phase, live.clock);
@@ -233,7 +235,7 @@ impl Simulation {
         let started_ms = clock.map_or(self.begun_ms, |clock| clock.started_ms);
         let ran_us = self.begun_ms.saturating_sub(started_ms).saturating_mul(1_000);
         if phase == (Phase::Stopping { worker }) || self.state.interruptions.contains_key(&task) {
-            // Most attempts end at their first signal.
+            // Assume that it exits at once, as most attempts do at the first signal.
             (attempt.duration_us, attempt.outcome) = (ran_us, Outcome::Interrupted);
         } else if ran_us > attempt.duration_us {
             attempt.duration_us = ran_us.saturating_mul(2).min(timeout_ms.saturating_mul(1_000));
@@ -275,7 +277,7 @@ impl Simulation {
         answer
     }
 
-    /// Lets a running attempt end at once. One that resumes has saved all its work.
+    /// Stops a running attempt at once. A task that can resume is assumed to have checkpointed all its work.
     fn interrupt(&mut self, id: AttemptId) -> Option<()> {
         let (now_ms, key) = (self.now_ms(), *self.running.keys().find(|(_, other)| *other == id)?);
         let (worker, attempt) = self.running.remove(&key)?;
@@ -314,7 +316,7 @@ impl Simulation {
 
     /// Places waiting tasks until no more can be placed.
     fn place(&mut self) {
-        // Jobs that waited for ended ones go on first.
+        // First release the jobs that were waiting for a job that has now finished.
         while !self.state.ended_jobs.is_empty() {
             drop(self.apply(Command::Tick));
         }
@@ -379,7 +381,8 @@ impl Simulation {
         }
     }
 
-    /// Whether the last search for attempts to revoke, or the next step, is [`REVOKE_INTERVAL_MS`] away.
+    /// Whether to search for attempts to revoke: either [`REVOKE_INTERVAL_MS`] has passed since the last search, or
+    /// no attempt finishes for that long.
     fn is_revocation_due(&self) -> bool {
         let next_step_ms = self.running.first_key_value().map_or(u64::MAX, |((end_ms, _), _)| *end_ms);
         self.now_ms() >= self.revoke_at_ms || next_step_ms.saturating_sub(self.now_ms()) >= REVOKE_INTERVAL_MS
@@ -392,7 +395,7 @@ impl Simulation {
         asked.filter(|(worker, asked)| self.give_back(*worker, asked)).count() > 0
     }
 
-    /// Returns those of some attempts that have not started. Returns whether there were any.
+    /// Sends the attempts in `asked` that have not started back to the queue. Returns whether there were any.
     fn give_back(&mut self, worker: WorkerId, asked: &[AttemptId]) -> bool {
         let (Some(held), Some(row)) = (self.workers.get_mut(&worker), self.state.workers.get(&worker)) else {
             return false;
@@ -468,9 +471,9 @@ impl Simulation {
         true
     }
 
-    /// Ends the attempts whose time has come. Workers start prefetched ones in their place. As long as they can, the
-    /// next ends until [`REPORT_INTERVAL_MS`] later belong to the same reports, because a report for each short attempt
-    /// takes most of the time of a simulation.
+    /// Finishes the attempts that are due, and starts prefetched ones in their place. While workers stay busy that
+    /// way, attempts that finish up to [`REPORT_INTERVAL_MS`] later join the same reports. With one report per short
+    /// attempt, reporting would take most of the simulation's time.
     fn end(&mut self, until_ms: u64) {
         let now_ms = self.now_ms();
         let last_ms = now_ms.saturating_add(REPORT_INTERVAL_MS).min(until_ms);
