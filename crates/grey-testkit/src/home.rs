@@ -106,6 +106,7 @@ impl Home {
             // No test reads the logins of this machine, or asks a public registry.
             .env("DOCKER_CONFIG", self.path("docker"))
             .env("GREY_REGISTRY_MIRROR", "127.0.0.1:9")
+            .env("GREY_REGISTRY_FALLBACK", "none")
             .env_remove("GREY_LOG")
             .env_remove("XDG_DATA_HOME")
             .stdin(Stdio::null());
