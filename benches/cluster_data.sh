@@ -4,31 +4,10 @@
 # With GREY_CONTENT_STORE and the AWS variables, it uses that bucket.
 # benches/cluster_data.sh GREY [MIB] [FIRST_PORT]
 set -euo pipefail
-grey=$(realpath "$1") mib=${2:-256} port=${3:-7700}
-folder=$(mktemp -d)
-declare -A nodes
-trap 'kill "${nodes[@]}"; wait; rm -rf "$folder"' EXIT
-cd "$folder"
-unset GREY_ADDR GREY_CONTEXT GREY_TOKEN GREY_CA GREY_DATA
-export XDG_CACHE_HOME=$folder/cache
+mib=${2:-256} port=${3:-7700}
+# shellcheck source=benches/three_servers.sh
+. "$(dirname "$0")/three_servers.sh"
 
-start() { # NAME ROLE OPTION...
-  "$grey" "$2" --name "$1" --data-dir "$1" "${@:3}" >"$1.log" 2>&1 &
-  nodes[$1]=$!
-}
-join() { # NAME ROLE OPTION...
-  "$grey" cluster token --quiet --role "$2" >"$1.token"
-  start "$@" --join "127.0.0.1:$port" --join-token-file "$1.token"
-}
-status() { "$grey" cluster status --quiet --json | python3 -c "import json, sys; status = json.load(sys.stdin); print($1)"; }
-await() { # EXPRESSION
-  for _ in {1..200}; do
-    [ "$(status "$1" 2>/dev/null)" != True ] || return 0
-    sleep 0.3
-  done
-  echo "the cluster did not start: $1" >&2
-  return 1
-}
 written() { awk '$1 == "write_bytes:" { print $2 }' "/proc/${nodes[$1]}/io"; }
 # Submits 20 tasks a second while a command runs, and prints the 99th percentile of their times.
 beside() { # COMMAND...
@@ -66,15 +45,6 @@ row() { # NAME COMMAND...
   echo
 }
 
-"$grey" cluster init --quiet --name s1 --data-dir s1 --listen "127.0.0.1:$port" >/dev/null
-start s1 server --listen "127.0.0.1:$port"
-GREY_TOKEN=$(cat s1/operator.token)
-export GREY_ADDR=https://127.0.0.1:$port GREY_CA=s1/ca.pem GREY_TOKEN
-await 'status["leader"] == 1'
-join s2 server --listen "127.0.0.1:$((port + 1))"
-join s3 server --listen "127.0.0.1:$((port + 2))"
-join w1 worker
-await 'len(status["voters"]) == 3 and len(status["workers"]) == 1'
 head -c "${mib}M" /dev/urandom >large
 term=$(status 'status["term"]')
 rewrite=("$grey" run --quiet --in large --out o --output-limit "$((2 * mib))MiB" --results results -- sh -c '{ echo; cat large; } >$GREY_OUT/o')
