@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use grey_testkit::manual::{Block, blocks, code, needs_machines, pages, read};
-use grey_testkit::{Home, Ran, grey_binary};
+use grey_testkit::{Home, Ran, grey_binary, require};
 
 const README: &str = "README.md";
 const TUTORIAL: &str = "docs/start/tutorial.md";
@@ -75,6 +75,9 @@ fn readme_commands_work_in_empty_directory() {
 
 #[test]
 fn tutorial_works_in_empty_directory() {
+    if !require("python3") {
+        return;
+    }
     let (_, outputs) = follow(TUTORIAL);
     assert!(outputs.len() >= 7, "only {} blocks were found", outputs.len());
 }

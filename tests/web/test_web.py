@@ -143,6 +143,11 @@ def test_job_shows_graph_causes_and_results(
     expect(page.locator(".causes")).to_contain_text("2 tasks")
     expect(page.locator(".excerpt")).to_contain_text("Traceback")
     page.screenshot(path=screenshots / "job.png", full_page=True)
+    page.screenshot(
+        path=screenshots / "job-top.png",
+        full_page=True,
+        clip={"x": 0, "y": 0, "width": 1280, "height": 1066},
+    )
     check_access(page)
     expect(page.locator("#timeline rect.ok")).to_have_count(11)
     expect(page.locator("#timeline rect.bad")).to_have_count(2)
