@@ -49,6 +49,7 @@ pub const PARTS: [Part; 25] = [
                     "seeds::",
                 ],
             },
+            Step { environment: &[("GREY_TEST_THOROUGH", "1")], words: &[".ci/python"] },
         ],
     },
     Part { name: "hosts", steps: &[step(&["test", "--test", "hosts", "--", "--nocapture"])] },
