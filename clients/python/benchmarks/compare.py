@@ -17,6 +17,8 @@ import tempfile
 import time
 from pathlib import Path
 
+from offline import start_ray
+
 PROCESSORS = 2
 SINGLE_CALLS = 100
 
@@ -87,10 +89,7 @@ class Ray:
     """A local cluster."""
 
     def __enter__(self):
-        import ray
-
-        self.ray = ray
-        ray.init(num_cpus=PROCESSORS, include_dashboard=False, logging_level="ERROR", log_to_driver=False)
+        self.ray = ray = start_ray(PROCESSORS)
         self.increment = ray.remote(increment)
         return self
 
@@ -177,7 +176,7 @@ def main():
             loads.append(os.getloadavg()[0])
             session = f"{os.getpid()}-{turn}-{name}"
             command = [sys.executable, __file__, "--only", name, "--calls", str(options.calls)]
-            environment = {**os.environ, "BENCHMARK_SESSION": session, "RAY_USAGE_STATS_ENABLED": "0"}
+            environment = {**os.environ, "BENCHMARK_SESSION": session}
             ran = subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=True, text=True)
             found[name].append(json.loads(ran.stdout.splitlines()[-1]))
             print(f"round {turn + 1}, {name}: {found[name][-1]}", file=sys.stderr)

@@ -1,7 +1,7 @@
 """Compares Grey on real work with a process pool, joblib, Dask distributed and Ray, each with 2 processors.
 
 Each measurement is a program of its own, on a system that has run one trivial call. The systems take turns.
-`docs/benchmarks.md` has the command and its figures.
+`docs/benchmarks-work.md` has the command and its figures.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ import tempfile
 import time
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
+
+from offline import start_ray
 
 PROCESSORS = 2
 ROWS = 200
@@ -73,9 +75,7 @@ def array(system, figures):
                 shared = client.scatter(table)
                 sums = client.gather([client.submit(row, shared, number) for number in range(ROWS)])
     elif system == "ray":
-        import ray
-
-        ray.init(num_cpus=PROCESSORS, include_dashboard=False, logging_level="ERROR", log_to_driver=False)
+        ray = start_ray(PROCESSORS)
         ray.get(ray.remote(lambda: 1).remote())
         with timed(figures):
             shared, remote = ray.put(table), ray.remote(row)
@@ -164,7 +164,7 @@ def main():
         names[options.work[0]](options.only, figures := {})
         print(json.dumps(figures))
         return
-    quiet = os.environ | {"RAY_USAGE_STATS_ENABLED": "0", "HF_HUB_DISABLE_TELEMETRY": "1"}
+    quiet = os.environ | {"HF_HUB_DISABLE_TELEMETRY": "1"}
     for name in options.work or names:
         found = {system: [] for system in WORK[names[name]]}
         for _ in range(options.rounds):
