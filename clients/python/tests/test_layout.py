@@ -69,6 +69,11 @@ def test_search_for_cycles_finds_each_form_of_import(tmp_path, back):
     assert set(cycle_in(imports_below(tmp_path / "own"))) == {"own.one", "own.folder.two"}
 
 
+def test_no_module_of_the_archive_imports_one_that_only_the_launcher_has():
+    absent = {f"grey.worker.{file.stem}" for file in bundle.ONLY_IN_LAUNCHER}
+    assert {name for name, imported in imports_below(PACKAGE).items() if imported & absent} <= absent
+
+
 def test_modules_of_the_worker_fit_into_one_namespace():
     meanings = set()
     for file in (PACKAGE / "worker").glob("*.py"):

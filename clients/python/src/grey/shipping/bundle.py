@@ -42,6 +42,11 @@ if TYPE_CHECKING:
 
 PACKAGE = Path(__file__).parents[1]
 ONLY_FOR_CALLERS = PACKAGE / "inputs"
+# The launcher has these modules, and the rest of the package does not import them.
+ONLY_IN_LAUNCHER = {
+    PACKAGE / f"worker/{name}.py"
+    for name in ("baseline", "child", "cleaning", "connection", "holdings", "main", "runner", "supervisor", "watching")
+}
 LAUNCHER = f"{DIRECTORY}/calls.py"
 MODULES = "calls.zip"
 # The directory with the `sitecustomize` of cached calls.
@@ -54,8 +59,9 @@ PROJECT = "CALLS_PROJECT"
 NEVER_SENT = {"__main__", "__mp_main__", "grey", "cloudpickle"}
 # Bytecode that is never compared with its source (PEP 552).
 UNCHECKED_HASH = 1
-# The compiled modules that a program keeps for its further executors.
+# The compiled modules and the archives that a program keeps for its further executors.
 MAX_COMPILED = 512
+MAX_ARCHIVES = 3
 # A package needs no other files than these to run from the archive.
 CODE_SUFFIXES = {".py", ".pyc", ".pyi", ".typed"}
 
@@ -380,24 +386,31 @@ def archive(
     sources: dict[str, Path], zipped: dict[str, bytes], *, is_stable: bool = False, is_movable: bool = False
 ) -> bytes:
     """An archive with these files, and with the packages that every call needs. A movable one lacks their paths."""
-    own = (file for file in PACKAGE.rglob("*.py") if file.parent != ONLY_FOR_CALLERS)
+    own = (file for file in PACKAGE.rglob("*.py") if file.parent != ONLY_FOR_CALLERS and file not in ONLY_IN_LAUNCHER)
     files = sources | {f"grey/{file.relative_to(PACKAGE).as_posix()}": file for file in own}
     files |= {f"cloudpickle/{file.name}": file for file in Path(cloudpickle.__file__).parent.glob("*.py")}
     contents = zipped | {name: source_of(file) for name, file in files.items()}
+    paths = {name: IN_ARCHIVE + name if is_movable and name in sources else str(file) for name, file in files.items()}
+    members = tuple((name, paths.get(name, name), source) for name, source in sorted(contents.items()))
+    return archive_of(members, is_stable=is_stable)
+
+
+@functools.lru_cache(maxsize=MAX_ARCHIVES)
+def archive_of(members: tuple[tuple[str, str, bytes], ...], *, is_stable: bool) -> bytes:
+    """An archive of files, each with its name, the path in its bytecode, and its content."""
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w") as writer:
         # Packages without `__init__.py` are found by their directory.
-        directories = {f"{parent.as_posix()}/" for name in contents for parent in Path(name).parents} - {"./"}
+        directories = {f"{parent.as_posix()}/" for name, _, _ in members for parent in Path(name).parents} - {"./"}
         for directory in sorted(directories):
             add(writer, directory, b"")
-        for name, source in sorted(contents.items()):
+        for name, path, source in members:
             # Few calls import this package. It needs no source, and `types` is large and only for type checkers.
             is_own, is_types = name.startswith("grey/"), name == "grey/types.py"
             if is_types:
                 add(writer, name, re.sub(rb"(?m)^ *#.*\n", b"", source))
             elif not is_own:
                 add(writer, name, source)
-            path = IN_ARCHIVE + name if is_movable and name in sources else str(files.get(name, name))
             if name.endswith(".py") and not is_types and (code := compiled_file(source, path, is_stable=is_stable)):
                 add(writer, f"{name}c", code)
     return buffer.getvalue()
