@@ -18,6 +18,10 @@ def square(number):
     return number * number
 
 
+def row(table, number):
+    return float(table[number].sum())
+
+
 def fail(reason):
     print("trying")
     raise ValueError(reason)

@@ -6,21 +6,22 @@ import functools
 import itertools
 import mmap
 import os
+import threading
+import time
 import tracemalloc
 from pathlib import Path
 
 import numpy as np
 import pandas as pd
 import pytest
+from helper_module import row
 
 import grey
+from grey import cancellation
+from grey.scheduling.pool import FIRST_PROCESSES
 from grey.shipping import pickling, values
 
 SIZE = 4_000_000
-
-
-def row(table, number):
-    return float(table[number].sum())
 
 
 def stored_bytes(client):
@@ -34,7 +35,8 @@ def test_equal_large_arguments_are_held_and_stored_once(client, way):
         # This uploads the modules.
         executor.submit(row, table[:1, :1], 0).result()
     before = stored_bytes(client)
-    with grey.Executor(client, options=grey.Options(cpu="100m")) as executor:
+    # So many processes start in 2 jobs, and each of them imports NumPy.
+    with grey.Executor(client, max_workers=FIRST_PROCESSES + 1, options=grey.Options(cpu="100m")) as executor:
         tracemalloc.start()
         if way in ("submit", "put"):
             given = executor.put(table) if way == "put" else table
@@ -65,6 +67,17 @@ def test_buffers_that_differ_in_one_byte_are_different_values():
     found = [values.value_of(buffer) for buffer in buffers * 2]
     assert [value.content for value in found] == buffers * 2
     assert len(set(found)) == 3
+
+
+def test_very_large_buffer_is_copied_once_and_stays_as_it_was():
+    content = os.urandom(1021) * (values.NEW_PAGES_BYTES // 1000)
+    buffer = bytearray(content)
+    tracemalloc.start()
+    value = values.value_of(buffer)
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    buffer[-1] ^= 1
+    assert (value.content == content, peak < 1.5 * len(content)) == (True, True)
 
 
 def test_changed_value_arrives_changed_and_a_handle_stays_as_it_was(executor):
@@ -104,6 +117,36 @@ def test_process_drops_the_values_that_the_program_no_longer_has(client):
 
     with grey.Executor(client, max_workers=1) as executor:
         assert max(executor.submit(kept, os.urandom(300_000)).result(60) for _ in range(12)) <= 5
+
+
+@pytest.mark.parametrize("size", [1 << 18, (1 << 19) - 1, 1 << 19, (1 << 19) + 1, SIZE])
+def test_value_arrives_whole_around_the_size_of_a_piece(executor, size):
+    content = os.urandom(size)
+    assert executor.submit(bytes, np.frombuffer(content, np.uint8)).result(60) == content
+
+
+def test_shutdown_cancels_an_upload_that_no_call_needs(client, monkeypatch, tmp_path):
+    def after_start_of_upload(table):
+        while not (tmp_path / "uploading").exists():
+            time.sleep(0.01)
+        return len(table)
+
+    def stalled(content):
+        if isinstance(content, bytes):
+            return upload(content)
+        (tmp_path / "uploading").touch()
+        while not is_done.wait(0.01):
+            cancellation.check()
+        return None
+
+    upload, is_done = client.upload, threading.Event()
+    monkeypatch.setattr(client, "upload", stalled)
+    try:
+        with grey.Executor(client, options=grey.Options(cpu="100m")) as executor:
+            executor.submit(abs, 1).result(60)
+            assert list(executor.map(after_start_of_upload, [bytes(SIZE)] * 40)) == [SIZE] * 40
+    finally:
+        is_done.set()
 
 
 def test_large_result_takes_memory_once_and_only_when_it_is_read(executor):

@@ -17,9 +17,14 @@ HEAD_BYTES = 5
 MAX_FRAME_BYTES = 1 << 20
 
 
+def frame_head(kind: bytes, size: int) -> bytes:
+    """The bytes before the content of a frame."""
+    return kind + size.to_bytes(HEAD_BYTES - 1, "big")
+
+
 def frame(kind: bytes, content: bytes = b"") -> bytes:
     """A frame."""
-    return kind + len(content).to_bytes(HEAD_BYTES - 1, "big") + content
+    return frame_head(kind, len(content)) + content
 
 
 def request_frame(command: Sequence[str]) -> bytes:
@@ -49,10 +54,14 @@ class Program:
         self._task = task
         self._output = bytearray()
 
-    def write(self, content: bytes) -> None:
-        """Send input."""
-        for begin in range(0, len(content), MAX_FRAME_BYTES):
-            self._exchange.send(frame(b"i", content[begin : begin + MAX_FRAME_BYTES]))
+    def write(self, content: bytes, rest: bytes | memoryview = b"") -> None:
+        """Send input. `rest` follows `content`, and is not copied if both fit into a frame."""
+        if 0 < (size := len(content) + len(rest)) <= MAX_FRAME_BYTES:
+            self._exchange.send(frame_head(b"i", size) + content, rest)
+            return
+        whole = memoryview(content + rest)
+        for begin in range(0, size, MAX_FRAME_BYTES):
+            self.write(b"", whole[begin : begin + MAX_FRAME_BYTES])
 
     def read(self, size: int) -> bytearray:
         """Return so many bytes of its output."""

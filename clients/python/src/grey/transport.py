@@ -45,6 +45,8 @@ HELD_AFTER = 5.0
 FIRST_WAIT = 0.1
 MAX_RETRY_WAIT = 5.0
 PIECE_BYTES = 256 * 1024
+# Up to this size, a copy costs less than further system calls.
+MAX_JOINED_BYTES = 32 * 1024
 # Longer paths do not fit into a socket's address, which ends with a zero.
 MAX_SOCKET_PATH_BYTES = 107
 MAX_IDLE = 8
@@ -194,10 +196,12 @@ class Exchange:
         self._socket.settimeout(SILENCE_TIMEOUT)
         self._response = response
 
-    def send(self, content: bytes) -> None:
-        """Send a part of the body."""
+    def send(self, head: bytes, rest: bytes | memoryview = b"") -> None:
+        """Send a part of the body. A large `rest` is not copied."""
+        parts = [b"%x\r\n%b" % (len(head) + len(rest), head), rest, b"\r\n"]
         try:
-            self._socket.sendall(b"%x\r\n%b\r\n" % (len(content), content))
+            for part in parts if len(rest) > MAX_JOINED_BYTES else [b"".join(parts)]:
+                self._socket.sendall(part)
         except OSError as error:
             raise self._broken(error) from error
 

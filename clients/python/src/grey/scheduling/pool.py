@@ -8,6 +8,7 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
+from grey import cancellation
 from grey.errors import ConfigurationError, GreyError
 
 from .calls import Call, Origin, number_of_task
@@ -18,7 +19,7 @@ from .tally import Tally
 from .tasks import TaskBuilder, lifetime
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from grey.types import TaskRequest
 
@@ -39,6 +40,8 @@ TURN_SECONDS = 60.0
 # A process that no call needs any more is cancelled if it has not started by then.
 START_SECONDS = 1.0
 POLL_SECONDS = 0.25
+# The upload of a value waits up to this time for a running process to get it. Side by side, both would arrive late.
+HEAD_START_SECONDS = 1.0
 
 
 class Pool:
@@ -66,6 +69,7 @@ class Pool:
         self._processes: dict[str, Process] = {}
         # The queues for which a job is being submitted, with the number of its tasks.
         self._starting: dict[Queue, int] = {}
+        self._uploads: set[cancellation.Cancellation] = set()
         # The options whose tasks take no connection.
         self._unserved: set[str] = set()
         self._thread: threading.Thread | None = None
@@ -200,6 +204,8 @@ class Pool:
                 ):
                     del self._queues[key]
             self._shrink(now, waiting)
+            for upload in self._uploads if self.state.is_over else ():
+                upload.cancel()
             if not self._queues:
                 self._thread = None
                 return False
@@ -263,17 +269,34 @@ class Pool:
                 # Idle processes with other options may have the room.
                 self._next_poll = min(self._next_poll, time.monotonic() + BACKLOG_SECONDS)
 
+    @contextlib.contextmanager
+    def _until_over(self) -> Iterator[None]:
+        """Break this thread's requests once no call can need them, so that `shutdown` does not wait for an upload."""
+        before = cancellation.current.set(upload := cancellation.Cancellation())
+        with self.state.changed:
+            self._uploads.add(upload)
+        try:
+            yield
+        finally:
+            cancellation.current.reset(before)
+            with self.state.changed:
+                self._uploads.remove(upload)
+
     def _submit(self, queue: Queue, count: int, wanted_at: float) -> int:
         with self.state.changed:
             function = queue.calls[0].function if queue.calls else queue.function
             initializer, submissions = queue.function.initializer, self.state.submissions
             values = queue.shared_values(initializer.values() if initializer else ())
+            self.state.changed.wait_for(
+                lambda: not any(one.arriving in values for one in self._of(queue)), HEAD_START_SECONDS
+            )
         timeout_ms, starts = self._room.timeout_ms(function.options), list[Start]()
         task_timeout_ms, age = lifetime(timeout_ms, self._room.max_timeout_ms(function.options))
 
         def requests() -> list[TaskRequest]:
             starts.append(Start(self.builder.workplace(function), values, timeout_ms, submissions, wanted_at, age))
-            request = self.builder.process(function, starts[-1].workplace, values, timeout_ms)
+            with self._until_over():
+                request = self.builder.process(function, starts[-1].workplace, values, timeout_ms)
             request["timeout_ms"] = task_timeout_ms
             return [{**request, "count": count} if count > 1 else request]
 

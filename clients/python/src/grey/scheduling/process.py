@@ -102,6 +102,8 @@ class Process:
         # The large values that it has, and those of them that are inputs of its task.
         self._values = {value.number: weakref.ref(value) for value in start.values}
         self._inputs = set(self._values)
+        self.arriving: Value | None = None
+        """The value that is on its way to the process."""
         # The present batch, the last one that the process has, and how many of the calls have ended.
         self.calls: list[Call] = []
         self._batch = self._sent_batch = self._ended = self._ended_in_all = 0
@@ -249,11 +251,11 @@ class Process:
         if program:
             program.close()
 
-    def _send(self, content: bytes) -> None:
+    def _send(self, content: bytes, rest: bytes | memoryview = b"") -> None:
         with self._sending:
             if not (program := self._program):
                 raise BrokenConnectionError(f"there is no connection to task {self.task}")
-            program.write(content)
+            program.write(content, rest)
 
     def _serve(self) -> None:
         """Run batches until the process ends, which breaks the connection."""
@@ -347,17 +349,26 @@ class Process:
         functions, calls = batch_of(self.calls, number_of)
         for number, value in needed.items():
             if number not in self._values:
-                offset = 0
-                for piece in value.pieces():
-                    self._send(message(formats.PIECE, NUMBERS.pack(number, offset) + piece))
-                    offset += len(piece)
-                self._values[number] = weakref.ref(value)
+                self._send_value(value)
         dropped = [number for number, value in self._values.items() if value() is None]
         for number in dropped:
             del self._values[number]
         batch = pickle.dumps((settings, dropped, functions, calls), PROTOCOL)
         kind = formats.CHUNK if self.calls[0].chunk else formats.BATCH
         self._send(message(kind, NUMBERS.pack(self._batch, len(calls)) + batch))
+
+    def _send_value(self, value: Value) -> None:
+        offset, self.arriving = 0, value
+        try:
+            for piece in value.views():
+                head = MESSAGE.pack(formats.PIECE, NUMBERS.size + len(piece)) + NUMBERS.pack(value.number, offset)
+                self._send(head, piece)
+                offset += len(piece)
+        finally:
+            with self._state.changed:
+                self.arriving = None
+                self._state.changed.notify_all()
+        self._values[value.number] = weakref.ref(value)
 
     def _receive(self) -> bytes:
         """Handle a message, and return its kind."""

@@ -6,6 +6,7 @@ import contextlib
 import io
 import itertools
 import os
+import sys
 import tempfile
 import threading
 import weakref
@@ -23,6 +24,9 @@ if TYPE_CHECKING:
 # The windows of a buffer by which an equal one is looked up.
 SAMPLES = 64
 SAMPLE_BYTES = 256
+# From this size on, `malloc` takes new pages from the kernel each time.
+NEW_PAGES_BYTES = 32 << 20
+MADV_POPULATE_WRITE = 23
 
 _numbers = itertools.count(1)
 
@@ -46,6 +50,10 @@ class Value:
         with self.open() as file:
             yield from iter(lambda: file.read(PIECE_BYTES), b"")
 
+    def views(self) -> Iterator[memoryview]:
+        """The same pieces, without copies if possible."""
+        return map(memoryview, self.pieces())
+
 
 class InMemory(Value):
     """The bytes that an argument had at its submission."""
@@ -57,6 +65,10 @@ class InMemory(Value):
     def open(self) -> IO[bytes]:
         """The content as a file, without a copy."""
         return io.BytesIO(self.content)
+
+    def views(self) -> Iterator[memoryview]:
+        """The content, piece by piece."""
+        return (memoryview(self.content)[begin : begin + PIECE_BYTES] for begin in range(0, self.size, PIECE_BYTES))
 
 
 def _remove(path: Path, process: int) -> None:
@@ -107,6 +119,24 @@ def _keys(view: memoryview) -> Iterator[tuple[int, ...]]:
     yield len(view), zlib.crc32(view), 0
 
 
+def copy_of(view: memoryview) -> bytes:
+    """The bytes of a buffer. A large copy gets its pages all at once: their faults would cost more than the copying."""
+    if len(view) < NEW_PAGES_BYTES or sys.platform != "linux":
+        return view.tobytes()
+    # `BytesIO` takes these untouched bytes and gives them back, both without a copy.
+    file = io.BytesIO(bytes(len(view)))
+    with file.getbuffer() as target:
+        # It is only a hint, which Linux knows from 5.14 on.
+        with contextlib.suppress(ImportError, OSError):
+            import ctypes  # noqa: PLC0415 - some builds of Python lack it
+
+            address = ctypes.addressof(ctypes.c_char.from_buffer(target))
+            page = ctypes.c_void_p(address - address % os.sysconf("SC_PAGESIZE"))
+            ctypes.CDLL(None).madvise(page, ctypes.c_size_t(len(view)), MADV_POPULATE_WRITE)
+        target[:] = view
+    return file.getvalue()
+
+
 def value_of(buffer: bytes | bytearray | memoryview) -> InMemory:
     """The value with the present bytes of a buffer. Comparing them with a known one is much faster than a digest."""
     with memoryview(buffer) as view:
@@ -118,7 +148,7 @@ def value_of(buffer: bytes | bytearray | memoryview) -> InMemory:
             # Unlike `==`, this takes any buffer, and compares whole words.
             if known.content is buffer or known.content.startswith(view):
                 return known
-        value = InMemory(buffer if isinstance(buffer, bytes) else view.tobytes())
+        value = InMemory(buffer if isinstance(buffer, bytes) else copy_of(view))
     with _lock:
         _known[key] = value
     return value

@@ -24,6 +24,12 @@ SOCKET = "calls.socket"
 LISTEN_SECONDS = 30.0
 LISTEN_INTERVAL = 0.002
 DESCRIPTOR_BYTES = 4
+# The size of a read between messages, and of a buffer that the next message reuses. New memory costs more than a copy.
+READ_BYTES = 16 << 10
+MAX_KEPT_BYTES = 2 * PIECE_BYTES
+USUAL_PIPE_BYTES = 64 << 10
+# `fcntl` lacks it if Python was built for an old C library.
+F_SETPIPE_SZ = 1031
 
 
 def scratch_directory() -> str:
@@ -83,21 +89,42 @@ class Connection:
         self.source = int.from_bytes(streams[:DESCRIPTOR_BYTES], sys.byteorder)
         self.sink = int.from_bytes(streams[DESCRIPTOR_BYTES:], sys.byteorder)
         os.set_blocking(self.sink, False)
-        self.incoming = bytearray()
+        self.incoming, self.filled = memoryview(bytearray(READ_BYTES)), 0
         self.outgoing = memoryview(b"")
+        self.is_wide = False
 
-    def receive(self) -> Iterator[tuple[bytes, bytearray]]:
-        """The kind and the content of each message that is complete now."""
-        if not (piece := os.read(self.source, PIECE_BYTES)):
+    def receive(self) -> Iterator[tuple[bytes, memoryview]]:
+        """The kind and the content of each message that is complete now. The next call overwrites them."""
+        # A read ends with a large message, so that only few bytes ever move within the buffer.
+        wanted = max(READ_BYTES, self.end_of(0))
+        if not wanted <= len(self.incoming) <= max(wanted, MAX_KEPT_BYTES):
+            begun, self.incoming = self.incoming[: self.filled], memoryview(bytearray(wanted))
+            self.incoming[: self.filled] = begun
+        if not (size := os.readv(self.source, [self.incoming[self.filled : wanted]])):
             raise BrokenPipeError
-        self.incoming += piece
-        while len(self.incoming) >= MESSAGE.size:
-            kind, size = MESSAGE.unpack_from(self.incoming)
-            if len(self.incoming) < (end := MESSAGE.size + size):
-                return
-            content = self.incoming[MESSAGE.size : end]
-            del self.incoming[:end]
-            yield kind, content
+        begin, self.filled = 0, self.filled + size
+        while (end := self.end_of(begin)) <= self.filled:
+            yield MESSAGE.unpack_from(self.incoming, begin)[0], self.incoming[begin + MESSAGE.size : end]
+            begin = end
+        if begin:
+            self.incoming[: self.filled - begin] = self.incoming[begin : self.filled]
+            self.filled -= begin
+
+    def widen(self, *, is_wanted: bool) -> None:
+        """Let the pipe hold a whole piece, but only while pieces arrive: Linux limits the sum of a user's pipes."""
+        if is_wanted != self.is_wide:
+            self.is_wide = is_wanted
+            try:
+                import fcntl  # noqa: PLC0415 - most processes get no large value
+
+                fcntl.fcntl(self.source, F_SETPIPE_SZ, PIECE_BYTES if is_wanted else USUAL_PIPE_BYTES)
+            except (ImportError, OSError):  # Any size works.
+                pass
+
+    def end_of(self, begin: int) -> int:
+        """The end of the message at a place of `incoming`, or of its head while that is incomplete."""
+        end = begin + MESSAGE.size
+        return end if end > self.filled else end + int(MESSAGE.unpack_from(self.incoming, begin)[1])
 
     def send(self) -> bool:
         """Send a part of `outgoing`. Returns whether nothing is left."""

@@ -136,6 +136,7 @@ class Supervisor:
             elif connection and connection.source in ready:
                 self.heard_at = time.monotonic()
                 for kind, content in connection.receive():
+                    connection.widen(is_wanted=kind == PIECE)
                     self.handle(kind, content)
         except ConnectionError:
             self.disconnect()
@@ -147,7 +148,7 @@ class Supervisor:
             self.connection.close()
         self.connection, self.sent, self.told, self.heard_at = None, None, b"", time.monotonic()
 
-    def handle(self, kind: bytes, content: bytearray) -> None:
+    def handle(self, kind: bytes, content: memoryview) -> None:
         """Handle a message of the client."""
         if kind == HELLO:
             self.sent, wants_output = _pickle.loads(content)
@@ -157,14 +158,14 @@ class Supervisor:
             # A value that is sent again has the same bytes, and the child may have mapped them.
             file = os.open(VALUE_FILE.format(number), os.O_WRONLY | os.O_CREAT, 0o600)
             os.lseek(file, offset, os.SEEK_SET)
-            write_all(file, [memoryview(content)[NUMBERS.size :]])
+            write_all(file, [content[NUMBERS.size :]])
             os.close(file)
         elif kind in (BATCH, CHUNK) and not self.is_ending:
             self.batch, self.allowed = NUMBERS.unpack_from(content)
             self.ended, self.is_busy, self.cancelled, self.cancel_at = 0, True, set(), NEVER
             self.call_at = time.monotonic()
             self.take_back_at = self.call_at + BATCH_SECONDS if kind == BATCH else NEVER
-            self.child.send(bytes(memoryview(content)[NUMBERS.size :]), self.allowed)
+            self.child.send(bytes(content[NUMBERS.size :]), self.allowed)
         elif kind == STOP:
             batch, positions = _pickle.loads(content)
             if batch == self.batch:
