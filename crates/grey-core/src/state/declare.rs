@@ -78,7 +78,10 @@ macro_rules! declare_state {
                     committer.value(Some(&changes.meta));
                     self.meta = changes.meta;
                 }
-                $(self.$table.commit($number, changes.$table, committer);)+
+                // An entry changes few of the tables.
+                $(if !changes.$table.is_empty() {
+                    self.$table.commit($number, changes.$table, committer);
+                })+
             }
 
             fn encode_tables(&self, out: &mut Vec<(Vec<u8>, Vec<u8>)>) {

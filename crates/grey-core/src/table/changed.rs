@@ -105,6 +105,10 @@ impl<K: Numbered, V> Changed<K, V> {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     /// The rows in the order of their first change.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (K, Option<&V>)> {
         self.rows.iter().map(|(key, value)| (*key, value.as_ref()))

@@ -118,14 +118,14 @@ impl<K, V> Chunk<K, V> {
         self.pages.get(page as usize)
     }
 
-    /// The first row at or after a position.
-    fn first_from(&self, page: u32, bit: u32) -> Option<&(K, V)> {
+    /// The first row at or after a position, and the rest of its page.
+    fn first_from(&self, page: u32, bit: u32) -> Option<&[(K, V)]> {
         let here = self.page(page)?;
         if here.present & u32::MAX << bit != 0 {
-            return here.rows.get(here.rank(bit));
+            return here.rows.get(here.rank(bit)..);
         }
         let later = self.used & (u64::MAX << page) & !(1 << page);
-        if later == 0 { None } else { self.page(later.trailing_zeros())?.rows.first() }
+        if later == 0 { None } else { Some(&*self.page(later.trailing_zeros())?.rows) }
     }
 
     /// The last row at or before a position.
@@ -234,10 +234,10 @@ impl<K: Numbered, V> Table<K, V> {
             Bound::Excluded(after) => after.number().checked_sub(1),
             Bound::Unbounded => Some(u64::MAX),
         };
-        Rows { table: self, left: low.zip(high) }
+        Rows { table: self, left: low.zip(high), ahead: &[] }
     }
 
-    fn first_from(&self, number: u64) -> Option<&(K, V)> {
+    fn first_from(&self, number: u64) -> Option<&[(K, V)]> {
         let (wanted, page, bit) = place_of(number);
         let (Ok(at) | Err(at)) = self.find(wanted);
         self.chunks.get(at..)?.iter().find_map(|chunk| {
@@ -326,6 +326,8 @@ pub struct Rows<'a, K, V> {
     table: &'a Table<K, V>,
     /// The lowest and the highest remaining number.
     left: Option<(u64, u64)>,
+    /// The rest of the page of the last row from the front, so that only a new page takes a search.
+    ahead: &'a [(K, V)],
 }
 
 impl<'a, K: Numbered, V> Iterator for Rows<'a, K, V> {
@@ -333,7 +335,9 @@ impl<'a, K: Numbered, V> Iterator for Rows<'a, K, V> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let (low, high) = self.left.take()?;
-        let (key, value) = self.table.first_from(low).filter(|(key, _)| key.number() <= high)?;
+        let rows = if self.ahead.is_empty() { self.table.first_from(low)? } else { self.ahead };
+        let ((key, value), ahead) = rows.split_first().filter(|((key, _), _)| key.number() <= high)?;
+        self.ahead = ahead;
         self.left = key.number().checked_add(1).map(|low| (low, high));
         Some((key, value))
     }

@@ -90,6 +90,9 @@ impl<K: RowKey + Numbered, V: Row> Stored for Table<K, V> {
 
     fn take_changed_rows(&mut self, table: u8, out: &mut ChangedRows) {
         let pages = self.take_changed();
+        if pages.is_empty() {
+            return;
+        }
         out.0.push(Box::new(move |out| {
             for page in pages {
                 page.show(|key, value| out.push((K::of_number(key).in_table(table), value.map(encode_row))));
@@ -119,6 +122,9 @@ impl<K: RowKey, V: Row, I: RowIndex<K, V>> Stored for KeyedTable<K, V, I> {
 
     fn take_changed_rows(&mut self, table: u8, out: &mut ChangedRows) {
         let rows = self.take_changed();
+        if rows.is_empty() {
+            return;
+        }
         out.0.push(Box::new(move |out| {
             out.extend(rows.iter().map(|(value, key)| (key.in_table(table), value.as_ref().map(encode_row))));
         }));
