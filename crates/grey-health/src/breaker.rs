@@ -205,10 +205,12 @@ impl CircuitBreaker {
                 while failed.len() > options.window {
                     failed.pop_front();
                 }
-                let failures = failed.iter().filter(|failed| **failed).count() as u64;
-                let half = failures * 1_000 >= options.failed_permille * failed.len() as u64;
                 // Only a failure opens it: a success after failures means that the peer is back.
-                if outcome == CallOutcome::Failed && failed.len() >= options.least_calls && half {
+                if outcome != CallOutcome::Failed || failed.len() < options.least_calls {
+                    return;
+                }
+                let failures = failed.iter().filter(|failed| **failed).count() as u64;
+                if failures * 1_000 >= options.failed_permille * failed.len() as u64 {
                     self.open(now_ms);
                 }
             }
