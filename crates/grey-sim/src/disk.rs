@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use grey_store::{Disk, DiskFile};
 
 use crate::random::Stream;
+use crate::sparse_file::SparseFile;
 
 /// The unit in which a disk keeps or loses written data.
 pub const SECTOR_BYTES: usize = 512;
@@ -15,57 +16,25 @@ pub const SECTOR_BYTES: usize = 512;
 /// A change in the system's cache that is not on the medium.
 #[derive(Debug, Clone)]
 enum Change {
-    /// A write. Its data is in the current content, unless a later change overlapped it and put a copy into `aside`.
-    Write {
-        offset: usize,
-        length: usize,
-        aside: Option<Vec<u8>>,
-    },
+    Write { offset: usize, data: Arc<[u8]> },
     Length(usize),
 }
 
 impl Change {
-    /// The data of a write.
-    fn data<'a>(&'a self, current: &'a [u8]) -> &'a [u8] {
+    fn apply(&self, content: &mut SparseFile) {
         match self {
-            Change::Write { aside: Some(data), .. } => data,
-            Change::Write { offset, length, aside: None } => {
-                current.get(*offset..offset + length).unwrap_or_default()
-            }
-            Change::Length(_) => &[],
+            Change::Write { offset, data } => content.write_shared(*offset, data),
+            Change::Length(length) => content.set_length(*length),
         }
-    }
-
-    fn apply(&self, content: &mut Vec<u8>, current: &[u8]) {
-        match self {
-            Change::Write { offset, .. } => write(content, *offset, self.data(current)),
-            Change::Length(length) => set_length(content, *length),
-        }
-    }
-}
-
-/// Appends zeros, or truncates. `Vec::resize` writes byte by byte in a build for tests.
-fn set_length(content: &mut Vec<u8>, length: usize) {
-    content.truncate(length);
-    content.extend_from_slice(&vec![0; length - content.len()]);
-}
-
-fn write(content: &mut Vec<u8>, offset: usize, data: &[u8]) {
-    let end = offset + data.len();
-    if content.len() < end {
-        set_length(content, end);
-    }
-    if let Some(place) = content.get_mut(offset..end) {
-        place.copy_from_slice(data);
     }
 }
 
 #[derive(Debug, Clone, Default)]
 struct Contents {
     /// The content that survives every power cut.
-    durable: Vec<u8>,
+    durable: SparseFile,
     /// The content with the system's cache.
-    current: Vec<u8>,
+    current: SparseFile,
     unsynced: Vec<Change>,
     /// End of the furthest write, in bytes.
     written: usize,
@@ -158,8 +127,7 @@ impl SimulatedDisk {
                     _ => chance.below(2) == 0,
                 };
                 match change {
-                    Change::Write { offset, .. } if torn => {
-                        let data = change.data(&contents.current);
+                    Change::Write { offset, data } if torn => {
                         let (mut done, mut kept) = (0, [false; 2]);
                         while done < data.len() {
                             let at = offset + done;
@@ -167,7 +135,7 @@ impl SimulatedDisk {
                             let keep = keeps();
                             kept[usize::from(keep)] = true;
                             if keep {
-                                write(&mut content, at, data.get(done..done + part).unwrap_or_default());
+                                content.write(at, data.get(done..done + part).unwrap_or_default());
                             }
                             done += part;
                         }
@@ -176,7 +144,7 @@ impl SimulatedDisk {
                     }
                     Change::Write { .. } | Change::Length(_) => {
                         if keeps() {
-                            change.apply(&mut content, &contents.current);
+                            change.apply(&mut content);
                         } else {
                             lost = true;
                         }
@@ -227,7 +195,7 @@ impl SimulatedDisk {
         let mut inner = self.inner();
         // Bytes other than 0 do not mark the used part: builds of the database differ in the unused bytes that they
         // leave.
-        let used = |contents: &Contents| contents.written.min(contents.current.len());
+        let used = |contents: &Contents| contents.written.min(contents.current.length());
         let files: Vec<(String, usize)> = inner
             .files
             .iter()
@@ -237,20 +205,20 @@ impl SimulatedDisk {
         let (name, used) = chance.pick(&files)?.clone();
         let sector = chance.index(used.div_ceil(SECTOR_BYTES)) * SECTOR_BYTES;
         let contents = inner.files.get_mut(&name)?;
-        let end = (sector + SECTOR_BYTES).min(contents.current.len());
+        let mut bytes = vec![0u8; SECTOR_BYTES.min(contents.current.length() - sector)];
+        contents.current.read(sector, &mut bytes)?;
         match chance.below(3) {
             0 => {
-                let at = sector + chance.index(end - sector);
-                let bit = 1u8 << chance.below(8);
-                contents.current.get_mut(at).into_iter().for_each(|byte| *byte ^= bit);
+                let at = chance.index(bytes.len());
+                *bytes.get_mut(at)? ^= 1u8 << chance.below(8);
             }
-            1 => contents.current.get_mut(sector..end)?.fill(0),
+            1 => bytes.fill(0),
             _ => {
                 let draw = chance.next().to_le_bytes();
-                let place = contents.current.get_mut(sector..end)?;
-                place.iter_mut().zip(draw.iter().cycle()).for_each(|(byte, noise)| *byte = *noise);
+                bytes.iter_mut().zip(draw.iter().cycle()).for_each(|(byte, noise)| *byte = *noise);
             }
         }
+        contents.current.write(sector, &bytes);
         contents.durable = contents.current.clone();
         contents.unsynced.clear();
         Some((name, sector))
@@ -260,14 +228,6 @@ impl SimulatedDisk {
 impl Inner {
     fn alive(&self) -> io::Result<()> {
         if self.dead { Err(io::Error::other("the power is gone")) } else { Ok(()) }
-    }
-
-    fn may_grow(&mut self, from: usize, to: usize) -> io::Result<()> {
-        self.alive()?;
-        if self.full && to > from {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        Ok(())
     }
 
     fn sync(&mut self) -> io::Result<()> {
@@ -298,48 +258,33 @@ impl Contents {
         let victim = misdirect.map(|draw| draw as usize % writes.max(1));
         let mut seen = 0;
         for change in &self.unsynced {
-            if let Change::Write { offset, length, .. } = change {
-                if victim == Some(seen) && *length >= SECTOR_BYTES && !self.durable.is_empty() {
+            if let Change::Write { offset, data } = change {
+                if victim == Some(seen) && data.len() >= SECTOR_BYTES && self.durable.length() > 0 {
                     let draw = misdirect.unwrap_or(0) >> 32;
-                    let sectors = (self.durable.len() / SECTOR_BYTES).max(1) as u64;
+                    let sectors = (self.durable.length() / SECTOR_BYTES).max(1) as u64;
                     let elsewhere = (draw % sectors) as usize * SECTOR_BYTES;
                     misdirected |= elsewhere != *offset;
-                    write(&mut self.durable, elsewhere, change.data(&self.current));
+                    self.durable.write(elsewhere, data);
                     seen += 1;
                     continue;
                 }
                 seen += 1;
             }
-            change.apply(&mut self.durable, &self.current);
+            change.apply(&mut self.durable);
         }
         self.unsynced.clear();
         misdirected
     }
 
-    /// Copies the data of unsynced writes that overlap `from..to`, before that range changes.
-    fn put_aside(&mut self, from: usize, to: usize) {
-        for change in &mut self.unsynced {
-            if let Change::Write { offset, length, aside } = change
-                && aside.is_none()
-                && *offset < to
-                && from < *offset + *length
-            {
-                *aside = self.current.get(*offset..*offset + *length).map(<[u8]>::to_vec);
-            }
-        }
-    }
-
     fn write(&mut self, offset: usize, data: &[u8]) {
-        let end = offset + data.len();
-        self.put_aside(offset, end);
-        write(&mut self.current, offset, data);
-        self.written = self.written.max(end);
-        self.unsynced.push(Change::Write { offset, length: data.len(), aside: None });
+        let data: Arc<[u8]> = data.into();
+        self.current.write_shared(offset, &data);
+        self.written = self.written.max(offset + data.len());
+        self.unsynced.push(Change::Write { offset, data });
     }
 
     fn set_len(&mut self, length: usize) {
-        self.put_aside(length, usize::MAX);
-        set_length(&mut self.current, length);
+        self.current.set_length(length);
         self.written = self.written.min(length);
         self.unsynced.push(Change::Length(length));
     }
@@ -383,18 +328,22 @@ impl SimulatedMedium {
     /// An open file follows its content to another name, as in a file system.
     fn with<T>(&self, inner: &mut Inner, act: impl FnOnce(&mut Contents) -> io::Result<T>) -> io::Result<T> {
         let mut name = self.name.lock().unwrap_or_else(PoisonError::into_inner);
-        if !inner.files.contains_key(name.as_str()) {
-            *name = name.trim_end_matches(".new").to_owned();
+        if let Some(contents) = inner.files.get_mut(name.as_str()) {
+            return act(contents);
         }
+        *name = name.trim_end_matches(".new").to_owned();
         act(inner.files.get_mut(name.as_str()).ok_or(io::ErrorKind::NotFound)?)
     }
 
     /// Changes the content, which then ends at `to` or later.
     fn change(&self, to: usize, change: impl FnOnce(&mut Contents)) -> io::Result<()> {
         let mut inner = self.disk.inner();
-        let present = self.with(&mut inner, |contents| Ok(contents.current.len()))?;
-        inner.may_grow(present, to)?;
+        let (alive, full) = (inner.alive(), inner.full);
         self.with(&mut inner, |contents| {
+            alive?;
+            if full && to > contents.current.length() {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
             change(contents);
             Ok(())
         })
@@ -409,7 +358,7 @@ impl DiskFile for SimulatedMedium {
     fn length(&self) -> io::Result<u64> {
         let mut inner = self.disk.inner();
         inner.alive()?;
-        self.with(&mut inner, |contents| Ok(contents.current.len() as u64))
+        self.with(&mut inner, |contents| Ok(contents.current.length() as u64))
     }
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
@@ -417,9 +366,7 @@ impl DiskFile for SimulatedMedium {
         let mut inner = self.disk.inner();
         inner.alive()?;
         self.with(&mut inner, |contents| {
-            let found = contents.current.get(offset..offset.saturating_add(out.len()));
-            out.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
-            Ok(())
+            contents.current.read(offset, out).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
         })
     }
 

@@ -29,6 +29,7 @@ mod schedule_operator;
 mod server;
 mod shim;
 mod shrink;
+mod sparse_file;
 mod steady;
 mod stored_content;
 mod storm;
