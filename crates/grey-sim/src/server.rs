@@ -432,10 +432,10 @@ impl Server {
                 if let FromWorker::Report(report) = &message {
                     self.check_bytes = stated_bytes(report);
                 }
-                let key = self.keys.get(&from).copied();
+                let key = self.keys.get(&from).map(|key| (*key, key.id()));
                 // The server accepts connections by the standing of the node in its own state.
-                if let Some(key) = key.filter(|key| !self.has_blocked(&key.id())) {
-                    self.connect(Peer::Worker(key.id()))?;
+                if let Some((key, node)) = key.filter(|(_, node)| !self.has_blocked(node)) {
+                    self.connect(Peer::Worker(node))?;
                     self.server.from_worker(&key, message);
                 }
             }

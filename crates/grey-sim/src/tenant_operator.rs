@@ -89,10 +89,7 @@ impl World {
     /// Proposes the next steps to the leader.
     pub fn carry_out_orders(&mut self, index: NodeIndex) -> Result<(), Ended> {
         let (now_us, calm) = (self.now_us, self.calm);
-        if !self.gives_orders() {
-            return Ok(());
-        }
-        if now_us < self.orders.looked_us + CYCLE_US || self.leader() != Some(index) {
+        if now_us < self.orders.looked_us + CYCLE_US || !self.gives_orders() || self.leader() != Some(index) {
             return Ok(());
         }
         self.orders.looked_us = now_us;

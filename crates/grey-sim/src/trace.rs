@@ -10,7 +10,7 @@ const LAST_EVENTS: usize = 40;
 pub struct Trace {
     hash: u64,
     events: u64,
-    last: VecDeque<String>,
+    last: VecDeque<(u64, String)>,
     file: Option<Box<dyn Write>>,
     written: std::io::Result<()>,
 }
@@ -34,16 +34,16 @@ impl Trace {
 
     /// Adds a line of text. It does not change the hash: the caller folds the event itself.
     pub fn say(&mut self, at_us: u64, text: impl FnOnce() -> String) {
-        let line = format!("{:>10.3} ms  {}", Milliseconds(at_us), text());
+        let text = text();
         if let Some(file) = &mut self.file
             && self.written.is_ok()
         {
-            self.written = writeln!(file, "{line}");
+            self.written = writeln!(file, "{}", line(at_us, &text));
         }
         if self.last.len() >= LAST_EVENTS {
             self.last.pop_front();
         }
-        self.last.push_back(line);
+        self.last.push_back((at_us, text));
     }
 
     /// Whether the trace has a file, which needs the text of every event.
@@ -66,8 +66,12 @@ impl Trace {
         if let Some(file) = &mut self.file {
             file.flush()?;
         }
-        Ok(self.last.into())
+        Ok(self.last.iter().map(|(at_us, text)| line(*at_us, text)).collect())
     }
+}
+
+fn line(at_us: u64, text: &str) -> String {
+    format!("{:>10.3} ms  {text}", Milliseconds(at_us))
 }
 
 /// Microseconds, shown as milliseconds with 3 decimals.

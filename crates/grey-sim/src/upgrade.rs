@@ -124,12 +124,12 @@ impl World {
     /// Proposes the next steps to the leader.
     pub fn carry_out_upgrade(&mut self, index: NodeIndex) -> Result<(), Ended> {
         let (now_us, calm) = (self.now_us, self.calm);
-        let (upgrades, levels) = (self.plan.has(Fault::Upgrade), self.has_levels());
         let due = now_us >= self.upgrade.looked_us + CYCLE_US;
-        if !levels || !due || self.leader() != Some(index) {
+        if !due || !self.has_levels() || self.leader() != Some(index) {
             return Ok(());
         }
         self.upgrade.looked_us = now_us;
+        let upgrades = self.plan.has(Fault::Upgrade);
         let given_up = self.given_up();
         let has_mixed = self.plan.has(Fault::MixedTenants);
         let mut of_tenants = if has_mixed { self.storage_commands(index) } else { Vec::new() };

@@ -480,7 +480,7 @@ impl World {
             _ => None,
         };
         let Some(node) = self.nodes.get_mut(index) else { return };
-        let tick_at_us = node.clock.real_us(node.clock.local_us(now_us) + TICK_US);
+        let clock = node.clock;
         let late = now_us < node.late_until_us;
         let Process::Server(server) = &mut node.process else { return };
         if let Some((from, version)) = greeting {
@@ -495,7 +495,7 @@ impl World {
                 Input::Checked(report) => server.report_checked(*report),
                 Input::GoOn => server.go_on(),
                 Input::Timer => {
-                    let mut at_us = tick_at_us;
+                    let mut at_us = clock.real_us(clock.local_us(now_us) + TICK_US);
                     if late {
                         self.counters.count(Fault::LateTick);
                         at_us += self.chance.clock.below(600_000);
@@ -521,7 +521,10 @@ impl World {
         let (cluster, founded_term) = (self.cluster, self.founded_term);
         let Some(server) = self.nodes.get(index).and_then(Node::server) else { return Ok(()) };
         let replica = server.replica();
-        if replica.state().meta().cluster.is_none() && replica.leads() && replica.term() > founded_term {
+        if !replica.leads() {
+            return Ok(());
+        }
+        if replica.state().meta().cluster.is_none() && replica.term() > founded_term {
             self.founded_term = replica.term();
             // Enrol the first server before there is any work: later it is refused.
             let enrolment = self.operator.is_some().then(|| self.enrolment());
