@@ -2,6 +2,8 @@
 //!
 //! [`Walk`] answers the first, and [`Stamp`] the second. The Python package has the same rules, and
 //! `clients/python/tests/test_git_oracle.py` compares both with Git.
+//!
+//! [`layer`] and [`oci`] have the manifests that both the command line and workers read.
 
 mod error;
 mod exclusions;
@@ -9,6 +11,7 @@ mod git;
 mod ignore;
 pub mod layer;
 mod links;
+pub mod oci;
 mod paths;
 mod remark;
 mod selection;

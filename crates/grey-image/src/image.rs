@@ -1,5 +1,6 @@
 //! Container images: OCI archives, and those of `docker save`.
 
+use grey_files::oci::{Fit, MAX_MANIFESTS, Manifest, Platform};
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
@@ -7,13 +8,8 @@ use crate::archive::MAX_DEPTH;
 use crate::error::TreeError;
 use crate::members::Members;
 
-/// The most manifests and lists of manifests that are read.
-const MAX_MANIFESTS: usize = 256;
 /// The most variables and words of a command in an image, together.
 const MAX_SETTINGS: usize = 1_024;
-/// The media types of an image's configuration. Other artifacts have their own.
-const CONFIG_TYPES: [&str; 2] =
-    ["application/vnd.oci.image.config.v1+json", "application/vnd.docker.container.image.v1+json"];
 
 /// The settings of an image for its processes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -46,40 +42,6 @@ struct Saved {
 }
 
 #[derive(Deserialize)]
-struct Descriptor {
-    digest: String,
-    #[serde(rename = "mediaType")]
-    media_type: Option<String>,
-    platform: Option<Platform>,
-}
-
-#[derive(Deserialize)]
-struct Platform {
-    architecture: String,
-    os: String,
-    variant: Option<String>,
-}
-
-impl Platform {
-    /// A key that is lowest for the platform that suits this worker best: its processor, then the variant that needs
-    /// the least of it. `None` for other systems, and for documents such as signatures, whose system is `unknown`.
-    fn distance(&self) -> Option<(bool, String)> {
-        let variant = self.variant.clone().unwrap_or_default();
-        (self.os == "linux").then(|| (self.architecture != architecture(), variant))
-    }
-}
-
-/// A manifest of one image, or a list of manifests.
-#[derive(Deserialize)]
-struct Manifest {
-    manifests: Option<Vec<Descriptor>>,
-    config: Option<Descriptor>,
-    layers: Option<Vec<Descriptor>>,
-    /// The image that a signature or a list of software describes.
-    subject: Option<Descriptor>,
-}
-
-#[derive(Deserialize)]
 struct Config {
     architecture: Option<String>,
     config: Option<Settings>,
@@ -100,13 +62,8 @@ struct Settings {
     working_dir: Option<String>,
 }
 
-/// This processor, as images name it.
-fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
+fn worker() -> Platform {
+    Platform::linux(std::env::consts::ARCH, None)
 }
 
 /// The name of the file with a digest.
@@ -143,7 +100,9 @@ pub(crate) fn find(members: &Members<'_>) -> Result<Option<Image>, TreeError> {
     for (name, layers) in candidates {
         let config: Config = members.document(&name)?.ok_or_else(|| missing(&name))?;
         match config.architecture {
-            Some(other) if other != architecture() => others.push(other),
+            Some(other) if Platform::linux(&other, None).architecture() != worker().architecture() => {
+                others.push(other)
+            }
             _ => {
                 let listed = config.rootfs.and_then(|rootfs| rootfs.diff_ids).unwrap_or_default();
                 let digests = listed.iter().map(|text| text.strip_prefix("sha256:")?.parse().ok()).collect();
@@ -165,12 +124,10 @@ pub(crate) fn find(members: &Members<'_>) -> Result<Option<Image>, TreeError> {
             let other: String = other.chars().take(32).collect();
             Err(TreeError::Refused(format!(
                 "the image is for {other}, and the processor of this worker is {}",
-                architecture()
+                worker().architecture()
             )))
         }
-        (None, ..) => {
-            Err(TreeError::Refused(format!("the archive has no image for linux/{}", architecture())))
-        }
+        (None, ..) => Err(TreeError::Refused(format!("the archive has no image for {}", worker()))),
     }
 }
 
@@ -181,12 +138,10 @@ fn listed(
     left: &mut usize,
     found: &mut Vec<(String, Vec<String>)>,
 ) -> Result<(), TreeError> {
-    // Lists can contain one another, so their depth is limited with their number.
     let too_many = || TreeError::Refused(format!("the archive lists more than {MAX_MANIFESTS} images"));
     *left = left.checked_sub(1).ok_or_else(too_many)?;
     let manifest: Manifest = members.document(name)?.ok_or_else(|| missing(name))?;
-    let config_type = manifest.config.as_ref().and_then(|config| config.media_type.as_deref());
-    if manifest.subject.is_some() || config_type.is_some_and(|found| !CONFIG_TYPES.contains(&found)) {
+    if manifest.is_artifact() {
         return Ok(());
     }
     if let (Some(config), Some(layers)) = (manifest.config, manifest.layers) {
@@ -200,10 +155,13 @@ fn listed(
     let mut present = Vec::new();
     for descriptor in manifest.manifests.unwrap_or_default() {
         let name = blob(&descriptor.digest)?;
-        match descriptor.platform.as_ref().map(Platform::distance) {
-            None => listed(members, &name, left, found)?,
-            Some(Some(distance)) if members.get(&name).is_some() => present.push((distance, name)),
-            Some(_) => {}
+        match descriptor.fit(&worker()) {
+            Some(Fit::Unstated) => listed(members, &name, left, found)?,
+            Some(fit) if members.get(&name).is_some() => {
+                // Two spellings of a variant, such as none and `v8`, must not count as two images.
+                present.push(((fit, descriptor.platform.and_then(|platform| platform.variant)), name));
+            }
+            _ => {}
         }
     }
     let nearest = present.iter().map(|(distance, _)| distance).min();
