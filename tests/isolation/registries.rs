@@ -96,7 +96,9 @@ fn image_that_is_named_by_its_digest_verifies_without_its_registry() {
         return;
     }
     let host = format!("127.0.0.1:{}", registry.port);
-    registry.push("app", "1", &json!({ "Env": ["WORD=private"] }), &[&layer(programs())]);
+    // The bundle needs every index on the way to the image.
+    let inner = registry.push("app", "inner", &json!({ "Env": ["WORD=private"] }), &[&layer(programs())]);
+    registry.push_index("app", "1", &[inner]);
     configure(&cluster.path("docker"), &json!({ "auths": { &host: { "auth": STANDARD.encode(LOGIN) } } }));
     let names = |image: &str| {
         cluster.writes_job(&format!("[[task]]\ncommand = ['/bin/ls']\nimage = '{host}/app{image}'"))

@@ -89,7 +89,8 @@ impl TestRegistry {
     }
 
     /// Pushes an image of these tar archives for this machine, in a list behind one for another platform.
-    pub fn push(&self, repository: &str, tag: &str, settings: &Value, layers: &[&[u8]]) {
+    /// Returns the descriptor of the list.
+    pub fn push(&self, repository: &str, tag: &str, settings: &Value, layers: &[&[u8]]) -> Value {
         let own = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
         let manifests = [("s390x", &layers[..1]), (own, layers)].map(|(architecture, layers)| {
             let config =
@@ -111,9 +112,14 @@ impl TestRegistry {
             listed["platform"] = json!({ "os": "linux", "architecture": architecture });
             listed
         });
+        self.push_index(repository, tag, &manifests)
+    }
+
+    /// Pushes a list of these descriptors, and returns its own.
+    pub fn push_index(&self, repository: &str, tag: &str, manifests: &[Value]) -> Value {
         let media_type = "application/vnd.oci.image.index.v1+json";
         let index = json!({ "schemaVersion": 2, "mediaType": media_type, "manifests": manifests });
-        self.put(|_| format!("/v2/{repository}/manifests/{tag}"), media_type, index.to_string().as_bytes());
+        self.put(|_| format!("/v2/{repository}/manifests/{tag}"), media_type, index.to_string().as_bytes())
     }
 }
 

@@ -432,6 +432,14 @@ fn dim(text: &str, colour: bool) -> String {
     if colour { format!("\u{1b}[2m{text}\u{1b}[0m") } else { text.to_owned() }
 }
 
+/// A line on stderr from blocking work that has no [`Output`]. It replaces the progress line.
+pub fn interject(text: &str) {
+    if io::stderr().is_terminal() {
+        show_progress(&[], false);
+    }
+    drop(writeln!(io::stderr().lock(), "grey: {}", harmless(text)));
+}
+
 /// The cursor stays in the first line, so that clearing never moves up into other output, even after a resize.
 fn show_progress(lines: &[String], colour: bool) {
     // In the background, it would draw over the prompt.

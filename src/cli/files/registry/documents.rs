@@ -3,21 +3,22 @@
 //! The archive lacks the index, so the cluster never gets it. The machine that has pulled the image keeps it for exports.
 
 use std::fs::DirEntry;
-use std::io::{Read, Write};
-use std::path::{Path, PathBuf};
+use std::io::Read;
+use std::path::PathBuf;
 
-use grey_api::BlobRequest;
 use grey_proof::Digest;
 use grey_taskfile::inputs::{ResolvedImage, read_bounded};
 
+use super::cache;
+pub use super::choice::digest_in;
+use super::choice::{Chosen, MAX_INDEXES, Wanted};
 use super::repository::MAX_DOCUMENT_BYTES;
-use super::{Descriptor, Manifest, platform};
 use crate::cli::system::cache_directory;
 
 /// The size of the largest archive: 2 documents, and the headers.
 pub const MAX_ARCHIVE_BYTES: usize = 2 * MAX_DOCUMENT_BYTES as usize + (16 << 10);
-/// The size of the largest record: 3 documents, in which JSON may double each byte.
-const MAX_RECORD_BYTES: u64 = 7 * MAX_DOCUMENT_BYTES;
+/// The size of the largest record: the indexes and 2 more documents, in which JSON may double each byte.
+const MAX_RECORD_BYTES: u64 = (2 * (MAX_INDEXES as u64 + 2) + 1) * MAX_DOCUMENT_BYTES;
 /// The number of pulled images whose documents are kept.
 const MAX_RECORDS: usize = 1_000;
 
@@ -26,16 +27,8 @@ pub fn name_of(digest: Digest) -> String {
     format!("sha256:{digest}")
 }
 
-pub fn digest_in(name: &str) -> Option<Digest> {
-    name.strip_prefix("sha256:")?.parse().ok()
-}
-
 fn directory() -> Option<PathBuf> {
     Some(cache_directory()?.join("images"))
-}
-
-fn records(directory: &Path) -> impl Iterator<Item = DirEntry> + use<> {
-    std::fs::read_dir(directory).into_iter().flatten().flatten()
 }
 
 /// Only JSON is sure to fit into a line of a bundle.
@@ -48,17 +41,11 @@ fn texts<'a>(documents: impl IntoIterator<Item = &'a [u8]>) -> Option<Vec<String
 }
 
 /// Keeps the documents of an image. After a failure, an export warns that it lacks them.
-pub(super) fn remember(image: &ResolvedImage, index: Option<&[u8]>) -> Option<()> {
-    let (directory, archive) = (directory()?, Digest::of(&image.archive().ok()?));
-    let texts = texts([&image.manifest[..], &image.config[..]].into_iter().chain(index))?;
-    std::fs::create_dir_all(&directory).ok()?;
-    let mut file = tempfile::NamedTempFile::new_in(&directory).ok()?;
-    file.write_all(&serde_json::to_vec(&texts).ok()?).ok()?;
-    file.persist(directory.join(format!("{archive}-{}", image.digest))).ok()?;
-    let mut all: Vec<DirEntry> = records(&directory).collect();
-    let surplus = all.len().checked_sub(MAX_RECORDS)?;
-    all.sort_by_cached_key(|record| record.metadata().and_then(|facts| facts.modified()).ok());
-    all.iter().take(surplus).try_for_each(|record| std::fs::remove_file(record.path()).ok())
+pub(super) fn remember(Chosen { image, indexes }: &Chosen) -> Option<()> {
+    let name = format!("{}-{}", Digest::of(&image.archive().ok()?), image.digest);
+    let indexes = indexes.iter().map(|index| &index[..]);
+    let texts = texts([&image.manifest[..], &image.config[..]].into_iter().chain(indexes))?;
+    cache::write(&directory()?, &name, &serde_json::to_vec(&texts).ok()?, MAX_RECORDS)
 }
 
 /// The documents of all pulls that have led to an archive.
@@ -67,7 +54,7 @@ pub fn recall(archive: Digest) -> Vec<String> {
     let read = |record: DirEntry| {
         serde_json::from_slice::<Vec<String>>(&read_bounded(&record.path(), MAX_RECORD_BYTES).ok()?).ok()
     };
-    records(&directory)
+    cache::files(&directory)
         .filter(|record| record.file_name().to_string_lossy().starts_with(&start))
         .filter_map(read)
         .flatten()
@@ -89,22 +76,6 @@ pub fn of_archive(bytes: &[u8]) -> Option<Vec<String>> {
 
 /// The image that a digest names, if `document` has its parts. Any platform of an index counts, and the own one first.
 pub fn resolve<'a>(digest: Digest, document: impl Fn(Digest) -> Option<&'a [u8]>) -> Option<ResolvedImage> {
-    let (mut manifest, read) =
-        (document(digest)?, |bytes: &[u8]| serde_json::from_slice::<Manifest>(bytes).ok());
-    if let Some(mut listed) = read(manifest)?.manifests {
-        let own = Some(platform());
-        listed.sort_by_key(|one| one.platform != own);
-        manifest = listed.iter().find_map(|one| document(one.sha256()?))?;
-    }
-    let Manifest { config, layers, .. } = read(manifest)?;
-    let layer = |layer: &Descriptor| {
-        Some(BlobRequest { digest: layer.sha256()?.to_string(), size_bytes: layer.size })
-    };
-    let layers = layers?.iter().map(layer).collect::<Option<_>>()?;
-    Some(ResolvedImage {
-        digest,
-        manifest: manifest.to_vec(),
-        config: document(config?.sha256()?)?.to_vec(),
-        layers,
-    })
+    let read = |_, digest| Ok(document(digest).map(<[u8]>::to_vec));
+    Some(Wanted::by_workers().or_any().choose(digest, read).ok()?.image)
 }

@@ -1,19 +1,19 @@
 //! Requests to one repository of a registry, as the OCI Distribution Specification has them.
 
-use grey_taskfile::inputs::{DEFAULT_REGISTRY, ImageName};
-use reqwest::header::{ACCEPT, WWW_AUTHENTICATE};
-use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
+use grey_files::oci::MANIFEST_TYPES;
+use grey_taskfile::inputs::DEFAULT_REGISTRY;
+use reqwest::header::{ACCEPT, CACHE_CONTROL, RANGE, WWW_AUTHENTICATE};
+use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url};
 use serde::Deserialize;
 
 use super::credentials::{self, Credentials};
+use super::retry::{Failure, Kind, header, transient};
 use crate::cli::error::CliError;
 use crate::cli::output::harmless;
 use crate::cli::outside;
 
 /// The most bytes of a manifest, a configuration or a token.
 pub(super) const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
-const MEDIA_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
-    application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 
 #[derive(Deserialize)]
 struct Token {
@@ -27,12 +27,15 @@ enum Authorization {
 }
 
 pub(super) struct Repository {
-    name: ImageName,
-    client: Client,
-    /// The addresses of the registry that are left to try.
-    origins: Vec<String>,
     /// The host whose credentials are sent.
-    host: String,
+    pub(super) host: String,
+    name: String,
+    client: Client,
+    /// The URLs at which the registry may be. Once it has answered at one, only that is left.
+    origins: Vec<String>,
+    has_answered: bool,
+    /// The registry's latest demand for a login.
+    challenge: Option<String>,
     authorization: Option<Authorization>,
 }
 
@@ -57,17 +60,38 @@ pub(super) fn cause(error: &reqwest::Error) -> String {
         .map_or_else(|| "the request failed".to_owned(), |cause| harmless(&cause.to_string()))
 }
 
+pub(super) fn variable(name: &str) -> String {
+    std::env::var(name).map(|value| value.trim().to_owned()).unwrap_or_default()
+}
+
+fn broken(server: &str, error: &reqwest::Error) -> Failure {
+    let kind =
+        if error.is_builder() || error.is_redirect() { Kind::Permanent } else { Kind::Transient(None) };
+    kind.of(
+        CliError::failed(format!("a request to {server} fails ({})", cause(error))).hint("check the network")
+    )
+}
+
+fn is_refusal(answer: &Response) -> bool {
+    matches!(answer.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+}
+
+pub(super) async fn whole(mut answer: Response) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    while let Some(piece) = answer.chunk().await.map_err(|error| broken("the registry", &error))? {
+        bytes.extend(piece);
+        if bytes.len() as u64 > MAX_DOCUMENT_BYTES {
+            return Err(
+                CliError::failed(format!("a document has more than {MAX_DOCUMENT_BYTES} bytes")).into()
+            );
+        }
+    }
+    Ok(bytes)
+}
+
 impl Repository {
     /// Sends nothing.
-    pub(super) fn open(name: &ImageName) -> Result<Repository, CliError> {
-        let variable =
-            |name: &str| std::env::var(name).map(|value| value.trim().to_owned()).unwrap_or_default();
-        let mirror = Some(variable("GREY_REGISTRY_MIRROR"))
-            .filter(|mirror| !mirror.is_empty() && name.registry == DEFAULT_REGISTRY);
-        let mirror = mirror
-            .as_deref()
-            .map(|mirror| mirror.split_once("://").map_or(mirror, |(_, rest)| rest).trim_end_matches('/'));
-        let host = mirror.unwrap_or(&name.registry).to_owned();
+    pub(super) fn open(host: String, name: &str) -> Result<Repository, CliError> {
         let address = if host == DEFAULT_REGISTRY { "registry-1.docker.io" } else { &host };
         let mut origins = vec![format!("https://{address}")];
         if is_loopback(&host)
@@ -75,43 +99,69 @@ impl Repository {
         {
             origins.push(format!("http://{address}"));
         }
-        let client = outside::registry(is_loopback(&host))
-            .map_err(|error| CliError::failed(format!("cannot pull {name}: {}", cause(&error))))?;
-        Ok(Repository { name: name.clone(), client, origins, host, authorization: None })
-    }
-
-    pub(super) fn failed(&self, reason: impl std::fmt::Display) -> CliError {
-        CliError::failed(format!("cannot pull {}: {reason}", self.name))
+        let client =
+            outside::registry(is_loopback(&host)).map_err(|error| CliError::failed(cause(&error)))?;
+        let name = name.to_owned();
+        Ok(Repository {
+            host,
+            name,
+            client,
+            origins,
+            has_answered: false,
+            challenge: None,
+            authorization: None,
+        })
     }
 
     fn refused(&self) -> CliError {
-        self.failed("the registry refuses access, or has no such image, and no file has this name")
+        CliError::failed("the registry refuses access, or has no such image, and no file has this name")
             .hint(format!("check the name, or log in with `docker login {}`", self.host))
     }
 
-    async fn send(&mut self, path: &str) -> Result<Response, CliError> {
-        loop {
-            let origin = self.origins.first().map_or("", String::as_str);
-            let request = self
-                .client
-                .get(format!("{origin}/v2/{}/{path}", self.name.repository))
-                .header(ACCEPT, MEDIA_TYPES);
-            // The client drops this header at a redirect to another host.
-            let request = match &self.authorization {
-                None => request,
-                Some(Authorization::Basic(user, password)) => request.basic_auth(user, Some(password)),
-                Some(Authorization::Bearer(token)) => request.bearer_auth(token),
-            };
-            match request.send().await {
-                Ok(answer) => return Ok(answer),
-                Err(_) if self.origins.len() > 1 => drop(self.origins.remove(0)),
-                Err(error) => {
-                    return Err(self.failed(format_args!("{}, and no file has this name", cause(&error))).hint(
-                        "check the name and the network; GREY_INSECURE_REGISTRIES lists registries without TLS",
-                    ));
+    fn prepare(&self, origin: &str, method: &Method, path: &str, from_byte: u64) -> RequestBuilder {
+        let url = format!("{origin}/v2/{}/{path}", self.name);
+        let mut request = self.client.request(method.clone(), url).header(ACCEPT, MANIFEST_TYPES.join(", "));
+        if !path.contains("/sha256:") {
+            // A proxy must not answer with the image that a tag had earlier.
+            request = request.header(CACHE_CONTROL, "no-cache");
+        }
+        if from_byte > 0 {
+            request = request.header(RANGE, format!("bytes={from_byte}-"));
+        }
+        // The client drops this header at a redirect to another host.
+        match &self.authorization {
+            None => request,
+            Some(Authorization::Basic(user, password)) => request.basic_auth(user, Some(password)),
+            Some(Authorization::Bearer(token)) => request.bearer_auth(token),
+        }
+    }
+
+    async fn send(&mut self, method: &Method, path: &str, from_byte: u64) -> Result<Response, Failure> {
+        let mut reason = String::new();
+        for origin in self.origins.clone() {
+            match self.prepare(&origin, method, path, from_byte).send().await {
+                // A port with TLS answers plain HTTP like this, so the failure with TLS is the one that counts.
+                Ok(answer) if !reason.is_empty() && answer.status() == StatusCode::BAD_REQUEST => {}
+                Ok(answer) => {
+                    // The target of a redirect does not get to say where the credentials go.
+                    if Url::parse(&origin).is_ok_and(|own| own.origin() == answer.url().origin())
+                        && let Some(challenge) = header(&answer, WWW_AUTHENTICATE)
+                    {
+                        self.challenge = Some(challenge.to_owned());
+                    }
+                    (self.origins, self.has_answered) = (vec![origin], true);
+                    return Ok(answer);
                 }
+                Err(error) if self.has_answered => return Err(broken("the registry", &error)),
+                Err(error) => reason = cause(&error),
             }
         }
+        let error =
+            CliError::failed(format!("{} does not answer ({reason}), and no file has this name", self.host))
+                .hint(
+                    "check the name and the network; GREY_INSECURE_REGISTRIES lists registries without TLS",
+                );
+        Err(Kind::Unreachable.of(error))
     }
 
     /// The request for a token that a challenge asks for.
@@ -124,8 +174,8 @@ impl Repository {
         let is_plain = self.origins.first().is_some_and(|origin| origin.starts_with("http://"));
         let realm = realm.filter(|realm| realm.scheme() == "https" || is_plain);
         let realm =
-            realm.ok_or_else(|| self.failed("the registry names no encrypted address for its login"))?;
-        let scope = format!("repository:{}:pull", self.name.repository);
+            realm.ok_or_else(|| CliError::failed("the registry names no encrypted address for its login"))?;
+        let scope = format!("repository:{}:pull", self.name);
         let mut fields = vec![("scope", scope.as_str())];
         fields.extend(parameter(challenge, "service").map(|service| ("service", service)));
         Ok(match credentials {
@@ -144,60 +194,64 @@ impl Repository {
         })
     }
 
-    async fn log_in(&mut self, challenge: &str) -> Result<(), CliError> {
+    async fn log_in(&mut self, challenge: &str) -> Result<(), Failure> {
         let credentials = credentials::of(&self.host)?;
         if !challenge.to_ascii_lowercase().starts_with("bearer") {
             let Some(Credentials::Password { user, password }) = credentials else {
-                return Err(self.refused());
+                return Err(self.refused().into());
             };
             self.authorization = Some(Authorization::Basic(user, password));
             return Ok(());
         }
-        let answer = self
-            .token_request(challenge, credentials)?
-            .send()
-            .await
-            .map_err(|error| self.failed(cause(&error)))?;
-        let token = serde_json::from_slice::<Token>(&self.whole(answer).await?).ok();
+        let service = "the registry's token service";
+        let request = self.token_request(challenge, credentials)?;
+        let answer = request.send().await.map_err(|error| broken(service, &error))?;
+        let status = answer.status();
+        if let Some(failure) = transient(&answer, service) {
+            return Err(failure);
+        }
+        // OAuth has status 400 for a refresh token that has expired.
+        if is_refusal(&answer) || status == StatusCode::BAD_REQUEST {
+            return Err(self.refused().into());
+        }
         let token =
-            token.and_then(|token| token.token.or(token.access_token)).ok_or_else(|| self.refused())?;
+            serde_json::from_slice::<Token>(&whole(answer).await?).ok().filter(|_| status.is_success());
+        let token = token.and_then(|both| both.token.filter(|token| !token.is_empty()).or(both.access_token));
+        let token = token.ok_or_else(|| {
+            CliError::failed(format!("{service} answers with status {status}, and without a token"))
+                .hint("check the name, and any proxy in front of the registry")
+        })?;
         self.authorization = Some(Authorization::Bearer(token));
         Ok(())
     }
 
-    /// A successful answer. A token can expire during a pull, so each request may log in.
-    pub(super) async fn get(&mut self, path: &str) -> Result<Response, CliError> {
-        let mut answer = self.send(path).await?;
-        let challenge =
-            answer.headers().get(WWW_AUTHENTICATE).and_then(|value| value.to_str().ok()).map(str::to_owned);
-        if let Some(challenge) = challenge.filter(|_| answer.status() == StatusCode::UNAUTHORIZED) {
+    /// One try for a successful answer. A token can expire during a pull, so each request may log in.
+    pub(super) async fn request(
+        &mut self,
+        method: Method,
+        path: &str,
+        from_byte: u64,
+    ) -> Result<Response, Failure> {
+        let mut answer = self.send(&method, path, from_byte).await?;
+        if let Some(challenge) = self.challenge.clone().filter(|_| is_refusal(&answer)) {
             self.log_in(&challenge).await?;
-            answer = self.send(path).await?;
+            answer = self.send(&method, path, from_byte).await?;
         }
         match answer.status() {
             status if status.is_success() => Ok(answer),
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(self.refused()),
-            StatusCode::NOT_FOUND => Err(self
-                .failed("the registry has no such image, and no file has this name")
-                .hint("check the name and the tag")),
-            StatusCode::TOO_MANY_REQUESTS => Err(self
-                .failed("the registry limits the number of pulls")
-                .hint("try again later, log in with `docker login`, or set GREY_REGISTRY_MIRROR")),
-            status => Err(self
-                .failed(format_args!("the registry answers with status {status}"))
-                .hint("try again later")),
+            StatusCode::UNAUTHORIZED => Err(self.refused().into()),
+            StatusCode::FORBIDDEN => Err(Kind::Rejected.of(self.refused())),
+            StatusCode::NOT_FOUND => Err(Kind::Missing.of(match path.strip_prefix("blobs/") {
+                Some(part) => CliError::failed(format!("the registry lacks its part {part}"))
+                    .hint("check the name, or push the image again"),
+                None => CliError::failed("the registry has no such image, and no file has this name")
+                    .hint("check the name and the tag"),
+            })),
+            status => Err(transient(&answer, "the registry").unwrap_or_else(|| {
+                let error = CliError::failed(format!("the registry answers with status {status}"));
+                Kind::Rejected.of(error.hint("check the name, and any proxy in front of the registry"))
+            })),
         }
-    }
-
-    pub(super) async fn whole(&self, mut answer: Response) -> Result<Vec<u8>, CliError> {
-        let mut bytes = Vec::new();
-        while let Some(piece) = answer.chunk().await.map_err(|error| self.failed(cause(&error)))? {
-            bytes.extend(piece);
-            if bytes.len() as u64 > MAX_DOCUMENT_BYTES {
-                return Err(self.failed(format_args!("a document has more than {MAX_DOCUMENT_BYTES} bytes")));
-            }
-        }
-        Ok(bytes)
     }
 }
 
