@@ -15,6 +15,8 @@ fn guide_leads_to_a_cached_build_whose_provenance_cosign_verifies() {
     let [settings, steps] = ["ini", "bash"].map(|kind| code("docs/guides/bazel.md", kind).join("\n"));
     assert!(settings.lines().count() <= 5);
     let settings = settings.replace("TOKEN", &dev.token).replace("127.0.0.1:7654", &dev.address);
+    let settings =
+        format!("{settings}\nbuild --remote_cache_compression --bes_backend=grpc://{}", dev.address);
     // A proxy on a closed port keeps cosign from the network.
     let steps = steps.replace("cosign ", &format!("HOME=$PWD HTTPS_PROXY=http://127.0.0.1:9 {cosign} "));
     let script = format!("echo '{settings}' >.bazelrc\n{steps}\nbazel-bin/app");

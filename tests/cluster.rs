@@ -3,6 +3,7 @@
 
 mod admission;
 mod backup;
+mod batches;
 mod bombs;
 mod browser;
 mod bucket;

@@ -1,7 +1,10 @@
 //! Calls that Bazel makes rarely or never, by the generated client.
 
+mod compression;
 mod memory_cap;
+mod settings;
 mod storage;
+mod waiting;
 
 use std::collections::BTreeSet;
 
@@ -172,6 +175,12 @@ async fn storage_checks_content_and_resumes_a_write() {
     assert!(client.has(b"").await && !client.has(b"abc").await);
     assert_eq!(client.put_as(digest(b"abc"), b"abd").await, Code::InvalidArgument);
     assert_eq!(client.get(&Some(digest(b"abc"))).await, Err(Code::NotFound));
+    let blob_digests =
+        vec![Digest { size_bytes: 4, ..client.put(b"abc").await.unwrap() }, digest(b""), digest(b"abc")];
+    let request =
+        client.call(FindMissingBlobsRequest { blob_digests: blob_digests.clone(), ..Default::default() });
+    let found = answer(Storage::new(client.channel.clone()).find_missing_blobs(request).await).unwrap();
+    assert_eq!(found.missing_blob_digests, blob_digests[..1]);
     let stranger = Client { token: "wrong".to_owned(), ..Client::of(&dev) };
     assert_eq!(stranger.get(&client.put(b"abc").await).await, Err(Code::Unauthenticated));
 
@@ -262,6 +271,9 @@ async fn platform_properties_are_options_of_the_task() {
     assert_eq!(response.result.unwrap().stdout_digest, Some(digest(b"67108864\n")));
     let response = client.run(&action("sleep 60", ("timeout", "1s")).await).await;
     assert_eq!(response.status.unwrap().code, Code::DeadlineExceeded as i32);
+    for too_much in [("gpu", "8"), ("cpu", "6400"), ("label-pool", "nowhere")] {
+        assert_eq!(client.start(&action("true", too_much).await).await.err(), Some(Code::FailedPrecondition));
+    }
     for wrong in [("colour", "red"), ("cpu", "many"), ("sandbox", "tight"), ("image", "gcc:14")] {
         assert_eq!(
             client.start(&action("true", wrong).await).await.err(),
@@ -327,9 +339,11 @@ async fn tenant_sees_nothing_of_another_one() {
     }
     let equal = bio.plain("printf output >out", &["out"]).await;
     assert_eq!(bio.cached(&equal).await, Err(Code::NotFound));
-    // Even the other tenant looks unknown.
-    assert_eq!(bio.cached(&action).await, Err(Code::InvalidArgument));
-    assert_eq!(bio.start(&action).await.err(), Some(Code::InvalidArgument));
+    // The name of the other tenant is an instance name like any other.
+    assert_eq!(bio.cached(&action).await, Err(Code::NotFound));
+    let foreign = ExecuteRequest { instance_name: "astro".to_owned(), ..bio.plain("true", &[]).await };
+    assert!(!bio.run(&foreign).await.cached_result);
+    assert_eq!(cluster.json(&["job", "status", "j2"]).unwrap()["tenant"], "bio");
     assert_eq!(bio.wait(name).await.message().await.unwrap_err().code(), Code::NotFound);
     std::fs::write(cluster.path("out"), "output").unwrap();
     let finds = |client: &Client| {
@@ -353,13 +367,27 @@ async fn action_runs_in_an_uploaded_image() {
         return;
     }
     let client = Client::of_tenant(&cluster, "astro").await;
-    let image = crate::isolation::images::image(&serde_json::json!({ "WorkingDir": "/app" }));
-    std::fs::write(cluster.path("app.tar"), image).unwrap();
-    let upload = cluster.command(&["image", "upload", "app.tar"]).env("GREY_TOKEN", &client.token).output();
-    let (image, command) = (Ran::of(upload.unwrap()).text, script("/bin/cat /app/note >out", &["out"]));
-    let response = client
-        .run(&client.action(&command, &Directory::default(), Some(("image", image.trim()))).await)
-        .await;
-    let files = &response.result.as_ref().unwrap().output_files;
-    assert!(files.iter().any(|file| file.digest == Some(digest(b"from the image\n"))), "{response:?}");
+    let (command, root) = (script("/bin/cat /app/note; echo $VERSION", &[]), Directory::default());
+    let named = client.action(&command, &root, Some(("container-image", "docker://team/app:1"))).await;
+    let refusal =
+        ExecutionClient::new(client.channel.clone()).execute(client.call(named.clone())).await.unwrap_err();
+    assert!(refusal.message().contains("`grey image upload docker.io/team/app:1`"), "{refusal}");
+    // The tag moves, and the cache follows it.
+    for version in 1..=2 {
+        let config = serde_json::json!({ "WorkingDir": "/app", "Env": [format!("VERSION={version}")] });
+        std::fs::write(cluster.path("app.tar"), crate::isolation::images::image(&config)).unwrap();
+        let upload = cluster
+            .command(&["image", "upload", "app.tar", "--name", "team/app:1"])
+            .env("GREY_TOKEN", &client.token)
+            .output();
+        let printed =
+            client.action(&command, &root, Some(("image", Ran::of(upload.unwrap()).text.trim()))).await;
+        for action in [&printed, &named] {
+            let expected = digest(format!("from the image\n{version}\n").as_bytes());
+            assert_eq!(client.run(action).await.result.unwrap().stdout_digest, Some(expected));
+        }
+    }
+    let other = Client::of_tenant(&cluster, "bio").await;
+    let named = other.action(&command, &root, Some(("container-image", "docker://team/app:1"))).await;
+    assert_eq!(other.start(&named).await.err(), Some(Code::FailedPrecondition));
 }

@@ -18,9 +18,9 @@ use grey_testkit::cluster::TestCluster;
 use grey_testkit::{patience, wait_until};
 use grey_trust::{IdentityHandle, TlsIdentity};
 use grey_wire::{
-    BlobPiece, ExecPiece, FetchBlobRequest, GatherRequest, NodePlaneClient, PartAddress, ReadPartRequest,
-    ReceiptsRequest, SecretsRequest, SnapshotRequest, WorkReply, WorkRequest, WritePartRequest,
-    decode_to_worker, encode_from_worker, encode_stage, hello, work_request,
+    BlobBatch, BlobDigests, BlobPiece, ExecPiece, FetchBlobRequest, GatherRequest, NodePlaneClient,
+    PartAddress, ReadPartRequest, ReceiptsRequest, SecretsRequest, SnapshotRequest, WorkReply, WorkRequest,
+    WritePartRequest, decode_to_worker, encode_from_worker, encode_stage, hello, work_request,
 };
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -330,6 +330,8 @@ fn reads_only_its_inputs(rogue: &Rogue, held: &Assignment) {
             refused(rogue.secrets(server, AttemptId { task, ..attempt_of(held) }), "does not hold");
         }
         let mut client = rogue.to(server);
+        let digests = ["own", "private"].iter().flat_map(|name| blob(name).digest.0).collect();
+        refused(rogue.wait(client.fetch_batch(BlobDigests { digests })), "is no input of an attempt");
         refused(rogue.wait(client.snapshot(SnapshotRequest::default())), "only servers");
         refused(rogue.wait(client.receipts(ReceiptsRequest::default())), "only servers");
         refused(
@@ -376,6 +378,9 @@ fn writes_only_within_its_limit(rogue: &Rogue, task: TaskId) {
         refused(rogue.store(server, Digest::of(&second), &second), "exceed the 100000 bytes");
         refused(rogue.write_part(server, task, BlobReference::of(&second), 0), "exceed the 100000 bytes");
         refused(rogue.write_part(server, TaskId(1), blob("small"), 0), "does not hold");
+        let batch = BlobBatch { blobs: grey_api::batch::encode(&[second.clone().into()]) };
+        let reason = if rogue.has_bucket { "takes no batches" } else { "exceed the 100000 bytes" };
+        refused(rogue.wait(rogue.to(server).store_batch(batch)), reason);
         let name = Digest::of(&second).to_string();
         assert!(!rogue.cluster.path(&format!("s{}/blobs/{}/{name}", server + 1, &name[..2])).exists());
         refused(rogue.store(server, Digest::ZERO, &vec![0; 600_000]), "the limit is 524288");

@@ -1,10 +1,13 @@
-//! Bazel builds a C project of 500 files on a cluster whose leader and worker die meanwhile.
+//! Bazel builds a C project of 500 files on a cluster whose leader and worker die meanwhile. It also builds with the settings
+//! of other services, and so does BuildStream.
 
 use std::path::Path;
 
 use grey_testkit::bazel::in_project;
 use grey_testkit::cluster::TestCluster;
-use grey_testkit::wait_until;
+use grey_testkit::python::installed;
+use grey_testkit::shell::bash;
+use grey_testkit::{repository, require, wait_until};
 
 const SCRIPT: &str = r#"
     outputs() { (cd bazel-bin && find app app.objects report test -type f -exec sha256sum {} + | sort); }
@@ -62,4 +65,30 @@ fn bazel_7_builds_the_local_outputs_through_faults() {
 #[test]
 fn bazel_9_builds_the_local_outputs_through_faults() {
     builds("9.0.0");
+}
+
+/// A cluster with a worker, and the line that runs a script of `tests/bazel`.
+fn with_worker(script: &str) -> (TestCluster, String) {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    wait_until("the worker has joined", || cluster.workers() == 1);
+    (cluster, format!(". {:?}", repository().join("tests/bazel").join(script)))
+}
+
+#[test]
+fn bazel_builds_with_the_settings_of_other_services() {
+    let (cluster, script) = with_worker("usual_settings.sh");
+    let mut shell = cluster.command_of(Path::new("bash"), &[]);
+    in_project(shell.env("SERVER", cluster.address(1).replace("https", "grpcs")), "7.7.1", 1, &script);
+}
+
+#[test]
+fn buildstream_builds_in_its_own_root_file_system() {
+    if !require("bwrap") || !require("user-namespaces") {
+        return;
+    }
+    let Some(packages) = installed(&["buildstream==2.8.1"]) else { return };
+    let (cluster, script) = with_worker("buildstream.sh");
+    let mut shell = cluster.command_of(Path::new("bash"), &[]);
+    bash(shell.env("SERVER", cluster.address(1)).env("PYTHONPATH", packages), &script);
 }

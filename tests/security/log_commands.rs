@@ -25,6 +25,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
             Endpoint("post /v1/tasks"),
             Endpoint("post /v1/tasks/stream"),
             Endpoint("post /v1/cache/unproved/{digest}"),
+            Endpoint("post /v1/images/{digest}"),
             Endpoint("post /v1/jobs/{id}/rerun"),
         ],
     ),
@@ -36,6 +37,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
         &[
             Endpoint("post /v1/jobs/{id}/cancel"),
             Endpoint("post /v1/tasks/{id}/cancel"),
+            Server,
             Endpoint("post /v1/users/unmap"),
         ],
     ),
@@ -136,6 +138,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
         "RecordUpload",
         &[
             Endpoint("post /v1/blobs"),
+            Endpoint("post /v1/blobs/batch"),
             Endpoint("post /v1/blobs/parts"),
             Endpoint("post /v1/tasks/{id}/blobs"),
         ],
@@ -152,6 +155,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
         "ReserveUpload",
         &[
             Endpoint("post /v1/blobs"),
+            Endpoint("post /v1/blobs/batch"),
             Endpoint("post /v1/blobs/parts"),
             Endpoint("delete /v1/tenants/{name}/uploads"),
             Server,
@@ -161,6 +165,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
         "RecordBlobs",
         &[
             Endpoint("post /v1/blobs"),
+            Endpoint("post /v1/blobs/batch"),
             Endpoint("post /v1/blobs/parts"),
             Endpoint("post /v1/blobs/missing"),
             Endpoint("get /v1/blobs/{digest}"),

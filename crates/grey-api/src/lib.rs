@@ -1,6 +1,7 @@
 //! The client API of Grey: its types, its OpenAPI description, and a client. The command line uses only this API.
 #![warn(missing_docs)]
 
+pub mod batch;
 mod bucket_parts;
 mod call;
 mod client;
@@ -53,7 +54,7 @@ pub use types::access::{
     TokenCreated, TokenList, TokenRequest, TokenStatus, TransferRequest, WidestNetwork,
 };
 pub use types::audit::{AuditEntry, AuditList};
-pub use types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing};
+pub use types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsCreated, BlobsMissing};
 pub use types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
 pub use types::cluster::backup::BackupStatus;
 pub use types::cluster::capacity::{Capacity, EqualWorkers};
@@ -76,8 +77,8 @@ pub use types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 pub use types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
 pub use types::entering::EnteringSetting;
 pub use types::jobs::cache::{
-    CacheSettings, DryRun, DryRunRequest, DryRunStage, JobCache, ONLY_INDEX_DIFFERS, ReadPath, TaskReads,
-    UnprovedRequest, UnprovedResult,
+    CacheLookups, CacheSettings, DryRun, DryRunRequest, DryRunStage, JobCache, ONLY_INDEX_DIFFERS, ReadPath,
+    TaskReads, UnprovedRequest, UnprovedResult,
 };
 pub use types::jobs::overview::{JobTally, JobTimeline, TallyPart, TimelineSpan};
 pub use types::jobs::resources::TaskResources;

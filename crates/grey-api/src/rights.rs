@@ -31,11 +31,13 @@ pub enum Right {
     ChangeNodes,
     /// Stopping the process that answers.
     EndProcess,
+    /// Looking tasks up in the result cache, and reading blobs by their digests. These include input files.
+    ReadCache,
 }
 
 impl Right {
     /// Every right.
-    pub const ALL: [Right; 11] = [
+    pub const ALL: [Right; 12] = [
         Right::None,
         Right::BeKnown,
         Right::ReadWork,
@@ -47,6 +49,7 @@ impl Right {
         Right::ReadAudit,
         Right::ChangeNodes,
         Right::EndProcess,
+        Right::ReadCache,
     ];
 }
 
@@ -56,6 +59,8 @@ impl Right {
 pub enum Role {
     /// Reads a tenant's jobs.
     Viewer,
+    /// Reads a tenant's jobs, its result cache and its blobs.
+    CacheReader,
     /// Submits and changes a tenant's jobs.
     Submitter,
     /// Submits and changes a tenant's jobs, and manages the tenant's tokens.
@@ -70,13 +75,21 @@ pub enum Role {
 
 impl Role {
     /// Every role.
-    pub const ALL: [Role; 6] =
-        [Role::Viewer, Role::Submitter, Role::TenantAdmin, Role::Operator, Role::Auditor, Role::AuditReader];
+    pub const ALL: [Role; 7] = [
+        Role::Viewer,
+        Role::Submitter,
+        Role::TenantAdmin,
+        Role::Operator,
+        Role::Auditor,
+        Role::AuditReader,
+        Role::CacheReader,
+    ];
 
     /// The role's text, such as `tenant-admin`.
     pub fn name(self) -> &'static str {
         match self {
             Role::Viewer => "viewer",
+            Role::CacheReader => "cache-reader",
             Role::Submitter => "submitter",
             Role::TenantAdmin => "tenant-admin",
             Role::Operator => "operator",
@@ -87,7 +100,7 @@ impl Role {
 
     /// Whether tokens of this role belong to one tenant. Tokens of other roles belong to the whole cluster.
     pub fn is_of_a_tenant(self) -> bool {
-        matches!(self, Role::Viewer | Role::Submitter | Role::TenantAdmin)
+        matches!(self, Role::Viewer | Role::CacheReader | Role::Submitter | Role::TenantAdmin)
     }
 
     /// Whether the role has a right.
@@ -96,6 +109,7 @@ impl Role {
             Right::None | Right::BeKnown => true,
             Right::ReadWork | Right::ReadTenants => self != Role::AuditReader,
             Right::ChangeWork => matches!(self, Role::Submitter | Role::TenantAdmin | Role::Operator),
+            Right::ReadCache => self == Role::CacheReader || self.may(Right::ChangeWork),
             Right::ChangeTokens => matches!(self, Role::TenantAdmin | Role::Operator),
             Right::ReadCluster => matches!(self, Role::Operator | Role::Auditor),
             Right::ReadAudit => matches!(self, Role::Operator | Role::Auditor | Role::AuditReader),
@@ -115,7 +129,7 @@ impl fmt::Display for Role {
 /// A text that names no role.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is not a role; the roles are viewer, submitter, tenant-admin, operator, auditor and audit-reader"
+    "`{0}` is not a role; the roles are viewer, cache-reader, submitter, tenant-admin, operator, auditor and audit-reader"
 )]
 pub struct UnknownRole(String);
 
@@ -134,19 +148,20 @@ mod tests {
 
     #[test]
     fn each_role_has_the_rights_of_this_table_and_no_others() {
-        // viewer, submitter, tenant-admin, operator, auditor, audit-reader
+        // viewer, submitter, tenant-admin, operator, auditor, audit-reader, cache-reader
         for (right, may) in [
-            (Right::None, "yyyyyy"),
-            (Right::BeKnown, "yyyyyy"),
-            (Right::ReadWork, "yyyyy."),
-            (Right::ChangeWork, ".yyy.."),
-            (Right::ReadTenants, "yyyyy."),
-            (Right::ChangeTenants, "...y.."),
-            (Right::ChangeTokens, "..yy.."),
-            (Right::ReadCluster, "...yy."),
-            (Right::ReadAudit, "...yyy"),
-            (Right::ChangeNodes, "...y.."),
-            (Right::EndProcess, "......"),
+            (Right::None, "yyyyyyy"),
+            (Right::BeKnown, "yyyyyyy"),
+            (Right::ReadWork, "yyyyy.y"),
+            (Right::ReadCache, ".yyy..y"),
+            (Right::ChangeWork, ".yyy..."),
+            (Right::ReadTenants, "yyyyy.y"),
+            (Right::ChangeTenants, "...y..."),
+            (Right::ChangeTokens, "..yy..."),
+            (Right::ReadCluster, "...yy.."),
+            (Right::ReadAudit, "...yyy."),
+            (Right::ChangeNodes, "...y..."),
+            (Right::EndProcess, "......."),
         ] {
             let found: String =
                 Role::ALL.into_iter().map(|role| if role.may(right) { 'y' } else { '.' }).collect();

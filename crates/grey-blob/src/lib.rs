@@ -1,5 +1,6 @@
 //! Content-addressed blobs: durable when written, verified when read.
 
+mod batch;
 mod checked;
 mod damage;
 mod error;
@@ -9,7 +10,9 @@ mod reuse;
 mod room;
 mod store;
 mod sweep;
+mod write_back;
 
+pub use batch::{SmallBlob, hashed_batch};
 pub use error::BlobError;
 pub use growing::Growing;
 pub use incoming::{Continued, Incoming, Received, UploadKey, hashed};

@@ -31,6 +31,7 @@ use crate::incoming::{
 };
 use crate::room::{Margins, Room};
 use crate::sweep::Watch;
+use crate::write_back::write_back;
 
 /// How much of a file is read and written at once, in bytes.
 const PIECE_BYTES: usize = 4 * 1024 * 1024;
@@ -61,6 +62,22 @@ fn relative(digest: &Digest) -> String {
     let name = digest.to_string();
     let folder: String = name.chars().take(2).collect();
     format!("{folder}/{name}")
+}
+
+/// Gives a regular file of this size another name, and this process's user as its owner.
+pub(crate) fn link_as_own(source: &Path, place: PathBuf, size_bytes: u64) -> Option<PathBuf> {
+    std::fs::hard_link(source, &place).ok()?;
+    let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let is_right = |facts: std::fs::Metadata| {
+        facts.is_file()
+            && facts.len() == size_bytes
+            && (facts.uid() == user || std::os::unix::fs::lchown(&place, Some(user), Some(group)).is_ok())
+    };
+    if place.symlink_metadata().is_ok_and(is_right) {
+        return Some(place);
+    }
+    drop(std::fs::remove_file(place));
+    None
 }
 
 impl BlobStore {
@@ -129,7 +146,7 @@ impl BlobStore {
         self.directory.join(relative(digest))
     }
 
-    fn next_incoming(&self) -> (Location, PathBuf) {
+    pub(crate) fn next_incoming(&self) -> (Location, PathBuf) {
         let place = format!("{INCOMING}/{}", self.incoming.fetch_add(1, Ordering::Relaxed));
         (Location::from(place.as_str()), self.directory.join(place))
     }
@@ -144,7 +161,7 @@ impl BlobStore {
         let (location, path) = self.next_incoming();
         let put = self.store.put(&location, bytes.into()).await;
         put.map_err(BlobError::failed("write", format!("blob {digest}")))?;
-        self.settle(path, digest, retained_until).await?;
+        self.settle(path, 0, digest, retained_until).await?;
         Ok(digest)
     }
 
@@ -193,7 +210,7 @@ impl BlobStore {
             return Err(error);
         }
         writer.finish().await.map_err(BlobError::failed("write", format!("blob {digest}")))?;
-        self.settle(place, *digest, None).await
+        self.settle(place, 0, *digest, None).await
     }
 
     /// Stores streamed content of at most `limit_bytes`; durable when this returns. Returns its digest and its length.
@@ -261,7 +278,7 @@ impl BlobStore {
                 .file
                 .set_len(incoming.length_bytes)
                 .map_err(BlobError::failed("write", "incoming content"))?;
-            self.settle(incoming.path.clone(), digest, Some(retained_until)).await?;
+            self.settle(incoming.path.clone(), incoming.synced_bytes, digest, Some(retained_until)).await?;
             incoming.written.send_modify(|written| written.stored_as = Some(digest));
         }
         Ok(digest)
@@ -329,24 +346,10 @@ impl BlobStore {
             return Ok(());
         }
         let (source, place) = (path.to_owned(), self.next_incoming().1);
-        let linked = tokio::task::spawn_blocking(move || {
-            std::fs::hard_link(source, &place).ok()?;
-            let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
-            let is_right = |facts: std::fs::Metadata| {
-                facts.is_file()
-                    && facts.len() == size_bytes
-                    && (facts.uid() == user
-                        || std::os::unix::fs::lchown(&place, Some(user), Some(group)).is_ok())
-            };
-            if place.symlink_metadata().is_ok_and(is_right) {
-                return Some(place);
-            }
-            drop(std::fs::remove_file(place));
-            None
-        });
+        let linked = tokio::task::spawn_blocking(move || link_as_own(&source, place, size_bytes));
         match linked.await.ok().flatten() {
             // The task has chosen the file's time, which would be a promise here.
-            Some(place) => self.settle(place, *digest, Some(SystemTime::now())).await,
+            Some(place) => self.settle(place, 0, *digest, Some(SystemTime::now())).await,
             None => self.put_file(path, digest, size_bytes).await,
         }
     }
@@ -412,23 +415,19 @@ impl BlobStore {
         retained.map_err(BlobError::failed("look for", &what))?.map_err(BlobError::failed("look for", what))
     }
 
-    /// Like [`BlobStore::retain_until`] for many blobs, in 1 change of threads. Returns those that are absent.
+    /// Like [`BlobStore::retain_until`] for many blobs, in 1 change of threads. Returns the lengths of those it finds.
     pub async fn retain_all_until(
         self: Arc<Self>,
         digests: Vec<Digest>,
         until: SystemTime,
-    ) -> Result<Vec<Digest>, BlobError> {
+    ) -> Result<Vec<(Digest, u64)>, BlobError> {
         let retain = move || {
-            let mut absent = Vec::new();
+            let mut found = Vec::new();
             for digest in digests {
-                absent.extend(
-                    self.watch
-                        .retain_until(&self.path_of(&digest), &digest, until)?
-                        .is_none()
-                        .then_some(digest),
-                );
+                let size_bytes = self.watch.retain_until(&self.path_of(&digest), &digest, until)?;
+                found.extend(size_bytes.map(|size_bytes| (digest, size_bytes)));
             }
-            std::io::Result::Ok(absent)
+            std::io::Result::Ok(found)
         };
         let retained = tokio::task::spawn_blocking(retain).await;
         retained
@@ -436,10 +435,11 @@ impl BlobStore {
             .map_err(BlobError::failed("look for", "blobs"))
     }
 
-    /// Moves a finished file into place, durably.
+    /// Moves a finished file into place, durably. Its first `synced_bytes` are on the disk already.
     async fn settle(
         &self,
         incoming: PathBuf,
+        synced_bytes: u64,
         digest: Digest,
         retained_until: Option<SystemTime>,
     ) -> Result<(), BlobError> {
@@ -449,6 +449,7 @@ impl BlobStore {
             if let Some(until) = retained_until {
                 file.set_modified(until)?;
             }
+            write_back(&file, synced_bytes, &directory)?;
             file.sync_all()?;
             let folder = path.parent().unwrap_or(&directory);
             if !folder.is_dir() {

@@ -142,6 +142,7 @@ pub(crate) fn role_of(role: TokenRole) -> Role {
         TokenRole::Operator => Role::Operator,
         TokenRole::Auditor => Role::Auditor,
         TokenRole::AuditReader => Role::AuditReader,
+        TokenRole::CacheReader => Role::CacheReader,
     }
 }
 
@@ -479,6 +480,7 @@ mod tests {
                 "get /v1/tasks/{id}",
                 "get /v1/tasks/{id}/result",
                 "get /v1/tasks/{id}/logs",
+                "get /v1/tasks/{id}/output-batch",
                 "get /v1/tasks/{id}/outputs",
                 "get /v1/tasks/{id}/outputs/{number}",
                 "get /v1/tasks/{id}/outputs/{number}/parts",
@@ -503,6 +505,7 @@ mod tests {
                 "get /v1/capacity",
                 "get /v1/producers/{digest}",
                 "get /v1/cache",
+                "get /v1/cache/lookups",
                 "get /v1/schedules",
                 "get /v1/schedules/{schedule}",
                 "get /v1/usage/proofs",
@@ -531,6 +534,7 @@ mod tests {
                 "post /v1/tasks/{id}/timeout",
                 "post /v1/tasks/{id}/requeue",
                 "post /v1/blobs",
+                "post /v1/blobs/batch",
                 "post /v1/blobs/missing",
                 "post /v1/blobs/parts",
                 "delete /v1/tenants/{name}/uploads",
@@ -540,6 +544,8 @@ mod tests {
                 "post /v1/cache/dry-run",
                 "get /v1/cache/unproved/{digest}",
                 "post /v1/cache/unproved/{digest}",
+                "get /v1/images/{digest}",
+                "post /v1/images/{digest}",
                 "get /v1/tenants/{name}/secrets",
                 "post /v1/schedules",
                 "delete /v1/schedules/{schedule}",
@@ -779,7 +785,7 @@ mod tests {
     #[test]
     fn endpoint_with_id_has_subject_exactly_when_it_concerns_work() {
         for endpoint in ENDPOINTS.iter().filter(|endpoint| endpoint.path.contains("{id}")) {
-            let is_work = matches!(endpoint.needs, Right::ReadWork | Right::ChangeWork);
+            let is_work = matches!(endpoint.needs, Right::ReadWork | Right::ReadCache | Right::ChangeWork);
             assert_eq!(is_work, endpoint.subject() != Subject::Nothing, "{}", endpoint.path);
         }
     }

@@ -40,7 +40,8 @@ use crate::remote_logs::RemoteLogs;
 use crate::retention::RetentionState;
 use crate::samples::{OverTime, RunningSeries};
 use crate::secrets::{Keyring, Vault};
-use crate::server::machine_pools::StartingPools;
+use crate::server::machine_pools::ReportedPools;
+use crate::server::waiters::Waiters;
 use crate::server::worker_versions::WorkerVersions;
 use crate::server::{DiskRoom, EndRate, EventLog, Pressure, ServerThreads, SnapshotSource};
 use crate::traces::{SpanSource, Traces};
@@ -103,7 +104,8 @@ pub(crate) struct Node {
     pub(crate) rate: Arc<EndRate>,
     pub(crate) samples: Arc<RunningSeries>,
     pub(crate) over_time: OverTime,
-    pub(crate) machine_pools: StartingPools,
+    pub(crate) machine_pools: ReportedPools,
+    pub(crate) waiters: Waiters,
     pub(crate) data_dir: PathBuf,
     pub(crate) shutdown: Notify,
     /// Wakes the loop that opens gates, when a job with one is submitted.
@@ -324,7 +326,8 @@ impl Node {
             rate: threads.rate.clone(),
             samples: threads.samples.clone(),
             over_time: OverTime::default(),
-            machine_pools: StartingPools::default(),
+            machine_pools: ReportedPools::default(),
+            waiters: Waiters::default(),
             cache_index: std::sync::Mutex::new(Index::new(threads.records.clone(), data_dir.clone())),
             data_dir,
             shutdown: Notify::new(),

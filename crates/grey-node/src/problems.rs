@@ -1,5 +1,6 @@
 //! The client's errors for refusals of the core, of admission control and of the storage.
 
+use grey_api::batch::BatchError;
 use grey_api::{ErrorCode, Problem};
 use grey_blob::BlobError;
 use grey_core::EntryError;
@@ -117,6 +118,11 @@ pub(crate) fn content_refused(error: impl Into<BlobsError>) -> Problem {
         BlobsError::Local(error) => blob_refused(&error),
         error => Problem::new(ErrorCode::Unavailable, error.to_string()).retry_after_ms(1_000),
     }
+}
+
+pub(crate) fn batch_refused(error: BatchError) -> Problem {
+    let code = if error == BatchError::TooLarge { ErrorCode::TooLarge } else { ErrorCode::InvalidRequest };
+    Problem::new(code, error.to_string())
 }
 
 #[cfg(test)]

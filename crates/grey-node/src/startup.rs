@@ -16,6 +16,7 @@ use crate::config::Retention;
 use crate::error::NodeError;
 use crate::format::until_directory_is_gone;
 use crate::http::metrics_listener::{self, MetricsListener};
+use crate::leader::abandoned::cancel_abandoned;
 use crate::leader::billing::keep_books;
 use crate::leader::date::confirm_time;
 use crate::leader::gates::open_gates;
@@ -92,6 +93,7 @@ fn start_loops(node: &Arc<Node>) {
     spawn_task("webhooks", deliver_webhooks(weak()));
     spawn_task("billing", keep_books(weak()));
     spawn_task("uploads", expire_uploads(weak()));
+    spawn_task("abandoned", cancel_abandoned(weak()));
     spawn_task("over-time", record_over_time(weak()));
     // These need another worker or another server.
     if !node.is_local {

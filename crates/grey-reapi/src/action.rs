@@ -2,25 +2,31 @@
 
 use std::collections::BTreeSet;
 
+use bazel_remote_apis::build::bazel::remote::execution::v2::platform::Property;
 use bazel_remote_apis::build::bazel::remote::execution::v2::{self, Command};
 use grey_api::TaskRequest;
 use grey_directory::Blob;
+use grey_request::limits;
 use tonic::Status;
 
 use crate::caller::Caller;
-use crate::digest::named;
+use crate::digest::{self, named};
+use crate::root_file_system::RootFileSystem;
 use crate::status::{Result, missing};
-use crate::{input_root, platform};
+use crate::{image, input_root, platform};
 
 /// The variable by which the proof and the key in the cache cover the whole action, also its salt and its timeout.
 /// Workers know actions by this name, and do not set `PYTHONUNBUFFERED` for them.
 const DIGEST_VARIABLE: &str = "REMOTE_ACTION_DIGEST";
+/// The same for an instance name that is no tenant.
+const INSTANCE_VARIABLE: &str = "REMOTE_INSTANCE_NAME";
 
 pub(crate) struct Action {
     pub(crate) blob: Blob,
     pub(crate) message: v2::Action,
     pub(crate) command: Command,
     pub(crate) root: Blob,
+    file_system: Option<RootFileSystem>,
 }
 
 #[expect(deprecated, reason = "clients of version 2.0 send only these fields")]
@@ -29,12 +35,37 @@ impl Action {
         let message: v2::Action = caller.message(blob).await?.ok_or_else(|| missing([blob]))?;
         let (command, root) =
             (named(message.command_digest.as_ref())?, named(message.input_root_digest.as_ref())?);
-        Ok(Action {
-            blob,
-            message,
-            command: caller.message(command).await?.ok_or_else(|| missing([command]))?,
-            root,
-        })
+        let command: Command = caller.message(command).await?.ok_or_else(|| missing([command]))?;
+        let file_system = RootFileSystem::of(caller, &command, root).await?;
+        Ok(Action { blob, message, command, root, file_system })
+    }
+
+    pub(crate) fn properties(&self) -> &[Property] {
+        self.message
+            .platform
+            .as_ref()
+            .or(self.command.platform.as_ref())
+            .map_or(&[], |platform| &platform.properties)
+    }
+
+    /// The arguments after the program as `@xargs` reads them, if they do not fit into the command of a task.
+    fn long_arguments(&self) -> Result<Option<Vec<u8>>> {
+        let words = &self.command.arguments;
+        let size_bytes: usize = words.iter().map(String::len).sum();
+        if words.len() <= limits::COMMAND_WORDS && size_bytes <= limits::COMMAND_BYTES {
+            return Ok(None);
+        }
+        if words.iter().any(|word| word.contains('\0')) {
+            return Err(Status::invalid_argument("an argument contains a NUL"));
+        }
+        // Linux adds a NUL and a pointer to each.
+        let (size_bytes, max_bytes) = (size_bytes + 9 * words.len(), TaskRequest::MAX_XARGS_BYTES as usize);
+        if size_bytes > max_bytes {
+            return Err(Status::invalid_argument(format!(
+                "the arguments need {size_bytes} bytes, and the limit is {max_bytes}; pass them in a parameter file"
+            )));
+        }
+        Ok(Some((words.get(1..).unwrap_or_default().join("\0") + "\0").into_bytes()))
     }
 
     /// The outputs, as the client names them.
@@ -70,9 +101,9 @@ impl Action {
         if path.starts_with('/') || directory.starts_with('/') { Err(outside()) } else { Ok(names.join("/")) }
     }
 
-    /// The task, whose input root has only its digest so far.
+    /// The task, as a lookup needs it. A submission also needs [`Action::store_inputs`].
     pub(crate) async fn task(&self, caller: &Caller) -> Result<TaskRequest> {
-        let Action { blob, message, command, root } = self;
+        let Action { blob, message, command, root, file_system } = self;
         if let Some(property) = command.output_node_properties.first() {
             return Err(Status::invalid_argument(format!(
                 "the node property `{property:.100}` is not supported"
@@ -102,9 +133,30 @@ impl Action {
             cache: (!message.do_not_cache).then(|| "always".to_owned()),
             ..TaskRequest::default()
         };
-        if let Some(platform) = message.platform.as_ref().or(command.platform.as_ref()) {
-            platform::apply(caller, &platform.properties, &mut task).await?;
+        task.env.extend(caller.cache_name().map(|name| (INSTANCE_VARIABLE.to_owned(), name.to_owned())));
+        if let Some(arguments) = self.long_arguments()? {
+            task.command.truncate(1);
+            task.stdin = Some(digest::request(Blob::of(&arguments)));
         }
-        Ok(task)
+        let mut properties = self.properties().to_vec();
+        if let Some(file_system) = file_system {
+            file_system.enter(caller, &mut properties, &mut task).await?;
+            // Without its node properties, the tree has another digest.
+            task.directories = vec![input_root::stored(caller, *root, true).await?];
+        }
+        if task.stdin.is_some() {
+            task.command.insert(0, TaskRequest::XARGS.to_owned());
+        }
+        platform::apply(&properties, &mut task)?;
+        image::apply(caller, &properties, &mut task).await.map(|()| task)
+    }
+
+    /// Makes sure that the cluster has everything that the task names.
+    pub(crate) async fn store_inputs(&self, caller: &Caller, task: &mut TaskRequest) -> Result<()> {
+        image::must_be_stored(caller, self.properties(), task).await?;
+        if let Some(root) = task.directories.first_mut().filter(|_| self.file_system.is_none()) {
+            *root = input_root::stored(caller, self.root, false).await?;
+        }
+        caller.provide(Vec::from_iter(self.long_arguments()?.map(|bytes| (Blob::of(&bytes), bytes)))).await
     }
 }

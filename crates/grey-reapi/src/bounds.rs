@@ -135,7 +135,7 @@ impl Bounds {
     }
 }
 
-fn varint(rest: &mut &[u8]) -> Option<u64> {
+pub(crate) fn varint(rest: &mut &[u8]) -> Option<u64> {
     let (mut number, mut shift) = (0, 0);
     while let ([byte, after @ ..], ..64) = (*rest, shift) {
         *rest = after;

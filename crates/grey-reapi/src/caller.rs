@@ -37,11 +37,26 @@ const COPIES: usize = 3;
 /// A larger message is decoded on a thread of its own, so that other calls go on.
 const LARGE_MESSAGE_BYTES: usize = 1 << 20;
 
+const MAX_INSTANCE_BYTES: usize = 256;
+
 /// The API of a listener.
 pub struct Api {
     pub routes: InProcessApi,
     /// Whether this server knows the token in these headers.
     pub knows_token: Box<dyn Fn(&HeaderMap) -> bool + Send + Sync>,
+    pub has_tenant: Box<HasTenant>,
+}
+
+/// Whether the known token in these headers can use a tenant of this name.
+type HasTenant = dyn Fn(&HeaderMap, &str) -> bool + Send + Sync;
+
+/// The sender of a call whose instance name is still unread.
+#[derive(Clone)]
+pub(crate) struct Sender {
+    pub(crate) caller: Caller,
+    api: Arc<Api>,
+    /// The headers, if this server knows their token.
+    known: Option<HeaderMap>,
 }
 
 /// The sender of a call.
@@ -49,11 +64,8 @@ pub struct Api {
 pub(crate) struct Caller {
     client: Arc<Client>,
     pub(crate) memory: Account,
-}
-
-/// The tenant that an instance name stands for. Without one, the token decides.
-pub(crate) fn tenant_of(instance: &str) -> Option<&str> {
-    (!instance.is_empty()).then_some(instance)
+    pub(crate) instance: Arc<str>,
+    is_instance_a_tenant: bool,
 }
 
 /// A new idempotency key, so that a repeated submission makes 1 job.
@@ -63,16 +75,18 @@ pub(crate) fn fresh_key() -> Result<String> {
     Ok(format!("{:x}", u128::from_le_bytes(key)))
 }
 
-impl Caller {
-    pub(crate) async fn authenticated(api: &Api, call: &Parts) -> Result<Caller> {
+impl Sender {
+    pub(crate) async fn authenticated(api: Arc<Api>, call: &Parts) -> Result<Sender> {
         let kept = [header::AUTHORIZATION, header::ORIGIN]
             .map(|name| call.headers.get(&name).cloned().map(|value| (name, value)));
         let mut headers: HeaderMap = kept.into_iter().flatten().collect();
         // Browsers cannot call gRPC without an `Origin`, so the name of the host needs no check.
         headers.insert(header::HOST, HeaderValue::from_static("localhost"));
-        let is_known = (api.knows_token)(&headers);
+        let known = (api.knows_token)(&headers).then(|| headers.clone());
         let client = Client::in_process(&api.routes, None, headers, &call.extensions);
         let caller = Caller {
+            instance: Arc::default(),
+            is_instance_a_tenant: false,
             client: Arc::new(client.with_retries(Some(RETRIES)).with_response_limit(MAX_WHOLE_BYTES)),
             memory: call
                 .extensions
@@ -81,17 +95,59 @@ impl Caller {
                 .ok_or_else(|| Status::internal("a call without memory"))?,
         };
         // The leader may know a new token, and it records the refusal of others.
-        if !is_known {
+        if known.is_none() {
             caller.call(calls::get_identity()).await?;
         }
-        Ok(caller)
+        Ok(Sender { caller, api, known })
     }
 
     /// The sender and the message of a call.
-    pub(crate) fn of<T>(mut request: tonic::Request<T>) -> Result<(Caller, T)> {
-        let caller =
+    pub(crate) fn of<T>(mut request: tonic::Request<T>) -> Result<(Sender, T)> {
+        let sender =
             request.extensions_mut().remove().ok_or_else(|| Status::internal("a call without its sender"))?;
-        Ok((caller, request.into_inner()))
+        Ok((sender, request.into_inner()))
+    }
+
+    /// The sender within an instance. A name that is none of its tenants stands for the tenant of its token, because the
+    /// settings for other services have names such as `main`.
+    pub(crate) async fn within(self, instance: &str) -> Result<Caller> {
+        if instance.len() > MAX_INSTANCE_BYTES {
+            return Err(Status::invalid_argument(format!(
+                "the instance name has more than {MAX_INSTANCE_BYTES} bytes"
+            )));
+        }
+        let is_instance_a_tenant = match &self.known {
+            _ if instance.is_empty() => false,
+            Some(headers) => (self.api.has_tenant)(headers, instance),
+            None => self
+                .caller
+                .call(calls::list_tenants())
+                .await?
+                .tenants
+                .iter()
+                .any(|one| one.is_called(instance)),
+        };
+        let caller = Caller { instance: instance.into(), is_instance_a_tenant, ..self.caller };
+        caller.client.act_for(caller.tenant());
+        Ok(caller)
+    }
+}
+
+impl Caller {
+    /// The sender and the message of a call, from which `instance` takes the instance name.
+    pub(crate) async fn of<T>(request: tonic::Request<T>, instance: fn(&T) -> &str) -> Result<(Caller, T)> {
+        let (sender, message) = Sender::of(request)?;
+        Ok((sender.within(instance(&message)).await?, message))
+    }
+
+    /// The tenant that the instance name stands for. Without one, the token decides.
+    pub(crate) fn tenant(&self) -> Option<&str> {
+        self.is_instance_a_tenant.then_some(&self.instance)
+    }
+
+    /// Any other instance name. It has results of its own, since teams change it to get an empty cache.
+    pub(crate) fn cache_name(&self) -> Option<&str> {
+        (!self.is_instance_a_tenant && !self.instance.is_empty()).then_some(&self.instance)
     }
 
     /// The same sender, for a large step whose memory is free when the result is dropped.
@@ -120,12 +176,22 @@ impl Caller {
         let asked: Vec<_> = blobs.chunks(DIGESTS_ASKED).map(|some| self.ask_for(some)).collect();
         let answers: Vec<BlobsMissing> =
             stream::iter(asked).buffered(CONCURRENT_REQUESTS).try_collect().await?;
-        let missing: HashSet<_> = answers
-            .iter()
-            .flat_map(|answer| &answer.missing)
-            .filter_map(|digest| digest.parse().ok())
-            .collect::<HashSet<grey_proof::Digest>>();
-        Ok(blobs.iter().filter(|blob| missing.contains(&blob.digest)).copied().collect())
+        let mut missing = Vec::new();
+        for (some, answer) in blobs.chunks(DIGESTS_ASKED).zip(answers) {
+            let absent: HashSet<grey_proof::Digest> =
+                answer.missing.iter().filter_map(|digest| digest.parse().ok()).collect();
+            let mut sizes = answer.sizes_bytes.into_iter();
+            missing.extend(
+                some.iter()
+                    .filter(|blob| blob.size_bytes > 0)
+                    .filter(|blob| {
+                        sizes.next().is_some_and(|size| size != blob.size_bytes)
+                            || absent.contains(&blob.digest)
+                    })
+                    .copied(),
+            );
+        }
+        Ok(missing)
     }
 
     /// The content of a blob from `offset` on.

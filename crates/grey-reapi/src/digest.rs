@@ -33,7 +33,9 @@ pub(crate) fn request(blob: Blob) -> BlobRequest {
 pub(crate) fn check_function(function: i32) -> Result<()> {
     match digest_function::Value::try_from(function) {
         Ok(digest_function::Value::Unknown | digest_function::Value::Sha256) => Ok(()),
-        _ => Err(Status::invalid_argument("the only digest function is SHA256")),
+        _ => Err(Status::invalid_argument(
+            "the only digest function is SHA256; remove --digest_function from the startup options of Bazel",
+        )),
     }
 }
 
@@ -43,12 +45,29 @@ pub(crate) fn of_text(text: &str) -> Result<Blob> {
     blob(parts.next().unwrap_or_default(), parts.next().and_then(|size| size.parse().ok()).unwrap_or(-1i64))
 }
 
-/// The blob of `[INSTANCE/]blobs/HASH/SIZE`, or of `[INSTANCE/]uploads/UUID/blobs/HASH/SIZE[/METADATA]`.
-pub(crate) fn of_resource(name: &str) -> Result<Blob> {
-    let rest = name.strip_prefix("blobs/").or_else(|| Some(name.split_once("/blobs/")?.1));
-    of_text(rest.ok_or_else(|| {
-        Status::invalid_argument("a resource's name needs `blobs/HASH/SIZE`; blobs are not compressed")
-    })?)
+/// A blob in `ByteStream`.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Resource<'a> {
+    pub(crate) instance: &'a str,
+    pub(crate) blob: Blob,
+    pub(crate) is_compressed: bool,
+}
+
+/// Reads `[INSTANCE/][uploads/UUID/]KIND/HASH/SIZE[/METADATA]`, where `KIND` is `blobs` or `compressed-blobs/zstd`.
+pub(crate) fn of_resource(name: &str) -> Result<Resource<'_>> {
+    let instance = name
+        .split_inclusive('/')
+        .take_while(|part| !["uploads/", "blobs/", "compressed-blobs/"].contains(part));
+    let (instance, rest) = name.split_at(instance.map(str::len).sum());
+    let rest =
+        rest.strip_prefix("uploads/").and_then(|rest| rest.split_once('/')).map_or(rest, |(_, rest)| rest);
+    let compressed = rest.strip_prefix("compressed-blobs/zstd/");
+    let blob = of_text(compressed.or(rest.strip_prefix("blobs/")).ok_or_else(|| {
+        Status::invalid_argument(
+            "a resource's name needs `blobs/HASH/SIZE` or `compressed-blobs/zstd/HASH/SIZE`",
+        )
+    })?)?;
+    Ok(Resource { instance: instance.trim_end_matches('/'), blob, is_compressed: compressed.is_some() })
 }
 
 #[cfg(test)]
@@ -58,12 +77,18 @@ mod tests {
     #[test]
     fn resource_names_its_blob_with_and_without_an_instance() {
         let (blob, hash) = (Blob::of(b"abc"), Blob::of(b"abc").digest);
-        for name in [format!("blobs/{hash}/3"), format!("lab/uploads/u/blobs/{hash}/3/blobs/a.c")] {
-            assert_eq!(of_resource(&name).unwrap(), blob);
+        for (name, instance, is_compressed) in [
+            (format!("blobs/{hash}/3"), "", false),
+            (format!("lab/uploads/u/blobs/{hash}/3/blobs/a.c"), "lab", false),
+            (format!("a/b/compressed-blobs/zstd/{hash}/3"), "a/b", true),
+        ] {
+            assert_eq!(of_resource(&name).unwrap(), Resource { instance, blob, is_compressed });
         }
-        for name in
-            [format!("blobs/{hash}/0"), format!("blobs/{hash}/-3"), format!("compressed-blobs/zstd/{hash}/3")]
-        {
+        for name in [
+            format!("blobs/{hash}/0"),
+            format!("blobs/{hash}/-3"),
+            format!("compressed-blobs/brotli/{hash}/3"),
+        ] {
             assert_eq!(of_resource(&name).unwrap_err().code(), tonic::Code::InvalidArgument, "{name}");
         }
     }

@@ -12,6 +12,7 @@ use tonic::Status;
 use crate::bounds::MAX_TREE_BYTES;
 use crate::caller::{CONCURRENT_REQUESTS, Caller};
 use crate::digest::named;
+use crate::root_file_system::has_only_marks;
 use crate::status::{self, Result};
 
 /// The memory of an entry in a pack and in the index, beside its path.
@@ -84,12 +85,6 @@ impl Directories {
             entries.push((&directory.name, Kind::Directory, Some(named(directory.digest.as_ref())?)));
         }
         for link in symlinks {
-            if link.target.starts_with('/') {
-                return Err(Status::invalid_argument(format!(
-                    "the link `{:.200}` has an absolute target",
-                    link.name
-                )));
-            }
             entries.push((&link.name, Kind::Link(link.target.as_bytes()), None));
         }
         entries.sort_by_key(|(name, ..)| std::cmp::Reverse(*name));
@@ -125,7 +120,11 @@ impl Directories {
     }
 
     /// The directory of Grey, and its new blobs. They name the files by their digests, so no file is read or copied.
-    fn converted(&self, root: Blob) -> Result<(DirectoryRequest, Vec<(Blob, Vec<u8>)>)> {
+    fn converted(
+        &self,
+        root: Blob,
+        is_file_system: bool,
+    ) -> Result<(DirectoryRequest, Vec<(Blob, Vec<u8>)>)> {
         let (mut builder, mut open) = (Builder::default(), vec![(String::new(), self.entries(root)?)]);
         while let Some((above, entries)) = open.last_mut() {
             let Some((name, kind, below)) = entries.pop() else {
@@ -139,13 +138,14 @@ impl Directories {
             }
         }
         let (summary, index) = builder.finish();
-        if summary.digest != root.digest {
+        if summary.digest != root.digest && !(is_file_system && self.found.values().all(has_only_marks)) {
             return Err(Status::invalid_argument(
                 "the input root is not in canonical form, or has node properties, which Grey does not support",
             ));
         }
         let (index_digest, index_size_bytes) = (index.digest.to_string(), index.size_bytes);
         let directory = DirectoryRequest {
+            digest: summary.digest.to_string(),
             files: summary.files,
             size_bytes: summary.size_bytes,
             index_digest,
@@ -176,11 +176,11 @@ pub(crate) fn files_of<'a>(directories: impl Iterator<Item = &'a Directory>) -> 
 }
 
 /// Stores the input root as a directory of Grey. An error names all of its missing blobs at once.
-pub(crate) async fn stored(caller: &Caller, root: Blob) -> Result<DirectoryRequest> {
+pub(crate) async fn stored(caller: &Caller, root: Blob, is_file_system: bool) -> Result<DirectoryRequest> {
     let begun = Instant::now();
     loop {
         let step = caller.for_step();
-        let stored = store(&step, root).await;
+        let stored = store(&step, root, is_file_system).await;
         let may_fit_later = step.memory.refusal().is_some_and(|problem| problem.retry_after_ms.is_some());
         if stored.is_ok() || !may_fit_later || begun.elapsed() > MEMORY_TIMEOUT {
             return stored;
@@ -193,14 +193,15 @@ pub(crate) async fn stored(caller: &Caller, root: Blob) -> Result<DirectoryReque
     }
 }
 
-async fn store(caller: &Caller, root: Blob) -> Result<DirectoryRequest> {
+async fn store(caller: &Caller, root: Blob, is_file_system: bool) -> Result<DirectoryRequest> {
     let mut tree = Directories::read(caller, root).await?;
     tree.missing.extend(caller.missing(&files_of(tree.found.values())?).await?);
     if !tree.missing.is_empty() {
         return Err(status::missing(tree.missing));
     }
     let payer = caller.clone();
-    let convert = move || payer.take(tree.converted_bytes(root)?).and_then(|()| tree.converted(root));
+    let convert =
+        move || payer.take(tree.converted_bytes(root)?).and_then(|()| tree.converted(root, is_file_system));
     let converted = tokio::task::spawn_blocking(convert).await;
     let (directory, blobs) = converted.map_err(|error| Status::internal(error.to_string()))??;
     caller.provide(blobs).await.map(|()| directory)

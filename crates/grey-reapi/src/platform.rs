@@ -1,4 +1,6 @@
-//! Platform properties, as options of a task.
+//! Platform properties, as options of a task. One that can change a result is carried out, or refused by its name.
+
+use std::time::Duration;
 
 use bazel_remote_apis::build::bazel::remote::execution::v2::platform::Property;
 use grey_api::TaskRequest;
@@ -6,66 +8,184 @@ use grey_request::units::{duration_ms, size_bytes};
 use grey_taskfile::words::cpu_millicores;
 use tonic::Status;
 
-use crate::caller::Caller;
-use crate::digest::of_text;
-use crate::status::{Result, if_found};
+use crate::status::Result;
 
-/// The most bytes of the JSON that names an image and its layers.
-const MAX_IMAGE_BYTES: u64 = 128 << 10;
-const KNOWN: &str = "cpu, memory, disk, gpu, gpu_model, timeout, output_limit, sandbox, network, tier, reproducible, \
-                     image and label.NAME";
-const UPLOAD_IMAGE: &str = "run `grey image upload IMAGE`, and give its output as the property `image`";
+const KNOWN: &str = "cpu, memory, disk, gpu, gpu_model, timeout, worker_timeout, output_limit, sandbox, network, tier, \
+                     reproducible, container-image, OSFamily, Arch, Pool and label-NAME";
+/// Properties by which other services only place or speed up an action. An estimate is no `memory`, which is also a cap.
+const HINTS: &[&str] = &[
+    "cache-silo-key",
+    "EstimatedCPU",
+    "EstimatedMemory",
+    "EstimatedFreeDiskBytes",
+    "EstimatedComputeUnits",
+    "memory_kb",
+    "min-mem",
+    "max-cores",
+    "priority",
+    "recycle-runner",
+    "preserve-workspace",
+    "clean-workspace-inputs",
+    "nonroot-workspace",
+    "runner-recycling-key",
+    "runner-recycling-max-wait",
+    "dockerReuse",
+    "dockerInit",
+    "dockerRuntime",
+    "dockerUseURandom",
+    "workload-isolation-type",
+    "use-self-hosted-executors",
+    "persistentWorkerKey",
+    "persistentWorkerProtocol",
+    "persistent-workers",
+    "container-registry-username",
+    "container-registry-password",
+    "gceMachineType",
+    "JDK_SYMLINK",
+];
+/// Bazel takes the text before a dot for an execution group, so the last one works only in its flags.
+const LABEL_PREFIXES: [&str; 3] = ["label-", "label:", "label."];
 
-fn set(task: &mut TaskRequest, name: &str, value: &str) -> std::result::Result<(), String> {
-    let (constraints, text) = (task.constraints.get_or_insert_default(), Some(value.to_owned()));
-    match name {
-        "cpu" => task.cpu_millicores = Some(cpu_millicores(value)?),
-        "memory" => task.memory_bytes = Some(size_bytes(value)?),
-        "disk" => task.disk_bytes = Some(size_bytes(value)?),
-        // Cards are counted in thousandths, as processors are.
-        "gpu" => task.gpu_milli = Some(cpu_millicores(value)?),
-        "gpu_model" => task.gpu_model = text,
-        "timeout" => task.timeout_ms = task.timeout_ms.or(Some(duration_ms(value)?)),
-        "output_limit" => task.output_limit_bytes = Some(size_bytes(value)?),
-        "network" => task.network = text,
-        "sandbox" => constraints.sandbox = text,
-        "tier" => constraints.tier = text,
-        "reproducible" => task.reproducible = value.parse().map_err(|_| "write `true` or `false`")?,
-        _ if let Some(label) = name.strip_prefix("label.") => {
-            drop(constraints.labels.insert(label.to_owned(), value.to_owned()))
+/// The reason why a property is refused.
+type Reason = String;
+
+pub(crate) fn is_hint(name: &str) -> bool {
+    HINTS.iter().any(|hint| hint.eq_ignore_ascii_case(name))
+}
+
+/// The time for which an action waits for a suitable worker, if it names one.
+pub(crate) fn worker_timeout(properties: &[Property]) -> Option<Duration> {
+    let property = properties.iter().find(|property| property.name.eq_ignore_ascii_case("worker_timeout"))?;
+    duration_ms(&property.value).ok().map(Duration::from_millis)
+}
+
+fn architecture(value: &str) -> std::result::Result<&'static str, Reason> {
+    Ok(match value {
+        "x86-64" | "x86_64" | "amd64" => "x86_64",
+        "arm-a64" | "aarch64" | "arm64" => "aarch64",
+        "rv64g" | "riscv64" => "riscv64",
+        "power-isa-le" | "ppc64le" => "powerpc64",
+        "la64v100" | "loongarch64" => "loongarch64",
+        "s390x" => "s390x",
+        _ => {
+            return Err(
+                "write x86-64, arm64, riscv64, ppc64le, loongarch64 or s390x, and use a label for a feature"
+                    .to_owned(),
+            );
         }
-        "OSFamily" if value.eq_ignore_ascii_case("linux") => {}
-        "OSFamily" => return Err("workers run Linux".to_owned()),
-        // Its only purpose is another digest of the action.
-        "cache-silo-key" => {}
-        "container-image" => return Err(format!("servers pull no images; {UPLOAD_IMAGE}")),
-        _ => return Err(format!("Grey knows {KNOWN}")),
+    })
+}
+
+/// Sets an option that several properties name.
+fn agree(option: &mut Option<String>, value: &str) -> std::result::Result<(), Reason> {
+    match option.replace(value.to_owned()) {
+        Some(other) if other != value => Err(format!("another property asks for `{other:.100}`")),
+        _ => Ok(()),
+    }
+}
+
+fn set(task: &mut TaskRequest, name: &str, value: &str) -> std::result::Result<(), Reason> {
+    let (constraints, text) = (task.constraints.get_or_insert_default(), Some(value.to_owned()));
+    let mut label =
+        |key: &str| agree(&mut constraints.labels.insert(key.to_owned(), value.to_owned()), value);
+    match (name.to_ascii_lowercase().as_str(), value.to_ascii_lowercase().as_str()) {
+        ("cpu" | "cores" | "min-cores" | "cpu_count", _) => {
+            task.cpu_millicores = Some(cpu_millicores(value)?)
+        }
+        ("memory", _) => task.memory_bytes = Some(size_bytes(value)?),
+        ("max-mem", _) => task.memory_bytes = Some(value.parse().map_err(|_| "write a number of bytes")?),
+        ("disk", _) => task.disk_bytes = Some(size_bytes(value)?),
+        // GPUs are counted in thousandths, as CPUs are.
+        ("gpu" | "gpu_count", _) => task.gpu_milli = Some(cpu_millicores(value)?),
+        ("gpu_model", _) => task.gpu_model = text,
+        ("timeout" | "default-timeout", _) => task.timeout_ms = task.timeout_ms.or(Some(duration_ms(value)?)),
+        ("termination-grace-period", _) => task.stop_grace_ms = Some(duration_ms(value)?),
+        ("worker_timeout", _) => duration_ms(value).map(drop)?,
+        ("output_limit", _) => task.output_limit_bytes = Some(size_bytes(value)?),
+        ("network" | "dockernetwork", "off") | ("block-network", "true") => agree(&mut task.network, "none")?,
+        ("network" | "dockernetwork", "on" | "standard" | "bridge" | "external") => {
+            agree(&mut task.network, "internet")?
+        }
+        ("dockernetwork", "") | ("block-network", "false") => {}
+        ("network" | "dockernetwork", _) => agree(&mut task.network, value)?,
+        ("sandbox", _) => constraints.sandbox = text,
+        ("tier", _) => constraints.tier = text,
+        ("reproducible", _) => task.reproducible = value.parse().map_err(|_| "write `true` or `false`")?,
+        ("osfamily", "linux" | "")
+        | ("arch", "")
+        | ("pool", "default" | "")
+        | ("image" | "container-image", _) => {}
+        ("osfamily", _) => return Err("workers run Linux".to_owned()),
+        ("isa" | "arch" | "cpu_arch", word) => agree(&mut task.architecture, architecture(word)?)?,
+        ("pool", _) => label("pool")?,
+        ("dockeruser", "nobody") | ("dockerdropcapabilities", _) => {}
+        ("dockerprivileged" | "dockerrunasroot" | "dockeraddcapabilities" | "dockeruser", word)
+        | ("dockersiblingcontainers" | "init-dockerd", word) => {
+            if !["", "false"].contains(&word) {
+                return Err(
+                    "an action gets no privileges, no other user and no Docker daemon; remove it".to_owned()
+                );
+            }
+        }
+        _ if let Some(key) = LABEL_PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix)) => {
+            label(key)?
+        }
+        _ if is_hint(name) => {}
+        _ => {
+            return Err(format!("remove it, or select workers with `label-{name:.100}`; Grey knows {KNOWN}"));
+        }
     }
     Ok(())
 }
 
-pub(crate) async fn apply(caller: &Caller, properties: &[Property], task: &mut TaskRequest) -> Result<()> {
-    for Property { name, value } in properties {
-        let wrong = |reason: &str| {
-            Status::invalid_argument(format!("the platform property `{name:.100}={value:.200}`: {reason}"))
-        };
-        if name != "image" {
-            set(task, name, value).map_err(|reason| wrong(&reason))?;
-            continue;
-        }
-        let blob = of_text(value).ok().filter(|blob| blob.size_bytes <= MAX_IMAGE_BYTES);
-        let blob = blob.ok_or_else(|| wrong(UPLOAD_IMAGE))?;
-        let text = if_found(caller.read(blob, "image", MAX_IMAGE_BYTES).await)?;
-        let with_image: Option<TaskRequest> = text.and_then(|text| serde_json::from_slice(&text).ok());
-        let with_image = with_image.filter(|task| task.image.is_some()).ok_or_else(|| wrong(UPLOAD_IMAGE))?;
-        (task.image, task.image_layers) = (with_image.image, with_image.image_layers);
-    }
-    Ok(())
+pub(crate) fn apply(properties: &[Property], task: &mut TaskRequest) -> Result<()> {
+    let refused = properties.iter().filter_map(|Property { name, value }| {
+        let reason = set(task, name, value).err()?;
+        Some(format!("the platform property `{name:.100}={value:.200}`: {reason:.400}"))
+    });
+    // Clients allow 8 KiB for the trailers of a call.
+    let reasons: Vec<String> = refused.take(5).collect();
+    if reasons.is_empty() { Ok(()) } else { Err(Status::invalid_argument(reasons.join("\n"))) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn applied(text: &str) -> Result<TaskRequest> {
+        let pairs = text.split(' ').map(|pair| pair.split_once('=').unwrap());
+        let properties: Vec<_> =
+            pairs.map(|(name, value)| Property { name: name.into(), value: value.into() }).collect();
+        let mut task = TaskRequest::default();
+        apply(&properties, &mut task).map(|()| task)
+    }
+
+    #[test]
+    fn properties_of_other_services_are_carried_out_or_refused_by_name() {
+        let task = applied(
+            "OSFamily=Linux ISA=arm-a64 Arch=arm64 dockerNetwork=off Pool=Big label-Os=x min-cores=4",
+        )
+        .unwrap();
+        assert_eq!(
+            (task.architecture.as_deref(), task.network.as_deref(), task.cpu_millicores),
+            (Some("aarch64"), Some("none"), Some(4_000))
+        );
+        assert_eq!(format!("{:?}", task.constraints.unwrap().labels), r#"{"Os": "x", "pool": "Big"}"#);
+        assert_eq!(
+            applied("EstimatedMemory=1GB dockerPrivileged=False Pool=default").unwrap(),
+            applied("OSFamily=linux").unwrap()
+        );
+        for wrong in [
+            "Arch=arm64",
+            "ISA=x86-avx",
+            "dockerRunAsRoot=True",
+            "label-pool=b",
+            "env-overrides=A=1",
+            "unixUID=0",
+        ] {
+            assert!(applied(&format!("ISA=x86-64 Pool=a {wrong}")).unwrap_err().message().contains(wrong));
+        }
+    }
 
     #[test]
     fn reproducible_is_true_or_false() {

@@ -76,9 +76,17 @@ pub(crate) fn of_error(error: ClientError) -> Status {
     of_problem(error.into_problem())
 }
 
+/// Whether a refusal of this field means that no worker can run the task.
+fn is_need(field: &str) -> bool {
+    matches!(field.strip_prefix("tasks[0]"), Some("" | ".cpu_millicores" | ".memory_bytes" | ".disk_bytes"))
+}
+
 pub(crate) fn of_problem(problem: Problem) -> Status {
     let code = match (problem.code, problem.status) {
         (ErrorCode::Overloaded | ErrorCode::QuotaExceeded, _) | (_, 429 | 507) => Code::ResourceExhausted,
+        (ErrorCode::OutOfBounds, _) if problem.field.as_deref().is_some_and(is_need) => {
+            Code::FailedPrecondition
+        }
         // `NOT_FOUND` would pass for a cache miss.
         (ErrorCode::UnknownTenant, _) => Code::InvalidArgument,
         (ErrorCode::OutcomeUnknown, _) | (_, 408 | 503) => Code::Unavailable,

@@ -1,14 +1,16 @@
 //! Uploads the inputs that the cluster does not have yet.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{Seek, SeekFrom};
+use std::io::{Read, Seek, SeekFrom};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use grey_api::{BlobCreated, BlobQuery, BlobRequest, Call, Client, calls, queries};
+use grey_api::{BlobCreated, BlobQuery, BlobRequest, Call, Client, ClientError, batch, calls, queries};
 use grey_files::Remark;
 use grey_taskfile::inputs::{Inputs, Upload};
 
@@ -136,12 +138,60 @@ async fn send_missing(inputs: &Inputs, client: &Client, sent: &Sent) -> Result<u
             missing.push((digest, received_bytes, answer.has_bucket));
         }
     }
+    let count = missing.len();
+    let stored =
+        send_small(inputs, client, missing.iter().map(|(digest, ..)| digest.clone()).collect(), sent).await?;
+    missing.retain(|(digest, ..)| !stored.contains(digest));
     let send = |(digest, received_bytes, has_bucket): &'_ (String, Option<u64>, bool)| {
         send_one(inputs, client, digest.clone(), (*received_bytes, *has_bucket), sent)
     };
     let at_once = if inputs.is_sent_in_turn() { 1 } else { CONCURRENT_UPLOADS };
     stream::iter(&missing).map(Ok).try_for_each_concurrent(at_once, send).await?;
-    Ok(missing.len())
+    Ok(count)
+}
+
+/// Sends the small ones of these blobs in batches, and returns those that are stored. It stops at a refusal: an earlier
+/// version takes single blobs, and their errors name the file.
+async fn send_small(
+    inputs: &Inputs,
+    client: &Client,
+    digests: Vec<String>,
+    sent: &Sent,
+) -> Result<BTreeSet<String>, CliError> {
+    let send = async |digests: Vec<String>| -> Result<Option<Vec<String>>, CliError> {
+        let files: Vec<Bytes> =
+            digests.iter().map(|digest| read(inputs, digest)).collect::<Result<_, _>>()?;
+        let stored = match client.call(calls::upload_blob_batch().with_bytes(batch::encode(&files))).await {
+            Err(ClientError::Refused(_) | ClientError::Broken { .. }) => return Ok(None),
+            stored => stored?,
+        };
+        if let Some((digest, _)) = digests.iter().zip(&stored.digests).find(|(own, stored)| own != stored) {
+            return Err(inputs.changed(digest).into());
+        }
+        sent.bytes.set(sent.bytes.get() + files.iter().map(|file| file.len() as u64).sum::<u64>());
+        Ok(Some(stored.digests))
+    };
+    let batches = batch::group(digests, |digest| inputs.size_bytes(digest).unwrap_or(u64::MAX));
+    let at_once = if inputs.is_sent_in_turn() { 1 } else { batch::CONCURRENT };
+    let (mut sending, mut stored) =
+        (stream::iter(batches).map(send).buffer_unordered(at_once), BTreeSet::new());
+    while let Some(Some(digests)) = sending.try_next().await? {
+        stored.extend(digests);
+    }
+    Ok(stored)
+}
+
+fn read(inputs: &Inputs, digest: &str) -> Result<Bytes, CliError> {
+    match inputs.open(digest)?.ok_or_else(|| inputs.changed(digest))? {
+        Upload::Bytes(bytes) => Ok(bytes.into()),
+        Upload::File(file, size_bytes) => {
+            let mut bytes = Vec::with_capacity(size_bytes as usize);
+            file.take(size_bytes)
+                .read_to_end(&mut bytes)
+                .map_err(|error| CliError::io("read", "an input", &error))?;
+            Ok(bytes.into())
+        }
+    }
 }
 
 /// `received_bytes` have arrived before; `None` if the server takes no parts.

@@ -1,5 +1,6 @@
 //! Where a command writes the results of tasks: a directory, or a prefix of object storage.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,9 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
-use grey_api::{Body, Call, Client, FileStatus, OutputDirectory, TaskResult, calls, queries};
+use grey_api::{
+    Body, Call, Client, ClientError, FileStatus, OutputDirectory, TaskResult, batch, calls, queries,
+};
 use grey_proof::{Digest, StreamDigest};
 use grey_taskfile::inputs::{Inputs, Location};
 
@@ -211,6 +214,41 @@ impl Destination {
         }
         let source = calls::get_task_output(&result.task, file.number.into()).attempt(result.attempt);
         self.download(path, expected, client, source).await
+    }
+
+    /// Saves the small ones of these output files from batches, and returns their paths. It stops at a refusal: an
+    /// earlier version sends single files, and some may not have expired.
+    pub async fn download_small<'a>(
+        &self,
+        files: Vec<(&'a Path, &'a FileStatus)>,
+        client: &Client,
+        result: &TaskResult,
+    ) -> Result<BTreeSet<&'a Path>, CliError> {
+        let fetch = async |files: Vec<(&'a Path, &'a FileStatus)>| {
+            let numbers: Vec<String> = files.iter().map(|(_, file)| file.number.to_string()).collect();
+            let source = calls::get_task_output_batch(&result.task).numbers(numbers.join(",").as_str());
+            match client.call(source.attempt(result.attempt)).await {
+                Err(ClientError::Refused(_) | ClientError::Broken { .. }) => Ok(None),
+                answer => answer.map(|body| batch::decode(body).ok().map(|contents| (files, contents))),
+            }
+        };
+        let save = async |(path, file): (&'a Path, &'a FileStatus), bytes: Bytes| {
+            let digest = Some(Digest::of(&bytes));
+            if file.digest.parse::<Digest>().ok() != digest {
+                return Ok(None);
+            }
+            let expected = Expected { size_bytes: file.size_bytes, executable: file.executable, digest };
+            self.save(path, expected, stream::iter([Ok(bytes)]).boxed_local()).await.map(|()| Some(path))
+        };
+        let batches = batch::group(files, |(_, file)| file.size_bytes);
+        let (mut fetching, mut saved) =
+            (stream::iter(batches).map(fetch).buffered(batch::CONCURRENT), BTreeSet::new());
+        while let Some(Some((files, contents))) = fetching.try_next().await? {
+            let saving = files.into_iter().zip(contents).map(|(file, bytes)| save(file, bytes));
+            let paths: Vec<_> = stream::iter(saving).buffered(CONCURRENT_OBJECTS).try_collect().await?;
+            saved.extend(paths.into_iter().flatten());
+        }
+        Ok(saved)
     }
 
     /// Saves the output files in the archive at `source`. Object storage gets no links and no empty directories.

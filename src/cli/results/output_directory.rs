@@ -123,7 +123,11 @@ fn write(
         match kind {
             Kind::Directory => landing.create_directory(&path)?,
             Kind::Link(_) if !link_stays_inside(name, &target) => {
-                return Err(damaged(format!("the link `{}` leads out of it", name.escape_ascii())));
+                return Err(CliError::failed(format!(
+                    "the symlink `{}` leads out of the results, so it is not created",
+                    name.escape_ascii()
+                ))
+                .hint("GET /v1/tasks/{id}/outputs has all outputs as a tar archive"));
             }
             Kind::Link(_) => landing.land_link(&path, &path_of(target.clone()).ok_or_else(unusable)?)?,
             Kind::Small { .. } | Kind::Named { .. } => {

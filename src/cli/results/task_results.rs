@@ -162,21 +162,26 @@ pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination
         let source = calls::get_task_outputs(&result.task).attempt(result.attempt);
         expired.tolerate(to.download_all(directory, client, source).await)?;
     }
-    // A local symlink stays if the file behind it is the same in the end, so that one comes first.
-    let directory = to.directory();
-    let is_link = |file: &FileStatus| Some(directory.as_ref()?.join(relative(file)?).is_symlink());
-    let mut files: Vec<&FileStatus> = result.files.iter().collect();
-    files.sort_by_cached_key(|file| is_link(file));
-    for file in files {
+    let (directory, mut files, mut links) = (to.directory(), Vec::new(), Vec::new());
+    for file in &result.files {
         let path = relative(file).ok_or_else(|| {
             CliError::failed(format!("the output file `{}` would lie outside of {to}", harmless(&file.path)))
         })?;
         let is_plain_and_empty = file.size_bytes == 0 && !file.executable;
         if is_plain_and_empty && path.file_name().is_some_and(|name| name == DIRECTORY_MARK) {
             to.create(path.parent().unwrap_or(Path::new("")))?;
-            continue;
+        } else if directory.as_ref().is_some_and(|directory| directory.join(&path).is_symlink()) {
+            links.push((path, file));
+        } else {
+            files.push((path, file));
         }
-        expired.tolerate(to.download_output(&path, client, result, file).await)?;
+    }
+    let saved = to
+        .download_small(files.iter().map(|(path, file)| (path.as_path(), *file)).collect(), client, result)
+        .await?;
+    // A local symlink stays if the file behind it is the same in the end, so that one comes first.
+    for (path, file) in files.iter().chain(&links).filter(|(path, _)| !saved.contains(path.as_path())) {
+        expired.tolerate(to.download_output(path, client, result, file).await)?;
     }
     expired.finish()
 }

@@ -182,6 +182,9 @@ endpoints! {
     get_task_outputs(id: &str) = get "/v1/tasks/{id}/outputs",
         ReadWork, query Attempt, gives "application/x-tar",
         "Read output files that are too many to list, as a tar archive";
+    get_task_output_batch(id: &str) = get "/v1/tasks/{id}/output-batch",
+        ReadWork, query OutputBatch, gives "application/octet-stream",
+        "Download up to 128 output files with 1 MiB together, each after its length in 4 big-endian bytes";
     get_task_usage(id: &str) = get "/v1/tasks/{id}/usage", ReadWork, query Attempt, gives TaskUsage,
         "Get the use of resources by a running or ended attempt over time";
     list_busiest_tasks() = get "/v1/tasks/busiest", ReadWork, gives TaskList,
@@ -231,10 +234,10 @@ endpoints! {
     get_capacity() = get "/v1/capacity", ReadWork, query Tenant, gives Capacity,
         "List the workers that a tenant can use";
     keep_outputs_as_blobs(id: &str) = post "/v1/tasks/{id}/blobs",
-        ChangeWork, gives OutputBlobs, repeat Always,
+        ReadCache, gives OutputBlobs, repeat Always,
         "List the outputs of a task, and keep them and its logs as blobs";
     get_blob(digest: &str) = get "/v1/blobs/{digest}",
-        ChangeWork, query BlobRange, gives "application/octet-stream",
+        ReadCache, query BlobRange, gives "application/octet-stream",
         "Read a blob of the tenant";
     find_producer(digest: &str) = get "/v1/producers/{digest}", ReadWork, query Producers, gives Producer,
         "Find the task that has produced a file";
@@ -243,22 +246,32 @@ endpoints! {
     set_cache_settings() = post "/v1/cache",
         ChangeTokens, query Tenant, takes CacheSettings, gives CacheSettings, repeat Always,
         "Change the settings of a tenant's result cache";
+    get_cache_lookups() = get "/v1/cache/lookups", ReadWork, query Tenant, gives CacheLookups,
+        "Count the hits and misses of a tenant's build tools";
     look_up_task() = post "/v1/cache/lookup",
-        ChangeWork, query Tenant, takes TaskRequest, gives TaskResult, repeat Always,
+        ReadCache, query Tenant, takes TaskRequest, gives TaskResult, repeat Always,
         "Find the cached result of a task, without submitting it";
-    dry_run_job() = post "/v1/cache/dry-run", ChangeWork, takes DryRunRequest, gives DryRun, repeat Always,
+    dry_run_job() = post "/v1/cache/dry-run", ReadCache, takes DryRunRequest, gives DryRun, repeat Always,
         "Find out which tasks of a job would run, and why, without submitting it";
     get_unproved_result(digest: &str) = get "/v1/cache/unproved/{digest}",
-        ChangeWork, query Tenant, gives UnprovedResult,
+        ReadCache, query Tenant, gives UnprovedResult,
         "Find the result that a client has stored under a key";
     set_unproved_result(digest: &str) = post "/v1/cache/unproved/{digest}",
         ChangeWork, query Tenant, takes UnprovedRequest, gives UnprovedResult, repeat Always,
         "Store a client's own result under a key";
+    get_image_name(digest: &str) = get "/v1/images/{digest}", ReadCache, query Tenant, gives UnprovedResult,
+        "Find the description of an uploaded image, by the digest of its full name";
+    set_image_name(digest: &str) = post "/v1/images/{digest}",
+        ChangeWork, query Tenant, takes UnprovedRequest, gives UnprovedResult, repeat Always,
+        "Store the description of an uploaded image under the digest of its full name, as `grey image upload` does";
     upload_blob() = post "/v1/blobs",
         ChangeWork, query UploadPart, sends "application/octet-stream", gives BlobCreated, repeat Always,
         "Upload the request body as a blob, which tasks refer to by its digest";
+    upload_blob_batch() = post "/v1/blobs/batch",
+        ChangeWork, sends "application/octet-stream", gives BlobsCreated, repeat Always,
+        "Upload up to 128 blobs with 1 MiB together, each after its length in 4 big-endian bytes";
     list_missing_blobs() = post "/v1/blobs/missing",
-        ChangeWork, takes BlobQuery, gives BlobsMissing, repeat Always,
+        ReadCache, takes BlobQuery, gives BlobsMissing, repeat Always,
         "List which of the given blobs the cluster lacks";
     upload_blob_parts() = post "/v1/blobs/parts",
         ChangeWork, takes BlobRequest, gives BlobParts, repeat Always,

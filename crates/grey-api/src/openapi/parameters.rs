@@ -60,6 +60,7 @@ pub(crate) fn in_query(path: &str, name: &str) -> Option<Value> {
         "wait_ms" => number(0, None),
         "offset" | "size_bytes" => number(0, None),
         "digest" => text("^[0-9a-f]{64}$"),
+        "numbers" => text("^[0-9]{1,4}(,[0-9]{1,4}){0,127}$"),
         "attempt" => number(1, Some(u32::MAX.into())),
         "after" if path == "/v1/usage/proofs" => text("^[0-9]+\\.[0-9]+$"),
         "after" => number(0, Some(u32::MAX.into())),

@@ -96,6 +96,11 @@ queries! {
         offset: u64 = "first byte",
         attempt: u32 = "number of the attempt; default: the latest",
     }
+    /// Several small output files.
+    OutputBatch {
+        numbers: str = "their numbers in the result, such as 0,1,5; default: none",
+        attempt: u32 = "number of the attempt; default: the latest",
+    }
     /// The content of a bundle.
     Bundle {
         last: str = "the last task; it may belong to a later job",

@@ -11,7 +11,7 @@ use crate::types::access::{
     TokenCreated, TokenList, TokenRequest, TokenStatus, TransferRequest, WidestNetwork,
 };
 use crate::types::audit::{AuditEntry, AuditList};
-use crate::types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing};
+use crate::types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsCreated, BlobsMissing};
 use crate::types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
 use crate::types::cluster::backup::BackupStatus;
 use crate::types::cluster::capacity::Capacity;
@@ -33,7 +33,7 @@ use crate::types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 use crate::types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
 use crate::types::entering::EnteringSetting;
 use crate::types::jobs::cache::{
-    CacheSettings, DryRun, DryRunRequest, JobCache, TaskReads, UnprovedRequest, UnprovedResult,
+    CacheLookups, CacheSettings, DryRun, DryRunRequest, JobCache, TaskReads, UnprovedRequest, UnprovedResult,
 };
 use crate::types::jobs::overview::{JobTally, JobTimeline, TallyPart, TimelineSpan};
 use crate::types::jobs::resources::TaskResources;
@@ -91,6 +91,7 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     BlobCreated,
     BlobQuery,
     BlobRequest,
+    BlobsCreated,
     BlobsMissing,
     BlobPart,
     BlobParts,
@@ -142,6 +143,7 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     PartitionList,
     PartitionSettings,
     PartitionStatus,
+    CacheLookups,
     CacheSettings,
     TaskReads,
     JobCache,

@@ -261,7 +261,7 @@ pub struct TokenStatus {
     pub id: String,
     /// A name for people.
     pub name: String,
-    /// The token's role; `auditor` where `exact_role` has another one.
+    /// The token's role; `auditor` or `viewer` where `exact_role` has another one.
     pub role: Role,
     /// The token's role, if some clients do not know it, such as `audit-reader`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

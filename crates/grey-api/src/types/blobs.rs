@@ -17,6 +17,14 @@ pub struct BlobCreated {
     pub size_bytes: u64,
 }
 
+/// The stored files of a batch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BlobsCreated {
+    /// In the order of the batch.
+    #[schema(value_type = Vec<DigestText>)]
+    pub digests: Vec<String>,
+}
+
 /// Digests of content that a client may upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -38,6 +46,9 @@ pub struct BlobsMissing {
     /// Whether the cluster keeps content in a bucket, to which `POST /v1/blobs/parts` leads.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_bucket: bool,
+    /// The length of each blob in the order of the request, with 0 for a missing one. Absent if all are missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sizes_bytes: Vec<u64>,
 }
 
 /// A part of a blob in the cluster's bucket.

@@ -98,6 +98,20 @@ async fn put_file_keeps_nothing_on_digest_or_size_mismatch() {
 }
 
 #[tokio::test]
+async fn read_only_file_of_several_write_back_steps_is_linked() {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+    let directory = tempfile::tempdir().unwrap();
+    let store = BlobStore::open(&directory.path().join("blobs")).unwrap();
+    let (path, content) = (directory.path().join("file"), vec![7; (8 << 20) + 1]);
+    std::fs::write(&path, &content).unwrap();
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o400)).unwrap();
+    let digest = Digest::of(&content);
+    store.link_file(&path, &digest, content.len() as u64).await.unwrap();
+    assert_eq!(store.path_of(&digest).metadata().unwrap().ino(), path.metadata().unwrap().ino());
+    assert_eq!(std::fs::read(store.path_of(&digest)).unwrap(), content);
+}
+
+#[tokio::test]
 async fn streamed_blob_is_stored_whole_or_not_at_all() {
     let directory = tempfile::tempdir().unwrap();
     let store = BlobStore::open(directory.path()).unwrap();

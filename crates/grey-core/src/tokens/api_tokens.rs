@@ -4,7 +4,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
-use crate::model::{AUDIT_LEVEL, Answer, OLDEST_FEATURE_LEVEL, Rejection, TenantId, limits};
+use crate::model::{AUDIT_LEVEL, Answer, OLDEST_FEATURE_LEVEL, Rejection, TRUST_LEVEL, TenantId, limits};
 use crate::state::{
     ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, check_name, refuse, too_many,
 };
@@ -24,16 +24,19 @@ pub enum TokenRole {
     Auditor,
     /// Reads audit records and nothing else. It needs [`crate::AUDIT_LEVEL`].
     AuditReader,
+    /// A viewer who also looks tasks up in the cache, and reads blobs. It needs [`crate::TRUST_LEVEL`].
+    CacheReader,
 }
 
 impl TokenRole {
-    pub const ALL: [TokenRole; 6] = [
+    pub const ALL: [TokenRole; 7] = [
         TokenRole::Viewer,
         TokenRole::Submitter,
         TokenRole::TenantAdmin,
         TokenRole::Operator,
         TokenRole::Auditor,
         TokenRole::AuditReader,
+        TokenRole::CacheReader,
     ];
 
     /// The name in the API.
@@ -45,12 +48,16 @@ impl TokenRole {
             TokenRole::Operator => "operator",
             TokenRole::Auditor => "auditor",
             TokenRole::AuditReader => "audit-reader",
+            TokenRole::CacheReader => "cache-reader",
         }
     }
 
     /// Whether the role applies to a single tenant.
     pub fn is_of_tenant(self) -> bool {
-        matches!(self, TokenRole::Viewer | TokenRole::Submitter | TokenRole::TenantAdmin)
+        matches!(
+            self,
+            TokenRole::Viewer | TokenRole::CacheReader | TokenRole::Submitter | TokenRole::TenantAdmin
+        )
     }
 }
 
@@ -86,7 +93,11 @@ impl Audited for CreateToken {
 
 impl CreateToken {
     pub(crate) fn feature_level(&self) -> u16 {
-        if self.token.role == TokenRole::AuditReader { AUDIT_LEVEL } else { OLDEST_FEATURE_LEVEL }
+        match self.token.role {
+            TokenRole::AuditReader => AUDIT_LEVEL,
+            TokenRole::CacheReader => TRUST_LEVEL,
+            _ => OLDEST_FEATURE_LEVEL,
+        }
     }
 }
 

@@ -235,10 +235,12 @@ fn worker_registers_only_while_its_node_is_admitted() {
 #[test]
 fn token_tenant_must_match_role_and_expired_tokens_are_removed() {
     let mut state = enrolled();
-    // The audit reader needs a later feature level.
-    for (number, role) in
-        (10..).zip(TokenRole::ALL.into_iter().filter(|role| *role != TokenRole::AuditReader))
-    {
+    // The 2 readers need later feature levels.
+    for (number, role) in (10..).zip(
+        TokenRole::ALL
+            .into_iter()
+            .filter(|role| !matches!(role, TokenRole::AuditReader | TokenRole::CacheReader)),
+    ) {
         applied(&mut state, Command::CreateToken(CreateToken { token: token(number, role) })).answer.unwrap();
         let tenant = (!role.is_of_tenant()).then_some(TENANT);
         let wrong = TokenRow { tenant, ..token(number + 50, role) };

@@ -153,7 +153,8 @@ pub(crate) fn collect(
             (place.search.root.as_fd(), &place.search.names, place.of_task(&wanted.patterns));
         if let Some(packer) = packer.as_mut().filter(|_| wanted.kind == FileType::Symlink)
             && let Ok(target) = read_link(root, path)
-            && link_stays_inside(path, target.as_bytes())
+            && (link_stays_inside(path, target.as_bytes())
+                || (is_exact && names_system_path(directory, target.as_bytes())))
         {
             packer.link(path, target.as_bytes())?;
             found.extend(patterns);
@@ -224,6 +225,11 @@ fn needs_links(spec: &TaskSpec, places: &[Place<'_>], chosen: &[Chosen<'_>]) -> 
         Some(!is_file && link_stays_inside(path, read_link(root, path).ok()?.as_bytes()))
     };
     has_project(spec) && keeps_changes(spec) && links.any(|link| has_no_copy(link) == Some(true))
+}
+
+/// Whether a symlink is absolute, and means the same after the attempt. Only its text is kept, and it is never followed.
+fn names_system_path(directory: &AttemptDirectory, target: &[u8]) -> bool {
+    target.starts_with(b"/") && !is_below(target, directory.path.as_os_str().as_encoded_bytes())
 }
 
 fn lost_with_checkpoint(directory: &AttemptDirectory) -> Option<String> {

@@ -92,7 +92,7 @@ pub(crate) fn shown(path: &[u8]) -> String {
     format!("{}{mark}", head.escape_ascii())
 }
 
-fn refused(path: &[u8], why: &str) -> Refusal {
+pub(super) fn refused(path: &[u8], why: &str) -> Refusal {
     Refusal::Refused(format!("the output `{}` {why}", shown(path)))
 }
 
@@ -156,6 +156,7 @@ pub(crate) fn take(
     left_bytes: &mut u64,
 ) -> Result<Option<CapturedFile>, Refusal> {
     let (descriptor, real) = match listed {
+FileType::Symlink if base.spec.options.output_paths.is_some() => follow(base, path).ok_or_else(|| refused(path, "is a symlink whose target depends on the place of the task's directory; make it relative, and keep it inside"))?,
         FileType::Symlink => follow(base, path).ok_or_else(|| kind_refusal(path, FileType::Symlink))?,
         _ => {
             // A pipe, socket or device is not opened.

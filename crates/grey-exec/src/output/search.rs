@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::fs::{Dir, FileType, OFlags};
 
-use super::file::{PATH_BYTES, Refusal, kind, too_long, unreadable};
+use super::file::{PATH_BYTES, Refusal, kind, refused, too_long, unreadable};
 use super::pattern::Pattern;
 use super::rebuildable::is_rebuildable;
 use crate::inputs::baseline::Baseline;
@@ -200,6 +200,9 @@ impl<'a> Search<'a> {
                     }
                     continue;
                 }
+                if kind == FileType::Symlink {
+                    self.refuse_paths_behind(&below)?;
+                }
                 let names = self.names.entry(entry.ino()).or_insert(0);
                 *names = names.saturating_add(1);
                 let mut patterns = self.matching(&below, is_skipped)?;
@@ -217,6 +220,19 @@ impl<'a> Search<'a> {
             }
         }
         Ok(true)
+    }
+
+    /// The search follows no symlink, so an exact path behind one would be absent without a word.
+    fn refuse_paths_behind(&mut self, link: &[u8]) -> Result<(), Refusal> {
+        let start = [link, b"/"].concat();
+        let Some(path) = self.path_from(&start).filter(|path| path.starts_with(&start)) else {
+            return Ok(());
+        };
+        let refusal = refused(
+            path,
+            "lies behind a symlink; keep the directories above it, or name the symlink as the output",
+        );
+        self.leave_out(refusal, vec![self.patterns.len()])
     }
 
     fn may_match_below(&mut self, directory: &[u8], is_skipped: bool) -> Result<bool, Refusal> {

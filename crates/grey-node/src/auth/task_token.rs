@@ -21,7 +21,7 @@ const DOMAIN: &[u8] = b"grey/task-token/v1\0";
 const AFTER_LOGIN_MS: u64 = 60 * 24 * 3_600 * 1_000;
 
 /// The changes of work that a task may ask for. None of them leaves a right behind, or deletes stored data.
-const CHANGES: [&str; 19] = [
+const CHANGES: [&str; 20] = [
     "/v1/jobs",
     "/v1/jobs/{id}/cancel",
     "/v1/jobs/{id}/rerun",
@@ -37,6 +37,7 @@ const CHANGES: [&str; 19] = [
     "/v1/tasks/{id}/verify",
     "/v1/verifications",
     "/v1/blobs",
+    "/v1/blobs/batch",
     "/v1/blobs/missing",
     "/v1/blobs/parts",
     "/v1/cache/dry-run",

@@ -23,7 +23,7 @@ pub(crate) const UPLOAD_GRACE: Duration = Duration::from_secs(48 * 3_600);
 
 /// How long fetched content stays if something already names it. A sweep in flight may have missed that name, and takes
 /// less time than this.
-const SWEEP_GRACE: Duration = Duration::from_secs(3_600);
+pub(super) const SWEEP_GRACE: Duration = Duration::from_secs(3_600);
 
 /// Larger content leaves the disk as soon as the bucket has it. Smaller content waits for a sweep, because a request may
 /// be about to read it.
@@ -278,25 +278,25 @@ impl Blobs {
         self.retain_until(digest, until).await
     }
 
-    /// Promises to keep many blobs. Returns those that the search does not find.
+    /// Promises to keep many blobs. Returns the lengths of those that the search finds.
     pub(crate) async fn retain_all(
         &self,
         mut digests: Vec<Digest>,
         until: SystemTime,
         search: Search,
-    ) -> Result<Vec<Digest>, BlobsError> {
+    ) -> Result<std::collections::BTreeMap<Digest, u64>, BlobsError> {
+        let mut found = std::collections::BTreeMap::new();
         if self.bucket().is_none() {
-            digests = self.local.clone().retain_all_until(digests, until).await?;
-            if search == Search::OwnCopies {
-                return Ok(digests);
-            }
+            found.extend(self.local.clone().retain_all_until(digests.clone(), until).await?);
+            digests.retain(|digest| search != Search::OwnCopies && !found.contains_key(digest));
         }
-        let absent = |digest| async move {
-            self.retain_or_fetch(&digest, until).await.map(|size| size.is_none().then_some(digest))
+        let fetch = |digest| async move {
+            self.retain_or_fetch(&digest, until).await.map(|size| size.map(|size| (digest, size)))
         };
-        let absent: Vec<_> =
-            stream::iter(digests).map(absent).buffered(CONCURRENT_CHECKS).try_collect().await?;
-        Ok(absent.into_iter().flatten().collect())
+        let fetched: Vec<_> =
+            stream::iter(digests).map(fetch).buffered(CONCURRENT_CHECKS).try_collect().await?;
+        found.extend(fetched.into_iter().flatten());
+        Ok(found)
     }
 
     /// Brings the own copy of a blob to this disk. It waits for no other server, so the disk may still lack the blob.

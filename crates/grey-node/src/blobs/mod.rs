@@ -2,6 +2,7 @@
 //! [`Blobs`], and only the start, the restore and the move of a server open a [`Bucket`].
 
 mod access;
+mod batches;
 mod bucket;
 mod bucket_health;
 mod client_parts;

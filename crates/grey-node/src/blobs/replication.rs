@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use grey_blob::{BlobError, Growing};
-use grey_core::TaskId;
+use grey_core::{BlobReference, TaskId, limits};
 use grey_proof::Digest;
 use tokio::sync::mpsc::{Receiver, channel};
 
@@ -123,7 +123,7 @@ impl Blobs {
 }
 
 /// Forwards uploads, fetches the blobs that reports name, and retries missing copies, until the node ends.
-pub(crate) async fn copy(blobs: Arc<Blobs>, mut named: Receiver<Digest>) {
+pub(crate) async fn copy(blobs: Arc<Blobs>, mut named: Receiver<BlobReference>) {
     let (observer, mut arriving) = channel(MAX_UNFINISHED);
     if !blobs.is_disk_a_cache() {
         blobs.local.observe(observer);
@@ -134,9 +134,14 @@ pub(crate) async fn copy(blobs: Arc<Blobs>, mut named: Receiver<Digest>) {
         }
     };
     let fetch = async {
-        while let Some(digest) = named.recv().await {
-            // A failure makes it a missing copy.
-            drop(blobs.copy_here(&digest).await);
+        let mut next = Vec::new();
+        while named.recv_many(&mut next, limits::OUTPUT_FILES).await > 0 {
+            let distinct = next.iter().copied().collect();
+            blobs.fetch_small(distinct).await;
+            for blob in next.drain(..) {
+                // A failure makes it a missing copy.
+                drop(blobs.copy_here(&blob.digest).await);
+            }
         }
     };
     let retry = async {

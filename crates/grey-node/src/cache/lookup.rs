@@ -314,6 +314,9 @@ impl<'a> Lookup<'a> {
         let known: Vec<TaskId> = holders.iter().flatten().copied().collect();
         let in_flight: BTreeSet<TaskId> =
             self.read(move |state| known.into_iter().filter(|task| is_in_flight(state, *task)).collect())?;
+        if let Some(equal) = in_flight.first() {
+            self.node.waiters.note_behind(job, *equal);
+        }
         let (mut reports, mut misses, mut checks) = (BTreeMap::new(), Vec::new(), Vec::new());
         let (mut results, mut size_bytes) = (Results::new(self.node.records.clone()), 0);
         for (one, holder) in keyed.iter().zip(holders) {

@@ -264,7 +264,7 @@ struct Orders {
     /// Servers to connect to.
     dial: UnboundedReceiver<ServerPlace>,
     /// Blobs to fetch.
-    copies: Receiver<Digest>,
+    copies: Receiver<grey_core::BlobReference>,
     /// Servers to fetch a snapshot from, which goes to `disk`.
     snapshots: UnboundedReceiver<u64>,
     disk: Arc<dyn Disk>,

@@ -2,7 +2,7 @@
 
 mod charged;
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -12,10 +12,12 @@ use axum::extract::{Extension, Path, Query, Request, State};
 use axum::http::header::CONTENT_LENGTH;
 use axum::response::Response;
 use futures_util::StreamExt;
+use grey_api::batch::{self, BatchError};
 use grey_api::{
-    BlobCreated, BlobParts, BlobQuery, BlobRequest, BlobsMissing, ErrorCode, Problem, UploadsDeleted,
+    BlobCreated, BlobParts, BlobQuery, BlobRequest, BlobsCreated, BlobsMissing, ErrorCode, Problem,
+    UploadsDeleted,
 };
-use grey_blob::{BlobError, BlobStore, Received, UploadKey};
+use grey_blob::{BlobError, BlobStore, Received, UploadKey, hashed_batch};
 use grey_core::{BlobReference, limits};
 use grey_proof::Digest;
 
@@ -23,15 +25,16 @@ use super::body_timeout::{MIN_UPLOAD_RATE, NEXT_PIECE, steady};
 use super::query::Parameters;
 use super::reply::{Refusal, json, parse, typed, value, whole};
 use crate::auth::{self, Principal, Scope};
-use crate::blobs::{Search, Sender, Upload};
+use crate::blobs::{BlobsError, Search, Sender, Upload};
 use crate::node::Node;
-use crate::problems::{blob_refused, content_refused};
+use crate::problems::{batch_refused, blob_refused, content_refused};
 use crate::submission::checks::usable;
 use crate::submission::claims;
 use crate::submission::uploads;
 
 /// The path of uploads, whose body may be as large as an output.
 pub(crate) const PATH: &str = "/v1/blobs";
+pub(crate) const BATCH_PATH: &str = "/v1/blobs/batch";
 pub(crate) const MISSING_PATH: &str = "/v1/blobs/missing";
 pub(crate) const PARTS_PATH: &str = "/v1/blobs/parts";
 /// The most digests in a request.
@@ -133,14 +136,55 @@ pub(crate) async fn create(
     let (Arrived::Whole(blob) | Arrived::Bytes(blob)) = arrived;
     if let Arrived::Whole(_) = arrived {
         // The blob is durable before the response, so the loss of any server is harmless.
-        node.blobs.spread(&blob.digest, sender(scope)).await.map_err(|error| {
-            Problem::new(ErrorCode::Unavailable, error.to_string())
-                .hint("send the content again when more servers or the bucket can be reached")
-                .retry_after_ms(1_000)
-        })?;
+        node.blobs.spread(&blob.digest, sender(scope)).await.map_err(not_spread)?;
         acknowledge(&node, scope, blob).await?;
     }
     json(&BlobCreated { digest: blob.digest.to_string(), size_bytes: blob.size_bytes })
+}
+
+fn not_spread(error: BlobsError) -> Problem {
+    Problem::new(ErrorCode::Unavailable, error.to_string())
+        .hint("send the content again when more servers or the bucket can be reached")
+        .retry_after_ms(1_000)
+}
+
+/// `POST /v1/blobs/batch`.
+pub(crate) async fn create_batch(
+    State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
+    request: Request,
+) -> Result<Response, Refusal> {
+    let scope = principal.scope();
+    let place = node.admit_upload(scope).await?;
+    let (mut pieces, mut body) = (steady(request.into_body(), NEXT_PIECE, MIN_UPLOAD_RATE), Vec::new());
+    while let Some(piece) = pieces.next().await {
+        body.extend_from_slice(&piece?);
+        if body.len() > batch::MAX_ENCODED_BYTES {
+            return Err(Refusal(batch_refused(BatchError::TooLarge)));
+        }
+    }
+    let files =
+        hashed_batch(batch::decode(body.into()).map_err(batch_refused)?).await.map_err(upload_refused)?;
+    let digests = files.iter().map(|(blob, _)| blob.digest.to_string()).collect();
+    let blobs: BTreeSet<BlobReference> = files.iter().map(|(blob, _)| *blob).collect();
+    let (own, charged) = (node.clone(), blobs.clone());
+    detached(async move {
+        let _place = place;
+        if let Scope::Only(tenant) = scope {
+            let charged = uploads::charge_batch(&own, tenant, charged).await;
+            charged.map_err(|problem| if own.leads() { problem } else { leader_changed() })?;
+        }
+        let until = own.blobs.kept_here(own.retention.promised_until());
+        own.blobs.spread_batch(files, until, sender(scope)).await.map_err(|error| match error {
+            BlobsError::Local(error) => upload_refused(error),
+            error => not_spread(error),
+        })
+    })
+    .await?;
+    for blob in blobs {
+        acknowledge(&node, scope, blob).await?;
+    }
+    json(&BlobsCreated { digests })
 }
 
 /// Runs a tenant's upload to its end, even if the client leaves. It could otherwise stop between storing and charging.
@@ -263,19 +307,20 @@ pub(crate) async fn missing(
     let (node, scope) = (&*node, principal.scope());
     claims::learn(node, scope, digests.clone()).await?;
     // A blob that only other tenants have sent counts as missing.
-    let (sent, unsent): (Vec<Digest>, Vec<Digest>) =
-        digests.iter().partition(|digest| node.claims.may_name(scope, digest));
-    let mut absent = HashSet::<Digest>::from_iter(unsent);
+    let sent = digests.iter().filter(|digest| node.claims.may_name(scope, digest)).copied().collect();
     // An operator may name any digest, and most of these are new to the other servers, too.
     let search = if scope == Scope::All { Search::OwnCopies } else { Search::Cluster };
-    absent.extend(node.blobs.retain_all(sent, until, search).await.map_err(content_refused)?);
-    let missing: Vec<Digest> = digests.into_iter().filter(|digest| absent.contains(digest)).collect();
+    let found = node.blobs.retain_all(sent, until, search).await.map_err(content_refused)?;
+    let sizes = digests.iter().map(|digest| found.get(digest).copied().unwrap_or(0));
+    let sizes_bytes = if found.is_empty() { Vec::new() } else { sizes.collect() };
+    let missing: Vec<Digest> = digests.into_iter().filter(|digest| !found.contains_key(digest)).collect();
     let received = missing
         .iter()
         .map(|digest| (digest, node.blobs.local.received_bytes(&upload_key(principal.scope(), *digest))));
     let received =
         received.filter(|(_, bytes)| *bytes > 0).map(|(digest, bytes)| (digest.to_string(), bytes));
     json(&BlobsMissing {
+        sizes_bytes,
         received: Some(received.collect()),
         has_bucket: node.blobs.signs_parts(),
         missing: missing.iter().map(Digest::to_string).collect(),

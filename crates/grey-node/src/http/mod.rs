@@ -79,6 +79,7 @@ fn task_routes(router: Routes) -> Routes {
         .route("/v1/tasks/{id}/explain", get(tasks::explain))
         .route("/v1/tasks/{id}/result", get(tasks::result))
         .route("/v1/tasks/{id}/logs", get(logs::logs))
+        .route("/v1/tasks/{id}/output-batch", get(tasks::outputs::batch))
         .route("/v1/tasks/{id}/outputs", get(tasks::outputs::archive))
         .route("/v1/tasks/{id}/outputs/{number}", get(tasks::output))
         .route("/v1/tasks/{id}/outputs/{number}/parts", get(tasks::outputs::parts))
@@ -106,12 +107,15 @@ fn content_routes(router: Routes) -> Routes {
     router
         .route(blobs::PATH, post(blobs::create))
         .route("/v1/blobs/missing", post(blobs::missing))
+        .route(blobs::BATCH_PATH, post(blobs::create_batch))
         .route(blobs::PARTS_PATH, post(blobs::parts))
         .route("/v1/blobs/{digest}", get(blobs::read))
         .route("/v1/tenants/{name}/uploads", delete(blobs::prune))
         .route("/v1/producers/{digest}", get(tasks::provenance::producer))
         .route("/v1/cache", get(tasks::cache::settings).post(tasks::cache::change_settings))
         .route(tasks::cache::LOOKUP_PATH, post(tasks::cache::lookup))
+        .route("/v1/cache/lookups", get(tasks::cache::lookups))
+        .route("/v1/images/{digest}", get(tasks::cache::image).post(tasks::cache::store_image))
         .route("/v1/cache/unproved/{digest}", get(tasks::cache::unproved).post(tasks::cache::store_unproved))
 }
 
@@ -245,12 +249,24 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
 #[cfg(feature = "remote-execution")]
 fn with_remote_execution(api: Router, state: Arc<MiddlewareState>) -> Router {
     let metered = axum::middleware::from_fn_with_state(state.clone(), middleware::meter_adapter);
+    let known = state.clone();
     let knows_token = Box::new(move |headers: &axum::http::HeaderMap| {
-        state.sender(headers) != crate::auth::Principal::Nobody
+        known.sender(headers) != crate::auth::Principal::Nobody
     });
-    let services =
-        grey_reapi::routes(grey_reapi::Api { routes: web_page::in_process(api.clone()), knows_token });
-    api.merge(services.route_layer(metered))
+    let has_tenant = Box::new(move |headers: &axum::http::HeaderMap, name: &str| {
+        let visible = state.sender(headers).visible();
+        state.node.membership().tenant_called(name).is_some_and(|tenant| visible.has(tenant.id))
+    });
+    let services = grey_reapi::routes(grey_reapi::Api {
+        routes: web_page::in_process(api.clone()),
+        knows_token,
+        has_tenant,
+    });
+    api.merge(
+        services
+            .route_layer(metered)
+            .route_layer(axum::middleware::map_request(grey_reapi::with_authorization)),
+    )
 }
 
 /// Routes for the unix socket, whose file permissions control access.

@@ -25,6 +25,7 @@ pub(super) fn status(membership: &MembershipView, row: &TokenRow, wall_ms: u64) 
     // A client of an earlier version cannot read a list in which one token has a role that it does not know.
     let (role, exact_role) = match role_of(row.role) {
         Role::AuditReader => (Role::Auditor, Some(Role::AuditReader.name().to_owned())),
+        Role::CacheReader => (Role::Viewer, Some(Role::CacheReader.name().to_owned())),
         known => (known, None),
     };
     TokenStatus {
@@ -110,6 +111,7 @@ pub(super) fn core_role(role: Role) -> TokenRole {
         Role::Operator => TokenRole::Operator,
         Role::Auditor => TokenRole::Auditor,
         Role::AuditReader => TokenRole::AuditReader,
+        Role::CacheReader => TokenRole::CacheReader,
     }
 }
 

@@ -1,6 +1,7 @@
 //! The background loops of the leader, and the transfer of leadership. The loops take their work from the state, so
 //! that the next leader continues it.
 
+pub(crate) mod abandoned;
 pub(crate) mod billing;
 pub(crate) mod date;
 mod expansion;

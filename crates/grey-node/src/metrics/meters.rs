@@ -11,6 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 use super::exposition::Exposition;
+use super::lookups::Lookups;
 
 /// Labels whose values are known when the binary is built: looking one up allocates nothing.
 type Fixed<const LABELS: usize> = Family<[(&'static str, &'static str); LABELS], Counter>;
@@ -64,6 +65,7 @@ pub(crate) struct Meters {
     spans: Fixed<1>,
     cache_hits: Counter,
     cache_misses: Counter,
+    pub(crate) lookups: Lookups,
 }
 
 impl Meters {
@@ -91,6 +93,7 @@ impl Meters {
             spans,
             cache_hits: Counter::default(),
             cache_misses: Counter::default(),
+            lookups: Lookups::default(),
         }
     }
 
@@ -209,6 +212,7 @@ impl Meters {
             self.cache_hits.clone(),
         );
         exposition.metric("cache_misses", "Tasks for which it found none", self.cache_misses.clone());
+        self.lookups.expose(exposition);
         exposition.metric("http_requests", "Answered requests of the client API", self.requests.clone());
         exposition.durations(
             "http_request_duration",

@@ -8,6 +8,7 @@
 mod exposition;
 mod followers;
 pub(crate) mod health;
+mod lookups;
 mod media_type;
 mod meters;
 pub(crate) mod process;

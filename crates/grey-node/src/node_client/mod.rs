@@ -1,5 +1,6 @@
 //! Connections and requests to the cluster's servers.
 
+mod batches;
 mod detours;
 mod dial;
 mod download;
@@ -19,6 +20,7 @@ mod transport;
 mod tunnel;
 mod upload;
 
+pub(crate) use batches::{BatchRound, digest_list};
 pub(crate) use detours::Detour;
 pub(crate) use dial::{Dialled, Dialler};
 pub(crate) use download::Download;

@@ -1,6 +1,7 @@
 //! The table of the protocol between nodes: every call and every message of a worker, who may send it, and about what.
 //! The gate refuses a call without a row, and a message without a row does not compile.
 
+use grey_api::batch;
 use grey_core::{FromWorker, limits};
 use grey_wire::{MESSAGE_BYTES, PIECE_BYTES};
 
@@ -32,6 +33,8 @@ pub(super) enum Subject {
     Input,
     /// The same, in the bucket.
     InputPart,
+    /// Several blobs that its attempts read.
+    InputBatch,
     /// The tasks whose output files one of its attempts gets.
     Sources,
     /// One of its attempts.
@@ -56,6 +59,7 @@ const SMALL: usize = 4 << 10;
 /// A piece of a stream, or evidence and certificates.
 const MEDIUM: usize = 512 << 10;
 const _: () = assert!(MEDIUM >= PIECE_BYTES + SMALL && MEDIUM >= grey_attest::EVIDENCE_BYTES + (128 << 10));
+const _: () = assert!(SMALL >= batch::MAX_FILES * 32);
 
 macro_rules! calls {
     ($($name:ident: $callers:ident, $subject:ident, $max_bytes:expr;)*) => {
@@ -73,6 +77,8 @@ calls! {
     Relay:           Members,        Cluster,    MEDIUM;
     FetchBlob:       Nodes,          Input,      SMALL;
     StoreBlob:       Nodes,          Output,     MEDIUM;
+    FetchBatch:      Nodes,          InputBatch, 2 * SMALL;
+    StoreBatch:      Nodes,          Output,     batch::MAX_ENCODED_BYTES + SMALL;
     ReportTroubles:  Nodes,          Itself,     crate::health::REPORT_BYTES;
     Work:            Workers,        Messages,   limits::ENTRY_BYTES;
     Exec:            Workers,        Itself,     MEDIUM;
@@ -192,7 +198,7 @@ mod tests {
                 Subject::Cluster => "the cluster",
                 Subject::Itself => "itself",
                 Subject::Messages => "[see below](#messages-of-a-worker)",
-                Subject::Input | Subject::InputPart | Subject::Sources => "its inputs",
+                Subject::Input | Subject::InputPart | Subject::InputBatch | Subject::Sources => "its inputs",
                 Subject::Attempt => "its attempts",
                 Subject::Output | Subject::OutputPart => "its outputs",
             };

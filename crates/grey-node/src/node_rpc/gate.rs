@@ -9,11 +9,12 @@ use axum::middleware::Next;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use grey_api::batch::MAX_FILES;
 use grey_core::{AttemptId, BlobReference, Epoch, NodeRole, NodeStanding, TaskId};
 use grey_proof::Digest;
 use grey_wire::{
-    FetchBlobRequest, ReadPartRequest, SecretsRequest, WritePartRequest, decode_digest, decode_gather,
-    decode_stage,
+    BlobDigests, FetchBlobRequest, ReadPartRequest, SecretsRequest, WritePartRequest, decode_digest,
+    decode_gather, decode_stage,
 };
 use tokio::sync::watch;
 use tonic::Status;
@@ -47,6 +48,13 @@ pub(crate) struct Gate {
 
 pub(super) fn invalid(error: impl core::fmt::Display) -> Status {
     Status::invalid_argument(error.to_string())
+}
+
+pub(super) fn digests_of(asked: &BlobDigests) -> Result<Vec<Digest>, Status> {
+    match asked.digests.as_chunks::<32>() {
+        (digests, []) if digests.len() <= MAX_FILES => Ok(digests.iter().copied().map(Digest).collect()),
+        _ => Err(invalid(format!("a batch has at most {MAX_FILES} digests of 32 bytes each"))),
+    }
 }
 
 /// The middleware of all routes for nodes.
@@ -107,6 +115,12 @@ impl Gate {
                 let ReadPartRequest { digest, .. } = decoded(call, &mut body).await?;
                 self.rights.may_read(worker, decode_digest(&digest).map_err(invalid)?).await?;
             }
+            Subject::InputBatch => {
+                let asked: BlobDigests = decoded(call, &mut body).await?;
+                for digest in digests_of(&asked)? {
+                    self.rights.may_read(worker, digest).await?;
+                }
+            }
             Subject::Sources => {
                 let view = self.rights.view().await?;
                 let asked = decode_gather(only_message(call, &mut body).await?).map_err(invalid)?;
@@ -133,7 +147,7 @@ impl Gate {
     }
 
     /// The node with a TLS key, unless it is blocked or removed.
-    fn member(&self, key: Option<Digest>) -> Result<Caller, Status> {
+    pub(super) fn member(&self, key: Option<Digest>) -> Result<Caller, Status> {
         let key =
             key.ok_or_else(|| Status::unauthenticated("the request needs the certificate of a node"))?;
         let membership = self.membership.borrow().clone();

@@ -2,6 +2,7 @@
 
 mod admission;
 mod appraisal;
+mod batches;
 mod calls;
 mod frames;
 mod gate;

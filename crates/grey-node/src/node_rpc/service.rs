@@ -12,16 +12,16 @@ use grey_core::{AttemptId, Epoch, NodeStanding, State, TaskId};
 use grey_proof::{Digest, VerifyingKey};
 use grey_replica::Peer;
 use grey_wire::{
-    AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CosignReply, CosignRequest, ExecPiece,
-    FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, HealthReply, HealthRequest, Hello,
-    JoinMessage, KeepAuthorityReply, KeepAuthorityRequest, MESSAGE_BYTES, NamedSecretsKeyRequest, NodePlane,
-    NodePlaneServer, PartAddress, ReadPartRequest, ReceiptsReply, ReceiptsRequest, RelayPiece,
-    ReplicateReply, ReplicateRequest, ReportTroublesReply, ReportTroublesRequest, STREAMS_VERSION,
-    SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress,
-    ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash,
-    StateHashesReply, StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest, WorkerAddressesReply,
-    WorkerAddressesRequest, WritePartRequest, check_hello, decode_digest, decode_stage, decode_version,
-    replicate_request, work_request,
+    AuthorityReply, AuthorityRequest, BlobBatch, BlobDigests, BlobPiece, BlobScan, CosignReply,
+    CosignRequest, ExecPiece, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, HealthReply,
+    HealthRequest, Hello, JoinMessage, KeepAuthorityReply, KeepAuthorityRequest, MESSAGE_BYTES,
+    NamedSecretsKeyRequest, NodePlane, NodePlaneServer, PartAddress, ReadPartRequest, ReceiptsReply,
+    ReceiptsRequest, RelayPiece, ReplicateReply, ReplicateRequest, ReportTroublesReply,
+    ReportTroublesRequest, STREAMS_VERSION, SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply,
+    SecretsRequest, ServerAddress, ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply,
+    StandingRequest, StateHash, StateHashesReply, StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest,
+    WorkerAddressesReply, WorkerAddressesRequest, WritePartRequest, check_hello, decode_digest, decode_stage,
+    decode_version, replicate_request, work_request,
 };
 use tokio::sync::mpsc::{channel, unbounded_channel};
 use tokio::sync::{Semaphore, watch};
@@ -29,6 +29,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Admission;
+use super::batches;
 use super::gate::{Caller, Gate, guard};
 use super::listener::Connection;
 use super::relay::Relays;
@@ -470,6 +471,23 @@ impl NodePlane for Served {
         stored.await.map_err(stopping)?.map(Response::new)
     }
 
+    async fn fetch_batch(&self, request: Request<BlobDigests>) -> Answer<BlobBatch> {
+        let caller = fact(&request)?;
+        batches::fetch(&self.0.blobs, caller, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn store_batch(&self, request: Request<BlobBatch>) -> Answer<BlobDigests> {
+        let worker = match fact(&request)? {
+            Caller::Worker(node) => Some((node, fact(&request)?)),
+            Caller::Server(_) | Caller::Stranger => None,
+        };
+        // The caller may have been blocked while its message was arriving.
+        self.0.gate.member(connection(&request)?.tls_key)?;
+        batches::store((&self.0.blobs, &self.0.gate.rights), worker, request.into_inner())
+            .await
+            .map(Response::new)
+    }
+
     async fn receipts(&self, request: Request<ReceiptsRequest>) -> Answer<ReceiptsReply> {
         let answer = self.0.gate.rights.receipts.answer(request.into_inner()).await;
         answer.map(Response::new).map_err(|error| transfers::without_receipt(&error))
@@ -481,7 +499,7 @@ impl NodePlane for Served {
 
     async fn write_part(&self, request: Request<WritePartRequest>) -> Answer<PartAddress> {
         let (worker, receipts) = (worker(&request)?, &self.0.gate.rights.receipts);
-        let on_whole = |blob| receipts.issue(worker, blob);
+        let on_whole = |blob| receipts.issue(worker, vec![blob]);
         self.0.blobs.address_to_write(worker, request.into_inner(), on_whole).await.map(Response::new)
     }
 

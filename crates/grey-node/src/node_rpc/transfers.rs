@@ -48,7 +48,7 @@ pub(super) async fn fetch(
 }
 
 /// Workers wait for disk space after `ResourceExhausted`.
-fn unless_full(error: &BlobsError, otherwise: fn(String) -> Status) -> Status {
+pub(super) fn unless_full(error: &BlobsError, otherwise: fn(String) -> Status) -> Status {
     if error.is_full() { Status::resource_exhausted(error.to_string()) } else { otherwise(error.to_string()) }
 }
 
@@ -59,7 +59,7 @@ pub(super) fn without_receipt(error: &io::Error) -> Status {
     }
 }
 
-fn not_stored(error: BlobError) -> Status {
+pub(super) fn not_stored(error: BlobError) -> Status {
     unless_full(&error.into(), Status::failed_precondition)
 }
 
@@ -146,7 +146,7 @@ impl Receiver<'_> {
         drop(arrived);
         let receipt = async {
             let Uploader::Worker(worker) = self.sender else { return Ok(()) };
-            self.rights.receipts.issue(worker, blob).await
+            self.rights.receipts.issue(worker, vec![blob]).await
         };
         let spread = durable.get_or_try_init(|| self.blobs.finish_transfer(&blob.digest, opening.replicate));
         let (servers, receipt) = tokio::join!(spread, receipt);

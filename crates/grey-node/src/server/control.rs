@@ -9,7 +9,7 @@ use grey_core::{
     Applied, Command, Effect, Event, EventKind, FromWorker, HistoryRecord, JobId, Rejection, TaskId, TenantId,
 };
 use grey_health::Level;
-use grey_proof::{Digest, VerifyingKey};
+use grey_proof::{BlobReference, VerifyingKey};
 use grey_replica::{Output, Peer, ReplicaError, Server, ServerOutput, TICK_MS, Ticket};
 use tokio::sync::{oneshot, watch};
 
@@ -49,8 +49,8 @@ pub(crate) struct Wiring {
     pub(crate) role: watch::Sender<Role>,
     pub(crate) membership: watch::Sender<Arc<MembershipView>>,
     pub(crate) retention: Arc<AppliedRetention>,
-    /// Receives the digests of blobs that reports name, if there are other servers.
-    pub(crate) blobs_to_fetch: Option<tokio::sync::mpsc::Sender<Digest>>,
+    /// Receives the blobs that reports name, if there are other servers.
+    pub(crate) blobs_to_fetch: Option<tokio::sync::mpsc::Sender<BlobReference>>,
     /// Receives the numbers of servers from which to fetch a snapshot, if there are other servers.
     pub(crate) snapshots: Option<tokio::sync::mpsc::UnboundedSender<u64>>,
     pub(crate) rate: Arc<EndRate>,
@@ -412,7 +412,7 @@ impl Control {
         if let (Some(blobs_to_fetch), HistoryRecord::Report(report)) = (&self.wiring.blobs_to_fetch, record) {
             let blobs = report.runs.iter().flat_map(|run| run.finished.result.blobs());
             for (_, blob) in blobs {
-                let _ = blobs_to_fetch.try_send(blob.digest);
+                let _ = blobs_to_fetch.try_send(blob);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The pools in which machines start or fail, as autoscalers have reported them lately. They decide nothing.
+//! The pools that autoscalers have reported lately. They decide nothing.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,36 +14,45 @@ const VALID: Duration = Duration::from_secs(60);
 const MAX_FAILURE_CHARACTERS: usize = 1_000;
 
 struct Report {
-    starting: Option<Shape>,
+    shape: Shape,
+    is_starting: bool,
     failure: Option<String>,
     at: Instant,
 }
 
 #[derive(Default)]
-pub(crate) struct StartingPools(Mutex<BTreeMap<String, Report>>);
+pub(crate) struct ReportedPools(Mutex<BTreeMap<String, Report>>);
 
-impl StartingPools {
+impl ReportedPools {
     fn valid(&self) -> MutexGuard<'_, BTreeMap<String, Report>> {
         let mut pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         pools.retain(|_, report| report.at.elapsed() < VALID);
         pools
     }
 
-    /// Notes the shape of a pool's starting machines and its failure, or that it has neither.
-    pub(crate) fn report(&self, name: &str, starting: Option<&Shape>, failure: Option<&str>) {
+    /// Notes the shape of a pool's machines, whether some are starting, and its failure.
+    pub(crate) fn report(&self, name: &str, shape: &Shape, is_starting: bool, failure: Option<&str>) {
         let mut pools = self.valid();
         pools.remove(name);
-        if (starting.is_some() || failure.is_some()) && pools.len() < MAX_POOLS {
+        if pools.len() >= MAX_POOLS && (is_starting || failure.is_some()) {
+            pools.retain(|_, report| report.is_starting || report.failure.is_some());
+        }
+        if pools.len() < MAX_POOLS {
             let failure = failure.map(|text| text.chars().take(MAX_FAILURE_CHARACTERS).collect());
-            pools
-                .insert(name.to_owned(), Report { starting: starting.cloned(), failure, at: Instant::now() });
+            pools.insert(
+                name.to_owned(),
+                Report { shape: shape.clone(), is_starting, failure, at: Instant::now() },
+            );
         }
     }
 
-    /// A pool whose starting machines could run a task.
-    pub(crate) fn find(&self, task: &Demand) -> Option<String> {
-        let takes = |report: &Report| report.starting.as_ref().is_some_and(|shape| shape.takes(task));
-        self.valid().iter().find(|(_, report)| takes(report)).map(|(name, _)| name.clone())
+    /// A pool whose machines could run a task, and whether some are starting. Such a pool comes first.
+    pub(crate) fn find(&self, task: &Demand) -> Option<(String, bool)> {
+        let pools = self.valid();
+        let suited = pools.iter().filter(|(_, report)| report.shape.takes(task));
+        suited
+            .min_by_key(|(_, report)| !report.is_starting)
+            .map(|(name, report)| (name.clone(), report.is_starting))
     }
 
     /// The names of the pools whose machines fail, each with the reason.

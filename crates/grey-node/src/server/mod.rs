@@ -16,6 +16,7 @@ mod snapshot_replay;
 mod snapshot_source;
 mod threads;
 mod turn;
+pub(crate) mod waiters;
 pub(crate) mod worker_versions;
 mod writers;
 

@@ -93,8 +93,8 @@ pub(crate) struct ServerThreadsOptions {
     pub(crate) worker_key: Option<VerifyingKey>,
     /// Connections to other servers and to workers.
     pub(crate) peers: Option<Peers>,
-    /// Receives the digests of blobs that reports name.
-    pub(crate) blobs_to_fetch: Option<tokio::sync::mpsc::Sender<Digest>>,
+    /// Receives the blobs that reports name.
+    pub(crate) blobs_to_fetch: Option<tokio::sync::mpsc::Sender<grey_core::BlobReference>>,
     /// Receives the numbers of servers from which to fetch a snapshot.
     pub(crate) snapshots: Option<tokio::sync::mpsc::UnboundedSender<u64>>,
     /// Whether all entries of the log count as committed. Only for recovery, when no other server is left.

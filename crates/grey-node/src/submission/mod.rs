@@ -27,6 +27,17 @@ use crate::clock::wall_ms;
 use crate::node::Node;
 use crate::secrets::variable_set;
 
+/// The time without a waiting client after which a job with these labels is cancelled.
+pub(crate) fn client_timeout_ms(labels: &[(String, String)]) -> Result<Option<u64>, Problem> {
+    let Some((key, time)) = labels.iter().find(|(key, _)| key == grey_api::JobRequest::CLIENT_TIMEOUT_LABEL)
+    else {
+        return Ok(None);
+    };
+    grey_request::units::duration_ms(time)
+        .map(Some)
+        .map_err(|reason| grey_request::refuse("labels", format!("the label `{key}`: {reason}")))
+}
+
 /// Exports the span of a new job. `headers` are those of the request that submitted it.
 pub(crate) fn trace_job(node: &Node, headers: Option<&HeaderMap>, created: &JobCreated) {
     if let (Some(traces), false, Ok(job)) = (&node.traces, created.duplicate, created.job.parse()) {
@@ -85,6 +96,7 @@ pub(crate) async fn prepared(
     let sets: Vec<_> = groups.iter().map(|group| variable_set::encode(&group.request.secret_env)).collect();
     let mut submission = submission(submitter.id, &settings, key, fields, groups, wall_ms())?;
     variable_set::seal(&node.keyring, node.signing.cluster, &sets, &mut submission).await?;
+    client_timeout_ms(&submission.labels)?;
     submission.submitter = submitter.name.clone();
     run_as::stamp(submitter, &mut submission);
     // Hints are no reason to refuse a task during an upgrade.

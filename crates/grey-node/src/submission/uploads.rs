@@ -1,6 +1,7 @@
 //! The leader's side of the quota of uploads: it reserves room before it stores a byte, and ends a reservation only
 //! after it has removed those bytes.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grey_api::{ErrorCode, Problem};
@@ -113,6 +114,20 @@ impl<'a> UploadTurn<'a> {
         let command = Command::ReserveUpload(ReserveUpload { tenant, id, reservation: None });
         node.control.propose(command).await.map(|_| true)
     }
+}
+
+/// Charges all blobs of a batch, or none. They wait in memory, so they need no reservation.
+pub(crate) async fn charge_batch(
+    node: &Node,
+    tenant: TenantId,
+    blobs: BTreeSet<BlobReference>,
+) -> Result<(), Problem> {
+    let (turn, blobs) = (UploadTurn::of_stream(node, tenant).await?, Vec::from_iter(blobs));
+    let origin = BlobOrigin::Upload { reservations: Vec::new() };
+    while let Err(rejection) = claims::record(node, tenant, blobs.clone(), origin.clone()).await? {
+        turn.make_room(&rejection).await?;
+    }
+    Ok(())
 }
 
 /// Whether an upload without a request in flight can end. Nobody can take back the URLs of a bucket.

@@ -21,19 +21,19 @@ pub(crate) async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplana
     let status = task_status(node, &facts, &mut LastReport::default())?;
     let found = node.control.read_linearizable(move |replica| {
         let state = replica.state();
-        let group =
-            state.group_of(task).map(|(first, _)| first).filter(|_| state.lacking_quota(task).is_none());
+        let group = state.group_of(task).map(|(first, _)| first);
         (
             tasks_ahead(state, task),
             basis(state, task),
             is_feasible(state, task),
             group.and_then(|group| grey_core::Demand::of_one(state, group)),
+            state.lacking_quota(task).is_none(),
         )
     });
-    let (ahead, basis, feasible, demand) = found.await?;
+    let (ahead, basis, feasible, demand, has_quota) = found.await?;
     let pool = ahead.and(demand).and_then(|demand| node.machine_pools.find(&demand));
-    let reason = match (status.reason, pool) {
-        (Some(reason), Some(pool)) => {
+    let reason = match (status.reason, &pool) {
+        (Some(reason), Some((pool, true))) if has_quota => {
             Some(format!("a worker of the pool `{pool}` is on its way; until then, {reason}"))
         }
         (reason, _) => reason,
@@ -61,6 +61,7 @@ pub(crate) async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplana
         state: status.state,
         reason: stopping.or(reason),
         feasible: feasible.filter(|_| ahead.is_some()),
+        pool: pool.map(|(name, _)| name),
         ahead: ahead.map(|(tasks, _)| tasks),
         ahead_is_lower_bound: ahead.is_some_and(|(_, more)| more),
         estimated_wait_ms: estimated.map(|estimated| estimated.wait_ms),

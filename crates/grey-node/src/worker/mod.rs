@@ -23,6 +23,7 @@ mod server_list;
 mod silence;
 mod start;
 mod thread;
+mod xargs;
 
 pub(crate) use blob_cache::BlobCache;
 pub(crate) use inputs::api_access::{ApiAccess, ApiRoute};

@@ -1,14 +1,15 @@
 //! Stores the outputs of attempts: small ones inside of their results, large ones as blobs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_agent::{Captured, CapturedFile, Executed};
-use grey_blob::{BlobError, Hold};
+use grey_api::batch;
+use grey_blob::{BlobError, Hold, SmallBlob};
 use grey_core::{AttemptResult, BlobReference, Content, Outcome, OutputFile, ResultFields, TaskId, limits};
 use grey_proof::Digest;
 
@@ -82,6 +83,10 @@ pub(super) async fn keep(
     let result = store(blobs, hold, executed, is_cancelled).await;
     named.retain(|_| result.directory().is_some());
     named.extend(result.blobs().map(|(_, blob)| blob.digest));
+    progress.facts().sending.extend(result.blobs().map(|(_, blob)| blob.digest));
+    let listed = result.blobs().map(|(_, blob)| blob).collect();
+    let sent = blobs.send_small(listed, |digest| progress.facts().stored(&digest)).await;
+    named.retain(|digest| !sent.contains(digest));
     let mut result = match spread((blobs, contact), (task, named), (is_cancelled, progress), grace).await {
         Ok(()) => result,
         Err(error) => {
@@ -234,20 +239,61 @@ async fn store_files(
     files: Vec<CapturedFile>,
     is_cancelled: &AtomicBool,
 ) -> Result<Vec<OutputFile>, BlobError> {
-    let (mut room_bytes, mut writes) = (INLINE_FILES_BYTES, Vec::with_capacity(files.len()));
-    for CapturedFile { path, executable, content } in files {
-        let part = Part::File { room_bytes };
-        match &content {
+    let (mut room_bytes, mut small, mut planned) = (INLINE_FILES_BYTES, BTreeMap::new(), Vec::new());
+    for file in files {
+        let (part, mut blob) = (Part::File { room_bytes }, None);
+        match &file.content {
             Captured::Inline(bytes) if bytes.len() <= part.inline_bytes() => room_bytes -= bytes.len(),
             // The hold of a write ends with it.
-            large => hold_all(hold, large),
+            large => {
+                hold_all(hold, large);
+                small.extend(for_batch(large).inspect(|(reference, _)| blob = Some(*reference)));
+            }
         }
+        planned.push((file, part, blob));
+    }
+    let (stored, mut writes) = (store_small(blobs, small).await?, Vec::new());
+    for (CapturedFile { path, executable, content }, part, blob) in planned {
+        let blob = blob.filter(|blob| stored.contains(&blob.digest));
         writes.push(async move {
-            let content = store_one(&mut blobs.local.hold(), content, part, is_cancelled).await;
+            let content = match blob {
+                Some(blob) => Ok(Content::Blob(blob)),
+                None => store_one(&mut blobs.local.hold(), content, part, is_cancelled).await,
+            };
             content.map(|content| OutputFile { path, executable, content })
         });
     }
     stream::iter(writes).buffered(CONCURRENT_BLOBS).try_collect().await
+}
+
+fn for_batch(captured: &Captured) -> Option<(BlobReference, SmallBlob)> {
+    match *captured {
+        Captured::Inline(ref bytes) => {
+            Some((BlobReference::of(bytes), SmallBlob::Bytes(bytes.clone().into())))
+        }
+        Captured::File { ref path, size_bytes, digest } => {
+            Some((BlobReference { digest, size_bytes }, SmallBlob::File(path.clone(), size_bytes)))
+        }
+        Captured::Directory(..) => None,
+    }
+}
+
+/// Stores small files in batches, and returns those that are stored. The others wait for disk space one by one.
+async fn store_small(
+    blobs: &Blobs,
+    files: BTreeMap<BlobReference, SmallBlob>,
+) -> Result<BTreeSet<Digest>, BlobError> {
+    let put = |files: Vec<(BlobReference, SmallBlob)>| async move {
+        let files = files.into_iter().map(|(blob, content)| (blob.digest, content)).collect();
+        match blobs.local.clone().put_batch(files, SystemTime::now()).await {
+            Err(BlobError::Full { .. }) => Ok(Vec::new()),
+            stored => stored,
+        }
+    };
+    let batches = batch::group(files, |(blob, _)| blob.size_bytes);
+    let stored: Vec<Digest> =
+        stream::iter(batches).map(put).buffer_unordered(batch::CONCURRENT).try_concat().await?;
+    Ok(stored.into_iter().collect())
 }
 
 fn hold_all(hold: &mut Hold, captured: &Captured) {

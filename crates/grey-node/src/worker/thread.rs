@@ -31,7 +31,7 @@ use super::devices::gpus::Gpus;
 use super::disk_pause::DiskPause;
 use super::inputs::{Inputs, MAX_BUCKET_WAIT};
 use super::outbox::Outbox;
-use super::own_binary;
+use super::{own_binary, xargs};
 use crate::blobs::item_lists;
 use crate::error::{GatherError, NodeError};
 use crate::messages::{Message, Received, WorkerMessage};
@@ -686,6 +686,7 @@ async fn prepare(
     if let Some(stdin) = &execution.spec.stdin {
         execution.stdin = Some(inputs.path(stdin, &mut hold).await?);
     }
+    xargs::expand(execution).await?;
     execution.inputs.extend(inputs.paths(&execution.spec.inputs, &mut hold).await?);
     for directory in execution.spec.options.directories.iter().flatten() {
         execution.blobs.extend(inputs.directory(&directory.content, &mut hold).await?);

@@ -11,7 +11,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::{Answer, Services};
 use crate::action::Action;
-use crate::caller::{Caller, tenant_of};
+use crate::caller::Caller;
 use crate::digest::{self, check_function, named};
 use crate::input_root::files_of;
 use crate::outputs::action_result;
@@ -20,10 +20,10 @@ use crate::status::{Result, missing};
 /// The most blobs that an error names in the trailers of a call, for which clients allow 8 KiB.
 const MAX_NAMED: usize = 32;
 
-async fn proved(caller: &Caller, instance: &str, action: Blob) -> Result<ActionResult> {
+async fn proved(caller: &Caller, action: Blob) -> Result<ActionResult> {
     let action = Action::read(caller, action).await?;
     let result =
-        caller.call(calls::look_up_task(&action.task(caller).await?).tenant(tenant_of(instance))).await?;
+        caller.call(calls::look_up_task(&action.task(caller).await?).tenant(caller.tenant())).await?;
     action_result(caller, &action, &result).await
 }
 
@@ -49,9 +49,14 @@ fn marked(mut result: ActionResult, UnprovedResult { job, submitter, .. }: &Unpr
     result
 }
 
-async fn unproved(caller: &Caller, instance: &str, action: Blob) -> Result<ActionResult> {
+fn unproved_key(caller: &Caller, action: Blob) -> String {
+    let named = caller.cache_name().map(|name| Blob::of(format!("{name}/{}", action.digest).as_bytes()));
+    named.unwrap_or(action).digest.to_string()
+}
+
+async fn unproved(caller: &Caller, action: Blob) -> Result<ActionResult> {
     let entry = caller
-        .call(calls::get_unproved_result(&action.digest.to_string()).tenant(tenant_of(instance)))
+        .call(calls::get_unproved_result(&unproved_key(caller, action)).tenant(caller.tenant()))
         .await?;
     let value = digest::blob(&entry.value.digest, entry.value.size_bytes)?;
     let result = caller.message(value).await?.ok_or_else(|| missing([value]))?;
@@ -61,14 +66,17 @@ async fn unproved(caller: &Caller, instance: &str, action: Blob) -> Result<Actio
 #[tonic::async_trait]
 impl ActionCache for Services {
     async fn get_action_result(&self, request: Request<GetActionResultRequest>) -> Answer<ActionResult> {
-        let (caller, request) = Caller::of(request)?;
+        let (caller, request) = Caller::of(request, |request| &request.instance_name).await?;
         check_function(request.digest_function)?;
-        let (instance, action) = (&request.instance_name, named(request.action_digest.as_ref())?);
+        let action = named(request.action_digest.as_ref())?;
         let is_absent = |status: &Status| matches!(status.code(), Code::NotFound | Code::FailedPrecondition);
-        let found = match proved(&caller, instance, action).await {
-            // A client may have run an action that Grey cannot run.
-            Err(status) if is_absent(&status) || status.code() == Code::InvalidArgument => {
-                unproved(&caller, instance, action).await
+        let found = match proved(&caller, action).await {
+            // A client may have run an action that Grey cannot run, and a reader cannot store the trees of a result.
+            Err(status)
+                if is_absent(&status)
+                    || matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied) =>
+            {
+                unproved(&caller, action).await
             }
             found => found,
         };
@@ -81,7 +89,7 @@ impl ActionCache for Services {
         &self,
         request: Request<UpdateActionResultRequest>,
     ) -> Answer<ActionResult> {
-        let (caller, request) = Caller::of(request)?;
+        let (caller, request) = Caller::of(request, |request| &request.instance_name).await?;
         check_function(request.digest_function)?;
         let action = named(request.action_digest.as_ref())?;
         let mut result =
@@ -93,8 +101,8 @@ impl ActionCache for Services {
         let value = Blob::of(&content);
         caller.write(value, content.into()).await?;
         let entry = UnprovedRequest { value: digest::request(value), blobs };
-        let store = calls::set_unproved_result(&action.digest.to_string(), &entry);
-        let stored = caller.call(store.tenant(tenant_of(&request.instance_name))).await?;
+        let store = calls::set_unproved_result(&unproved_key(&caller, action), &entry);
+        let stored = caller.call(store.tenant(caller.tenant())).await?;
         Ok(Response::new(marked(result, &stored)))
     }
 }

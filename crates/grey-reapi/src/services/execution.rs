@@ -1,5 +1,6 @@
 //! The service `Execution`. The name of an operation has its task and its action, so every server can follow it.
 
+mod no_worker;
 mod output_limit;
 
 use bazel_remote_apis::build::bazel::remote::execution::v2::execution_server::Execution;
@@ -12,15 +13,15 @@ use futures_util::{StreamExt, stream};
 use grey_api::{JobRequest, JobStatus, TaskRequest, TaskStatus, calls};
 use grey_directory::Blob;
 use grey_request::limits;
+use no_worker::WorkerWait;
 use output_limit::FreeStorage;
 use prost::Message;
 use tonic::{Code, Request, Response, Status};
 
 use super::{Answer, Answers, Services, USUAL_PRIORITY};
 use crate::action::Action;
-use crate::caller::{Caller, fresh_key, tenant_of};
+use crate::caller::{Caller, Sender, fresh_key};
 use crate::digest::{check_function, digest, named, of_text};
-use crate::input_root;
 use crate::outputs::action_result;
 use crate::status::{Result, any, embedded, if_found};
 
@@ -29,16 +30,26 @@ const METADATA_HEADER: &str = "build.bazel.remote.execution.v2.requestmetadata-b
 const QUEUED_POLL_MS: u64 = 1_000;
 /// The time after which an unchanged operation is sent again. Clients and proxies end silent streams.
 const REPEAT_MS: u64 = 20_000;
+/// The time without a waiting client after which the leader cancels an action.
+const CLIENT_TIMEOUT: &str = "30s";
 
 /// The state of the operation for an action and its task. Before the submission, it has no task.
-fn operation((action, task): (Blob, &str), stage: Stage, response: Option<ExecuteResponse>) -> Operation {
+fn operation(
+    (caller, action, task): (&Caller, Blob, &str),
+    stage: Stage,
+    response: Option<ExecuteResponse>,
+) -> Operation {
     let metadata = ExecuteOperationMetadata {
         stage: stage.into(),
         action_digest: Some(digest(action)),
         ..Default::default()
     };
+    let separator = if caller.instance.is_empty() { "" } else { "/" };
     Operation {
-        name: format!("operations/{task}/{}/{}", action.digest, action.size_bytes),
+        name: format!(
+            "{}{separator}operations/{task}/{}/{}",
+            caller.instance, action.digest, action.size_bytes
+        ),
         metadata: Some(any("build.bazel.remote.execution.v2.ExecuteOperationMetadata", &metadata)),
         done: response.is_some(),
         result: response.map(|response| {
@@ -51,7 +62,7 @@ fn failed(status: &Status) -> ExecuteResponse {
     ExecuteResponse { status: Some(embedded(status)), ..ExecuteResponse::default() }
 }
 
-fn done(id: (Blob, &str), response: ExecuteResponse) -> Answers<Operation> {
+fn done(id: (&Caller, Blob, &str), response: ExecuteResponse) -> Answers<Operation> {
     stream::iter([Ok(operation(id, Stage::Completed, Some(response)))]).boxed()
 }
 
@@ -96,9 +107,7 @@ async fn run_with_more_room(caller: &Caller, action: &Action, ended: &TaskStatus
     task.name = Some(ended.name.clone()).filter(|name| !name.is_empty());
     // The first task has run, so the cache has no result that the client wants.
     task.cache = task.cache.map(|_| "refresh".to_owned());
-    if let Some(root) = task.directories.first_mut() {
-        *root = input_root::stored(caller, action.root).await?;
-    }
+    action.store_inputs(caller, &mut task).await?;
     let JobStatus { name, tenant, labels, .. } = caller.call(calls::get_job(&ended.job)).await?;
     let job = JobRequest { name, tenant: Some(tenant), labels, tasks: vec![task], ..JobRequest::default() };
     // The operation keeps its name, so a client that connects again comes here again, and finds the job by its key.
@@ -106,32 +115,63 @@ async fn run_with_more_room(caller: &Caller, action: &Action, ended: &TaskStatus
     Ok(Some(caller.call(calls::submit_job(&job, Some(&key))).await?.first_task))
 }
 
-/// The states of a task's operation, after one with `stage`. A task goes on when its client leaves.
-fn follow(caller: Caller, action: Action, task: String, stage: Stage) -> Answers<Operation> {
-    let begin = (caller, action, task.clone(), task, stage);
-    let updates = stream::try_unfold(begin, |(caller, action, first, mut task, shown)| async move {
-        let (wait_ms, polls) = match shown {
+fn unknown_operation() -> Status {
+    Status::not_found("there is no such operation; call Execute again")
+}
+
+/// An operation for which a client waits. Its long polls keep the leader from cancelling the task.
+struct Followed {
+    caller: Caller,
+    action: Action,
+    /// The task in the operation's name.
+    first: String,
+    task: String,
+    shown: Stage,
+    worker_wait: WorkerWait,
+}
+
+impl Followed {
+    /// The stage after a wait, with the response if it is the last one.
+    async fn poll(&mut self, wait_ms: u64) -> Result<(Stage, Option<ExecuteResponse>)> {
+        let Followed { caller, action, task, shown, worker_wait, .. } = self;
+        let mut status = caller.call(calls::get_task(task).wait_ms(wait_ms)).await?;
+        while let Some(next) = run_with_more_room(caller, action, &status).await? {
+            status = caller.call(calls::get_task(&next).wait_ms(0)).await?;
+            *task = next;
+        }
+        let answer = match status.state.as_str() {
+            "running" => return Ok((Stage::Executing, None)),
+            // The client was away for too long, and still wants the result.
+            "cancelled" if *shown == Stage::Unknown => return Err(unknown_operation()),
+            _ if status.ended() => Some(response(caller, action, &status).await?),
+            _ => worker_wait.give_up(caller, task).await?.as_ref().map(failed),
+        };
+        Ok((if answer.is_some() { Stage::Completed } else { Stage::Queued }, answer))
+    }
+
+    async fn next(mut self) -> Result<Option<(Operation, Followed)>> {
+        let (wait_ms, polls) = match self.shown {
             Stage::Completed => return Ok(None),
             Stage::Queued => (QUEUED_POLL_MS, REPEAT_MS / QUEUED_POLL_MS),
             Stage::Executing => (REPEAT_MS, 1),
             Stage::Unknown | Stage::CacheCheck => (0, 1),
         };
-        let (mut stage, mut answer) = (shown, None);
+        let (mut stage, mut answer) = (self.shown, None);
         for _ in 0..polls {
-            let status = caller.call(calls::get_task(&task).wait_ms(wait_ms)).await?;
-            stage = if status.state == "running" { Stage::Executing } else { Stage::Queued };
-            if let Some(next) = run_with_more_room(&caller, &action, &status).await? {
-                task = next;
-            } else if status.ended() {
-                (stage, answer) = (Stage::Completed, Some(response(&caller, &action, &status).await?));
-            }
-            if stage != shown {
+            (stage, answer) = self.poll(wait_ms).await?;
+            if stage != self.shown {
                 break;
             }
         }
-        Ok(Some((operation((action.blob, &first), stage, answer), (caller, action, first, task, stage))))
-    });
-    updates.boxed()
+        self.shown = stage;
+        Ok(Some((operation((&self.caller, self.action.blob, &self.first), stage, answer), self)))
+    }
+}
+
+/// The states of a task's operation, after one with the stage `shown`.
+fn follow(caller: Caller, action: Action, task: String, shown: Stage) -> Answers<Operation> {
+    let (first, worker_wait) = (task.clone(), WorkerWait::new(&action));
+    stream::try_unfold(Followed { caller, action, first, task, shown, worker_wait }, Followed::next).boxed()
 }
 
 /// A job for 1 action. The jobs of an invocation are a group.
@@ -141,7 +181,11 @@ fn job(tenant: Option<&str>, task: TaskRequest, about: &RequestMetadata) -> JobR
             .filter(|text| !text.is_empty())
             .map(str::to_owned)
     };
-    let labels = [("group", &about.tool_invocation_id), ("target", &about.target_id)];
+    let labels = [
+        ("group", about.tool_invocation_id.as_str()),
+        ("target", &about.target_id),
+        (JobRequest::CLIENT_TIMEOUT_LABEL, CLIENT_TIMEOUT),
+    ];
     JobRequest {
         name: about
             .tool_details
@@ -163,7 +207,7 @@ async fn start(
 ) -> Result<Answers<Operation>> {
     let action = Action::read(&caller, blob).await?;
     let (mut task, mut must_run) = (action.task(&caller).await?, request.skip_cache_lookup);
-    let tenant = tenant_of(&request.instance_name);
+    let tenant = caller.tenant();
     if task.cache.is_some()
         && !must_run
         && let Some(hit) = if_found(caller.call(calls::look_up_task(&task).tenant(tenant)).await)?
@@ -172,7 +216,7 @@ async fn start(
             None => must_run = true,
             result => {
                 return Ok(done(
-                    (blob, &hit.task),
+                    (&caller, blob, &hit.task),
                     ExecuteResponse { result, cached_result: true, ..failed(&Status::ok("")) },
                 ));
             }
@@ -184,14 +228,12 @@ async fn start(
     let priority = request.execution_policy.map(|policy| policy.priority).filter(|priority| *priority != 0);
     task.priority =
         priority.map(|priority| USUAL_PRIORITY.saturating_sub(priority).clamp(0, u8::MAX.into()) as u8);
-    if let Some(root) = task.directories.first_mut() {
-        *root = input_root::stored(&caller, action.root).await?;
-    }
+    action.store_inputs(&caller, &mut task).await?;
     if task.output_limit_bytes.is_none() {
         task.output_limit_bytes = Some(FreeStorage::of(&caller, tenant).await?.first_limit());
     }
     let created = caller.call(calls::submit_job(&job(tenant, task, about), Some(&fresh_key()?))).await?;
-    let queued = operation((blob, &created.first_task), Stage::Queued, None);
+    let queued = operation((&caller, blob, &created.first_task), Stage::Queued, None);
     Ok(stream::iter([Ok(queued)]).chain(follow(caller, action, created.first_task, Stage::Queued)).boxed())
 }
 
@@ -205,26 +247,23 @@ impl Execution for Services {
             .metadata()
             .get_bin(METADATA_HEADER)
             .and_then(|value| RequestMetadata::decode(value.to_bytes().ok()?).ok());
-        let (caller, request) = Caller::of(request)?;
+        let (caller, request) = Caller::of(request, |request| &request.instance_name).await?;
         check_function(request.digest_function)?;
         let blob = named(request.action_digest.as_ref())?;
-        match start(caller, blob, &request, &about.unwrap_or_default()).await {
+        match start(caller.clone(), blob, &request, &about.unwrap_or_default()).await {
             // The trailers of a call have no room for many missing blobs, and Bazel follows a delay only in a response.
             Err(status) if !status.details().is_empty() => {
-                Ok(Response::new(done((blob, "none"), failed(&status))))
+                Ok(Response::new(done((&caller, blob, "none"), failed(&status))))
             }
             started => started.map(Response::new),
         }
     }
 
     async fn wait_execution(&self, request: Request<WaitExecutionRequest>) -> Answer<Answers<Operation>> {
-        let (caller, request) = Caller::of(request)?;
-        let unknown = || Status::not_found("there is no such operation; call Execute again");
-        let (task, action) = request
-            .name
-            .strip_prefix("operations/t")
-            .and_then(|rest| rest.split_once('/'))
-            .ok_or_else(unknown)?;
+        let ((sender, request), unknown) = (Sender::of(request)?, unknown_operation);
+        let (instance, rest) = request.name.rsplit_once("operations/t").ok_or_else(unknown)?;
+        let caller = sender.within(instance.strip_suffix('/').unwrap_or(instance)).await?;
+        let (task, action) = rest.split_once('/').ok_or_else(unknown)?;
         let (task, action) = task.parse::<u64>().ok().zip(of_text(action).ok()).ok_or_else(unknown)?;
         let action = Action::read(&caller, action)
             .await

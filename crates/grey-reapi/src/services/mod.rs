@@ -1,6 +1,7 @@
 //! The gRPC services.
 
 mod action_cache;
+pub(crate) mod build_events;
 mod byte_stream;
 mod capabilities;
 mod execution;

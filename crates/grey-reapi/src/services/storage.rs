@@ -3,7 +3,7 @@
 use bazel_remote_apis::build::bazel::remote::execution::v2::content_addressable_storage_server::ContentAddressableStorage;
 use bazel_remote_apis::build::bazel::remote::execution::v2::*;
 use bazel_remote_apis::google::rpc;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Answer, Answers, MAX_BATCH_BYTES, Services};
@@ -11,6 +11,7 @@ use crate::caller::{CONCURRENT_REQUESTS, Caller};
 use crate::digest::{check_function, digest, named};
 use crate::input_root::Directories;
 use crate::status::{Result, embedded};
+use crate::zstd;
 
 fn check_batch(sizes: impl Iterator<Item = u64>) -> Result<()> {
     match sizes.fold(0, u64::saturating_add) {
@@ -19,6 +20,12 @@ fn check_batch(sizes: impl Iterator<Item = u64>) -> Result<()> {
             "the batch has {size} bytes, and the limit is {MAX_BATCH_BYTES}; use ByteStream"
         ))),
     }
+}
+
+async fn write_compressed(caller: &Caller, blob: grey_directory::Blob, data: Vec<u8>) -> Result<()> {
+    let content = zstd::decompressed(stream::iter([Ok(data)]).boxed(), blob.size_bytes, &caller.memory);
+    caller.take(2 * blob.size_bytes as usize)?;
+    caller.write(blob, content.try_concat().await?.into()).await
 }
 
 fn status_of<T>(result: &Result<T>) -> Option<rpc::Status> {
@@ -38,7 +45,7 @@ impl ContentAddressableStorage for Services {
         &self,
         request: Request<FindMissingBlobsRequest>,
     ) -> Answer<FindMissingBlobsResponse> {
-        let (caller, request) = Caller::of(request)?;
+        let (caller, request) = Caller::of(request, |request| &request.instance_name).await?;
         check_function(request.digest_function)?;
         let blobs = request.blob_digests.iter().map(Some).map(named).collect::<Result<Vec<_>>>()?;
         let missing_blob_digests = caller.missing(&blobs).await?.into_iter().map(digest).collect();
@@ -49,12 +56,18 @@ impl ContentAddressableStorage for Services {
         &self,
         request: Request<BatchUpdateBlobsRequest>,
     ) -> Answer<BatchUpdateBlobsResponse> {
-        let (ref caller, request) = Caller::of(request)?;
+        let (ref caller, request) = Caller::of(request, |request| &request.instance_name).await?;
         check_function(request.digest_function)?;
-        check_batch(request.requests.iter().map(|one| one.data.len() as u64))?;
+        check_batch(request.requests.iter().map(|one| match &one.digest {
+            Some(digest) if one.compressor != 0 => digest.size_bytes.try_into().unwrap_or(0),
+            _ => one.data.len() as u64,
+        }))?;
         let write = |batch_update_blobs_request::Request { digest, data, compressor }| async move {
             let written = match named(digest.as_ref()) {
-                Ok(_) if compressor != 0 => Err(Status::invalid_argument("blobs cannot be compressed")),
+                Ok(blob) if compressor == compressor::Value::Zstd as i32 => {
+                    write_compressed(caller, blob, data).await
+                }
+                Ok(_) if compressor != 0 => Err(Status::invalid_argument("the only compressor is ZSTD")),
                 Ok(blob) => caller.write(blob, data.into()).await,
                 Err(status) => Err(status),
             };
@@ -69,7 +82,7 @@ impl ContentAddressableStorage for Services {
         &self,
         request: Request<BatchReadBlobsRequest>,
     ) -> Answer<BatchReadBlobsResponse> {
-        let (ref caller, request) = Caller::of(request)?;
+        let (ref caller, request) = Caller::of(request, |request| &request.instance_name).await?;
         check_function(request.digest_function)?;
         check_batch(request.digests.iter().map(|digest| digest.size_bytes.try_into().unwrap_or(0)))?;
         let read = |digest: Digest| async move {
@@ -83,7 +96,7 @@ impl ContentAddressableStorage for Services {
 
     /// Directories come in the order of their digests, and the token of a page is its first digest.
     async fn get_tree(&self, request: Request<GetTreeRequest>) -> Answer<Answers<GetTreeResponse>> {
-        let (caller, request) = Caller::of(request)?;
+        let (caller, request) = Caller::of(request, |request| &request.instance_name).await?;
         check_function(request.digest_function)?;
         let first = Some(request.page_token).filter(|token| !token.is_empty()).map(|token| token.parse());
         let first = first

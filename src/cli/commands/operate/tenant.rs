@@ -3,7 +3,9 @@
 mod members;
 
 use clap::builder::PossibleValuesParser;
-use grey_api::{CacheSettings, SandboxName, TenantDefaults, TenantRequest, TenantStatus, calls};
+use grey_api::{
+    CacheLookups, CacheSettings, SandboxName, TenantDefaults, TenantRequest, TenantStatus, calls,
+};
 
 use self::members::{ALIASES_EXAMPLES, AliasesArguments, MEMBERS_EXAMPLES, MembersArguments};
 use super::cluster::{NETWORKS, isolated, least_isolation, networked, widest_network};
@@ -89,7 +91,7 @@ pub enum TenantCommand {
     /// Show or choose the Unix user of a tenant's tasks at the sandbox level `full`
     #[command(after_help = USER_EXAMPLES)]
     User(UserArguments),
-    /// Show or change whether build tools may put their own results into a tenant's cache
+    /// Show the hit rate of a tenant's build tools, or let them put their own results into its cache
     Cache {
         /// Name of the tenant
         name: String,
@@ -230,6 +232,31 @@ fn listed(tenants: &[TenantStatus]) -> String {
     table(&["TENANT", "STANDING", "WEIGHT", "WAITING", "RUNNING", "CPU", "MEMORY", "STORED", "QUOTA"], &rows)
 }
 
+async fn cache(
+    client: &grey_api::Client,
+    name: &str,
+    unproved: Option<bool>,
+    output: &Output,
+) -> Result<u8, CliError> {
+    let call = match unproved {
+        Some(unproved) => calls::set_cache_settings(&CacheSettings { unproved }),
+        None => calls::get_cache_settings(),
+    };
+    let CacheSettings { unproved } = client.call(call.tenant(name)).await?;
+    // Earlier releases count no lookups.
+    let lookups = client.call(calls::get_cache_lookups().tenant(name)).await.ok();
+    let results = if unproved { "also the unproved results of clients" } else { "only results with a proof" };
+    let rate = lookups.and_then(|CacheLookups { hits, misses, since_ms }| {
+        let (percent, since) = ((100 * hits).checked_div(hits + misses)?, grey_proof::utc(since_ms?)?);
+        Some(format!(
+            "hit rate of build tools: {percent} % ({hits} of {} lookups since {since})\n",
+            hits + misses
+        ))
+    });
+    let text = || format!("the cache of {name} has {results}\n{}", rate.unwrap_or_default());
+    output.result(&serde_json::json!({ "unproved": unproved, "lookups": lookups }), text).map(|()| 0)
+}
+
 fn pruned(deleted: &grey_api::UploadsDeleted) -> String {
     let [gone, kept] = [deleted.deleted_bytes, deleted.kept_bytes].map(units::shown_size);
     let rest = match deleted.kept_bytes {
@@ -286,21 +313,7 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
             TenantCommand::Members(arguments) => return arguments.apply(&client, output).await,
             TenantCommand::Owners(arguments) => arguments.apply(&client, output).await?,
             TenantCommand::User(arguments) => arguments.apply(&client, output).await?,
-            TenantCommand::Cache { name, unproved } => {
-                let call = match *unproved {
-                    Some(unproved) => calls::set_cache_settings(&CacheSettings { unproved }),
-                    None => calls::get_cache_settings(),
-                };
-                let settings = client.call(call.tenant(name.as_str())).await?;
-                let results = if settings.unproved {
-                    "also the unproved results of clients"
-                } else {
-                    "only results with a proof"
-                };
-                return output
-                    .result(&settings, || format!("the cache of {name} has {results}\n"))
-                    .map(|()| 0);
-            }
+            TenantCommand::Cache { name, unproved } => return cache(&client, name, *unproved, output).await,
             TenantCommand::Prune { name } => {
                 let deleted = client.call(calls::delete_unused_uploads(tenant_name(name)?)).await?;
                 return output.result(&deleted, || pruned(&deleted)).map(|()| 0);

@@ -33,9 +33,9 @@ Examples:
   grey token list --join
   grey token create ada --role operator --root-key root.key > token
 
-Roles: viewer sees what a tenant's jobs do; submitter submits and changes them, too; tenant-admin makes the tenant's tokens, too;
-operator runs the cluster; auditor sees all work and the cluster, and changes nothing; audit-reader reads the audit log
-and nothing else.")]
+Roles: viewer sees what a tenant's jobs do; cache-reader also reads its cache and its input files; submitter also submits
+and changes jobs; tenant-admin also makes the tenant's tokens; operator runs the cluster; auditor sees all work and the
+cluster, and changes nothing; audit-reader reads the audit log and nothing else.")]
 pub enum TokenCommand {
     /// Create a token, and print it once; the cluster stores only its digest
     Create(CreateArguments),
@@ -63,7 +63,7 @@ pub enum TokenCommand {
 pub struct CreateArguments {
     /// Name of the token's owner, recorded as submitter
     name: String,
-    /// Role: viewer, submitter, tenant-admin, operator, auditor or audit-reader
+    /// Role: viewer, cache-reader, submitter, tenant-admin, operator, auditor or audit-reader
     #[arg(long, value_name = "ROLE")]
     role: Role,
     /// Tenant of the token [default: that of the token in use] [env: GREY_TENANT]

@@ -2,36 +2,55 @@
 
 use std::path::PathBuf;
 
-use grey_api::{TaskRequest, calls};
+use grey_api::{BlobRequest, TaskRequest, UnprovedRequest, calls};
+use grey_proof::Digest;
+use grey_taskfile::inputs::ImageName;
 use grey_taskfile::{FlaggedTask, task_flags};
 
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::files::local_inputs::ReadingArguments;
+use crate::cli::files::registry::documents;
 use crate::cli::files::upload;
 use crate::cli::output::Output;
 use crate::cli::system::block_on;
 
 const EXAMPLES: &str = "\
 Examples:
-  bazel build //... --remote_default_exec_properties=image=$(grey image upload gcc:14)";
+  grey image upload gcc:14
+  grey image upload toolchain.tar --name team/toolchain:1
+  bazel build //... --remote_default_exec_properties=container-image=docker://gcc:14";
 
 /// Commands about images.
 #[derive(clap::Subcommand)]
 pub enum ImageCommand {
-    /// Upload an image, and print the value of the platform property `image` for it
+    /// Upload an image for remote builds. The property `container-image` takes its name, or the printed value
     #[command(after_help = EXAMPLES)]
     Upload {
         /// A name such as gcc:14, a file as `docker save` writes it, or an OCI layout
         image: PathBuf,
+        /// The name and tag under which builds find it [default: IMAGE, unless that is a file]
+        #[arg(long, value_name = "NAME", value_parser = tagged_name)]
+        name: Option<ImageName>,
+        /// Tenant of the builds [default: the context's, else that of the token, else `default`] [env: GREY_TENANT]
+        #[arg(long, short, value_name = "TENANT")]
+        tenant: Option<String>,
     },
 }
 
+fn tagged_name(text: &str) -> Result<ImageName, &'static str> {
+    ImageName::parse(text)
+        .filter(|name| name.digest.is_none())
+        .ok_or("write a name such as team/toolchain:1, without a digest")
+}
+
 pub fn image(
-    ImageCommand::Upload { image }: &ImageCommand,
+    ImageCommand::Upload { image, name, tenant }: &ImageCommand,
     target: &Target,
     output: &Output,
 ) -> Result<u8, CliError> {
+    let name = name.clone().or_else(|| ImageName::parse(image.to_str().filter(|_| !image.exists())?));
+    let tenant = tenant.clone().or_else(|| target.tenant());
     let (mut flags, mut inputs) = (FlaggedTask::default(), ReadingArguments::default().inputs(None));
     task_flags()
         .into_iter()
@@ -40,10 +59,37 @@ pub fn image(
     let TaskRequest { image, image_layers, .. } =
         output.during_blocking("reading the image", || flags.request(&[], &mut inputs))?;
     let description = serde_json::json!({ "image": image, "image_layers": image_layers }).to_string();
+    // By these, servers check that the digest in a name means this image.
+    let is_pinned = name.as_ref().is_some_and(|name| name.digest.is_some());
+    let documents = image
+        .as_ref()
+        .filter(|_| is_pinned)
+        .and_then(|image| image.digest.parse().ok())
+        .map(documents::recall);
+    if documents.as_ref().is_some_and(Vec::is_empty) {
+        output.note("builds cannot use the image's name, because its manifest was not kept; set XDG_CACHE_HOME to a writable directory");
+    }
+    let named = serde_json::json!({ "image": image, "image_layers": image_layers, "documents": documents });
     block_on(async {
         let client = connect(target, output).await?;
+        client.act_for(tenant.as_deref());
         upload::send(&inputs, &client, output).await?;
         let blob = client.call(calls::upload_blob().with_bytes(description.into())).await?;
+        if let Some(name) = name {
+            let value = client.call(calls::upload_blob().with_bytes(named.to_string().into())).await?;
+            let value = BlobRequest { digest: value.digest, size_bytes: value.size_bytes };
+            let entry = UnprovedRequest { value, blobs: image.into_iter().chain(image_layers).collect() };
+            let key = Digest::of(name.to_string().as_bytes()).to_string();
+            match client.call(calls::set_image_name(&key, &entry).tenant(tenant.as_deref())).await {
+                Ok(_) => output.note(&format!("builds can use container-image=docker://{name}")),
+                Err(grey_api::ClientError::Refused(problem))
+                    if problem.code == grey_api::ErrorCode::NotFound =>
+                {
+                    output.note("this cluster keeps no names of images before an upgrade")
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
         output.result(&blob, || format!("{}/{}\n", blob.digest, blob.size_bytes)).map(|()| 0)
     })
 }

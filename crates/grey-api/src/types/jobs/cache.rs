@@ -89,6 +89,19 @@ pub struct CacheSettings {
     pub unproved: bool,
 }
 
+/// The lookups of a tenant's build tools that the present leader has answered. A lookup is a miss if it finds neither
+/// a proved nor an unproved result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct CacheLookups {
+    /// Lookups that found a result.
+    pub hits: u64,
+    /// Lookups that found none.
+    pub misses: u64,
+    /// The time of the first of them, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
+}
+
 /// A client's own result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -362,10 +362,21 @@ impl TaskRequest {
     /// As the program of a command, this stands for the binary of the worker.
     pub const OWN_BINARY: &str = "@grey";
 
+    /// A command that begins with this word gets further arguments from standard input, as with `xargs -0`.
+    pub const XARGS: &str = "@xargs";
+
+    /// The most bytes of these arguments, each with its final NUL. Linux takes as much with its usual stack limit.
+    pub const MAX_XARGS_BYTES: u64 = 2 << 20;
+
     /// The number of tasks that it stands for, unless other tasks give it its items.
     pub fn tasks(&self) -> u32 {
         self.gang.or(self.count).unwrap_or(1)
     }
+}
+
+impl JobRequest {
+    /// A job with this label is cancelled when no long poll has waited for it for that time, such as `30s`.
+    pub const CLIENT_TIMEOUT_LABEL: &str = "grey.client-timeout";
 }
 
 /// A job of tasks, accepted as a whole or not at all.
@@ -666,6 +677,9 @@ pub struct TaskExplanation {
     /// a worker joins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feasible: Option<bool>,
+    /// For a waiting task: a pool of an autoscaler whose machines could run it, even if it has none now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
     /// Number of tasks of the same tenant before it in the queue; absent when it is in no queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ahead: Option<u64>,

@@ -79,7 +79,7 @@ pub(crate) async fn report_pools(
     let shapes = shapes.collect::<Result<Vec<_>, Problem>>()?;
     let kinds = all_demand(&node).await?;
     for (pool, (shape, _)) in pools.iter().zip(&shapes) {
-        node.machine_pools.report(&pool.name, (pool.starting > 0).then_some(shape), pool.failure.as_deref());
+        node.machine_pools.report(&pool.name, shape, pool.starting > 0, pool.failure.as_deref());
     }
     json(&MachinesWanted { machines: blocking(move || Ok(machines_for(&kinds, &shapes))).await? })
 }

@@ -79,6 +79,7 @@ pub(crate) async fn show(
     let id: JobId = value("id", &id)?;
     if let Some(longest) = wait(&query)? {
         views::job(&node, id).await?;
+        let _waiter = node.waiters.enter(id);
         node.control.wait_ended(id, None, longest).await;
     }
     let mut status = views::job(&node, id).await?;

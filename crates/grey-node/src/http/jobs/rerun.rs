@@ -58,7 +58,13 @@ pub(crate) async fn rerun(
             tenant: info.tenant,
             submitter: submitter.name.clone(),
             name: job.name.clone(),
-            labels: info.labels.clone(),
+            // The client of the first job does not wait for this one.
+            labels: info
+                .labels
+                .iter()
+                .filter(|(key, _)| key != grey_api::JobRequest::CLIENT_TIMEOUT_LABEL)
+                .cloned()
+                .collect(),
             key: key.clone(),
             groups,
             flow,

@@ -89,7 +89,7 @@ impl Forwarder {
             Ok(leader) => leader,
             Err(problem) => return Refusal(problem).into_response(),
         };
-        let is_content = request.uri().path() == blobs::PATH;
+        let is_content = [blobs::PATH, blobs::BATCH_PATH].contains(&request.uri().path());
         let may_be_repeated = is_content || crate::http::middleware::is_read(&request);
         let (request, moves) = if is_content { watched(request) } else { (request, None) };
         let given_up = async {

@@ -462,6 +462,7 @@ async fn must_own(
 /// The deadline of a request. Uploads, logs and event streams have none: they continue as long as data moves.
 fn deadline(path: &str, query: &str) -> Option<Duration> {
     let is_piecewise = path == blobs::PATH
+        || path == blobs::BATCH_PATH
         || path == task_stream::PATH
         || path.ends_with("/logs")
         || path.ends_with("/exec")

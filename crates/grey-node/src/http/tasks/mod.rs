@@ -98,6 +98,7 @@ pub(crate) async fn show(
     let id: TaskId = value("id", &id)?;
     let mut facts = views::facts(&node, id).await?;
     if let Some(longest) = wait(&query)? {
+        let _waiter = node.waiters.enter(facts.job);
         node.control.wait_ended(facts.job, Some(id), longest).await;
         facts = views::facts(&node, id).await?;
     }

@@ -1,5 +1,6 @@
-//! Output files that are too many to list, and those in a bucket.
+//! Output files that are too many to list, batches of small ones, and those in a bucket.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 
@@ -7,6 +8,7 @@ use axum::body::Body;
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use bytes::Bytes;
+use grey_api::batch::{self, BatchError};
 use grey_api::{BlobParts, ErrorCode, Problem};
 use grey_core::{Content, TaskId};
 use tokio::sync::mpsc::{Sender, channel};
@@ -17,7 +19,7 @@ use crate::blobs::directories;
 use crate::http::query::Parameters;
 use crate::http::reply::{Refusal, json, typed, value};
 use crate::node::Node;
-use crate::problems::content_refused;
+use crate::problems::{batch_refused, content_refused};
 use crate::retention::Class;
 use crate::views;
 
@@ -77,6 +79,47 @@ pub(crate) async fn archive(
         }
     });
     Ok(typed("application/x-tar", Body::from_stream(ReceiverStream::new(body))))
+}
+
+/// `GET /v1/tasks/{id}/output-batch`.
+pub(crate) async fn batch(
+    State(node): State<Arc<Node>>,
+    Path(id): Path<String>,
+    Query(query): Query<Parameters>,
+) -> Result<Response, Refusal> {
+    let id: TaskId = value("id", &id)?;
+    let (facts, attempt) = views::attempt_with_files(&node, id, epoch(&query)?).await?;
+    let (mut contents, mut blobs, mut size_bytes) = (Vec::new(), BTreeSet::new(), 0u64);
+    for number in query.get("numbers").into_iter().flat_map(|numbers| numbers.split(',')) {
+        let number: usize = value("numbers", number)?;
+        let file = attempt.run().and_then(|(run, _)| run.finished.result.files.get(number));
+        let file = file.filter(|file| !matches!(file.content, Content::Directory(_)));
+        let file = file.ok_or_else(|| views::no_such("output file", format!("{number} of task {id}")))?;
+        size_bytes = size_bytes.saturating_add(file.content.size_bytes());
+        if contents.len() == batch::MAX_FILES || size_bytes > batch::MAX_BYTES {
+            return Err(Refusal(batch_refused(BatchError::TooLarge).field("numbers")));
+        }
+        if let Content::Blob(blob) = &file.content {
+            blobs.insert(*blob);
+        }
+        contents.push(file.content.clone());
+    }
+    let what = format!("an output file of task {id}");
+    node.retention.must_not_be_deleted(facts.job, &what)?;
+    if !blobs.is_empty() && has_expired(&node, &facts, Class::Results) {
+        return Err(Refusal(node.retention.not_retained(what, Class::Results)));
+    }
+    crate::memory::take(size_bytes as usize)?;
+    let unreadable =
+        |reason: String| Problem::new(ErrorCode::Internal, format!("{what} cannot be read: {reason}"));
+    let found = node.blobs.read_batch(blobs).await.map_err(|error| unreadable(error.to_string()))?;
+    let files = contents.into_iter().map(|content| match content {
+        Content::Inline(bytes) => Some(Bytes::from(bytes)),
+        blob => found.get(&blob.digest()).filter(|bytes| bytes.len() as u64 == blob.size_bytes()).cloned(),
+    });
+    let files: Option<Vec<Bytes>> = files.collect();
+    let files = files.ok_or_else(|| unreadable("its size differs from that in the result".to_owned()))?;
+    Ok(typed("application/octet-stream", batch::encode(&files)))
 }
 
 /// `GET /v1/tasks/{id}/outputs/{number}/parts`.

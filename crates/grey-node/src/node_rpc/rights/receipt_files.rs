@@ -39,11 +39,11 @@ impl ReceiptFiles {
         ["new", "old"].map(|age| self.directory.join(format!("{worker}.{age}")))
     }
 
-    /// Stores a receipt durably.
+    /// Stores receipts durably.
     pub(super) fn add(
         &self,
         worker: Digest,
-        receipt: Digest,
+        receipts: &[[u8; RECEIPT_BYTES as usize]],
         is_member: impl Fn(&Digest) -> bool,
     ) -> io::Result<()> {
         let mut swept = self.swept.lock().unwrap_or_else(PoisonError::into_inner);
@@ -62,7 +62,7 @@ impl ReceiptFiles {
         if end == 0 {
             File::open(&self.directory)?.sync_all()?;
         }
-        file.write_all_at(&receipt.0, end)?;
+        file.write_all_at(receipts.as_flattened(), end)?;
         drop(swept);
         file.sync_data()
     }
@@ -120,17 +120,17 @@ mod tests {
         let [worker, other, first, second, third] = [1, 2, 3, 4, 5].map(|byte| Digest([byte; 32]));
         let has = |worker, receipt| open().missing(worker, [receipt].into()).unwrap().is_empty();
         let file = |age: usize| File::options().write(true).open(&open().paths(worker)[age]).unwrap();
-        open().add(worker, first, |_| false).unwrap();
+        open().add(worker, &[first.0], |_| false).unwrap();
         file(0).set_len(READ_BYTES + 7).unwrap();
-        open().add(worker, second, |_| false).unwrap();
+        open().add(worker, &[second.0], |_| false).unwrap();
         assert!(has(worker, first) && has(worker, second) && !has(worker, third) && !has(other, first));
         file(0).set_len(MAX_FILE_BYTES).unwrap();
-        open().add(worker, third, |_| true).unwrap();
+        open().add(worker, &[third.0], |_| true).unwrap();
         assert_eq!(file(0).metadata().unwrap().len(), RECEIPT_BYTES);
         (0..2).for_each(|age| file(age).set_modified(std::time::UNIX_EPOCH).unwrap());
-        open().add(other, first, |_| true).unwrap();
+        open().add(other, &[first.0], |_| true).unwrap();
         assert!(has(worker, first) && has(worker, third));
-        open().add(other, first, |node| *node == other).unwrap();
+        open().add(other, &[first.0], |node| *node == other).unwrap();
         assert!(!has(worker, first) && !has(worker, third) && has(other, first));
     }
 }

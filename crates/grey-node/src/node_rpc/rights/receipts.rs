@@ -74,19 +74,19 @@ impl Receipts {
         let (files, membership) = (self.files.clone(), self.membership.borrow().clone());
         let answer = move || {
             let worker = decode_digest(&request.worker).map_err(io::Error::other)?;
-            if let Ok(receipt) = decode_digest(&request.keep) {
-                files.add(worker, receipt, |node| membership.node(node).is_some())?;
+            if !request.keep.is_empty() {
+                files.add(worker, request.keep.as_chunks().0, |node| membership.node(node).is_some())?;
             }
             Ok(ReceiptsReply { missing: encode(&files.missing(worker, decode(&request.find))?) })
         };
         spawn_blocking(answer).await?
     }
 
-    /// Notes durably that this server has checked a worker's upload.
-    pub(crate) async fn issue(&self, worker: Digest, blob: BlobReference) -> io::Result<()> {
+    /// Notes durably that this server has checked a worker's uploads.
+    pub(crate) async fn issue(&self, worker: Digest, blobs: Vec<BlobReference>) -> io::Result<()> {
         let request = ReceiptsRequest {
             worker: encode([&worker]),
-            keep: encode([&receipt_of(&blob)]),
+            keep: blobs.iter().flat_map(|blob| receipt_of(blob).0).collect(),
             find: Bytes::new(),
         };
         let elsewhere = async {

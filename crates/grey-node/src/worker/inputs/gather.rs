@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_blob::{BlobError, BlobStore};
+use grey_api::batch;
+use grey_blob::{BlobError, BlobStore, SmallBlob};
 use grey_core::{
     BlobReference, Content, DirectoryReference, InputDirectory, InputFile, OutputFile, Stage, limits,
 };
@@ -22,8 +23,6 @@ use crate::node_client::Gathered;
 
 /// How long a small file of another task stays as a blob: far longer than an attempt takes to begin.
 const GATHERED_FOR: Duration = Duration::from_secs(24 * 3_600);
-/// Blobs that are written at the same time, so that the disk syncs them together.
-const CONCURRENT_WRITES: usize = 32;
 
 /// Finds the output files of ended tasks.
 #[derive(Clone)]
@@ -45,21 +44,28 @@ impl Gatherer {
         taken: BTreeSet<String>,
     ) -> Result<Gathered, GatherError> {
         let (inputs, small) = self.with_files((stage, skips_failures), index, taken, inputs_of).await?;
+        self.store(small).await.map_err(|error| GatherError::Failed(error.to_string()))?;
+        Ok(inputs)
+    }
+
+    async fn store(&self, mut small: BTreeMap<Digest, Vec<u8>>) -> Result<(), BlobError> {
         // No record will name these blobs, which are needed only until the attempt has started.
         let until = SystemTime::now() + GATHERED_FOR;
-        let stored = stream::iter(small).map(Ok).try_for_each_concurrent(
-            CONCURRENT_WRITES,
-            |(digest, bytes)| async move {
-                self.blobs.note_reuse(digest);
-                // Every task of an array gathers the same files, and so does a request that is repeated after its timeout.
-                if self.blobs.retain_until(&digest, until).await?.is_none() {
-                    self.blobs.put(bytes.into(), Some(until)).await?;
-                }
-                Ok(())
-            },
-        );
-        stored.await.map_err(|error: BlobError| GatherError::Failed(error.to_string()))?;
-        Ok(inputs)
+        let digests: Vec<Digest> = small.keys().copied().collect();
+        digests.iter().for_each(|digest| self.blobs.note_reuse(*digest));
+        // Every task of an array gathers the same files, and so does a request that is repeated after its timeout.
+        for (found, _) in self.blobs.clone().retain_all_until(digests, until).await? {
+            small.remove(&found);
+        }
+        let absent: Vec<Digest> = small.keys().copied().collect();
+        let mut writes = Vec::new();
+        for digests in absent.chunks(batch::MAX_FILES) {
+            let blobs = digests
+                .iter()
+                .filter_map(|digest| Some((*digest, SmallBlob::Bytes(small.remove(digest)?.into()))));
+            writes.push(self.blobs.clone().put_batch(blobs.collect(), until));
+        }
+        stream::iter(writes).buffer_unordered(batch::CONCURRENT).try_concat().await.map(drop)
     }
 
     /// The blobs and the directories that [`Gatherer::gather`] lets a worker fetch. It stores nothing.

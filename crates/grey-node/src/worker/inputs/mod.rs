@@ -149,6 +149,8 @@ impl Inputs {
         hold: &mut Hold,
     ) -> Result<BTreeMap<Digest, PathBuf>, GatherError> {
         blobs.keys().for_each(|digest| hold.add(*digest));
+        let all = blobs.values().copied().collect();
+        self.blobs.fetch_small(all).await;
         let fetching = stream::iter(blobs)
             .map(|(digest, blob)| async move { self.path_of_held(&blob).await.map(|path| (digest, path)) });
         fetching.buffer_unordered(CONCURRENT_FETCHES).try_collect().await

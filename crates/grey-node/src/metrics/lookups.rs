@@ -1,0 +1,47 @@
+//! The hits and misses of build tools. A hit creates no job, so the state knows nothing of it.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use grey_api::CacheLookups;
+use grey_core::TenantId;
+use prometheus_client::metrics::counter::Counter;
+
+use super::exposition::Exposition;
+use crate::clock::wall_ms;
+
+#[derive(Debug, Default)]
+pub(crate) struct Lookups {
+    hits: Counter,
+    misses: Counter,
+    tenants: Mutex<BTreeMap<TenantId, CacheLookups>>,
+}
+
+impl Lookups {
+    pub(crate) fn count(&self, tenant: TenantId, is_hit: bool) {
+        let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
+        let own = tenants.entry(tenant).or_default();
+        own.since_ms.get_or_insert_with(wall_ms);
+        let (of_all, of_tenant) =
+            if is_hit { (&self.hits, &mut own.hits) } else { (&self.misses, &mut own.misses) };
+        of_all.inc();
+        *of_tenant += 1;
+    }
+
+    pub(crate) fn of(&self, tenant: TenantId) -> CacheLookups {
+        self.tenants.lock().unwrap_or_else(PoisonError::into_inner).get(&tenant).copied().unwrap_or_default()
+    }
+
+    pub(super) fn expose(&self, exposition: &mut Exposition) {
+        exposition.metric(
+            "action_cache_hits",
+            "Lookups of build tools that found a result",
+            self.hits.clone(),
+        );
+        exposition.metric(
+            "action_cache_misses",
+            "Lookups of build tools that found none",
+            self.misses.clone(),
+        );
+    }
+}
