@@ -9,7 +9,8 @@ mib=${2:-256} port=${3:-7700}
 . "$(dirname "$0")/three_servers.sh"
 
 written() { awk '$1 == "write_bytes:" { print $2 }' "/proc/${nodes[$1]}/io"; }
-# Submits 20 tasks a second while a command runs, and prints the 99th percentile of their times.
+# Submits 20 tasks a second while a command runs, and prints percentiles of their times. A stall delays only
+# 1 submission however long it lasts, so the longest time matters too.
 beside() { # COMMAND...
   python3 - "$@" <<'END'
 import http.client, os, ssl, subprocess, sys, time
@@ -23,7 +24,8 @@ while command.poll() is None:
     assert answer.read() and answer.status == 200, answer.status
     times.append(time.monotonic() - sent)
     time.sleep(0.05)
-print(f"{time.monotonic() - begun:.1f} s, submissions p99 {sorted(times)[len(times) * 99 // 100] * 1000:.1f} ms of {len(times)}")
+p50, p90, p99 = (sorted(times)[len(times) * percent // 100] * 1000 for percent in (50, 90, 99))
+print(f"{time.monotonic() - begun:.1f} s, {len(times)} submissions, p50 {p50:.1f}, p90 {p90:.1f}, p99 {p99:.1f}, longest {max(times) * 1000:.1f} ms")
 sys.exit(command.returncode)
 END
 }
