@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::process::{Resource, Rlimit};
 
+use crate::os::relro;
 use crate::os::system::{self, SingleThread};
 use crate::protocol::plan::LAUNCH_ARGUMENT;
 use crate::sandbox::seccomp::{self, Sockets};
@@ -33,6 +34,8 @@ fn run() -> ! {
     });
     // Built here, the filter of most tasks exists in every guard.
     let _ = seccomp::with_sockets(Sockets::Internet);
+    // Without it, attempts only start more slowly.
+    let _ = relro::move_to_file(&thread);
     shim::serve(&thread, socket)
 }
 

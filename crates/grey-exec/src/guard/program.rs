@@ -181,7 +181,7 @@ fn restrict() -> io::Result<()> {
     rustix::process::umask(Mode::WGRP | Mode::WOTH);
     rustix::thread::set_no_new_privs(true)?;
     system::close_on_exec()?;
-    system::default_signals()
+    system::unblock_signals()
 }
 
 /// The variables with the home of a mapped user, if this process can write there. Workers need not have the homes.

@@ -8,5 +8,6 @@ pub(crate) mod machine;
 pub(crate) mod mount_table;
 pub(crate) mod namespace_file;
 pub(crate) mod ptrace;
+pub(crate) mod relro;
 pub(crate) mod restrictions;
 pub(crate) mod system;

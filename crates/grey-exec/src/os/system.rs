@@ -1,4 +1,4 @@
-//! The few system calls that have no safe form: the only unsafe code of Grey.
+//! The system calls of shims and guards that have no safe form.
 //!
 //! Shims and guards use them, which have one thread. [`SingleThread`] proves it where more threads would be unsound.
 #![allow(unsafe_code, reason = "fork, exec and signals have no safe form; each use says why it is sound")]
@@ -523,8 +523,8 @@ pub(crate) fn child_signals() -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(descriptor) })
 }
 
-/// Gives every signal its default effect and unblocks all, as programs expect.
-pub(crate) fn default_signals() -> io::Result<()> {
+/// Gives every signal its default effect, as programs expect.
+pub(crate) fn default_signal_actions() {
     /// The number of signals in the kernel. The C library refuses to change its own, although they may be ignored, too.
     const SIGNALS: libc::c_int = 64;
     // Handler, flags, restorer and mask as the kernel has them on 64-bit machines: the default handler is zero.
@@ -542,6 +542,9 @@ pub(crate) fn default_signals() -> io::Result<()> {
             )
         };
     }
+}
+
+pub(crate) fn unblock_signals() -> io::Result<()> {
     let none = empty_signal_set();
     // SAFETY: the set is initialised and lives through the call; the old mask is not asked for.
     let result = unsafe { libc::sigprocmask(libc::SIG_SETMASK, &raw const none, ptr::null_mut()) };

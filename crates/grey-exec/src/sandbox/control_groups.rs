@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{AtFlags, Mode, OFlags};
+
 /// The places of a group, each with a file that only groups of that kind have. Version 2 has a single group.
 pub(crate) const PLACES: [(&str, &str); 5] = [
     ("/sys/fs/cgroup", "cgroup.controllers"),
@@ -19,7 +21,11 @@ pub(crate) fn views<'a>(files: impl Iterator<Item = &'a PathBuf>) -> Vec<GroupVi
     let [unified, controllers @ ..] = PLACES;
     let mut views = Vec::new();
     for directory in files.filter_map(|file| file.parent()) {
-        let has = |(_, file): &(&str, &str)| directory.join(file).exists();
+        // Resolving the long path once is much cheaper than doing so for each file.
+        let Ok(group) = rustix::fs::open(directory, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) else {
+            continue;
+        };
+        let has = |(_, file): &(&str, &str)| rustix::fs::statat(&group, *file, AtFlags::empty()).is_ok();
         let places: Vec<_> =
             if has(&unified) { vec![unified] } else { controllers.into_iter().filter(has).collect() };
         views.extend(places.into_iter().map(|(place, _)| (directory, Path::new(place))));

@@ -4,6 +4,7 @@
 //! other families of sockets, and interfaces such as `bpf` and `io_uring`. Whatever else needs a privilege, the kernel
 //! refuses, because a task has none.
 
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use libc::{c_long, sock_filter};
@@ -180,28 +181,42 @@ fn rules(sockets: Sockets) -> Vec<Rule> {
     rules
 }
 
-/// A binary search: the kernel runs the filter for each of its calls when it is applied.
-fn search(rules: &[Rule]) -> Vec<sock_filter> {
-    match rules {
-        [] => vec![allow()],
-        [Rule { first, last, operations }] => {
-            let mut found =
-                vec![compare(libc::BPF_JGE, *first, 0, 1), compare(libc::BPF_JGT, *last, 0, 1), allow()];
-            found.extend_from_slice(operations);
-            found
-        }
-        _ => {
-            let (lower, upper) = rules.split_at(rules.len() / 2);
-            let middle = upper.first().map_or(0, |rule| rule.first);
-            let (lower, upper) = (search(lower), search(upper));
-            // The length is small: a test compares the filter with its rules.
-            let skipped = u8::try_from(lower.len()).unwrap_or(u8::MAX);
-            let mut found = vec![compare(libc::BPF_JGE, middle, skipped, 0)];
-            found.extend(lower);
-            found.extend(upper);
-            found
-        }
+/// A binary search that allows the calls without a rule; `None` if a jump would be too long. The kernel compiles the
+/// filter for every task and tries it on every call, so rules with equal operations share one copy.
+fn search(rules: &[Rule]) -> Option<Vec<sock_filter>> {
+    // Jumps only go forward, so the filter grows from its end. A target is the number of operations from there to the end.
+    let mut reversed = Vec::new();
+    let mut targets = BTreeMap::new();
+    let mut target_of = |operations: &[sock_filter]| {
+        let key: Vec<_> = operations.iter().map(|step| (step.code, step.jt, step.jf, step.k)).collect();
+        *targets.entry(key).or_insert_with(|| {
+            reversed.extend(operations.iter().rev().copied());
+            reversed.len()
+        })
+    };
+    let allowed = target_of(&[allow()]);
+    let mut ranges = BTreeMap::from([(0, allowed)]);
+    for rule in rules {
+        ranges.insert(rule.first, target_of(&rule.operations));
+        ranges.extend(rule.last.checked_add(1).map(|next| (next, allowed)));
     }
+    add_jumps(&Vec::from_iter(ranges), &mut reversed)?;
+    reversed.reverse();
+    Some(reversed)
+}
+
+/// Adds the jumps that choose among ranges, each given by its first call and its target. Returns where they begin.
+fn add_jumps(ranges: &[(u32, usize)], reversed: &mut Vec<sock_filter>) -> Option<usize> {
+    if let [(_, target)] = ranges {
+        return Some(*target);
+    }
+    let (lower, upper) = ranges.split_at(ranges.len() / 2);
+    let (middle, _) = *upper.first()?;
+    let (upper, lower) = (add_jumps(upper, reversed)?, add_jumps(lower, reversed)?);
+    let distance = |target: usize| u8::try_from(reversed.len().checked_sub(target)?).ok();
+    let jump = compare(libc::BPF_JGE, middle, distance(upper)?, distance(lower)?);
+    reversed.push(jump);
+    Some(reversed.len())
 }
 
 /// The filter for tasks with these sockets; `None` on a processor for which Grey has none.
@@ -228,7 +243,7 @@ pub(crate) fn filter_of(rules: &[Rule], foreign: sock_filter) -> Option<Vec<sock
     if cfg!(target_arch = "x86_64") {
         filter.extend([compare(libc::BPF_JGE, X32_CALLS, 0, 1), foreign]);
     }
-    filter.extend(search(rules));
+    filter.extend(search(rules)?);
     Some(filter)
 }
 

@@ -116,6 +116,8 @@ impl<'a> Shim<'a> {
     fn new(thread: &'a SingleThread, socket: OwnedFd) -> io::Result<Shim<'a>> {
         let events = epoll::create(CreateFlags::CLOEXEC)?;
         let signals = system::child_signals()?;
+        // Tasks inherit the actions. They do not affect the shim and its guards, which block all signals.
+        system::default_signal_actions();
         let timer = boot_timer()?;
         let mut shim = Shim {
             thread,

@@ -21,6 +21,10 @@ pub(crate) const TESTS: &[Test] = &[
     ("unresponsive_shim_is_replaced", || alone("unresponsive_shim_is_replaced")),
     ("unresponsive_shim_ends_with_lease", || alone("unresponsive_shim_ends_with_lease")),
     ("shim_memory_has_no_task_data", || alone("shim_memory_has_no_task_data")),
+    (
+        "guards_share_relocated_constants_as_a_read_only_file",
+        guards_share_relocated_constants_as_a_read_only_file,
+    ),
     ("attempts_share_no_descriptors", || alone("attempts_share_no_descriptors")),
     ("end_of_worker_without_shim_socket_ends_attempts", end_of_worker_without_shim_socket_ends_attempts),
 ];
@@ -278,6 +282,13 @@ fn shim_memory_has_no_task_data() {
         assert!(!remembers(program, secret.as_bytes()), "a task knows of another's");
         assert!(std::fs::read(format!("/proc/{guard}/environ")).unwrap().is_empty());
     }
+}
+
+fn guards_share_relocated_constants_as_a_read_only_file() {
+    let (rig, attempt) = (Rig::with(LEVELS[0], 1), fresh_attempt());
+    start_all(&rig, &[attempt], "sleep 1000");
+    let maps = std::fs::read_to_string(format!("/proc/{}/maps", guard(&rig, attempt))).unwrap();
+    assert!(maps.lines().any(|line| line.contains(" r--p ") && line.contains("grey-relro")), "{maps}");
 }
 
 fn attempts_share_no_descriptors() {
