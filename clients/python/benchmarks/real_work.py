@@ -31,6 +31,7 @@ MODEL = "Xenova/all-MiniLM-L6-v2"
 def on_grey(figures, **given):
     """An executor on a temporary local cluster. Notes how much the cluster has stored."""
     import grey
+    from grey.local import find_binary
 
     with tempfile.TemporaryDirectory() as directory, grey.Client(data_dir=Path(directory, "data")) as client:
         try:
@@ -39,7 +40,8 @@ def on_grey(figures, **given):
                 yield executor
             figures["stored MB"] = client.get_tenant("default")["stored"]["inputs_bytes"] / 1e6
         finally:
-            client.request("POST", "/v1/cluster/shutdown")
+            # This waits for the cluster, which writes to its directory until it has stopped.
+            subprocess.run([find_binary(), "--quiet", "--data-dir", Path(directory, "data"), "down"], check=True)
 
 
 @contextlib.contextmanager
