@@ -17,12 +17,9 @@ use crate::error::BlobError;
 use crate::growing::{Growing, Written};
 
 /// Bytes that are written at once, while the next ones are hashed.
-const WRITE_BYTES: usize = 1 << 20;
-/// From this length on, content is synced and announced while it arrives.
-const LARGE_BYTES: u64 = 4 << 20;
-/// The log waits behind a sync of content, so each one begins as soon as the previous one has returned, and stays short.
-/// A disk that falls behind gets more at a time, up to this much.
-const MAX_SYNC_BYTES: u64 = 8 << 20;
+const WRITE_BYTES: usize = 4 << 20;
+/// The disk gets this much at a time, so that the last sync is short and other files do not wait behind it.
+const SYNC_BYTES: u64 = 8 << 20;
 /// The most transfers that wait for their next part.
 const MAX_WAITING: usize = 256;
 /// The longest wait of a client's upload, and of a download, whose user tries again far sooner.
@@ -129,17 +126,14 @@ impl Incoming {
                     return Err(BlobError::Full { what: "incoming content".to_owned() });
                 }
                 let (file, mut offset) = (self.file.clone(), written_bytes);
-                let is_syncing = syncing.as_ref().is_some_and(|sync| !sync.is_finished());
-                let step_bytes = if is_syncing { MAX_SYNC_BYTES } else { WRITE_BYTES as u64 };
-                if written_bytes >= LARGE_BYTES && written_bytes - synced_bytes >= step_bytes {
+                if written_bytes - synced_bytes >= SYNC_BYTES {
                     done(&mut syncing).await?;
                     let file = file.clone();
                     (syncing, synced_bytes) =
                         (Some(tokio::task::spawn_blocking(move || file.sync_data())), written_bytes);
                 }
                 written_bytes += batch_bytes as u64;
-                if let Some(observer) = self.observer.take_if(|_| !has_ended && written_bytes >= LARGE_BYTES)
-                {
+                if let Some(observer) = self.observer.take_if(|_| !has_ended) {
                     drop(observer.try_send(self.growing()));
                 }
                 let written = self.written.clone();
