@@ -22,6 +22,7 @@ if TYPE_CHECKING:
         BlobCreated,
         BlobParts,
         BlobRequest,
+        CacheLookups,
         CacheSettings,
         CancelResponse,
         Capacity,
@@ -514,6 +515,10 @@ class AsyncClient:
         """Find out which tasks of a job would run, and why, without submitting it."""
         return await self._run(self.client.dry_run_job, body)
 
+    async def get_cache_lookups(self, *, tenant: str | None = None) -> CacheLookups:
+        """Count the hits and misses of a tenant's build tools."""
+        return await self._run(self.client.get_cache_lookups, tenant=tenant)
+
     async def get_unproved_result(self, digest: str, *, tenant: str | None = None) -> UnprovedResult:
         """Find the result that a client has stored under a key."""
         return await self._run(self.client.get_unproved_result, digest, tenant=tenant)
@@ -668,6 +673,14 @@ class AsyncClient:
     async def get_identity(self) -> Identity:
         """Get the name, role and tenant of the request's token."""
         return await self._run(self.client.get_identity)
+
+    async def get_image_name(self, image: str, *, tenant: str | None = None) -> UnprovedResult:
+        """Find the description of an uploaded image, by the digest of its full name."""
+        return await self._run(self.client.get_image_name, image, tenant=tenant)
+
+    async def set_image_name(self, image: str, body: UnprovedRequest, *, tenant: str | None = None) -> UnprovedResult:
+        """Store the description of an uploaded image under the digest of its full name, as `grey image upload` does."""
+        return await self._run(self.client.set_image_name, image, body, tenant=tenant)
 
     async def get_job_cache(self, job: str) -> JobCache:
         """Find the results of a job that were not cached, and hits that were never watched."""

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
         AuditList,
         BlobParts,
         BlobRequest,
+        CacheLookups,
         CacheSettings,
         Capacity,
         ClockStatus,
@@ -175,6 +176,10 @@ class Operations:
     def dry_run_job(self, body: DryRunRequest) -> DryRun:
         """Find out which tasks of a job would run, and why, without submitting it."""
         return cast("DryRun", self.request("POST", "/v1/cache/dry-run", json=body))
+
+    def get_cache_lookups(self, *, tenant: str | None = None) -> CacheLookups:
+        """Count the hits and misses of a tenant's build tools."""
+        return cast("CacheLookups", self.request("GET", "/v1/cache/lookups", query={"tenant": tenant}))
 
     def get_unproved_result(self, digest: str, *, tenant: str | None = None) -> UnprovedResult:
         """Find the result that a client has stored under a key."""
@@ -343,6 +348,21 @@ class Operations:
     def get_identity(self) -> Identity:
         """Get the name, role and tenant of the request's token."""
         return cast("Identity", self.request("GET", "/v1/identity"))
+
+    def get_image_name(self, image: str, *, tenant: str | None = None) -> UnprovedResult:
+        """Find the description of an uploaded image, by the digest of its full name."""
+        return cast(
+            "UnprovedResult", self.request("GET", f"/v1/images/{quote(image, safe='')}", query={"tenant": tenant})
+        )
+
+    def set_image_name(self, image: str, body: UnprovedRequest, *, tenant: str | None = None) -> UnprovedResult:
+        """Store the description of an uploaded image under the digest of its full name, as `grey image upload` does."""
+        return cast(
+            "UnprovedResult",
+            self.request(
+                "POST", f"/v1/images/{quote(image, safe='')}", query={"tenant": tenant}, json=body, repeatable=True
+            ),
+        )
 
     def get_job_cache(self, job: str) -> JobCache:
         """Find the results of a job that were not cached, and hits that were never watched."""

@@ -252,6 +252,23 @@ class BlobRequest(TypedDict):
     size_bytes: int
 
 
+class _CacheLookups(TypedDict):
+    # Lookups that found a result.
+    hits: int
+    # Lookups that found none.
+    misses: int
+
+
+class CacheLookups(_CacheLookups, total=False):
+    """The lookups of a tenant's build tools that the present leader has answered.
+
+    A lookup is a miss if it finds neither a proved nor an unproved result.
+    """
+
+    # The time of the first of them, in milliseconds since 1970.
+    since_ms: int | None
+
+
 class CacheSettings(TypedDict):
     """The settings of a tenant's result cache."""
 
@@ -2290,6 +2307,8 @@ class TaskExplanation(_TaskExplanation, total=False):
     # For a waiting task: whether a worker of the cluster could run it when idle. Otherwise the task waits until such
     # a worker joins.
     feasible: bool | None
+    # For a waiting task: a pool of an autoscaler whose machines could run it, even if it has none now.
+    pool: str | None
     # The reason for the state, where the state alone does not explain it.
     reason: str | None
 
@@ -2895,7 +2914,7 @@ class _TokenCreated(TypedDict):
     id: str
     # A name for people.
     name: str
-    # The token's role; `auditor` where `exact_role` has another one.
+    # The token's role; `auditor` or `viewer` where `exact_role` has another one.
     role: Role
     # The token itself. Only this answer shows it: the cluster keeps its digest.
     token: str
@@ -2930,7 +2949,7 @@ class _TokenStatus(TypedDict):
     id: str
     # A name for people.
     name: str
-    # The token's role; `auditor` where `exact_role` has another one.
+    # The token's role; `auditor` or `viewer` where `exact_role` has another one.
     role: Role
 
 
