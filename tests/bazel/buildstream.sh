@@ -1,7 +1,6 @@
 # shellcheck shell=bash
 # BuildStream builds an element on $SERVER, in a root file system that has only a shell. Source this file.
 grey tenant create team
-grey tenant isolation team none
 grey token create team --role submitter --tenant team >token
 remote="{url: '$SERVER', instance-name: main, auth: {server-cert: $PWD/s1/ca.pem, access-token: $PWD/token}}"
 cat >buildstream.conf <<END

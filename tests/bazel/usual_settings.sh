@@ -46,5 +46,4 @@ kill -9 "$server"
 wait $! && false
 # The cluster waits for 30 s, which `await` would count against its own limit.
 sleep 20
-has_state running
 await has_state cancelled

@@ -6,6 +6,7 @@ use grey_request::memory::Account;
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
+use tokio::sync::Semaphore;
 use tonic::Status;
 
 use crate::status::{Result, of_problem};
@@ -20,6 +21,9 @@ const STEP_BYTES: usize = BLOCK_BYTES as usize + 32;
 const MAX_WINDOW_BYTES: u64 = 32 << 20;
 /// The copies of a window: a ring that grows by doubling, and its content at the end of the frame.
 const WINDOW_COPIES: usize = 3;
+/// The compressor is slower than most networks. So it takes only small downloads, and at most 1 core of a server.
+const MAX_COMPRESSED_DOWNLOAD_BYTES: u64 = 1 << 20;
+static COMPRESSOR: Semaphore = Semaphore::const_new(1);
 
 type Pieces = BoxStream<'static, Result<Vec<u8>>>;
 
@@ -123,8 +127,30 @@ pub(crate) fn decompressed(pieces: Pieces, size_bytes: u64, memory: &Account) ->
     content.boxed()
 }
 
-/// One frame. A blob can have any number of them.
-pub(crate) async fn compressed(content: Bytes) -> Result<Vec<u8>> {
-    let frame = tokio::task::spawn_blocking(move || compress_to_vec(&content[..], CompressionLevel::Fastest));
+/// A frame of raw blocks, with a window of 1 block.
+fn raw_frame(content: &[u8]) -> Vec<u8> {
+    let mut frame = Vec::from(MAGIC);
+    frame.extend([0, 7 << 3]);
+    for block in content.chunks(BLOCK_BYTES as usize) {
+        let [header @ .., _] = ((block.len() as u32) << 3).to_le_bytes();
+        frame.extend_from_slice(&header);
+        frame.extend_from_slice(block);
+    }
+    // An empty block with the mark of the last one.
+    frame.extend([1, 0, 0]);
+    frame
+}
+
+/// The frame for a piece of a download. A blob can have any number of frames.
+pub(crate) async fn frame(content: Bytes, download_bytes: u64) -> Result<Vec<u8>> {
+    let Some(turn) =
+        COMPRESSOR.try_acquire().ok().filter(|_| download_bytes <= MAX_COMPRESSED_DOWNLOAD_BYTES)
+    else {
+        return Ok(raw_frame(&content));
+    };
+    let frame = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        compress_to_vec(&content[..], CompressionLevel::Fastest)
+    });
     frame.await.map_err(|error| Status::internal(error.to_string()))
 }

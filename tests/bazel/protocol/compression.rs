@@ -48,15 +48,20 @@ async fn compressed_blobs_arrive_whole_and_never_exceed_their_digests() {
     }
     assert_eq!(write(&client, &whole, &packed).await, Ok(packed.len() as i64));
     assert_eq!(write(&client, &whole, &packed).await, Ok(-1));
-    let read =
-        client.call(ReadRequest { resource_name: resource(&whole), read_offset: 1_300_000, read_limit: 0 });
-    let pieces = answer(ByteStreamClient::new(client.channel.clone()).read(read).await).unwrap();
-    let (frames, mut tail) = (
-        pieces.map(|piece| piece.unwrap().data).collect::<Vec<_>>().await.concat(),
-        Vec::with_capacity(1 << 20),
-    );
-    FrameDecoder::new().decode_all_to_vec(&frames, &mut tail).unwrap();
-    assert!(tail == content[1_300_000..]);
+    for offset in [0, 1_300_000] {
+        let read = client.call(ReadRequest {
+            resource_name: resource(&whole),
+            read_offset: offset as i64,
+            read_limit: 0,
+        });
+        let pieces = answer(ByteStreamClient::new(client.channel.clone()).read(read).await).unwrap();
+        let (frames, mut tail) = (
+            pieces.map(|piece| piece.unwrap().data).collect::<Vec<_>>().await.concat(),
+            Vec::with_capacity(2 << 20),
+        );
+        FrameDecoder::new().decode_all_to_vec(&frames, &mut tail).unwrap();
+        assert!(tail == content[offset..]);
+    }
 
     for (digest, expected) in [(digest(&content[..128 << 10]), Ok(0)), (huge, Err(Code::InvalidArgument))] {
         let requests = vec![batch_update_blobs_request::Request {

@@ -22,8 +22,6 @@ use crate::zstd;
 const PIECE_BYTES: usize = 1 << 20;
 /// The committed size of a compressed write that the cluster did not need to its end.
 const ALREADY_STORED: i64 = -1;
-/// A piece, its frame, and the tables of the compressor.
-const COMPRESSOR_BYTES: usize = 4 * PIECE_BYTES;
 /// The longest pause in an upload.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -159,11 +157,14 @@ impl ByteStream for Services {
                 piece.chunks(PIECE_BYTES).map(|part| Result::Ok(piece.slice_ref(part))).collect();
             Result::Ok(Some((stream::iter(parts), (content, left - piece.len()))))
         });
-        if is_compressed {
-            caller.take(COMPRESSOR_BYTES.min((blob.size_bytes as usize).saturating_mul(32)))?;
-        }
         let messages = parts.try_flatten().and_then(move |part| async move {
-            Ok(ReadResponse { data: if is_compressed { zstd::compressed(part).await? } else { part.into() } })
+            Ok(ReadResponse {
+                data: if is_compressed {
+                    zstd::frame(part, blob.size_bytes - offset).await?
+                } else {
+                    part.into()
+                },
+            })
         });
         Ok(Response::new(messages.boxed()))
     }
