@@ -156,7 +156,13 @@ pub(crate) fn take(
     left_bytes: &mut u64,
 ) -> Result<Option<CapturedFile>, Refusal> {
     let (descriptor, real) = match listed {
-FileType::Symlink if base.spec.options.output_paths.is_some() => follow(base, path).ok_or_else(|| refused(path, "is a symlink whose target depends on the place of the task's directory; make it relative, and keep it inside"))?,
+        FileType::Symlink if base.spec.options.output_paths.is_some() => {
+            let why = "is a symlink that would not work elsewhere; make it relative, and keep it inside";
+            let is_file = |stat: Stat| FileType::from_raw_mode(stat.st_mode).is_file();
+            follow(base, path)
+                .filter(|(opened, _)| rustix::fs::fstat(opened).is_ok_and(is_file))
+                .ok_or_else(|| refused(path, why))?
+        }
         FileType::Symlink => follow(base, path).ok_or_else(|| kind_refusal(path, FileType::Symlink))?,
         _ => {
             // A pipe, socket or device is not opened.
