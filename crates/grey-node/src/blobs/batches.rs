@@ -1,4 +1,4 @@
-//! Moves small blobs in batches. That is only a shortcut: a blob that it misses takes the way of single blobs, which has
+//! Moves small blobs in batches. They are only a shortcut: a missed blob takes the path of single blobs, which has
 //! the retries and the messages, and works with buckets and earlier versions.
 
 use std::collections::{BTreeMap, BTreeSet};
