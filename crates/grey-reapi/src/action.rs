@@ -128,7 +128,6 @@ impl Action {
             workdir: Some(of_task("")?),
             directories: (root.size_bytes > 0).then(|| input_root::by_digest(*root)).into_iter().collect(),
             output_paths: self.outputs().into_iter().map(|path| of_task(path)).collect::<Result<_>>()?,
-            cpu_millicores: Some(1_000),
             timeout_ms: (timeout_ms > 0).then_some(timeout_ms),
             cache: (!message.do_not_cache).then(|| "always".to_owned()),
             ..TaskRequest::default()
@@ -148,6 +147,7 @@ impl Action {
             task.command.insert(0, TaskRequest::XARGS.to_owned());
         }
         platform::apply(&properties, &mut task)?;
+        task.cpu_millicores.get_or_insert(1_000);
         image::apply(caller, &properties, &mut task).await.map(|()| task)
     }
 

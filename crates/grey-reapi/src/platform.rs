@@ -77,9 +77,15 @@ fn architecture(value: &str) -> std::result::Result<&'static str, Reason> {
 }
 
 /// Sets an option that several properties name.
-fn agree(option: &mut Option<String>, value: &str) -> std::result::Result<(), Reason> {
-    match option.replace(value.to_owned()) {
-        Some(other) if other != value => Err(format!("another property asks for `{other:.100}`")),
+fn agree<T: Clone + PartialEq>(
+    option: &mut Option<T>,
+    value: impl Into<T>,
+) -> std::result::Result<(), Reason> {
+    let value: T = value.into();
+    match option.replace(value.clone()) {
+        Some(other) if other != value => {
+            Err("another property gives this option another value; remove one".to_owned())
+        }
         _ => Ok(()),
     }
 }
@@ -90,14 +96,20 @@ fn set(task: &mut TaskRequest, name: &str, value: &str) -> std::result::Result<(
         |key: &str| agree(&mut constraints.labels.insert(key.to_owned(), value.to_owned()), value);
     match (name.to_ascii_lowercase().as_str(), value.to_ascii_lowercase().as_str()) {
         ("cpu" | "cores" | "min-cores" | "cpu_count", _) => {
-            task.cpu_millicores = Some(cpu_millicores(value)?)
+            agree(&mut task.cpu_millicores, cpu_millicores(value)?)?
         }
-        ("memory", _) => task.memory_bytes = Some(size_bytes(value)?),
-        ("max-mem", _) => task.memory_bytes = Some(value.parse().map_err(|_| "write a number of bytes")?),
+        ("memory", _) => agree(&mut task.memory_bytes, size_bytes(value)?)?,
+        ("max-mem", _) => {
+            agree(&mut task.memory_bytes, value.parse::<u64>().map_err(|_| "write a number of bytes")?)?
+        }
         ("disk", _) => task.disk_bytes = Some(size_bytes(value)?),
         // GPUs are counted in thousandths, as CPUs are.
-        ("gpu" | "gpu_count", _) => task.gpu_milli = Some(cpu_millicores(value)?),
+        ("gpu" | "gpu_count", _) => agree(&mut task.gpu_milli, cpu_millicores(value)?)?,
         ("gpu_model", _) => task.gpu_model = text,
+        // Bazel reads this property, too, and takes only seconds without a unit.
+        ("timeout", _) if value.parse::<u64>().is_ok() => {
+            task.timeout_ms = task.timeout_ms.or(Some(duration_ms(&format!("{value}s"))?))
+        }
         ("timeout" | "default-timeout", _) => task.timeout_ms = task.timeout_ms.or(Some(duration_ms(value)?)),
         ("termination-grace-period", _) => task.stop_grace_ms = Some(duration_ms(value)?),
         ("worker_timeout", _) => duration_ms(value).map(drop)?,
@@ -175,6 +187,8 @@ mod tests {
             applied("EstimatedMemory=1GB dockerPrivileged=False Pool=default").unwrap(),
             applied("OSFamily=linux").unwrap()
         );
+        assert_eq!(applied("timeout=90").unwrap().timeout_ms, Some(90_000));
+        assert!(applied("cores=99 cpu=1").is_err() && applied("cores=2 cpu=2000m").is_ok());
         for wrong in [
             "Arch=arm64",
             "ISA=x86-avx",
