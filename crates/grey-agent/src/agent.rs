@@ -24,7 +24,7 @@ use crate::error::AgentError;
 use crate::executor::{Adoptable, StopReason};
 use crate::lease::Lease;
 use crate::outbox::{Ended, Outbox, RECORD_BYTES, hashed_bytes};
-use crate::prefetch::Prefetch;
+use crate::prefetch::{GATHER_US, Prefetch};
 
 mod adoption;
 mod contact;
@@ -45,8 +45,6 @@ const REPORTS_IN_FLIGHT: usize = 8;
 const SMALL_REPORTS_IN_FLIGHT: usize = 2;
 /// An attempt that ends sooner is never reported as started, in microseconds.
 const STARTED_AFTER_US: u64 = 20_000;
-/// Under load, results gather for this time before a report, in microseconds: each report costs several disk syncs.
-const GATHER_US: u64 = 10_000;
 /// A result becomes durable after this long also when no report can be sent, in microseconds.
 const DURABLE_AFTER_US: u64 = 50_000;
 

@@ -2,6 +2,8 @@
 
 use grey_core::limits;
 
+/// Under load, results gather for this time before a report, in microseconds: each report costs several disk syncs.
+pub(crate) const GATHER_US: u64 = 20_000;
 /// A window of measurement, in microseconds.
 const WINDOW_US: u64 = 50_000;
 /// The lower limit of the report loop, in microseconds, because a faster one is not measured reliably.
@@ -48,8 +50,11 @@ impl Prefetch {
         // Rising at once and falling by half, so that a pause of one window does not starve the next.
         self.rate_per_s = measured.max(self.rate_per_s.midpoint(measured));
         (self.window_us, self.completed) = (0, 0);
+        // A finished attempt keeps its slot while its result gathers. A worker without work for that time would report
+        // every few results, and idle in between.
+        let cycle_us = self.loop_us.saturating_add(GATHER_US);
         // Twice, because the next report leaves when the one before has been answered.
-        let ahead = self.rate_per_s.saturating_mul(self.loop_us) / 500_000;
+        let ahead = self.rate_per_s.saturating_mul(cycle_us) / 500_000;
         let wanted = u64::from(self.parallel.saturating_mul(2)).saturating_add(ahead);
         self.slots = u32::try_from(wanted).unwrap_or(u32::MAX).clamp(1, limits::WORKER_SLOTS);
     }
@@ -68,8 +73,8 @@ mod tests {
         }
         prefetch.completed(1_000);
         prefetch.elapse(50_000);
-        // 20,000 a second over a loop of 10 ms, twice, and what may run, twice.
-        assert!((380..=404).contains(&prefetch.slots()), "{}", prefetch.slots());
+        // 20,000 a second over a loop of 10 ms and 20 ms of gathering, twice, and what may run, twice.
+        assert!((1_180..=1_204).contains(&prefetch.slots()), "{}", prefetch.slots());
         for _ in 0..20 {
             prefetch.elapse(50_000);
         }
