@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-/// The most items of one list in a plan.
-pub(crate) const LIST_ITEMS: usize = 16 * 1024;
+/// The most items of one list in a plan, such as the words of its command.
+pub const LIST_ITEMS: usize = 512 * 1024;
 
 pub(crate) fn path(bytes: &[u8]) -> PathBuf {
     PathBuf::from(OsString::from_vec(bytes.to_vec()))

@@ -44,6 +44,7 @@ mod usage;
 mod user;
 
 pub use attempt::shortage::OUTPUT_FILLS_DISK;
+pub use encoding::LIST_ITEMS as MAX_COMMAND_WORDS;
 pub use error::ExecError;
 pub use exec::{ExecNews, ExecReports, ExecStreams, resize};
 pub use noop::{NoopExecutor, date_attempts_by};

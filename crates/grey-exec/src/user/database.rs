@@ -31,6 +31,10 @@ const MAX_ANSWER_BYTES: usize = 4 << 20;
 /// The exit status of `getent` for an unknown key.
 const NOT_FOUND: i32 = 2;
 
+/// The most groups that Linux gives a process.
+const MAX_GROUPS: usize = 65_536;
+const _: () = assert!(MAX_GROUPS <= LIST_ITEMS);
+
 /// The reason why nothing runs as a user.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AccountError {
@@ -157,9 +161,9 @@ fn look_up(
     let groups: Option<Vec<Gid>> =
         answer("id", "-G", name)?.split_whitespace().map(|group| id(group).map(Gid::from_raw)).collect();
     let groups = groups.filter(|groups| !groups.is_empty()).ok_or_else(|| garbled("id"))?;
-    if groups.len() > LIST_ITEMS {
+    if groups.len() > MAX_GROUPS {
         return Err(refused(&format!(
-            "the account has {} groups, and the limit is {LIST_ITEMS}",
+            "the account has {} groups, and the limit is {MAX_GROUPS}",
             groups.len()
         )));
     }

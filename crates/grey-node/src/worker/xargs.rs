@@ -8,6 +8,11 @@ use grey_api::TaskRequest;
 
 use crate::error::GatherError;
 
+/// Linux also counts a pointer for each argument.
+const MAX_WORDS: usize = TaskRequest::MAX_XARGS_BYTES as usize / size_of::<u64>();
+// A command that the executor cannot take would count as a fault of the worker.
+const _: () = assert!(MAX_WORDS + grey_core::limits::COMMAND_WORDS <= grey_exec::MAX_COMMAND_WORDS);
+
 /// Replaces `@xargs COMMAND` by the command with its further arguments, and leaves it an empty standard input.
 pub(super) async fn expand(execution: &mut Execution) -> Result<(), GatherError> {
     let is_wanted = matches!(&execution.spec.command[..], [first, _, ..] if first == TaskRequest::XARGS);
@@ -25,10 +30,8 @@ pub(super) async fn expand(execution: &mut Execution) -> Result<(), GatherError>
         .await
         .map_err(|error| GatherError::Absent(format!("the arguments cannot be read: {error}")))?;
     let text = String::from_utf8(bytes).map_err(|_| refused("is not UTF-8"))?;
-    // Linux also counts a pointer for each argument.
-    let max_words = TaskRequest::MAX_XARGS_BYTES as usize / size_of::<u64>();
-    if text.split_terminator('\0').nth(max_words).is_some() {
-        return Err(refused(&format!("has more than {max_words} arguments; pass a file instead")));
+    if text.split_terminator('\0').nth(MAX_WORDS).is_some() {
+        return Err(refused(&format!("has more than {MAX_WORDS} arguments; pass a file instead")));
     }
     let command = &mut Arc::make_mut(&mut execution.spec).command;
     command.remove(0);
