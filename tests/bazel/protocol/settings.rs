@@ -8,9 +8,9 @@ use super::*;
 async fn long_command_gets_each_argument_and_an_empty_input() {
     let dev = Dev::start();
     let client = Client::of(&dev);
-    for last in ["", "it's \n$last"] {
+    for (count, width, last) in [(5_000, 120, ""), (40_000, 1, "it's \n$last")] {
         let words =
-            Vec::from_iter((0..5_000).map(|number| format!("{number:0120}.o")).chain([last.to_owned()]));
+            Vec::from_iter((0..count).map(|number| format!("{number:0width$}.o")).chain([last.to_owned()]));
         let mut command = script(r#"cat; printf '%s|' "$0" "$@""#, &[]);
         command.arguments.extend(words.clone());
         let action = client.action(&command, &Directory::default(), None).await;
@@ -40,7 +40,10 @@ async fn absolute_symlinks_travel_as_text_and_are_never_followed() {
     assert_eq!(result.output_symlinks[0].target, target);
     let tree = client.get(&result.output_directories[0].tree_digest).await.unwrap();
     assert_eq!(Tree::decode(&tree[..]).unwrap().root.unwrap().symlinks[0].target, format!("{target}/file"));
+    let result = run("mkdir bin; touch a; ln -s bin/../a link", &["link"]).await.result.unwrap();
+    assert_eq!(result.output_symlinks[0].target, "bin/../a");
     for (text, output, reason) in [
+        ("ln -s a/../../b up", "up", "keep it inside"),
         ("true", "in/new/file", "`in`"),
         ("rmdir d; mv in d", "d/file", "behind a symlink"),
         ("mkdir d; ln -s $PWD/d own", "own", "make it relative"),

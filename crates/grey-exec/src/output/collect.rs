@@ -154,7 +154,7 @@ pub(crate) fn collect(
         if let Some(packer) = packer.as_mut().filter(|_| wanted.kind == FileType::Symlink)
             && let Ok(target) = read_link(root, path)
             && (link_stays_inside(path, target.as_bytes())
-                || (is_exact && names_system_path(directory, target.as_bytes())))
+                || (is_exact && is_movable(directory, path, target.as_bytes())))
         {
             packer.link(path, target.as_bytes())?;
             found.extend(patterns);
@@ -227,9 +227,19 @@ fn needs_links(spec: &TaskSpec, places: &[Place<'_>], chosen: &[Chosen<'_>]) -> 
     has_project(spec) && keeps_changes(spec) && links.any(|link| has_no_copy(link) == Some(true))
 }
 
-/// Whether a symlink is absolute, and means the same after the attempt. Only its text is kept, and it is never followed.
-fn names_system_path(directory: &AttemptDirectory, target: &[u8]) -> bool {
-    target.starts_with(b"/") && !is_below(target, directory.path.as_os_str().as_encoded_bytes())
+/// Whether the target of a symlink does not depend on the place of the attempt's directory. It may lead anywhere, so only
+/// its text is kept, and it is never followed.
+fn is_movable(directory: &AttemptDirectory, path: &[u8], target: &[u8]) -> bool {
+    if target.starts_with(b"/") {
+        return !is_below(target, directory.path.as_os_str().as_encoded_bytes());
+    }
+    let depth = path.split(|byte| *byte == b'/').skip(1).count();
+    let step = |depth: usize, name: &[u8]| match name {
+        b"" | b"." => Some(depth),
+        b".." => depth.checked_sub(1),
+        _ => depth.checked_add(1),
+    };
+    target.split(|byte| *byte == b'/').try_fold(depth, step).is_some()
 }
 
 fn lost_with_checkpoint(directory: &AttemptDirectory) -> Option<String> {
