@@ -66,7 +66,9 @@ impl Landing {
                 Ok(facts) if facts.is_symlink() && !matches!(sent, Some(PathContent::Link(_))) => {
                     "is a symlink here, and results are never written through one"
                 }
-                Ok(facts) if facts.is_dir() => "is a directory here, and not in the result",
+                Ok(facts) if facts.is_dir() => {
+                    "is a directory here, but the result has a file or symlink there"
+                }
                 _ => "changed both here and in the task",
             };
             by_reason.entry(reason).or_default().push(path);
