@@ -28,6 +28,9 @@ pub async fn with_authorization(mut request: Request) -> Request {
 pub(crate) fn refuse_properties(headers: &HeaderMap) -> Result<()> {
     let mut names = headers.keys().filter_map(|name| name.as_str().strip_prefix(PROPERTY_PREFIX));
     names.find(|name| !platform::is_hint(name)).map_or(Ok(()), |name| {
-        Err(Status::invalid_argument(format!("the header `{PROPERTY_PREFIX}{name:.100}` is not supported; set the property in `exec_properties`")))
+        Err(Status::invalid_argument(format!(
+            "the header `{PROPERTY_PREFIX}{name:.100}` is not supported; \
+             set the property in `exec_properties`"
+        )))
     })
 }

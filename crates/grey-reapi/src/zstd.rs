@@ -17,7 +17,7 @@ const SINGLE_SEGMENT: u8 = 0x20;
 const BLOCK_BYTES: u64 = 128 << 10;
 /// The decoder cannot pause inside a block, so a step waits for the largest one with its header and checksum.
 const STEP_BYTES: usize = BLOCK_BYTES as usize + 32;
-/// That of level 20. Build tools use 2 to 8 MiB.
+/// The window of level 20. Build tools use 2 to 8 MiB.
 const MAX_WINDOW_BYTES: u64 = 32 << 20;
 /// The copies of a window: a ring that grows by doubling, and its content at the end of the frame.
 const WINDOW_COPIES: usize = 3;

@@ -67,7 +67,10 @@ pub fn image(
         .and_then(|image| image.digest.parse().ok())
         .map(documents::recall);
     if documents.as_ref().is_some_and(Vec::is_empty) {
-        output.note("builds cannot use the image's name, because its manifest was not kept; set XDG_CACHE_HOME to a writable directory");
+        output.note(
+            "builds cannot use the image's name, because its manifest was not kept; \
+             set XDG_CACHE_HOME to a writable directory",
+        );
     }
     let named = serde_json::json!({ "image": image, "image_layers": image_layers, "documents": documents });
     block_on(async {
