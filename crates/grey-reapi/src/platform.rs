@@ -151,7 +151,10 @@ fn set(task: &mut TaskRequest, name: &str, value: &str) -> std::result::Result<(
 }
 
 pub(crate) fn apply(properties: &[Property], task: &mut TaskRequest) -> Result<()> {
-    let refused = properties.iter().filter_map(|Property { name, value }| {
+    // The first timeout stays, and clients sort properties by name.
+    let mut properties = Vec::from_iter(properties);
+    properties.sort_by_key(|property| property.name.eq_ignore_ascii_case("default-timeout"));
+    let refused = properties.into_iter().filter_map(|Property { name, value }| {
         let reason = set(task, name, value).err()?;
         Some(format!("the platform property `{name:.100}={value:.200}`: {reason:.400}"))
     });
@@ -209,5 +212,14 @@ mod tests {
             assert_eq!(task.reproducible, value);
         }
         assert_eq!(set(&mut task, "reproducible", "yes").unwrap_err(), "write `true` or `false`");
+    }
+
+    #[test]
+    fn timeout_wins_over_default_timeout() {
+        let properties = [("default-timeout", "1h"), ("timeout", "5")]
+            .map(|(name, value)| Property { name: name.to_owned(), value: value.to_owned() });
+        let mut task = TaskRequest::default();
+        apply(&properties, &mut task).unwrap();
+        assert_eq!(task.timeout_ms, Some(5_000));
     }
 }
