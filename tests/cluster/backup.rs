@@ -120,9 +120,15 @@ fn backup_keeps_newest_files_and_restores_on_new_server() {
     assert_eq!(restored.status, 0, "{}", restored.errors);
     // Then: a restored server has the earlier jobs, with their outputs and proofs.
     std::fs::copy(cluster.path("s2/operator.token"), cluster.path("operator.token")).unwrap();
-    cluster.start_server("s2");
+    let originals = backups(&to, &prefix);
+    cluster.spawn("s2", server(&cluster, "s2", &to, "1s", 1));
     wait_until("it leads", || leader(&cluster).as_deref() == Some("s2"));
     check_large(&cluster, "again");
+    // It removes only its own backups, because the original cluster may still run.
+    wait_until("it has removed a backup", || cluster.said("s2").contains("beyond `backup.keep`"));
+    assert_eq!(backups(&to, &prefix), originals);
+    let own = format!("{}_", prefix.trim_end_matches('-'));
+    wait_until("it has a series of its own", || !backups(&to, &own).is_empty());
     // A worker with its earlier directory says why the restored cluster does not take it.
     cluster.restart_worker("w1");
     wait_until("the worker names the remedy", || cluster.said("w1").contains("empty that directory"));

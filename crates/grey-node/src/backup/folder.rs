@@ -25,6 +25,8 @@ const WHOLE: &str = ".snapshot";
 const UNFINISHED: &str = ".part";
 /// How many digits of the cluster's identity a name has.
 const CLUSTER_DIGITS: usize = 16;
+/// How many digits of a restored cluster's series follow them.
+const SERIES_DIGITS: usize = 8;
 /// Bytes between 2 syncs. A larger sync would delay other writes to the same disk.
 const SYNC_INTERVAL_BYTES: usize = 8 * 1024 * 1024;
 /// How often the file's modification time is updated while it is read back, to show other servers that the
@@ -98,6 +100,15 @@ impl BackupDirectory {
             data_dir,
             floor_bytes,
         }
+    }
+
+    /// The same directory for a cluster that may have been restored. No prefix begins with that of another series, so
+    /// neither cluster sees the other's files.
+    pub(super) fn in_series(&self, series: Option<&Digest>) -> BackupDirectory {
+        let Some(series) = series else { return self.clone() };
+        let series: String = series.to_string().chars().take(SERIES_DIGITS).collect();
+        let prefix = format!("{}_{series}-", self.prefix.trim_end_matches('-'));
+        BackupDirectory { unfinished: self.unfinished.replace(&self.prefix, &prefix), prefix, ..self.clone() }
     }
 
     /// Such as `grey-3f2a9c0b1d4e5f60-20261218T191844Z-1234.snapshot`: names sort by time.

@@ -20,9 +20,10 @@ mod check;
 mod cluster_snapshot;
 mod folder;
 mod schedule;
+mod series;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use grey_api::{BackupStatus, Problem};
@@ -33,11 +34,13 @@ use crate::clock::wall_ms;
 use crate::config::{BackupConfig, BackupPlace, ServerConfig};
 use crate::error::NodeError;
 use crate::messages::{HistoryGap, Role};
+use crate::proofs::issuers;
 pub(crate) use check::{Header, Inventory, Visitor, damaged, walk};
 pub use check::{SnapshotSummary, check_snapshot};
 pub(crate) use cluster_snapshot::ClusterSnapshots;
 use folder::{Backup, BackupDirectory, Piece};
 use schedule::{Cadence, Sight, place};
+use series::series_of;
 
 /// Time without progress after which an operation on the disk is given up.
 const DISK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -105,6 +108,8 @@ pub(crate) struct Backups {
     config: BackupConfig,
     cadence: Cadence,
     folder: BackupDirectory,
+    /// Set before the first use of the directory, if the cluster was restored.
+    series: OnceLock<Digest>,
     begun: Instant,
     /// `DISK_TIMEOUT`, except in tests.
     silence: Duration,
@@ -137,6 +142,7 @@ impl Backups {
             cadence: Cadence { every: Duration::from_millis(backup.every_ms) },
             config: backup,
             folder,
+            series: OnceLock::new(),
             begun: Instant::now(),
             silence: DISK_TIMEOUT,
             disk: Arc::new(Semaphore::new(1)),
@@ -191,7 +197,7 @@ impl Backups {
     ) -> Result<Errand<T>, BackupError> {
         let turn = self.disk.clone().try_acquire_owned().map_err(|_| self.silent())?;
         let (reply, outcome) = oneshot::channel();
-        let (folder, progress) = (self.folder.clone(), Arc::new(AtomicU64::new(0)));
+        let (folder, progress) = (self.folder.in_series(self.series.get()), Arc::new(AtomicU64::new(0)));
         let counted = progress.clone();
         let body = move || {
             // This sets the priority of this thread only: the cluster's work is more urgent.
@@ -230,6 +236,14 @@ impl Backups {
         mut role: watch::Receiver<Role>,
         gap: watch::Receiver<HistoryGap>,
     ) {
+        // Until the state lists this server, it may be from before the restore.
+        let (mut membership, own) = (snapshots.prover.membership.clone(), Some(snapshots.server));
+        if membership.wait_for(|view| view.nodes().any(|row| row.server == own)).await.is_err() {
+            return;
+        }
+        if let Some(series) = series_of(&issuers(&snapshots.prover)) {
+            self.series.get_or_init(|| series);
+        }
         let mut sight = Sight::new(self.begun);
         let mut warned = None;
         loop {
@@ -380,6 +394,7 @@ mod tests {
             config: BackupConfig { every_ms, keep: 1, to: BackupPlace::Directory(place.clone()) },
             cadence: Cadence { every: Duration::from_millis(every_ms) },
             folder: BackupDirectory::new(place.clone(), Digest([0; 32]), 1, place, 0),
+            series: OnceLock::new(),
             begun: Instant::now(),
             silence,
             disk: Arc::new(Semaphore::new(1)),
