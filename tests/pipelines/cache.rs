@@ -23,6 +23,20 @@ fn last_task(user: &impl User, job: &str) -> String {
 }
 
 #[test]
+fn explain_compares_a_build_action_with_the_same_action_of_its_target() {
+    let home = Home::new();
+    for (target, source, edit) in [("a", "x.c", "1"), ("a", "y.c", "1"), ("b", "z.c", "1"), ("a", "x.c", "2")]
+    {
+        let task = serde_json::json!({ "name": "cc", "command": ["echo", source], "env": { "EDIT": edit }, "cache": true });
+        let job = serde_json::json!({ "version": 1, "name": "bazel", "labels": { "target": target }, "task": [task] });
+        std::fs::write(home.path("job.json"), job.to_string()).unwrap();
+        home.runs("grey submit job.json --wait");
+    }
+    assert_has(&home.runs("grey task explain t3"), &["miss: found no earlier run"]);
+    assert_has(&home.runs("grey task explain t4"), &["its last run, t1 of j1"]);
+}
+
+#[test]
 fn pipeline_computes_only_what_changed_and_explain_names_it() {
     let home = Home::new();
     home.writes_pipeline();

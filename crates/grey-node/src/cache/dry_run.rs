@@ -381,6 +381,7 @@ impl Walk<'_> {
             id: None,
             tenant: self.submission.tenant,
             job_name: &self.submission.name,
+            job_labels: &self.submission.labels,
             spec: &group.spec,
             order: self
                 .submission

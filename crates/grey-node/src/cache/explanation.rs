@@ -77,7 +77,7 @@ fn of_miss(node: &Node, facts: &TaskFacts, results: &mut Results) -> Result<Vec<
     let miss = Miss::of(node, facts, &mut groups)?;
     let Some((job, task)) = last_run(node, &miss)? else {
         return Ok(vec![
-            "miss: no recent job of this name has a cached task with this name and index".to_owned(),
+            "miss: found no earlier run of this task in recent jobs with the same name".to_owned(),
         ]);
     };
     let mut earlier = runtime.block_on(JobGroups::of(node, job))?;

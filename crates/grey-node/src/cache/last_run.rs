@@ -23,6 +23,7 @@ pub(super) struct Miss<'a> {
     pub(super) id: Option<(JobId, TaskId)>,
     pub(super) tenant: TenantId,
     pub(super) job_name: &'a str,
+    pub(super) job_labels: &'a [(String, String)],
     pub(super) spec: &'a Arc<TaskSpec>,
     /// The number of groups before its own that are alike. Nothing else tells them apart.
     pub(super) order: usize,
@@ -34,6 +35,11 @@ pub(super) fn is_alike(other: &TaskSpec, own: &TaskSpec) -> bool {
     other.name == own.name && other.options.cache.is_some()
 }
 
+/// The build target of a job. All jobs of a build tool have the same name, and all its actions of one kind do, too.
+fn target(labels: &[(String, String)]) -> Option<&str> {
+    labels.iter().find(|(key, _)| key == "target").map(|(_, value)| value.as_str())
+}
+
 impl<'a> Miss<'a> {
     pub(super) fn of(node: &Node, facts: &'a TaskFacts, own: &mut JobGroups) -> Result<Miss<'a>, Problem> {
         let before = own.groups.iter().filter(|(tasks, _)| tasks.end() <= facts.task);
@@ -41,6 +47,7 @@ impl<'a> Miss<'a> {
             id: Some((facts.job, facts.task)),
             tenant: facts.info.tenant,
             job_name: &facts.info.name,
+            job_labels: &facts.info.labels,
             spec: &facts.spec,
             order: before.filter(|(_, spec)| is_alike(spec, &facts.spec)).count(),
             index: facts.index.unwrap_or(0),
@@ -49,8 +56,8 @@ impl<'a> Miss<'a> {
     }
 }
 
-/// The latest cached task of an ended job that has the names of this one, and its item or else its index. Work without
-/// names is recognised by its command, if that has run before.
+/// The latest cached task of an ended job that has the names and the target of this one, and its item or else its index.
+/// Work without names, and each action of a target, is recognised by its command, if that has run before.
 pub(super) fn last_run(node: &Node, miss: &Miss<'_>) -> Result<Option<(JobId, TaskId)>, Problem> {
     let (index, item, order) = (miss.index, miss.item.clone(), miss.order);
     let task_of = |job, (tasks, spec): &(TaskRange, TaskSpec)| {
@@ -66,7 +73,8 @@ pub(super) fn last_run(node: &Node, miss: &Miss<'_>) -> Result<Option<(JobId, Ta
             with_item.or_else(|| tasks.tasks().find(|task| spec.index_of(tasks.first, *task) == index));
         task.map(|task| (job, task))
     };
-    let has_name = !miss.spec.name.is_empty() || !miss.job_name.is_empty();
+    let own_target = target(miss.job_labels);
+    let has_name = own_target.is_none() && (!miss.spec.name.is_empty() || !miss.job_name.is_empty());
     let (mut before, mut with_other_command) = (miss.id.map_or(JobId(u64::MAX), |(job, _)| job), None);
     for _ in 0..MAX_JOBS_SEARCHED / JOBS_READ {
         let jobs = node.records.jobs_before(before, JOBS_READ).map_err(|error| unreadable(&error))?;
@@ -74,7 +82,8 @@ pub(super) fn last_run(node: &Node, miss: &Miss<'_>) -> Result<Option<(JobId, Ta
         before = *oldest;
         for (job, record) in &jobs {
             let counts = record.ended_at_ms > node.records.horizons().history_ms
-                && (record.info.tenant, record.info.name.as_str()) == (miss.tenant, miss.job_name);
+                && (record.info.tenant, record.info.name.as_str()) == (miss.tenant, miss.job_name)
+                && target(&record.info.labels) == own_target;
             match record.groups.iter().filter(|(_, spec)| counts && is_alike(spec, miss.spec)).nth(order) {
                 // A rerun has only some tasks of its array.
                 Some(group) if has_name || group.1.command == miss.spec.command => {
