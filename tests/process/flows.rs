@@ -367,7 +367,10 @@ fn files_of_an_array_are_found_beside_a_task_file_with_a_leading_dot() {
     let job = "version = 1\n[[task]]\neach = { files = 'in/**' }\ncommand = ['sh', '-c', 'ls $GREY_ITEM']\n";
     std::fs::write(home.path("jobs/job.toml"), job).unwrap();
     let ran = home.grey(&["submit", "./jobs/job.toml", "--wait"]);
-    assert!(ran.status == 0 && ran.errors.contains("1 link(s) without a target, first in/link"), "{ran:?}");
+    assert!(
+        ran.status == 0 && ran.errors.contains("1 symlink(s) without a target, first in/link"),
+        "{ran:?}"
+    );
     assert_eq!(home.grey(&["job", "logs", "j1"]).text, "in/deep/a\n");
 }
 
