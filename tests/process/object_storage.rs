@@ -210,7 +210,7 @@ fn unusable_location_is_refused_with_its_cause() {
         (&[], "s3://data/set", "for all objects below this prefix, write s3://data/set/"),
         (&[], "s3://data/none/", "there are no objects below s3://data/none/"),
         (&[], "s3://data/odd/", "rename that object"),
-        (&[], "S3://data/in/a.csv", "in small letters"),
+        (&[], "S3://data/in/a.csv", "in lower case"),
         (&[("AWS_SKIP_SIGNATURE", "true")], "s3://data/in/a.csv", "the server refuses access"),
         (&[("AWS_ENDPOINT_URL", &*closing)], "s3://data/in/a.csv", "no server answers there"),
         (&[("AWS_ALLOW_HTTP", "false")], "s3://data/in/a.csv", "AWS_ALLOW_HTTP=true"),
