@@ -138,10 +138,10 @@ fn defaults_cannot_ask_for_anything_outside_of_the_project() {
         ("", "env = ['HOME']", "a table of keys and values"),
         ("", "project = '..'", "their own directory"),
         ("", "environment = 'local'", "outside of the project"),
-        ("", "environment = '../key'", "only files that are in it"),
-        ("", "environment = 'linked.txt'", "only files that are in it"),
-        ("", "image = 'linked.txt'", "only files that are in it"),
-        ("", "image = 's3://bucket/a.tar'", "only files that are in it"),
+        ("", "environment = '../key'", "only files inside the project"),
+        ("", "environment = 'linked.txt'", "only files inside the project"),
+        ("", "image = 'linked.txt'", "only files inside the project"),
+        ("", "image = 's3://bucket/a.tar'", "only files inside the project"),
     ] {
         user.write("grey-project.toml", &format!("version = 2\n{top}\n[defaults]\n{default}"));
         user.says(2, "grey run --print-task-file true", said);
