@@ -82,7 +82,7 @@ fn placeholder_without_a_column_gets_a_note() {
         [("RATE\n1", "did you mean `{RATE}`"), ("Plan for May\nrate\n1", "begin with `Plan for May`")]
     {
         home.writes("p.csv", table);
-        assert_has(&home.runs("grey submit job.toml --check 2>&1"), &["`{rate}` is no column", advice]);
+        assert_has(&home.runs("grey submit job.toml --check 2>&1"), &["`{rate}` is not a column", advice]);
     }
 }
 
