@@ -409,7 +409,7 @@ def test_results_of_a_large_job_have_its_last_task(local: Cluster, page: Page) -
     ]
     page.goto(local.link(local.submit({"task": tasks})))
     expect(page.locator("#results")).to_contain_text("report.txt")
-    expect(page.locator("#results")).to_contain_text("can have further files")
+    expect(page.locator("#results")).to_contain_text("may have more files")
 
 
 def test_job_mentions_files_of_tasks_that_it_has_not_read(
@@ -419,7 +419,7 @@ def test_job_mentions_files_of_tasks_that_it_has_not_read(
     write = {"command": ["sh", "-c", 'date > "$GREY_OUT/a"'], "outputs": ["*"]}
     others = {"count": 60, "executor": "noop"}
     page.goto(local.link(local.submit({"task": [others, write, others]})))
-    expect(page.locator("#results")).to_contain_text("not on this page can have files")
+    expect(page.locator("#results")).to_contain_text("not on this page may have files")
 
 
 def test_pipeline_marks_cached_stages_and_begins_with_its_last_result(
@@ -562,7 +562,7 @@ def test_job_of_short_tasks_is_running(local: Cluster, page: Page) -> None:
         page.goto(local.link(job))
         expect(page.locator(".legend")).to_contain_text("completed")
         expect(page.locator(".state")).to_have_text("Running")
-        expect(page.get_by_text("Nothing runs now")).to_have_count(0)
+        expect(page.get_by_text("Nothing is running")).to_have_count(0)
     finally:
         local.grey("job", "cancel", job)
 
