@@ -80,12 +80,12 @@ fn jobs_of_a_local_cluster_submit_their_successors() {
         printf '%s\n' '#!/bin/bash -e' 'squeue -h -j $SLURM_JOB_ID -o "$1 %T" >>chain' \
             'if [ $1 -lt 3 ]; then sbatch --export=NONE link.sh $(($1 + 1)); else touch end; fi' >link.sh
         sbatch -Q link.sh 1 2>said
-        grep -o 'started a local cluster' said
+        grep -o '^.*started a local cluster' said
         await test -e end
         cat chain"#;
     let home = Home::new();
     let said = with_slurm_commands(&mut home.command_of(Path::new("bash"), &[]), script);
-    assert_eq!(said, "started a local cluster\n1 RUNNING\n2 RUNNING\n3 RUNNING\n");
+    assert_eq!(said, "grey: started a local cluster\n1 RUNNING\n2 RUNNING\n3 RUNNING\n");
 }
 
 #[test]
