@@ -111,7 +111,7 @@ fn backup_keeps_newest_files_and_restores_on_new_server() {
         cluster.command(&["cluster", "restore", file, "--root-key", ca.to_str().unwrap(), "--name", "s2"]);
     command.env("GREY_DATA", cluster.path("s2")).env("GREY_LISTEN", &listen);
     let refused = Ran::of(command.output().unwrap());
-    assert!(refused.errors.contains("ca.pem is no root key"), "{}", refused.errors);
+    assert!(refused.errors.contains("ca.pem is not a root key"), "{}", refused.errors);
     std::fs::create_dir_all(cluster.path("s2/lost+found")).unwrap();
     std::fs::set_permissions(cluster.path("s2"), Permissions::from_mode(0o700)).unwrap();
     let mut command = cluster.command(&restore);

@@ -279,18 +279,18 @@ fn content_moves_from_disks_to_a_bucket_and_through_a_backup_to_another_prefix()
     let moved = on_disk("content", &["cluster", "move-content"]);
     assert!(moved.text.starts_with("moved 3 blob(s), 34"), "{moved:?}");
     cluster.set_variables(Vec::new());
-    assert!(refusal(1, None).contains("the content of this cluster is in s3://grey/content"));
+    assert!(refusal(1, None).contains("the files of this cluster are in s3://grey/content"));
     cluster.set_variables(bucket.variables("content"));
     cluster.start_server("s1");
     has_output();
     // A backup has the content, and a restore keeps away from the objects of the cluster that it copies.
     assert_eq!(cluster.grey(&["cluster", "snapshot", "backup"]).status, 0);
     cluster.set_variables(Vec::new());
-    assert!(refusal(2, Some(&join)).contains("server 1 keeps content in s3://grey/content"));
+    assert!(refusal(2, Some(&join)).contains("server 1 keeps its files in s3://grey/content"));
     cluster.kill_9("s1");
     std::fs::remove_dir_all(cluster.path("s1")).unwrap();
     let restore = ["cluster", "restore", "backup", "--root-key", "root.key"];
-    assert!(on_disk("content", &restore).errors.contains("has content of this cluster"));
+    assert!(on_disk("content", &restore).errors.contains("has files of this cluster"));
     assert_eq!(on_disk("restored", &restore).status, 0);
     std::fs::copy(cluster.path("s1/operator.token"), cluster.path("operator.token")).unwrap();
     cluster.set_variables(bucket.variables("restored"));

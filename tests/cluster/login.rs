@@ -447,7 +447,7 @@ fn root_key_creates_an_operator_token_after_the_last_one_was_revoked() {
             |key: &str| cluster.grey(&["token", "create", "ada", "--role", "operator", "--root-key", key]);
         std::fs::write(cluster.path("other.key"), "ab".repeat(32)).unwrap();
         assert!(create("other.key").errors.contains("has not signed the request"));
-        assert!(create("s1/ca.pem").errors.contains("is no root key"));
+        assert!(create("s1/ca.pem").errors.contains("is not a root key"));
         let created = create("s1/root.key");
         assert_eq!(created.status, 0, "{}", created.errors);
         std::fs::write(cluster.path("operator.token"), created.text).unwrap();

@@ -110,7 +110,7 @@ fn worker_that_drains_on_sigterm_lets_tasks_end_and_returns_the_others() {
     wait_until("both run", || counts("running") == 2);
     // When: the worker is told to end.
     kill(cluster.process_id("w1"), "TERM");
-    wait_until("it drains", || cluster.said("w1").contains("draining before the end"));
+    wait_until("it drains", || cluster.said("w1").contains("draining before exiting"));
     std::fs::write(&go, "").unwrap();
     wait_until("the list says so", || cluster.grey(&["node", "list"]).text.contains(", stopping"));
     assert_eq!(cluster.status_of("w1"), Some(0));
@@ -452,7 +452,7 @@ fn node_warns_of_the_token_of_another_cluster() {
     wait_until("the worker is there", || cluster.workers() == 1);
     cluster.terminate("w1");
     cluster.start_worker_with("w1", &other.token("worker"));
-    wait_until("it warns", || cluster.said("w1").contains("the join token is of another cluster"));
+    wait_until("it warns", || cluster.said("w1").contains("the join token belongs to another cluster"));
 }
 
 #[test]

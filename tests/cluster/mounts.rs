@@ -43,7 +43,7 @@ fn worker_shows_its_directory_to_its_tenants_while_it_exists() {
     assert_eq!((ran.status, ran.text.as_str()), (1, "42\n"), "{}", ran.errors);
     assert!(ran.errors.contains("Read-only file system"), "{}", ran.errors);
     let shown = reason(&cluster, "bob", r#"["data"]"#);
-    assert!(shown.contains("no worker shows the directory `data` to the tenant `bob`"), "{shown}");
+    assert!(shown.contains("no worker offers the directory `data` to the tenant `bob`"), "{shown}");
     let shown = reason(&cluster, "ada", r#"[{"name":"data","writable":true}]"#);
     assert!(shown.contains("no worker lets the tenant `ada` write to the directory `data`"), "{shown}");
     let shown = reason(&cluster, "ada", r#"["else"]"#);

@@ -283,7 +283,7 @@ fn worker_finds_its_gpus_and_tasks_ask_for_models_and_parts() {
         ["0\n", "0\n", "1\n"]
     );
     let other = submit(&cluster, "default", json!({ "command": ["true"], "gpu_model": "H100" }));
-    assert!(status(&cluster, &other)["reason"].as_str().unwrap().contains("cards of the model `H100`"));
+    assert!(status(&cluster, &other)["reason"].as_str().unwrap().contains("GPUs of the model `H100`"));
 }
 
 #[test]

@@ -82,7 +82,7 @@ fn worker_and_client_without_a_way_to_the_bucket_use_the_servers() {
         move_files(&hosts, 1);
         println!("round {round} took {:.1?}", begun.elapsed());
     }
-    assert_eq!(hosts.log("w1").matches("a server relays the content").count(), 1);
+    assert_eq!(hosts.log("w1").matches("a server relays the file").count(), 1);
     hosts.network.heal();
     wait_until("the worker finds its way", || {
         hosts.log("w1").contains("the bucket answers this worker again")

@@ -86,7 +86,7 @@ fn tenant_waits_for_storage_until_content_is_deleted() {
     let explained = home.json(&["task", "explain", "t2", "--json"]);
     let used = "tenant red uses 150 kB of at most 300 KiB of storage, and the task reserves its output \
                 limit of 200 KiB; ";
-    let remedy = "retention makes room later, and `grey job delete` of ended jobs makes room now";
+    let remedy = "retention makes room later, and `grey job delete` of finished jobs makes room now";
     assert_eq!(explained["reason"], format!("{used}{remedy}"));
     assert!(explained["estimated_wait_ms"].is_null(), "{explained}");
     // An input is stored from the submission on, so it cannot wait.

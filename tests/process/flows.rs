@@ -313,7 +313,7 @@ fn rerun_of_a_running_job_with_dependencies_names_what_it_needs() {
     std::fs::write(home.path("job.yaml"), job).unwrap();
     assert_eq!(home.grey(&["submit", "job.yaml"]).status, 0);
     let refused = home.grey(&["job", "rerun", "j1"]);
-    assert!(refused.errors.contains("j1 has not ended, and the rerun"), "{}", refused.errors);
+    assert!(refused.errors.contains("j1 has not finished, and a job with"), "{}", refused.errors);
 }
 
 #[test]

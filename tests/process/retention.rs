@@ -133,7 +133,7 @@ fn expired_logs_and_files_are_deleted_and_proofs_stay_valid() {
     wait_until("the blobs of j1 are gone", || blobs(&home).len() == 2);
     let ran = grey(&home, SHORT_BLOBS, &["task", "logs", "t1"]);
     assert_eq!(ran.status, 1, "{}", ran.errors);
-    for said in ["[not_retained]", "the log of task t1", "2s after the end of their job", "--retain-logs"] {
+    for said in ["[not_retained]", "the log of task t1", "2s after their job finishes", "--retain-logs"] {
         assert!(ran.errors.contains(said), "`{said}` is missing in {}", ran.errors);
     }
     let refused = home.get::<serde_json::Value>("/v1/tasks/t1/outputs/0").unwrap_err();

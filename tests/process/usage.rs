@@ -188,7 +188,7 @@ fn cancelled_task_counts_as_running_until_it_has_stopped() {
     });
     assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
     assert_eq!(running(), 1);
-    assert!(home.grey(&["task", "explain", "t1"]).text.contains("still stops"));
+    assert!(home.grey(&["task", "explain", "t1"]).text.contains("still stopping"));
     for command in [&["job", "list"][..], &["job", "status", "j1"], &["top"]] {
         let ran = home.grey(command);
         assert!((ran.text + &ran.errors).contains("cancelled tasks still stop"), "{command:?}");

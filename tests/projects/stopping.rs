@@ -121,7 +121,8 @@ fn local_cluster_refuses_what_its_present_worker_cannot_run() {
     };
     for (flags, says) in [
         ("--constraint zone=b", "GREY_WORKER_LABELS=zone=b"),
-        ("--gpu 1", "GREY_WORKER_DEVICES=gpu=1"),
+        ("--gpu 1", "GREY_WORKER_DEVICES=auto to detect this machine's GPUs, or GREY_WORKER_DEVICES=gpu=1"),
+        ("--workers n17", "the local cluster's only worker is `"),
         ("--tier hardware", "no worker has the tier hardware"),
         ("--gang 1000 --cpu 1", "its gang has 1000 members"),
         // This machine lacks the directory, or already the isolation level.

@@ -58,7 +58,7 @@ impl ConcurrencyLimit {
             None => None,
             Some(part) => Some(taken(part, wait).await.ok_or_else(|| {
                 let detail = format!("{of_a_tenant} {what} of the tenant are in flight");
-                full(ErrorCode::QueueFull, detail, of_a_tenant).hint("wait until some of them have ended")
+                full(ErrorCode::QueueFull, detail, of_a_tenant).hint("wait until some of them have finished")
             })?),
         };
         let of_all = taken(self.all.clone(), wait)

@@ -143,7 +143,7 @@ impl ControlClient {
             Ok(Err(_)) => Err(gone()),
             Err(_) => Err(Problem::new(
                 ErrorCode::Unavailable,
-                "this server still receives records of ended jobs from the other servers",
+                "this server is still receiving records of finished jobs from the other servers",
             )
             .hint("try again in a moment")
             .retry_after_ms(5_000)),

@@ -30,7 +30,7 @@ pub enum NodeError {
         source: std::io::Error,
     },
     /// Another program listens on the address.
-    #[error("{address} is in use by another program; choose another with {flag}, or end that program")]
+    #[error("{address} is in use by another program; choose another with {flag}, or stop that program")]
     AddressInUse {
         address: String,
         /// The flag that sets another address.
@@ -122,7 +122,7 @@ pub enum NodeError {
     },
     /// A new data directory has a file that a node would destroy.
     #[error(
-        "{directory} is no data directory yet, and Grey would overwrite its `{name}`. Grey keeps its own state there: \
+        "{directory} is not a data directory yet, and Grey would overwrite its `{name}`. Grey keeps its own state there: \
          name an empty directory in GREY_DATA or --data-dir"
     )]
     ForeignFile {

@@ -44,7 +44,7 @@ pub(crate) fn secret_in(path: &Path) -> Result<[u8; 32], NodeError> {
 pub(crate) fn root_key_in(path: &Path) -> Result<SigningKey, NodeError> {
     match secret_in(path) {
         Err(NodeError::DamagedKey { file, .. }) => Err(NodeError::Config(format!(
-            "{file} is no root key: a key has 64 hexadecimal digits; name the file `root.key` of `grey cluster init`"
+            "{file} is not a root key: a key has 64 hexadecimal digits; name the file `root.key` of `grey cluster init`"
         ))),
         seed => Ok(SigningKey::from_seed(seed?)),
     }

@@ -45,6 +45,13 @@ pub(crate) fn not_leading(error: &ReplicaError) -> Problem {
 /// A refusal by admission control: 429 for a limit of the tenant, 503 for a limit of the node.
 fn at_the_door(refusal: &LimitRefusal) -> Problem {
     let LimitRefusal { code, limit, usage, retry_after_ms } = *refusal;
+    let overloaded = |load: String, unit: &str| {
+        (
+            ErrorCode::Overloaded,
+            format!("{code}: {load}; the limit is {limit}{unit}"),
+            "accepted work continues",
+        )
+    };
     let (error, detail, hint) = match code {
         RefusalCode::Burst => (
             ErrorCode::BurstExceeded,
@@ -54,7 +61,7 @@ fn at_the_door(refusal: &LimitRefusal) -> Problem {
         RefusalCode::Rate => (
             ErrorCode::RateExceeded,
             format!("the tenant submits too fast: {usage} tasks of its burst of {limit} are used up"),
-            "submit more slowly, or with longer pauses",
+            "submit more slowly, or ask an operator to raise the rate",
         ),
         // A wait makes no room for a submission that alone exceeds the limit.
         RefusalCode::Queue if retry_after_ms.is_none() => (
@@ -69,17 +76,17 @@ fn at_the_door(refusal: &LimitRefusal) -> Problem {
         RefusalCode::Queue => (
             ErrorCode::QueueFull,
             format!(
-                "{usage} task(s) of the tenant wait, and the submission has more than fit; the limit is {limit}"
+                "the tenant already has {usage} waiting task(s), and the submission does not fit; the limit is {limit}"
             ),
-            "wait until tasks of the tenant have ended",
+            "wait until some of the tenant's tasks have finished",
         ),
-        RefusalCode::Proposals
-        | RefusalCode::ProposalBytes
-        | RefusalCode::Delay
-        | RefusalCode::Tenants
-        | RefusalCode::Reads => {
-            (ErrorCode::Overloaded, format!("{code}: {usage} of {limit}"), "accepted work continues")
+        RefusalCode::Proposals => overloaded(format!("{usage} submissions are in flight"), ""),
+        RefusalCode::ProposalBytes => {
+            overloaded(format!("submissions in flight take {usage} bytes"), " bytes")
         }
+        RefusalCode::Delay => overloaded(format!("submissions take {usage} ms to be stored"), " ms"),
+        RefusalCode::Tenants => overloaded(format!("{usage} tenants are submitting at once"), ""),
+        RefusalCode::Reads => overloaded(format!("{usage} reads are in flight"), ""),
     };
     let problem = Problem::new(error, detail).limit(limit).usage(usage).hint(hint);
     match retry_after_ms {
@@ -148,6 +155,6 @@ mod tests {
         assert!(too_large.detail.contains("more tasks than may wait"), "{}", too_large.detail);
         let closed = LimitRefusal { code: RefusalCode::Queue, limit: 0, usage: 0, retry_after_ms: None };
         assert!(at_the_door(&closed).hint.is_some_and(|hint| hint.contains("raise the limit")));
-        assert!(refusal(Some(500)).hint.is_some_and(|hint| hint.contains("wait until tasks")));
+        assert!(refusal(Some(500)).hint.is_some_and(|hint| hint.contains("wait until some")));
     }
 }

@@ -14,7 +14,7 @@ struct Indispensable(&'static str);
 impl Drop for Indispensable {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            tracing::error!(thread = self.0, "a thread or task panicked; the node ends");
+            tracing::error!(thread = self.0, "a thread or task panicked; the node exits");
             std::process::exit(PANICKED);
         }
     }

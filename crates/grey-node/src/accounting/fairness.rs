@@ -355,7 +355,7 @@ mod tests {
     fn tenants_with_weights_1_and_2_are_owed_a_third_and_two_thirds() {
         let period = Period { from_ms: 1_000_000, until_ms: 1_060_000 };
         let mut accounts = Accounts::new(period);
-        // On 3 processors, the first runs 1 task and the second 2, while 10 more of each wait.
+        // On 3 CPUs, the first runs 1 task and the second 2, while 10 more of each wait.
         for (tenant, running) in [(TenantId(0), 1), (TenantId(1), 2)] {
             accounts.add(tenant, &CORE, running, 0, Some(0), u64::MAX);
             accounts.add(tenant, &CORE, 10, 0, None, u64::MAX);

@@ -37,7 +37,7 @@ fn amount(values: &mut [u64]) -> Option<UsedAmount> {
 /// The mean use of most attempts, rounded up. A few that use more only take longer.
 fn advised_cpu(sorted_millicores: &[u64]) -> Option<u64> {
     let used = *sorted_millicores.get(sorted_millicores.len().checked_sub(1)? * 9 / 10)?;
-    // A program with 1 busy thread is measured at slightly more than 1 processor.
+    // A program with 1 busy thread is measured at slightly more than 1 CPU.
     let used = used - used / 20;
     Some(used.max(1).next_multiple_of(if used <= 1_000 { 100 } else { 500 }))
 }

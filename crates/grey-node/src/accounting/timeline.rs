@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn short_queue_in_a_long_period_is_owed_the_capacity_while_it_lasts() {
-        // 24 tasks of 1 s wait for 4 processors.
+        // 24 tasks of 1 s wait for 4 CPUs.
         let mut line = Timeline::new(DAY);
         (0..24).for_each(|task| line.add(TENANT, 5_000_000, 5_001_000 + task / 4 * 1_000, 1));
         assert_eq!(owed(&line, 4), 24_000);

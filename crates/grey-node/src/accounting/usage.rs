@@ -1,4 +1,4 @@
-//! The usage of tenants: processor time, memory, output, tasks, waiting time and cost.
+//! The usage of tenants: CPU time, memory, output, tasks, waiting time and cost.
 
 use std::collections::BTreeMap;
 

@@ -60,7 +60,7 @@ async fn collect<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + S
     match done.unwrap_or_else(|_| Err("the thread ended".to_owned())) {
         Ok(value) => Some(value),
         Err(reason) => {
-            tracing::warn!(reason, "this machine's hardware gave no evidence; the node goes on without it");
+            tracing::warn!(reason, "this machine's hardware gave no evidence; the node continues without it");
             None
         }
     }

@@ -215,7 +215,7 @@ pub(crate) fn walk(path: &Path, visitor: &mut impl Visitor) -> Result<(Header, S
             }
             SnapshotPart::Piece(piece) => match &mut open {
                 Some((_, hash)) => hash.update(piece),
-                None => return Err(damaged(path, "a piece of content has no header")),
+                None => return Err(damaged(path, "a part of a file has no header")),
             },
             SnapshotPart::Row(..) | SnapshotPart::Hashes(_) => {}
         }

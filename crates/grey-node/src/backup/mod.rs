@@ -48,7 +48,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(120);
 const PIECES_WAITING: usize = 4;
 /// The most committed entries that a server may still have to apply when it writes a backup.
 const MAX_UNAPPLIED_ENTRIES: u64 = 1_000;
-/// The thread that writes gets a third of the processor time of another one. At the lowest priority, busy tasks on the
+/// The thread that writes gets a third of the CPU time of another one. At the lowest priority, busy tasks on the
 /// same machine would delay a backup a hundredfold.
 const NICENESS: i32 = 5;
 

@@ -443,7 +443,7 @@ impl Blobs {
     ) -> Result<(), BlobsError> {
         let found = self.local.put_expected(digest, content, limit_bytes, self.kept_here(until)).await?;
         if found != digest {
-            let reason = format!("the bucket sent content with digest {found}");
+            let reason = format!("the bucket sent data with digest {found}");
             return Err(BlobsError::Elsewhere { digest, reason, is_interrupted: false });
         }
         Ok(())

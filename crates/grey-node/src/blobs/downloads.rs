@@ -88,7 +88,7 @@ impl Blobs {
                 }
                 tracing::warn!(blob = %digest, "a fetched blob has another digest; its servers check their copies");
                 if !download.begin_again().await {
-                    let reason = format!("the servers sent content with digest {found}");
+                    let reason = format!("the servers sent data with digest {found}");
                     return Err(BlobsError::Elsewhere { digest, reason, is_interrupted: false });
                 }
                 next = download.next().await;

@@ -235,9 +235,7 @@ fn without_difference(
         return one("somebody entered that run");
     }
     if attempt.resumed().is_some() {
-        return one(
-            "that run went on from a checkpoint, so its proof is about other inputs than this task has",
-        );
+        return one("that run resumed from a checkpoint, so its inputs differ from this task's");
     }
     if attempt.manifest().is_none() {
         return one(
@@ -265,7 +263,7 @@ fn without_difference(
         return Ok(changes);
     }
     one(match unusable {
-        Some(Unusable::Deleted) => "the content of that run was deleted",
+        Some(Unusable::Deleted) => "the files of that run were deleted",
         Some(Unusable::Expired) => "the result of that run has expired",
         Some(Unusable::Contradicted) => "a re-execution has contradicted that result",
         Some(Unusable::NotReproduced) => "the task has `verify`, and that result was not reproduced in time",

@@ -69,7 +69,7 @@ pub(crate) async fn begin(
         }
         if begun.elapsed() >= SYNC_TIMEOUT {
             clear(disk)?;
-            tracing::warn!("initial sync failed; this server may lack records of ended jobs");
+            tracing::warn!("initial sync failed; this server may lack records of finished jobs");
             return done(disk.as_ref());
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

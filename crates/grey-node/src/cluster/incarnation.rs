@@ -23,7 +23,7 @@ pub(super) fn next_incarnation(directory: &Path, now_ms: u64) -> u64 {
         File::open(directory)?.sync_all()
     };
     if let Err(error) = write() {
-        tracing::warn!(%error, file = %path.display(), "the number of this start cannot be kept");
+        tracing::warn!(%error, file = %path.display(), "cannot save the worker's start counter");
     }
     next
 }

@@ -115,7 +115,7 @@ fn commands(found: &Found, survivor: Digest, accepts_gap: bool) -> Result<Vec<Co
         own.ok_or(NodeError::NoSurvivor("the cluster has removed it, or had not admitted it yet"))?;
     if found.lacks_history && !accepts_gap {
         return Err(NodeError::NoSurvivor(
-            "it had not received all records of ended jobs (`--without-history` accepts that, but proofs and \
+            "it had not received all records of finished jobs (`--without-history` accepts that, but proofs and \
              audit exports can then fail)",
         ));
     }

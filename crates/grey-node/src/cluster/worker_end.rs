@@ -63,7 +63,7 @@ pub(super) async fn until_end(
         tracing::info!(
             reason,
             drain_for_s = time.as_secs(),
-            "draining before the end; a second signal ends the worker at once"
+            "draining before exiting; a second signal stops the worker at once"
         );
         let is_drained = ask(worker, |drained| WorkerMessage::Drain {
             time,

@@ -38,7 +38,9 @@ pub(super) fn store(mut section: Section<'_>) -> (Option<Location>, Option<KeyPr
     }
     let store = section.required("store", "\"s3://grey/content\"", |text| {
         let location = Location::of(Path::new(text)).ok().flatten();
-        let location = location.ok_or("it must be s3://BUCKET or s3://BUCKET/PREFIX; without the key, the servers' disks have the content")?;
+        let location = location.ok_or(
+            "it must be s3://BUCKET or s3://BUCKET/PREFIX; leave it out to keep files on the servers' disks",
+        )?;
         Ok(Location { key: location.key.trim_end_matches('/').to_owned(), ..location })
     });
     let provider = section.parsed("credentials", KeyProvider::named).flatten();

@@ -200,7 +200,7 @@ pub struct WorkerConfig {
     pub labels: BTreeMap<String, String>,
     /// Devices that tasks may have: how many of each kind.
     pub devices: BTreeMap<String, u32>,
-    /// Whether it also offers the graphics cards that it finds.
+    /// Whether it also offers the GPUs that it finds.
     pub finds_cards: bool,
     /// Directories that tasks may name.
     pub mounts: Vec<MountConfig>,

@@ -57,7 +57,7 @@ pub(super) fn mounts(mut section: Section<'_>, data_dirs: &[Option<&Path>]) -> V
         {
             table.wrong(
                 "path",
-                format!("it shows Grey's own data in {}; name another directory", data_dir.display()),
+                format!("it would expose Grey's own data in {}; name another directory", data_dir.display()),
             );
         }
         table.end();

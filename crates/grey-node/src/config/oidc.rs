@@ -107,7 +107,9 @@ fn url(text: &str) -> Result<String, String> {
 
 fn issuer(text: &str) -> Result<String, String> {
     match text.trim_end_matches('/').strip_suffix("/.well-known/openid-configuration") {
-        Some(issuer) => Err(format!("this is the address of the provider's description; write \"{issuer}\"")),
+        Some(issuer) => {
+            Err(format!("this is the URL of the provider's discovery document; write \"{issuer}\""))
+        }
         None => url(text),
     }
 }
@@ -119,7 +121,7 @@ fn filled(text: &str) -> Result<String, String> {
 
 fn scope(text: &str) -> Result<String, String> {
     if text.contains(char::is_whitespace) {
-        return Err("it has a space; write each scope as a text of its own".to_owned());
+        return Err("it has a space; write each scope as a separate string".to_owned());
     }
     filled(text)
 }
@@ -152,7 +154,7 @@ fn rule(mut section: Section<'_>, has_client: bool) -> Option<OidcRule> {
     }
     if let Some((name, _)) = claims.iter().find(|(_, value)| value.trim_end_matches('*').contains('*')) {
         let problem = format!(
-            "`{name}` has a `*` before its end, where it is no pattern; use a claim with a fixed value"
+            "`{name}` has a `*` before its end, but `*` is a wildcard only as the last character; use a claim with a fixed value"
         );
         section.wrong("claims", problem);
     }

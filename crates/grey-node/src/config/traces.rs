@@ -100,7 +100,7 @@ fn endpoint(text: &str) -> Result<String, String> {
         Some(authority) if is_known && !authority.as_str().contains('@') => {
             let has_port = authority.as_str().len() > authority.host().len() + 1;
             if has_port && authority.port_u16().is_none() {
-                return Err(wrong("its port is no number up to 65535"));
+                return Err(wrong("its port is not a number up to 65535"));
             }
             let is_bare = uri.path().len() <= 1 && uri.query().is_none();
             let is_http = is_bare && authority.port_u16() == Some(HTTP_PORT);

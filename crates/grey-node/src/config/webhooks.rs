@@ -40,7 +40,7 @@ impl FromStr for WebhookHost {
         };
         let WebhookUrl { is_https, host, port, path } = WebhookUrl::parse(&url).map_err(wrong)?;
         if path != "/" || text.ends_with('/') {
-            return Err(wrong("has a path, and a whole host is allowed"));
+            return Err(wrong("has a path, but only whole hosts can be allowed"));
         }
         if is_wildcard && (host.parse::<IpAddr>().is_ok() || !host.contains('.')) {
             return Err(wrong("allows more than the hosts of one domain"));

@@ -140,7 +140,7 @@ impl ServerHealth {
             // The request needs no token, so the answer has no detail.
             (_, Some(condition)) if has_fitter => {
                 let detail = format!("this server has the condition `{}`", condition.name());
-                Err(Problem::new(ErrorCode::Unavailable, detail).hint("`grey doctor` has the remedy"))
+                Err(Problem::new(ErrorCode::Unavailable, detail).hint("`grey doctor` says how to fix it"))
             }
             _ => Ok(()),
         }

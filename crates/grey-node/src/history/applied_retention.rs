@@ -72,7 +72,7 @@ impl RetentionView {
 #[derive(Debug, Default)]
 pub(crate) struct AppliedRetention {
     view: RwLock<Option<Arc<RetentionView>>>,
-    /// The indexes of saved states that tasks have replaced, each with the time of that.
+    /// The indexes of checkpoints that tasks have replaced, each with the time of that.
     dropped_states: Mutex<Vec<(Digest, SystemTime)>>,
 }
 
@@ -114,7 +114,7 @@ impl AppliedRetention {
         self.dropped_states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that no task needs a saved state any more. A task can save gigabytes every few minutes.
+    /// Notes that no task needs a checkpoint any more. A task can save gigabytes every few minutes.
     pub(crate) fn drop_state(&self, index: Digest) {
         let mut dropped = self.dropped_states();
         if dropped.len() < MAX_DROPPED_STATES {

@@ -89,7 +89,7 @@ impl Attempt {
         self.report.interrupted(self.found.pointer.leaf)
     }
 
-    /// The digest of the saved state with which it began.
+    /// The digest of the checkpoint with which it began.
     pub(crate) fn resumed(&self) -> Option<Digest> {
         self.report.resumed(self.found.pointer.leaf)
     }

@@ -144,7 +144,7 @@ pub(crate) async fn create(
 
 fn not_spread(error: BlobsError) -> Problem {
     Problem::new(ErrorCode::Unavailable, error.to_string())
-        .hint("send the content again when more servers or the bucket can be reached")
+        .hint("upload the file again when more servers or the bucket can be reached")
         .retry_after_ms(1_000)
 }
 
@@ -228,8 +228,9 @@ fn sender(scope: Scope) -> Sender {
 }
 
 fn leader_changed() -> Problem {
-    let detail = "the leader changed during the upload, and the new leader does not know which tenant sent the content";
-    Problem::new(ErrorCode::Unavailable, detail).hint("send the content again").retry_after_ms(200)
+    let detail =
+        "the leader changed during the upload, and the new leader does not know which tenant sent the file";
+    Problem::new(ErrorCode::Unavailable, detail).hint("upload the file again").retry_after_ms(200)
 }
 
 /// Makes sure that the sender can name a blob.
@@ -252,7 +253,7 @@ pub(crate) async fn parts(
     let (blob, scope) = (BlobReference { digest: value("digest", &digest)?, size_bytes }, principal.scope());
     if !node.blobs.signs_parts() {
         let problem =
-            Problem::new(ErrorCode::Conflict, "this cluster keeps content on the disks of its servers");
+            Problem::new(ErrorCode::Conflict, "this cluster keeps files on the disks of its servers");
         return Err(Refusal(problem.hint("send it with POST /v1/blobs")));
     }
     check_size(size_bytes)?;

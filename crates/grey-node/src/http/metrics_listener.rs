@@ -180,7 +180,7 @@ impl Source {
         );
         exposition.gauge(
             "certificate_expires_seconds",
-            "Expiry of the node's certificate, since 1970; 0 if there is none",
+            "Unix time at which the node's certificate expires; 0 if there is none",
             self.identity.as_ref().map_or(0, |identity| identity.expires_ms() / 1_000),
         );
         if let Some(node) = &self.server {
@@ -221,14 +221,14 @@ fn expose_node(node: &Node, exposition: &mut Exposition) {
     let issuing = node.issuing.as_ref().and_then(|issuing| issuing.status());
     exposition.gauge(
         "authority_expires_seconds",
-        "Expiry of the issuing key, since 1970; 0 if there is none",
+        "Unix time at which the issuing key expires; 0 if there is none",
         issuing.map_or(0, |key| key.not_after_ms / 1_000),
     );
     let backup = node.backups.as_ref().map(|backups| backups.status());
     let of_backup = |value: fn(&BackupStatus) -> Option<u64>| backup.as_ref().and_then(value).unwrap_or(0);
     exposition.gauge(
         "backup_last_seconds",
-        "Time of the newest backup that this server sees, since 1970; 0 if there is none",
+        "Unix time of the newest backup that this server sees; 0 if there is none",
         of_backup(|backup| backup.last_ms) / 1_000,
     );
     exposition.bytes("backup_last", "Size of the newest backup", of_backup(|backup| backup.last_bytes));

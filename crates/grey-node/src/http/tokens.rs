@@ -208,7 +208,7 @@ pub(super) fn one_of<'a, T>(
         }
         (None, _) => {
             let hint =
-                format!("`grey {command}` shows what there is; {SHORTEST} digits of an identity are enough");
+                format!("`grey {command}` lists them; the first {SHORTEST} digits of an id are enough");
             Err(Problem::new(ErrorCode::NotFound, format!("there is no {what} {shown}")).hint(hint))
         }
     }

@@ -69,7 +69,7 @@ pub(crate) async fn identity(
 pub(crate) async fn open(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
     let Some(loopback) = &node.loopback else {
         let problem = Problem::new(ErrorCode::Conflict, "every server of this cluster serves its web page");
-        return Err(Refusal(problem.hint("open `/ui` at the address of a server")));
+        return Err(Refusal(problem.hint("open `/ui` at the URL of a server")));
     };
     let (reply, answer) = oneshot::channel();
     loopback.send(reply).await.map_err(|_| gone())?;

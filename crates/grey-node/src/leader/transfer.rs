@@ -92,6 +92,6 @@ pub(crate) async fn hand_over(node: &Node) {
         (is_one_unfit && transfer_to_ready(node).await.is_some()) || transfer(node, None).await.is_ok()
     };
     if tokio::time::timeout(HAND_OVER_TIMEOUT, handed).await != Ok(true) {
-        tracing::info!("no other server took over leadership before this one ended");
+        tracing::info!("no other server took over leadership before this one stopped");
     }
 }

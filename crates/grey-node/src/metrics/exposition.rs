@@ -32,7 +32,7 @@ impl Exposition {
 
     /// The version that runs.
     pub(crate) fn info(&mut self, version: &'static str) {
-        self.metric("build", "The version that runs", Info::new([("version", version)]));
+        self.metric("build", "Version of Grey that the node runs", Info::new([("version", version)]));
     }
 
     /// A number that may go up and down.
@@ -153,7 +153,7 @@ mod tests {
         exposition.total("restarts", "How often", 3);
         exposition.bytes("disk_free", "Free space", 5);
         let plain = plain(&exposition.text());
-        let expected = "# HELP grey_build_info The version that runs.\n# TYPE grey_build_info gauge\n\
+        let expected = "# HELP grey_build_info Version of Grey that the node runs.\n# TYPE grey_build_info gauge\n\
                         grey_build_info{version=\"1\"} 1\n\
                         # HELP grey_restarts_total How often.\n# TYPE grey_restarts_total counter\n\
                         grey_restarts_total 3\n\

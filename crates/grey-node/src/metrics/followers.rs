@@ -38,7 +38,7 @@ impl FollowersSample {
         });
         exposition.gauges(
             "server_state",
-            "1 for how a server keeps up with the log, 0 for every other way",
+            "1 for a server's current replication state, 0 for the other states",
             states,
         );
         let each = |value: fn(&ServerStatus, u64) -> u64| {

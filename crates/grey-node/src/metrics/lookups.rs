@@ -35,12 +35,12 @@ impl Lookups {
     pub(super) fn expose(&self, exposition: &mut Exposition) {
         exposition.metric(
             "action_cache_hits",
-            "Lookups of build tools that found a result",
+            "Cache lookups by build tools that found a result",
             self.hits.clone(),
         );
         exposition.metric(
             "action_cache_misses",
-            "Lookups of build tools that found none",
+            "Cache lookups by build tools that found no result",
             self.misses.clone(),
         );
     }

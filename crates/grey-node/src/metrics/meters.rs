@@ -120,7 +120,7 @@ impl Meters {
         self.syncs.observe(took.as_secs_f64());
     }
 
-    /// Records a turn of the control thread: its elapsed time and its processor time.
+    /// Records a turn of the control thread: its elapsed time and its CPU time.
     pub(crate) fn turned(&self, took: Duration, worked: Duration) {
         self.turns.observe(worked.as_secs_f64());
         self.stall_us.fetch_max(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
@@ -178,10 +178,14 @@ impl Meters {
         exposition.info(env!("CARGO_PKG_VERSION"));
         exposition.seconds(
             "process_start_time",
-            "Start time of the process, since 1970",
+            "Unix time at which the process started",
             started.as_secs_f64(),
         );
-        exposition.metric("trace_spans", "Ended trace spans, by result of their export", self.spans.clone());
+        exposition.metric(
+            "trace_spans",
+            "Finished trace spans, by result of their export",
+            self.spans.clone(),
+        );
     }
 
     /// Exposes the metrics that only a server has.
@@ -198,7 +202,7 @@ impl Meters {
         );
         exposition.durations(
             "control_turn_duration",
-            "Processor time of one turn of the control thread, between which heartbeats are sent",
+            "CPU time of one turn of the control thread, between which heartbeats are sent",
             self.turns.clone(),
         );
         exposition.seconds(
@@ -211,7 +215,11 @@ impl Meters {
             "Tasks whose result this server found in the cache",
             self.cache_hits.clone(),
         );
-        exposition.metric("cache_misses", "Tasks for which it found none", self.cache_misses.clone());
+        exposition.metric(
+            "cache_misses",
+            "Tasks whose result this server did not find in the cache",
+            self.cache_misses.clone(),
+        );
         self.lookups.expose(exposition);
         exposition.metric("http_requests", "Answered requests of the client API", self.requests.clone());
         exposition.durations(

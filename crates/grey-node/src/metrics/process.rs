@@ -7,7 +7,7 @@ use super::exposition::Exposition;
 /// The most open files that are counted, which bounds the time of a scrape.
 const MAX_FILES: usize = 65_536;
 
-/// Processor time of all threads so far, in seconds: fields 14 and 15 of `/proc/self/stat`.
+/// CPU time of all threads so far, in seconds: fields 14 and 15 of `/proc/self/stat`.
 fn cpu_seconds(stat: &str) -> Option<f64> {
     // The name of the program stands in brackets, and may have brackets and spaces in it.
     let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
@@ -29,7 +29,7 @@ pub(crate) fn expose(exposition: &mut Exposition, data_dir: &Path) {
         exposition.bytes("process_resident", "Resident memory of the process", bytes);
     }
     if let Some(seconds) = cpu_seconds(&read("/proc/self/stat")) {
-        exposition.total_seconds("process_cpu", "Processor time of the process", seconds);
+        exposition.total_seconds("process_cpu", "CPU time of the process", seconds);
     }
     if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
         exposition.gauge("process_open_files", "Open file descriptors", files.take(MAX_FILES).count() as u64);
@@ -37,7 +37,7 @@ pub(crate) fn expose(exposition: &mut Exposition, data_dir: &Path) {
     let soft = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     exposition.gauge(
         "process_open_files_limit",
-        "Maximum of open file descriptors",
+        "Maximum number of open file descriptors",
         soft.unwrap_or(u64::MAX),
     );
     if let Ok(bytes) = grey_store::free_bytes(data_dir) {

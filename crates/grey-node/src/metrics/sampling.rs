@@ -51,7 +51,7 @@ pub(super) fn expose(status: &SamplingStatus, exposition: &mut Exposition) {
     exposition.gauge("sampling_owners", "Owners with a present worker", status.owners);
     exposition.gauge(
         "outvoted_workers",
-        "Workers against whose results other owners agree, and that are neither cleared nor blocked",
+        "Workers that other owners have outvoted, and that are neither cleared nor blocked",
         status.suspected,
     );
 }

@@ -88,7 +88,7 @@ impl Capacity {
         all
     }
 
-    /// The tenant's dominant share: its largest fraction of processors, memory or slots. The planner compares
+    /// The tenant's dominant share: its largest fraction of CPUs, memory or slots. The planner compares
     /// this share divided by the tenant's weight.
     fn share(&self, tenant: &Tenant) -> f64 {
         let part = |used: u64, all: u128| if all == 0 { 0.0 } else { used as f64 / all as f64 };
@@ -183,7 +183,7 @@ impl ClusterSample {
                 ([label("tenant", &*tenant.name), label("state", state)].concat(), tasks)
             })
         });
-        exposition.gauges("tasks", "Tasks of live jobs by tenant and state", tasks);
+        exposition.gauges("tasks", "Tasks of unfinished jobs by tenant and state", tasks);
         let demand = |value: fn([u64; 3]) -> u64| {
             self.demand.iter().map(move |((devices, labels), sums)| {
                 (
@@ -195,12 +195,12 @@ impl ClusterSample {
         exposition.gauges("demand_tasks", "Tasks that wait only for a worker", demand(|[tasks, ..]| tasks));
         exposition.gauges(
             "demand_cpu_cores",
-            "Cores that these tasks ask for, rounded up",
+            "Cores requested by tasks that wait only for a worker, rounded up",
             demand(|[_, millicores, _]| millicores.div_ceil(1_000)),
         );
         exposition.gauges(
             "demand_memory_bytes",
-            "Memory that these tasks ask for",
+            "Memory requested by tasks that wait only for a worker",
             demand(|[.., bytes]| bytes),
         );
         let of_tenants = |value: fn(&TenantSample) -> f64| {
@@ -208,7 +208,7 @@ impl ClusterSample {
         };
         exposition.ratios(
             "tenant_share",
-            "Dominant share of a tenant: its largest fraction of processors, memory or slots",
+            "Dominant share of a tenant: its largest fraction of CPUs, memory or slots",
             of_tenants(|tenant| tenant.share),
         );
         exposition.ratios(
@@ -222,7 +222,7 @@ impl ClusterSample {
         let bounded = |number: u128| u64::try_from(number).unwrap_or(u64::MAX);
         exposition.gauge(
             "capacity_cpu_cores",
-            "Processor cores of the reachable workers",
+            "CPU cores of the reachable workers",
             self.capacity.cpu_millicores as f64 / 1_000.0,
         );
         exposition.bytes(
@@ -232,7 +232,7 @@ impl ClusterSample {
         );
         exposition.gauge(
             "capacity_slots",
-            "Tasks that the reachable workers take at once, to run or to have ready",
+            "Tasks that the reachable workers can hold at once, running or prefetched",
             bounded(self.capacity.slots),
         );
         exposition.gauge(
@@ -245,7 +245,7 @@ impl ClusterSample {
             "Attempts that may still run on workers without contact, and that the cluster waits for",
             self.disconnected_attempts,
         );
-        exposition.gauge("jobs", "Jobs that have not ended", self.jobs);
+        exposition.gauge("jobs", "Unfinished jobs", self.jobs);
         exposition.total(
             "reports",
             "Reports of results and audit records in the cluster's log",
@@ -393,7 +393,7 @@ impl ServerSample {
         );
         exposition.totals(
             "preempted_lost_seconds",
-            "Run time of these attempts since their last saved state",
+            "Run time that preempted attempts lost since their last checkpoint",
             of_tenants(|tally| tally.lost_ms / 1_000),
         );
         exposition.totals(
@@ -407,9 +407,17 @@ impl ServerSample {
         // An attempt that is lost with its worker has no outcome of its own.
         let attempts =
             classes().chain(["lost"]).map(|class| (label("outcome", class), self.tally.attempts(class)));
-        exposition.totals("attempts_ended", "Ended attempts while this server was the leader", attempts);
+        exposition.totals(
+            "attempts_ended",
+            "Attempts that finished while this server was the leader",
+            attempts,
+        );
         let tasks = self.tally.tasks_ended().map(|(state, tasks)| (label("state", state), tasks));
-        exposition.totals("tasks_ended", "Tasks of ended jobs while this server was the leader", tasks);
+        exposition.totals(
+            "tasks_ended",
+            "Tasks of jobs that finished while this server was the leader",
+            tasks,
+        );
         if let Some(cluster) = &self.cluster {
             cluster.expose(exposition);
         }

@@ -15,7 +15,7 @@ pub(crate) struct TenantTally {
     pub(crate) tasks: u64,
     /// Its attempts that were preempted.
     pub(crate) preempted: u64,
-    /// Their run time that no saved state has, in milliseconds.
+    /// Their run time that no checkpoint covers, in milliseconds.
     pub(crate) lost_ms: u64,
     /// Attempts that were preempted for its tasks.
     pub(crate) victims: u64,

@@ -49,7 +49,7 @@ impl TenantMetrics {
             let states = [("pending", tenant.pending), ("held", tenant.held), ("running", tenant.running)];
             states.map(|(state, tasks)| (tenant.labels("state", state), tasks))
         });
-        exposition.gauges("tasks", "Tasks of live jobs by tenant and state", tasks);
+        exposition.gauges("tasks", "Tasks of unfinished jobs by tenant and state", tasks);
         let weights = tenants.iter().map(|tenant| (label("tenant", &*tenant.name), tenant.weight));
         exposition.ratios("tenant_weight", "Weight of a tenant relative to others", weights);
         let stored = tenants.iter().flat_map(|tenant| {
@@ -57,14 +57,18 @@ impl TenantMetrics {
             let kinds = [("logs", logs), ("results", results), ("inputs", inputs)];
             kinds.map(|(kind, bytes)| (tenant.labels("kind", kind), bytes))
         });
-        exposition.gauges("tenant_stored_bytes", "Stored content of a tenant's jobs", stored);
+        exposition.gauges("tenant_stored_bytes", "Stored data of a tenant's jobs", stored);
         let limits = |value: fn(&(String, u64, u64)) -> u64| {
             tenants.iter().flat_map(move |tenant| {
                 tenant.limits.iter().map(move |limit| (tenant.labels("limit", &limit.0), value(limit)))
             })
         };
         exposition.gauges("tenant_quota", "Limits of a tenant's quota", limits(|(_, limit, _)| *limit));
-        exposition.gauges("tenant_quota_used", "Used part of these limits", limits(|(.., used)| *used));
+        exposition.gauges(
+            "tenant_quota_used",
+            "Usage of each limit of a tenant's quota",
+            limits(|(.., used)| *used),
+        );
         exposition.text()
     }
 }

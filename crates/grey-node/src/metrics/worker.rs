@@ -80,7 +80,7 @@ impl WorkerSample {
         );
         let ended =
             classes().map(|class| (label("outcome", class), self.ended.get(class).copied().unwrap_or(0)));
-        exposition.totals("worker_attempts_ended", "Attempts that ended on this worker", ended);
+        exposition.totals("worker_attempts_ended", "Attempts that finished on this worker", ended);
     }
 }
 

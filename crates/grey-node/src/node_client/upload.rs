@@ -282,7 +282,7 @@ async fn stored(
                     Ok(Ok(())) => {}
                     // The server reads no more: its answer is there, or about to be.
                     Ok(Err(_)) => return Ok(()),
-                    Err(_) => return Err(Fault::Link.because("it accepted no more of the content for 30 s")),
+                    Err(_) => return Err(Fault::Link.because("it accepted no more of the file for 30 s")),
                 }
             }
             next = match content.next().await {
@@ -299,7 +299,7 @@ async fn stored(
         sent = &mut sent => {
             sent?;
             let answer = tokio::time::timeout(answer_timeout, answered).await;
-            answer.map_err(|_| Fault::Link.because("it did not confirm the content in time"))?
+            answer.map_err(|_| Fault::Link.because("it did not confirm the file in time"))?
         }
     };
     Ok(answer?.into_inner())
@@ -339,7 +339,7 @@ mod tests {
     #[tokio::test]
     async fn upload_times_out_when_server_stops_reading_or_never_answers() {
         // A server that reads no content, and one that reads all of it and does not answer.
-        for (takes, said) in [(false, "no more of the content"), (true, "in time")] {
+        for (takes, said) in [(false, "no more of the file"), (true, "in time")] {
             let client = answering(move |request| async move {
                 let mut body = request.into_body();
                 while takes && body.frame().await.is_some() {}

@@ -100,7 +100,7 @@ fn connection<T>(request: &Request<T>) -> Result<Connection, Status> {
 /// The caller of a call for servers.
 fn server<T>(request: &Request<T>) -> Result<u64, Status> {
     let Caller::Server(number) = fact(request)? else {
-        return Err(Status::internal("the caller is no server"));
+        return Err(Status::internal("the caller is not a server"));
     };
     Ok(number)
 }
@@ -108,7 +108,7 @@ fn server<T>(request: &Request<T>) -> Result<u64, Status> {
 /// The caller of a call for workers.
 fn worker<T>(request: &Request<T>) -> Result<Digest, Status> {
     let Caller::Worker(node) = fact(request)? else {
-        return Err(Status::internal("the caller is no worker"));
+        return Err(Status::internal("the caller is not a worker"));
     };
     Ok(node)
 }

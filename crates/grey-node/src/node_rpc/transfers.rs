@@ -201,7 +201,7 @@ impl Receiver<'_> {
             self.blobs.local.finish(*incoming, digest, self.kept_until()).await.map_err(not_stored)?;
         if found != digest {
             return Err(Status::failed_precondition(format!(
-                "blob {digest} was announced, but content with digest {found} has arrived"
+                "blob {digest} was announced, but data with digest {found} has arrived"
             )));
         }
         if let Some(transfer) = transfer {

@@ -44,7 +44,7 @@ impl Providers {
             .header("accept", "application/json")
             .header("authorization", format!("Bearer {access_token}"))
             .body(Vec::new())
-            .map_err(|_| "the access token has a character that no token has")?;
+            .map_err(|_| "the access token contains an invalid character")?;
         let found = keys::ask(&self.outbound, &provider.config.issuer, &endpoint, request).await;
         let found: Map<String, Value> = found.map_err(LoginError::UserInfo)?;
         if text(&found, "sub") != text(claims, "sub") {

@@ -245,7 +245,7 @@ impl RetentionState {
         let detail = if was_shorter {
             format!("{what} is no longer kept: it expired before the retention time was raised to {time}")
         } else {
-            format!("{what} is no longer kept: {kept} kept for {time} after the end of their job")
+            format!("{what} is no longer kept: {kept} kept for {time} after their job finishes")
         };
         let hint = format!(
             "to keep data longer, use `grey cluster retention --{flag} TIME`; a local cluster takes `--retain-{flag}` of \

@@ -1,7 +1,7 @@
-//! Measures time without the time in which a thread waited for a processor.
+//! Measures time without the time in which a thread waited for a CPU.
 //!
 //! The collector rests in proportion to its work. It has the lowest priority, so on a busy machine it mostly waits for
-//! a processor. If those waits counted as work, the rests would multiply them and expired data would stay for hours.
+//! a CPU. If those waits counted as work, the rests would multiply them and expired data would stay for hours.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ impl Stopwatch {
     }
 }
 
-/// The total time for which this thread has waited for a processor. It is 0 if the kernel does not count it.
+/// The total time for which this thread has waited for a CPU. It is 0 if the kernel does not count it.
 fn run_queue_time() -> Duration {
     let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanoseconds = statistics.split(' ').nth(1).and_then(|field| field.parse().ok());

@@ -84,7 +84,7 @@ impl RunningSeries {
         shown(&self.kept().attempts.get(&attempt)?.series).last()
     }
 
-    /// The tasks in a scope with the highest use of processors in their latest sample. Some may have ended since.
+    /// The tasks in a scope with the highest CPU use in their latest sample. Some may have ended since.
     pub(crate) fn busiest(&self, scope: Scope) -> Vec<TaskId> {
         let mut found: Vec<(u64, u64, TaskId)> = Vec::new();
         for (attempt, running) in self.kept().attempts.iter().filter(|(_, running)| scope.has(running.tenant))

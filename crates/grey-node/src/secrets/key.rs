@@ -66,7 +66,7 @@ impl SecretsKey {
         let key = parse(&content).and_then(|bytes| SecretsKey::new(*bytes));
         key.ok_or_else(|| {
             format!(
-                "{} has no key of 32 bytes in hexadecimal digits, base64 or as they are; `openssl rand -hex 32` makes \
+                "{} has no key of 32 bytes (hexadecimal, base64 or raw); `openssl rand -hex 32` makes \
                  one",
                 path.display()
             )

@@ -177,7 +177,7 @@ impl Keyring {
         let mut held = self.held();
         if problem != held.problem {
             if let Some(problem) = &problem {
-                tracing::warn!(problem, "the file with the secrets key is of no use");
+                tracing::warn!(problem, "the file with the secrets key cannot be used");
             }
             held.problem = problem;
         }

@@ -28,7 +28,7 @@ fn read_next(file: &Path, present: Digest) -> Result<SecretsKey, Problem> {
         refused(problem).hint(hint)
     })?;
     if key.id == present {
-        let detail = format!("{} has the present key, and not another one", file.display());
+        let detail = format!("{} has the current key instead of a new one", file.display());
         return Err(refused(detail).hint("`openssl rand -hex 32` makes a key"));
     }
     Ok(key)
@@ -104,7 +104,7 @@ impl Keyring {
             return true;
         }
         reencrypt_all(control, cluster, (&old, &new)).await.unwrap_or_else(|problem| {
-            tracing::debug!(reason = problem.detail, "the replacement of the secrets key goes on later");
+            tracing::debug!(reason = problem.detail, "the replacement of the secrets key continues later");
             true
         })
     }
@@ -197,6 +197,6 @@ mod tests {
         assert!(missing.hint.unwrap().contains("secrets.key.next"));
         std::fs::write(&file, "07".repeat(32)).unwrap();
         let key = read_next(&file, Digest::ZERO).ok().unwrap();
-        assert!(read_next(&file, key.id).err().unwrap().detail.contains("present key"));
+        assert!(read_next(&file, key.id).err().unwrap().detail.contains("current key"));
     }
 }

@@ -382,7 +382,7 @@ impl Control {
                     spawn("drop-state", move || drop(replaced))?;
                     tracing::warn!(
                         index,
-                        "installed a snapshot; fetching the records of ended jobs from another server"
+                        "installed a snapshot; fetching the records of finished jobs from another server"
                     );
                     self.publish();
                 }

@@ -6,14 +6,14 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::metrics::Meters;
 
-/// The most processor time that a turn may take.
+/// The most CPU time that a turn may take.
 const LIMIT: Duration = Duration::from_millis(20);
 /// How long a turn accepts messages. The rest of the turn is for their effects.
 const TAKING: Duration = Duration::from_millis(5);
 /// Turns above the limit are logged this often at most.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Processor time of this thread. It does not count the time in which other threads had the processor.
+/// CPU time of this thread. It does not count the time in which other threads had the CPU.
 fn worked() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
@@ -32,7 +32,7 @@ impl Turn {
 
     /// Whether it may take another message.
     pub(crate) fn has_time(&self) -> bool {
-        // Elapsed time is read without a system call, and is never less than processor time.
+        // Elapsed time is read without a system call, and is never less than CPU time.
         self.begun.elapsed() < TAKING || worked().saturating_sub(self.worked) < TAKING
     }
 }

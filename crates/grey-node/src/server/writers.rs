@@ -211,7 +211,7 @@ fn take_in(
         (FillStep::Accept, _) => {
             tracing::warn!(
                 index = side.gap(),
-                "no server has the missing history; some records of ended jobs are lost"
+                "no server has the missing history; some records of finished jobs are lost"
             );
             side.accept_gap();
         }

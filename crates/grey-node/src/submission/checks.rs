@@ -31,7 +31,7 @@ pub(crate) async fn must_have_workers(
         let detail = "a local cluster has a single worker, and a re-execution needs another one";
         return Err(Problem::new(ErrorCode::Conflict, detail)
             .field(field)
-            .hint("use a cluster with 2 or more workers; docs/operate/cluster.md shows how to found one"));
+            .hint("use a cluster with 2 or more workers; docs/operate/cluster.md shows how to set one up"));
     }
     let named = if spec.name.is_empty() { String::new() } else { format!(" `{}`", spec.name) };
     let mut spec = spec.clone();
@@ -155,7 +155,7 @@ async fn check_item_lists(
                     continue;
                 }
                 Some((line, digest)) => {
-                    let detail = format!("line {line} of the list names content {digest} that was not sent");
+                    let detail = format!("line {line} of the list names blob {digest}, which was not sent");
                     let expired =
                         |job| node.retention.not_retained(format!("an input of job {job}"), Class::Inputs);
                     again.map_or_else(|| Problem::new(ErrorCode::InvalidRequest, detail), expired)
@@ -258,12 +258,12 @@ pub(crate) async fn check_blob(
         return Err(node.retention.not_retained(format!("an input of job {job}"), Class::Inputs));
     }
     let detail = match found {
-        None => format!("`{field}` names content {digest}, which was not sent"),
+        None => format!("`{field}` names blob {digest}, which was not sent"),
         Some(found) => format!("`{field}` says that {digest} has {size_bytes} bytes; it has {found}"),
     };
     let hint = match found {
         None => "send it with POST /v1/blobs first; for an output file, ask for its task's result first",
-        Some(_) => "give the size that the answer to the upload has",
+        Some(_) => "use the size that the upload returned",
     };
     Err(Problem::new(ErrorCode::InvalidRequest, detail).field(field).hint(hint))
 }

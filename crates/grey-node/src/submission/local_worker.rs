@@ -78,7 +78,17 @@ fn obstacle(state: &State, spec: &TaskSpec) -> Option<(String, String)> {
     }
     let hint = match missing_setting(worker, spec) {
         Some(setting) => {
-            format!("the local cluster reads its offers when it starts: `grey down`, then set {setting}")
+            format!(
+                "the local cluster reads its settings only when it starts: run `grey down`, then set {setting}"
+            )
+        }
+        None if spec
+            .options
+            .placement
+            .as_ref()
+            .is_some_and(|rules| !rules.workers.accepts_name(&worker.name)) =>
+        {
+            format!("the local cluster's only worker is `{}`; allow it, or use another cluster", worker.name)
         }
         None => "ask for less, or use another cluster; `grey doctor` shows what this machine can enforce"
             .to_owned(),
@@ -89,7 +99,12 @@ fn obstacle(state: &State, spec: &TaskSpec) -> Option<(String, String)> {
 /// The variable with which the worker would offer something that it lacks.
 fn missing_setting(worker: &Worker, spec: &TaskSpec) -> Option<String> {
     if let Some(kind) = spec.devices.iter().find(|kind| !worker.has(core::slice::from_ref(kind))) {
-        return Some(format!("GREY_WORKER_DEVICES={}={}", kind.name, kind.count));
+        let counted = format!("GREY_WORKER_DEVICES={}={}", kind.name, kind.count);
+        return Some(if &*kind.name == "gpu" {
+            format!("GREY_WORKER_DEVICES=auto to detect this machine's GPUs, or {counted}")
+        } else {
+            counted
+        });
     }
     let gpu = spec.needs().gpu;
     if !gpu.accepts_model(&worker.labels) || !gpu.accepts_memory(&worker.labels) {

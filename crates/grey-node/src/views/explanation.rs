@@ -54,7 +54,7 @@ pub(crate) async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplana
     };
     let stopping = (facts.stopping > 0).then(|| match facts.disconnected {
         Some(_) => "its worker is disconnected, so its attempt may run until the worker returns or its tolerance ends".to_owned(),
-        None => "it still stops on its worker, for at most its `stop_grace`".to_owned(),
+        None => "it is still stopping on its worker, for at most its `stop_grace`".to_owned(),
     });
     Ok(TaskExplanation {
         task: status.id,

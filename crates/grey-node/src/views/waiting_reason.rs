@@ -14,7 +14,7 @@ use crate::worker::is_waiting_for_room;
 
 /// A worker keeps the shim of its earlier version, and so its abilities, while that shim holds tasks.
 const UPGRADE: &str =
-    "upgrade the workers, and wait for the end of the tasks that they ran during the upgrade";
+    "upgrade the workers, and wait until the tasks that they ran during the upgrade have finished";
 
 /// Why a task waits for its secrets, if it does.
 pub(crate) fn secrets_reason(state: &State, spec: &TaskSpec) -> Option<String> {
@@ -121,7 +121,7 @@ fn exclusion_reason(state: &State, task: TaskId, spec: &TaskSpec) -> Option<Stri
         ),
         Exclusion::User => "it has a mount and so needs the Unix user of its tenant, but every worker that could run it is not root, or is too old".to_owned(),
         Exclusion::Deadline => format!(
-            "it is expected to take {}, and every worker that could run it ends earlier; a lower `timeout` or `resume` lets it start",
+            "it is expected to take {}, and every worker that could run it shuts down before then; a lower `timeout` or `resume` lets it start",
             amount::time(applicant.needs_ms)
         ),
     })
@@ -230,12 +230,12 @@ pub(crate) fn unmet_need(state: &State, spec: &TaskSpec) -> String {
             return format!("no worker has {} device(s) `{}`", kind.count, kind.name);
         }
     }
-    const FOUND: &str = "a worker knows its cards with `--device auto`";
+    const FOUND: &str = "a worker detects its GPUs with `--device auto`";
     if let Some(model) = gpu.model.filter(|_| !any(&|one| gpu.accepts_model(&one.labels))) {
-        return format!("no worker has only cards of the model `{model}`; {FOUND}");
+        return format!("no worker has only GPUs of the model `{model}`; {FOUND}");
     }
     if let Some(size) = gpu.memory_bytes.filter(|_| !any(&|one| gpu.accepts_memory(&one.labels))) {
-        return format!("no worker has only cards with at least {}; {FOUND}", amount::size(size));
+        return format!("no worker has only GPUs with at least {}; {FOUND}", amount::size(size));
     }
     if let Some(reason) = placement::unmet_rule(state, spec) {
         return reason;
@@ -269,7 +269,7 @@ pub(crate) fn unmet_need(state: &State, spec: &TaskSpec) -> String {
             Some(Restrictions::of(&worker.abilities).explain_full(worker.abilities.full_obstacle()?))
         });
         let why = obstacle.as_deref().unwrap_or(UPGRADE);
-        return format!("no worker enforces the sandbox level `full`: {why}");
+        return format!("no worker enforces the isolation level `full`: {why}");
     }
     if let Some(mounts) = &spec.options.mounts
         && let Some(reason) = no_mount(state, mounts)
@@ -283,7 +283,7 @@ pub(crate) fn unmet_need(state: &State, spec: &TaskSpec) -> String {
     }
     if spec.options.trees.is_some() && !any(&|worker| worker.abilities.has(Ability::Trees)) {
         let why = "upgrade the workers, or load the module `overlay` of their kernel";
-        return format!("no worker can show archives and images to tasks: {why}");
+        return format!("no worker can mount archives and images for tasks: {why}");
     }
     if let Some(user) = &spec.options.run_as {
         let mut unmapped = spec.clone();
@@ -367,7 +367,7 @@ fn no_mount(state: &State, wanted: &TaskMounts) -> Option<String> {
     } else if any(&|worker| wanted.is_granted_by(&reading, &worker.labels)) {
         format!("no worker lets the tenant `{tenant}` write to the directory `{name}`; it can read there")
     } else {
-        format!("no worker shows the directory `{name}` to the tenant `{tenant}`")
+        format!("no worker offers the directory `{name}` to the tenant `{tenant}`")
     })
 }
 

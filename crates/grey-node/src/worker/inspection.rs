@@ -18,7 +18,7 @@ pub struct Inspection {
     pub sandbox: String,
     /// One sentence for each limit: enforced, or not enforced and why.
     pub notes: Vec<String>,
-    /// Thousandths of processor cores.
+    /// Thousandths of CPU cores.
     pub cpu_millicores: u64,
     pub memory_bytes: u64,
 }

@@ -66,7 +66,7 @@ impl Saver {
                     }
                     Err(error) if is_last => return Err(error),
                     Err(StateError::Failed(error)) => {
-                        tracing::warn!(task = %attempt.task, %error, "a task's state was not saved");
+                        tracing::warn!(task = %attempt.task, %error, "a task's checkpoint was not saved");
                         let mut facts = saving.progress.facts();
                         (facts.has_failed, facts.error) = (true, Some(error.to_string()));
                         facts.unsaved_since.get_or_insert_with(Instant::now);

@@ -249,7 +249,7 @@ impl Worker {
         let Some(drain) = &mut self.drain else { return };
         let now = Instant::now();
         if drain.give_back_at.take_if(|at| *at <= now).is_some() {
-            tracing::info!(attempts = self.agent.held(), "returning the tasks that have not ended");
+            tracing::info!(attempts = self.agent.held(), "returning the tasks that have not finished");
             self.agent.give_back();
         }
         if drain.kill_at.take_if(|at| *at <= now).is_some() {
@@ -416,7 +416,7 @@ impl Worker {
             if self.lease_end_us.take().is_some() {
                 tracing::warn!(
                     attempts = self.agent.running(),
-                    "no leader renewed the lease of this worker in time; each attempt ends after its tolerance"
+                    "no leader renewed the lease of this worker in time; each attempt is killed when its tolerance expires"
                 );
             }
             return;

@@ -42,7 +42,7 @@ pub(crate) const BAD_PARTS: &str = "of an output";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DirectError {
     /// The transfer has to go through a server.
-    #[error("a server has to relay the content")]
+    #[error("a server has to relay the file")]
     Relay,
     /// The bucket fails for the servers, too.
     #[error(transparent)]
@@ -85,7 +85,7 @@ impl DirectTransfers {
     /// Lets servers relay until a probe in the background reaches the bucket, so that no task waits for one.
     fn cut_off(&self, client: Arc<PartClient>, url: String, reason: &PartError) -> DirectError {
         if !self.is_cut_off.swap(true, Ordering::Relaxed) {
-            tracing::warn!(%reason, "a transfer with the bucket fails on this worker; a server relays the content");
+            tracing::warn!(%reason, "a transfer with the bucket fails on this worker; a server relays the file");
             let interval =
                 PROBE_INTERVAL * (1 << self.cuts.fetch_add(1, Ordering::Relaxed).min(MAX_DOUBLINGS));
             let is_cut_off = self.is_cut_off.clone();

@@ -38,16 +38,16 @@ pub(crate) fn check_place(
         (Some(recorded), Some(configured)) if recorded == configured.to_string() => return Ok(()),
         (None, Some(configured)) if is_empty() => return record_place(directory, configured),
         (None, Some(configured)) => format!(
-            "`content.store` is {configured}, but this server has content on its disk; stop all servers, and run \
+            "`content.store` is {configured}, but this server has files on its disk; stop all servers, and run \
              `grey cluster move-content` on each"
         ),
         (Some(recorded), None) => {
             format!(
-                "the content of this cluster is in {recorded}; set `content.store` or --content-store to it"
+                "the files of this cluster are in {recorded}; set `content.store` or --content-store to it"
             )
         }
         (Some(recorded), Some(configured)) => format!(
-            "`content.store` is {configured}, but the content is in {recorded}; if you have copied all objects there, \
+            "`content.store` is {configured}, but the files are in {recorded}; if you have copied all objects there, \
              run `grey cluster move-content`"
         ),
     }))
@@ -66,12 +66,12 @@ pub(crate) async fn until_another_has_a_bucket(servers: Servers, own: Option<&Lo
                 _ if other.is_empty() => {}
                 None => {
                     return NodeError::Config(format!(
-                        "server {} keeps content in {other}; set `content.store` or --content-store to it",
+                        "server {} keeps its files in {other}; set `content.store` or --content-store to it",
                         place.number
                     ));
                 }
                 Some(own) if own.to_string() != other && !core::mem::replace(&mut has_told, true) => {
-                    tracing::error!(%own, other, server = place.number, "another server has another `content.store`");
+                    tracing::error!(%own, other, server = place.number, "another server has a different `content.store`");
                 }
                 Some(_) => {}
             }

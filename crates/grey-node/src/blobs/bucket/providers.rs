@@ -137,8 +137,10 @@ impl KeySource {
         let (text, key, builder) = settings(provider, region, &variable).map_err(wrong)?;
         let is_usable =
             |url: &Url| matches!(url.scheme(), "http" | "https") && text.parse::<hyper::Uri>().is_ok();
-        let url =
-            Url::parse(&text).ok().filter(is_usable).ok_or_else(|| wrong(format!("`{text}` is no URL")))?;
+        let url = Url::parse(&text)
+            .ok()
+            .filter(is_usable)
+            .ok_or_else(|| wrong(format!("`{text}` is not a URL")))?;
         let client =
             reqwest::Client::builder().timeout(REQUEST_TIMEOUT).redirect(reqwest::redirect::Policy::none());
         // A proxy would answer with the role of its own machine.

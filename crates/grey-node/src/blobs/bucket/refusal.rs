@@ -14,7 +14,7 @@ pub(super) const OBJECT_LOCK: &str =
 
 /// The reason why a request to the bucket failed. It may succeed later.
 #[derive(Debug, thiserror::Error)]
-#[error("the bucket of the cluster's content fails: {0}")]
+#[error("the cluster's bucket fails: {0}")]
 pub(crate) struct BucketError(pub(crate) String);
 
 /// An answer of the store with the status of an error.
@@ -44,7 +44,7 @@ impl From<object_store::Error> for BucketError {
         let http = causes(&error).find_map(|cause| cause.downcast_ref::<HttpError>());
         BucketError(match http.map(HttpError::kind) {
             Some(HttpErrorKind::Connect) => {
-                format!("no server answers at its address ({})", root_cause(&error))
+                format!("no server answers at its URL ({})", root_cause(&error))
             }
             _ => root_cause(&error),
         })

@@ -232,7 +232,7 @@ fn must_keep_majority(all: &[(Digest, NodeStatus)], blocked: &NodeStatus) -> Res
         return Ok(());
     }
     let detail = format!(
-        "without `{}`, {left} of {} voters answer, which is no majority; the cluster would stop",
+        "without `{}`, {left} of {} voters answer, which is not a majority; the cluster would stop",
         blocked.name,
         voters.len()
     );

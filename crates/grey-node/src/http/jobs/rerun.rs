@@ -154,7 +154,9 @@ impl Selected {
         if has_dependencies && !job.ended {
             let problem = Problem::new(
                 ErrorCode::NotEnded,
-                format!("{id} has not ended, and the rerun of a job with dependencies needs its end"),
+                format!(
+                    "{id} has not finished, and a job with dependencies can be rerun only after it finishes"
+                ),
             );
             return Err(Refusal(problem.hint(format!("`grey job wait {id}` waits for it"))));
         }

@@ -182,7 +182,7 @@ where
                 let number = line + self.next.lines + 1;
                 return Err(Problem::new(ErrorCode::TooLarge, format!("line {number} is too long"))
                     .limit(BATCH_BYTES as u64)
-                    .hint("send large content as blobs"));
+                    .hint("upload large data as blobs"));
             }
             if self.ended {
                 let last = core::mem::take(&mut self.next);
@@ -482,7 +482,7 @@ pub(crate) async fn stream(
             return Ok(typed("application/x-ndjson", line(&streamed.end)));
         }
         let problem = Problem::new(ErrorCode::InvalidRequest, "the stream has no tasks");
-        return Err(Refusal(problem.hint("send one a line")));
+        return Err(Refusal(problem.hint("send one task per line")));
     };
     let (answers, body) = mpsc::channel::<Result<Bytes, core::convert::Infallible>>(ANSWERS_WAITING);
     tokio::spawn(async move {

@@ -208,7 +208,7 @@ async fn finish(State(login): State<WebLogin>, headers: HeaderMap, Query(query):
         return failed(StatusCode::BAD_REQUEST, "the provider's answer is incomplete");
     };
     let Some(begun) = begun(&headers, state) else {
-        return failed(StatusCode::BAD_REQUEST, "this browser has begun no such login, or took too long");
+        return failed(StatusCode::BAD_REQUEST, "the login was not started in this browser, or has expired");
     };
     let provider = login.node.providers.named(&begun.provider);
     let Some((provider, (web_url, client_id))) = provider.and_then(|found| Some((found, client(found)?)))

@@ -23,7 +23,7 @@ use crate::submission::run_as;
 
 /// How long the client may take to name the program.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-const WORKER_GONE: &str = "the program's end is unknown: the connection to its worker broke";
+const WORKER_GONE: &str = "the program's exit status is unknown: the connection to its worker broke";
 const MEDIA_TYPE: &str = "application/octet-stream";
 
 fn invalid(detail: impl ToString) -> Refusal {
@@ -106,7 +106,7 @@ pub(crate) async fn exec(
             if ability == Ability::Channel { ExecEvent::ChannelClosed } else { ExecEvent::Ended(exit_code) };
         let record = RecordExec { event, ..record };
         if let Err(problem) = node.control.propose(Command::RecordExec(record)).await {
-            tracing::warn!(task = %id, reason = problem.detail, "the end of a program inside of a task was not recorded");
+            tracing::warn!(task = %id, reason = problem.detail, "the exit of a program inside a task was not recorded");
         }
         drop(open);
     }));

@@ -331,7 +331,9 @@ pub(crate) async fn requeue(
         Some("running") => {
             node.control.propose(Command::Requeue(Requeue { tenant: facts.info.tenant, task })).await?
         }
-        Some(_) => return Err(Problem::new(ErrorCode::Conflict, format!("task {task} waits already")).into()),
+        Some(_) => {
+            return Err(Problem::new(ErrorCode::Conflict, format!("task {task} is already waiting")).into());
+        }
         None => return Err(has_ended("task", task)),
     };
     json(&views::task_status(&node, &views::facts(&node, task).await?, &mut LastReport::default())?)

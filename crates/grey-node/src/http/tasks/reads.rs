@@ -27,7 +27,7 @@ pub(crate) async fn list(State(node): State<Arc<Node>>, Path(id): Path<String>) 
         let problem =
             Problem::new(ErrorCode::NotFound, format!("the reads of task {task} were not recorded"));
         return Err(problem
-            .hint("let it run to its end with --cache=refresh, below the sandbox level `full`")
+            .hint("run it to completion with --cache=refresh, below the isolation level `full`")
             .into());
     };
     let paths = with_read_list(&node.blobs, &reads.list, |list| {

@@ -190,7 +190,7 @@ pub(crate) async fn set(
     if groups.iter().any(|group| !group.request.secret_env.is_empty()) {
         return Err(grey_request::refuse(
             "secret_env",
-            "`secret_env` ends with its job; a schedule needs `secrets`",
+            "`secret_env` lasts for only one job; a schedule needs `secrets`",
         )
         .into());
     }

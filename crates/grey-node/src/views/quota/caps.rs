@@ -3,7 +3,7 @@
 use grey_api::QuotaParts;
 use grey_core::{SandboxLevel, State, TenantId};
 
-/// The caps of a tenant's tasks; `None` without a quota of memory or processors.
+/// The caps of a tenant's tasks; `None` without a quota of memory or CPUs.
 pub(crate) fn of_tenant(state: &State, tenant: TenantId) -> Option<QuotaParts> {
     let parts = Some(state.quota_parts(tenant)).filter(|parts| !parts.is_empty())?;
     let is_on = state.has_quota_caps();

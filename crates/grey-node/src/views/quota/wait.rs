@@ -79,10 +79,11 @@ fn storage_remedy(state: &Replicated, id: TenantId, tenant: &str, used: u64, lac
         );
     }
     if state.storage_is_free_at_ms(id, lacking).is_some() {
-        return "; retention makes room later, and `grey job delete` of ended jobs makes room now".to_owned();
+        return "; retention makes room later, and `grey job delete` of finished jobs makes room now"
+            .to_owned();
     }
     format!(
         "; unfinished jobs store too much, so waiting does not help: raise the limit with `grey tenant quota {tenant} \
-         --max-storage SIZE`, or cancel a job and delete its content"
+         --max-storage SIZE`, or cancel a job and delete its files"
     )
 }
