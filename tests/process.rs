@@ -562,6 +562,7 @@ fn common_commands_have_help_and_shells_have_completions() {
         assert_eq!(ran.status, 0, "{command}");
         assert!(ran.text.contains("Usage: grey"), "{}", ran.text);
     }
+    assert!(home.grey(&["environment", "build", "--help"]).text.contains("--build-env"));
     for command in ["run", "submit", "dev", "verify", "top", "bench"] {
         assert!(home.grey(&[command, "--help"]).text.contains("Examples:"), "{command}");
     }

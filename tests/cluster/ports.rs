@@ -29,5 +29,5 @@ fn port_carries_connections_leaves_audit_records_and_ends_with_the_task() {
     assert_eq!(finish(forwarding).status, 0);
     assert!(cluster.grey(&["task", "proof", "t1"]).text.contains("process+entered"));
     let late = cluster.grey(&["task", "port", "t1", "0:80"]);
-    assert!(late.status != 0 && late.errors.contains("has ended"), "{late:?}");
+    assert!(late.status != 0 && late.errors.contains("has finished"), "{late:?}");
 }

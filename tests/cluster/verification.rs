@@ -111,7 +111,7 @@ fn task_that_prints_its_process_is_not_reproducible_and_leaves_evidence() {
     let task = ended(&cluster, "pid", &serde_json::json!({ "command": ["sh", "-c", script] }));
     let ran = cluster.grey(&["task", "verify", &task, "--wait", "--json"]);
     assert_eq!(ran.status, 1, "{}\n{}", ran.text, ran.errors);
-    assert!(ran.errors.contains("accuse no worker"), "{}", ran.errors);
+    assert!(ran.errors.contains("do not prove that a worker is at fault"), "{}", ran.errors);
     let found: Value = serde_json::from_slice(&ran.stdout).unwrap();
     assert_eq!(found["verdict"], "not-reproducible");
     // The evidence names the attempts, whose proofs have the same hashes.

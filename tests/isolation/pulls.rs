@@ -71,7 +71,7 @@ fn known_image_costs_no_pull_and_a_moved_tag_never_gives_the_old_one() {
         assert_has(&site.pulls(":1").0.errors, &[&format!("app:1 is {digest}")]);
     }
     // Everything is in the cache, but only the registry knows the tag.
-    site.fails(LOOKUP, &[BUSY; 7], "status 503 Service Unavailable, also after 6 retries");
+    site.fails(LOOKUP, &[BUSY; 7], "status 503 Service Unavailable, even after 6 retries");
     site.fails(LOOKUP, &[Status("429 Limited\r\nretry-after: 21600")], "asks to wait 21600 s");
     site.fails("manifests/1", &[MISSING; 2], "no such image");
 }
@@ -84,14 +84,14 @@ fn pull_outlasts_failures_and_names_those_that_stay() {
     site.fails("/token", &[LIMITED; 7], "token service limits the number of pulls");
     site.fails("/token", &[MISSING], "token service answers with status 404");
     site.fails("/token", &[Status("401 No")], "log in with `docker login");
-    site.fails("manifests/sha256", &[Damage], "other content for sha256:");
+    site.fails("manifests/sha256", &[Damage], "the wrong data for sha256:");
     site.proxy.plan("/token", &[Close, BUSY, LIMITED]);
     site.proxy.plan(LOOKUP, &[BUSY]);
     site.proxy.plan("manifests/sha256", &[Close, Cut(10), LIMITED]);
     site.proxy.plan("blobs/", &[Status("502 Bad Gateway")]);
     site.pulls(":1");
     site.push(&[b"other"]);
-    site.fails(&Digest::of(b"other").to_string(), &[Damage; 3], "other content for the layer");
+    site.fails(&Digest::of(b"other").to_string(), &[Damage; 3], "the wrong data for the layer");
 }
 
 #[test]

@@ -162,7 +162,7 @@ fn pull_answers_a_challenge_for_a_token_and_refuses_content_with_another_digest(
     });
     let ran = Home::new().grey(&["run", "--image", &format!("{host}/app@sha256:{}", "0".repeat(64))]);
     assert!(
-        ran.status != 0 && ran.errors.contains("the registry sent other content for sha256:000"),
+        ran.status != 0 && ran.errors.contains("the registry sent the wrong data for sha256:000"),
         "{ran:?}"
     );
 }

@@ -100,7 +100,7 @@ fn doctor_beside_a_worker_is_content_while_that_runs() {
     };
     let ran = doctor();
     assert!(
-        ran.status == 0 && ran.text.contains("processors, 96") && !ran.text.contains("local cluster"),
+        ran.status == 0 && ran.text.contains("CPU, 96") && !ran.text.contains("local cluster"),
         "{ran:?}"
     );
     cluster.terminate("w1");

@@ -166,6 +166,30 @@ fn names_find_the_latest_job_and_an_ambiguous_one_changes_nothing() {
 }
 
 #[test]
+fn quiet_submit_says_how_to_fetch_the_files_of_failed_tasks() {
+    let home = Home::new();
+    home.writes(
+        "job.toml",
+        "version = 2\n[[task]]\ncount = 2\ncommand = ['sh', '-c', 'echo x > o; false']\noutputs = ['o']",
+    );
+    assert_has(
+        &home.fails(&format!("{SUBMIT} -q")),
+        &["2 failed or cancelled task(s) were not fetched", "`grey job result j1 --results DIR`"],
+    );
+    assert_eq!(home.runs("grey job result j1 --results all >&2; cat all/*/out/o"), "x\nx\n");
+}
+
+#[test]
+fn item_of_a_named_map_needs_no_stage_and_for_reading_no_job() {
+    let home = project();
+    home.runs("ls in/* | grey map --name each -- cat");
+    let logs = "grey logs each/a; grey logs j1/in/b; grey logs each/each/c; grey logs in/a";
+    assert_eq!(home.runs(logs), "a\nb\nc\na\n");
+    assert_has(&home.fails("grey logs each/z"), &["j1 has no task `z`"]);
+    assert_has(&home.fails("grey cancel in/a"), &["names no active job"]);
+}
+
+#[test]
 fn dry_run_says_which_stages_would_run_and_why_and_submits_nothing() {
     let home = project();
     let follower =

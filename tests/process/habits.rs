@@ -108,7 +108,7 @@ fn waiting_command_names_the_tasks_before_it() {
     let mut command = home.command(&["run", "echo", "done"]);
     let child = command.stdout(Stdio::piped()).stderr(File::create(&errors).unwrap()).spawn().unwrap();
     let told = || std::fs::read_to_string(&errors).unwrap();
-    wait_until("the queue is named", || told().contains("task(s) of its tenant are before it"));
+    wait_until("the queue is named", || told().contains("task(s) of its tenant are ahead of it"));
     assert!(told().contains("t5001 waits"), "{}", told());
     assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
     let ran = finish(child);

@@ -31,7 +31,7 @@ fn cluster_enforces_limits_once_an_operator_chooses_them() {
     let before: TaskResult = home.get("/v1/tasks/t1/result").unwrap();
     assert_eq!(before.sandbox, "pid-namespace");
     let ran = home.grey(&["cluster", "isolation", "limits"]);
-    assert_eq!((ran.status, ran.text.as_str()), (0, "tasks run at the sandbox level limits or above\n"));
+    assert_eq!((ran.status, ran.text.as_str()), (0, "tasks run at the isolation level limits or above\n"));
     // A task that is over its memory ends with the figures, and other tasks go on.
     let ran = home.grey(&["run", "--memory", "64MiB", "--", "sh", "-c", BOMB]);
     assert_eq!(ran.status, 125, "{ran:?}");
@@ -67,7 +67,7 @@ fn quota_caps_a_task_that_names_no_memory() {
     assert!(home.grey(&["cluster", "status"]).text.contains("can use more than their quota"));
     assert_eq!(home.grey(&["cluster", "isolation", "limits"]).status, 0);
     let shown = home.grey(&["tenant", "show", "default"]).text;
-    assert!(shown.contains("gets 500m of processors and 64") && !shown.contains("warning"), "{shown}");
+    assert!(shown.contains("gets 500m of CPU and 64") && !shown.contains("warning"), "{shown}");
     let ran = home.grey(&["run", "--", "sh", "-c", &format!("echo $GREY_CPUS $OMP_NUM_THREADS; {BOMB}")]);
     assert!(ran.status == 125 && ran.errors.contains("its cap is 64MiB"), "{ran:?}");
     assert_eq!(ran.text, "1 1\n");

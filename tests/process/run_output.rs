@@ -88,6 +88,19 @@ fn run_ends_with_125_when_repeated_output_differs() {
 }
 
 #[test]
+fn run_says_that_an_attempt_resumes() {
+    let home = Home::new();
+    let script = repeated(&home, "one\\n", "two\\n");
+    let arguments = ["run", "--resume", "--retries", "1", "--", "sh", "-c", &script];
+    let mut terminal = Terminal::with(home.command(&arguments));
+    terminal.read_until("one");
+    std::fs::write(home.path("go"), "").unwrap();
+    let seen = terminal.read_until("two");
+    assert!(seen.contains("attempt 2 of t1 begins, resuming from the last checkpoint"), "{seen}");
+    assert_eq!(terminal.finish().status, 0);
+}
+
+#[test]
 fn buffered_run_prints_only_output_of_last_attempt() {
     let home = Home::new();
     let ran = run_repeated(&home, &["--buffered"], "one\\n", "two\\n");
@@ -102,7 +115,7 @@ fn run_announces_different_attempt_at_terminal() {
     terminal.read_until("one");
     std::fs::write(home.path("go"), "").unwrap();
     let seen = terminal.read_until("two");
-    assert!(seen.contains("attempt 2 of t1 begins, with other output"), "{seen}");
+    assert!(seen.contains("attempt 2 of t1 begins, with different output"), "{seen}");
     assert_eq!(terminal.finish().status, 0);
 }
 

@@ -75,7 +75,7 @@ fn missed_runs_take_place_once_each_also_after_a_crash() {
         "--",
         "true",
     ]);
-    assert!(early.errors.contains("--since lies in the future"), "{}", early.errors);
+    assert!(early.errors.contains("--since is in the future"), "{}", early.errors);
     let refused = home.grey(&["schedule", "create", "bare", "--cron", "@daily", "true"]);
     assert!(refused.status == 2 && refused.errors.contains("as in `-- true`"), "{}", refused.errors);
 }

@@ -191,7 +191,7 @@ fn cancelled_task_counts_as_running_until_it_has_stopped() {
     assert!(home.grey(&["task", "explain", "t1"]).text.contains("still stopping"));
     for command in [&["job", "list"][..], &["job", "status", "j1"], &["top"]] {
         let ran = home.grey(command);
-        assert!((ran.text + &ran.errors).contains("cancelled tasks still stop"), "{command:?}");
+        assert!((ran.text + &ran.errors).contains("cancelled tasks are still stopping"), "{command:?}");
     }
     assert!(home.grey(&["job", "delete", "j1"]).errors.contains("until its cancelled tasks have stopped"));
     wait_until("it has got something", || {

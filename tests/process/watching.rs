@@ -162,7 +162,7 @@ fn run_and_saved_results_say_that_a_cancelled_task_still_stops() {
     run.stdout.as_mut().unwrap().read_exact(&mut begun).unwrap();
     assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
     let mut notes = BufReader::new(run.stderr.as_mut().unwrap()).lines().map(Result::unwrap);
-    assert!(notes.any(|note| note.contains("t1 is cancelled, and has its stop grace")));
+    assert!(notes.any(|note| note.contains("t1 is cancelled, and has until the end of its `stop_grace`")));
     let saved = home.grey(&["job", "result", "j1", "--results", home.path("results").to_str().unwrap()]);
     assert!(saved.errors.contains("results of j1 are incomplete: cancelled tasks"), "{}", saved.errors);
     kill(run.id().try_into().unwrap(), "TERM");
@@ -239,7 +239,7 @@ fn down_names_the_retries_that_running_tasks_need() {
     assert!(home.grey(&["job", "timeout", "j1", "20m"]).text.contains("may run for 20 min from"));
     let said = home.grey(&["down"]).errors;
     assert!(
-        said.contains("1 job(s) are not finished") && said.contains("`retries.infrastructure`"),
+        said.contains("1 job(s) were not finished") && said.contains("`retries.infrastructure`"),
         "{said}"
     );
 }

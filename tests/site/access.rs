@@ -75,6 +75,17 @@ fn member_uses_several_tenants_by_their_aliases_and_administers_one() {
 }
 
 #[test]
+fn task_without_api_access_warns_of_a_nested_cluster_unless_it_names_a_directory() {
+    let script = r#"export GREY_MACHINE_CONTEXT=
+        "$0" -q job list; "$0" down
+        export GREY_DATA=own
+        "$0" -q job list 2>&1; "$0" down"#;
+    let ran = Home::new().grey(&["run", "--", "sh", "-ec", script, grey_testkit::grey_binary()]);
+    assert_eq!(ran.status, 0, "{ran:?}");
+    assert!(ran.errors.contains("--api-access") && !ran.text.contains("--api-access"), "{ran:?}");
+}
+
+#[test]
 fn jobs_of_a_local_cluster_submit_their_successors() {
     let script = r#"
         printf '%s\n' '#!/bin/bash -e' 'squeue -h -j $SLURM_JOB_ID -o "$1 %T" >>chain' \
