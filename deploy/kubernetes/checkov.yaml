@@ -1,7 +1,7 @@
 # Findings that stay, with their reasons. Those that concern only some workers are in their annotations.
 skip-download: true
 skip-check:
-  # A limit of processor time delays heartbeats, and so costs elections and leases. Memory has limits.
+  # A CPU limit delays heartbeats, and so costs elections and leases. Memory has limits.
   - CKV_K8S_11
   # A release sets a tag that never changes, so a node can start without the registry.
   - CKV_K8S_15

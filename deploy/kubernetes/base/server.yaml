@@ -48,7 +48,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # A server that ends hands leadership on and writes a checkpoint.
+      # A server that shuts down hands leadership on and writes a checkpoint.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true

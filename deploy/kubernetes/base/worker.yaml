@@ -1,4 +1,4 @@
-# Each pod is a new worker. Before it ends, it drains and leaves the cluster.
+# Each pod is a new worker. Before it exits, it drains and leaves the cluster.
 # These workers have no privileges, and so cannot keep tenants apart. The component `isolation` changes that.
 apiVersion: apps/v1
 kind: Deployment

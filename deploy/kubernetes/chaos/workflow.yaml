@@ -58,7 +58,7 @@ spec:
         selector: *servers
         direction: both
         target: { mode: all, selector: *servers }
-    # A worker's lease ends before, so its short tasks run again elsewhere.
+    # A worker's lease expires in that time, so its short tasks run again elsewhere.
     - name: cut-off-worker-past-its-lease
       templateType: NetworkChaos
       deadline: 30s

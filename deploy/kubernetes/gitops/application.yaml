@@ -1,4 +1,4 @@
-# Argo CD applies each commit of the branch `production` to the cluster. Set the address of your repository.
+# Argo CD applies each commit of the branch `production` to the cluster. Set the URL of your repository.
 apiVersion: argoproj.io/v1alpha1
 kind: Application
 metadata:
