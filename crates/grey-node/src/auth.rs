@@ -277,7 +277,7 @@ pub(crate) fn not_there(subject: Subject, id: &str) -> Problem {
     };
     let shown: String = id.chars().take(64).collect();
     Problem::new(ErrorCode::NotFound, format!("the tenant has no {what} {shown} that is still kept"))
-        .hint(format!("`grey {what} list` lists them"))
+        .hint(format!("`grey {what} list` shows what there is"))
 }
 
 /// The tenant and the submitter of a submission.

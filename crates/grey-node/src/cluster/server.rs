@@ -122,7 +122,8 @@ pub(super) fn open_or_join(
             tracing::warn!(
                 cluster = %credentials.cluster(),
                 %other,
-                "the join token belongs to another cluster, and this node stays in its own; empty its data directory to join"
+                "the join token belongs to another cluster, and this node stays in its own; \
+                 empty its data directory to join"
             );
         }
         return Ok(credentials);

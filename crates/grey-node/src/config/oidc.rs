@@ -154,7 +154,8 @@ fn rule(mut section: Section<'_>, has_client: bool) -> Option<OidcRule> {
     }
     if let Some((name, _)) = claims.iter().find(|(_, value)| value.trim_end_matches('*').contains('*')) {
         let problem = format!(
-            "`{name}` has a `*` before its end, but `*` is a wildcard only as the last character; use a claim with a fixed value"
+            "`{name}` has a `*` before its end, but `*` is a wildcard only as the last character; \
+             use a claim with a fixed value"
         );
         section.wrong("claims", problem);
     }

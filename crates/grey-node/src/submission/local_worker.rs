@@ -100,7 +100,7 @@ fn obstacle(state: &State, spec: &TaskSpec) -> Option<(String, String)> {
 fn missing_setting(worker: &Worker, spec: &TaskSpec) -> Option<String> {
     if let Some(kind) = spec.devices.iter().find(|kind| !worker.has(core::slice::from_ref(kind))) {
         let counted = format!("GREY_WORKER_DEVICES={}={}", kind.name, kind.count);
-        return Some(if &*kind.name == "gpu" {
+        return Some(if kind.name == "gpu" {
             format!("GREY_WORKER_DEVICES=auto to detect this machine's GPUs, or {counted}")
         } else {
             counted

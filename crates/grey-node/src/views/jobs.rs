@@ -147,7 +147,7 @@ pub(crate) fn job_status(
 pub(crate) fn no_such(what: &str, id: impl core::fmt::Display) -> Problem {
     let problem = Problem::new(ErrorCode::NotFound, format!("there is no {what} {id}"));
     match what {
-        "job" | "task" => problem.hint(format!("`grey {what} list` lists them")),
+        "job" | "task" => problem.hint(format!("`grey {what} list` shows what there is")),
         _ => problem.hint("`grey task result` shows a task's attempts and files"),
     }
 }

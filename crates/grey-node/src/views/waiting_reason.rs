@@ -121,7 +121,8 @@ fn exclusion_reason(state: &State, task: TaskId, spec: &TaskSpec) -> Option<Stri
         ),
         Exclusion::User => "it has a mount and so needs the Unix user of its tenant, but every worker that could run it is not root, or is too old".to_owned(),
         Exclusion::Deadline => format!(
-            "it is expected to take {}, and every worker that could run it shuts down before then; a lower `timeout` or `resume` lets it start",
+            "it is expected to take {}, and every worker that could run it shuts down before then; \
+             a lower `timeout` or `resume` lets it start",
             amount::time(applicant.needs_ms)
         ),
     })

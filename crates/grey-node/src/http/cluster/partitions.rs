@@ -46,8 +46,10 @@ async fn statuses(node: &Node) -> Result<Vec<PartitionStatus>, Problem> {
 }
 
 fn undefined(name: &str) -> Problem {
-    Problem::new(ErrorCode::NotFound, format!("no partition `{name:.128}` is defined"))
-        .hint("`grey partition list` shows the partitions; one that comes from workers' labels disappears when you remove those labels")
+    Problem::new(ErrorCode::NotFound, format!("no partition `{name:.128}` is defined")).hint(
+        "`grey partition list` shows the partitions; one that comes from workers' labels \
+               disappears when you remove those labels",
+    )
 }
 
 async fn status(node: &Node, name: &str) -> Result<PartitionStatus, Problem> {

@@ -145,7 +145,8 @@ impl Earlier<'_> {
         let mut notes = Vec::new();
         if self.groups.iter().any(|(tasks, spec)| spec.options.resume.is_some() && self.repeats(*tasks)) {
             notes.push(
-                "the tasks start from nothing, because a checkpoint is dropped when its task finishes; with `retries`, a task resumes from it after a failure or a timeout"
+                "the tasks start from nothing, because a checkpoint is dropped when its task finishes; \
+                 with `retries`, a task resumes from it after a failure or a timeout"
                     .to_owned(),
             );
         }
