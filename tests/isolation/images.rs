@@ -128,6 +128,12 @@ fn task_runs_in_its_image_and_sees_nothing_of_the_machine() {
         let resolvers = ["--network", "host", "--", "cat", "/etc/resolv.conf"];
         let without_image = machine.grey(&[&["run", "--sandbox", "full"], &resolvers[..]].concat());
         assert_eq!((run(&resolvers).text, without_image.status), (without_image.text, 0));
+        // Then: only the worker's network shows the worker's interfaces, with and without an image.
+        for (network, expected) in [("host", "1\n"), ("none", "")] {
+            let index = ["--network", network, "--", "cat", "/sys/class/net/lo/ifindex"];
+            let without_image = machine.grey(&[&["run", "--sandbox", "full"], &index[..]].concat());
+            assert_eq!([run(&index).text, without_image.text], [expected; 2], "{network}");
+        }
         // Then: the image was unpacked once, and survives the worker.
         let unpacked = trees(machine);
         assert_eq!(unpacked.len(), 1);
