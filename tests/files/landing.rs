@@ -72,6 +72,41 @@ fn second_map_replaces_its_results_whatever_their_content() {
 }
 
 #[test]
+fn map_into_its_project_updates_its_results_and_names_every_collision() {
+    let home = Home::new();
+    let go = "ls *.txt | grey map -q --project . --results . sort -o {.}.out {}; cat a.out";
+    assert_eq!(home.runs(&format!("mkdir p; cd p; for i in 1 2; do echo $i > a.txt; {go}; done")), "1\n2\n");
+    let map =
+        |text: &str| said(&home, &format!("seq 2 | grey map -q --results r -- sh -c 'echo {text} >> log'"));
+    assert_has(&map("same"), &["identical files, such as `log`"]);
+    assert_has(&map("$GREY_ITEM"), &["another task also wrote `log`"]);
+    assert_has(
+        &said(&home, "echo $PWD/p/a.txt | grey map -q --results r true :::"),
+        &["absolute path", "`:::`"],
+    );
+}
+
+#[test]
+fn run_warns_of_an_ignored_argument_and_of_an_outdated_target() {
+    let home = Home::new();
+    home.runs("mkdir -p p/data; cd p; touch Makefile i data/a; echo data > .gitignore; grey init");
+    let run = |words: &str| said(&home, &format!("cd p; grey run -q {words}"));
+    assert_has(&run("sh -c 'cp i o; : data/a'"), &["does not get `data/a`", ".gitignore:1"]);
+    assert_eq!(run("--in data cat data/a"), "");
+    home.writes("p/i", "new");
+    assert_has(&run("true"), &["`i` is newer than the earlier result `o`"]);
+}
+
+#[test]
+fn run_explains_a_closed_pipe_an_assignment_and_unfetched_files() {
+    let home = Home::new();
+    let endless = "grey run -q --timeout 1m sh -c 'while echo y; do sleep 0.2; done' | head -n 1";
+    assert_has(&said(&home, endless), &["cancelling t1, because nothing reads", "t1 cancelled"]);
+    assert_has(&said(&home, "grey run --out o touch o"), &["`grey task result t2 --results DIR`"]);
+    assert_has(&home.fails("grey run N=1 true"), &["`-e N=1`"]);
+}
+
+#[test]
 fn files_of_an_earlier_run_are_named() {
     let home = Home::new();
     let run = |parts| said(&home, &format!("grey run --out 'part*' --results r -- touch {parts}"));

@@ -166,6 +166,20 @@ fn names_find_the_latest_job_and_an_ambiguous_one_changes_nothing() {
 }
 
 #[test]
+fn pattern_without_a_match_removes_nothing_and_a_new_layout_is_explained() {
+    let home = project();
+    let submit = |pattern: &str| {
+        let task = "name = 's'\ncommand = ['touch', 'o']\noutputs = ['o']";
+        home.writes("job.toml", format!("version = 2\n[[task]]\n{task}\neach = {{ files = '{pattern}' }}"));
+        home.runs(&format!("{SUBMIT} -q"))
+    };
+    submit("in/a*");
+    assert_has(&submit("in/A*"), &["no file matches `in/A*`"]);
+    assert_eq!(files(&home, "r"), "s/o");
+    assert_has(&submit("in/*"), &["each task of `s` now has its own directory, because several wrote `o`"]);
+}
+
+#[test]
 fn quiet_submit_says_how_to_fetch_the_files_of_failed_tasks() {
     let home = Home::new();
     home.writes(

@@ -369,7 +369,7 @@ fn run_ends_when_cluster_stops_and_task_completes_after_next_start() {
     let ran = finish(run);
     assert_eq!(ran.status, 125, "{}", ran.errors);
     assert!(ran.errors.contains("the local cluster stopped"), "{}", ran.errors);
-    assert!(ran.errors.contains("`grey task wait t1` starts the cluster again"), "{}", ran.errors);
+    assert!(ran.errors.contains("`grey attach t1` starts the cluster again"), "{}", ran.errors);
     // The task is not lost.
     std::fs::write(&gate, "").unwrap();
     assert_eq!(home.grey(&["task", "wait", "t1"]).status, 0);

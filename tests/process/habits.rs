@@ -18,7 +18,7 @@ fn with_input(home: &Home, arguments: &[&str], text: &str) -> Ran {
 #[test]
 fn filter_without_standard_input_gets_advice() {
     let home = Home::new();
-    let counted = with_input(&home, &["run", "wc", "-l"], "a\nb\n");
+    let counted = with_input(&home, &["run", "-q", "wc", "-l"], "a\nb\n");
     assert_eq!((counted.status, counted.text.trim()), (0, "0"));
     assert!(counted.errors.contains("`wc` had no standard input; `grey run --stdin -"), "{}", counted.errors);
     let counted = with_input(&home, &["run", "--stdin", "-", "wc", "-l"], "a\nb\n");
