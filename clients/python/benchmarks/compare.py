@@ -1,6 +1,6 @@
-"""Compares small Python calls on Grey, Dask distributed and Ray, each as on one machine with 2 processors.
+"""Compares small Python calls on Grey, Dask distributed and Ray, each as on one machine with 2 CPUs.
 
-The systems run in turn, and each round starts them anew. Processor time counts the program and everything that the
+The systems run in turn, and each round starts them anew. CPU time counts the program and everything that the
 system has started. `docs/benchmarks-work.md` has the command and its figures.
 """
 
@@ -62,7 +62,7 @@ class Grey:
 
 
 class Dask:
-    """A local cluster with a process for each processor."""
+    """A local cluster with a process for each CPU."""
 
     def __enter__(self):
         from distributed import Client, LocalCluster
@@ -113,7 +113,7 @@ SYSTEMS = {"grey": Grey, "dask": Dask, "ray": Ray}
 
 
 def processor_seconds(session):
-    """The processor time of the processes of a session that run, and of their children that have ended."""
+    """The CPU time of the processes of a session that run, and of their children that have ended."""
     ticks = 0
     for path in Path("/proc").glob("[0-9]*/stat"):
         with contextlib.suppress(OSError):
@@ -189,7 +189,7 @@ def main():
             for name in names:
                 values = [one[figure][member] for one in found[name] if figure in one]
                 cells.append(f"{1000 * statistics.median(values):,.1f} ms" if values else "")
-            what = "processor time" if member == "processor_seconds" else "time"
+            what = "CPU time" if member == "processor_seconds" else "time"
             print(f"| {figure}, {what} | " + " | ".join(cells) + " |")
 
 

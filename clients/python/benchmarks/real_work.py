@@ -1,4 +1,4 @@
-"""Compares Grey on real work with a process pool, joblib, Dask distributed and Ray, each with 2 processors.
+"""Compares Grey on real work with a process pool, joblib, Dask distributed and Ray, each with 2 CPUs.
 
 Each measurement is a program of its own, on a system that has run one trivial call. The systems take turns.
 `docs/benchmarks-work.md` has the command and its figures.

@@ -191,7 +191,7 @@ def test_class_that_no_other_program_has_gets_one_warning(client, caplog):
 
     with grey.Executor(client, options=grey.Options(cache=True)) as executor:
         assert list(executor.map(bool, [Settings(), Settings()])) == [True, True]
-    assert caplog.text.count("Settings`, so later programs miss") == 1
+    assert caplog.text.count("Settings`, so the next run misses the cache") == 1
 
 
 def test_result_with_a_line_that_its_code_lacks_gets_a_warning(client, caplog):

@@ -242,7 +242,7 @@ def test_log_that_changes_the_project_at_each_submission_is_named(tmp_path):
         for number in range(50):
             write(tmp_path, {"run.log": str(number)})
             snapshots.take(options)
-    assert [f"last in {tmp_path}/run.log" in str(one.message) for one in caught] == [True]
+    assert [f"most recently in {tmp_path}/run.log" in str(one.message) for one in caught] == [True]
 
 
 def test_relative_project_follows_the_present_directory(tmp_path, monkeypatch):

@@ -76,7 +76,7 @@ def build(cluster: Cluster, arguments: Sequence[str], *, refresh: bool, director
         binary = find_binary().absolute()
     except ConfigurationError:
         text = "building an environment needs the `grey` command, and this package is only a client"
-        raise ConfigurationError(text, "put `grey` into PATH, or name it by GREY_BIN") from None
+        raise ConfigurationError(text, "put `grey` into PATH, or set GREY_BIN to its path") from None
     command = [str(binary), "--json", "environment", "build", "--no-defaults", *arguments]
     command += ["--refresh-environment"] if refresh else []
     errors: deque[str] = deque(maxlen=ERROR_LINES)

@@ -186,7 +186,7 @@ class Client(Operations):
 
         The idempotency key is random by default, so that retries after a broken connection submit the job once. With a
         key of your own you can repeat the call. The job starts once the jobs in `after` have succeeded, those in
-        `after_any` have ended, and those in `after_failure` have failed. `notify` is the URL of a webhook, and
+        `after_any` have finished, and those in `after_failure` have failed. `notify` is the URL of a webhook, and
         `notify_secret` names the secret that signs it.
         """
         listed = [tasks] if isinstance(tasks, dict) else list(tasks)
@@ -201,7 +201,7 @@ class Client(Operations):
         return cast("JobCreated", self.request("POST", "/v1/jobs", json=job, key=key or uuid.uuid4().hex))
 
     def build_environment(self, options: Options) -> TaskRequest:
-        """Build the `environment` of these options. Returns the members with which a task of `submit` gets it."""
+        """Build the `environment` of these options. Returns the fields to add to a task for `submit`."""
         if not options.environment_source or options.project:
             raise ConfigurationError("`build_environment` needs options with `environment`, and without `project`")
         selected = dataclasses.replace(self._transport.cluster, tenant=self.tenant)
@@ -209,9 +209,9 @@ class Client(Operations):
         return cast("TaskRequest", built.members)
 
     def upload(self, content: bytes | str | PathLike[str] | IO[bytes]) -> BlobCreated:
-        """Upload bytes, the file of a path, or an open binary file or pipe, for `inputs` and `stdin` of tasks.
+        """Upload bytes, a file by its path, or an open binary file or pipe, for `inputs` and `stdin` of tasks.
 
-        A file that is overwritten meanwhile is refused.
+        Raises `ConfigurationError` if the file is overwritten during the upload.
         """
         if isinstance(content, (bytes, bytearray, memoryview)):
             return self._upload(io.BytesIO(content), memoryview(content).nbytes)
@@ -245,7 +245,7 @@ class Client(Operations):
         return cast("BlobCreated", json.loads(response.content))
 
     def missing_blobs(self, digests: Iterable[str]) -> list[str]:
-        """Those of up to 1,000 SHA-256 digests whose content the cluster lacks."""
+        """Check up to 1,000 SHA-256 digests, and return those whose data the cluster does not have."""
         body = {"digests": list(digests)}
         missing = self._transport.json("POST", "/v1/blobs/missing", json_body=body, repeatable=True)
         return cast("list[str]", missing["missing"])
@@ -258,7 +258,7 @@ class Client(Operations):
         tasks: str | None = None,
         key: str | None = None,
     ) -> JobCreated:
-        """Submit the failed and cancelled tasks of a job again, all of them, or those of a text like `t7,t9..t12`."""
+        """Run tasks of a job again: the failed and cancelled ones, all of them, or a selection such as `t7,t9..t12`."""
         query = {"which": which, "tasks": tasks}
         path = f"/v1/jobs/{job}/rerun"
         return cast("JobCreated", self.request("POST", path, query=query, key=key or uuid.uuid4().hex))
@@ -266,11 +266,11 @@ class Client(Operations):
     # Status
 
     def job(self, job: str, *, wait: float = 0) -> JobStatus:
-        """A job's status; with `wait`, at its end or after this time, at most 60 s."""
+        """A job's status. `wait` first waits up to that many seconds (at most 60) for the job to finish."""
         return cast("JobStatus", self.request("GET", f"/v1/jobs/{job}", query=waiting(wait)))
 
     def wait_job(self, job: str, timeout: float | None = None) -> JobStatus:
-        """Wait for the end of a job, also through an outage. Raises `TimeoutError` after `timeout` seconds."""
+        """Wait until a job finishes, even through an outage. Raises `TimeoutError` after `timeout` seconds."""
         polls = cast("Iterator[JobStatus]", self._polls(f"/v1/jobs/{job}", timeout, job))
         return next(status for status in polls if status["ended"])
 
@@ -313,18 +313,18 @@ class Client(Operations):
         labels: Mapping[str, str] | Sequence[str] = (),
         state: str | None = None,
     ) -> Iterator[JobStatus]:
-        """All jobs, newest first. `labels` are a dictionary, or texts such as `team=a`, or `team` for any value."""
+        """All jobs, newest first. `labels` are a dictionary, or strings such as `team=a`, or `team` for any value."""
         if isinstance(labels, Mapping):
             labels = [f"{key}={value}" for key, value in labels.items()]
         query = {"tenant": tenant, "name": name, "label": labels, "state": state}
         return cast("Iterator[JobStatus]", self._pages("/v1/jobs", "jobs", "before", query))
 
     def task(self, task: str, *, wait: float = 0) -> TaskStatus:
-        """A task's status; with `wait`, at its end or after this time, at most 60 s."""
+        """A task's status. `wait` first waits up to that many seconds (at most 60) for the task to finish."""
         return cast("TaskStatus", self.request("GET", f"/v1/tasks/{task}", query=waiting(wait)))
 
     def wait_task(self, task: str, timeout: float | None = None) -> TaskStatus:
-        """Wait for the end of a task, also through an outage. Raises `TimeoutError` after `timeout` seconds."""
+        """Wait until a task finishes, even through an outage. Raises `TimeoutError` after `timeout` seconds."""
         polls = cast("Iterator[TaskStatus]", self._polls(f"/v1/tasks/{task}", timeout, task))
         return next(status for status in polls if status["state"] in ("completed", "failed", "cancelled"))
 
@@ -343,9 +343,9 @@ class Client(Operations):
                 return
 
     def ended_tasks(self, tasks: Sequence[str], *, wait: float = 0, with_content: bool = False) -> EndedTasks:
-        """Those of up to 10,000 tasks that have ended, at most 1,000 of them, with their results.
+        """Check up to 10,000 tasks, and return up to 1,000 finished ones with their results.
 
-        `tasks` are such as `t7` and `t9..t12`. With `wait` the response comes when the first one has ended.
+        `tasks` are ids or ranges, such as `t7` and `t9..t12`. With `wait`, this waits for the first one to finish.
         """
         body = {"tasks": [tasks] if isinstance(tasks, str) else list(tasks), "with_content": with_content}
         ended = self._transport.json("POST", "/v1/tasks/ended", query=waiting(wait), json_body=body, repeatable=True)
@@ -356,10 +356,10 @@ class Client(Operations):
         return cast("TaskExplanation", self.request("GET", f"/v1/tasks/{task}/explain"))
 
     def events(self, job: str | None = None, *, after: str | None = None) -> Iterator[EventMessage]:
-        """Events of a job until its end, or of all jobs without end. Continues after a broken connection.
+        """Follow the events of a job until it finishes, or those of all jobs forever. Reconnects when necessary.
 
         Each event has its `id`. Pass it as `after` to continue later. The kind `lagged` marks missing events.
-        Without `after` they begin at the first read, so a job that has ended by then has none. See `wait_job`.
+        Without `after`, events begin when you start to iterate, so a finished job has none. Use `wait_job` for that.
         """
         path = f"/v1/jobs/{job}/events" if job else "/v1/events"
         failing_since: float | None = None
@@ -419,7 +419,7 @@ class Client(Operations):
         return self._pieces(task, stream, offset, self._follow(task, stream, offset))
 
     def follow_attempts(self, task: str, stream: Stream = "stdout") -> Iterator[bytes]:
-        """Return the output of a task while it runs, one attempt after another, until the task has ended."""
+        """Return the output of a task while it runs, one attempt after another, until the task has finished."""
         after = 0
         while attempt := (response := self._follow(task, stream, 0, after)).header("Grey-Attempt"):
             after = int(attempt)
@@ -492,9 +492,9 @@ class Client(Operations):
         return downloaded(lambda: b"".join(self._output(task, file, attempt)[0]))
 
     def save_output(self, task: str, file: int | str, path: str | PathLike[str], *, attempt: int | None = None) -> None:
-        """Write an output file of a task to a local file, which is replaced at the end.
+        """Write an output file of a task to a local file, which is replaced once the download is complete.
 
-        A file that is named by its path stays executable.
+        An executable file stays executable if you select it by its path.
         """
         downloaded(lambda: self._save(path, *self._output(task, file, attempt)))
 
@@ -535,7 +535,7 @@ class Client(Operations):
         raise GreyError(f"task {task} has no output file `{file}` in its directory of results")
 
     def proof(self, task: str, *, attempt: int | None = None) -> ExecutionProof:
-        """The signed proof of an execution. `grey verify` checks it, if it was written as JSON."""
+        """The signed proof of an execution. Save it as JSON to check it with `grey verify`."""
         return cast("ExecutionProof", self.request("GET", f"/v1/tasks/{task}/proof", query={"attempt": attempt}))
 
     def cluster_root(self) -> RootFile:
@@ -543,17 +543,17 @@ class Client(Operations):
         return cast("RootFile", self.request("GET", "/v1/cluster/root"))
 
     def verify(self, task: str, *, workers: int = 1) -> TaskVerification:
-        """Run an ended task again on other workers, to compare the results."""
+        """Run a finished task again on other workers, to compare the results."""
         path = f"/v1/tasks/{task}/verify"
         verification = self._transport.json("POST", path, json_body={"workers": workers}, repeatable=True)
         return cast("TaskVerification", verification)
 
     def verification(self, task: str, *, wait: float = 0) -> TaskVerification:
-        """The verification of a task; with `wait`, at its end or after this time, at most 60 s."""
+        """The verification of a task. `wait` first waits up to that many seconds (at most 60) for it to finish."""
         return cast("TaskVerification", self.request("GET", f"/v1/tasks/{task}/verification", query=waiting(wait)))
 
     def exec(self, task: str, command: Sequence[str], *, stdin: bytes = b"") -> ProgramResult:
-        """Run a program inside of a running task, with its files and limits, and wait for its end.
+        """Run a program inside of a running task, with its files and limits, and wait until it exits.
 
         `stdin` has at most 64 KiB.
         """
@@ -579,11 +579,11 @@ class Client(Operations):
     # Changes
 
     def cancel_job(self, job: str) -> CancelResponse:
-        """Cancel the tasks of a job that have not ended."""
+        """Cancel the tasks of a job that have not finished."""
         return cast("CancelResponse", self._transport.json("POST", f"/v1/jobs/{job}/cancel", repeatable=True))
 
     def cancel_task(self, task: str) -> CancelResponse:
-        """Cancel a task, also while it runs."""
+        """Cancel a task, even if it is running."""
         return cast("CancelResponse", self._transport.json("POST", f"/v1/tasks/{task}/cancel", repeatable=True))
 
     def set_job_timeout(self, job: str, timeout: float) -> TimeoutChanged:
@@ -599,7 +599,7 @@ class Client(Operations):
         return cast("TimeoutChanged", self._transport.json("POST", path, json_body=body, repeatable=True))
 
     def delete_content(self, job: str) -> ContentDeleted:
-        """Remove logs, output files and inputs of an ended job. Its record and proofs stay."""
+        """Remove logs, output files and inputs of a finished job. Its record and proofs stay."""
         return cast("ContentDeleted", self._transport.json("DELETE", f"/v1/jobs/{job}/content", repeatable=True))
 
     # Cluster, tenants and tokens
@@ -640,7 +640,7 @@ class Client(Operations):
         return self._transport.request("GET", "/v1/metrics", whole=True).content.decode()
 
     def export_audit_records(self, *, from_: int | None = None) -> Iterator[dict[str, Any]]:
-        """Audit records, oldest first, from one on. `grey audit verify` checks them, if they were written as lines."""
+        """Export audit records, oldest first. Save them as JSON lines to check them with `grey audit verify`."""
         return self._all_parts("/v1/audit/export", {"from": from_})
 
     def _all_parts(self, path: str, query: Mapping[str, object]) -> Iterator[dict[str, Any]]:

@@ -24,7 +24,7 @@ class GreyError(Exception):
 
 
 class ConfigurationError(GreyError):
-    """The cluster's address, token, certificate or context is invalid."""
+    """An option or an input file is invalid, or the cluster's address, token, certificate or context is."""
 
 
 class UnreachableError(GreyError):
@@ -80,12 +80,12 @@ class CallError(GreyError):
 
 
 class ConflictError(GreyError):
-    """Some result files could not have their paths, so both versions were kept. All other files are saved."""
+    """Some output files conflict with local files, so both versions were kept. All other files were saved."""
 
     def __init__(self, message: str, conflicts: Mapping[Path, Path]) -> None:
         super().__init__(message)
         self.conflicts = dict(conflicts)
-        """The place of the call's version of each such path."""
+        """For each conflicting path, where the call's version was saved."""
 
     def __reduce__(self) -> tuple[type[ConflictError], tuple[str, dict[Path, Path]]]:
         return ConflictError, (self.message, self.conflicts)

@@ -61,8 +61,8 @@ _chunks = itertools.count(1)
 class Executor(futures.Executor):
     """A `concurrent.futures.Executor` on a cluster.
 
-    `with Executor() as executor:` waits for all calls at the end of the block. Ctrl-C cancels them. Calls that have not
-    ended when the program ends are cancelled.
+    `with Executor() as executor:` waits for all calls at the end of the block. Ctrl-C cancels them. Calls that are
+    unfinished when your program exits are cancelled, too.
     """
 
     def __init__(
@@ -80,20 +80,22 @@ class Executor(futures.Executor):
     ) -> None:
         """Create an executor. The first call opens the connection, and starts a local cluster if necessary.
 
-        `max_workers` is the most calls of this executor that run at once; by default the cluster decides. `options` are
-        for functions without their own. `python` is the interpreter on the workers: by default that of `environment`,
-        or this one if the cluster is on this machine, else `python3.X` of the same version. `modules` are sent although
-        nothing has imported them.
-        Each process runs `initializer(*initargs)` before its first call. `echo` prints the output of calls here; it is
-        on in notebooks.
+        - `max_workers` limits how many calls run at once. By default, only the cluster limits that.
+        - `options` apply to every function that has no `@grey.function` decorator.
+        - `name` is the name of the executor's jobs. By default, they are named after their function.
+        - `python` is the interpreter on the workers. The default is the one in `environment`. Without an environment,
+          it is your own on a local cluster, and `python3.X` of your version on a remote one.
+        - `modules` names modules to send even though your program has not imported them.
+        - `initializer(*initargs)` runs in each process before its first call.
+        - `echo` prints the output of calls in your program. It is on by default in notebooks.
         """
         if isinstance(client, int):
-            wrong = f"the first argument is a `Client`, and not {client}; write `Executor(max_workers={client})`"
+            wrong = f"the first argument must be a `Client`, not {client}; write `Executor(max_workers={client})`"
             raise TypeError(wrong)
         if isinstance(client, str):
-            raise TypeError(f"the first argument is a `Client`, and no text; write `Executor(Client({client!r}))`")
+            raise TypeError(f"the first argument is a string, not a `Client`; write `Executor(Client({client!r}))`")
         if isinstance(modules, str):
-            raise TypeError(f"`modules` is a text; write a list: modules=[{modules!r}]")
+            raise TypeError(f"`modules` is a string; write a list: modules=[{modules!r}]")
         if options is not None and not isinstance(options, Options):
             raise TypeError(f"`options` is {options!r}; write `grey.Options(...)`")
         if max_workers is not None and whole_number("max_workers", max_workers) < 1:
@@ -127,12 +129,12 @@ class Executor(futures.Executor):
         return self._limit or self._scheduler.size(self._options)
 
     def put(self, value: T) -> Handle[T]:
-        """Pickle a value once, as it is now. The handle stands for it in calls, which saves comparing it each time."""
+        """Pickle a large value once, as it is now, and return a handle that you can pass to calls in its place."""
         dump = dump_shared if self._options.cache else pickling.dump_value
         return Handle(dump(value, f"the `{type(value).__qualname__}`"), type(value).__qualname__)
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
-        """Run a call. Futures and handles among the arguments stand for their values."""
+        """Run `fn(*args, **kwargs)` on the cluster. Futures and handles in the arguments arrive as their values."""
         function = self._function(fn)
         arguments = pickling.dump_arguments(function.name, args, kwargs, Future, function.finish)
         call = Call(Future(self, function.name), self._scheduler.with_files(function), arguments)
@@ -156,8 +158,8 @@ class Executor(futures.Executor):
     ) -> Iterator[T]:
         """Run `fn` for each item, and return the results in the order of the items.
 
-        A chunk runs in one process, with one copy of `fn`. `progress` shows on stderr how many calls have ended.
-        With `buffersize`, only so many chunks are submitted ahead of the results that were read.
+        A chunk runs in one process, with one copy of `fn`. `progress` shows on stderr how many calls have finished.
+        `buffersize` limits how many chunks are submitted ahead of the results that you have read.
         """
         deadline = None if timeout is None else time.monotonic() + timeout
         mapping = Mapping()
@@ -249,23 +251,23 @@ class Executor(futures.Executor):
             raise GreyError(NO_NESTED_CALLS, NESTED_HINT)
         name, own = name_of(fn), getattr(fn, "options", None)
         if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
-            raise PickleError(f"`{name}` yields, and a generator cannot travel", "return a list of its values")
+            raise PickleError(f"`{name}` yields, and a generator cannot be pickled", "return a list of its values")
         options = own if isinstance(own, Options) else self._options
         packer = StablePacker(self._packer) if options.cache else self._packer
         packed, key = pickling.dump_function(fn, name, packer.finish, is_cached=bool(options.cache))
         return Function(name, packed, key, options, packer.finish, packer.initializer)
 
     def cancel(self, calls: Iterable[futures.Future[Any] | MappedCall]) -> int:
-        """Cancel calls of this executor, also while they run. Returns how many had not ended."""
+        """Cancel calls of this executor, even if they are running. Returns how many were cancelled."""
         return self._scheduler.cancel(calls)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: FBT001, FBT002
-        """Accept no further calls. `cancel_futures` cancels those that have not started; running ones end as usual."""
+        """Accept no further calls. `cancel_futures` cancels those that have not started; running ones continue."""
         self._scheduler.shut_down(cancels_waiting=cancel_futures, cancels_running=False)
         self._join(wait=wait)
 
     def abort(self, *, wait: bool = True) -> None:
-        """Accept no further calls, and cancel all others, also while they run."""
+        """Accept no further calls, and cancel all unfinished ones, even if they are running."""
         self._scheduler.shut_down(cancels_waiting=True, cancels_running=True)
         self._join(wait=wait)
 
@@ -322,7 +324,7 @@ class Executor(futures.Executor):
         return self._scheduler.awaited_task(future)
 
     def end_session(self, task: str) -> None:
-        """Let the process in a task end after its present call."""
+        """Let the process in a task exit after its current call."""
         self._scheduler.retire(task)
 
     @property

@@ -52,7 +52,7 @@ class Function(Generic[P, T]):
         return self if instance is None or bind is None else Function(bind(instance, owner), self.options)
 
     def submit(self, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
-        """Run a call on the cluster, by an executor that all functions share."""
+        """Run a call on the cluster. All decorated functions share one executor for this."""
         return default_executor().submit(self, *args, **kwargs)
 
     def map(self, *iterables: Iterable[Any]) -> Iterator[T]:
@@ -69,13 +69,14 @@ def function(plain: Callable[P, T], /) -> Function[P, T]: ...
 @overload
 def function(**given: Unpack[OptionKeywords]) -> Callable[[Callable[P, T]], Function[P, T]]: ...
 def function(plain: Callable[P, T] | None = None, /, **given: Any) -> Any:
-    """Give a function the options of its tasks, such as `@grey.function(cpu=1, memory="2GiB")`.
+    """Set the options for calls of a function, as in `@grey.function(cpu=1, memory="2GiB")`.
 
-    `Options` describes them. Without options the parentheses can be left out.
+    `Options` describes them. They replace the executor's options, and are not merged with those. Without options, you
+    can leave out the parentheses.
     """
     options = Options(**{name: value for name, value in given.items() if value is not None})
     if plain is None:
         return lambda plain: Function(plain, options)
     if not callable(plain):
-        raise TypeError(f"the argument {plain!r} is no function; options have names: `@grey.function(cpu=1)`")
+        raise TypeError(f"the argument {plain!r} is not a function; pass options by name: `@grey.function(cpu=1)`")
     return Function(plain, options)

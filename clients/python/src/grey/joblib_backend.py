@@ -51,7 +51,7 @@ def shared_executor(
 def check_options(given: dict[str, Any], of_executor: dict[str, object]) -> None:
     """Refuse the options of a `Parallel` that would have no effect. Its own executor would override `of_executor`."""
     if unknown := ", ".join(f"`{name}`" for name in sorted(given.keys() - IGNORED - SUPPORTED)):
-        raise ConfigurationError(f"the backend `grey` of joblib does not support {unknown}", "leave that out")
+        raise ConfigurationError(f"the joblib backend `grey` does not support {unknown}", "leave that out")
     if given.get("require") == "sharedmem":
         raise ConfigurationError('`require` is "sharedmem", and calls on a cluster share no memory', "use threads")
     if names := ", ".join(f"`{name}`" for name, value in of_executor.items() if value is not None):

@@ -27,7 +27,7 @@ def find_binary() -> Path:
     if found := shutil.which("grey"):
         return Path(found)
     raise ConfigurationError(
-        "this package is only a client: name a cluster by GREY_ADDR and GREY_TOKEN, or get the binary for a local one "
+        "this package is only a client: set GREY_ADDR and GREY_TOKEN for a cluster, or get the binary for a local one "
         "by installing it again with GREY_BINARY=build"
     ) from None
 

@@ -51,16 +51,16 @@ class Options:
     # A field sets the member of a task that has its name, or its name and a unit, such as `timeout_ms`. New fields come
     # last, because the order of the arguments is public.
     cpu: float | str | None = None
-    """Processor cores, such as `2`, `0.5` or `"500m"`."""
+    """CPU cores, such as `2`, `0.5` or `"500m"`."""
     memory: int | str | None = None
-    """Such as `"2GiB"`; a number counts bytes."""
+    """The memory to reserve, such as `"2GiB"`. A plain number means bytes."""
     disk: int | str | None = None
     timeout: float | str | timedelta | None = None
-    """The longest run, such as `"10m"`; a number counts seconds."""
+    """How long the call may run, such as `"10m"`. A plain number means seconds."""
     output_limit: int | str = OUTPUT_LIMIT
-    """The most that a call may write and return."""
+    """The size limit for the call's logs, output files and return value together."""
     retries: int = 0
-    """Retries after a call has raised an exception or its process was killed."""
+    """How often to retry a call that raises an exception, or whose process is killed."""
     priority: int | None = None
     devices: Mapping[str, int] = field(default_factory=dict)
     """Devices for exclusive use, such as `{"gpu": 1}`."""
@@ -70,7 +70,7 @@ class Options:
     tier: str | None = None
     env: Mapping[str, str | float] = field(default_factory=dict)
     secrets: Sequence[str] = ()
-    """Names of secrets that the call gets as variables."""
+    """Names of secrets that the call gets as environment variables."""
     secret_files: Sequence[str] = ()
     """Names of secrets that the call gets as files in the directory `GREY_SECRETS`."""
     network: str | None = None
@@ -87,35 +87,36 @@ class Options:
     `"local"` sends the packages that this program can import, and its Python if necessary.
     """
     processes: int | None = None
-    """The most processes and threads at the same time."""
+    """How many processes and threads the call may have at once."""
     open_files: int | None = None
     stop_grace: float | str | timedelta | None = None
     """The time between `SIGTERM` and `SIGKILL` when the call is stopped."""
     disconnect: float | str | timedelta | None = None
-    """The time for which the call goes on after its worker has lost contact with the cluster."""
+    """How long the call keeps running after its worker has lost contact with the cluster."""
     project: str | PathLike[str] | None = None
-    """A directory whose files the call has as its working directory, except those that Git ignores."""
+    """A directory to copy as the call's working directory, without the files that Git ignores."""
     inputs: Sequence[str | PathLike[str]] | Mapping[str, str | PathLike[str]] = ()
     """Files or directories in the call's working directory, such as `["model.onnx"]` or `{"in/a.csv": "a.csv"}`."""
     outputs: Sequence[str] = ()
     """Patterns of the files to keep, for `Future.save_files`."""
     cache: bool | Literal["always", "strict"] = False
-    """Whether a call takes the result of an equal earlier one instead of running.
+    """Whether to reuse the result of an identical earlier call instead of running it again.
 
-    `"strict"` takes no result whose reads were not watched, and `"always"` takes one whatever it has read.
+    `"strict"` reuses a result only if Grey could watch which files the call read. `"always"` reuses it even if those
+    files have changed.
     """
     gpu: float | str | None = None
-    """Graphics cards, such as `2`, or a part of 1 card, such as `0.25`."""
+    """The number of GPUs, such as `2`, or a fraction of one, such as `0.25`."""
     gpu_model: str | None = None
-    """Words of the name of each card, such as `"a100"`."""
+    """Words that the name of each GPU must contain, such as `"a100"`."""
     gpu_memory: int | str | None = None
-    """The least memory of each card."""
+    """The minimum memory of each GPU."""
     preemptible: bool | None = None
     """With False, no other task preempts the call. The tenant needs a guarantee or an allowance for that."""
     preempt: bool | None = None
     """With True, the call may preempt tasks of its own tenant that have a lower priority."""
     secret_env: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """Variables that are stored encrypted, only until the job of the call ends."""
+    """Variables that are stored encrypted, only until the job of the call finishes."""
     keep_links: bool | None = None
     """Whether a symlink to a directory elsewhere stays a symlink. The default is `GREY_KEEP_LINKS`."""
     rehash: bool | None = None
@@ -123,15 +124,15 @@ class Options:
     enter: bool | None = None
     """With False, nobody can enter the task of the call by `grey task exec` or `grey task port`."""
     reproducible: bool | None = None
-    """With True, each run of a call returns and prints the same bytes, so the cluster may check it by sample."""
+    """True declares that every run returns and prints the same bytes, so the cluster may rerun it as a spot check."""
     api_access: bool | None = None
     """With True, a `Client()` inside of the call can list, submit and cancel jobs of its tenant."""
     keep_on_cancel: bool | None = None
     """With True, `save_files` of a cancelled call gets the `outputs` that it has written by then."""
     extras: Sequence[str] = ()
-    """The optional dependencies that a built environment has, or `["*"]` for all."""
+    """The optional dependencies to install in the environment, or `["*"]` for all."""
     groups: Sequence[str] = ()
-    """The dependency groups that a built environment has. For pixi, the name of its environment."""
+    """The dependency groups to install in the environment. For pixi, the name of its environment."""
     refresh_environment: bool = False
     """Whether each executor resolves unpinned requirements again, once."""
     architecture: str | None = None
@@ -155,7 +156,7 @@ class Options:
         _ = self.members
         for what, member in MEMBERS.items():
             if TASK_MEMBERS[member] is list and isinstance(value := getattr(self, what), str):
-                raise ConfigurationError(f"`{what}` is the text `{value}`; write a list: [{value!r}]")
+                raise ConfigurationError(f"`{what}` is the string `{value}`; write a list: [{value!r}]")
         counts = {name: getattr(self, name) for name in MEMBERS if name == "retries" or TASK_MEMBERS.get(name) is int}
         for what, count in {**counts, **{f"devices.{name}": count for name, count in self.devices.items()}}.items():
             if count is not None and (not isinstance(count, int) or isinstance(count, bool)):
@@ -180,7 +181,7 @@ class Options:
         if self.project is not None and not Path(self.project).is_dir():
             raise ConfigurationError(f"`project`: there is no directory {Path(self.project).absolute()}")
         if len(self.files) < len(self.inputs):
-            raise ConfigurationError("2 of `inputs` have the same name", 'choose their places: {"a/x.csv": "a/x.csv"}')
+            raise ConfigurationError("2 of `inputs` have the same name", 'give each a path: {"a/x.csv": "a/x.csv"}')
         archives = [("image" if place == "/" else "trees", source) for place, source in self.archives().items()]
         for what, source in [*archives, *(("inputs", source) for source in self.files.values())]:
             if not source.exists():
@@ -191,7 +192,7 @@ class Options:
             isinstance(self.environment_source, Path) and not self.environment_source.is_file()
         ):
             advice = 'write "local", "auto", or the path of a lock file'
-            raise ConfigurationError(f"`environment` is `{self.environment}`, which is no file; {advice}")
+            raise ConfigurationError(f"`environment` is `{self.environment}`, which is not a file; {advice}")
         if self.environment == "local" and self.image:
             raise ConfigurationError("`environment` and `image` both bring a Python", "leave one out")
         for what in ("extras", "groups", "refresh_environment"):
@@ -312,7 +313,7 @@ def time_ms(what: str, value: float | str | timedelta) -> int:
 
 
 def millicores(value: float | str) -> int:
-    """Read a processor share: cores, or thousandths such as `500m`."""
+    """Read an amount of CPU: cores, or thousandths such as `500m`."""
     if isinstance(value, str) and (found := re.fullmatch(r"([0-9]+)(?:\.0+)?\s*m", value.strip())):
         return int(found[1])
     try:

@@ -36,7 +36,7 @@ def exit_code(content: bytes, task: str) -> int:
     """The exit code in the last frame."""
     end = json.loads(content)
     if problem := end.get("problem"):
-        raise GreyError(f"the program in task {task} did not run to its end: {problem}")
+        raise GreyError(f"the program in task {task} did not finish: {problem}")
     return int(end["exit_code"])
 
 
@@ -71,7 +71,7 @@ class Program:
             if head[:1] == b"o":
                 self._output += content
             elif head[:1] == b"x":
-                raise BrokenConnectionError(f"the program in task {self._task} has ended")
+                raise BrokenConnectionError(f"the program in task {self._task} has exited")
         found = self._output[:size]
         del self._output[:size]
         return found

@@ -392,7 +392,7 @@ class Transport:
             return json.loads(response.content)
         except ValueError as error:
             kind = response.header("Content-Type") or "a body without a type"
-            hint = "is this an address of Grey? Logs, files and metrics are no JSON, and have their own methods"
+            hint = "is this the URL of a Grey server? Logs, files and metrics are not JSON, and have their own methods"
             raise GreyError(f"{self.address} answered {path} with {kind}, and not with JSON", hint) from error
 
     def exchange(self, path: str, first: bytes) -> Exchange:

@@ -45,7 +45,7 @@ def make_directory(path: Path) -> None:
     with contextlib.suppress(FileExistsError):
         path.mkdir()
     if not stat.S_ISDIR(path.lstat().st_mode):
-        raise GreyError(f"{path} is no directory, so Grey cannot save files in it", "rename it")
+        raise GreyError(f"{path} is not a directory, so Grey cannot save files in it", "rename it")
 
 
 def checked(path: str) -> str:
@@ -114,7 +114,7 @@ class Landing:
                     opened.write(piece)
                 size_bytes = opened.tell()
             if digest not in (None, found.hexdigest()):
-                raise GreyError(f"the download of `{path}` does not have the digest that the result names")
+                raise GreyError(f"the download of `{path}` does not match the digest in the result")
             self._put(path, part, file_content(found.hexdigest(), is_executable=is_executable))
         return found.hexdigest(), size_bytes
 

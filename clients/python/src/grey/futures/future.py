@@ -78,7 +78,7 @@ class Future(futures.Future[T]):
 
     @property
     def task(self) -> str | None:
-        """The task that runs the call, such as `t42`. While the call waits, the one that it waits for, if any."""
+        """The task that runs the call, such as `t42`. A waiting call has the task that it waits for, or None."""
         return self._task or (None if self.done() else self._executor.awaited_task(self))
 
     def result(self, timeout: float | None = None) -> T:
@@ -93,7 +93,7 @@ class Future(futures.Future[T]):
         return self._executor.is_running(self)
 
     def cancel(self) -> bool:
-        """Cancel the call, also while it runs. Returns False if it has ended."""
+        """Cancel the call, even if it is running. Returns False if it has already finished."""
         return self._executor.cancel([self]) == 1
 
     def cancel_here(self) -> bool:
@@ -107,7 +107,7 @@ class Future(futures.Future[T]):
         return True
 
     def add_done_callback(self, fn: Callable[[Future[T]], object]) -> None:
-        """Call `fn` with the future when it has ended. It may cancel calls, and read logs and proofs."""
+        """Call `fn` with the future when the call has finished. `fn` may cancel calls, and read logs and proofs."""
         super().add_done_callback(lambda _: self._executor.callbacks.run(fn, self))
 
     def add_inline_callback(self, fn: Callable[[object], object]) -> None:
@@ -143,7 +143,7 @@ class Future(futures.Future[T]):
             time.sleep(REPORT_INTERVAL)
 
     def follow_logs(self, stream: Stream = "stdout") -> Iterator[bytes]:
-        """Return the output of the call as bytes while it runs, until its end. Waits for its start."""
+        """Return the output of the call as bytes while it runs. Waits for the call to start."""
         followed, offset = None, 0
         while True:
             is_done, task = self.done(), self._task
@@ -176,11 +176,11 @@ class Future(futures.Future[T]):
         return save_files(self._executor.client, self.place, Path(directory)) if self.place else []
 
     def proof(self) -> ExecutionProof:
-        """The signed proof of the task that ran the call. Its process ends for this, after its present call."""
+        """The signed proof of the task that ran the call. To get it, its process exits after its current call."""
         if self._task is None and self.done():
             raise GreyError(f"`{self._name}` did not run, so there is no proof")
         if self._task is None or not self.done():
-            raise GreyError(f"`{self._name}` has not ended, so there is no proof")
+            raise GreyError(f"`{self._name}` has not finished, so there is no proof")
         if self.output is not ALL_OUTPUT:
             self._executor.end_session(self._task)
             self._executor.client.wait_task(self._task)

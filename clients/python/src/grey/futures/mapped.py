@@ -140,7 +140,7 @@ class Backlog(deque[MappedCall]):
         if buffersize < 1:
             raise ValueError(f"`buffersize` is {buffersize}; write 1 or more, or leave it out")
         if progress:
-            raise ValueError("`progress` needs the number of all items, which `buffersize` hides; leave one out")
+            raise ValueError("`progress` needs the number of items, which is unknown with `buffersize`; leave one out")
         self._iterators, self._refill_at = [iter(one) for one in iterables], (buffersize - 1) * chunksize
         self._submit(buffersize * chunksize)
 

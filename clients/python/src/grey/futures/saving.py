@@ -89,4 +89,4 @@ def save_directory(client: Client, place: Place, landing: Landing) -> None:
             saved = landing.file(member.name, pieces, None, is_executable=is_executable)
             merkle.add_file(path, *saved, is_executable=is_executable)
     if merkle.finish() != place.directory:
-        raise GreyError(f"the files of task {place.task} do not have the digest that its result names")
+        raise GreyError(f"the files of task {place.task} do not match the digest in its result")

@@ -9,7 +9,7 @@ def link_followed(link: str, target: str, files: int) -> str:
     """A symlink to a directory elsewhere is sent as that directory."""
     return (
         f"{link} is a symlink to {target}, so the call gets a copy of {files} file(s) from there; "
-        "`keep_links=True` sends the link instead"
+        "`keep_links=True` sends the symlink instead"
     )
 
 
@@ -21,7 +21,7 @@ def link_kept(link: str, target: str) -> str:
 def link_dangling(link: str, target: str) -> str:
     """A symlink leads to a path elsewhere that this machine lacks."""
     return (
-        f"{link} is a symlink to {target}, which cannot be found here, so the call gets only the link; unless the "
+        f"{link} is a symlink to {target}, which cannot be found here, so the call gets only the symlink; unless the "
         "workers have that path, send the data with `inputs` or use `mounts`"
     )
 
@@ -50,6 +50,6 @@ def nothing_sent(directory: str, reason: str) -> str:
 def always_changing(file: str) -> str:
     """A project has other content at each submission."""
     return (
-        f"the project changes between all submissions, last in {file}, so each call needs an upload and a process of "
-        "its own; if calls do not need that file, name it in .greyignore"
+        f"the project changes with every submission, most recently in {file}, so each call needs a new upload and a "
+        "new process; if calls do not need that file, add it to .greyignore"
     )

@@ -87,7 +87,7 @@ class Walk:
 
     def _listing(self, directory: bytes, path: bytes) -> list[os.DirEntry[bytes]]:
         if len(path) >= MAX_PATH_BYTES:
-            raise ConfigurationError(f"{os.fsdecode(directory)} has a path above {MAX_PATH_BYTES} bytes")
+            raise ConfigurationError(f"{os.fsdecode(directory)} has a path longer than {MAX_PATH_BYTES} bytes")
         try:
             return self._evidence.entries(directory)
         except FileNotFoundError:  # It was removed after its parent was read.
@@ -201,7 +201,7 @@ class Walk:
 
     def _send(self, entry: Entry) -> None:
         if len(self.entries) >= MAX_ENTRIES:
-            text = f"has more than {MAX_ENTRIES} entries, with the directories that its symlinks lead to"
+            text = f"has more than {MAX_ENTRIES} entries, including the directories that its symlinks lead to"
             raise ConfigurationError(f"{self._shown(b'')} {text}", "send a part of it, or pack a part into an archive")
         self._files += entry.status is not None or entry.target is not None
         self.entries += self._waiting

@@ -1,4 +1,4 @@
-"""Decides how many processes an executor has. `docs/guides/python-work.md` states the rules."""
+"""Decides how many processes an executor has. `docs/reference/python.md` states the rules."""
 
 from __future__ import annotations
 

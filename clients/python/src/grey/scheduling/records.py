@@ -226,7 +226,7 @@ class EndedTaskReader:
             notes["unwatched"] = 'is from a run whose reads were not watched; cache="strict" runs the call again'
         if isinstance(body, bytes) and (found := re.search(LINE.encode(), body)):
             place = found[1].decode(errors="replace")
-            notes["place"] = f"names `{place}` instead of your file; `import inspect` in the function keeps its place"
+            notes["place"] = f"names `{place}` instead of your file; add `import inspect` to the function to avoid that"
         for subject, text in notes.items():
             if state.is_first_warning(subject, function.name):
                 LOGGER.warning("`%s`, task %s: the result %s", function.name, self.task, text)

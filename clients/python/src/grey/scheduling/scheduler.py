@@ -102,7 +102,7 @@ class Scheduler:
             self._recent.clear()
 
     def size(self, options: Options) -> int:
-        """How many calls the cluster can run at once. If it does not say, the processors of this machine."""
+        """How many calls the cluster can run at once. If it does not say, the number of CPUs of this machine."""
         self._room.refresh()
         return self._room.size(options) or os.cpu_count() or 1
 

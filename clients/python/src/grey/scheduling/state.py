@@ -30,7 +30,7 @@ class State:
         self.cancels_returned = False
         # The traceback of an initializer that has failed.
         self.broken = ""
-        # The functions that have been warned of files that they wrote.
+        # The warnings that were given, by subject and function.
         self._warned: set[tuple[object, str]] = set()
 
     def is_first_warning(self, subject: object, function: str) -> bool:

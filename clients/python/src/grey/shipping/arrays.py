@@ -40,7 +40,7 @@ def warn_of_map(subject: str, array: Any, variable: str | None) -> None:
     place = f" in `{variable}`" if variable else ""
     text = (
         f"{subject} carries a writable `numpy.memmap` of {memory_map_of(array).filename}{place}, and writes to its "
-        f'copy are lost; open it with mode="r" to read it; else {SHARED_HINT}'
+        f'copy are lost; open it with mode="r" to read it, or {SHARED_HINT}'
     )
     if text not in _warned:
         warnings.warn(text, stacklevel=level_of_caller())
@@ -62,7 +62,7 @@ class JoblibCalls(NamedTuple):
         if (whole := memory_map_of(value)) is not None:
             mode = whole.mode if value.flags.writeable else "r"
             subject = f"a call has a writable `numpy.memmap` of {whole.filename}, and its writes would be lost"
-            advice = f'open it with mode="r" to read it; else {SHARED_HINT}'
+            advice = f'open it with mode="r" to read it, or {SHARED_HINT}'
         elif self.max_nbytes is not None and value.nbytes > self.max_nbytes and not value.dtype.hasobject:
             mode = self.mmap_mode
             subject = f"`mmap_mode` is {mode!r}, and calls on a cluster cannot share their writes to an array"

@@ -31,7 +31,7 @@ CONDA_FILES = {"SSL_CERT_FILE": "ssl/cacert.pem", "PYTHONTZPATH": "share/zoneinf
 def read_layers(reading: Reading, packages: Mapping[str, Path], own: Interpreter | None) -> dict[str, Any]:
     """Add the archives. Returns the members of a task that name them."""
     if not sys.platform.startswith("linux"):
-        text = f'`environment="local"` has programs for {sys.platform}, and workers run Linux'
+        text = f'`environment="local"` would send programs for {sys.platform}, but workers run Linux'
         raise ConfigurationError(text, 'write "auto", which builds it on a worker from your lock file')
 
     def layer(files: Mapping[str, Path], what: str, **manifest: object) -> dict[str, Any]:

@@ -86,7 +86,7 @@ def parts_of_stream(pieces: Iterable[Any]) -> Iterator[bytes | Value]:
 
 
 class Handle(Generic[T]):
-    """A value of `Executor.put`. Among the arguments of a call, or in its function, it stands for that value."""
+    """A reference from `Executor.put`. A call that has it as an argument or a variable gets the value instead."""
 
     def __init__(self, packed: Packed, kind: str) -> None:
         self._packed = packed
@@ -96,4 +96,4 @@ class Handle(Generic[T]):
         return f"<grey.Handle of a `{self._kind}`>"
 
     def __reduce__(self) -> NoReturn:
-        raise PickleError("a handle of `put` travels only with the calls of a `grey.Executor`")
+        raise PickleError("a handle from `put` can only be passed to the calls of a `grey.Executor`")

@@ -31,7 +31,7 @@ def warn_of_classes(plain: Pickler) -> None:
     """Say once that a class of the script is in a cached call. It has another id in each program."""
     for name in sorted({kind.__qualname__ for kind in plain.classes} - _warned):
         _warned.add(name)
-        LOGGER.warning("a cached call has the class `%s`, so later programs miss; define it in a module", name)
+        LOGGER.warning("a cached call uses the class `%s`, so the next run misses the cache; move it to a module", name)
 
 
 class Packer:
