@@ -236,3 +236,27 @@ def test_package_travels_with_the_lock_file_of_an_editor(run_program, tmp_path):
     (tmp_path / "own/.#late.py").symlink_to("user@host.1234")
     (tmp_path / "own/moved.py").symlink_to("nowhere.py")
     assert run_program("print(executor.submit(own.double, 1).result())") == ["2"]
+
+
+def test_changed_constant_of_a_module_gets_one_warning_and_its_own_state_gets_none(run_program, tmp_path):
+    (tmp_path / "sim.py").write_text("""
+T: float = -1.0
+STEPS = SAME = 1
+TWICE = 1
+TWICE += 1
+cache = None
+def run():
+    global cache
+    cache = STEPS = 5
+    return T
+""")
+    lines = run_program("""
+import logging, sys, sim
+logging.basicConfig(stream=sys.stdout, format="%(message)s")
+sim.run()
+sim.STEPS, sim.SAME = 2, 1
+for sim.T in (-1.0, 2.0, 3.0):
+    print(executor.submit(sim.run).result())
+""")
+    shown = [line.partition(",")[0] for line in lines if " waits: " not in line]
+    assert shown == ["your program has changed `sim.STEPS`", "-1.0", "your program has changed `sim.T`", "-1.0", "-1.0"]

@@ -34,6 +34,7 @@ from grey.worker.formats import CANNOT_START, DIRECTORY
 
 from .bytecode import marshalled
 from .edits import has_changed
+from .overrides import Overrides
 from .places import IN_ARCHIVE, Source
 
 if TYPE_CHECKING:
@@ -190,6 +191,7 @@ class Bundle:
         self._found: dict[str, Path] = {}
         self._zipped: dict[str, bytes] = {}
         self._state: Evidence | None = None
+        self._overrides = Overrides()
         self._specs: list[object] = []
         self._files: list[BundleFile] = []
         self._sources: dict[str, Path] = {}
@@ -244,9 +246,11 @@ class Bundle:
                 # The evidence comes first, so that a later change of anything that is read here shows.
                 self._state, state = None, evidence_of(self._found)
                 note_imported(self._found)
+                self._overrides.watch({name: source_of(path) for name, path in self._found.items()})
                 self._sources = project_sources(self._found)
                 self.partial = partial_packages(self._found)
                 self._files, self._stable, self._state = [], {}, state
+            self._overrides.check()
 
 
 def evidence_of(modules: dict[str, Path]) -> Evidence:
