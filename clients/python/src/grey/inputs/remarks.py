@@ -34,8 +34,8 @@ def link_left_out(link: str, reason: str) -> str:
 def target_left_out(link: str, target: str, reason: str) -> str:
     """A symlink is sent without its target."""
     return (
-        f"the symlink {link} leads nowhere in the call, because {target} is left out: {reason}; a line with `!` and "
-        "that path in .greyignore sends it"
+        f"the symlink {link} leads nowhere in the call, because {target} is left out: {reason}; to send it, add its "
+        "path to .greyignore with `!` in front"
     )
 
 
