@@ -1,9 +1,23 @@
 //! Programs of MPICH and Open MPI across 2 hosts, with Debian's libraries and those of conda-forge.
 
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::Command;
 
 use grey_testkit::{Ran, grey_binary, missing, repository, require};
+
+pub(super) const MPICH: &str = "mpich=5.0";
+
+/// Installs packages of conda-forge. If that fails, the test is reported as not run.
+pub(super) fn install(packages: &str, prefix: &Path) -> bool {
+    let mut create = Command::new("micromamba");
+    create.args(["create", "-yq", "--override-channels", "-c", "conda-forge", "-p"]).arg(prefix);
+    let is_installed = create.args(packages.split(' ')).status().is_ok_and(|status| status.success());
+    if !is_installed {
+        missing("conda-forge", "micromamba cannot install the MPI libraries");
+    }
+    is_installed
+}
 
 #[test]
 fn reduction_gives_the_right_sum_or_srun_fails() {
@@ -13,14 +27,9 @@ fn reduction_gives_the_right_sum_or_srun_fails() {
     // The hosts have their own /tmp and /home, and the libraries cannot move.
     let shared = tempfile::tempdir_in("/var/tmp").unwrap();
     std::fs::set_permissions(&shared, PermissionsExt::from_mode(0o755)).unwrap();
-    for (name, packages) in [("mpich", "mpich=5.0"), ("openmpi", "openmpi=5.0 mpi4py")] {
-        let mut create = Command::new("micromamba");
-        create
-            .args(["create", "-yq", "--override-channels", "-c", "conda-forge", "-p"])
-            .arg(shared.path().join(name));
-        if !create.args(packages.split(' ')).status().is_ok_and(|status| status.success()) {
-            return missing("conda-forge", "micromamba cannot install the MPI libraries");
-        }
+    let libraries = [("mpich", MPICH), ("openmpi", "openmpi=5.0 mpi4py")];
+    if !libraries.iter().all(|(name, packages)| install(packages, &shared.path().join(name))) {
+        return;
     }
     let (here, mut python) = (repository().join("tests/interop"), Command::new("python3"));
     python.env("PYTHONPATH", here.join("lab")).arg("-B").arg(here.join("mpi/run.py")).arg(grey_binary());

@@ -1,56 +1,138 @@
-//! All features at once: 3 teams work on a cluster with a bucket, full isolation and preemption, while its nodes fail.
+//! All features at once: 5 teams work on a cluster with a bucket, isolation and preemption, while nodes fail, clocks
+//! jump and a worker lies. In the end, an auditor verifies the results without the cluster.
 
+use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
+use grey_testkit::accounts::{ADA, Accounts, LAB};
 use grey_testkit::bazel::in_project;
 use grey_testkit::bucket::TestBucket;
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::machine::within;
+use grey_testkit::package_index::{PackageIndex, Wheel, uv};
 use grey_testkit::shell::bash;
 use grey_testkit::wait_until;
 
+use super::mpi::{MPICH, install};
+
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
+const WORKERS: [&str; 3] = ["w1", "w2", "w3"];
 const OUTAGE: Duration = Duration::from_secs(30);
 const BUILT_FILES: u32 = 100;
-const SETUP: &str = "
-    grey cluster isolation full
-    grey cluster preemption on --wait 5s --min-run 5s --max-grace 2s
-    grey cluster prices currency=EUR cpu_hour=1 reserved_cpu_hour=2 --from 2020-01-01
-    grey cluster root >root.json
-    for team in astro bio chem; do
-      grey -q tenant create $team
-      grey token create $team --role tenant-admin --tenant $team >$team.token
-    done
-    grey cluster token --role worker --uses unlimited >workers.token";
+const HOUR_S: i64 = 3_600;
 
-fn token(cluster: &TestCluster, name: &str) -> String {
-    std::fs::read_to_string(cluster.path(&format!("{name}.token"))).unwrap().trim().to_owned()
+struct Story {
+    cluster: TestCluster,
+    accounts: Accounts,
+    index: PackageIndex,
 }
 
-fn join_by_template(cluster: &TestCluster, name: &str) {
-    let mut worker = cluster.worker_command(name, Some(&token(cluster, "workers")));
-    worker.args(["--config", "worker.toml", "--ephemeral"]);
-    cluster.spawn(name, worker);
+/// A script that calls a function of `story.sh`.
+fn call(function: &str) -> String {
+    format!("set -E\n{}\n{function}", include_str!("story.sh"))
 }
 
-/// Runs a function of `story.sh`.
-fn work(cluster: &TestCluster, shared: &Path, team: &str, function: &str) {
-    let mut shell = cluster.command_of(Path::new("bash"), &[]);
-    shell
-        .env("GREY_TOKEN", token(cluster, team))
-        .env("ROOT", cluster.path("root.json"))
-        .env("SHARED", shared);
-    shell
-        .env("SERVER", cluster.address(2).replace("https", "grpcs"))
-        .env("SERVER_CA", cluster.path("s1/browser-ca.pem"));
-    std::fs::create_dir(cluster.path(function)).unwrap();
-    shell.current_dir(cluster.path(function));
-    let script = format!("set -E\n{}\n{function}", include_str!("story.sh"));
-    if function == "build" {
-        in_project(&mut shell, "7.7.1", BUILT_FILES, &script);
-    } else {
-        bash(&mut shell, &script);
+impl Story {
+    fn begin(bucket: &TestBucket) -> Option<Story> {
+        let accounts = Accounts::new()?;
+        (uv().is_some() && install(MPICH, &accounts.shared().join("mpich"))).then_some(())?;
+        accounts.write(ADA, "sum.c", include_str!("mpi/sum.c"));
+        let index = PackageIndex::start();
+        index.add(Wheel::new("model", "1.0"));
+        index.add(Wheel::new("model", "2.0"));
+
+        let cluster = TestCluster::new(3).with_clocks();
+        cluster.set_variables(bucket.variables("content"));
+        cluster.init();
+        let story = Story { cluster: cluster.led().grown(), accounts, index };
+        story.operate(&format!("set_up {}", ADA.uid));
+        WORKERS.into_iter().for_each(|name| story.join_by_template(name));
+        wait_until("the workers have joined", || story.cluster.workers() == WORKERS.len());
+        story.cluster.isolates_fully().then_some(story)
+    }
+
+    fn token(&self, name: &str) -> String {
+        fs::read_to_string(self.cluster.path(&format!("{name}.token"))).unwrap().trim().to_owned()
+    }
+
+    fn shell(&self) -> Command {
+        let mut shell = self.cluster.command_of(Path::new("bash"), &[]);
+        // Users keep the true time, and Ada cannot read the library that moves it.
+        shell.env_remove("LD_PRELOAD").env("SITE", self.accounts.path("").components().as_path());
+        shell
+    }
+
+    fn operate(&self, function: &str) {
+        bash(&mut self.shell(), &call(function));
+    }
+
+    /// Calls a function as a member of a team, in a directory of the function's name.
+    fn work(&self, team: &str, function: &str) {
+        let (mut shell, directory) = (self.shell(), self.cluster.path(function));
+        fs::create_dir_all(&directory).unwrap();
+        shell.current_dir(directory).envs(self.index.variables());
+        shell.env("GREY_TOKEN", self.token(team)).env("GREY_CA", self.accounts.path("ca.pem"));
+        shell.env("SERVER", self.cluster.address(2).replace("https", "grpcs"));
+        shell.env("SERVER_CA", self.cluster.path("s1/browser-ca.pem"));
+        if team == LAB {
+            shell = self.accounts.login(ADA, &shell);
+        }
+        if function == "build" {
+            in_project(&mut shell, "7.7.1", BUILT_FILES, &call(function));
+        } else {
+            bash(&mut shell, &call(function));
+        }
+    }
+
+    fn join_by_template(&self, name: &str) {
+        let mut worker = self.cluster.worker_command(name, Some(&self.token("workers")));
+        worker.args(["--config", "worker.toml", "--ephemeral"]);
+        self.cluster.spawn(name, self.accounts.enter(&worker));
+    }
+
+    /// This worker's owner has replaced `factor` with a program that calls every number a prime.
+    fn join_liar(&self) {
+        let fake = self.cluster.path("factor");
+        fs::write(&fake, "#!/bin/sh\nexec sed 's/.*/&: &/'\n").unwrap();
+        fs::set_permissions(&fake, PermissionsExt::from_mode(0o755)).unwrap();
+        let script = "mount -n --bind \"$0\" /usr/bin/factor; exec \"$@\"";
+        let worker = self.cluster.worker_command("liar", Some(&self.token("liar")));
+        let wrapper = ["unshare", "--mount", "sh", "-ec", script, fake.to_str().unwrap()];
+        self.cluster.spawn("liar", within(&wrapper, &worker));
+        wait_until("the liar has joined", || self.cluster.workers() == WORKERS.len() + 1);
+    }
+
+    fn fail_nodes(&self) {
+        let cluster = &self.cluster;
+        let first = leader(cluster).unwrap();
+        cluster.kill_9(first);
+        wait_until("another server leads", || leader(cluster).is_some_and(|server| server != first));
+        SERVERS.into_iter().filter(|server| *server != first).for_each(|server| cluster.kill_9(server));
+        std::thread::sleep(OUTAGE);
+        SERVERS.into_iter().for_each(|server| cluster.start_server(server));
+        wait_until("the workers are back", || cluster.workers() == WORKERS.len());
+        cluster.terminate(&training_worker(cluster));
+        self.join_by_template("w4");
+        wait_until("it has joined", || cluster.node("w4").is_some_and(|node| node["presence"] == "present"));
+    }
+
+    /// The leader's clock jumps beyond the retention time, and the new worker's falls behind for good.
+    fn jump_clocks(&self) {
+        let cluster = &self.cluster;
+        let (worker, server) = ("w4", leader(cluster).unwrap());
+        cluster.clock().set(server, 40 * 24 * HOUR_S);
+        cluster.clock().set(worker, -2 * HOUR_S);
+        wait_until("another server leads", || leader(cluster).is_some_and(|leader| leader != server));
+        for node in [server, worker] {
+            wait_until("the doctor names the clock", || {
+                let findings = cluster.grey(&["doctor"]).text;
+                findings.lines().any(|line| line.contains("clock_skew") && line.contains(node))
+            });
+        }
+        cluster.clock().set(server, 0);
     }
 }
 
@@ -58,26 +140,15 @@ fn leader(cluster: &TestCluster) -> Option<&'static str> {
     SERVERS.into_iter().find(|server| cluster.node(server).is_some_and(|node| node["leads"] == true))
 }
 
-/// The worker on which the training runs, if it does.
-fn training_worker(cluster: &TestCluster) -> Option<String> {
-    let task = cluster.json(&["task", "status", "t1"]).filter(|task| task["state"] == "running")?;
-    Some(task["node"].as_str().unwrap().to_owned())
-}
-
-fn faults(cluster: &TestCluster) {
-    let first = leader(cluster).unwrap();
-    cluster.kill_9(first);
-    wait_until("another server leads", || leader(cluster).is_some_and(|server| server != first));
-    SERVERS.into_iter().filter(|server| *server != first).for_each(|server| cluster.kill_9(server));
-    std::thread::sleep(OUTAGE);
-    SERVERS.into_iter().for_each(|server| cluster.start_server(server));
-    let mut leaving = None;
+/// Waits until the training runs, and returns its worker.
+fn training_worker(cluster: &TestCluster) -> String {
+    let mut worker = None;
     wait_until("the training runs", || {
-        leaving = training_worker(cluster);
-        leaving.is_some() && cluster.workers() == 3
+        let task = cluster.json(&["task", "status", "t1"]).filter(|task| task["state"] == "running");
+        worker = task.map(|task| task["node"].as_str().unwrap().to_owned());
+        worker.is_some()
     });
-    cluster.terminate(&leaving.unwrap());
-    join_by_template(cluster, "w4");
+    worker.unwrap()
 }
 
 fn check_bill(cluster: &TestCluster, team: &str, tasks: u32) {
@@ -92,29 +163,14 @@ fn check_bill(cluster: &TestCluster, team: &str, tasks: u32) {
 }
 
 #[test]
-fn three_teams_get_right_results_proofs_and_bills_through_faults() {
+fn teams_get_right_results_proofs_and_bills_through_faults() {
     let Some(bucket) = TestBucket::start() else { return };
-    let cluster = TestCluster::new(3);
-    cluster.set_variables(bucket.variables("content"));
-    cluster.init();
-    let cluster = &cluster.led().grown();
-    bash(&mut cluster.command_of(Path::new("bash"), &[]), SETUP);
-    // A task has its own /tmp, so a mount cannot keep a path there.
-    let directory = tempfile::tempdir_in("/var/tmp").unwrap();
-    let shared = directory.path();
-    std::fs::set_permissions(shared, PermissionsExt::from_mode(0o777)).unwrap();
-    let mounts =
-        format!("[worker.mounts]\nhome = {{ path = {shared:?}, writable = true, tenants = ['chem'] }}\n");
-    std::fs::write(cluster.path("worker.toml"), mounts).unwrap();
-    ["w1", "w2", "w3"].into_iter().for_each(|name| join_by_template(cluster, name));
-    wait_until("the workers have joined", || cluster.workers() == 3);
-    if !cluster.isolates_fully() {
-        return;
-    }
+    let Some(story) = &Story::begin(&bucket) else { return };
+    let cluster = &story.cluster;
 
     std::thread::scope(|scope| {
         let start = |(team, function, job)| {
-            let working = scope.spawn(move || work(cluster, shared, team, function));
+            let working = scope.spawn(move || story.work(team, function));
             // An upload of 1 GiB can take longer than the usual patience.
             while cluster.rows(&["job", "list", "--name", job]).is_empty() {
                 assert!(!working.is_finished(), "{function} has submitted nothing");
@@ -125,18 +181,29 @@ fn three_teams_get_right_results_proofs_and_bills_through_faults() {
         let teams = [
             ("astro", "training", "training"),
             ("chem", "build", "bazel"),
+            ("geo", "project", "project"),
             ("chem", "grid", "grid"),
             ("chem", "array", "array"),
             ("bio", "pipeline", "pipeline"),
+            (LAB, "mpi", "mpi"),
         ]
         .map(start);
         wait_until("the training has begun", || {
             cluster.grey(&["task", "logs", "t1"]).errors.contains("from step")
         });
         assert!(teams.iter().all(|team| !team.is_finished()), "the faults must meet all work");
-        faults(cluster);
+        story.fail_nodes();
+        story.jump_clocks();
     });
-    for (team, tasks) in [("astro", 1), ("bio", 11), ("chem", 20 + 20 + BUILT_FILES + 2)] {
+    story.join_liar();
+    story.work("geo", "cheated");
+    story.operate("block_the_liar");
+    story.work("geo", "primes");
+
+    for (team, tasks) in [("astro", 1), ("bio", 12), ("chem", 20 + 20 + BUILT_FILES + 2)] {
         check_bill(cluster, team, tasks);
     }
+    story.operate("publish");
+    SERVERS.into_iter().for_each(|server| cluster.kill_9(server));
+    story.operate("audit");
 }

@@ -1,14 +1,46 @@
 # shellcheck shell=bash
-# The work of the teams in `story.rs`. Each function checks its own results, and their provenance.
+# The work of the people in `story.rs`. Each team checks its own results. $SITE is a directory that everybody can read.
+
+ROOT=$SITE/root.json
 
 job_named() { grey job list --name "$1" --limit 1 -o name; }
 
-# Submits job.toml, and follows its bundle from the inputs to the results.
-submit_and_verify() {
-  rm -rf results job.bundle
-  grey submit job.toml --wait --results results
-  grey job proof "$(job_named "$1")" --bundle job.bundle --commands
-  grey verify --root "$ROOT" job.bundle --task-file job.toml --results results
+submit() {
+  rm -rf results
+  grey submit job.toml --wait --results results "$@"
+}
+
+# Runs a command that must exit with 1 and print a text.
+refuses() {
+  local said status=0
+  said=$("${@:2}" 2>&1) || status=$?
+  [[ $status = 1 && $said = *"$1"* ]] || { echo "$*: exit status $status: $said"; return 1; }
+}
+
+set_up() {
+  grey cluster isolation limits
+  grey cluster preemption on --wait 5s --min-run 5s --max-grace 2s
+  grey cluster sampling on --floor 100%
+  grey cluster prices currency=EUR cpu_hour=1 reserved_cpu_hour=2 --from 2020-01-01
+  grey cluster root >root.json
+  install -m 644 root.json ca.pem "$SITE"
+  for team in astro bio chem geo lab; do
+    grey -q tenant create $team
+    grey token create $team --role tenant-admin --tenant $team --json >$team.json
+    jq -r .token $team.json >$team.token
+  done
+  # The other two use files and programs of the workers.
+  for team in astro chem lab; do grey tenant isolation $team full; done
+  grey tenant network lab host
+  grey user map ada --token "$(jq -r .id lab.json)" --uid "$1"
+  grey cluster token --role worker --uses unlimited >workers.token
+  grey cluster token --role worker --only-tenant geo >liar.token
+  mkdir -m 777 "$SITE/scratch"
+  cat >worker.toml <<END
+[worker.mounts]
+scratch = { path = "$SITE/scratch", writable = true, tenants = ["chem"] }
+home = { path = "$SITE/home", writable = true, tenants = ["lab"] }
+END
 }
 
 training() {
@@ -35,7 +67,7 @@ cpu = 1
 resume = true
 disconnect = "5m"
 END
-  submit_and_verify training
+  submit
   grep 'from step [1-9]' results/*/stderr
   GREY_STATE=. sh train.sh 0 | diff - results/*/stdout
 }
@@ -46,7 +78,7 @@ pipeline() {
 sleep 15
 seq "${GREY_ITEM}0000" "${GREY_ITEM}9999" | factor | awk 'NF == 2' >"$GREY_OUT/$GREY_ITEM"
 END
-  cat >job.toml <<'END'
+  cat >job.toml <<END
 version = 1
 name = "pipeline"
 cache = true
@@ -60,12 +92,13 @@ cpu = 1
 [[task]]
 name = "count"
 inputs = [{ from = "search", to = "parts" }]
-command = ["sh", "-c", "cat parts/* | wc -l"]
+command = ["sh", "-c", "cat parts/* | grep -cf $SITE/pattern"]
 END
-  # The bill shows that the second job runs nothing.
-  for _ in 1 2; do
-    submit_and_verify pipeline
-    [ "$(cat results/*/stdout)" = 9592 ]
+  # The bill shows that the second job runs nothing, and the third only the stage that reads the changed file.
+  for pattern in . . '7$'; do
+    echo "$pattern" >"$SITE/pattern"
+    submit
+    seq 99999 | factor | awk 'NF == 2' | grep -c "$pattern" | diff - <(cat results/*/stdout)
   done
 }
 
@@ -78,12 +111,12 @@ each = { grid = { rate = "1..5", seed = "1..4" } }
 command = ["sh", "-c", "sleep 10; expr $0 '*' $1", "{rate}", "{seed}"]
 cpu = 1
 END
-  submit_and_verify grid
+  submit
   [ "$(awk '{ sum += $1 } END { print NR, sum }' results/*/stdout)" = "20 150" ]
 }
 
 array() {
-  cd "$SHARED" || return
+  cd "$SITE/scratch" || return
   umask 0
   grey -q slurm install bin
   bin/sbatch --wait -J array --array 1-20 -o 'part-%a' --wrap 'sleep 10; srun printenv SLURM_ARRAY_TASK_ID'
@@ -99,4 +132,101 @@ build() {
   grey verify --root "$ROOT" ../app.bundle
   cc -Iinclude main.c src/*.c -o ../expected
   [ "$(bazel-bin/app)" = "$(../expected)" ]
+}
+
+project() {
+  cat >pyproject.toml <<'END'
+[project]
+name = "survey"
+version = "1"
+requires-python = ">=3.10"
+dependencies = ["model"]
+END
+  # The index has a newer version, so only the lock file can lead to this one.
+  uv lock --upgrade-package model==1.0
+  echo 'import model, time; time.sleep(90); print(model.__version__)' >survey.py
+  printf '%s\n' results job.bundle >.greyignore
+  cat >job.toml <<'END'
+version = 2
+name = "project"
+[[task]]
+name = "survey"
+project = "."
+command = ["sh", "-c", "python survey.py >version"]
+outputs = ["version"]
+END
+  submit
+  [ "$(cat results/survey/version)" = 1.0 ]
+}
+
+# Ada runs this in her home.
+mpi() {
+  local mpich=$SITE/home/lab/mpich
+  MPICH_CC=cc "$mpich/bin/mpicc" sum.c -o sum "-Wl,-rpath,$mpich/lib"
+  grey -q slurm install bin
+  # The workers share a kernel, so MPICH would try shared memory between their sandboxes.
+  export UCX_TLS=tcp,self MPIR_CVAR_NOLOCAL=1
+  bin/sbatch --wait -J mpi --nodes 2 --requeue -o log --wrap 'sleep 20; srun ./sum' || { cat log; return 1; }
+  grep '^sum 3,' log
+  [ "$(stat -c %U log)" = ada ]
+  grey job proof "$(job_named mpi)" --bundle job.bundle
+  grey verify --root "$ROOT" job.bundle --user ada --isolation full
+}
+
+count_primes() {
+  cat >job.toml <<END
+version = 2
+name = "$1"
+cache = true
+[[task]]
+name = "count"
+each = { range = "1..8" }
+command = ["sh", "-c", "sleep 5; seq \${GREY_ITEM}000 | factor | grep -vc ' .* ' >primes"]
+outputs = ["primes"]
+cpu = $(nproc)
+reproducible = true
+END
+  submit
+  for item in {1..8}; do seq "${item}000" | factor | grep -vc ' .* '; done >expected
+}
+
+# Each task fills a worker, so the liar gets some of them.
+cheated() {
+  count_primes cheated
+  refuses differ cmp expected <(cat results/count/*/primes)
+  await refuses 'liar was outvoted' grey job verdicts "$(job_named cheated)"
+}
+
+block_the_liar() {
+  [ "$(grey node checks --json | jq -r '.[] | select(.suspected) | .name')" = liar ]
+  grey node block liar
+}
+
+primes() {
+  count_primes primes
+  cat results/count/*/primes | diff expected -
+}
+
+# Fetches everything again, which shows that no fault or clock has cost a result.
+publish() {
+  for job in training pipeline grid project cheated primes; do
+    mv $job/results $job.first
+    local layout=()
+    grep -q 'version = 1' $job/job.toml || layout=(--by-stage)
+    grey job result "$(job_named $job)" --results $job/results "${layout[@]}"
+    diff -r -x proof.json $job.first $job/results
+    grey job proof "$(job_named $job)" --bundle $job/job.bundle --commands
+  done
+}
+
+verify() { (cd "$1" && grey verify --root "$ROOT" job.bundle --task-file job.toml --results results "${@:2}"); }
+
+audit() {
+  for job in training pipeline grid primes; do verify $job --strict --quorum 2; done
+  refuses contradicted verify cheated --strict
+  # A bundle does not show how an environment was built, and a strict check must not pretend that it does.
+  refuses 'lock file' verify project --strict
+  verify project --allow-partial
+  echo 170 >primes/results/count/1/primes
+  refuses count/1/primes verify primes --strict
 }

@@ -89,8 +89,7 @@ impl TestCluster {
 
     /// A cluster of 1 server and clocks that can be moved. It accepts evidence of hardware under roots that the test makes.
     pub fn laboratory() -> TestCluster {
-        let mut cluster = TestCluster::new(1);
-        cluster.clock = Some(Clock::new(&cluster.path("")));
+        let cluster = TestCluster::new(1).with_clocks();
         cluster.init_as(&["--lab"]);
         cluster.led()
     }
@@ -158,11 +157,10 @@ impl TestCluster {
             (false, true) => None,
             (false, false) => SmallDisk::mount(&cluster.path("disk")),
         };
-        cluster.clock = Some(Clock::new(&cluster.path("")));
         if let Some(earlier) = std::env::var_os(EARLIER_VERSION) {
             cluster.install(Path::new(&earlier), None);
         }
-        cluster.begun().grown()
+        cluster.with_clocks().begun().grown()
     }
 
     /// A cluster of its first server, with room for others. Nodes reach a server only through a switch.
@@ -173,11 +171,14 @@ impl TestCluster {
         cluster.begun()
     }
 
-    /// Like `of_three`, with clocks that can be moved: those of servers, workers and the operator.
+    /// Gives the operator, and the nodes that start later, clocks that can be moved.
+    pub fn with_clocks(mut self) -> TestCluster {
+        self.clock = Some(Clock::new(&self.path("")));
+        self
+    }
+
     pub fn of_three_with_clocks() -> TestCluster {
-        let mut cluster = TestCluster::new(3);
-        cluster.clock = Some(Clock::new(&cluster.path("")));
-        cluster.begun().grown()
+        TestCluster::new(3).with_clocks().begun().grown()
     }
 
     /// Gives a command the clock of a machine, if clocks can be moved.
