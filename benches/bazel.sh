@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Bazel on Grey, beside its local sandbox and its disk cache on the same processors: benches/bazel.sh GREY_BINARY
+# Bazel on Grey, beside its local sandbox and its disk cache on the same CPUs: benches/bazel.sh GREY_BINARY
 set -euo pipefail
 grey=$(realpath "$1") root=$(realpath "$(dirname "$0")/..") work=$(mktemp -d)
 cd "$work"

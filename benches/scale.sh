@@ -26,7 +26,7 @@ new_cluster >/dev/null
 milliseconds array 1 >/dev/null
 echo "disk space of 1,000,000 ended tasks: $(du -sm "$GREY_DATA" | cut -f1) MiB"
 before_kib=$(memory_kib)
-# Each task takes all processors, so all but the first one wait.
+# Each task takes all CPUs, so all but the first one wait.
 for _ in {1..10}; do
   seq 10000 | sed 's/.*/{"command": ["sleep", "9999&"], "name": "x&", "cpu_millicores": '"$(nproc)"'000}/' |
     submit -H 'content-type: application/x-ndjson' --data-binary @- >/dev/null

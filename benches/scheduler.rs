@@ -3,7 +3,7 @@
 //! A synthetic cluster in memory, the real core: workers of 16 cores and 64 slots, tenants that take turns,
 //! every task submitted singly. It is filled, and then kept full for a while: some workers report, as many
 //! tasks are submitted, and the planner fills the gaps. Only the planner and the applying of its plans are
-//! timed, by the processor time that they take.
+//! timed, by the CPU time that they take.
 //!
 //! `cargo bench --bench scheduler -- 1000 100 100000` measures one size: workers, tenants and pending tasks.
 //! With `pools` after them, 1 worker in 4 has a label, and 1 tenant in 2 needs it. That run also times the submissions,
@@ -61,7 +61,7 @@ impl Timed {
     }
 }
 
-/// The processor time of this process, which has 1 thread.
+/// The CPU time of this process, which has 1 thread.
 fn processor_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)

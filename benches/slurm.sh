@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Slurm's commands on Grey, beside Debian's Slurm with the same processors: benches/slurm.sh GREY_BINARY
+# Slurm's commands on Grey, beside Debian's Slurm with the same CPUs: benches/slurm.sh GREY_BINARY
 set -euo pipefail
 grey=$(realpath "$1") work=$(mktemp -d) daemons=()
 cd "$work"

@@ -1,7 +1,7 @@
 //! The scheduling rules on a recorded workload, and the cost of a search for victims.
 //!
-//! `cargo bench -p grey-microbench --bench sharing -- TRACE PROCESSORS` replays a trace in the Standard Workload Format
-//! through the real planner, with preemption off and on. Each user is a tenant, the processors are 1 worker, and a
+//! `cargo bench -p grey-microbench --bench sharing -- TRACE CPUS` replays a trace in the Standard Workload Format
+//! through the real planner, with preemption off and on. Each user is a tenant, the CPUs are 1 worker, and a
 //! preempted job starts from nothing. Without arguments, it times searches and plans on a full cluster of 10,000 workers.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a benchmark fails by panicking")]
 
@@ -94,7 +94,7 @@ fn replay_trace(path: &str, processors: u64) {
         }
     }
     jobs.sort_by_key(|job| job.submitted_ms);
-    println!("{} jobs of {} users on {processors} processors", jobs.len(), users.len());
+    println!("{} jobs of {} users on {processors} CPUs", jobs.len(), users.len());
     for preempts in [false, true] {
         let replayed = replay(cluster(users.len(), 1, processors, preempts), jobs.clone()).unwrap();
         let slowdowns = jobs.iter().zip(&replayed.jobs).map(|(job, fate)| {
@@ -170,9 +170,9 @@ fn time_turns() {
 fn main() {
     match &std::env::args().skip(1).filter(|argument| argument != "--bench").collect::<Vec<_>>()[..] {
         [] => time_turns(),
-        [path, processors] => replay_trace(path, processors.parse().expect("a number of processors")),
+        [path, processors] => replay_trace(path, processors.parse().expect("a number of CPUs")),
         // Cargo also runs every benchmark of a workspace as a test.
         [flag] if flag == "--test" => {}
-        _ => panic!("the arguments are TRACE PROCESSORS, or none"),
+        _ => panic!("the arguments are TRACE CPUS, or none"),
     }
 }

@@ -165,7 +165,7 @@ pub fn compare(revision: &str, pairs: usize, tasks: u32) -> Result<(), String> {
     pipeline.finish()
 }
 
-/// Throughput of different tasks, and the node's processor time for each, on so many processors.
+/// Throughput of different tasks, and the node's CPU time for each, on so many CPUs.
 fn throughput(binary: &std::path::Path, processors: usize) -> Result<(f64, f64), String> {
     let mut bench = Command::new("taskset");
     bench.args(["--cpu-list", &format!("0-{}", processors - 1)]).arg(binary);
@@ -188,7 +188,7 @@ fn trend(history: &str) -> String {
     text
 }
 
-/// Writes the report about processor time, memory, costs, scaling and the busiest thread. Earlier reports in
+/// Writes the report about CPU time, memory, costs, scaling and the busiest thread. Earlier reports in
 /// `target/trends` show the trend.
 pub fn report() -> Result<(), String> {
     let mut pipeline = Pipeline::new("report");
@@ -215,8 +215,8 @@ pub fn report() -> Result<(), String> {
             |usd| format!("cost: {:.4} USD for 1,000,000 tasks at full load", usd / 60.0 / all * 1e6),
         );
         let text = format!(
-            "{}\n{cost}\nscaling: {processors} processors run {:.2} times as many tasks as 1\nconstant load: {:.1} % of \
-             a processor for {} tasks in {} s\nnext bottleneck: thread `{busiest}`, {:.0} % of that processor time\n",
+            "{}\n{cost}\nscaling: {processors} CPUs run {:.2} times as many tasks as 1\nconstant load: {:.1} % of \
+             a CPU for {} tasks in {} s\nnext bottleneck: thread `{busiest}`, {:.0} % of that CPU time\n",
             trend(&read_text(&history)?),
             all / single,
             100.0 * used / REPORT_LOAD.as_secs_f64(),

@@ -1,4 +1,4 @@
-//! A local cluster under constant load: its memory, and the processor time of its threads.
+//! A local cluster under constant load: its memory, and the CPU time of its threads.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use crate::process::{run, temporary_directory, text_of};
 /// Tasks that each second of load submits: different `noop` tasks, and processes.
 const NOOP_TASKS: u64 = 500;
 const PROCESSES: u64 = 5;
-/// Ticks of the processor time in `/proc`, per second.
+/// Ticks of the CPU time in `/proc`, per second.
 const TICKS_PER_S: f64 = 100.0;
 
 /// A local cluster with its own data directory, which ends with this value.
@@ -82,7 +82,7 @@ impl Drop for Local {
 pub struct Measured {
     /// Seconds since the start, and allocated memory in KiB.
     memory: Vec<(f64, f64)>,
-    /// Processor seconds of each kind of thread.
+    /// CPU seconds of each kind of thread.
     pub threads: BTreeMap<String, f64>,
     pub tasks: u64,
 }

@@ -37,7 +37,7 @@ pub fn submit(cluster: &TestCluster, binaries: &[&Path], ends: &AtomicBool, from
         if ends.load(Ordering::Relaxed) {
             break;
         }
-        // About half of what two workers can do on two processors.
+        // About half of what two workers can do on two CPUs.
         std::thread::sleep(PACE);
         if submit_one(cluster, binary, key, "sleep 0.05") {
             acknowledged.insert(key);

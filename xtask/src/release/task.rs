@@ -18,7 +18,7 @@ use crate::process::{cargo, output_of, read, root, run, text_of, write};
 pub const PROOF: &str = "proof/proof.json";
 pub const ROOT: &str = "proof/root.json";
 pub const EXECUTION: &str = "proof/execution.json";
-/// A clean build of everything takes 20 minutes on 2 processors.
+/// A clean build of everything takes 20 minutes on 2 CPUs.
 const TIMEOUT: &str = "3h";
 /// A binary without optimisation has 150 MiB.
 const OUTPUT_LIMIT: &str = "1GiB";

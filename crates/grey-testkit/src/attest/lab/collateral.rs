@@ -38,7 +38,7 @@ pub struct LabCollateral {
     pub issued_s: u64,
     pub expires_s: u64,
     pub evaluation_number: u32,
-    /// The processor model that the statements are about.
+    /// The CPU model that the statements are about.
     pub fmspc: [u8; 6],
     /// The lowest security version with a level. The platform has version 5.
     pub lowest_svn: u8,

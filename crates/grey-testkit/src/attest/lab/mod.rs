@@ -12,7 +12,7 @@ pub use self::collateral::{LabCollateral, Revoked};
 pub use self::quote::LabQuote;
 pub use dcap_qvl::TcbStatus;
 
-/// The processor model of the laboratory's platform.
+/// The CPU model of the laboratory's platform.
 pub const LAB_FMSPC: [u8; 6] = [0x4c, 0x41, 0x42, 0, 0, 1];
 
 /// The platform to which a quote belongs.
