@@ -7,7 +7,7 @@ job_named() { grey job list --name "$1" --limit 1 -o name; }
 
 submit() {
   rm -rf results
-  grey submit job.toml --wait --results results "$@"
+  grey submit job.toml --wait --results results
 }
 
 # Runs a command that must exit with 1 and print a text.
