@@ -37,6 +37,7 @@ fn committed(options: &str) -> Home {
         "settings/b",
         "data/a.txt",
         "data/x/b.txt",
+        "data/x/.c.txt",
         "names",
         "notes",
     ] {
@@ -80,7 +81,7 @@ fn each_difference_from_the_commit_is_named_at_the_export_and_refused_if_denied(
         ),
         (
             "git rm -qr code/deep data/x settings/b",
-            "`code/deep` (missing), `data/x/b.txt` (missing), `settings/b` (missing)",
+            "`code/deep` (missing), `data/x/.c.txt` (missing), `data/x/b.txt` (missing), `settings/b` (missing)",
         ),
         (
             "echo deep >> .greyignore; echo | tee -a code/library/f job.toml names",
