@@ -29,12 +29,12 @@ const (
 func (c *Client) Upload(ctx context.Context, content io.ReadSeeker) (*Content, error) {
 	begin, err := content.Seek(0, io.SeekCurrent)
 	if err != nil {
-		return nil, fmt.Errorf("grey: the content cannot be read: %w", err)
+		return nil, fmt.Errorf("grey: the data cannot be read: %w", err)
 	}
 	hash := sha256.New()
 	size, err := io.Copy(hash, content)
 	if err != nil {
-		return nil, fmt.Errorf("grey: the content cannot be read: %w", err)
+		return nil, fmt.Errorf("grey: the data cannot be read: %w", err)
 	}
 	stored := &Content{Digest: hex.EncodeToString(hash.Sum(nil)), SizeBytes: uint64(size)}
 	sent, err := post("/v1/blobs/missing", nil, map[string][]string{"digests": {stored.Digest}})
@@ -63,7 +63,7 @@ func (c *Client) Upload(ctx context.Context, content io.ReadSeeker) (*Content, e
 		return nil, err
 	}
 	if *created != *stored {
-		return nil, errors.New("grey: the content changed during its upload")
+		return nil, errors.New("grey: the data changed during its upload")
 	}
 	return stored, nil
 }
@@ -130,7 +130,7 @@ type contentReader struct {
 	expected func() (string, error)
 }
 
-var errChanged = errors.New("grey: the content was damaged or changed while it was read; read it again")
+var errChanged = errors.New("grey: the data was damaged or changed while it was read; read it again")
 
 // end returns io.EOF, unless resumed content differs from its digest: a server also ends a response at damaged content.
 func (r *contentReader) end() error {

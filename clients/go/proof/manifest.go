@@ -116,7 +116,7 @@ func (r *reader) input(value any) Input {
 	input := Input{Path: r.text(members["path"]), Kind: r.text(members["kind"])}
 	input.Digest = r.digest(members["digest"]).String()
 	if !slices.Contains([]string{"archive", "directory", "executable", "file", "state", "stdin"}, input.Kind) {
-		r.fail("%.80q is not a kind of inputs", input.Kind)
+		r.fail("%.80q is not a kind of input", input.Kind)
 	}
 	return input
 }

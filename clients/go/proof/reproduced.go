@@ -73,7 +73,7 @@ func (s *statement) judge(verdicts any, root digest, size uint64) error {
 	}
 	elements := r.array(verdicts)
 	if r.err != nil || len(elements) > maxVerdicts {
-		return refuse("format", "`verdicts` is no array of at most %d verdicts", maxVerdicts)
+		return refuse("format", "`verdicts` is not an array of at most %d verdicts", maxVerdicts)
 	}
 	var next uint64
 	for _, element := range elements {

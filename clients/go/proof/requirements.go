@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Both ascend.
+// Both lists are in ascending order.
 var (
 	tiers           = []string{"software", "measured-tpm", "hardware-degraded", "hardware"}
 	isolationLevels = []string{"none", "process-group", "pid-namespace", "limits", "full"}
@@ -37,9 +37,9 @@ type Requirements struct {
 func (r Requirements) validate() error {
 	switch {
 	case r.Tier != "" && !slices.Contains(tiers, r.Tier):
-		return fmt.Errorf("proof: %.80q is no tier; write one of %s", r.Tier, strings.Join(tiers, ", "))
+		return fmt.Errorf("proof: %.80q is not a tier; write one of %s", r.Tier, strings.Join(tiers, ", "))
 	case r.Isolation != "" && !slices.Contains(isolationLevels, r.Isolation):
-		return fmt.Errorf("proof: %.80q is no isolation level; write one of %s", r.Isolation,
+		return fmt.Errorf("proof: %.80q is not an isolation level; write one of %s", r.Isolation,
 			strings.Join(isolationLevels, ", "))
 	case r.Reproduced < 0:
 		return fmt.Errorf("proof: Reproduced is %d; write a positive number, or 0 to demand nothing", r.Reproduced)

@@ -53,7 +53,7 @@ func (s *sharedLines) read(kind string, content any, text []byte) {
 		s.sources = s.reader.sources(content)
 		s.memory.keep(text)
 	default:
-		s.fail("%.80q is not a kind of lines", kind)
+		s.fail("%.80q is not a kind of line", kind)
 	}
 	s.fresh[name] = true
 	s.unused++

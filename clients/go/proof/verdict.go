@@ -10,13 +10,13 @@ const userFlag = "user="
 
 var knownFlags = []string{"entered", "not-entered", "channel", "warning", "undeclared-reads"}
 
-// Verdict has the limits of a proof or a bundle that holds.
+// Verdict lists what a valid proof or bundle does not show.
 type Verdict struct {
 	// Gaps make the check partial. Their kinds are unsuccessful, inputs, commands, entered, channel, unknown and extra.
 	// An empty array is unsuccessful, because only a task file shows that it needs no proof.
 	Gaps []Remark
-	// OpenDoors are influences that no digest covers, and refuse nothing. Their kinds are isolation, network, mount,
-	// secret, checkpoint, warning and undeclared-reads. A gap of the kind inputs or commands can hide some.
+	// OpenDoors are influences that no digest covers, and never cause a refusal. Their kinds are isolation, network,
+	// mount, secret, checkpoint, warning and undeclared-reads. A gap of the kind inputs or commands can hide some.
 	OpenDoors []Remark
 }
 

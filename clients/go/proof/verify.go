@@ -166,7 +166,7 @@ func verifyDocument(document any, root *Root, quorum int) (*Execution, error) {
 	case "urn:grey:proof:v2":
 		found = r.statementV2(members["statement"], r.hex(leaf["salt"], 16))
 	default:
-		return nil, refuse("format", "%.80q is not a type of proofs", kind)
+		return nil, refuse("format", "%.80q is not a type of proof", kind)
 	}
 	resultHash := r.result(members["result"], &found.execution)
 	report := r.object(members["report"], "certificate", "cluster", "incarnation", "leaf_count", "root", "sequence",

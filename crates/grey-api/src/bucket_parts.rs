@@ -24,7 +24,7 @@ pub enum PartError {
     #[error("status {0}")]
     Status(u16),
     /// The bucket has other content at the URL.
-    #[error("a part has another length")]
+    #[error("a part does not have the expected length")]
     Length,
 }
 

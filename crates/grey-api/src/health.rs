@@ -90,7 +90,7 @@ macro_rules! conditions {
 
 conditions! {
     NoLeader = "no_leader", "cluster", Critical, Cluster, Some(("GreyNoLeader", 30)),
-        "No server leads, so the cluster accepts and starts no tasks.",
+        "The cluster has no leader, so it cannot accept or start tasks.",
         "Start or reconnect a majority of the servers. If they are gone for good, run `grey cluster recover`.";
     ServerLost = "server_lost", "servers", Critical, Cluster, Some(("GreyServerLost", 60)),
         "A server does not answer the leader.",
@@ -138,7 +138,7 @@ conditions! {
         "A worker cannot store the newest checkpoint of a task, so a failure would lose more work.",
         "Check the worker's link to the servers and the bucket, and their free space.";
     CheckpointDropped = "checkpoint_dropped", "tasks", Warning, Cluster, Some(("GreyCheckpointWasDropped", 0)),
-        "A worker gave up the last checkpoint of a task, which repeats the work since the one before.",
+        "A worker could not upload the last checkpoint of a task, so the task repeats the work since the previous one.",
         "Raise `--upload-timeout` of leaving workers, and check their link to the servers and the bucket.";
     NoWorkers = "no_workers", "workers", Critical, Cluster, Some(("GreyNoWorkers", 900)),
         "Jobs are unfinished, and no worker takes tasks.",
@@ -147,7 +147,7 @@ conditions! {
         "The cluster has no worker, so new jobs would wait.",
         "Add one with a token from `grey cluster token --role worker`, or leave it to the autoscaler.";
     WorkerLost = "worker_lost", "workers", Warning, Cluster, Some(("GreyWorkerLost", 600)),
-        "A worker does not answer. Its tasks start elsewhere when their tolerance is over.",
+        "A worker does not answer. Its tasks start elsewhere when their `disconnect` time has passed.",
         "Check its process and network. If it stays off, run `grey node remove NAME`.";
     WorkerNotConnected = "worker_not_connected", "workers", Warning, Cluster, Some(("GreyWorkerNeverConnected", 300)),
         "A worker has joined, but has never connected to the leader.",
@@ -174,7 +174,7 @@ conditions! {
         "The machines of an autoscaler's pool do not start, or lack what the pool promises.",
         "Correct the pool or its image, and restart `grey autoscale`.";
     WorkerOutvoted = "worker_outvoted", "sampling", Critical, Cluster, Some(("GreyWorkerOutvoted", 300)),
-        "Workers of other owners agree against the results of a worker.",
+        "Workers of other owners ran a worker's tasks again, and agree on different results.",
         "Read the evidence in `grey node checks`, and block the worker if it is at fault.";
     SamplingBlind = "sampling_blind", "sampling", Warning, Cluster, Some(("GreySamplingIsBlind", 3600)),
         "Sampling is on, but no second owner can check results.",
@@ -195,7 +195,7 @@ conditions! {
         "The certificate for clients that you gave a server expires within 7 days.",
         "Replace its files. The server reads them without a restart.";
     SecretsKeyUnusable = "secrets_key_unusable", "secrets", Critical, Cluster, Some(("GreySecretsKeyIsUnusable", 300)),
-        "The key of the secrets is missing, or cannot be read or replaced.",
+        "The key that encrypts secrets is missing, or cannot be read or replaced.",
         "Start a server with the right key file.";
     BackupOld = "backup_old", "backup", Warning, Cluster, Some(("GreyBackupIsOld", 600)),
         "Automatic backups fail, or the last one is too old.",

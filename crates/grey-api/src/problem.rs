@@ -54,14 +54,14 @@ codes! {
     UnknownSecret = "unknown_secret", 404, "The secret is unknown";
     /// No such job, task, attempt, output or endpoint.
     NotFound = "not_found", 404, "The object does not exist";
-    /// The object existed, and its retention time is over.
+    /// The object has expired, or was deleted.
     NotRetained = "not_retained", 410, "The object is no longer kept";
     /// The endpoint exists and does not take this method.
     MethodNotAllowed = "method_not_allowed", 405, "The endpoint does not support this method";
-    /// The requested object exists only after the end of the task.
-    NotEnded = "not_ended", 409, "The task has not ended";
-    /// The request is valid only before the end of the job or task.
-    HasEnded = "has_ended", 409, "The job or task has ended";
+    /// The requested object exists only once the task has finished.
+    NotEnded = "not_ended", 409, "The task has not finished";
+    /// The request is valid only until the job or task finishes.
+    HasEnded = "has_ended", 409, "The job or task has already finished";
     /// The idempotency key was used for another body.
     IdempotencyConflict = "idempotency_conflict", 409, "The idempotency key was used for another submission";
     /// The request contradicts the state of the cluster.
@@ -70,8 +70,8 @@ codes! {
     RequestTimeout = "request_timeout", 408, "The request came too slowly";
     /// The request exceeds the size limit.
     TooLarge = "too_large", 413, "The request is too large";
-    /// The tenant has reached its limit of tasks or keys.
-    QueueFull = "queue_full", 429, "A limit of the tenant is reached";
+    /// The tenant or the cluster has reached a limit, such as the number of waiting tasks, keys or nodes.
+    QueueFull = "queue_full", 429, "The tenant or the cluster has reached a limit";
     /// The tenant exceeds its submission rate.
     RateExceeded = "rate_exceeded", 429, "The tenant submits too fast";
     /// The submission has more tasks than the tenant may submit at once. A retry cannot succeed.
@@ -81,7 +81,7 @@ codes! {
     /// The submission must not wait, and the tenant's quota has no room for all of its tasks now.
     QuotaInUse = "quota_in_use", 429, "The tenant's quota is in use";
     /// Admission control refuses the request, because too much is in flight.
-    Overloaded = "overloaded", 503, "Too much is in flight";
+    Overloaded = "overloaded", 503, "The server is overloaded";
     /// The request was accepted for replication. This node does not know the outcome.
     OutcomeUnknown = "outcome_unknown", 500, "The outcome of the request is unknown";
     /// A defect of Grey or damaged data.
@@ -89,7 +89,7 @@ codes! {
     /// The node is starting, stopping, or not the leader.
     Unavailable = "unavailable", 503, "The node cannot answer now";
     /// No server has the key of the tenants' secrets.
-    SecretsLocked = "secrets_locked", 503, "The key of the secrets is missing";
+    SecretsLocked = "secrets_locked", 503, "The key that encrypts secrets is missing";
     /// The disk is nearly full, so the node accepts no new work.
     DiskFull = "disk_full", 507, "The disk is nearly full";
 }

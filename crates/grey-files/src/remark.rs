@@ -67,8 +67,8 @@ impl fmt::Display for Remark {
         match self {
             Remark::LinkFollowed { link, target, files } => write!(
                 to,
-                "{} is a symlink to {}, so the task gets a copy of {files} file(s) from there; --keep-links sends the \
-                 link instead",
+                "{} is a symlink to {}, so the task gets a copy of {files} file(s) from there; --keep-links \
+                 sends the symlink instead",
                 link.display(),
                 target.display()
             ),
@@ -80,8 +80,8 @@ impl fmt::Display for Remark {
             ),
             Remark::LinkDangling { link, target } => write!(
                 to,
-                "{} is a symlink to {}, which cannot be found here, so the task gets only the link; unless the workers \
-                 have that path, send the data with --in or use --mount",
+                "{} is a symlink to {}, which cannot be found here, so the task gets only the symlink; unless \
+                 the workers have that path, send the data with --in or use --mount",
                 link.display(),
                 target.display()
             ),
@@ -90,8 +90,8 @@ impl fmt::Display for Remark {
             }
             Remark::TargetLeftOut { link, target, reason } => write!(
                 to,
-                "the symlink {} leads nowhere in the task, because {} is left out: {reason}; a line with `!` and that \
-                 path in .greyignore sends it",
+                "the symlink {} leads nowhere in the task, because {} is left out: {reason}; to send it, add its \
+                 path to .greyignore with `!` in front",
                 link.display(),
                 target.display()
             ),

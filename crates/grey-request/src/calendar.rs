@@ -74,7 +74,7 @@ impl Calendar {
         {
             let (zone, fields) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
             let (zone, fields) = (shown(zone), shown(fields.trim()));
-            return Err(refuse("cron", "the time zone is no part of the cron expression")
+            return Err(refuse("cron", "the time zone is not part of the cron expression")
                 .hint(format!("write --cron '{fields}' --zone {zone}, or the key `zone` in a file")));
         }
         let zone = zone_of(zone)?;

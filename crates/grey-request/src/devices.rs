@@ -1,14 +1,14 @@
-//! The devices of a task. It names graphics cards among its `devices`, or by `gpu_milli`.
+//! The devices of a task. It names GPUs among its `devices`, or by `gpu_milli`.
 
 use grey_api::{Problem, TaskRequest};
 use grey_core::{CardPart, DEVICE_MILLI, Devices, GPU, TenantId};
 
 use crate::parse::refuse;
 
-/// The devices by kind, and the task's part of its card. The cluster fills in the tenant of that part.
+/// The devices by kind, and the task's fraction of its GPU. The cluster fills in the tenant of that fraction.
 ///
 /// # Errors
-/// When the task names its cards twice, or a number that is neither whole nor below 1.
+/// When the task names its GPUs twice, or a number that is neither whole nor below 1.
 pub fn devices(request: &TaskRequest) -> Result<(Vec<Devices>, Option<CardPart>), Problem> {
     let mut counts = request.devices.clone();
     if request.gpu_milli.is_some() && counts.contains_key(GPU) {
@@ -19,7 +19,7 @@ pub fn devices(request: &TaskRequest) -> Result<(Vec<Devices>, Option<CardPart>)
     if milli > DEVICE_MILLI && !milli.is_multiple_of(DEVICE_MILLI) {
         return Err(refuse(
             "gpu_milli",
-            "`gpu` must be a whole number of cards, or a part of 1 card such as 0.25",
+            "`gpu` must be a whole number of GPUs, or a fraction of one such as 0.25",
         ));
     }
     if milli > 0 {

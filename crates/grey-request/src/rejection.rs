@@ -21,7 +21,7 @@ pub fn rejected(rejection: &Rejection) -> Problem {
         Rejection::QueueFull { what, limit } if what == "queued tasks" => {
             Problem::new(ErrorCode::QueueFull, detail)
                 .limit(*limit)
-                .hint("wait until tasks of the tenant have ended")
+                .hint("wait until some of the tenant's tasks have finished")
                 .retry_after_ms(1_000)
         }
         // There is no room soon, so a client should not retry by itself.
@@ -48,7 +48,7 @@ pub fn rejected(rejection: &Rejection) -> Problem {
         Rejection::RateExceeded { limit, refusal: RateRefusal::TooSoon { retry_after_ms } } => {
             Problem::new(ErrorCode::RateExceeded, detail)
                 .limit(limit.burst)
-                .hint("submit more slowly, or with longer pauses")
+                .hint("submit more slowly, or ask an operator to raise the rate")
                 .retry_after_ms(*retry_after_ms)
         }
         // Each task needs 1, so `field` names no value that the submitter could lower.
@@ -69,9 +69,9 @@ pub fn rejected(rejection: &Rejection) -> Problem {
         }
         Rejection::QuotaInUse { quota, needed, used, limit, retry_after_ms } => quota_in_use(quota, *needed, *used, *limit, *retry_after_ms),
         Rejection::ContentInUse { job, by } if job == by => Problem::new(ErrorCode::NotEnded, detail)
-            .hint(format!("`grey job cancel {job}` ends it, and `grey job wait {job}` waits until its cancelled tasks have stopped")),
+            .hint(format!("`grey job cancel {job}` cancels it, and `grey job wait {job}` waits until its cancelled tasks have stopped")),
         Rejection::ContentInUse { by, .. } => {
-            Problem::new(ErrorCode::Conflict, detail).hint(format!("wait for the end of {by}, or cancel it"))
+            Problem::new(ErrorCode::Conflict, detail).hint(format!("wait for {by} to finish, or cancel it"))
         }
         Rejection::ContentDeleted(job) => Problem::new(ErrorCode::NotRetained, detail)
             .hint(format!("submit it again, or `grey job rerun {job} --all` if it had no inputs; use the output of the new job")),
@@ -88,7 +88,7 @@ pub fn rejected(rejection: &Rejection) -> Problem {
         }
         Rejection::NotDue(_) => Problem::new(ErrorCode::Conflict, detail),
         Rejection::RunInProgress { job } => Problem::new(ErrorCode::Conflict, detail)
-            .hint(format!("`grey job wait {job}` waits for its end, and `grey job cancel {job}` ends it")),
+            .hint(format!("`grey job wait {job}` waits for it to finish, and `grey job cancel {job}` cancels it")),
         Rejection::JobJustEnded(_) => Problem::new(ErrorCode::Conflict, detail).field("after"),
         Rejection::SecretChanged { .. } | Rejection::OtherSecretsKey { .. } => {
             Problem::new(ErrorCode::Conflict, detail)
@@ -102,7 +102,10 @@ fn out_of_bounds(field: &str, problem: &str, limit: u64) -> Problem {
     let detail = match limit {
         0 => return Problem::new(ErrorCode::OutOfBounds, format!("`{field}` {problem}")).field(field),
         1 if is_below_minimum(problem) => format!("`{field}` {problem}; the minimum is 1"),
-        _ if problem == "is zero" => format!("`{field}` is zero; write a value from 1 to {limit}"),
+        _ if problem == "is zero" => {
+            let [least, most] = [1, limit].map(|value| amount::of_field(field, value));
+            format!("`{field}` is zero; write a value from {least} to {most}")
+        }
         _ if is_text_of_program(field, limit) => format!(
             "`{field}` {problem}; the limit is {} altogether; write large values to a file, and name it in `inputs`",
             amount::size(limit)
@@ -113,27 +116,30 @@ fn out_of_bounds(field: &str, problem: &str, limit: u64) -> Problem {
     if !problem.ends_with("retention time of history") {
         return refusal;
     }
-    refusal
-        .hint("logs and results end with their job's history; set --history, --logs and --results together")
+    refusal.hint(
+        "logs and results expire with their job's history; set --history, --logs and --results together",
+    )
 }
 
 fn quota_in_use(quota: &str, needed: u64, used: u64, limit: u64, retry_after_ms: Option<u64>) -> Problem {
     let hint = if quota == QuotaResource::Storage.name() {
         let room = retry_after_ms
-            .map_or_else(String::new, |wait_ms| format!("retention makes room in {}; ", rounded_up(wait_ms)));
+            .map_or_else(String::new, |wait_ms| format!("enough files expire in {}; ", rounded_up(wait_ms)));
         format!(
-            "{room}`grey job delete` removes the content of an ended job at once, and `grey tenant prune` unused uploads"
+            "{room}`grey job delete` deletes the files of a finished job at once, and `grey tenant prune` \
+             deletes unused uploads"
         )
     } else if needed > limit {
-        "all of its tasks never fit at once; set `parallel`, or submit it without `within_quota`, and its \
+        "its tasks can never all run at once; set `parallel`, or submit it without `within_quota`, and its \
                  tasks take turns"
             .to_owned()
     } else {
-        "submit it again once tasks of the tenant have ended; without `within_quota` it waits".to_owned()
+        "submit it again once some of the tenant's tasks have finished; without `within_quota` it waits"
+            .to_owned()
     };
     let [needed_text, limit_text, used_text] = [needed, limit, used].map(|value| of_quota(quota, value));
     let users = if quota == QuotaResource::Storage.name() {
-        "stored content and the output limits of running tasks"
+        "stored files and the output limits of running tasks"
     } else {
         "running and waiting tasks"
     };
@@ -199,6 +205,8 @@ mod tests {
         let (field, problem) = ("weight_milli".to_owned(), "is zero".to_owned());
         let rejection = Rejection::OutOfBounds { field, problem, limit: 50 };
         assert_eq!(rejected(&rejection).detail, "`weight_milli` is zero; write a value from 1 to 50");
+        let detail = out_of_bounds("timeout_ms", "is zero", limits::TIMEOUT_MS).detail;
+        assert_eq!(detail, "`timeout_ms` is zero; write a value from 1 ms to 30 d");
     }
 
     #[test]
@@ -212,10 +220,7 @@ mod tests {
     fn task_above_its_quota_has_amounts_with_units() {
         let (field, quota) = ("cpu_millicores".to_owned(), QuotaResource::Cpu.name());
         let detail = rejected(&Rejection::AboveQuota { field, needed: 2_000, quota, limit: 500 }).detail;
-        assert!(
-            detail.ends_with("is 2 processor(s); the tenant's quota `max_cpu_units` is 0.5 processor(s)"),
-            "{detail}"
-        );
+        assert!(detail.ends_with("is 2 CPUs; the tenant's quota `max_cpu_units` is 0.5 CPUs"), "{detail}");
     }
 
     #[test]
@@ -244,11 +249,11 @@ mod tests {
             let rejection = Rejection::QuotaInUse { quota, needed, used: 3, limit: 4, retry_after_ms: None };
             rejected(&rejection).hint.unwrap_or_default()
         };
-        assert!(hint(4).contains("again once tasks of the tenant have ended"));
-        assert!(hint(5).contains("never fit at once"));
+        assert!(hint(4).contains("again once some of the tenant's tasks have finished"));
+        assert!(hint(5).contains("never all run at once"));
         let (quota, retry_after_ms) = (QuotaResource::Cpu.name(), None);
         let rejection = Rejection::QuotaInUse { quota, needed: 5_000, used: 0, limit: 2_000, retry_after_ms };
-        assert!(rejected(&rejection).detail.starts_with("the job needs 5 processor(s) of"));
+        assert!(rejected(&rejection).detail.starts_with("the job needs 5 CPUs of"));
         let quota = QuotaResource::Storage.name();
         let rejection =
             Rejection::QuotaInUse { quota, needed: 2 << 20, used: 1 << 30, limit: 1 << 30, retry_after_ms };

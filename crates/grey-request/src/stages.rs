@@ -273,7 +273,7 @@ fn unknown(field: &str, position: usize, name: &str, named: &BTreeMap<&str, Vec<
         Problem::new(ErrorCode::InvalidRequest, format!("no task of this job has the name `{shown}`"))
             .field(format!("tasks[{position}].{field}"));
     match names.as_slice() {
-        [] => problem.hint("give a `name` to the task that must end first"),
+        [] => problem.hint("give a `name` to the task that must finish first"),
         _ => problem.hint(format!("the names are {}", names.join(", "))),
     }
 }

@@ -85,7 +85,7 @@ pub(crate) fn of_attempt(samples: &[UsageSample], asked: &TaskResources, is_runn
         )
     };
     let charts = [
-        chart("Processor", |sample| sample.cpu_millicores, asked.cpu_millicores, cores),
+        chart("CPU", |sample| sample.cpu_millicores, asked.cpu_millicores, cores),
         chart("Memory", |sample| sample.memory_bytes, asked.memory_bytes, size),
         chart("Disk", |sample| sample.disk_bytes, asked.disk_bytes, size),
     ];
@@ -104,7 +104,7 @@ pub(crate) fn of_job(progress: &JobProgress, tasks: u64) -> Option<Chart> {
         .map(|left_ms| format!(", about {} left", duration(left_ms)))
         .unwrap_or_default();
     let points: Vec<Point> = progress.points.iter().map(|point| (point.at_ms, point.ended, tasks)).collect();
-    Chart::new("Ended tasks", format!("{rate}{left}"), &points, number)
+    Chart::new("Finished tasks", format!("{rate}{left}"), &points, number)
 }
 
 /// The load and the queue of the last hour.
@@ -121,7 +121,7 @@ pub(crate) fn of_cluster(load: &ClusterLoad) -> Vec<Chart> {
         format!("{} of {} now", cores(last.reserved_cpu_millicores), cores(last.capacity_cpu_millicores));
     let of_queue = format!("{} now, {} at most", number(last.waiting_tasks), number(most_waiting));
     let charts = [
-        Chart::new("Reserved processors", of_load, &reserved, cores),
+        Chart::new("Reserved CPUs", of_load, &reserved, cores),
         Chart::new("Waiting tasks", of_queue, &waiting, number),
     ];
     let until_now =

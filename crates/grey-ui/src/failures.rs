@@ -94,7 +94,7 @@ pub(crate) fn outcome(result: &TaskResult) -> String {
         "output_refused" => "Missing output files",
         "input_refused" => "Inputs refused",
         "interrupted" => "Interrupted",
-        "infrastructure" => "Failure of the worker",
+        "infrastructure" => "Worker failure",
         other => return other.to_owned(),
     };
     words.to_owned()

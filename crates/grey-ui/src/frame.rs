@@ -68,8 +68,10 @@ pub(crate) async fn frame(State(api): State<Arc<Api>>, request: Request, next: N
     let page = request.uri().path_and_query().map_or("/ui", |page| page.as_str()).to_owned();
     let answered = async {
         if !method.is_safe() && !is_own_page(&headers, host.as_ref()) {
-            let problem =
-                Problem::new(ErrorCode::ForbiddenOrigin, "changes come from pages of this server only");
+            let problem = Problem::new(
+                ErrorCode::ForbiddenOrigin,
+                "this server accepts changes only from its own pages",
+            );
             return Failure(problem).into_response();
         }
         if is_stream(request.uri().path()) {

@@ -25,7 +25,7 @@ fn row(name: &'static str, asked: u64, used: Option<u64>, shown: fn(u64) -> Stri
 
 /// The resources of a task, and the usage of its latest attempt.
 pub(crate) fn rows(asked: &TaskResources, result: Option<&TaskResult>) -> Vec<ResourceRow> {
-    // Processor time by run time is the mean number of processors.
+    // CPU time divided by run time is the mean number of CPUs.
     let cpu = result.and_then(|result| (result.cpu_time_us * 1_000).checked_div(result.duration_us));
     let output = result.map(|result| {
         let files: u64 = result
@@ -37,7 +37,7 @@ pub(crate) fn rows(asked: &TaskResources, result: Option<&TaskResult>) -> Vec<Re
         result.stdout.size_bytes + result.stderr.size_bytes + files
     });
     vec![
-        row("Processor", asked.cpu_millicores, cpu, cores),
+        row("CPU", asked.cpu_millicores, cpu, cores),
         row("Memory", asked.memory_bytes, result.map(|result| result.peak_memory_bytes), size),
         row("Time", asked.timeout_ms, result.map(|result| result.duration_us / 1_000), duration),
         row("Output", asked.output_limit_bytes, output, size),
@@ -47,7 +47,7 @@ pub(crate) fn rows(asked: &TaskResources, result: Option<&TaskResult>) -> Vec<Re
 /// Further properties of a task, in words.
 pub(crate) fn facts(asked: &TaskResources) -> Vec<(&'static str, String)> {
     let retries = format!(
-        "{} after its own failures, {} after those of workers",
+        "{} after its own failures, {} after worker failures",
         asked.retries.failure, asked.retries.infrastructure
     );
     let devices: Vec<String> = asked.devices.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
@@ -59,7 +59,7 @@ pub(crate) fn facts(asked: &TaskResources) -> Vec<(&'static str, String)> {
         ("Retries", retries),
         ("Disk", disk),
         ("Devices", devices.join(", ")),
-        ("Worker with", labels.join(", ")),
+        ("Worker labels", labels.join(", ")),
         ("Placement", asked.placement.join("; ")),
         ("Isolation", sandbox),
     ];
@@ -70,8 +70,10 @@ pub(crate) fn facts(asked: &TaskResources) -> Vec<(&'static str, String)> {
 pub(crate) fn ahead(tasks: u64, is_lower_bound: bool) -> String {
     match tasks {
         0 => "It is the next task of its tenant.".to_owned(),
-        tasks if is_lower_bound => format!("More than {} of its tenant are before it.", count(tasks, "task")),
-        1 => "1 task of its tenant is before it.".to_owned(),
-        tasks => format!("{} tasks of its tenant are before it.", number(tasks)),
+        tasks if is_lower_bound => {
+            format!("More than {} of its tenant are ahead of it.", count(tasks, "task"))
+        }
+        1 => "1 task of its tenant is ahead of it.".to_owned(),
+        tasks => format!("{} tasks of its tenant are ahead of it.", number(tasks)),
     }
 }

@@ -41,7 +41,7 @@ struct TenantRow {
     chosen_uid: Option<u32>,
     weight: String,
     now: String,
-    /// Owed and received processor time, if it had work in the period.
+    /// Owed and received CPU time, if it had work in the period.
     shares: Option<(String, Bar, String, Bar)>,
     quotas: Vec<QuotaRow>,
     /// Usage in the period: name and amount.
@@ -66,7 +66,7 @@ struct TenantsPage {
 /// Writes an amount in words.
 type InWords = fn(u64) -> String;
 
-/// Hours of processor time with 2 digits, or seconds for less than 0.01 hours.
+/// Hours of CPU time with 2 digits, or seconds for less than 0.01 hours.
 fn core_hours(cpu_ms: u64) -> String {
     if (1..36_000).contains(&cpu_ms) {
         return format!("{} core seconds", thousandths(cpu_ms));
@@ -86,11 +86,11 @@ fn quotas(tenant: &TenantStatus) -> Vec<QuotaRow> {
     let stored = tenant.stored.unwrap_or_default();
     let stored = stored.logs_bytes + stored.results_bytes + stored.inputs_bytes;
     let all: [(&'static str, u64, Option<u64>, InWords); 5] = [
-        ("Processors", tenant.used_cpu_millicores, limits.max_cpu_units, cores),
+        ("CPUs", tenant.used_cpu_millicores, limits.max_cpu_units, cores),
         ("Memory", tenant.used_memory_bytes, limits.max_memory_bytes, size),
         ("Tasks at once", tenant.held_tasks, limits.max_concurrent_tasks, number),
         ("Waiting tasks", tenant.queued_tasks, limits.max_queued_tasks, number),
-        ("Stored content", stored, limits.max_storage_bytes, size),
+        ("Stored data", stored, limits.max_storage_bytes, size),
     ];
     let limited = all.into_iter().filter_map(|(name, used, limit, shown)| {
         let limit = limit?;
@@ -104,7 +104,7 @@ fn usage(row: &UsageRow, currency: Option<&str>) -> Vec<(&'static str, String)> 
     let mut shown = vec![
         ("Succeeded", count(row.completed, "task")),
         ("Failed", count(row.failed, "attempt")),
-        ("Processor time", core_hours(row.cpu_ms)),
+        ("CPU time", core_hours(row.cpu_ms)),
         ("Memory", format!("{} GiB hours", thousandths(row.memory_mib_s / 36_864 * 10))),
         ("Output", size(row.output_bytes)),
     ];

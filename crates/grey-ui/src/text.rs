@@ -35,7 +35,7 @@ pub(crate) fn count(amount: u64, noun: &str) -> String {
     format!("{} {noun}{}", number(amount), if amount == 1 { "" } else { "s" })
 }
 
-/// Thousandths of processor cores: `1.5 cores`.
+/// CPU in thousandths of a core: `1.5 cores`.
 pub(crate) fn cores(millicores: u64) -> String {
     let text = thousandths(millicores);
     if text == "1" { "1 core".to_owned() } else { format!("{text} cores") }

@@ -267,7 +267,7 @@ impl<'c> TaskStream<'c> {
                     (self.stands_since, self.was_there) = (None, true);
                     request.rest.extend_from_slice(&piece);
                     let is_endless = request.rest.len() > ANSWER_LINE_BYTES && !request.rest.contains(&b'\n');
-                    is_endless.then(|| self.client.unreadable("a line without an end"))
+                    is_endless.then(|| self.client.unreadable("a line that is too long"))
                 }
                 Ok(None) => Some(self.client.broken("the answer ended before it was complete")),
                 Err(error) => Some(error),

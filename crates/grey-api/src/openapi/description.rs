@@ -61,7 +61,7 @@ pub(crate) fn document(schemas: Value, endpoints: &[Endpoint]) -> Value {
         },
         "servers": [{
             "url": "http://127.0.0.1:7654",
-            "description": "`grey dev`. Other clusters have the address in GREY_ADDR.",
+            "description": "`grey dev`. For another cluster, use the URL in GREY_ADDR.",
         }],
         "tags": tags,
         "paths": paths,
@@ -182,7 +182,7 @@ fn operation(endpoint: &Endpoint) -> Value {
         },
     });
     let none = match endpoint.path {
-        "/v1/jobs/{id}/events" => Some("The job has ended, and the client has all of its events"),
+        "/v1/jobs/{id}/events" => Some("The job has finished, and the client has all of its events"),
         _ => is_log.then_some("No further attempt will come, see `after`"),
     };
     if let (Some(responses), Some(none)) = (responses.as_object_mut(), none) {

@@ -139,21 +139,21 @@ endpoints! {
     get_job_usage(id: &str) = get "/v1/jobs/{id}/usage", ReadWork, gives JobUsage,
         "Compare the resources that a job has requested with those that it has used";
     get_job_cache(id: &str) = get "/v1/jobs/{id}/cache", ReadWork, gives JobCache,
-        "Find the results of a job that were not cached, and hits that were never watched";
+        "Find the results of a job that were not cached, and cache hits whose reads were never watched";
     get_job_progress(id: &str) = get "/v1/jobs/{id}/progress", ReadWork, gives JobProgress,
         "Get the progress of a job over time, its rate and its remaining time";
     get_job_timeline(id: &str) = get "/v1/jobs/{id}/timeline", ReadWork, gives JobTimeline,
         "Get the attempts of a job by worker and time, and the cache hits of each stage";
     set_job_tally(id: &str) = post "/v1/jobs/{id}/tally", ChangeWork, takes JobTally, gives JobTally, repeat Always,
-        "Replace the submitter's own count of the work of an unfinished job";
+        "Report the work that an unfinished job has done, as its submitter counts it";
     list_job_tasks(id: &str) = get "/v1/jobs/{id}/tasks", ReadWork, query Tasks, gives TaskList,
         "List the tasks of a job";
     follow_job_events(id: &str) = get "/v1/jobs/{id}/events", ReadWork, gives "text/event-stream",
-        "Stream the events of a job until it ends";
+        "Stream the events of a job until it finishes";
     rerun_job(id: &str) = post "/v1/jobs/{id}/rerun", ChangeWork, query Rerun, gives JobCreated, keyed by key,
         "Submit tasks of a job again, as a new job";
     delete_job_content(id: &str) = delete "/v1/jobs/{id}/content", ChangeWork, gives ContentDeleted,
-        "Delete the logs, output files and inputs of an ended job. Its record, hashes and proofs remain";
+        "Delete the logs, output files and inputs of a finished job. Its record, hashes and proofs remain";
     cancel_job(id: &str) = post "/v1/jobs/{id}/cancel", ChangeWork, gives CancelResponse, repeat Always,
         "Cancel the remaining tasks of a job";
     set_job_timeout(id: &str) = post "/v1/jobs/{id}/timeout",
@@ -165,7 +165,7 @@ endpoints! {
         "List the unfinished tasks of all jobs";
     list_ended_tasks() = post "/v1/tasks/ended",
         ReadWork, query WaitForAny, takes EndedTasksRequest, gives EndedTasks, repeat Always,
-        "Find out which of up to 10000 tasks have ended, with their results and small output";
+        "Find out which of up to 10000 tasks have finished, with their results and small output";
     get_task(id: &str) = get "/v1/tasks/{id}", ReadWork, query Wait, gives TaskStatus,
         "Get a task";
     get_task_result(id: &str) = get "/v1/tasks/{id}/result", ReadWork, query Attempt, gives TaskResult,
@@ -178,17 +178,18 @@ endpoints! {
         "Download an output file, by its number in the result";
     get_task_output_parts(id: &str, number: u64) = get "/v1/tasks/{id}/outputs/{number}/parts",
         ReadWork, query OutputFile, gives BlobParts,
-        "Get the addresses of an output file in the cluster's bucket";
+        "Get the URLs of an output file in the cluster's bucket";
     get_task_outputs(id: &str) = get "/v1/tasks/{id}/outputs",
         ReadWork, query Attempt, gives "application/x-tar",
         "Read output files that are too many to list, as a tar archive";
     get_task_output_batch(id: &str) = get "/v1/tasks/{id}/output-batch",
         ReadWork, query OutputBatch, gives "application/octet-stream",
-        "Download up to 128 output files with 1 MiB together, each after its length in 4 big-endian bytes";
+        "Download up to 128 output files of at most 1 MiB in total, each prefixed with its length as 4 \
+         big-endian bytes";
     get_task_usage(id: &str) = get "/v1/tasks/{id}/usage", ReadWork, query Attempt, gives TaskUsage,
-        "Get the use of resources by a running or ended attempt over time";
+        "Get the resource usage of a running or finished attempt over time";
     list_busiest_tasks() = get "/v1/tasks/busiest", ReadWork, gives TaskList,
-        "List the 20 running tasks that use the most processor time now";
+        "List the 20 running tasks that use the most CPU time now";
     get_task_proof(id: &str) = get "/v1/tasks/{id}/proof",
         ReadWork, query Attempt, gives "application/vnd.grey.proof.v1+json",
         "Get the proof of an attempt, for `grey verify`";
@@ -209,7 +210,8 @@ endpoints! {
         "Explain why a task waits, how many tasks are ahead of it, and the expected wait";
     verify_task(id: &str) = post "/v1/tasks/{id}/verify",
         ChangeWork, takes VerifyRequest, gives TaskVerification,
-        "Run an ended task again on other workers, and compare the results. A verification in progress stays as it is";
+        "Run a finished task again on other workers, and compare the results. A verification in progress stays \
+         as it is";
     get_task_verification(id: &str) = get "/v1/tasks/{id}/verification",
         ReadWork, query WaitForVerdict, gives TaskVerification,
         "Get the verification of a task";
@@ -269,13 +271,13 @@ endpoints! {
         "Upload the request body as a blob, which tasks refer to by its digest";
     upload_blob_batch() = post "/v1/blobs/batch",
         ChangeWork, sends "application/octet-stream", gives BlobsCreated, repeat Always,
-        "Upload up to 128 blobs with 1 MiB together, each after its length in 4 big-endian bytes";
+        "Upload up to 128 blobs of at most 1 MiB in total, each prefixed with its length as 4 big-endian bytes";
     list_missing_blobs() = post "/v1/blobs/missing",
         ReadCache, takes BlobQuery, gives BlobsMissing, repeat Always,
         "List which of the given blobs the cluster lacks";
     upload_blob_parts() = post "/v1/blobs/parts",
         ChangeWork, takes BlobRequest, gives BlobParts, repeat Always,
-        "Check the parts of a blob in the cluster's bucket, and get the addresses for the next ones";
+        "Check the parts of a blob in the cluster's bucket, and get the URLs for the next ones";
     delete_unused_uploads(name: &str) = delete "/v1/tenants/{name}/uploads", ChangeWork, gives UploadsDeleted,
         "Delete the uploads of a tenant that no job uses, which frees their room in its storage quota";
     follow_events() = get "/v1/events", ReadWork, gives "text/event-stream",
@@ -296,30 +298,30 @@ endpoints! {
         "Suspend a tenant: new submissions are refused, existing tasks continue";
     set_tenant_isolation(name: &str) = post "/v1/tenants/{name}/isolation",
         ChangeTenants, takes LeastIsolation, gives TenantStatus, repeat Always,
-        "Set the least sandbox level of a tenant's tasks";
+        "Set the minimum isolation level of a tenant's tasks";
     set_tenant_network(name: &str) = post "/v1/tenants/{name}/network",
         ChangeTenants, takes WidestNetwork, gives TenantStatus, repeat Always,
-        "Set the widest network of a tenant's tasks at the sandbox level `full`";
+        "Set the widest network of a tenant's tasks at the isolation level `full`";
     set_tenant_disconnect(name: &str) = post "/v1/tenants/{name}/disconnect",
         ChangeTenants, takes DisconnectSetting, gives TenantStatus, repeat Always,
-        "Set the default and the cap of a tenant's tolerance for lost contact";
+        "Set how long a tenant's tasks keep running on a disconnected worker, by default and at most";
     set_tenant_entering(name: &str) = post "/v1/tenants/{name}/entering",
         ChangeTenants, takes EnteringSetting, gives TenantStatus, repeat Always,
         "Allow or forbid programs and port connections in a tenant's running tasks";
     set_tenant_aliases(name: &str) = post "/v1/tenants/{name}/aliases",
         ChangeTenants, takes TenantAliases, gives TenantStatus, repeat Always,
-        "Set the further names of a tenant";
+        "Set the aliases of a tenant";
     list_tenant_members(name: &str) = get "/v1/tenants/{name}/members", ChangeTokens, gives MemberList,
-        "List the people who may use a tenant with a token of another one";
+        "List the people who may use a tenant with another tenant's token";
     set_tenant_member(name: &str) = post "/v1/tenants/{name}/members",
         ChangeTenants, takes MemberRequest, gives MemberList, repeat Always,
         "Add a member to a tenant, or remove one";
     set_tenant_owners(name: &str) = post "/v1/tenants/{name}/owners",
         ChangeTokens, takes PermittedOwners, gives TenantStatus, repeat Always,
-        "Set the only owners whose workers run a tenant's tasks";
+        "Restrict a tenant's tasks to the workers of certain owners";
     set_tenant_user(name: &str) = post "/v1/tenants/{name}/user",
         ChangeTenants, takes TenantUserRequest, gives TenantStatus, repeat Always,
-        "Choose the Unix user of a tenant's tasks at the sandbox level `full`";
+        "Choose the Unix user of a tenant's tasks at the isolation level `full`";
     resume_tenant(name: &str) = post "/v1/tenants/{name}/resume",
         ChangeTenants, gives TenantStatus, repeat Always,
         "Resume a suspended tenant";
@@ -331,7 +333,7 @@ endpoints! {
         "Remove a Unix user, or one of its tokens and logins";
     require_users() = post "/v1/users/requirement",
         ChangeTenants, takes UserRequirement, gives UserRequirement, repeat Always,
-        "Refuse or accept tasks below the sandbox level `full` from submitters without a Unix user";
+        "Refuse or accept tasks below the isolation level `full` from submitters without a Unix user";
     list_secrets(name: &str) = get "/v1/tenants/{name}/secrets", ChangeWork, gives SecretList,
         "List the secrets of a tenant, without their values";
     set_secret(name: &str, secret: &str) = post "/v1/tenants/{name}/secrets/{secret}",
@@ -360,7 +362,7 @@ endpoints! {
         ChangeWork, query Tenant, gives JobCreated,
         "Submit the job of a schedule now";
     get_usage() = get "/v1/usage", ReadWork, query Usage, gives UsageReport,
-        "Get the usage of tenants: processor time, memory, output, tasks, waiting time and cost";
+        "Get the usage of tenants: CPU time, memory, output, tasks, waiting time and cost";
     get_usage_proofs() = get "/v1/usage/proofs", ReadWork, query UsageProofs, gives "application/x-ndjson",
         "Get the proofs of the accepted results in a usage report, one per line, for `grey verify`. The header `Link` names the request for the next part, if there is one";
     get_bill() = get "/v1/usage/bill", ReadWork, query UsageProofs, gives "application/x-ndjson",
@@ -368,7 +370,7 @@ endpoints! {
     get_prices() = get "/v1/prices", ReadWork, gives PriceLists,
         "Get the past, present and future prices";
     set_prices() = post "/v1/prices", ChangeTenants, takes PriceChange, gives PriceLists, repeat Always,
-        "Change prices, from now or from a later time on. Omitted ones stay";
+        "Change prices, from now or from a later time on. Omitted ones are unchanged";
     get_fairness() = get "/v1/fairness", ReadCluster, query Fairness, gives FairnessReport,
         "Get the fair shares of all tenants, and what they were owed and got";
     simulate_changes() = post "/v1/whatif", ReadCluster, takes WhatIfRequest, gives WhatIf, repeat Always,
@@ -376,7 +378,7 @@ endpoints! {
     list_login_providers() = get "/v1/login/oidc", None, gives LoginProviders,
         "List the identity providers whose users can log in";
     log_in() = post "/v1/login/oidc", None, takes LoginRequest, gives TokenCreated,
-        "Exchange an ID token for a token that ends soon. Only this response has its secret";
+        "Exchange an ID token for a short-lived token. Only this response has its secret";
     log_in_with_root_key() = post "/v1/login/root", None, takes RootLoginRequest, gives TokenCreated,
         "Create an operator's token with the cluster's root key. Only this response has its secret";
     list_tokens() = get "/v1/tokens", ChangeTokens, gives TokenList,
@@ -439,22 +441,22 @@ endpoints! {
         "Raise the feature level to the newest one that all servers understand. This cannot be undone";
     set_service_half_life() = post "/v1/cluster/half-life",
         ChangeNodes, takes ServiceHalfLife, gives ServiceHalfLife, repeat Always,
-        "Set the half-life of tenants' past service in their fair shares";
+        "Set the half-life with which past usage counts towards fair shares";
     set_isolation() = post "/v1/cluster/isolation",
         ChangeNodes, takes LeastIsolation, gives LeastIsolation, repeat Always,
-        "Set the least sandbox level of all tasks";
+        "Set the minimum isolation level of all tasks";
     set_network() = post "/v1/cluster/network",
         ChangeNodes, takes WidestNetwork, gives WidestNetwork, repeat Always,
         "Set the widest network of tenants without a setting of their own";
     set_disconnect() = post "/v1/cluster/disconnect",
         ChangeNodes, takes DisconnectSetting, gives DisconnectSetting, repeat Always,
-        "Set the default and the cap of all tasks' tolerance for lost contact";
+        "Set how long tasks keep running on a disconnected worker, by default and at most";
     set_entering() = post "/v1/cluster/entering",
         ChangeNodes, takes EnteringSetting, gives EnteringSetting, repeat Always,
         "Allow or forbid programs and port connections in all running tasks";
     set_preemption() = post "/v1/cluster/preemption",
         ChangeNodes, takes Preemption, gives Preemption, repeat Always,
-        "Turn preemption on or off. Omitted times stay";
+        "Turn preemption on or off. Omitted times are unchanged";
     list_partitions() = get "/v1/cluster/partitions", ReadCluster, gives PartitionList,
         "List the partitions with their definitions";
     set_partition(partition: &str) = post "/v1/cluster/partitions/{partition}",
@@ -464,10 +466,10 @@ endpoints! {
         ChangeNodes, gives PartitionStatus,
         "Delete the definition of a partition that has no unfinished job";
     get_sampling() = get "/v1/cluster/sampling", ReadCluster, gives SamplingStatus,
-        "Get the state of the checks by sample";
+        "Get the state of sampling, which runs some tasks again to check their workers";
     set_sampling() = post "/v1/cluster/sampling",
         ChangeNodes, takes SamplingRequest, gives SamplingStatus, repeat Always,
-        "Turn the checks by sample on or off, or change their floor";
+        "Turn sampling on or off, or change its minimum rate";
     list_reputations() = get "/v1/reputations", ReadCluster, gives ReputationList,
         "List how often each worker is checked, and the evidence against it";
     get_reputation(id: &str) = get "/v1/nodes/{id}/reputation", ReadCluster, gives WorkerReputation,
@@ -485,7 +487,7 @@ endpoints! {
         "Get the retention times";
     set_retention() = post "/v1/cluster/retention",
         ChangeNodes, takes RetentionTimes, gives RetentionTimes, repeat Always,
-        "Change retention times. Omitted ones stay";
+        "Change retention times. Omitted ones are unchanged";
     get_clock() = get "/v1/cluster/clock", ReadCluster, gives ClockStatus,
         "Get the confirmed date and the offsets of the servers' clocks";
     accept_clock() = post "/v1/cluster/clock",
@@ -503,7 +505,7 @@ endpoints! {
         "Change the limits of tenants that have none of their own";
     set_quota_caps() = post "/v1/cluster/caps",
         ChangeTenants, takes QuotaCaps, gives QuotaCaps, repeat Always,
-        "Set whether quotas of memory and processors cap tasks";
+        "Set whether memory and CPU quotas also cap what tasks use";
     request_issuing_key() = post "/v1/cluster/authority/request", ChangeNodes, gives IssuingKeyAsked,
         "Create the next issuing key, and return the request for the root key to certify it. Repeating the request returns the same key";
     certify_issuing_key() = post "/v1/cluster/authority",
@@ -512,11 +514,11 @@ endpoints! {
     replace_secrets_key() = post "/v1/cluster/secrets-key", ChangeNodes, gives SecretsKeyStatus,
         "Begin to encrypt the secrets of all tenants with another key. Tasks go on meanwhile. Repeating the request changes nothing until it is done";
     open_web_page() = post "/v1/cluster/web", EndProcess, gives WebPage,
-        "Serve a local cluster's web page on the loopback interface, and get its address and token";
+        "Serve a local cluster's web page on the loopback interface, and get its URL and token";
     get_identity() = get "/v1/identity", BeKnown, gives Identity,
         "Get the name, role and tenant of the request's token";
     shut_down_cluster() = post "/v1/cluster/shutdown", EndProcess, gives "application/json",
-        "End a local cluster's process; its data stays";
+        "Stop a local cluster's process; its data stays";
     get_api_description() = get "/openapi.json", BeKnown, gives "application/json",
         "Get this description";
     check_live() = get "/health/live", None, gives "text/plain",

@@ -57,12 +57,12 @@ queries! {
         name: str = "only jobs with this name",
         label: str = "only jobs with this label, such as team=a, or team for any value; all given labels must match",
         state: str = "only jobs in this state",
-        since_ms: u64 = "only active jobs, and those that ended from this time on, in milliseconds since 1970",
+        since_ms: u64 = "only active jobs, and those that finished from this time on, in milliseconds since 1970",
         search: str = "only the job with this id, and jobs whose name, `command`, submitter or labels contain this text, in any letter case",
     }
     /// A wait for the end of a job or a task.
     Wait {
-        wait_ms: u64 = "long poll: respond at the end, or after this time in milliseconds, at most 60000",
+        wait_ms: u64 = "long poll: respond when it has finished, or after this time in milliseconds, at most 60000",
     }
     /// A page of tasks.
     Tasks {
@@ -77,7 +77,7 @@ queries! {
     }
     /// A wait for the end of one of several tasks.
     WaitForAny {
-        wait_ms: u64 = "long poll: respond when one has ended, or after this time in milliseconds, at most 60000",
+        wait_ms: u64 = "long poll: respond when one has finished, or after this time in milliseconds, at most 60000",
     }
     /// An attempt of a task.
     Attempt {
@@ -149,14 +149,14 @@ queries! {
     }
     /// The period and the rows of a usage report.
     Usage {
-        from_ms: u64 = "begin of the period, in milliseconds since 1970; default: 30 days before its end",
+        from_ms: u64 = "start of the period, in milliseconds since 1970; default: 30 days before its end",
         until_ms: u64 = "end of the period, in milliseconds since 1970; default: now",
         tenant: str = "only this tenant",
         by: str = "a row for each day, submitter, label (all labels of a job) or label:NAME",
     }
     /// A page of the proofs behind a usage report.
     UsageProofs {
-        from_ms: u64 = "begin of the period, in milliseconds since 1970; default: 30 days before its end",
+        from_ms: u64 = "start of the period, in milliseconds since 1970; default: 30 days before its end",
         until_ms: u64 = "end of the period, in milliseconds since 1970; default: now",
         tenant: str = "only this tenant",
         after: str = "only proofs after this one: its log.position, a dot, and its leaf.index",

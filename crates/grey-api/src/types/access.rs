@@ -19,7 +19,7 @@ use crate::types::cluster::scaling::{WorkerShape, WorkerTokenStatus};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TenantDefaults {
-    /// Thousandths of a processor core; 1000 when left out.
+    /// CPU in thousandths of a core; 1000 when left out.
     #[serde(default = "usual_cpu_millicores")]
     pub cpu_millicores: u64,
     /// Memory in bytes; 64 MiB when left out.
@@ -28,7 +28,7 @@ pub struct TenantDefaults {
     /// Scratch disk in bytes; none when left out.
     #[serde(default)]
     pub disk_bytes: u64,
-    /// Longest run of an attempt in milliseconds; 24 hours when left out.
+    /// Maximum run time of an attempt in milliseconds; 24 hours when left out.
     #[serde(default = "usual_timeout_ms")]
     #[schema(minimum = 1, maximum = 2_592_000_000_i64)]
     pub timeout_ms: u64,
@@ -103,7 +103,7 @@ pub struct TenantRequest {
 pub struct TenantStatus {
     /// Its name.
     pub name: String,
-    /// Its further names. Requests can use them in any letter case.
+    /// Its aliases. Requests can use them in any letter case.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
     /// Whether the tenant is suspended and may submit nothing.
@@ -116,29 +116,29 @@ pub struct TenantStatus {
     pub queued_tasks: u64,
     /// Assigned and running tasks.
     pub held_tasks: u64,
-    /// Thousandths of processor cores of the assigned and running tasks.
+    /// CPU reserved by the assigned and running tasks, in thousandths of a core.
     pub used_cpu_millicores: u64,
     /// Memory in bytes of the assigned and running tasks.
     pub used_memory_bytes: u64,
-    /// Running tasks. Other assigned tasks start within moments, or wait on a worker until a running one ends.
+    /// Running tasks. Other assigned tasks start within moments, or wait on a worker until a running one finishes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_tasks: Option<u64>,
-    /// Thousandths of processor cores of the running tasks.
+    /// CPU reserved by the running tasks, in thousandths of a core.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_cpu_millicores: Option<u64>,
     /// Memory in bytes of the running tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_memory_bytes: Option<u64>,
-    /// Stored content of its jobs. Output of up to 4 KiB is part of a record and does not count.
+    /// The data that its jobs store. Output of up to 4 KiB is part of a record and does not count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored: Option<StoredContent>,
     /// The tenant's quota.
     #[serde(default)]
     pub quota: TenantQuota,
-    /// The caps of its tasks; absent without a quota of memory or processors.
+    /// The caps on its tasks; absent without a memory or CPU quota.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_parts: Option<QuotaParts>,
-    /// Least sandbox level of the tasks that the tenant submits, if one is set for it.
+    /// Minimum isolation level of the tasks that the tenant submits, if one is set for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<SandboxName>)]
     pub least_isolation: Option<String>,
@@ -146,7 +146,7 @@ pub struct TenantStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<NetworkName>)]
     pub widest_network: Option<String>,
-    /// The default and the cap of the tolerance for lost contact, if one of them is set.
+    /// How long its tasks keep running on a disconnected worker, if a default or a maximum is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disconnect: Option<DisconnectSetting>,
     /// Whether its own setting forbids entering running tasks.
@@ -158,15 +158,15 @@ pub struct TenantStatus {
     /// Its Unix user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<TenantUser>,
-    /// The room on the workers, and who waits for it. Only the request for one tenant has it.
+    /// The capacity of the workers, and who is waiting for it. Lists of tenants do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room: Option<TenantRoom>,
 }
 
-/// The facts by which a client sizes a pool of tasks that wait for its work.
+/// The capacity and demand from which a client chooses the size of its pool of tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TenantRoom {
-    /// Processors of all workers that take tasks, in thousandths of a core.
+    /// CPUs of all workers that take tasks, in thousandths of a core.
     pub cpu_millicores: u64,
     /// Their memory in bytes.
     pub memory_bytes: u64,
@@ -198,7 +198,7 @@ pub struct TenantList {
     pub tenants: Vec<TenantStatus>,
 }
 
-/// The further names of a tenant.
+/// The aliases of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TenantAliases {
@@ -221,7 +221,7 @@ pub struct MemberRequest {
     pub remove: bool,
 }
 
-/// A person who may use a tenant with a token of another one.
+/// A person who may use a tenant with another tenant's token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TenantMember {
     /// The name of the token or of the login.
@@ -261,7 +261,7 @@ pub struct TokenStatus {
     pub id: String,
     /// A name for people.
     pub name: String,
-    /// The token's role; `auditor` or `viewer` where `exact_role` has another one.
+    /// The token's role. If `exact_role` is present, this is a stand-in for older clients: `auditor` or `viewer`.
     pub role: Role,
     /// The token's role, if some clients do not know it, such as `audit-reader`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -422,7 +422,7 @@ pub struct NodeStatus {
     /// Replication state of a server, as the leader reports it; absent until the leader has enough data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<ReplicationStatus>,
-    /// The highest sandbox level that the worker can enforce.
+    /// The highest isolation level that the worker can enforce.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<SandboxName>)]
     pub sandbox: Option<String>,
@@ -463,17 +463,17 @@ pub struct FeatureLevelRaised {
     pub before: u16,
 }
 
-/// Half-life of the service that tenants received. Tenants share the workers by this service.
+/// The half-life with which the past usage of tenants counts towards their fair shares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceHalfLife {
-    /// Half-life in milliseconds, from 60000 to 31536000000; null when service does not fade.
+    /// Half-life in milliseconds, from 60000 to 31536000000; null if past usage counts forever.
     #[serde(deserialize_with = "Option::deserialize")]
     #[schema(required = true, minimum = 60_000, maximum = 31_536_000_000_i64)]
     pub half_life_ms: Option<u64>,
 }
 
-/// Least sandbox level of tasks. It applies to jobs that are submitted afterwards.
+/// Minimum isolation level of tasks. It applies to jobs that are submitted afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LeastIsolation {
@@ -484,7 +484,7 @@ pub struct LeastIsolation {
     pub least: Option<String>,
 }
 
-/// Widest network of tasks at the sandbox level `full`. It applies to jobs that are submitted afterwards.
+/// Widest network of tasks at the isolation level `full`. It applies to jobs that are submitted afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WidestNetwork {

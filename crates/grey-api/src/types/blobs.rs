@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use super::words::DigestText;
 
-/// Stored content.
+/// A stored blob.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BlobCreated {
     /// SHA-256.
@@ -25,7 +25,7 @@ pub struct BlobsCreated {
     pub digests: Vec<String>,
 }
 
-/// Digests of content that a client may upload.
+/// Digests of blobs that a client may upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BlobQuery {
@@ -34,7 +34,7 @@ pub struct BlobQuery {
     pub digests: Vec<String>,
 }
 
-/// Content that the client has to upload.
+/// Blobs that the client has to upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BlobsMissing {
     /// Digests that the cluster does not have.
@@ -43,7 +43,7 @@ pub struct BlobsMissing {
     /// no parts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub received: Option<BTreeMap<String, u64>>,
-    /// Whether the cluster keeps content in a bucket, to which `POST /v1/blobs/parts` leads.
+    /// Whether the cluster keeps its files in a bucket. `POST /v1/blobs/parts` gives the URLs for uploading to it.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_bucket: bool,
     /// The length of each blob in the order of the request, with 0 for a missing one. Absent if all are missing.
@@ -58,15 +58,15 @@ pub struct BlobPart {
     pub offset: u64,
     /// Its length in bytes.
     pub size_bytes: u64,
-    /// The address for one `PUT` or `GET` without a token. It is valid for 15 minutes.
+    /// The URL for one `PUT` or `GET` without a token. It is valid for 15 minutes.
     pub url: String,
 }
 
 /// The next parts of a transfer with the cluster's bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BlobParts {
-    /// The length of an output file; for an upload, the bytes that the cluster has checked. An upload is complete when
-    /// these are all.
+    /// For a download, the length of the output file. For an upload, the bytes that the cluster has checked so far; the
+    /// upload is complete when this equals the length of the blob.
     pub size_bytes: u64,
     /// The parts to transfer before the next request. Without any, an output file has to come from the server.
     pub parts: Vec<BlobPart>,

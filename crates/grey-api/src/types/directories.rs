@@ -14,9 +14,9 @@ pub struct DirectoryRequest {
     /// SHA-256 of its `Directory` message in the Remote Execution API.
     #[schema(pattern = "^[0-9a-f]{64}$")]
     pub digest: String,
-    /// The number of its files and links.
+    /// The number of its files and symlinks.
     pub files: u64,
-    /// The size of its files together.
+    /// The total size of its files.
     pub size_bytes: u64,
     /// SHA-256 of the blob that lists its other blobs.
     #[schema(pattern = "^[0-9a-f]{64}$")]
@@ -31,20 +31,20 @@ pub struct OutputDirectory {
     /// SHA-256 of its `Directory` message in the Remote Execution API.
     #[schema(pattern = "^[0-9a-f]{64}$")]
     pub digest: String,
-    /// The number of its files and links.
+    /// The number of its files and symlinks.
     pub files: u64,
-    /// The size of its files together.
+    /// The total size of its files.
     pub size_bytes: u64,
 }
 
-/// The outputs of a task, whose content can now be read as blobs.
+/// The outputs of a task, which can now be read as blobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OutputBlobs {
     /// By name, with the entries of a directory right after it. Directories with entries may be left out.
     pub entries: Vec<OutputEntry>,
 }
 
-/// An output file, a link, or else a directory.
+/// An output file, a symlink, or else a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct OutputEntry {
     /// Its path among the outputs.
@@ -54,7 +54,7 @@ pub struct OutputEntry {
     pub file: Option<BlobCreated>,
     /// Whether the owner of a file may execute it.
     pub executable: bool,
-    /// The target of a link.
+    /// The target of a symlink.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
 }

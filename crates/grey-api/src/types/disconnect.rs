@@ -3,16 +3,17 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The tolerance of attempts for lost contact, as an operator sets it for a tenant or for the cluster.
+/// How long attempts keep running after their worker has lost contact. An operator sets it for a tenant or the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DisconnectSetting {
-    /// The fixed tolerance of tasks that name none, in milliseconds. With null, a tenant has the cluster's default, and
-    /// in a cluster the tolerance is the time that an attempt has run, up to 10 minutes.
+    /// The time for tasks that do not set their own, in milliseconds. With null, a tenant uses the cluster's default,
+    /// and the cluster lets an attempt continue for as long as it has already run, up to 10 minutes.
     #[serde(deserialize_with = "Option::deserialize")]
     #[schema(required = true, maximum = 2_592_000_000_i64)]
     pub default_ms: Option<u64>,
-    /// The cap of every tolerance, in milliseconds; null for none. The lower one of tenant and cluster counts.
+    /// The maximum for any task, in milliseconds; null for none. If both tenant and cluster have one, the lower
+    /// applies.
     #[serde(deserialize_with = "Option::deserialize")]
     #[schema(required = true, maximum = 2_592_000_000_i64)]
     pub longest_ms: Option<u64>,

@@ -8,28 +8,28 @@ use utoipa::ToSchema;
 use super::jobs::TaskResult;
 use super::words::{TaskState, TasksText};
 
-/// Tasks of which a client wants to know the end.
+/// The tasks that a client is waiting for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EndedTasksRequest {
     /// Tasks such as `t7`, and ranges such as `t9..t12`; at most 10,000 tasks in total.
     #[schema(min_items = 1, max_items = 10_000, value_type = Vec<TasksText>)]
     pub tasks: Vec<String>,
-    /// Whether the answer has the content of small output.
+    /// Whether to include small output in the response.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub with_content: bool,
 }
 
-/// Ended tasks of a request.
+/// The requested tasks that have finished.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EndedTasks {
-    /// Tasks that have ended, lowest first; at most 1,000. Leave them out of the next request.
+    /// Tasks that have finished, lowest first; at most 1,000. Leave them out of the next request.
     pub ended: Vec<EndedTask>,
-    /// Number of the request's other tasks. Some of them may have ended, too.
+    /// Number of the request's other tasks. Some of them may have finished, too.
     pub others: u64,
 }
 
-/// An ended task.
+/// A finished task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EndedTask {
     /// The task.
@@ -69,7 +69,7 @@ pub struct SmallContent {
 /// The tasks of a job that wait to start or to stop.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct WaitingTasks {
-    /// Those that have neither started nor ended, as ranges such as `t9..t12`, lowest first.
+    /// Those that have neither started nor finished, as ranges such as `t9..t12`, lowest first.
     #[schema(value_type = Vec<TasksText>)]
     pub tasks: Vec<String>,
     /// The cancelled ones whose processes may still run, in the same form.

@@ -17,7 +17,7 @@ use super::tenant_trust::MappedUser;
 pub struct LoginRequest {
     /// The ID token of a configured provider.
     pub id_token: String,
-    /// The nonce of the request that led to the ID token, if it had one. It counts once.
+    /// The nonce of the request that led to the ID token, if it had one. It can be used only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nonce: Option<String>,
     /// The access token that came with a person's ID token, for a provider with `userinfo`.
@@ -128,7 +128,7 @@ pub struct UserMappingRequest {
     pub login: Option<String>,
 }
 
-/// The removal of 1 token or login of a user, or without both, of the whole user.
+/// The removal of a user's token or login. With neither `token` nor `login`, the whole user is removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserUnmapRequest {
@@ -171,7 +171,7 @@ pub struct UserMappingList {
     pub users: Vec<UserMapping>,
     /// The login names that have a valid token and no user.
     pub unmapped_logins: Vec<String>,
-    /// Whether tasks below the sandbox level `full` need a mapped submitter.
+    /// Whether tasks below the isolation level `full` need a mapped submitter.
     pub required: bool,
 }
 
@@ -179,7 +179,7 @@ pub struct UserMappingList {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserRequirement {
-    /// Whether their tasks are refused below the sandbox level `full`, where they would run as the worker's user.
+    /// Whether their tasks are refused below the isolation level `full`, where they would run as the worker's user.
     pub required: bool,
 }
 

@@ -39,7 +39,7 @@ pub struct StageStatus {
     pub first_task: String,
     /// How many tasks.
     pub tasks: u64,
-    /// How many tasks have succeeded; absent if the job has ended and not all of them succeeded.
+    /// How many tasks have succeeded; absent if the job has finished and not all of them succeeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed: Option<u64>,
     /// Its state: `waiting` for other stages, `active`, `completed`, `failed`, or `cancelled` because a stage before it
@@ -59,11 +59,11 @@ pub struct CommitTimes {
     pub p99_us: u64,
 }
 
-/// Address and token of a local cluster's web page.
+/// URL and token of a local cluster's web page.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WebPage {
-    /// Address of the cluster on the loopback interface, such as `http://127.0.0.1:7654`.
+    /// URL of the cluster on the loopback interface, such as `http://127.0.0.1:7654`.
     pub address: String,
-    /// The token of the cluster's owner for this address.
+    /// The token of the cluster's owner for this URL.
     pub token: String,
 }

@@ -36,7 +36,7 @@ pub struct TaskProvenance {
     pub network: String,
 }
 
-/// Content that an attempt got.
+/// An input that an attempt got.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProvenanceInput {
     /// Its place. It is empty for a project and for standard input, and `/` for an image.

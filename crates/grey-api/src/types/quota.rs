@@ -42,7 +42,7 @@ pub struct QuotaLimits {
     /// Memory in bytes of the assigned and running tasks.
     #[serde(default)]
     pub max_memory_bytes: Option<u64>,
-    /// Thousandths of processor cores of the assigned and running tasks.
+    /// CPU reserved by the assigned and running tasks, in thousandths of a core.
     #[serde(default)]
     pub max_cpu_units: Option<u64>,
     /// Submitted tasks per second in the long run.
@@ -54,7 +54,7 @@ pub struct QuotaLimits {
     /// Assigned and running tasks.
     #[serde(default)]
     pub max_concurrent_tasks: Option<u64>,
-    /// Bytes of stored content, and of the output that running tasks may still store.
+    /// Bytes of stored data, and of the output that running tasks may still store.
     #[serde(default)]
     pub max_storage_bytes: Option<u64>,
     /// Waiting tasks.
@@ -71,10 +71,10 @@ pub struct QuotaLimits {
 /// The resources that a tenant gets back from others by preemption.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Guarantee {
-    /// Thousandths of processor cores.
+    /// CPU in thousandths of a core.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_millicores: Option<u64>,
-    /// Memory in bytes. When absent, it is the same part of the cluster as the processors.
+    /// Memory in bytes. When absent, the tenant is guaranteed the same fraction of the cluster's memory as of its CPUs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
     /// Devices by kind.
@@ -89,7 +89,7 @@ pub struct Guarantee {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GuaranteeRequest {
-    /// Thousandths of processor cores.
+    /// CPU in thousandths of a core.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
     #[schema(value_type = Option<u64>, maximum = 281_474_976_710_656_i64)]
     pub cpu_millicores: Option<Option<u64>>,
@@ -139,8 +139,8 @@ impl TenantQuota {
     }
 }
 
-/// Whether quotas cap tasks. From the sandbox level `limits` on, a task is then capped at the memory and the
-/// processors that it reserves of its tenant's quota. It applies to jobs that are submitted afterwards.
+/// Whether quotas cap tasks. From the isolation level `limits` on, a task is then capped at the memory and the
+/// CPUs that it reserves of its tenant's quota. It applies to jobs that are submitted afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QuotaCaps {
@@ -148,13 +148,13 @@ pub struct QuotaCaps {
     pub on: bool,
 }
 
-/// The effect of a tenant's quota of memory or processors on its tasks.
+/// The effect of a tenant's memory or CPU quota on its tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QuotaParts {
-    /// Thousandths of processor cores at which a task is capped that names none; absent without such a cap.
+    /// The CPU cap of a task that does not ask for an amount, in thousandths of a core; absent without such a cap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_millicores: Option<u64>,
-    /// Memory in bytes at which a task is capped that names none; absent without such a cap.
+    /// The memory cap of a task that does not ask for an amount, in bytes; absent without such a cap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
     /// The reason why tasks can use more than the quota, and the remedy; absent if they cannot.
@@ -199,7 +199,7 @@ pub struct QuotaRequest {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
     #[schema(value_type = Option<u64>, maximum = 281_474_976_710_656_i64)]
     pub max_memory_bytes: Option<Option<u64>>,
-    /// Thousandths of processor cores of the assigned and running tasks.
+    /// CPU reserved by the assigned and running tasks, in thousandths of a core.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
     #[schema(value_type = Option<u64>, maximum = 281_474_976_710_656_i64)]
     pub max_cpu_units: Option<Option<u64>>,
@@ -211,7 +211,7 @@ pub struct QuotaRequest {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
     #[schema(value_type = Option<u64>, maximum = 281_474_976_710_656_i64)]
     pub max_concurrent_tasks: Option<Option<u64>>,
-    /// Bytes of stored content, and of the output that running tasks may still store.
+    /// Bytes of stored data, and of the output that running tasks may still store.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
     #[schema(value_type = Option<u64>, maximum = 281_474_976_710_656_i64)]
     pub max_storage_bytes: Option<Option<u64>>,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Retention times in milliseconds, after the end of a job. A request changes the given ones; a response has all.
+/// Retention times in milliseconds, after a job finishes. A request changes the given ones; a response has all.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RetentionTimes {
@@ -15,7 +15,7 @@ pub struct RetentionTimes {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1_000, maximum = 3_155_760_000_000_i64)]
     pub results_ms: Option<u64>,
-    /// Inputs of ended jobs, and uploaded content that no job uses, 1 day to 100 years.
+    /// Inputs of finished jobs, and uploads that no job uses, 1 day to 100 years.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 86_400_000, maximum = 3_155_760_000_000_i64)]
     pub inputs_ms: Option<u64>,
@@ -29,16 +29,16 @@ pub struct RetentionTimes {
     pub audit_ms: Option<u64>,
 }
 
-/// The deletion of a job's content.
+/// The deletion of a job's files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ContentDeleted {
     /// The job.
     pub job: String,
-    /// Size of the deleted content for which the tenant was charged, in bytes. Small logs are not charged.
+    /// Size of the deleted files for which the tenant was charged, in bytes. Small logs are not charged.
     pub deleted_bytes: u64,
 }
 
-/// Stored content for which a tenant is charged, in bytes.
+/// Stored data for which a tenant is charged, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StoredContent {
     /// Standard output and error.
@@ -59,11 +59,11 @@ pub struct UploadsDeleted {
     pub tenant: String,
     /// Size of the deleted uploads in bytes.
     pub deleted_bytes: u64,
-    /// Size of those that stay, because they are in flight or their URLs of the bucket are still valid.
+    /// Size of those that stay, because they are in flight or their upload URLs are still valid.
     pub kept_bytes: u64,
 }
 
-/// Retention of ended jobs on a node. Times are milliseconds after the end of a job.
+/// Retention of finished jobs on a node. Times are milliseconds after a job finishes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct RetentionStatus {
     /// Retention time of standard output and error that are blobs.
@@ -72,7 +72,7 @@ pub struct RetentionStatus {
     pub results_ms: u64,
     /// Retention time of records and their proofs.
     pub history_ms: u64,
-    /// Retention time of inputs of ended jobs, and of uploaded content that no job uses.
+    /// Retention time of inputs of finished jobs, and of uploads that no job uses.
     pub inputs_ms: u64,
     /// Segments of history.
     pub history_segments: u64,
@@ -87,7 +87,7 @@ pub struct RetentionStatus {
     /// Time of the last scan, milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub looked_at_ms: Option<u64>,
-    /// Records of jobs that ended before this time may be deleted; milliseconds since 1970, absent when none is.
+    /// Records of jobs that finished before this time may be deleted; milliseconds since 1970, absent when none is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_gone_until_ms: Option<u64>,
     /// Segments removed since the node started.

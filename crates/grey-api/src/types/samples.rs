@@ -8,9 +8,9 @@ use utoipa::ToSchema;
 pub struct UsageSample {
     /// The time since the start of the attempt, in milliseconds.
     pub age_ms: u64,
-    /// The mean number of processors since the sample before, in thousandths.
+    /// The mean number of CPUs since the sample before, in thousandths.
     pub cpu_millicores: u64,
-    /// Processor time since the start, in microseconds.
+    /// CPU time since the start, in microseconds.
     pub cpu_time_us: u64,
     /// Memory without cached files; in a series, the most since the sample before.
     pub memory_bytes: u64,
@@ -30,7 +30,7 @@ pub struct TaskUsage {
     pub samples: Vec<UsageSample>,
 }
 
-/// The middle and the highest of some amounts.
+/// The median and the maximum of some amounts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct UsedAmount {
     /// Half of the amounts are at most this one.
@@ -39,24 +39,24 @@ pub struct UsedAmount {
     pub highest: u64,
 }
 
-/// Request and use of the tasks of a job that have the same name and ask for the same.
+/// The requested and used resources of a job's tasks that have the same name and the same request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupUsage {
     /// The name of the tasks; empty if they have none, or if the job has more than 50 names.
     pub name: String,
     /// The number of these tasks.
     pub tasks: u64,
-    /// Their ended attempts that the figures cover. Cancelled and lost ones do not count.
+    /// Their finished attempts that the figures cover. Cancelled and lost ones do not count.
     pub attempts: u64,
     /// Those of them that were killed for their memory use.
     pub out_of_memory: u64,
-    /// The processors that each task has reserved, in thousandths.
+    /// The CPUs that each task has reserved, in thousandths.
     pub requested_cpu_millicores: u64,
     /// The memory that each task has reserved.
     pub requested_memory_bytes: u64,
     /// The disk space that each task has reserved.
     pub requested_disk_bytes: u64,
-    /// The mean number of processors of an attempt, in thousandths.
+    /// The mean number of CPUs of an attempt, in thousandths.
     pub cpu_millicores: UsedAmount,
     /// The peak memory of an attempt.
     pub memory_bytes: UsedAmount,
@@ -65,7 +65,7 @@ pub struct GroupUsage {
     /// The peak size of an attempt's files, among the first 1,000 attempts with samples.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_bytes: Option<UsedAmount>,
-    /// The processors to request next time, in thousandths; absent without attempts.
+    /// The CPUs to request next time, in thousandths; absent without attempts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advised_cpu_millicores: Option<u64>,
     /// The memory to request next time; absent without attempts.
@@ -85,7 +85,7 @@ pub struct JobUsage {
     pub is_partial: bool,
 }
 
-/// The ended tasks of a job at one moment.
+/// The finished tasks of a job at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProgressPoint {
     /// The moment, in milliseconds since 1970.
@@ -99,10 +99,10 @@ pub struct ProgressPoint {
 pub struct JobProgress {
     /// The points since the job began to run, oldest first. Empty if this server has not watched the job.
     pub points: Vec<ProgressPoint>,
-    /// Tasks that have ended per hour over these points; absent before the first one has ended.
+    /// Tasks that have finished per hour over these points; absent before the first one has finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tasks_per_hour: Option<u64>,
-    /// The time until the end of the job at that rate, in milliseconds; absent for an ended job.
+    /// The time until the end of the job at that rate, in milliseconds; absent for a finished job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remaining_ms: Option<u64>,
 }
@@ -116,9 +116,9 @@ pub struct LoadPoint {
     pub running_tasks: u64,
     /// Tasks that had not started.
     pub waiting_tasks: u64,
-    /// The processors that running tasks had reserved, in thousandths.
+    /// The CPUs that running tasks had reserved, in thousandths.
     pub reserved_cpu_millicores: u64,
-    /// The processors of the reachable workers, in thousandths.
+    /// The CPUs of the reachable workers, in thousandths.
     pub capacity_cpu_millicores: u64,
 }
 

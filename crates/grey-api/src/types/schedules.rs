@@ -22,7 +22,7 @@ pub struct ScheduleRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 256)]
     pub zone: Option<String>,
-    /// The treatment of a run that is due while the previous one has not ended; `skip` when left out.
+    /// The treatment of a run that is due while the previous one has not finished; `skip` when left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<OverlapRule>)]
     pub overlap: Option<String>,
@@ -46,7 +46,7 @@ pub struct ScheduleRequest {
 pub struct DueTime {
     /// Milliseconds since 1970.
     pub at_ms: u64,
-    /// The same in the time zone of the schedule, with its distance from UTC.
+    /// The same in the time zone of the schedule, with its UTC offset.
     pub local: String,
 }
 
@@ -77,7 +77,7 @@ pub struct ScheduleStatus {
     pub cron: String,
     /// Its time zone.
     pub zone: String,
-    /// The treatment of a run that is due while the previous one has not ended.
+    /// The treatment of a run that is due while the previous one has not finished.
     #[schema(value_type = OverlapRule)]
     pub overlap: String,
     /// The treatment of missed runs.

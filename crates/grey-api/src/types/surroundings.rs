@@ -21,7 +21,7 @@ pub struct MountRequest {
     pub writable: bool,
 }
 
-/// An uploaded archive whose content the task sees, read-only.
+/// An uploaded archive whose files the task sees, read-only.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TreeRequest {

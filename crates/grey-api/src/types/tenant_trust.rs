@@ -21,12 +21,13 @@ pub struct TenantUserRequest {
     /// The group id; the automatic one if absent. Root and system groups are refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gid: Option<u32>,
-    /// Whether `uid` may be a former one of another tenant. The files that it has left then change hands.
+    /// Whether `uid` may have belonged to another tenant before. This tenant then owns the files that the other one
+    /// left.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub reassign: bool,
 }
 
-/// The Unix user of a tenant's tasks at the sandbox level `full`, on workers that run as root.
+/// The Unix user of a tenant's tasks at the isolation level `full`, on workers that run as root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TenantUser {
     /// The user id.

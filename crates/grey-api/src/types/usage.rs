@@ -9,12 +9,12 @@ use utoipa::ToSchema;
 use super::cluster::preemption::Preemption;
 use super::prices::PriceList;
 
-/// The usage of tenants in a period. An attempt counts in the period in which it ended.
+/// The usage of tenants in a period. An attempt counts in the period in which it finished.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UsageReport {
-    /// Begin of the period, in milliseconds since 1970.
+    /// Start of the period, in milliseconds since 1970.
     pub from_ms: u64,
-    /// End of the period, in milliseconds since 1970. Attempts that ended at this time are not in it.
+    /// End of the period, in milliseconds since 1970. Attempts that finished at this time are not in it.
     pub until_ms: u64,
     /// The currency of the costs, if the period has prices, all in the same currency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -43,11 +43,11 @@ pub struct UsageRow {
     pub failed: u64,
     /// Attempts that were cancelled after their start.
     pub cancelled: u64,
-    /// Processor time that the attempts used, in milliseconds. Workers sign it.
+    /// CPU time that the attempts used, in milliseconds. Workers sign it.
     pub cpu_ms: u64,
     /// Peak memory of the attempts times their duration, in MiB seconds. Workers sign both.
     pub memory_mib_s: u64,
-    /// Processors that the attempts reserved times their duration, in milliseconds.
+    /// CPUs that the attempts reserved times their duration, in milliseconds.
     pub reserved_cpu_ms: u64,
     /// Memory that the attempts reserved times their duration, in MiB seconds.
     pub reserved_memory_mib_s: u64,
@@ -56,7 +56,8 @@ pub struct UsageRow {
     /// Devices that the attempts held times their duration, in milliseconds, by kind.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub device_ms: BTreeMap<String, u64>,
-    /// Stored content times its duration, in MiB seconds. It is measured only while storage has a price.
+    /// Size of the stored data times how long it was kept, in MiB seconds. It is measured only while storage has a
+    /// price.
     #[serde(default)]
     pub stored_mib_s: u64,
     /// The number of completed and failed tasks that started for the first time.
@@ -94,16 +95,16 @@ impl UsageRow {
 /// The fair shares of tenants in a period that ends now: owed and received.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct FairnessReport {
-    /// Begin of the period, in milliseconds since 1970.
+    /// Start of the period, in milliseconds since 1970.
     pub from_ms: u64,
     /// End of the period, in milliseconds since 1970.
     pub until_ms: u64,
-    /// Processors of all available workers, in thousandths.
+    /// CPUs of all available workers, in thousandths.
     pub cpu_millicores: u64,
     /// Memory of all available workers, in bytes.
     pub memory_bytes: u64,
-    /// Jain's index of the received parts of what was owed: 1 is fair, and 1 / n is one of n tenants that gets
-    /// everything. Absent if nothing was owed.
+    /// Jain's fairness index over the fraction of its share that each tenant received. 1 is fair, and 1 / n means that
+    /// one of n tenants got everything. Absent if nothing was owed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fairness_index: Option<f64>,
     /// Attempts before this time may be missing, because their records were removed. Absent if nothing was removed.
@@ -122,14 +123,14 @@ pub struct TenantFairness {
     pub weight_milli: u32,
     /// Whether it has waiting or running tasks now.
     pub is_active: bool,
-    /// Its present fair share of the processors, in thousandths: its weight over the weights of all active tenants.
+    /// Its present fair share of the CPUs, in thousandths: its weight over the weights of all active tenants.
     pub share_cpu_millicores: u64,
     /// Its present fair share of the memory, in bytes.
     pub share_memory_bytes: u64,
-    /// Processor time that it was owed: at each moment its fair share, or less if its tasks asked for less. Other
+    /// CPU time that it was owed: at each moment its fair share, or less if its tasks asked for less. Other
     /// tenants were owed the rest. In milliseconds.
     pub owed_cpu_ms: u64,
-    /// Processors that its running tasks reserved times their duration, in milliseconds.
+    /// CPUs that its running tasks reserved times their duration, in milliseconds.
     pub got_cpu_ms: u64,
     /// Memory that it was owed times the duration, in MiB seconds.
     pub owed_memory_mib_s: u64,
@@ -144,7 +145,7 @@ pub struct WhatIfRequest {
     /// Other weights by tenant, in thousandths.
     #[serde(default)]
     pub weights: BTreeMap<String, u32>,
-    /// How many workers to add, by the name of the worker that they are like.
+    /// How many workers to add, by the name of an existing worker to copy.
     #[serde(default)]
     pub more_workers: BTreeMap<String, u32>,
     /// Workers that get no more tasks.

@@ -10,8 +10,8 @@ use super::words::WebhookStateName;
 pub struct WebhookStatus {
     /// The host that gets the request. The rest of the URL can be a credential, and is not shown.
     pub host: String,
-    /// `waiting` until the job has ended, then `pending`, and at last `delivered` or `failed`. It is `unknown` if the
-    /// cluster does not store the outcome.
+    /// `waiting` until the job has finished, then `pending`, and at last `delivered` or `failed`. It is `unknown` if
+    /// the cluster does not store the outcome.
     #[schema(value_type = WebhookStateName)]
     pub state: String,
     /// Number of requests that failed.

@@ -75,12 +75,12 @@ texts! {
 }
 
 words! {
-    /// State of a task. It has ended in the last three.
+    /// State of a task. It has finished in the last three.
     TaskState = "pending" | "assigned" | "running" | "completed" | "failed" | "cancelled";
-    /// State of a job: `active` until its last task ends, then `completed` if all tasks succeeded, `failed` if one
+    /// State of a job: `active` until its last task finishes, then `completed` if all tasks succeeded, `failed` if one
     /// failed, and otherwise `cancelled`.
     JobState = "active" | "completed" | "failed" | "cancelled";
-    /// State of a stage: `waiting` for other stages, `active`, or one of the states of an ended job.
+    /// State of a stage: `waiting` for other stages, `active`, or one of the states of a finished job.
     StageState = "waiting" | "active" | "completed" | "failed" | "cancelled";
     /// How an attempt ended.
     AttemptOutcome = "exited" | "signaled" | "timed_out" | "cancelled" | "output_limit" | "out_of_memory"
@@ -105,10 +105,10 @@ words! {
     AuditOutcomeName = "applied" | "refused";
     /// `process` runs a command. `noop` runs nothing and measures the control plane.
     ExecutorName = "process" | "noop";
-    /// Sandbox level of a worker, weakest first.
+    /// Isolation level of a worker, weakest first.
     SandboxName = "none" | "process-group" | "pid-namespace" | "limits" | "full";
-    /// Network of a task at the sandbox level `full`: `none`, `internet` with a gateway to public addresses, or `host`, the
-    /// network of the worker.
+    /// Network of a task at the isolation level `full`: `none`, `internet` with a gateway to public addresses, or
+    /// `host`, the network of the worker.
     NetworkName = "none" | "internet" | "host";
     /// Trust tier of a node, lowest first.
     TierName = "blocked" | "none" | "software" | "measured-tpm" | "hardware-degraded" | "hardware";
@@ -134,8 +134,8 @@ words! {
     RootClassName = "local" | "lab" | "production";
     /// Replication state of a server.
     ReplicationName = "leads" | "in_step" | "behind" | "snapshot" | "lost";
-    /// Treatment of a scheduled run that is due while the previous one has not ended: `skip` it, `replace` the previous one,
-    /// or `allow` both.
+    /// Treatment of a scheduled run that is due while the previous one has not finished: `skip` it, `replace` the
+    /// previous one, or `allow` both.
     OverlapRule = "skip" | "replace" | "allow";
     /// Treatment of missed runs: `skip` them, run `once` for all of them, or run `all`, one after another, but only the
     /// latest 100.

@@ -32,7 +32,7 @@ impl fmt::Display for Rule {
 }
 
 /// The content of an ignore file without its byte order mark. PowerShell's `echo` writes UTF-16. Git cannot read that,
-/// but its author wants those files to stay at home.
+/// but its author does not want those files to be sent.
 pub fn text_of_rules(bytes: &[u8]) -> Cow<'_, [u8]> {
     let (wide, unit): (_, fn([u8; 2]) -> u16) = match bytes {
         [0xff, 0xfe, wide @ ..] => (wide, u16::from_le_bytes),

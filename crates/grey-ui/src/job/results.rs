@@ -85,8 +85,8 @@ impl Results {
         let unlisted = results().filter_map(|(result, _)| Some(result.directory.as_ref()?.files));
         let more = match (unlisted.fold(files.count() as u64, u64::saturating_add), are_all) {
             (0, true) => None,
-            (0, _) if first.is_empty() => Some("Tasks that are not on this page can have files".to_owned()),
-            (0, _) => Some("Other tasks can have further files".to_owned()),
+            (0, _) if first.is_empty() => Some("Tasks that are not on this page may have files".to_owned()),
+            (0, _) => Some("Other tasks may have more files".to_owned()),
             (hidden, true) => Some(format!("{} not listed here", count(hidden, "file"))),
             (hidden, false) => Some(format!("At least {} not listed here", count(hidden, "file"))),
         };

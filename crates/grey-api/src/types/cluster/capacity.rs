@@ -22,7 +22,7 @@ pub struct Capacity {
     /// Whether its tasks may have `api_access`.
     #[serde(default)]
     pub api_access: bool,
-    /// The lowest sandbox level at which its tasks run. Grey 0.3.0 does not state it.
+    /// The lowest isolation level at which its tasks run. Grey 0.3.0 does not state it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sandbox: Option<String>,
     /// Whether no further worker can join, as in a local cluster.
@@ -53,9 +53,9 @@ pub struct EqualWorkers {
     pub present: bool,
     /// Whether they take tasks.
     pub open: bool,
-    /// Thousandths of processor cores of each.
+    /// The CPU of each worker, in thousandths of a core.
     pub cpu_millicores: u64,
-    /// The part of them that tasks hold.
+    /// The part of that CPU that tasks have reserved.
     pub held_cpu_millicores: u64,
     /// Memory of each in bytes.
     pub memory_bytes: u64,
@@ -63,7 +63,7 @@ pub struct EqualWorkers {
     pub devices: BTreeMap<String, u32>,
     /// The labels that their operator has given them.
     pub labels: BTreeMap<String, String>,
-    /// The highest sandbox level that they offer.
+    /// The highest isolation level that they offer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sandbox: Option<String>,
     /// Their owner.

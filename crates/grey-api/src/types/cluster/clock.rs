@@ -13,7 +13,7 @@ pub struct ClockStatus {
     /// A date that has surely passed, in milliseconds since 1970. Absent until `grey cluster upgrade`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmed_ms: Option<u64>,
-    /// The time by which output files now outlive their retention time, because only one clock has seen it pass.
+    /// How much longer than their retention time output files are kept, because no second clock confirms the date.
     pub retention_delay_ms: u64,
     /// The servers that have answered. A local cluster lists none.
     pub servers: Vec<ServerClock>,

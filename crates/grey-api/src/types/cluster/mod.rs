@@ -62,7 +62,7 @@ pub struct WorkerStatus {
     pub blocked: bool,
     /// Attempts that it holds.
     pub held: u32,
-    /// Running attempts. Other held attempts start within moments, or wait until a running one ends.
+    /// Running attempts. Other held attempts start within moments, or wait until a running one finishes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running: Option<u32>,
     /// Number of attempts that the worker asks for.
@@ -71,11 +71,11 @@ pub struct WorkerStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<ClosureName>)]
     pub closure: Option<String>,
-    /// Thousandths of processor cores.
+    /// CPU in thousandths of a core.
     pub cpu_millicores: u64,
     /// Memory in bytes.
     pub memory_bytes: u64,
-    /// Thousandths of processor cores that the held attempts ask for. They exceed the worker's cores when some attempts
+    /// CPU that the held attempts ask for, in thousandths of a core. It exceeds the worker's CPU when some attempts
     /// wait for others.
     #[serde(default)]
     pub asked_cpu_millicores: u64,
@@ -144,7 +144,7 @@ pub struct ClusterStatus {
     /// The feature level in force, which limits the formats that servers write.
     #[serde(default)]
     pub feature_level: u16,
-    /// Least sandbox level of all tasks, if one is set.
+    /// Minimum isolation level of all tasks, if one is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<SandboxName>)]
     pub least_isolation: Option<String>,
@@ -152,7 +152,7 @@ pub struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<NetworkName>)]
     pub widest_network: Option<String>,
-    /// The default and the cap of the tolerance for lost contact, if one of them is set.
+    /// How long tasks keep running on a disconnected worker, if a default or a maximum is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disconnect: Option<DisconnectSetting>,
     /// Whether its own setting forbids entering running tasks.
@@ -164,21 +164,21 @@ pub struct ClusterStatus {
     /// The reason why the cluster cannot keep the guarantees of its tenants, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guarantee_warning: Option<String>,
-    /// The checks by sample, while they are on or a worker is suspected.
+    /// The state of sampling, while it is on or a worker is suspected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sampling: Option<SamplingStatus>,
-    /// Number of tenants whose tasks may run below the sandbox level `full`, and so may read files of other tenants.
+    /// Number of tenants whose tasks may run below the isolation level `full`, and so may read files of other tenants.
     /// Absent if there is none, or only 1 tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unisolated_tenants: Option<u64>,
-    /// Number of tenants whose tasks can use more memory or processors than their quota, because the caps are off or
-    /// their sandbox level is below `limits`. Absent if there is none.
+    /// Number of tenants whose tasks can use more memory or CPUs than their quota, because the caps are off or
+    /// their isolation level is below `limits`. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uncapped_tenants: Option<u64>,
     /// The newest feature level that every server understands.
     #[serde(default)]
     pub understood_by_all: u16,
-    /// Half-life of the service that tenants received, in milliseconds; absent when it does not fade.
+    /// The half-life of past usage in fair shares, in milliseconds; absent if past usage counts forever.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_half_life_ms: Option<u64>,
     /// The key that issues certificates; absent in a local cluster, which has none.
@@ -187,7 +187,7 @@ pub struct ClusterStatus {
     /// Automatic backups; absent when none are configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
-    /// The place of content, and its largest users. Older servers do not send it.
+    /// Where files are stored, and who stores the most. Older servers do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageStatus>,
     /// The key of the tenants' secrets; absent while there are no secrets.
@@ -203,13 +203,13 @@ pub struct ClusterStatus {
     pub jobs_submitted: u64,
     /// Tasks submitted so far. A restored cluster skips 1,000,000,000 numbers, which count here.
     pub tasks_submitted: u64,
-    /// Jobs that have not ended.
+    /// Jobs that have not finished.
     pub jobs_live: u64,
     /// Placements that were dropped because the state had changed.
     pub stale_placements: u64,
     /// Results that were refused.
     pub refused_results: u64,
-    /// Attempts that ended within the last minute, or since this server started if that is later.
+    /// Attempts that finished within the last minute, or since this server started if that is later.
     #[serde(default)]
     pub attempts_ended_in_last_minute: u64,
     /// Times of the latest commits. Absent until this server has led and committed something.
@@ -225,7 +225,7 @@ pub struct ClusterStatus {
     /// The health conditions that hold. Older servers do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthStatus>,
-    /// Retention of ended jobs, and its disk usage.
+    /// Retention of finished jobs, and its disk usage.
     pub retention: RetentionStatus,
     /// Its workers.
     pub workers: Vec<WorkerStatus>,

@@ -9,19 +9,19 @@ use utoipa::ToSchema;
 pub struct Preemption {
     /// The setting.
     pub on: bool,
-    /// The time for which a task waits before it preempts, in milliseconds; 1 minute at first.
+    /// How long a task waits before it preempts another, in milliseconds; initially 1 minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 2_592_000_000_i64)]
     pub wait_ms: Option<u64>,
-    /// The time for which a new attempt is safe, in milliseconds; 1 minute at first.
+    /// How long a new attempt is protected from preemption, in milliseconds; initially 1 minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 2_592_000_000_i64)]
     pub min_run_ms: Option<u64>,
-    /// An attempt that would lose more run time than this is safe, in milliseconds; 1 hour at first.
+    /// An attempt is not preempted if it would lose more run time than this, in milliseconds; initially 1 hour.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 2_592_000_000_i64)]
     pub max_age_ms: Option<u64>,
-    /// The cap of a victim's stop grace, in milliseconds; at first the longest grace, 10 minutes.
+    /// The most time that a preempted attempt gets to shut down, in milliseconds; initially the maximum of 10 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 600_000)]
     pub max_grace_ms: Option<u64>,

@@ -9,14 +9,14 @@ use utoipa::ToSchema;
 pub struct SamplingRequest {
     /// Whether a secret sample of reproducible tasks runs again on workers of other owners.
     pub on: bool,
-    /// The lowest share of a worker's results that is checked, in millionths. When left out, it stays, or begins with
-    /// 20000.
+    /// The minimum share of a worker's results that is checked, in millionths; initially 20000. When left out, it is
+    /// unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 1000000)]
     pub floor_ppm: Option<u32>,
 }
 
-/// The state of the checks by sample.
+/// The state of sampling, which runs some tasks again to check their workers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SamplingStatus {
     /// Whether samples are drawn.
@@ -55,7 +55,7 @@ pub struct WorkerReputation {
     pub rate_ppm: u32,
     /// Number of its results that another owner has reproduced.
     pub reproduced: u64,
-    /// Number of its results against which all other owners agreed.
+    /// Number of its results for which all other owners agreed on a different result.
     pub outvoted: u64,
     /// Whether there is evidence against it, so that all its reproducible results are checked.
     pub suspected: bool,

@@ -57,7 +57,7 @@ pub struct WorkerTokenStatus {
 pub struct WorkersRemoved {
     /// Digest of the token's secret.
     pub id: String,
-    /// The number of workers that leave once their tasks have ended.
+    /// The number of workers that leave once their tasks have finished.
     pub workers: u64,
 }
 
@@ -65,7 +65,7 @@ pub struct WorkersRemoved {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WorkerShape {
-    /// Thousandths of processor cores.
+    /// CPU in thousandths of a core.
     pub cpu_millicores: u64,
     /// Memory in bytes.
     pub memory_bytes: u64,
@@ -90,11 +90,11 @@ pub struct DemandKind {
     pub tenant: String,
     /// Their number.
     pub tasks: u64,
-    /// Thousandths of processor cores of each task.
+    /// The CPU of each task, in thousandths of a core.
     pub cpu_millicores: u64,
     /// Memory of each task in bytes.
     pub memory_bytes: u64,
-    /// The devices of each task by kind. A part of a card counts as 1.
+    /// The devices of each task by kind. A fraction of a GPU counts as 1.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub devices: BTreeMap<String, u32>,
     /// The labels that a worker must have.
@@ -133,7 +133,7 @@ pub struct DemandList {
 pub struct MachinePool {
     /// Its name, which explanations of waiting tasks show.
     pub name: String,
-    /// Each of its workers at the start.
+    /// The resources and labels of each worker that it starts.
     pub shape: WorkerShape,
     /// The owner of its workers.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -14,7 +14,7 @@ pub struct TrustPolicyStatus {
     pub policy: String,
     /// The digest by which appraisals name the policy.
     pub digest: String,
-    /// In the answer to a change: the evidence that the policy accepts and the replaced one did not, one kind an item.
+    /// In the response to a change: the kinds of evidence that the new policy accepts and the old one did not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newly_allowed: Option<Vec<String>>,
 }

@@ -26,7 +26,7 @@ pub struct TaskReads {
 pub struct ReadPath {
     /// The absolute path.
     pub path: String,
-    /// `file`, `directory`, `symlink`, `other`, or `missing` if the task has looked for it in vain.
+    /// `file`, `directory`, `symlink`, `other`, or `missing` if the task looked for it and it did not exist.
     #[schema(value_type = PathKind)]
     pub kind: String,
     /// The size of a file, unless the task has only checked that it exists.
@@ -77,7 +77,7 @@ pub struct DryRunStage {
     pub run: u64,
     /// The number of the other tasks, such as those that get files from a task that runs.
     pub unknown: u64,
-    /// The reasons for the first tasks that are no hits.
+    /// The reasons for the first tasks that would miss the cache.
     pub reasons: Vec<String>,
 }
 
@@ -118,7 +118,7 @@ pub struct UnprovedRequest {
 pub struct UnprovedResult {
     /// Its description.
     pub value: BlobRequest,
-    /// The job that holds it. Deleting the job's content removes it.
+    /// The job that holds it. Deleting the job's files removes it.
     pub job: String,
     /// The name of the token that has stored it.
     pub submitter: String,

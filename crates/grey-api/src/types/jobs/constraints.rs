@@ -18,7 +18,7 @@ pub struct ConstraintsRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<RequiredTier>)]
     pub tier: Option<String>,
-    /// The lowest sandbox level of the worker: `none` when left out, `process-group`, `pid-namespace`.
+    /// The lowest isolation level of the worker: `none` when left out, `process-group`, `pid-namespace`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<SandboxName>)]
     pub sandbox: Option<String>,
@@ -38,7 +38,7 @@ pub struct ConstraintsRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub any_labels: Vec<BTreeMap<String, String>>,
-    /// Whether the worker must have no more CPU than the task reserves, so that no other task with CPU runs beside it.
+    /// Whether to run only on a worker whose CPUs the task reserves in full, so that no other task can reserve any.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub whole_worker: bool,
     /// Whether each member of a gang needs a worker of its own. Workers with the same name count as 1.

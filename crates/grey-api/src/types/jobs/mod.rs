@@ -45,7 +45,7 @@ fn default_infrastructure_retries() -> u16 {
     5
 }
 
-/// Uploaded content, named by its digest.
+/// An uploaded blob, named by its digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BlobRequest {
@@ -63,7 +63,7 @@ pub struct InputRequest {
     /// Relative path, without `..`.
     #[schema(min_length = 1, max_length = 1024)]
     pub path: String,
-    /// SHA-256 of the uploaded content.
+    /// SHA-256 of the uploaded file.
     #[schema(pattern = "^[0-9a-f]{64}$")]
     pub digest: String,
     /// Length in bytes.
@@ -85,11 +85,12 @@ pub struct OutputsRequest {
     pub path: String,
 }
 
-/// A new timeout for tasks that have not ended.
+/// A new timeout for tasks that have not finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TimeoutRequest {
-    /// Longest run of an attempt in milliseconds, from its start. An attempt that has run longer ends at once.
+    /// Maximum run time of an attempt in milliseconds, from its start. An attempt that has run longer is stopped at
+    /// once.
     #[schema(minimum = 1, maximum = 2_592_000_000_i64)]
     pub timeout_ms: u64,
 }
@@ -130,11 +131,11 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub secret_files: Vec<String>,
-    /// Environment variables that are stored encrypted, only until the job ends. No record or proof has them.
+    /// Environment variables that are stored encrypted, only until the job finishes. No record or proof has them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secret_env: BTreeMap<String, String>,
     /// The directory in which the program starts: an absolute path on the worker, or a path below the task's own
-    /// directory. At the sandbox level `full`, a directory of the worker must lie in a mount.
+    /// directory. At the isolation level `full`, a directory of the worker must lie in a mount.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 1024)]
     pub workdir: Option<String>,
@@ -149,23 +150,23 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub outputs: Vec<String>,
-    /// Patterns of files to keep that need no match.
+    /// Patterns of files to keep if there are any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub optional_outputs: Vec<String>,
-    /// Exact paths of files, links and directories of the working directory to keep, instead of patterns. They need not
-    /// exist at the end, and the directories above them exist at the start.
+    /// Exact paths of files, symlinks and directories in the working directory to keep, instead of patterns. Their
+    /// parent directories are created before the task starts. A path that the task does not create is not an error.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub output_paths: Vec<String>,
-    /// Whether a task that is cancelled while it runs keeps the output files that it has by then. Before an upgrade of
-    /// cluster and worker, the task runs without this.
+    /// Whether a task that is cancelled while it runs keeps the output files that it has written so far. This is
+    /// ignored until both the cluster and the worker are upgraded from 0.3.0.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub keep_on_cancel: bool,
     /// Directories of any size for the working directory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub directories: Vec<DirectoryRequest>,
-    /// Thousandths of a processor core.
+    /// CPU in thousandths of a core.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 281_474_976_710_656_i64)]
     pub cpu_millicores: Option<u64>,
@@ -177,16 +178,16 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 281_474_976_710_656_i64)]
     pub disk_bytes: Option<u64>,
-    /// The most processes and threads of an attempt at the same time. It demands the sandbox level `limits`.
+    /// The most processes and threads of an attempt at the same time. It requires the isolation level `limits`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 4_194_304)]
     pub processes: Option<u32>,
-    /// The most open files of each process. It demands the sandbox level `limits`.
+    /// The most open files of each process. It requires the isolation level `limits`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 16, maximum = 1_048_576)]
     pub open_files: Option<u32>,
-    /// Network at the sandbox level `full`; none when left out. `none` and `internet` demand this level. `host` needs an
-    /// operator's permission at this level. Below it, every task has the network of its worker.
+    /// Network at the isolation level `full`; none when left out. `none` and `internet` require this level. `host`
+    /// needs an operator's permission at this level. Below it, every task has the network of its worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<NetworkName>)]
     pub network: Option<String>,
@@ -194,7 +195,7 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 255)]
     pub priority: Option<u8>,
-    /// Longest run of an attempt in milliseconds.
+    /// Maximum run time of an attempt in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 2_592_000_000_i64)]
     pub timeout_ms: Option<u64>,
@@ -226,31 +227,31 @@ pub struct TaskRequest {
     /// Number of retries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retries: Option<RetriesRequest>,
-    /// Number of equal tasks; 1 when left out.
+    /// Number of identical tasks; 1 when left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 1_000_000)]
     pub count: Option<u32>,
     /// Number of devices of each kind for exclusive use by an attempt. The workers' operators name the kinds.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub devices: BTreeMap<String, u32>,
-    /// Thousandths of graphics cards: whole cards, or a part of 1 card that only tasks of the same tenant share. Nothing
-    /// enforces a part.
+    /// GPUs in thousandths: whole GPUs, or a fraction of one, which is shared only with tasks of the same tenant. Grey
+    /// does not enforce the fraction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 1_024_000)]
     pub gpu_milli: Option<u64>,
-    /// Words of the name of each card, such as `a100`. Without a number of cards, the task gets 1.
+    /// Words that the name of each GPU must contain, such as `a100`. Without a number of GPUs, the task gets 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 128)]
     pub gpu_model: Option<String>,
-    /// The least memory of each card in bytes. Without a number of cards, the task gets 1.
+    /// The minimum memory of each GPU in bytes. Without a number of GPUs, the task gets 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 281_474_976_710_656_i64)]
     pub gpu_memory_bytes: Option<u64>,
-    /// Number of equal tasks that start together or not at all, and stop together. It excludes `count` and items.
+    /// Number of identical tasks that start together or not at all, and stop together. It excludes `count` and items.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 1024)]
     pub gang: Option<u32>,
-    /// Whether the task saves states in `GREY_STATE`, of which its next attempt finds the last one.
+    /// Whether the task writes checkpoints to `GREY_STATE`. Its next attempt finds the latest one there.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub resume: bool,
     /// Whether other tasks may preempt it; true when left out. False needs a guarantee or an allowance of the tenant.
@@ -262,8 +263,8 @@ pub struct TaskRequest {
     /// Whether users may start programs in it and connect to its ports; true when left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enter: Option<bool>,
-    /// Whether its standard input is a socket that brings the connections of clients. Its proof says so, and it is never
-    /// cached. Before an upgrade of cluster and worker, the task runs without one.
+    /// Whether its standard input is a socket over which it receives connections from clients. Its proof says so, and
+    /// it is never cached. This is ignored until both the cluster and the worker are upgraded from 0.3.0.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub channel: bool,
     /// Lets each attempt list, submit and cancel jobs of its tenant in the name of its submitter. Grey's clients find
@@ -281,7 +282,7 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_item: Option<i64>,
     /// The name of tasks whose output files are the items: each becomes a task that gets this file. Until they have
-    /// ended, 1 task stands for the array.
+    /// finished, 1 task stands for the array.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub items_from: Option<String>,
     /// Names of arrays with the same items. Each item becomes a task that waits only for the tasks with this item, and
@@ -309,7 +310,7 @@ pub struct TaskRequest {
     /// whole array are then cancelled.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub keep_going: bool,
-    /// Names of tasks of the same job that must end first, with any result. The task gets the files of those that
+    /// Names of tasks of the same job that must finish first, with any result. The task gets the files of those that
     /// succeeded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after_any: Vec<String>,
@@ -325,23 +326,24 @@ pub struct TaskRequest {
     /// Output files of other tasks. The task waits for those of the same job.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inputs_from: Vec<OutputsRequest>,
-    /// `always` runs the task again on a worker of another owner once it has ended, and compares the results.
+    /// `always` runs the task again on a worker of another owner once it has finished, and compares the results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<VerifyPolicy>)]
     pub verify: Option<String>,
-    /// Whether each run gives the same exit code, standard output and files, so that the cluster may check it by sample.
+    /// Whether each run gives the same exit code, standard output and files, so that the cluster may run it again to
+    /// check its worker.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub reproducible: bool,
-    /// Directories of the worker that the task sees. They demand the sandbox level `full`.
+    /// Directories of the worker that the task sees. They require the isolation level `full`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 16)]
     pub mounts: Vec<MountRequest>,
-    /// Uploaded archives whose content the task sees. They demand the sandbox level `full`.
+    /// Uploaded archives whose files the task sees. They require the isolation level `full`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 15)]
     pub trees: Vec<TreeRequest>,
-    /// An uploaded container image, whose files the task sees instead of the worker's programs. It demands the sandbox
-    /// level `full`.
+    /// An uploaded container image, whose files the task sees instead of the worker's programs. It requires the
+    /// isolation level `full`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<BlobRequest>,
     /// Uploaded layers that `image` names by their digests and does not contain. Images share them.
@@ -349,11 +351,11 @@ pub struct TaskRequest {
     #[schema(max_items = 256)]
     pub image_layers: Vec<BlobRequest>,
     /// The archives of the task's environment, the lowest first: uploads, or output files of the tenant. They work at
-    /// every sandbox level.
+    /// every isolation level.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 4)]
     pub environment_layers: Vec<BlobRequest>,
-    /// The CPU that the worker must have, such as `x86_64` or `aarch64`.
+    /// The CPU architecture that the worker must have, such as `x86_64` or `aarch64`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub architecture: Option<String>,
 }
@@ -406,15 +408,15 @@ pub struct JobRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 256)]
     pub after: Vec<String>,
-    /// Jobs that must end before this one starts, with any result.
+    /// Jobs that must finish before this one starts, with any result.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 256)]
     pub after_any: Vec<String>,
-    /// Jobs that must end without success before this one starts. If one succeeds, this job is cancelled.
+    /// Jobs that must finish without success before this one starts. If one succeeds, this job is cancelled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 256)]
     pub after_failure: Vec<String>,
-    /// URL that gets a signed request when the job has ended. The operator must allow its host.
+    /// URL that gets a signed request when the job has finished. The operator must allow its host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 2048)]
     pub notify: Option<String>,
@@ -523,7 +525,7 @@ pub struct JobStatus {
     #[serde(default)]
     #[schema(value_type = JobState)]
     pub state: String,
-    /// Whether all its tasks have ended.
+    /// Whether all its tasks have finished.
     pub ended: bool,
     /// Number of its tasks in each state.
     pub counts: JobCounts,
@@ -534,7 +536,7 @@ pub struct JobStatus {
     pub tasks: u32,
     /// When it was accepted, by the server's clock.
     pub created_at_ms: u64,
-    /// When its last task ended, by the worker's clock.
+    /// When its last task finished, by the worker's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at_ms: Option<u64>,
     /// Whether a user has deleted its logs, output files and inputs.
@@ -598,8 +600,8 @@ pub struct TaskStatus {
     /// The reason for the state, where the state alone does not explain it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The attempt in flight, or the latest one that has ended; 0 when there is none, for example after a cancellation
-    /// before the first attempt.
+    /// The attempt in flight, or the latest one that has finished; 0 when there is none, for example after a
+    /// cancellation before the first attempt.
     pub attempt: u32,
     /// The number of the worker that holds the attempt, such as `w3`. It is not the name of its node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -612,10 +614,10 @@ pub struct TaskStatus {
     /// The command with its item in place of the placeholders, if it has any. Lists of tasks do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filled_command: Option<Vec<String>>,
-    /// The result of the latest ended attempt.
+    /// The result of the latest finished attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<TaskResult>,
-    /// The files and streams of a cancelled task with `keep_on_cancel`. They are no result: they have no proof, and
+    /// The files and streams of a cancelled task with `keep_on_cancel`. They are not a result: they have no proof, and
     /// neither later tasks nor the cache get them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<Box<TaskResult>>,
@@ -688,7 +690,7 @@ pub struct TaskExplanation {
     /// Estimated wait in milliseconds; absent without data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub estimated_wait_ms: Option<u64>,
-    /// The source of the estimate: `durations` of ended tasks of the same job, at its current parallelism; `rate` at
+    /// The source of the estimate: `durations` of finished tasks of the same job, at its current parallelism; `rate` at
     /// which attempts ended in the last minute; `running_times` of running tasks, which make it a lower bound; or the
     /// `share` of the cluster that the tenant has while several tenants wait.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -712,9 +714,9 @@ pub struct TaskList {
 /// The result of a cancellation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CancelResponse {
-    /// Tasks that it ended.
+    /// Tasks that it cancelled.
     pub cancelled: u64,
-    /// Tasks that had ended before.
+    /// Tasks that had already finished.
     pub already_ended: u64,
 }
 
@@ -740,7 +742,7 @@ pub struct EventMessage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<AttemptOutcome>)]
     pub outcome: Option<String>,
-    /// The exit code of an attempt that has ended; absent when its worker was lost.
+    /// The exit code of an attempt that has finished; absent when its worker was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<u8>,
     /// Whether the task is retried.
@@ -749,7 +751,7 @@ pub struct EventMessage {
     /// Number of tasks, if the event is about several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tasks: Option<u64>,
-    /// How many tasks of a job that has ended have failed.
+    /// How many tasks of a job that has finished have failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<u64>,
     /// The verdict of a verification.
@@ -760,7 +762,7 @@ pub struct EventMessage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(pattern = "^t(0|[1-9][0-9]*)$")]
     pub for_task: Option<String>,
-    /// The run time of a preempted attempt since its last saved state, in milliseconds.
+    /// The run time of a preempted attempt since its last checkpoint, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_ms: Option<u64>,
 }

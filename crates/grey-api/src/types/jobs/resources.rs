@@ -11,13 +11,13 @@ use crate::types::words::SandboxName;
 /// Resources that a task asks for, and limits of its attempts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TaskResources {
-    /// Thousandths of a processor core.
+    /// CPU in thousandths of a core.
     pub cpu_millicores: u64,
     /// Memory in bytes.
     pub memory_bytes: u64,
     /// Scratch disk in bytes.
     pub disk_bytes: u64,
-    /// Longest run of an attempt in milliseconds.
+    /// Maximum run time of an attempt in milliseconds.
     pub timeout_ms: u64,
     /// The most that an attempt may write, in bytes.
     pub output_limit_bytes: u64,
@@ -34,10 +34,10 @@ pub struct TaskResources {
     /// Its further rules for workers, each in words. Long lists of names are cut.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub placement: Vec<String>,
-    /// The CPU that the worker must have.
+    /// The CPU architecture that the worker must have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub architecture: Option<String>,
-    /// The lowest sandbox level of the worker.
+    /// The lowest isolation level of the worker.
     #[schema(value_type = SandboxName)]
     pub sandbox: String,
     /// The layers of its environment, in their order.

@@ -93,7 +93,7 @@ pub struct TaskResult {
     pub started_at_ms: u64,
     /// Run time in microseconds.
     pub duration_us: u64,
-    /// Processor time in microseconds.
+    /// CPU time in microseconds.
     pub cpu_time_us: u64,
     /// Highest resident memory in bytes.
     pub peak_memory_bytes: u64,
@@ -120,8 +120,8 @@ pub struct TaskResult {
     /// For a task with `cache`: the CPU architecture of its worker, such as `x86_64`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub architecture: Option<String>,
-    /// Whether somebody started a program in the attempt or connected to a port of it. The same in its gang counts, and
-    /// before its checkpoint. It is absent if that is unknown, and for `noop`.
+    /// Whether somebody started a program in the attempt or connected to one of its ports. This includes other members
+    /// of its gang, and earlier attempts whose checkpoint it resumes. Absent if unknown, and for `noop`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entered: Option<bool>,
 }

@@ -35,7 +35,7 @@ pub struct TaskVerification {
     pub task: String,
     /// Number of re-executions.
     pub workers: u32,
-    /// The verdict; absent until all re-executions have ended.
+    /// The verdict; absent until all re-executions have finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<VerdictName>)]
     pub verdict: Option<String>,
