@@ -92,11 +92,10 @@ fn clock_seconds(text: &str) -> Option<u64> {
     hours.checked_mul(60)?.checked_add(minutes)?.checked_mul(60)?.checked_add(seconds)
 }
 
-/// Thousandths of a processor core: `500m`, or `2` for two cores.
+/// CPU in thousandths of a core: `500m`, or `2` for two cores.
 pub fn cpu_millicores(text: &str) -> Result<u64, String> {
     const UNITS: [(&str, u64); 2] = [("m", 1), ("", 1_000)];
-    const HELP: &str =
-        "a share of a processor is a number of cores, such as 2, or of thousandths, such as 500m";
+    const HELP: &str = "CPU is given in cores, such as 2, or in thousandths of a core, such as 500m";
     with_unit(text, &UNITS, HELP).or_else(|reason| match text.trim().parse::<f64>() {
         // Other ways to write a number, such as `.5` or `1e1`.
         Ok(cores) => with_unit(&cores.to_string(), &UNITS, HELP),
@@ -164,12 +163,12 @@ pub fn devices(text: &str) -> Result<(String, u32), String> {
 /// A kind of devices with their number. Without one, the worker finds them.
 pub type OfferedDevices = (String, Option<u32>);
 
-/// The devices that a worker offers: `KIND=COUNT`, or `auto` for the graphics cards that it finds.
+/// The devices that a worker offers: `KIND=COUNT`, or `auto` for the GPUs that it finds.
 pub fn offered_devices(text: &str) -> Result<OfferedDevices, String> {
     match (text.to_lowercase().as_str(), devices(text)) {
         ("auto" | "gpu=auto", _) => Ok(("gpu".to_owned(), None)),
         (_, Ok((kind, count))) => Ok((kind, Some(count))),
-        (_, Err(reason)) => Err(format!("{reason}; `auto` finds the graphics cards")),
+        (_, Err(reason)) => Err(format!("{reason}; `auto` finds the GPUs")),
     }
 }
 

@@ -70,7 +70,7 @@ impl SettingsError {
 #[derive(Debug, Clone)]
 pub enum Setting {
     Text(String),
-    /// A number or a truth value, as TOML spells it.
+    /// A number or a boolean, as TOML spells it.
     Bare(String),
     Texts(Vec<String>),
 }
@@ -230,7 +230,7 @@ fn plain(message: &str) -> String {
     let found = match found.split(' ').next().unwrap_or_default() {
         "string" => "this text",
         "integer" | "floating" => "this number",
-        "boolean" => "a truth value",
+        "boolean" => "a boolean",
         "sequence" => "a list",
         "map" => "a table",
         _ => "this value",

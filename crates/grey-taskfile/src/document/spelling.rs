@@ -63,7 +63,7 @@ pub fn kind(node: &Node) -> &'static str {
         {
             "a number"
         }
-        Value::Bare(_) => "a truth value",
+        Value::Bare(_) => "a boolean",
         Value::Text(_) => "a text",
         Value::List(_) => "a list",
         Value::Table(_) => "a table",

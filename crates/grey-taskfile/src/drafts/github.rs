@@ -136,7 +136,7 @@ pub(super) fn converted(document: &Node, jobs: &Node) -> Converted {
         converted.job.push(("schedule", json!({ "cron": cron, "zone": "UTC" })));
         converted.note("`grey schedule create NAME FILE` creates the schedule");
         if !others.is_empty() {
-            converted.note("only the first schedule is taken over: create one for each");
+            converted.note("only the first schedule is converted: create one for each");
         }
     }
     let known = ["name", "on", "env", "jobs", "permissions", "run-name"];

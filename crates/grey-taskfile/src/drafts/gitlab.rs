@@ -117,7 +117,7 @@ pub(super) fn converted(document: &Node) -> Option<Converted> {
     }
     let mut converted = Converted::default();
     for other in others {
-        converted.note(format!("`{}` is left out, because the file has no script of it", other.name));
+        converted.note(format!("`{}` is left out, because the file has no script for it", other.name));
     }
     let stages = at(document, &["stages"]).map(texts);
     let stages = stages.unwrap_or_else(|| ["build", "test", "deploy"].map(str::to_owned).to_vec());
@@ -149,7 +149,7 @@ pub(super) fn converted(document: &Node) -> Option<Converted> {
         let (after, absent): (Vec<String>, Vec<String>) =
             needed(job, &jobs, stage).into_iter().partition(is_job);
         for name in absent {
-            converted.note(format!("{place} does not wait for `{name}`, which is no task here"));
+            converted.note(format!("{place} does not wait for `{name}`, which is not a task here"));
         }
         if !after.is_empty() {
             task.push(("after", json!(after)));

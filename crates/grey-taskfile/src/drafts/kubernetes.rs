@@ -139,7 +139,7 @@ pub(super) fn converted(document: &Node) -> Option<Converted> {
             .note("`backoffLimit` limits the failures of the whole Job, and `retries` those of each task");
     }
     if containers.len() > 1 {
-        converted.note("each container becomes a task, and they do not run side by side for certain");
+        converted.note("each container becomes a task, and these may not run at the same time");
     }
     for container in containers {
         let known = ["name", "image", "command", "args", "env", "resources", "imagePullPolicy"];

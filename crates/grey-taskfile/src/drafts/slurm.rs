@@ -52,9 +52,9 @@ fn options(text: &str, converted: &mut Converted) -> JobOptions {
                     ": `constraints` chooses workers by their partition or labels".to_owned()
                 }
                 (_, "signal") => ": `warn_before` sends a signal before the timeout".to_owned(),
-                (Err(_), "gres") => ": `devices` reserves devices, and `disk` space".to_owned(),
+                (Err(_), "gres") => ": `devices` reserves devices, and `disk` reserves disk space".to_owned(),
                 (Ok(()), "mem") if options.memory == Some(Memory::PerNode(0)) => {
-                    ": it means all memory of a node, and `memory` has a size".to_owned()
+                    ": it means all memory of a node, but `memory` needs a size".to_owned()
                 }
                 (Ok(()), name) if CONVERTED.split_whitespace().any(|known| known == name) => continue,
                 _ => String::new(),

@@ -127,7 +127,7 @@ fn must_be_no_pipe(path: &Path) -> Result<(), Error> {
         return Ok(());
     }
     let error = Error::usage(format!("{} is a pipe, which can be read only once", path.display()));
-    Err(error.hint("save its content to a file; only `grey run --stdin` reads a pipe"))
+    Err(error.hint("save its data to a file; only `grey run --stdin` reads a pipe"))
 }
 
 /// An unlinked file with the content that `write` writes, positioned at its beginning.
@@ -184,6 +184,11 @@ impl Inputs {
     /// The facts about the directories that the user has not heard yet.
     pub fn take_remarks(&self) -> Vec<Remark> {
         self.local.remarks.take()
+    }
+
+    /// The rule by which a project leaves out this real path, or a directory above it.
+    pub fn ignoring_rule(&self, real: &Path) -> Option<String> {
+        real.ancestors().find_map(|path| self.local.ignored.borrow().get(path).cloned())
     }
 
     /// The inputs that results could replace.
@@ -259,8 +264,9 @@ impl Inputs {
     }
 
     /// Notes a pattern whose matches below a directory are the items of an array.
-    pub(crate) fn note_pattern(&self, directory: PathBuf, pattern: &str) {
-        self.local.used.borrow_mut().patterns.insert((directory, pattern.trim_start_matches('/').to_owned()));
+    pub(crate) fn note_pattern(&self, directory: PathBuf, pattern: &str, hidden: bool) {
+        let pattern = pattern.trim_start_matches('/').to_owned();
+        self.local.used.borrow_mut().patterns.insert((directory, pattern, hidden));
     }
 
     /// The error for content that the cluster found to differ from its digest.
@@ -293,8 +299,8 @@ impl Inputs {
     /// Adds a directory as the working directory.
     pub(crate) fn add_project(&mut self, path: &Path) -> Result<(), Error> {
         if !path.metadata().map_err(|error| unreadable(path, &error))?.is_dir() {
-            return Err(Error::usage(format!("the project {} is no directory", path.display()))
-                .hint("name the directory around it, or send the file as an input"));
+            return Err(Error::usage(format!("the project {} is not a directory", path.display()))
+                .hint("name the directory that contains it, or send the file as an input"));
         }
         self.local.note_project(path);
         self.add_directory(path, Path::new(""), Purpose::Project)
@@ -468,7 +474,7 @@ impl Inputs {
         let facts = path.metadata().map_err(|error| match path.read_link() {
             Ok(target) if error.kind() == std::io::ErrorKind::NotFound => {
                 let (path, target) = (path.display(), target.display());
-                Error::usage(format!("{path} is a link to {target}, which does not exist"))
+                Error::usage(format!("{path} is a symlink to {target}, which does not exist"))
             }
             _ => unreadable(path, &error),
         })?;
@@ -505,7 +511,7 @@ impl Inputs {
     ) -> Result<(), Error> {
         if self.files.len() >= MAX_FILES {
             return Err(Error::usage(format!("the task has more than {MAX_FILES} input files"))
-                .hint("send the directory around them"));
+                .hint("send the directory that contains them"));
         }
         let (local, facts) = local.unzip();
         let (path, executable) = (text_of(place)?, facts.is_some_and(is_executable));

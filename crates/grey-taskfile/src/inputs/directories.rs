@@ -159,7 +159,7 @@ fn decoded(record: &mut &[u8]) -> Option<Blob> {
 }
 
 fn damaged() -> Error {
-    Error::failed("a remembered digest is damaged").hint("--rehash replaces it")
+    Error::failed("a cached file digest is damaged").hint("--rehash replaces it")
 }
 
 /// The digest of a whole file. Small ones are not worth a record.

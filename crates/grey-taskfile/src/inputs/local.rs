@@ -82,6 +82,8 @@ pub(super) struct Local {
     foreign: RefCell<BTreeMap<PathBuf, bool>>,
     /// The files `.greyignore` that are not sent.
     pub(super) unsent_rules: RefCell<Vec<PathBuf>>,
+    /// The real paths that ignore files leave out, each with its rule.
+    pub(super) ignored: RefCell<BTreeMap<PathBuf, String>>,
     /// Only a command that sends nothing has this.
     pub(super) preview: RefCell<Option<BTreeSet<Previewed>>>,
 }
@@ -168,6 +170,8 @@ impl Local {
         self.originals.borrow_mut().ignored.extend(ignored.map(Path::to_owned));
         let rules = left_out.iter().filter(|one| one.local.ends_with(GREY_IGNORE));
         self.unsent_rules.borrow_mut().extend(rules.map(|one| one.local.clone()));
+        let by_rule = left_out.iter().filter(|one| one.is_ignored());
+        self.ignored.borrow_mut().extend(by_rule.map(|one| (one.local.clone(), one.reason())));
         let leads_outside = remarks.iter().any(Remark::leads_outside);
         self.remarks.borrow_mut().extend(remarks);
         leads_outside

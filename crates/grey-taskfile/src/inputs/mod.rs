@@ -23,4 +23,5 @@ pub use local::{LocalSettings, Originals, PathContent, Previewed};
 pub use memory::{Memory, remove_old_records};
 pub use objects::{Location, ObjectCopy, Objects, is_object};
 pub use platform::{identity, is_executable, is_pipe, private};
+pub(crate) use reading::is_hidden_from;
 pub use reading::{read_all, read_bounded};

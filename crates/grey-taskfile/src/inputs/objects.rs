@@ -68,7 +68,7 @@ impl Location {
             return match is_object(text) && !path.exists() {
                 true => Err(wrong(
                     text,
-                    "it must begin with `s3://`, in small letters; Grey supports no other service",
+                    "it must begin with `s3://`, in lower case; Grey supports no other service",
                 )),
                 false => Ok(None),
             };

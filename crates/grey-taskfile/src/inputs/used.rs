@@ -32,6 +32,6 @@ pub(super) struct Used {
     pub(super) listed: BTreeSet<PathBuf>,
     /// Directories that have become archives.
     pub(super) packed: BTreeSet<PathBuf>,
-    /// The patterns of `each`, with the directories to which they are relative.
-    pub(super) patterns: BTreeSet<(PathBuf, String)>,
+    /// The patterns of `each`, with the directories to which they are relative, and the value of `hidden`.
+    pub(super) patterns: BTreeSet<(PathBuf, String, bool)>,
 }

@@ -114,7 +114,7 @@ impl Array<'_> {
             None if is_name => format!("the columns begin with `{}`", shown(first)),
             None => return None,
         };
-        Some(format!("`{{{}}}` is no column, so it stays as it is; {advice}", shown(name)))
+        Some(format!("`{{{}}}` is not a column, so it stays as it is; {advice}", shown(name)))
     }
 
     /// The note for a placeholder that the program would read itself, as in `jq '{id}'` and `find -exec cat {} +`.

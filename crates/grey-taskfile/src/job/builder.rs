@@ -308,7 +308,10 @@ impl<'a> Builder<'a> {
             let loss = format!("replaces a table of `defaults`, so it lacks `{}`", dropped.join("`, `"));
             // A generated file can have 100,000 such tasks.
             if !self.prepared.notes.iter().any(|note| note.contains(&loss)) {
-                let note = format!("task {} {loss}; repeat what it and later such tasks need", position + 1);
+                let note = format!(
+                    "task {} {loss}; repeat the missing keys in each task that sets this table",
+                    position + 1
+                );
                 self.prepared.notes.push(note);
             }
         }
@@ -430,8 +433,9 @@ impl<'a> Builder<'a> {
         inputs_from
     }
 
-    /// Makes an array of a task. Returns whether the job gets it: an array that may be empty and is stays out.
-    fn add_items(&mut self, position: usize, each: Each, task: &mut TaskRequest) -> bool {
+    /// Makes an array of a task. Returns whether the job gets it: an empty array with `allow_empty` is left out.
+    fn add_items(&mut self, position: usize, mut each: Each, task: &mut TaskRequest) -> bool {
+        each.hidden = each.hidden.or(Some(!self.is_version_2));
         let (key, index, allow_empty) = (
             each.key(),
             each.index,
@@ -443,7 +447,7 @@ impl<'a> Builder<'a> {
         self.set_placeholders(position, &each, task);
         let follows_empty = each.from.iter().chain(&each.after).any(|name| self.empty.has(name));
         let Prepared { inputs, notes, .. } = &mut self.prepared;
-        let earlier_notes = notes.len();
+        let (earlier_notes, pattern) = (notes.len(), each.files.clone());
         match each.read(self.directory, &task.inputs, inputs, notes) {
             Ok(Items::Numbers { first, count }) => {
                 (task.first_item, task.count) = (Some(first), Some(count));
@@ -460,7 +464,9 @@ impl<'a> Builder<'a> {
             Ok(Items::List { count: 0, .. } | Items::OfOtherTasks) => {
                 self.empty.add(task);
                 let name = task.name.as_ref().map(|name| format!(" `{}`", shown(name))).unwrap_or_default();
-                notes.push(format!("task {}{name} has no items, so it does not run", position + 1));
+                let why = pattern.map(|pattern| format!(": no file matches `{}`", shown(&pattern)));
+                let why = why.unwrap_or_default();
+                notes.push(format!("task {}{name} has no items, so it does not run{why}", position + 1));
                 return false;
             }
             Ok(Items::List { lines, count, columns }) => {
@@ -512,7 +518,7 @@ impl<'a> Builder<'a> {
         let need = search.need(task, &request.tasks, inputs);
         task.no_index = need.is_none();
         notes.extend(need.filter(|_| task.cache.as_ref().is_some_and(|cache| cache != "off")).map(|need| {
-            format!("{need}, so {name} gets its index, and an item that moves runs again; {key} in `each` prevents that")
+            format!("{need}, so {name} gets its index, and an item that changes position misses the cache; {key} in `each` prevents that")
         }));
     }
 

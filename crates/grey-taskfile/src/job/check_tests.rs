@@ -33,7 +33,7 @@ fn files_of_items_must_fit_beside_the_inputs() {
     };
     for to in ["d/b", "d", "d/a/x"] {
         let message = with(&format!("{{ path: copy-of-a, to: {to} }}")).unwrap();
-        assert!(message.contains(&format!("has no place beside the input `{to}`")), "{message}");
+        assert!(message.contains(&format!("collides with the input `{to}`")), "{message}");
     }
     for input in ["d", "{ path: copy-of-a, to: d/a }", "{ path: copy-of-a, to: d/a.x }"] {
         assert_eq!(with(input), None, "{input}");

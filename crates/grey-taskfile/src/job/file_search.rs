@@ -6,6 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use glob::Pattern;
 
 use crate::document::problems::shown;
+use crate::inputs::is_hidden_from;
 use crate::inputs::platform::{FileIdentity, identity};
 
 /// The most directories that a search reads. Links among directories can make very many paths to a few files.
@@ -21,6 +22,8 @@ enum Part {
 
 #[derive(Default)]
 struct Search {
+    /// Whether wildcards match the dot at the start of a name.
+    hidden: bool,
     files: BTreeSet<String>,
     /// Links without a target.
     dangling: BTreeSet<PathBuf>,
@@ -39,8 +42,10 @@ impl Search {
             Part::Name(next) => self.follow(&path.join(next), &name.join(next), rest),
             _ if !path.is_dir() => Ok(()),
             Part::Matching(pattern) => {
-                let mut names =
-                    self.entries(path)?.into_iter().filter(|next| pattern.matches(&next.to_string_lossy()));
+                let mut names = self
+                    .entries(path, pattern.as_str())?
+                    .into_iter()
+                    .filter(|next| pattern.matches(&next.to_string_lossy()));
                 names.try_for_each(|next| self.follow(&path.join(&next), &name.join(&next), rest))
             }
             Part::Directories => {
@@ -51,7 +56,7 @@ impl Search {
                 }
                 self.entered.push(real);
                 self.follow(path, name, rest)?;
-                for next in self.entries(path)? {
+                for next in self.entries(path, "**")? {
                     self.follow(&path.join(&next), &name.join(&next), parts)?;
                 }
                 self.entered.pop();
@@ -60,7 +65,8 @@ impl Search {
         }
     }
 
-    fn entries(&mut self, directory: &Path) -> Result<Vec<PathBuf>, String> {
+    /// The names in a directory that this part of the pattern may match.
+    fn entries(&mut self, directory: &Path, part: &str) -> Result<Vec<PathBuf>, String> {
         self.directories += 1;
         if self.directories > MAX_DIRECTORIES {
             return Err(format!(
@@ -70,13 +76,15 @@ impl Search {
         let names = directory
             .read_dir()
             .and_then(|entries| entries.map(|entry| Ok(entry?.file_name().into())).collect());
-        names.map_err(|error| unreadable(directory, &error))
+        let mut names: Vec<PathBuf> = names.map_err(|error| unreadable(directory, &error))?;
+        names.retain(|name| self.hidden || !is_hidden_from(part, name.as_os_str().as_encoded_bytes()));
+        Ok(names)
     }
 
     fn take(&mut self, path: &Path, name: &Path) -> Result<(), String> {
         match path.metadata() {
             Ok(facts) if facts.is_file() => {
-                let refusal = || format!("the name of {} is not UTF-8 text; rename the file", path.display());
+                let refusal = || format!("the name of {} is not UTF-8 text; rename the file", name.display());
                 self.files.insert(name.to_str().ok_or_else(refusal)?.to_owned());
             }
             Ok(facts) => self.matching_directories.extend(facts.is_dir().then(|| name.to_owned())),
@@ -116,15 +124,21 @@ pub fn start_of(pattern: &str) -> &str {
 }
 
 /// Files below the directory that match, in the order of their names.
-pub fn files(pattern: &str, directory: &Path, notes: &mut Vec<String>) -> Result<Vec<String>, String> {
-    let (parts, mut search) = (parts(pattern)?, Search::default());
+pub fn files(
+    pattern: &str,
+    hidden: bool,
+    directory: &Path,
+    notes: &mut Vec<String>,
+) -> Result<Vec<String>, String> {
+    let (parts, mut search) = (parts(pattern)?, Search { hidden, ..Search::default() });
     // Only directories match a final slash.
     if !pattern.ends_with('/') {
-        search.follow(&Path::new(".").join(directory), Path::new(""), &parts)?;
+        let top: PathBuf = Path::new(".").join(directory).components().collect();
+        search.follow(&top, Path::new(""), &parts)?;
     }
     if let Some(first) = search.dangling.first() {
         notes.push(format!(
-            "skipped {} link(s) without a target, first {}",
+            "skipped {} symlink(s) without a target, first {}",
             search.dangling.len(),
             first.display()
         ));
@@ -160,10 +174,34 @@ mod tests {
             [("typo/*.csv", &["there is no directory `typo`"][..]), ("in/*/a", &[]), ("*", &[])]
         {
             let mut notes = Vec::new();
-            assert!(files(pattern, folder.path(), &mut notes).unwrap().is_empty());
+            assert!(files(pattern, true, folder.path(), &mut notes).unwrap().is_empty());
             notes.retain(|note| note.starts_with("there is"));
             assert_eq!(notes, expected, "{pattern}");
         }
+    }
+
+    #[test]
+    fn without_hidden_only_a_written_dot_matches_one() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join(".d")).unwrap();
+        for name in ["a.t", "._a.t", ".t", ".d/b.t"] {
+            std::fs::write(folder.path().join(name), "").unwrap();
+        }
+        for (pattern, expected) in
+            [("*.t", "a.t"), ("**", "a.t"), ("*/*", ""), (".*", "._a.t .t"), (".d/*", ".d/b.t")]
+        {
+            let found = files(pattern, false, folder.path(), &mut Vec::new()).unwrap().join(" ");
+            assert_eq!(found, expected, "{pattern}");
+        }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn name_that_is_not_utf8_is_shown_as_in_the_pattern() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join(grey_files::local_path(b"a\xe4")), "").unwrap();
+        let message = files("*", true, folder.path(), &mut Vec::new()).unwrap_err();
+        assert!(message.starts_with("the name of a"), "{message}");
     }
 
     #[test]
@@ -183,7 +221,7 @@ mod tests {
             ("l/*/", ""),
             ("absent/*", ""),
         ] {
-            let found = files(pattern, directory.path(), &mut Vec::new()).unwrap().join(" ");
+            let found = files(pattern, true, directory.path(), &mut Vec::new()).unwrap().join(" ");
             assert_eq!(found, expected, "{pattern}");
         }
     }

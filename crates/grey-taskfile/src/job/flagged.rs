@@ -213,7 +213,7 @@ impl FlaggedTask {
         Ok(task)
     }
 
-    /// A task file in TOML with this task and the other fields of `job`. It belongs into the current directory, where
+    /// A task file in TOML with this task and the other fields of `job`. It belongs in the current directory, where
     /// it gets the same defaults.
     ///
     /// # Errors

@@ -90,7 +90,7 @@ pub fn remarks(format: Format, tasks: &[TaskRequest]) -> Vec<String> {
         .map(String::as_str)
         .collect();
     without.retain(|name| !is_of_earlier_job(name));
-    for task in tasks.iter().filter(|task| !task.outputs.is_empty() || !task.optional_outputs.is_empty()) {
+    for task in tasks.iter().filter(|task| super::items::outputs(task).next().is_some()) {
         without.remove(task.name.as_deref().unwrap_or_default());
     }
     let outputs = written(format, "outputs", &json!(["*"]));
@@ -117,7 +117,7 @@ fn shared_names(tasks: &[TaskRequest]) -> BTreeSet<String> {
                     sources.insert((&input.path, file), &input.task).filter(|other| **other != input.task);
                 remarks.extend(other.map(|other| {
                     let [one, other, file] = [other.as_str(), &input.task, file].map(shown);
-                    format!("`{one}` and `{other}` both keep `{file}`, and one directory can have only 1 such file; give them different `to`")
+                    format!("`{one}` and `{other}` both keep `{file}`, and one directory can have only 1 such file; give each a different `to`")
                 }));
             }
         }

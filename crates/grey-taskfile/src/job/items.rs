@@ -34,6 +34,7 @@ pub struct Each {
     #[serde(default)]
     pub after: Vec<String>,
     pub placeholders: Option<String>,
+    pub hidden: Option<bool>,
     pub index: Option<bool>,
     pub allow_empty: Option<bool>,
     pub keep_going: Option<bool>,
@@ -104,12 +105,7 @@ impl Each {
             .flat_map(|item| serde_json::from_str::<BTreeMap<String, IgnoredAny>>(item));
         tables.flat_map(BTreeMap::into_keys).filter(|key| !key.is_empty() && !common.contains(key)).find(
             |key| {
-                let mut words = task
-                    .command
-                    .iter()
-                    .chain(task.env.values())
-                    .chain(&task.outputs)
-                    .chain(&task.optional_outputs);
+                let mut words = task.command.iter().chain(task.env.values()).chain(outputs(task));
                 words.any(|word| word.replace(&format!("${{{key}}}"), "").contains(&format!("{{{key}}}")))
             },
         )
@@ -139,7 +135,7 @@ impl Each {
             Ok::<(), String>(())
         };
         if [&self.files, &self.lines, &self.csv].into_iter().flatten().any(|path| is_object(path)) {
-            return Err("it has the items of local files only; name objects in `inputs`".to_owned());
+            return Err("only local files can be items; name objects in `inputs`".to_owned());
         }
         let of_rows = |Rows { columns, lines, count }| Items::List { lines, count, columns };
         if self.from.is_some() || !self.after.is_empty() {
@@ -158,9 +154,14 @@ impl Each {
             return numbers;
         } else if let Some(pattern) = &self.files {
             let (places, mut clash) = (Places::of(given), None);
-            let mut names = files(pattern, directory, notes)?;
+            let hidden = self.hidden.unwrap_or(true);
+            let mut names = files(pattern, hidden, directory, notes)?;
             let start = start_of(pattern);
-            inputs.note_pattern(directory.join(start), pattern.strip_prefix(start).unwrap_or(pattern));
+            inputs.note_pattern(
+                directory.join(start),
+                pattern.strip_prefix(start).unwrap_or(pattern),
+                hidden,
+            );
             // Otherwise the results of one run are samples of the next, unless the pattern asks for them.
             let real =
                 |name: &str| Path::new(".").join(directory).join(name).canonicalize().unwrap_or_default();
@@ -207,6 +208,11 @@ impl Each {
     }
 }
 
+/// All patterns and paths of the files that a task keeps.
+pub fn outputs(task: &TaskRequest) -> impl Iterator<Item = &String> {
+    task.outputs.iter().chain(&task.optional_outputs).chain(&task.output_paths)
+}
+
 /// Each task, and the one whose items it has: itself, unless it follows another one item by item.
 pub fn roots(tasks: &[TaskRequest]) -> impl Iterator<Item = (&TaskRequest, &TaskRequest)> {
     let named: BTreeMap<&String, &TaskRequest> =
@@ -221,7 +227,7 @@ pub fn roots(tasks: &[TaskRequest]) -> impl Iterator<Item = (&TaskRequest, &Task
 fn check<'a>(items: impl Iterator<Item = &'a str>, named: impl Fn(u64) -> String) -> Result<(), String> {
     for (number, item) in (1..).zip(items).filter(|(_, item)| !item.trim().is_empty()) {
         if item.contains('\0') {
-            return Err(format!("{} contains a NUL byte; separate items by line ends", named(number)));
+            return Err(format!("{} contains a NUL byte; separate items with newlines", named(number)));
         }
         if item.len() > limits::COMMAND_BYTES {
             let (item, limit) = (named(number), limits::COMMAND_BYTES);
@@ -270,7 +276,7 @@ pub fn variable_in_itself(env: &BTreeMap<String, String>) -> Option<String> {
             .any(|part| part.strip_prefix('$').is_some_and(|rest| rest.trim_matches(['{', '}']) == *name))
     };
     let (name, _) = env.iter().find(names_itself)?;
-    Some(format!("`env` does not replace `${name}`; write the whole value, or extend it in a shell's line"))
+    Some(format!("`env` does not replace `${name}`; write the whole value, or extend it in a shell command"))
 }
 
 /// The problem of a pattern of `outputs` that has one of Grey's variables.

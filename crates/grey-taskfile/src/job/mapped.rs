@@ -116,7 +116,10 @@ pub fn map_lines(
             let file = inputs.add_item(Path::new(item), &place(item))?;
             if places.insert(file.path.clone(), file.digest.clone()).is_some_and(|other| other != file.digest)
             {
-                return Err(wrong(format!("names a second file with the place `{}`", shown(&file.path))));
+                return Err(wrong(format!(
+                    "names a second file that would get the path `{}`",
+                    shown(&file.path)
+                )));
             }
             serde_json::to_vec(&file)
         } else {

@@ -38,7 +38,7 @@ impl<'a> Places<'a> {
         };
         let (item, other) = (shown(&item.path), shown(other?));
         Some(format!(
-            "the task of `{item}` will fail: it has no place beside the input `{other}`; give that another `to`"
+            "the task of `{item}` will fail: its path collides with the input `{other}`; give that input another `to`"
         ))
     }
 }

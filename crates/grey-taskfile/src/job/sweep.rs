@@ -153,7 +153,7 @@ fn regular(text: &str) -> Result<(String, u8), String> {
 pub fn table(bytes: Vec<u8>, notes: &mut Vec<String>) -> Result<Rows, String> {
     let text = decoded(bytes, notes)?;
     if text.contains('\0') {
-        return Err("it contains a NUL byte, so it is no table; save the sheet as `CSV UTF-8`".to_owned());
+        return Err("it contains a NUL byte, so it is not a table; save the sheet as `CSV UTF-8`".to_owned());
     }
     if text.trim_start().starts_with("```") {
         return Err("it begins with a Markdown fence; remove the lines with ```".to_owned());
@@ -262,7 +262,7 @@ pub fn grid(axes: Vec<(String, Axis)>) -> Result<Rows, String> {
                 if text.contains("..") && text.starts_with(|first: char| first.is_ascii_digit()) =>
             {
                 return Err(format!(
-                    "`{}` is no range of whole numbers; list the values of `{}`",
+                    "`{}` is not a range of whole numbers; list the values of `{}`",
                     shown(text),
                     shown(&name)
                 ));
@@ -375,7 +375,7 @@ mod tests {
     #[test]
     fn doubtful_table_gets_a_note_and_a_plain_one_gets_none() {
         for (text, said) in [
-            ("sample dose\ns1 5\n", "spaces separate no columns"),
+            ("sample dose\ns1 5\n", "spaces do not separate columns"),
             ("Plan\nsample,file\ns1,a\n", "remove a title"),
             ("Plan,\nsample,file\ns1,a\n", "no name for column 2"),
             ("sample,dose\n,mg\ns1,5\n", "line 2 has text above numbers"),

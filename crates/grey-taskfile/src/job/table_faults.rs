@@ -72,7 +72,7 @@ fn of_single_column(name: &str, data: &[StringRecord]) -> Option<String> {
     let words = name.split_whitespace().count();
     if words > 1 && data.iter().all(|row| [words, words + 1].contains(&row[0].split_whitespace().count())) {
         return Some(format!(
-            "spaces separate no columns, so the only one is `{}`; for {words} columns, use commas or tabs",
+            "spaces do not separate columns, so the only one is `{}`; for {words} columns, use commas or tabs",
             shown(name)
         ));
     }

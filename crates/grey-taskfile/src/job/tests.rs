@@ -190,7 +190,7 @@ fn usual_mistakes_have_a_remedy() {
         (
             "a.yaml",
             "version: 1\ntask:\n- command: [a]\n  labels: { project: x }\n",
-            "labels of the job stand outside of `task`",
+            "labels of the job belong outside of `task`",
         ),
         ("a.yaml", "version: 1\ntask:\n- command: [a]\n  timeout: 5x\n", "an example is timeout: \"10m\""),
         ("a.yaml", "version: 1\ntask:\n- command: [a]\n  timeout: 1h30\n", "write timeout: \"1h30m\""),
@@ -518,7 +518,7 @@ fn broken_link_is_refused_as_an_input_and_stays_a_link_below_one() {
     );
     let message =
         prepared(directory.path(), "job.yaml", &text.replace("data", "data/link.csv")).err().unwrap().message;
-    assert!(message.contains("link.csv is a link to gone.csv, which does not exist"), "{message}");
+    assert!(message.contains("link.csv is a symlink to gone.csv, which does not exist"), "{message}");
 }
 
 #[test]
@@ -625,7 +625,20 @@ fn input_from_a_task_without_outputs_gets_a_remark() {
         prepared(directory.path(), "job.yaml", &text).unwrap().notes
     };
     assert!(notes("")[0].starts_with("`a` keeps no files"), "{:?}", notes(""));
-    assert_eq!(notes(", outputs: f"), [] as [String; 0]);
+    for key in ["outputs", "optional_outputs", "output_paths"] {
+        assert_eq!(notes(&format!(", {key}: f")), [] as [String; 0], "{key}");
+    }
+}
+
+#[test]
+fn placeholder_that_some_items_lack_is_refused_in_every_kind_of_output() {
+    let directory = tempfile::tempdir().unwrap();
+    for key in ["outputs", "optional_outputs", "output_paths"] {
+        let text =
+            format!("version: 2\ntask:\n- command: [x]\n  each: [{{a: 1}}, {{b: 2}}]\n  {key}: ['{{a}}']\n");
+        let message = prepared(directory.path(), "job.yaml", &text).err().unwrap().message;
+        assert!(message.contains("only some items have a value for `{a}`"), "{key}: {message}");
+    }
 }
 
 #[test]

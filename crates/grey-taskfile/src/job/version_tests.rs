@@ -9,7 +9,9 @@ use crate::project::EnvironmentChoice;
 fn prepared(text: &str) -> Prepared {
     let directory = tempfile::tempdir().unwrap();
     std::fs::create_dir(directory.path().join("p")).unwrap();
-    for (name, text) in [("job.yaml", text), ("p/lib.sh", "echo $GREY_INDEX"), ("notes.md", "GREY_INDEX")] {
+    for (name, text) in
+        [("job.yaml", text), ("p/lib.sh", "echo $GREY_INDEX"), ("notes.md", "GREY_INDEX"), ("._notes.md", "")]
+    {
         std::fs::write(directory.path().join(name), text).unwrap();
     }
     read(&directory.path().join("job.yaml"), Inputs::default()).unwrap()
@@ -80,6 +82,15 @@ fn braces_that_may_surprise_get_a_note() {
     ] {
         let notes = prepared(&format!("version: {version}\ntask: [{{{task}}}]")).notes.concat();
         assert!(notes.contains(said) && notes.is_empty() == said.is_empty(), "{task}: {notes}");
+    }
+}
+
+#[test]
+fn wildcards_match_hidden_files_only_in_version_1_or_with_the_key() {
+    for (version, key, count) in [(1, "", 2), (1, ", hidden: false", 1), (2, "", 1), (2, ", hidden: true", 2)]
+    {
+        let text = format!("version: {version}\ntask: [{{command: [x], each: {{files: '*.md'{key}}}}}]");
+        assert_eq!(prepared(&text).request.tasks[0].count, Some(count), "{text}");
     }
 }
 

@@ -111,7 +111,7 @@ fn habit(format: Format, is_job: bool, key: &str, text: Option<&str>, count: Opt
             format!("`cpu`, `memory` and `disk` are keys of the task: {}", write("memory", json!("256MiB")))
         }
         "cpus" | "cores" | "vcpus" => {
-            format!("`cpu` has the cores: {}", write("cpu", json!(text.unwrap_or("2"))))
+            format!("`cpu` sets the number of cores: {}", write("cpu", json!(text.unwrap_or("2"))))
         }
         "mem" | "ram" => write("memory", json!("256MiB")),
         "needs" | "depends_on" | "dependencies" | "requires" | "depends" => {
@@ -146,12 +146,14 @@ fn habit(format: Format, is_job: bool, key: &str, text: Option<&str>, count: Opt
             write("timeout", json!("10m"))
         }
         "workdir" | "working_directory" | "cwd" | "chdir" => {
-            "each task has a working directory of its own, into which `inputs` copies files".to_owned()
+            "each task has a working directory of its own; `inputs` copies files into it, and the task's \
+             `workdir` sets where the program starts"
+                .to_owned()
         }
         "partition" if !is_job => write("constraints", json!({ key: text.unwrap_or("short") })),
         "sandbox" | "tier" if !is_job => write("constraints", json!({ key: text.unwrap_or("full") })),
         "labels" | "nodeselector" | "tags" | "runs_on" if !is_job => format!(
-            "labels of the job stand outside of `task`; to choose workers by their labels, {}",
+            "labels of the job belong outside of `task`; to choose workers by their labels, {}",
             write("constraints", json!({ "labels": { "zone": "a" } }))
         ),
         _ => return None,

@@ -16,7 +16,7 @@ const CORES_PATTERN: &str = r"^\s*([0-9]+(\.0+)?\s*m|\+?([0-9]+\.?[0-9]*|\.[0-9]
 const CARDS_PATTERN: &str = r"^\s*\+?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?\s*$";
 
 pub static CORES: Amount = Amount {
-    kind: "processor share",
+    kind: "number of cores",
     parse: words::cpu_millicores,
     from: 0,
     to: limits::RESOURCE_TOTAL,
@@ -33,10 +33,10 @@ pub static CORES: Amount = Amount {
 };
 
 pub static CARDS: Amount = Amount {
-    kind: "number of cards",
+    kind: "number of GPUs",
     parse: |text| match words::cpu_millicores(text) {
         Ok(milli) if !text.contains('m') => Ok(milli),
-        _ => Err("a number of cards such as 2, or a part of 1 card such as 0.25, is expected".to_owned()),
+        _ => Err("a number of GPUs such as 2, or a fraction of one such as 0.25, is expected".to_owned()),
     },
     from: 0,
     to: limits::DEVICES as u64 * 1_000,

@@ -32,7 +32,7 @@ pub static OPTIONS: &[Field] = &[
         "environment",
         "Python and its packages: `auto` for the project's lock file, the path of a `uv.lock`, `pixi.lock`, \
          `requirements.txt` or script, `local` for the one on this machine, or `none`. In version 2, a project with a \
-         lock file and no image has `auto`.",
+         lock file and no image defaults to `auto`.",
         Shape::Text(&ANY),
     )
     .api("environment_layers")
@@ -52,40 +52,40 @@ pub static OPTIONS: &[Field] = &[
             flag("env", "NAME[=VALUE]", ENVIRONMENT)
                 .short('e')
                 .form(Form::Own(|text| words::variable_or_own(text).map(entry)))
-                .help("Environment variable of the task; a name alone takes the value of this shell"),
+                .help("Environment variable of the task; a name alone takes its value from this shell"),
         ),
     field(
         "secrets",
-        "Secrets of the tenant for environment variables of the same names. A task also gets those of \
+        "Secrets to pass as environment variables of the same names. A task also gets those of \
          `defaults`.",
         Shape::List(&SECRET_VARIABLE_NAME, 0, limits::TASK_SECRETS),
     )
     .merge(Merge::Add)
     .flag(
         flag("secret", "NAME", ENVIRONMENT)
-            .help("Secret of the tenant for the environment variable of the same name"),
+            .help("Secret to pass as an environment variable of the same name"),
     ),
     field(
         "secret_files",
-        "Secrets of the tenant for files of the same names in `$GREY_SECRETS`. A task also gets those of \
+        "Secrets to pass as files of the same names in `$GREY_SECRETS`. A task also gets those of \
          `defaults`.",
         Shape::List(&SECRET_NAME, 0, limits::TASK_SECRETS),
     )
     .merge(Merge::Add)
     .flag(
         flag("secret-file", "NAME", ENVIRONMENT)
-            .help("Secret of the tenant for the file of the same name in $GREY_SECRETS"),
+            .help("Secret to pass as a file of the same name in $GREY_SECRETS"),
     ),
     field(
         "secret_env",
-        "Environment variables that are stored encrypted, only until the job ends.",
+        "Environment variables that are stored encrypted, and only until the job finishes.",
         Shape::Map(&VARIABLE, &WORD, limits::ENVIRONMENT_VARIABLES),
     )
     .merge(Merge::Add)
     .flag(
         flag("secret-env", "NAME[=VALUE]", ENVIRONMENT)
             .form(Form::Own(|text| words::variable_or_own(text).map(entry)))
-            .help("Like --env, but no record or proof has the variable"),
+            .help("Like --env, but kept out of records and proofs"),
     ),
     field(
         "workdir",
@@ -93,7 +93,7 @@ pub static OPTIONS: &[Field] = &[
         Shape::Text(&ANY),
     )
     .flag(flag("workdir", "PATH", ENVIRONMENT)),
-    field("cpu", "Processor share, such as `500m` or `2`.", Shape::Amount(&CORES))
+    field("cpu", "CPU cores, such as `500m` or `2`.", Shape::Amount(&CORES))
         .api("cpu_millicores")
         .flag(flag("cpu", "CORES", RESOURCES)),
     field("memory", "Memory, such as `256MiB`.", Shape::Amount(&SIZE))
@@ -104,20 +104,20 @@ pub static OPTIONS: &[Field] = &[
         .flag(flag("disk", "SIZE", RESOURCES)),
     field(
         "processes",
-        "Maximum number of processes and threads at the same time. It demands the sandbox level `limits`.",
+        "Maximum number of processes and threads at the same time. It requires the isolation level `limits`.",
         Shape::Whole(1, limits::PROCESSES),
     )
     .flag(flag("processes", "COUNT", RESOURCES)),
     field(
         "open_files",
-        "Maximum number of open files of each process. It demands the sandbox level `limits`.",
+        "Maximum number of open files of each process. It requires the isolation level `limits`.",
         Shape::Whole(limits::MIN_OPEN_FILES, limits::OPEN_FILES),
     )
     .flag(flag("open-files", "COUNT", RESOURCES)),
     field(
         "network",
-        "The network: `none`, `internet` or `host`. `none` and `internet` demand the sandbox level \
-         `full`, where it is `none` when left out.",
+        "The network: `none`, `internet` or `host`. `none` and `internet` require the isolation level \
+         `full`, where the default is `none`.",
         Shape::Word(&["none", "internet", "host"]),
     )
     .flag(flag("network", "NETWORK", PLACEMENT)),
@@ -141,16 +141,15 @@ pub static OPTIONS: &[Field] = &[
         .flag(flag("requeue", "false", TIME)),
     field(
         "stop_grace",
-        "The time between `SIGTERM` and `SIGKILL` when an attempt is stopped, such as `30s`; `2s` when \
-         left out.",
+        "The time between `SIGTERM` and `SIGKILL` when an attempt is stopped, such as `30s`; `2s` by default.",
         Shape::Amount(&GRACE),
     )
     .api("stop_grace_ms")
     .flag(flag("stop-grace", "TIME", TIME)),
     field(
         "disconnect",
-        "The time for which an attempt goes on after its worker has lost contact with the cluster, such as \
-         `6h`. When left out, the time that it has run, up to 10 minutes.",
+        "How long an attempt keeps running after its worker has lost contact with the cluster, such as \
+         `6h`. By default, as long as it has already run, up to 10 minutes.",
         Shape::Amount(&DISCONNECT),
     )
     .api("disconnect_ms")
@@ -164,7 +163,7 @@ pub static OPTIONS: &[Field] = &[
     .flag(flag("output-limit", "SIZE", RESOURCES)),
     field(
         "priority",
-        "Priority from 0 to 255, higher first; 100 when left out. A waiting task gains 1 per minute.",
+        "Priority from 0 to 255, higher first; 100 by default. A waiting task gains 1 per minute.",
         Shape::Whole(0, u8::MAX as u64),
     )
     .flag(flag("priority", "LEVEL", TIME)),
@@ -176,11 +175,11 @@ pub static OPTIONS: &[Field] = &[
         Shape::Flag,
     )
     .flag(flag("preemptible", "false", TIME)),
-    field("enter", "With `false`, nobody can enter the running task by `grey task exec` or `grey task port`.", Shape::Flag)
+    field("enter", "With `false`, nobody can enter the running task with `grey task exec` or `grey task port`.", Shape::Flag)
         .flag(flag("enter", "false", PLACEMENT)),
-    field("api_access", "Let the task list, submit and cancel jobs of its tenant, in the name of its submitter.", Shape::Flag)
+    field("api_access", "Let the task list, submit and cancel jobs of its tenant, on behalf of its submitter.", Shape::Flag)
         .flag(flag("api-access", "false", PLACEMENT)),
-    field("resume", "Give the next attempt the last state that the task has completed in `$GREY_STATE`.", Shape::Flag)
+    field("resume", "Give the next attempt the last complete checkpoint that the task wrote to `$GREY_STATE`.", Shape::Flag)
         .flag(flag("resume", "false", TIME)),
     field("retries", "Maximum number of retries.", Shape::Table(&RETRIES)),
     field(
@@ -193,17 +192,17 @@ pub static OPTIONS: &[Field] = &[
             .form(Form::Own(|text| words::devices(text).map(entry)))
             .help("Devices for exclusive use, such as gpu=1"),
     ),
-    field("gpu", "Graphics cards, such as `2`, or a part of 1 card, such as `0.25`.", Shape::Amount(&CARDS))
+    field("gpu", "Number of GPUs, such as `2`, or a fraction of one, such as `0.25`.", Shape::Amount(&CARDS))
         .api("gpu_milli")
-        .flag(flag("gpu", "CARDS", RESOURCES)),
-    field("gpu_model", "Words of the name of each card, such as `a100`.", Shape::Text(&LABEL))
+        .flag(flag("gpu", "GPUS", RESOURCES)),
+    field("gpu_model", "Words that the GPU's name must contain, such as `a100`.", Shape::Text(&LABEL))
         .flag(flag("gpu-model", "MODEL", RESOURCES)),
-    field("gpu_memory", "The least memory of each card, such as `40GB`.", Shape::Amount(&SIZE))
+    field("gpu_memory", "Minimum memory of each GPU, such as `40GB`.", Shape::Amount(&SIZE))
         .api("gpu_memory_bytes")
         .flag(flag("gpu-memory", "SIZE", RESOURCES)),
     field(
         "gang",
-        "Number of equal tasks that start together or not at all, and stop together.",
+        "Number of identical tasks that start together or not at all, and stop together.",
         Shape::Whole(1, limits::GANG_MEMBERS as u64),
     )
     .flag(flag("gang", "MEMBERS", RESOURCES)),
@@ -217,52 +216,53 @@ pub static OPTIONS: &[Field] = &[
     .flag(flag("architecture", "NAME", PLACEMENT)),
     field(
         "output_paths",
-        "Exact paths to keep, instead of the patterns of `outputs`. Links stay links, and the directories above the paths \
-         are created.",
+        "Exact paths to keep, instead of the patterns of `outputs`. Symlinks are kept as symlinks. Parent \
+         directories are created before the task starts.",
         Shape::List(&WORD, 0, limits::OUTPUT_PATHS_BYTES),
     )
     .flag(flag("output-path", "PATH", RESULTS)),
     field(
         "verify",
-        "`always` runs the task again on a worker of another owner once it has ended, and compares the results.",
+        "`always` runs the task again on a worker of another owner once it has finished, and compares the results.",
         Shape::Word(&["always"]),
     )
     .flag(flag("verify", "POLICY", RESULTS)),
     field(
         "keep_on_cancel",
-        "Keep the output files of a task that is cancelled while it runs. It is on in version 2, and with the defaults of \
-         a project.",
+        "Keep the output files of a task that is cancelled while it runs. On by default in version 2, and in a \
+         project with `grey-project.toml`.",
         Shape::Flag,
     )
     .flag(flag("keep-on-cancel", "false", RESULTS)),
     field(
         "reproducible",
-        "Each run gives the same exit code, standard output and files, so the cluster may run a sample again to check \
-         its workers.",
+        "Declare that every run gives the same exit code, standard output and files, so the cluster may run a \
+         sample again to check its workers.",
         Shape::Flag,
     )
     .flag(flag("reproducible", "false", RESULTS)),
     field(
         "cache",
-        "Take an earlier result instead of running, while the command and everything that it read are unchanged. `always` \
-         compares only the inputs that you send, and also caches a task with secrets, mounts or a network. `strict` takes \
-         no result of Grey 0.3.0, which did not watch reads. `refresh` runs the task, and replaces the earlier result.",
+        "Reuse an earlier result instead of running, if the command and everything that it read are unchanged. \
+         `always` compares only the inputs that you send, and also caches a task with secrets, mounts or a \
+         network. `strict` ignores results of Grey 0.3.0, which did not watch reads. `refresh` runs the task, and \
+         replaces the earlier result.",
         CACHE,
     )
     .flag(flag("cache", "always", RESULTS)),
     field(
         "mounts",
-        "Directories of the worker that the task sees. They demand the sandbox level `full`.",
+        "Directories of the worker that the task sees. They require the isolation level `full`.",
         Shape::List(&MOUNT_SHAPE, 0, limits::MOUNTS),
     )
     .flag(flag("mount", "NAME[=PATH][:rw]", FILES).form(Form::Own(mount)).help(
         "Directory of the worker that the task sees, read-only unless :rw follows. The worker's \
-             operator declares it. It demands the sandbox level `full`",
+             operator declares it. It requires the isolation level `full`",
     )),
     field(
         "project",
-        "A directory whose files fill the working directory: those that Git shows, tracked or not. \
-         `.greyignore` can leave out more, or ask for others.",
+        "A directory to copy into the working directory, without the files that Git ignores. \
+         `.greyignore` can leave out more, or bring ignored files back.",
         Shape::Text(&ANY),
     )
     .api("directories")
@@ -275,7 +275,7 @@ pub static OPTIONS: &[Field] = &[
     )
     .flag(flag("image", "IMAGE", FILES).form(Form::Path).help(
         "Container image: a name such as python:3.12-slim, a file as `docker save` writes it, or an OCI layout. The \
-         task sees its files instead of the worker's programs. It demands the sandbox level `full`",
+         task sees its files instead of the worker's programs. It requires the isolation level `full`",
     )),
     field(
         "trees",
@@ -289,7 +289,7 @@ pub static OPTIONS: &[Field] = &[
             .conflict("a path shows only 1 archive")
             .help(
                 "Archive (.tar, .tar.gz, .tar.zst) or directory that the task sees at a path, such as \
-             /opt/env=env.tar.gz. The worker unpacks it once. It demands the sandbox level `full`",
+             /opt/env=env.tar.gz. The worker unpacks it once. It requires the isolation level `full`",
             ),
     ),
 ];
@@ -311,12 +311,12 @@ static MOUNT_SHAPE: Shape = Shape::Table(&MOUNT);
 
 static MOUNT: Table = Table {
     name: "Mount",
-    about: "A directory of the worker. A name stands for `name`.",
+    about: "A directory of the worker. A plain string is short for `name`.",
     fields: &[&[
         field("name", "The name that the worker's operator gave the directory.", Shape::Text(&MOUNT_NAME)),
         field(
             "path",
-            "Path at which the task sees it. When left out, its path on the worker.",
+            "Path at which the task sees it. By default, its path on the worker.",
             Shape::Text(&TASK_PATH),
         ),
         field(
@@ -336,17 +336,17 @@ static MOUNT: Table = Table {
 
 static RETRIES: Table = Table {
     name: "Retries",
-    about: "Number of retries of a task, by cause of the failure. A number stands for `failure`.",
+    about: "Number of retries of a task, by cause of the failure. A plain number is short for `failure`.",
     fields: &[&[
         field(
             "failure",
-            "Retries after a failure of the task itself; 0 when left out.",
+            "Retries after a failure of the task itself; 0 by default.",
             Shape::Whole(0, u16::MAX as u64),
         )
         .flag(flag("retries", "TIMES", TIME)),
         field(
             "infrastructure",
-            "Retries after the loss of the worker; 5 when left out.",
+            "Retries after the loss of the worker; 5 by default.",
             Shape::Whole(0, u16::MAX as u64),
         )
         .flag(flag("infrastructure-retries", "TIMES", TIME)),
@@ -378,23 +378,19 @@ static CONSTRAINTS: Table =
             ),
             field(
                 "tier",
-                "The lowest trust tier of the worker: `software` when left out.",
+                "The lowest trust tier of the worker; `software` by default.",
                 Shape::Word(&["software", "measured-tpm", "hardware-degraded", "hardware"]),
             )
             .flag(flag("tier", "TIER", PLACEMENT)),
             field(
                 "sandbox",
-                "The lowest sandbox level of the task: `none` when left out. At `limits` and `full`, the \
-             amounts that the task names are caps.",
+                "The lowest isolation level of the task; `none` by default. At `limits` and `full`, the \
+             task cannot use more than it asks for.",
                 Shape::Word(&["none", "process-group", "pid-namespace", "limits", "full"]),
             )
             .flag(flag("sandbox", "LEVEL", PLACEMENT)),
-            field(
-                "partition",
-                "The partition of the worker: the default one when left out.",
-                Shape::Text(&LABEL),
-            )
-            .flag(flag("partition", "NAME", PLACEMENT)),
+            field("partition", "The partition to run in, instead of the default one.", Shape::Text(&LABEL))
+                .flag(flag("partition", "NAME", PLACEMENT)),
             field(
                 "workers",
                 "The only workers that may run the task.",
@@ -409,7 +405,7 @@ static CONSTRAINTS: Table =
             .flag(flag("avoid-workers", "NAME,...", PLACEMENT).form(Form::Own(worker_names))),
             field(
                 "any_labels",
-                "Sets of labels, of which the worker must have at least 1.",
+                "Alternative sets of labels. The worker must have all labels of at least one set.",
                 Shape::List(&LABEL_SET, 0, limits::LABEL_ALTERNATIVES),
             )
             .flag(
@@ -440,7 +436,7 @@ static CONSTRAINTS: Table =
 
 fn worker_names(text: &str) -> Result<Json, String> {
     match text.split(',').any(str::is_empty) {
-        true => Err("names of workers are written with commas, such as n1,n2".to_owned()),
+        true => Err("separate the names of workers with commas, such as n1,n2".to_owned()),
         false => Ok(text.split(',').collect()),
     }
 }

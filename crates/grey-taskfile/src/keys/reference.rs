@@ -34,9 +34,9 @@ outputs = ["*.gz"]
 - An amount is rounded up to a whole byte, millisecond or thousandth.
 - A path is relative to the directory of the task file.
 - A single value can stand for a list: `outputs = "*.gz"`. Only `command` and `each` need their brackets.
-- A key without a value is the same as none. The tenant's defaults apply to amounts that the file leaves out.
+- A key without a value is ignored. The tenant's defaults apply to amounts that the file leaves out.
 - Grey ignores keys `x-NAME` of the job, so they can hold YAML anchors.
-- Numbers and truth values keep their spelling where a text is expected: `3.10` stays `3.10`. In YAML, a text needs
+- Numbers and booleans keep their spelling where a text is expected: `3.10` stays `3.10`. In YAML, a text needs
   quotes if it has `: `, or begins with `*`, `&` or `!`.
 - The file is UTF-8, or UTF-16 with a byte order mark.
 

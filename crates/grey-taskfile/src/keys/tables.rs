@@ -32,7 +32,7 @@ pub static JOB: Table = Table {
         field("name", "The job's name.", Shape::Text(&NAME)),
         field(
             "tenant",
-            "Tenant of the job. When left out, the context's tenant or `default`.",
+            "Tenant of the job. By default, the context's tenant or `default`.",
             Shape::Text(&ANY),
         ),
         field("labels", "Labels.", Shape::Map(&LABEL, &LABEL_VALUE, limits::LABELS)),
@@ -43,7 +43,7 @@ pub static JOB: Table = Table {
         ),
         field(
             "max_failures",
-            "Maximum number of tasks that fail permanently. One more cancels the rest.",
+            "How many tasks may fail permanently. If one more fails, the remaining tasks are cancelled.",
             Shape::Whole(0, u32::MAX as u64),
         ),
         field(
@@ -53,23 +53,24 @@ pub static JOB: Table = Table {
         ),
         field(
             "after_any",
-            "Earlier jobs that must end before this one starts, with any result.",
+            "Earlier jobs that must finish before this one starts, with any result.",
             Shape::List(&EARLIER_JOB, 0, limits::AFTER_JOBS),
         ),
         field(
             "after_failure",
-            "Earlier jobs that must end without success before this one starts. If one succeeds, this job is cancelled.",
+            "Earlier jobs that must finish without success before this one starts. If one succeeds, this job is \
+             cancelled.",
             Shape::List(&EARLIER_JOB, 0, limits::AFTER_JOBS),
         ),
         field("schedule", "Settings for `grey schedule create`.", Shape::Table(&SCHEDULE)),
         field(
             "notify",
-            "URL that gets a signed request when the job has ended. The operator must allow its host.",
+            "URL that gets a signed request when the job has finished. The operator must allow its host.",
             Shape::Text(&WEBHOOK),
         ),
         field(
             "notify_secret",
-            "Secret of the tenant that signs this request; when left out, `WEBHOOK_SECRET` if the tenant has it.",
+            "Secret of the tenant that signs this request; by default, `WEBHOOK_SECRET` if the tenant has it.",
             Shape::Text(&SECRET),
         ),
         field(
@@ -145,22 +146,22 @@ pub static PROJECT: Table = Table {
 
 static SCHEDULE: Table = Table {
     name: "Schedule",
-    about: "Settings for `grey schedule create`. A cron expression stands for `cron`.",
+    about: "Settings for `grey schedule create`. A cron expression is short for `cron`.",
     fields: &[&[
         field(
             "cron",
             "Cron expression with 5 fields, such as `0 3 * * mon-fri`, or `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`.",
             Shape::Text(&CRON),
         ),
-        field("zone", "Time zone, such as `Europe/Berlin`. When left out, `UTC`.", Shape::Text(&CRON)),
+        field("zone", "Time zone, such as `Europe/Berlin`. By default, `UTC`.", Shape::Text(&CRON)),
         field(
             "overlap",
-            "If the previous run has not ended: `skip` the new one, `replace` the previous one, or `allow` both.",
+            "If the previous run has not finished: `skip` the new one, `replace` the previous one, or `allow` both.",
             Shape::Word(&["skip", "replace", "allow"]),
         ),
         field(
             "missed",
-            "If due times passed unused: `skip` them, run `once`, or run `all`, up to 100.",
+            "If runs were missed: `skip` them, run `once`, or run `all`, up to 100.",
             Shape::Word(&["skip", "once", "all"]),
         ),
     ]],
@@ -188,22 +189,23 @@ static DEFAULTS: Table = Table {
 
 pub static TASK: Table = Table {
     name: "Task",
-    about: "A task, or several of a kind.",
+    about: "A task, or an array of tasks.",
     fields: &[
         &[
             field("name", "A name within the job.", Shape::Text(&NAME))
                 .flag(flag("name", "NAME", options::JOB).help("Name of the task and of its job")),
             field("command", "Program and arguments.", Shape::Command),
-            field("count", "Number of equal tasks, up to 1,000,000.", Shape::Whole(1, MAX_ITEMS)),
+            field("count", "Number of identical tasks, up to 1,000,000.", Shape::Whole(1, MAX_ITEMS)),
             field("each", "Items, each of which becomes a task.", Shape::Table(&EACH)).api("items"),
             field(
                 "after",
-                "Names of tasks that must have succeeded before.",
+                "Names of tasks that must succeed first.",
                 Shape::List(&TASK_NAME, 0, limits::STAGE_LINKS),
             ),
             field(
                 "after_any",
-                "Names of tasks that must have ended before, in any way. `from` takes the files of those that succeeded.",
+                "Names of tasks that must finish first, with any result. `from` takes the files of those that \
+                 succeeded.",
                 Shape::List(&TASK_NAME, 0, limits::STAGE_LINKS),
             ),
             field(
@@ -223,7 +225,7 @@ pub static TASK: Table = Table {
             ),
             field(
                 "outputs",
-                "Patterns of files to keep: below `$GREY_OUT`, or else new and changed ones of the working \
+                "Patterns of files to keep: below `$GREY_OUT`, or else new and changed files in the working \
                  directory.",
                 Shape::List(&RELATIVE_PATH, 0, limits::OUTPUT_PATTERNS),
             )
@@ -234,7 +236,7 @@ pub static TASK: Table = Table {
             ),
             field(
                 "optional_outputs",
-                "Patterns like those of `outputs` that need no match.",
+                "Like `outputs`, but a pattern that matches nothing is not an error.",
                 Shape::List(&RELATIVE_PATH, 0, limits::OUTPUT_PATTERNS),
             )
             .flag(
@@ -265,12 +267,13 @@ static INPUT: Table = Table {
         ),
         field(
             "from",
-            "Name of tasks whose output files to take. The task waits for them. `j7/split` names tasks of an ended job, and `j7` all of them.",
+            "Name of tasks whose output files to take. The task waits for them. `j7/split` names tasks of a \
+             finished job, and `j7` all of them.",
             Shape::Text(&ANY),
         ),
         field(
             "to",
-            "Relative path in the working directory. When left out, the value of `path` or `from`.",
+            "Relative path in the working directory. By default, the value of `path` or `from`.",
             Shape::Text(&PLACE),
         ),
     ]],
@@ -313,12 +316,21 @@ static EACH: Table = Table {
         ),
         field(
             "placeholders",
-            "Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command. With `everywhere`, it and its columns also do in `env` and outputs, as they do in version 2. In version 1, the default is `true` only with `from` and `after`.",
+            "Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command. With `everywhere`, \
+             these and the columns are also replaced in `env` and outputs, as in version 2. In version 1, the \
+             default is `true` only with `from` and `after`.",
             Shape::Switch(&["on", "off", "everywhere"]),
         ),
         field(
+            "hidden",
+            "With `files`: whether wildcards also match names that begin with a dot. By default they do in \
+             version 1, and in version 2 they do not, as in a shell.",
+            Shape::Flag,
+        ),
+        field(
             "index",
-            "Whether tasks get `GREY_INDEX`. Without it, the cache follows the item. In version 2, they get it only if the command, `env` or a script that is sent names it.",
+            "Whether tasks get `GREY_INDEX`. Without it, an item still hits the cache when its position changes. \
+             In version 2, they get it only if the command, `env` or a script that is sent names it.",
             Shape::Flag,
         ),
         field(

@@ -158,7 +158,7 @@ impl ProjectDefaults {
                 let is_inside = real.is_ok_and(|real| real.starts_with(&self.root) && real.is_file());
                 (is_inside && !Path::new(value).has_root())
                     .then_some(path)
-                    .ok_or("can name only files that are in it")
+                    .ok_or("can name only files inside the project")
             }
             _ => Err("cannot have this key, because they may come from somebody else"),
         }
@@ -185,7 +185,7 @@ impl ProjectDefaults {
         if project.is_some_and(|project| !self.is_root(&self.start.join(project))) {
             defaults.retain(|key, _| !ENVIRONMENT_KEYS.contains(&key.as_str()));
         }
-        // Each key of such a table has a flag of its own, and --tier must not drop the sandbox level.
+        // Each key of such a table has a flag of its own, and --tier must not drop the isolation level.
         for table in OPTIONS.iter().filter(|option| matches!(option.shape, Shape::Table(_))) {
             if let (Some(Json::Object(own)), Some(Json::Object(default))) =
                 (own.get_mut(table.name), defaults.get(table.name))

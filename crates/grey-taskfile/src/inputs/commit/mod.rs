@@ -12,7 +12,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use contents::Pair;
-use glob::{MatchOptions, Pattern};
+use glob::Pattern;
 use grey_directory::Blob;
 use grey_files::{Exclusions, MAX_RULES_BYTES, Purpose, is_work_tree, local_path, portable};
 use objects::{Mode, Objects};
@@ -29,7 +29,7 @@ pub const COMMIT_LABELS: [&str; 2] = ["grey.commit", "grey.files"];
 /// The reason why there is no comparison.
 #[derive(Debug, thiserror::Error)]
 pub enum CommitError {
-    #[error("the files are in no Git work tree")]
+    #[error("the files are not in a Git work tree")]
     NoWorkTree,
     #[error("Git is not installed")]
     NoGit,
@@ -220,12 +220,7 @@ impl Comparer {
     }
 
     /// Notes the files of the commit that match a pattern, and that are not here.
-    fn matches(&mut self, named: &Path, pattern: &str) -> Compared {
-        let options = MatchOptions {
-            require_literal_separator: true,
-            require_literal_leading_dot: true,
-            case_sensitive: true,
-        };
+    fn matches(&mut self, named: &Path, pattern: &str, hidden: bool) -> Compared {
         let parts: Vec<&str> = pattern.split('/').filter(|part| !["", "."].contains(part)).collect();
         let (mut open, mut seen) = (vec![(named.to_owned(), &parts[..])], HashSet::new());
         while let Some((directory, parts)) = open.pop() {
@@ -238,7 +233,8 @@ impl Comparer {
             for (name, (mode, _)) in &tree.entries {
                 let path = directory.join(local_path(name));
                 match mode {
-                    _ if !wanted.matches_with(&String::from_utf8_lossy(name), options) => {}
+                    _ if !hidden && super::is_hidden_from(part, name) => {}
+                    _ if !wanted.matches(&String::from_utf8_lossy(name)) => {}
                     Mode::Directory | Mode::Submodule => {
                         open.push((path, if is_deep { parts } else { rest }))
                     }
@@ -278,7 +274,9 @@ impl Comparer {
             let path = self.resolve(&absolute(path))?;
             self.note(&path, Difference::Packed);
         }
-        used.patterns.iter().try_for_each(|(directory, pattern)| self.matches(&absolute(directory), pattern))
+        used.patterns
+            .iter()
+            .try_for_each(|(directory, pattern, hidden)| self.matches(&absolute(directory), pattern, *hidden))
     }
 
     /// Takes the differences so far.
