@@ -44,7 +44,7 @@ fn time_ms_at(text: &str, now_ms: u64) -> Result<u64, String> {
     }
     let ago_ms = units::duration_ms(text).map_err(|_| {
         format!(
-            "`{}` is no time; write 2026-12-01, 2026-12-01T09:30 (UTC), or 24h for a day ago",
+            "`{}` is not a time; write 2026-12-01, 2026-12-01T09:30 (UTC), or 24h for a day ago",
             harmless(text)
         )
     })?;

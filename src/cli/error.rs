@@ -1,5 +1,7 @@
 //! Errors for users. Each says what is wrong, where, the limit, and what to do next.
 
+use std::path::Path;
+
 use grey_api::{AddressError, ClientError, ErrorCode};
 use grey_taskfile::Fault;
 
@@ -80,11 +82,9 @@ impl From<ClientError> for CliError {
                 CliError { code: Some(problem.code.name()), message, hint, exit_status }
             }
             ClientError::Unreachable { address, .. } | ClientError::Broken { address, .. } => {
-                let of_local = address.starts_with("unix:").then_some(
-                    "if the local cluster was stopped, the next command starts it again, and its tasks continue",
-                );
+                let of_local = address.strip_prefix("unix:").map(Path::new).map(socket_hint);
                 let of_body = message.contains("error reading a body").then_some(
-                    "repeat the command; a server also ends a response at damaged content, and its log names that",
+                    "repeat the command; a server also aborts a response if the stored data is damaged, and logs that",
                 );
                 let hint = certificate_hint(&message).or(of_local).or(of_body);
                 CliError { hint: hint.map(str::to_owned), ..CliError::unreachable(message) }
@@ -97,6 +97,15 @@ impl From<ClientError> for CliError {
                 CliError::unreachable(message).hint("is another program listening at that address?")
             }
         }
+    }
+}
+
+/// Advice for a socket that does not answer. A local cluster leaves its lock file beside it.
+fn socket_hint(socket: &Path) -> &'static str {
+    if socket.with_file_name("lock").exists() {
+        "if the local cluster was stopped, the next command without --addr starts it again, and its tasks continue"
+    } else {
+        "check the path of the socket; for the local cluster, leave out --addr and unset GREY_ADDR"
     }
 }
 
@@ -149,6 +158,18 @@ impl From<AddressError> for CliError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_socket_of_a_local_cluster_promises_a_restart() {
+        let directory = tempfile::tempdir().unwrap();
+        let hint = || {
+            let address = format!("unix:{}", directory.path().join("grey.sock").display());
+            CliError::from(ClientError::Unreachable { address, reason: String::new() }).hint.unwrap()
+        };
+        assert!(hint().contains("check the path"));
+        std::fs::write(directory.path().join("lock"), "").unwrap();
+        assert!(hint().contains("starts it again"));
+    }
 
     #[test]
     fn refused_certificates_come_with_advice() {

@@ -48,7 +48,7 @@ pub fn shown_time(duration_us: u64) -> String {
     }
 }
 
-/// Thousandths of a processor as a decimal number, such as `0.25` or `2`.
+/// Thousandths of a CPU core as a decimal number, such as `0.25` or `2`.
 pub fn shown_cores(millicores: u64) -> String {
     let hundredths = millicores.saturating_add(5) / 10;
     let text = format!("{}.{:02}", hundredths / 100, hundredths % 100);

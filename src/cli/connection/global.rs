@@ -11,9 +11,9 @@ pub struct Global {
     /// ~/.local/share/grey]
     #[arg(long, global = true, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Use the cluster at this address, such as https://grey.example.com:7654, 127.0.0.1:7654 or unix:PATH;
-    /// separate several addresses by commas. GREY_TOKEN has the token, and GREY_CA names the file of the root
-    /// certificate [env: GREY_ADDR]
+    /// Use the cluster at this URL or address, such as https://grey.example.com:7654, 127.0.0.1:7654 or unix:PATH;
+    /// separate several with commas. Set GREY_TOKEN to your token, and GREY_CA to the file with the root certificate
+    /// [env: GREY_ADDR]
     #[arg(long, global = true, value_name = "ADDRESS")]
     pub addr: Option<String>,
     /// Use the cluster of this context, see `grey context` [env: GREY_CONTEXT]

@@ -1,11 +1,12 @@
 //! Finds the jobs and tasks that a user names: `JOB`, `JOB/STAGE` or `JOB/STAGE/ITEM`, where `JOB` is an id or a name.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use grey_api::{Client, JobStatus, TaskStatus, VERIFIES_LABEL, calls};
 
 use super::session::Target;
-use crate::cli::error::{CliError, REFUSED, USAGE};
+use crate::cli::error::{CliError, REFUSED, UNREACHABLE, USAGE};
 use crate::cli::output::items::{columns_of, label, shown_task};
 use crate::cli::output::{Output, harmless};
 
@@ -90,28 +91,44 @@ impl Selection {
             || ((self.is_whole() || task.name.is_empty()) && is_item(&self.part))
     }
 
-    /// Its first tasks, at most `most` and at least 1.
-    pub async fn tasks(&self, client: &Client, most: usize) -> Result<Vec<TaskStatus>, CliError> {
+    /// Its first tasks, and the names of the stages that were searched for them.
+    async fn search(
+        &self,
+        client: &Client,
+        most: usize,
+    ) -> Result<(Vec<TaskStatus>, BTreeSet<String>), CliError> {
         let (mut found, mut stages, mut from) = (Vec::new(), BTreeSet::new(), None::<String>);
         loop {
             let list =
                 client.call(calls::list_job_tasks(&self.job).limit(PAGE_TASKS).from(from.as_deref())).await?;
-            stages.extend(
-                list.tasks.iter().filter(|task| !task.name.is_empty()).map(|task| harmless(&task.name)),
-            );
+            stages
+                .extend(list.tasks.iter().filter(|task| !task.name.is_empty()).map(|task| task.name.clone()));
             found.extend(list.tasks.into_iter().filter(|task| self.has(task)).take(most - found.len()));
             from = list.next;
             if from.is_none() || found.len() == most {
-                break;
+                return Ok((found, stages));
             }
         }
+    }
+
+    /// Its first tasks, at most `most` and at least 1. Adds the job's only stage to an item that was named without it.
+    pub async fn tasks(&mut self, client: &Client, most: usize) -> Result<Vec<TaskStatus>, CliError> {
+        let (found, stages) = self.search(client, most).await?;
         if !found.is_empty() {
             return Ok(found);
+        }
+        if let Some(stage) = stages.first().filter(|_| stages.len() == 1) {
+            let in_stage = Selection::part_of(&self.job, &format!("{stage}/{}", self.part));
+            let (found, _) = in_stage.search(client, most).await?;
+            if !found.is_empty() {
+                *self = in_stage;
+                return Ok(found);
+            }
         }
         let stages = if stages.is_empty() {
             String::new()
         } else {
-            format!("its stages are {}; ", some(stages.into_iter()))
+            format!("its stages are {}; ", some(stages.iter().map(|stage| harmless(stage))))
         };
         Err(unknown(&self.part, format!("{} has no task `{}`", self.job, harmless(&self.part)))
             .hint(format!("{stages}`grey task list --job {}` shows its items", self.job)))
@@ -154,7 +171,7 @@ impl Names<'_> {
 
     /// A job, or some tasks that it has.
     pub async fn selection(self, name: Option<&str>, purpose: Purpose) -> Result<Selection, CliError> {
-        let selection = self.split(name, purpose).await?;
+        let mut selection = self.split_or_file(name, purpose).await?;
         if !selection.is_whole() {
             selection.tasks(self.client, 1).await?;
         }
@@ -166,7 +183,7 @@ impl Names<'_> {
         if let Some(id) = name.filter(|name| kind_of_id(name).is_some()) {
             return Ok(id.to_owned());
         }
-        let selection = self.split(name, purpose).await?;
+        let mut selection = self.split_or_file(name, purpose).await?;
         match &selection.tasks(self.client, MAX_SHOWN + 1).await?[..] {
             [task] => Ok(task.id.clone()),
             tasks => {
@@ -194,6 +211,17 @@ impl Names<'_> {
             ids.push(self.task(Some(name), purpose).await?);
         }
         Ok(ids)
+    }
+
+    /// For a command that only reads, a local file that names no job is an item of the latest one, as after `grey map`.
+    async fn split_or_file(self, name: Option<&str>, purpose: Purpose) -> Result<Selection, CliError> {
+        let file = name.filter(|name| purpose == Purpose::Read && Path::new(name).is_file());
+        match (self.split(name, purpose).await, file) {
+            (Err(error), Some(file)) if error.code.is_none() && error.exit_status != UNREACHABLE => {
+                Ok(Selection::part_of(&self.split(None, purpose).await?.job, file))
+            }
+            (selection, _) => selection,
+        }
     }
 
     async fn split(self, name: Option<&str>, purpose: Purpose) -> Result<Selection, CliError> {

@@ -178,6 +178,7 @@ impl Target {
                     if start(directory)? {
                         started = true;
                         warning_for_root(directory).iter().for_each(|warning| output.line_on_stderr(warning));
+                        warn_inside_task(directory, output);
                     }
                 }
             }
@@ -302,13 +303,25 @@ fn data_dir(said: &Said) -> Result<PathBuf, CliError> {
     std::path::absolute(&directory).map_err(|error| CliError::io("use", directory.display(), &error))
 }
 
+/// Warns of a cluster that a task has started in the default directory. A refusal would break tasks that want one, such
+/// as test suites.
+fn warn_inside_task(directory: &Path, output: &Output) {
+    let lacks_access = std::env::var_os("GREY_TASK").is_some() && provided::task_file().is_none();
+    if lacks_access && data_dir(&Said::default()).is_ok_and(|default| default == directory) {
+        output.line_on_stderr(
+            "warning: this task has no access to its own cluster, so this command uses a separate local one; submit \
+             the task with --api-access, or set GREY_DATA in it if you want a separate cluster",
+        );
+    }
+}
+
 /// Connects a command of Slurm, whose users do not expect their jobs to run on this machine.
 #[cfg(unix)]
 pub async fn connect_for_slurm(target: &Target, output: &Output) -> Result<Client, CliError> {
     let (client, started) = target.connect(output).await?;
     if started {
         output.line_on_stderr(&format!(
-            "grey: started a local cluster in {}, so jobs run on this machine; `grey context` selects another cluster",
+            "started a local cluster in {}, so jobs run on this machine; `grey context` selects another cluster",
             target.directory()?.display()
         ));
     }

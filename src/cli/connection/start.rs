@@ -46,14 +46,14 @@ pub fn check_directory(directory: &Path) -> Result<(), CliError> {
     let shown = directory.display();
     grey_node::check_local_directory(directory).map_err(|error| CliError::usage(error.to_string()))?;
     if directory.symlink_metadata().is_ok() && !directory.is_dir() {
-        let error = CliError::failed(format!("{shown} is a file, or a link without a target"));
+        let error = CliError::failed(format!("{shown} is a file, or a broken symlink"));
         return Err(error.hint("name a directory in GREY_DATA or --data-dir"));
     }
     let is_foreign = rustix::fs::access(directory.join(SOCKET_FILE), Access::WRITE_OK) == Err(Errno::ACCESS);
     if is_foreign && is_locked(directory) {
         let error = CliError::failed(format!("another user runs the local cluster in {shown}"));
         return Err(
-            error.hint("that user can end it with `grey down`; then `chown -R` gives its files back to you")
+            error.hint("that user can stop it with `grey down`; then `chown -R` gives its files back to you")
         );
     }
     Ok(())
@@ -124,7 +124,7 @@ fn report(directory: &Path) -> Result<StartReport, CliError> {
         }
         Err(_) => {
             let ended = child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
-            let unknown = || format!("its process ended ({ended}) before it was ready");
+            let unknown = || format!("its process exited ({ended}) before it was ready");
             Ok(StartReport::Failed(logged_error(&log_path, log_begin).unwrap_or_else(unknown)))
         }
     }

@@ -18,10 +18,10 @@ pub struct DefaultsArgument {
 
 #[derive(clap::Args, Default)]
 pub struct ProjectArguments {
-    /// Build the environment again, and resolve unpinned requirements anew
+    /// Rebuild the environment, and resolve unpinned requirements again
     #[arg(long, help_heading = ENVIRONMENT_SUBJECT)]
     pub(super) refresh_environment: bool,
-    /// Network for building the environment [default: `internet` at the sandbox level `full`, else the worker's]
+    /// Network for building the environment [default: `internet` at the isolation level `full`, else the worker's]
     #[arg(long, value_name = "NETWORK", value_parser = ["none", "internet", "host"], help_heading = ENVIRONMENT_SUBJECT)]
     pub(super) environment_network: Option<String>,
     /// Variable for building the environment, such as CFLAGS=-O3; may be repeated

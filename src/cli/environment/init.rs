@@ -19,7 +19,10 @@ Examples:
   grey init                     write grey-project.toml
   grey run python train.py      run with the project's files and packages, and get changed files back
 
-`grey run`, `shell`, `map` and `submit` use the file from any directory below it. Flags win.")]
+`grey run`, `shell`, `map` and `submit` use the file from any directory below it. Flags override it.
+
+Every task then has the whole project as its input, so any edit makes all cached tasks run again. To cache the stages of
+a pipeline separately, list the files of each in `inputs`, and submit with --no-defaults.")]
 pub struct InitArguments {
     /// The top directory of the project
     #[arg(default_value = ".", value_name = "DIR")]
@@ -67,7 +70,9 @@ pub fn init(arguments: &InitArguments, output: &Output) -> Result<u8, CliError> 
         Ok(Some(source)) => {
             ("environment = \"auto\"", format!("the environment of {}", file_name(&source.file)))
         }
-        Ok(None) => ("# environment = \"auto\"", "its packages once it has a lock file".to_owned()),
+        Ok(None) => {
+            ("# environment = \"auto\"", "its Python packages once it has a Python lock file".to_owned())
+        }
         Err(error) => {
             ("environment = \"none\"", format!("no packages, because of {}", harmless(&error.to_string())))
         }

@@ -25,7 +25,7 @@ pub fn warn_of_file_times(tasks: &[TaskRequest], output: &Output) {
     let mut with_files = tasks.iter().filter(|task| !task.directories.is_empty() || task.inputs.len() > 1);
     if let Some((name, option)) = with_files.find_map(|task| trusting_times(&task.command)) {
         output.line_on_stderr(&format!(
-            "all inputs get the same time, so `{name}` takes any target that you send for up to date; \
+            "all inputs get the same time, so `{name}` treats any target that you send as up to date; \
              `{name} -{option}` builds everything"
         ));
     }

@@ -11,11 +11,11 @@ use crate::cli::system::cache_directory;
 /// The default follows the environment.
 #[derive(clap::Args, Default)]
 pub struct ReadingArguments {
-    /// Read every file, also if Grey remembers its digest [env: GREY_REHASH=1]
+    /// Read every file, even if Grey remembers its digest [env: GREY_REHASH=1]
     #[arg(long, help_heading = grey_taskfile::FILES_SUBJECT)]
     rehash: bool,
-    /// Send a symlink to a directory elsewhere as a link, and not as a copy. The task then reads and changes what the
-    /// worker has at that path [env: GREY_KEEP_LINKS=1]
+    /// Send a symlink to an outside directory as a symlink, instead of copying the directory. The task then reads and
+    /// changes whatever the worker has at that path [env: GREY_KEEP_LINKS=1]
     #[arg(long, help_heading = grey_taskfile::FILES_SUBJECT)]
     keep_links: bool,
 }

@@ -32,7 +32,7 @@ Examples:
   grey dev --mount data=/data          a directory that tasks may name: `grey run --mount data ls /data`
   grey dev --metrics-listen 7655      metrics at http://127.0.0.1:7655/metrics
   grey dev --traces-endpoint http://127.0.0.1:4317     spans to an OpenTelemetry collector
-  grey dev --retain-logs 7d --retain-history 1000d     other retention times, until a start without them")]
+  grey dev --retain-logs 7d --retain-history 1000d     other retention times, for this start only")]
 pub struct DevArguments {
     /// Loopback address to listen on
     #[arg(long, default_value = "127.0.0.1:7654", value_name = "ADDRESS", help_heading = "Node")]
@@ -85,7 +85,7 @@ pub fn dev(arguments: &DevArguments, target: &Target, output: &Output) -> Result
         let error = CliError::failed(error.to_string());
         match target.directory() {
             Ok(_) if error.message.contains("is in use by process") => {
-                error.hint("`grey down` ends the background process of this data directory")
+                error.hint("`grey down` stops the background process of this data directory")
             }
             _ => error,
         }
@@ -113,7 +113,7 @@ fn announced(ready: &Ready, data_dir: &Path) -> String {
     let metrics =
         ready.metrics.map(|address| format!("metrics  {}\n", metrics_url(address))).unwrap_or_default();
     format!(
-        "cluster  {}\ndata     {}\nsandbox  {}\nsocket   {}\n{metrics}\nIn another shell:\n  export GREY_ADDR={address}\n  export GREY_TOKEN={}\n  grey run -- echo hello\n\nCtrl-C ends it; the data stays.\n",
+        "cluster  {}\ndata     {}\nsandbox  {}\nsocket   {}\n{metrics}\nIn another shell:\n  export GREY_ADDR={address}\n  export GREY_TOKEN={}\n  grey run -- echo hello\n\nCtrl-C stops it; the data stays.\n",
         ready.cluster,
         data_dir.display(),
         ready.sandbox,
@@ -158,10 +158,10 @@ pub fn down(target: &Target, output: &Output) -> Result<u8, CliError> {
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        output.note(&format!("ended the local cluster in {}; its data stays", directory.display()));
+        output.note(&format!("stopped the local cluster in {}; its data stays", directory.display()));
         if status.jobs_live > 0 {
             output.note(&format!(
-                "{} job(s) are not finished, unless they ended during the stop; the next command that uses the cluster \
+                "{} job(s) were not finished when the stop began; the next command that uses the cluster \
                  continues them, and their running tasks start again, unless they were cancelled or have used \
                  up `retries.infrastructure`",
                 status.jobs_live

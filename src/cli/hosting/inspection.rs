@@ -67,7 +67,7 @@ pub fn look_at_sandbox(directory: Option<&Path>, findings: &mut Vec<Finding>) {
             findings.push(finding("sandbox", true, inspection.sandbox));
             findings.extend(inspection.notes.into_iter().map(|note| finding("sandbox", true, note)));
             let resources = format!(
-                "{}m of processors, {} of memory",
+                "{}m of CPU, {} of memory",
                 inspection.cpu_millicores,
                 units::shown_size(inspection.memory_bytes)
             );

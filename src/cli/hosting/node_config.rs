@@ -16,7 +16,7 @@ pub struct NodeArguments {
     /// Configuration file of the node (TOML); flags and variables override it
     #[arg(long, env = "GREY_CONFIG", value_name = "FILE", help_heading = "Node")]
     config: Option<PathBuf>,
-    /// Name under which the node joins; it keeps that one [default: the host's name]
+    /// Name of the node, which is fixed once it has joined [default: the host name]
     #[arg(long, env = "GREY_NODE_NAME", value_name = "NAME", help_heading = "Node")]
     name: Option<String>,
     /// Servers of the cluster, separated by commas; one reachable server is enough
@@ -31,7 +31,7 @@ pub struct NodeArguments {
     /// File with the join token
     #[arg(long, env = "GREY_JOIN_TOKEN_FILE", value_name = "FILE", help_heading = "Joining")]
     join_token_file: Option<PathBuf>,
-    /// The join token; other users of this machine can see it on a command line, but not in the variable
+    /// The join token; prefer the variable, because other users of this machine can see a command line
     #[arg(
         long,
         env = "GREY_JOIN_TOKEN",
@@ -176,7 +176,7 @@ pub struct ServerArguments {
     /// Address that other nodes and clients connect to [default: the listening address, if it is a single one]
     #[arg(long, env = "GREY_ADVERTISE", value_name = "HOST:PORT", help_heading = "Node")]
     advertise: Option<String>,
-    /// Certificate for clients of the API, with those of its issuers (PEM); read again when it changes [default: the cluster's]
+    /// Certificate chain (PEM) to present to API clients; reloaded when it changes [default: the cluster's]
     #[arg(
         long,
         env = "GREY_CERTIFICATE",
@@ -194,7 +194,7 @@ pub struct ServerArguments {
         help_heading = "Node"
     )]
     certificate_key: Option<PathBuf>,
-    /// Further name or IP address in the cluster's certificate for clients, such as that of a TCP proxy; may be repeated
+    /// Extra name or IP address in the cluster's certificate for clients, such as that of a TCP proxy; may be repeated
     #[arg(
         long = "certificate-name",
         env = "GREY_CERTIFICATE_NAMES",
@@ -203,22 +203,23 @@ pub struct ServerArguments {
         help_heading = "Node"
     )]
     certificate_names: Vec<String>,
-    /// Retention of large output streams after the end of their job [default: 30d]
+    /// How long to keep large logs after their job finishes [default: 30d]
     #[arg(long, env = "GREY_RETAIN_LOGS", value_name = "TIME", help_heading = "Retention")]
     retain_logs: Option<String>,
-    /// Retention of large output files [default: 30d]
+    /// How long to keep large output files [default: 30d]
     #[arg(long, env = "GREY_RETAIN_RESULTS", value_name = "TIME", help_heading = "Retention")]
     retain_results: Option<String>,
-    /// Retention of records and proofs [default: 90d]
+    /// How long to keep records and proofs [default: 90d]
     #[arg(long, env = "GREY_RETAIN_HISTORY", value_name = "TIME", help_heading = "Retention")]
     retain_history: Option<String>,
-    /// Retention of unused inputs, at least 24h [default: 7d]
+    /// How long to keep unused inputs, at least 24h [default: 7d]
     #[arg(long, env = "GREY_RETAIN_INPUTS", value_name = "TIME", help_heading = "Retention")]
     retain_inputs: Option<String>,
-    /// Retention of audit records [default: 400d]
+    /// How long to keep audit records [default: 400d]
     #[arg(long, env = "GREY_RETAIN_AUDIT", value_name = "TIME", help_heading = "Retention")]
     retain_audit: Option<String>,
-    /// One of the cluster's first prices, such as currency=EUR or cpu_hour=0.04; may be repeated. `grey cluster prices` changes them
+    /// Initial price of the cluster, such as currency=EUR or cpu_hour=0.04; may be repeated. `grey cluster prices`
+    /// changes them
     #[arg(long = "price", env = "GREY_PRICES", value_delimiter = ',', value_parser = units::label, value_name = "NAME=PRICE", help_heading = "Tenants")]
     prices: Vec<(String, String)>,
     /// Sustained submission rate of a tenant, in tasks per second
@@ -243,10 +244,10 @@ pub struct ServerArguments {
     /// Time after which a spare replaces a lost voter [default: 10m]
     #[arg(long, env = "GREY_REPLACE_LOST_AFTER", value_name = "TIME", help_heading = "Replication")]
     replace_lost_after: Option<String>,
-    /// Time after which a lost worker is removed, if it has joined with a token for several workers [default: 1h]
+    /// Remove a worker that has been lost for this long, if it joined with a token for several workers [default: 1h]
     #[arg(long, env = "GREY_EXPIRE_WORKERS_AFTER", value_name = "TIME", help_heading = "Joining")]
     expire_workers_after: Option<String>,
-    /// Remove all lost workers after that time
+    /// Remove every lost worker after that time, whichever token it joined with
     #[arg(long, env = "GREY_EXPIRE_ALL_WORKERS", value_parser = clap::builder::BoolishValueParser::new(), help_heading = "Joining")]
     expire_all_workers: bool,
     /// Log size that triggers a checkpoint; log older than the previous checkpoint is then deleted [default: 64MiB]
@@ -255,7 +256,7 @@ pub struct ServerArguments {
     /// Newest feature level to support, to rehearse an upgrade [default: the newest of this version]
     #[arg(long, env = "GREY_FEATURE_LEVEL_LIMIT", value_name = "LEVEL", help_heading = "Replication")]
     feature_level_limit: Option<u16>,
-    /// Bucket for inputs, logs and output files, such as s3://grey/content. The usual AWS variables give its address and
+    /// Bucket for inputs, logs and output files, such as s3://grey/content. The usual AWS variables give its URL and
     /// keys [default: the servers' disks]
     #[arg(long, env = "GREY_CONTENT_STORE", value_name = "URL", help_heading = "Node")]
     content_store: Option<String>,
@@ -276,7 +277,7 @@ pub struct ServerArguments {
     /// creates one in the data directory]
     #[arg(long, env = "GREY_SECRETS_KEY_FILE", value_name = "FILE", help_heading = "Node")]
     secrets_key_file: Option<PathBuf>,
-    /// Host to which webhooks may go, such as ci.example or *.corp.example:8443; may be repeated [default: none]
+    /// Host that may receive webhooks, such as ci.example or *.corp.example:8443; may be repeated [default: none]
     #[arg(
         long,
         env = "GREY_WEBHOOK_ALLOW",
@@ -294,14 +295,14 @@ pub struct WorkerArguments {
     #[command(flatten)]
     node: NodeArguments,
     /// Label for task constraints, such as zone=a; may be repeated
-    #[arg(long = "label", env = "GREY_WORKER_LABELS", value_delimiter = ',', value_parser = units::label, value_name = "KEY=VALUE", help_heading = "Offers to tasks")]
+    #[arg(long = "label", env = "GREY_WORKER_LABELS", value_delimiter = ',', value_parser = units::label, value_name = "KEY=VALUE", help_heading = "Resources for tasks")]
     labels: Vec<(String, String)>,
-    /// Devices for tasks, such as gpu=2, or `auto` for the graphics cards that the worker finds; may be repeated
-    #[arg(long = "device", env = "GREY_WORKER_DEVICES", value_delimiter = ',', value_parser = units::offered_devices, value_name = "KIND=COUNT", help_heading = "Offers to tasks")]
+    /// Devices for tasks, such as gpu=2, or `auto` to detect the GPUs; may be repeated
+    #[arg(long = "device", env = "GREY_WORKER_DEVICES", value_delimiter = ',', value_parser = units::offered_devices, value_name = "KIND=COUNT", help_heading = "Resources for tasks")]
     devices: Vec<units::OfferedDevices>,
-    /// Directory that tasks may name, such as data=/data, or data=/data:rw to let them write; for all tenants, unless
-    /// the file names some; may be repeated
-    #[arg(long = "mount", env = "GREY_WORKER_MOUNTS", value_delimiter = ',', value_parser = units::declared_mount, value_name = "NAME=PATH[:rw]", help_heading = "Offers to tasks")]
+    /// Directory that tasks may mount, such as data=/data, or data=/data:rw to let them write; may be repeated. All
+    /// tenants may use it, unless the configuration file restricts it
+    #[arg(long = "mount", env = "GREY_WORKER_MOUNTS", value_delimiter = ',', value_parser = units::declared_mount, value_name = "NAME=PATH[:rw]", help_heading = "Resources for tasks")]
     mounts: Vec<units::Mount>,
     /// Private addresses that tasks with the network `internet` may reach, such as 10.1.0.0/16; may be repeated
     #[arg(
@@ -309,7 +310,7 @@ pub struct WorkerArguments {
         env = "GREY_WORKER_NETWORK_ALLOW",
         value_delimiter = ',',
         value_name = "RANGE",
-        help_heading = "Offers to tasks"
+        help_heading = "Resources for tasks"
     )]
     network_allow: Vec<String>,
     /// Directory with CDI files, which name the device nodes and driver files of devices; may be repeated [default:
@@ -319,41 +320,47 @@ pub struct WorkerArguments {
         env = "GREY_CDI_DIRS",
         value_delimiter = ',',
         value_name = "DIRECTORY",
-        help_heading = "Offers to tasks"
+        help_heading = "Resources for tasks"
     )]
     cdi_dirs: Vec<PathBuf>,
-    /// Most cores for tasks [default: all of the machine's or the container's]
-    #[arg(long, env = "GREY_WORKER_CPUS", value_name = "COUNT", help_heading = "Offers to tasks")]
+    /// Maximum CPU cores for tasks [default: all of the machine's or the container's]
+    #[arg(long, env = "GREY_WORKER_CPUS", value_name = "COUNT", help_heading = "Resources for tasks")]
     cpus: Option<u32>,
-    /// Most memory for tasks, such as 60GiB [default: all of the machine's, or the container's less a reserve]
-    #[arg(long, env = "GREY_WORKER_MEMORY", value_name = "SIZE", help_heading = "Offers to tasks")]
+    /// Maximum memory for tasks, such as 60GiB [default: all of the machine's, or the container's less a reserve]
+    #[arg(long, env = "GREY_WORKER_MEMORY", value_name = "SIZE", help_heading = "Resources for tasks")]
     memory: Option<String>,
-    /// Most disk space to offer to tasks, for a volume whose limit `df` does not show [default: the free space]
-    #[arg(long, env = "GREY_WORKER_DISK", value_name = "SIZE", help_heading = "Offers to tasks")]
+    /// Maximum disk space to offer to tasks, for a volume whose limit `df` does not show [default: the free space]
+    #[arg(long, env = "GREY_WORKER_DISK", value_name = "SIZE", help_heading = "Resources for tasks")]
     disk: Option<String>,
-    /// CPU request of the worker's pod, such as 500m; it counts if the pod has no CPU limit
-    #[arg(long, env = "GREY_WORKER_CPU_REQUEST", value_name = "CPUS", help_heading = "Offers to tasks")]
+    /// CPU request of the worker's pod, such as 500m; used if the pod has no CPU limit
+    #[arg(long, env = "GREY_WORKER_CPU_REQUEST", value_name = "CPUS", help_heading = "Resources for tasks")]
     cpu_request: Option<String>,
-    /// Memory request of the worker's pod; it counts if the pod has no memory limit
-    #[arg(long, env = "GREY_WORKER_MEMORY_REQUEST", value_name = "SIZE", help_heading = "Offers to tasks")]
+    /// Memory request of the worker's pod; used if the pod has no memory limit
+    #[arg(
+        long,
+        env = "GREY_WORKER_MEMORY_REQUEST",
+        value_name = "SIZE",
+        help_heading = "Resources for tasks"
+    )]
     memory_request: Option<String>,
     /// Refuse tasks below this isolation level, such as full, and start only if it works here [default: none]
-    #[arg(long, env = "GREY_WORKER_ISOLATION", value_name = "LEVEL", help_heading = "Offers to tasks")]
+    #[arg(long, env = "GREY_WORKER_ISOLATION", value_name = "LEVEL", help_heading = "Resources for tasks")]
     isolation: Option<String>,
-    /// SIGTERM ends the worker permanently: its tasks have this time to end, and others run again elsewhere [default:
-    /// SIGTERM means a restart, and tasks continue]
+    /// On SIGTERM, leave the cluster for good. Tasks get this long to finish, and otherwise run again elsewhere
+    /// [default: SIGTERM means a restart, and tasks continue]
     #[arg(long, env = "GREY_DRAIN_ON_TERM", value_name = "TIME", help_heading = "Node")]
     drain_on_term: Option<String>,
     /// How long a leaving worker waits for a checkpoint or an output whose upload makes no progress [default: 1m]
     #[arg(long, env = "GREY_UPLOAD_TIMEOUT", value_name = "TIME", help_heading = "Node")]
     upload_timeout: Option<String>,
-    /// Leave the cluster at the end, and join as a new worker at the next start
+    /// Leave the cluster on exit, and join as a new worker at the next start
     #[arg(long, env = "GREY_EPHEMERAL", value_parser = clap::builder::BoolishValueParser::new(), help_heading = "Node")]
     ephemeral: bool,
-    /// Leave the cluster and end after this time without a task
+    /// Leave the cluster and exit after this long without a task
     #[arg(long, env = "GREY_IDLE_EXIT", value_name = "TIME", help_heading = "Node")]
     idle_exit: Option<String>,
-    /// Leave the cluster and end this long after the start. Until then, take only tasks that are expected to end in time
+    /// Leave the cluster and exit this long after starting. Until then, take only tasks that are expected to finish in
+    /// time
     #[arg(long, env = "GREY_DEADLINE", value_name = "TIME", help_heading = "Node")]
     deadline: Option<String>,
 }

@@ -25,7 +25,7 @@ const UNFINISHED: &str = "part";
 pub struct SnapshotArguments {
     /// File to write the backup to, or to check
     file: PathBuf,
-    /// Check an existing backup completely, and write none
+    /// Check an existing backup in full instead of writing one
     #[arg(long)]
     check: bool,
 }
@@ -48,10 +48,10 @@ pub struct RestoreArguments {
 /// Arguments of `grey cluster recover`.
 #[derive(clap::Args)]
 pub struct RecoverArguments {
-    /// Confirm that data which only the lost servers had is given up
+    /// Confirm that you give up any data that only the lost servers had
     #[arg(long)]
     yes: bool,
-    /// Accept a server that had not received all records of ended jobs; proofs and audit exports can then fail
+    /// Accept a server that had not received all records of finished jobs; proofs and audit exports can then fail
     #[arg(long)]
     without_history: bool,
 }
@@ -112,7 +112,7 @@ impl Summary {
 fn warn_of_missing_parts(summary: &SnapshotSummary, output: &Output) {
     if summary.lacks_history {
         output.line_on_stderr(
-            "warning: the backup lacks records of ended jobs, which its server had not received",
+            "warning: the backup lacks records of finished jobs, which its server had not received",
         );
     }
     if summary.missing_contents > 0 {

@@ -42,19 +42,19 @@ pub struct LocalArguments {
 /// Retention periods of a local cluster.
 #[derive(clap::Args)]
 pub struct RetentionArguments {
-    /// Retention of large output streams after the end of their job [default: 30d]
+    /// How long to keep large logs after their job finishes [default: 30d]
     #[arg(long, env = "GREY_RETAIN_LOGS", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
     retain_logs: Option<u64>,
-    /// Retention of large output files [default: 30d]
+    /// How long to keep large output files [default: 30d]
     #[arg(long, env = "GREY_RETAIN_RESULTS", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
     retain_results: Option<u64>,
-    /// Retention of records, small outputs and proofs [default: 90d]
+    /// How long to keep records, small outputs and proofs [default: 90d]
     #[arg(long, env = "GREY_RETAIN_HISTORY", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
     retain_history: Option<u64>,
-    /// Retention of unused inputs, at least 24h [default: 7d]
+    /// How long to keep unused inputs, at least 24h [default: 7d]
     #[arg(long, env = "GREY_RETAIN_INPUTS", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
     retain_inputs: Option<u64>,
-    /// Retention of audit records [default: 400d]
+    /// How long to keep audit records [default: 400d]
     #[arg(long, env = "GREY_RETAIN_AUDIT", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
     retain_audit: Option<u64>,
 }
@@ -77,13 +77,13 @@ impl RetentionArguments {
 #[derive(clap::Args)]
 pub struct WorkerArguments {
     /// Label of the worker for task constraints; may be repeated
-    #[arg(long = "label", env = "GREY_WORKER_LABELS", value_delimiter = ',', value_parser = units::label, value_name = "KEY=VALUE", help_heading = "Offers to tasks")]
+    #[arg(long = "label", env = "GREY_WORKER_LABELS", value_delimiter = ',', value_parser = units::label, value_name = "KEY=VALUE", help_heading = "Resources for tasks")]
     labels: Vec<(String, String)>,
-    /// Devices of the worker, such as gpu=2, or `auto` for the graphics cards that it finds; may be repeated
-    #[arg(long = "device", env = "GREY_WORKER_DEVICES", value_delimiter = ',', value_parser = units::offered_devices, value_name = "KIND=COUNT", help_heading = "Offers to tasks")]
+    /// Devices of the worker, such as gpu=2, or `auto` to detect the GPUs; may be repeated
+    #[arg(long = "device", env = "GREY_WORKER_DEVICES", value_delimiter = ',', value_parser = units::offered_devices, value_name = "KIND=COUNT", help_heading = "Resources for tasks")]
     devices: Vec<units::OfferedDevices>,
-    /// Directory that tasks may name, such as data=/data, or data=/data:rw to let them write; may be repeated
-    #[arg(long = "mount", env = "GREY_WORKER_MOUNTS", value_delimiter = ',', value_parser = units::declared_mount, value_name = "NAME=PATH[:rw]", help_heading = "Offers to tasks")]
+    /// Directory that tasks may mount, such as data=/data, or data=/data:rw to let them write; may be repeated
+    #[arg(long = "mount", env = "GREY_WORKER_MOUNTS", value_delimiter = ',', value_parser = units::declared_mount, value_name = "NAME=PATH[:rw]", help_heading = "Resources for tasks")]
     mounts: Vec<units::Mount>,
     /// Private addresses that tasks with the network `internet` may reach, such as 10.1.0.0/16; may be repeated
     #[arg(
@@ -91,7 +91,7 @@ pub struct WorkerArguments {
         env = "GREY_WORKER_NETWORK_ALLOW",
         value_delimiter = ',',
         value_name = "RANGE",
-        help_heading = "Offers to tasks"
+        help_heading = "Resources for tasks"
     )]
     network_allow: Vec<AddressRange>,
     /// Directory with CDI files, which name the device nodes and driver files of devices; may be repeated [default:
@@ -101,11 +101,11 @@ pub struct WorkerArguments {
         env = "GREY_CDI_DIRS",
         value_delimiter = ',',
         value_name = "DIRECTORY",
-        help_heading = "Offers to tasks"
+        help_heading = "Resources for tasks"
     )]
     cdi_dirs: Vec<PathBuf>,
-    /// Accept tasks that the worker cannot run, and keep them for a start with other labels, devices or mounts
-    #[arg(long, env = "GREY_QUEUE_UNPLACEABLE", value_parser = clap::builder::FalseyValueParser::new(), help_heading = "Offers to tasks")]
+    /// Queue tasks that the worker cannot run, until you restart it with other labels, devices or mounts
+    #[arg(long, env = "GREY_QUEUE_UNPLACEABLE", value_parser = clap::builder::FalseyValueParser::new(), help_heading = "Resources for tasks")]
     pub queue_unplaceable: bool,
 }
 
@@ -169,7 +169,7 @@ impl IntakeArguments {
 /// Webhooks of a local cluster.
 #[derive(clap::Args)]
 pub struct WebhookArguments {
-    /// Host to which webhooks may go, such as ci.example, or http://127.0.0.1:8080 without TLS; may be repeated
+    /// Host that may receive webhooks, such as ci.example, or http://127.0.0.1:8080 without TLS; may be repeated
     #[arg(
         long = "webhook-allow",
         env = "GREY_WEBHOOK_ALLOW",

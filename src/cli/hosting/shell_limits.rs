@@ -5,7 +5,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Limits that end or stop a process that exceeds them, with their unit.
 const LIFTED: [(Resource, &str); 4] = [
-    (Resource::Cpu, "seconds of processor time"),
+    (Resource::Cpu, "seconds of CPU time"),
     (Resource::Fsize, "bytes in a file"),
     (Resource::As, "bytes of address space"),
     (Resource::Data, "bytes of data"),

@@ -24,7 +24,7 @@ Examples:
   grey sim --seeds 1..200                      two hundred seeds
   grey sim --minutes 10                        as many as ten minutes allow
   grey sim --seed 4711 --trace trace.txt       one seed, with all that happened in it
-  grey sim --seed 4711 --shrink                what of it is needed to break the promise
+  grey sim --seed 4711 --shrink                find a smaller run that still fails
   grey sim --seeds 1..50 --faults crash,loss   with these faults only
 
 Exit status: 0 every promise held, 1 one was broken.")]
@@ -32,13 +32,14 @@ pub struct SimArguments {
     /// Run one seed
     #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "minutes"], value_parser = clap::value_parser!(u64).range(..u64::MAX), help_heading = "Runs")]
     seed: Option<u64>,
-    /// Range of seeds, without the last [default: 1..21]
+    /// Range of seeds, excluding B [default: 1..21]
     #[arg(long, value_name = "A..B", value_parser = seeds, conflicts_with = "minutes", help_heading = "Runs")]
     seeds: Option<(u64, u64)>,
     /// Run random seeds for this many minutes
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u64).range(1..=10_000), help_heading = "Runs")]
     minutes: Option<u64>,
-    /// Fault classes, instead of those of the seed: a list, `all` or `none`. Each must occur in every run
+    /// Kinds of faults to inject instead of those that the seed picks: a list, `all` or `none`. Each must occur in
+    /// every run
     #[arg(long, value_name = "NAMES", value_parser = faults, help_heading = "Faults")]
     faults: Option<Classes>,
     /// Number of servers
@@ -323,7 +324,7 @@ fn text(summary: &Summary) -> String {
     }
     let (hours, milli) = (summary.virtual_hours_milli / 1_000, summary.virtual_hours_milli % 1_000);
     lines.push(format!(
-        "{hours}.{milli:03} virtual hours in {} ms, {} times real time; {} ms of the processor, {} times that; \
+        "{hours}.{milli:03} virtual hours in {} ms, {} times real time; {} ms of CPU time, {} times that; \
          {} operations, {} events",
         summary.real_ms,
         summary.times_real_time,

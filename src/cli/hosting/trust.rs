@@ -209,7 +209,7 @@ pub fn appraise(arguments: &AppraiseArguments, output: &Output) -> Result<u8, Cl
     let kind = if is_quote(&quote) { Some("tpm") } else { kind_of(&quote) };
     let kind = kind.ok_or_else(|| {
         CliError::failed(format!(
-            "{} is no quote of a TPM, an SGX enclave or a TDX trust domain",
+            "{} is not a quote of a TPM, an SGX enclave or a TDX trust domain",
             arguments.quote.display()
         ))
     })?;

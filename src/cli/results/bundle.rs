@@ -23,14 +23,14 @@ pub type Tasks = (u64, u64);
 /// The number of a task.
 pub fn number_of(task: &str) -> Result<u64, CliError> {
     let number = task.strip_prefix('t').and_then(|number| number.parse().ok());
-    number.ok_or_else(|| CliError::usage(format!("`{task}` is no task; write one such as t42")))
+    number.ok_or_else(|| CliError::usage(format!("`{task}` is not a task; write one such as t42")))
 }
 
 /// The tasks of a job that has ended.
 pub async fn tasks_of_job(client: &Client, job: &str, output: &Output) -> Result<Vec<Tasks>, CliError> {
     let status = client.call(calls::get_job(job)).await?;
     if !status.ended {
-        return Err(CliError::failed(format!("{job} has not ended"))
+        return Err(CliError::failed(format!("{job} has not finished"))
             .hint(format!("`grey job wait {job}` waits for it")));
     }
     if let Some(whole) = &status.partial_rerun_of {

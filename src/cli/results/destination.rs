@@ -104,11 +104,6 @@ impl Destination {
         }
     }
 
-    /// Whether a file of a result would replace an input of this command that has another content.
-    pub fn would_change_input(&self, path: &Path, digest: &str) -> bool {
-        matches!(self, Destination::Directory(landing, below) if landing.is_other_original(&below.join(path), digest))
-    }
-
     /// Ends a fetch, also one that has failed, and says what it has kept beside the results.
     pub fn finish(&self, fetched: Result<(), CliError>, output: &Output) -> Result<(), CliError> {
         match self {

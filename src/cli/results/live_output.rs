@@ -244,7 +244,12 @@ impl Copy {
             )));
         }
         if place.announced.replace(attempt) != attempt {
-            place.output.line_on_stderr(&format!("attempt {attempt} of {task} begins, with other output"));
+            let how = if place.resumes {
+                "resuming from the last checkpoint if there is one"
+            } else {
+                "with different output"
+            };
+            place.output.line_on_stderr(&format!("attempt {attempt} of {task} begins, {how}"));
         }
         self.transcript = Transcript::default();
         self.is_complete = false;

@@ -24,7 +24,7 @@ impl Messages {
         match count.get() {
             ..=MAX_MESSAGES => print_message(&format!("{}: ", result.task), result, output),
             count if count == MAX_MESSAGES + 1 && lacks_files(result) => output.line_on_stderr(
-                "further tasks lack files, too; `grey task result TASK` has the message of each",
+                "more tasks are missing files; `grey task result TASK` has the message of each",
             ),
             _ => {}
         }

@@ -19,6 +19,10 @@ const PAGE_TASKS: u64 = 500;
 /// How often a cancelled task is asked for its files.
 const KEPT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+pub fn count_of_files(result: &TaskResult) -> u64 {
+    result.directory.as_ref().map_or(result.files.len() as u64, |directory| directory.files)
+}
+
 /// The request for a page of a job's tasks, or of those in a state.
 pub fn task_page(job: &str, state: Option<&str>, from: Option<&str>) -> Call<TaskList, queries::Tasks> {
     calls::list_job_tasks(job).limit(PAGE_TASKS).state(state).from(from)
@@ -86,14 +90,19 @@ pub async fn save_kept_files(
     if kept.message != "the task was cancelled" && !kept.message.is_empty() {
         output.line_on_stderr(&harmless(&kept.message));
     }
-    let count = kept.directory.as_ref().map_or(kept.files.len() as u64, |directory| directory.files);
+    let count = count_of_files(kept);
     if count == 0 {
-        output.note(&format!("{} has kept no files; if it wrote some, its worker may be too old", task.id));
+        output.note(&format!(
+            "{} has kept no files; either it wrote none, or its worker is older than Grey 0.4.0",
+            task.id
+        ));
         return Ok(());
     }
     let saved = output.during("fetching the output files", save_outputs(client, kept, to)).await;
     to.finish(
-        saved.map(|()| output.note(&format!("{count} output file(s) in {to}, as the cancel left them"))),
+        saved.map(|()| {
+            output.note(&format!("{count} output file(s) in {to}, as they were when the task was cancelled"))
+        }),
         output,
     )
 }

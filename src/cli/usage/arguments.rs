@@ -33,7 +33,7 @@ Short forms: `grey ps` lists tasks, `grey jobs` lists jobs, and `grey logs`, `st
 take a task or a job, such as t1 or j1.
 
 Exit status of `run`: the task's own, 124 timeout, 125 Grey's failure or refusal, 126 not executable,
-127 not found, 128+n signal n. Of everything else: 0 done, 1 the answer is no, 3 refused, 4 unreachable.
+127 not found, 128+n signal n. Of other commands: 0 done, 1 the answer is no, 3 refused, 4 unreachable.
 2 is wrong usage everywhere.";
 
 /// A task cluster whose results can be proved.
@@ -55,7 +55,7 @@ pub enum Command {
     Shell(Box<run::RunArguments>),
     /// Follow a task again, and fetch its files
     Attach(run::AttachArguments),
-    /// Write the defaults of the project in this directory
+    /// Set up this directory as a project, so that tasks get its files and packages
     Init(environment::InitArguments),
     /// Build environments from lock files
     #[command(subcommand)]
@@ -67,7 +67,7 @@ pub enum Command {
     /// Run the local cluster in the foreground, and serve its API on the loopback interface
     #[command(hide = hosting::IS_ABSENT)]
     Dev(hosting::DevArguments),
-    /// Stop the local cluster's background process; its data stays
+    /// Stop the local cluster's background process; its data is kept
     #[command(hide = hosting::IS_ABSENT)]
     Down,
     /// Show, follow and cancel tasks
@@ -83,9 +83,9 @@ pub enum Command {
     Server(Box<hosting::ServerArguments>),
     /// Run a worker of a cluster
     ///
-    /// Running tasks outlive this process for as long as they have run, up to 10 minutes, or for their `disconnect`.
-    /// A worker that starts in the same directory by then continues them. Before you stop a worker permanently, drain
-    /// it with `grey node drain`.
+    /// If this process exits, its tasks keep running for their `disconnect` time, which by default is as long as they
+    /// have already run, up to 10 minutes. Restart the worker in the same directory within that time, and it takes them
+    /// over. Before you stop a worker permanently, drain it with `grey node drain`.
     #[command(hide = hosting::IS_ABSENT)]
     Worker(Box<hosting::WorkerArguments>),
     /// Create a cluster, add nodes, and manage it
@@ -117,7 +117,7 @@ pub enum Command {
     /// Manage tenants
     #[command(subcommand)]
     Tenant(tenant::TenantCommand),
-    /// Simulate the next tasks with other weights or workers. Nothing changes
+    /// Simulate how other weights or workers would affect waiting tasks, without changing anything
     #[command(name = "whatif")]
     WhatIf(simulation::SimulationArguments),
     /// Manage tokens
@@ -126,7 +126,7 @@ pub enum Command {
     /// Map people to Unix users
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Manage schedules: jobs that are submitted at due times
+    /// Manage schedules, which submit jobs at set times
     #[command(subcommand)]
     Schedule(schedule::ScheduleCommand),
     /// Manage secrets: values that tasks get by name
@@ -135,7 +135,7 @@ pub enum Command {
     /// List, export and verify audit records: changes of tenants, tokens and nodes, and refused requests
     #[command(subcommand)]
     Audit(audit::AuditCommand),
-    /// Manage the trust policy, and appraise evidence of nodes
+    /// Manage the trust policy, and check the attestation evidence of nodes
     #[command(subcommand)]
     Trust(trust::TrustCommand),
     /// Check a node's configuration
@@ -144,7 +144,7 @@ pub enum Command {
     /// Manage contexts: named clusters
     #[command(subcommand)]
     Context(context::ContextCommand),
-    /// Log in to a cluster by an identity provider, and store the token in a context
+    /// Log in to a cluster through an identity provider, and store the token in a context
     Login(login::LoginArguments),
     /// Check the cluster's health, and the limits and sandboxes of this machine
     Doctor,

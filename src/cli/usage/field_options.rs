@@ -10,7 +10,7 @@ use crate::cli::error::CliError;
 const UNITS: [(&str, &str); 4] = [
     ("_ms", "milliseconds"),
     ("_bytes", "bytes"),
-    ("_millicores", "thousandths of a processor"),
+    ("_millicores", "thousandths of a CPU core"),
     ("_milli", "thousandths"),
 ];
 
@@ -29,7 +29,7 @@ fn option_of_field(command: &Command, arguments: &[OsString], message: &str) -> 
     })
 }
 
-/// Whether a server does not know a route, a parameter, a field or a sandbox level that this program has written.
+/// Whether a server does not know a route, a parameter, a field or an isolation level that this program has written.
 fn is_of_earlier_version(message: &str) -> bool {
     let is_field = message.starts_with("the ") && message.contains("cannot be read: unknown field");
     let is_sandbox = message.ends_with("is none of none, process-group, pid-namespace");
@@ -43,7 +43,7 @@ fn is_of_earlier_version(message: &str) -> bool {
 pub fn explain(mut error: CliError, command: &Command, arguments: &[OsString]) -> CliError {
     if error.code.is_some() && is_of_earlier_version(&error.message) {
         return error.hint(
-            "the cluster runs an earlier version than this command: upgrade its servers, or end a local cluster with \
+            "the cluster runs an earlier version than this command: upgrade its servers, or stop a local cluster with \
              `grey down`",
         );
     }

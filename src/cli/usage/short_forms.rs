@@ -89,9 +89,7 @@ pub fn advice(unknown: &str, arguments: &[OsString]) -> Option<String> {
         "start" | "up" => {
             "the local cluster starts by itself with the first task: `grey run echo hello`".to_owned()
         }
-        "exec" => {
-            "`grey task exec TASK COMMAND` inside of a task, `grey run COMMAND` as a new one".to_owned()
-        }
+        "exec" => "`grey task exec TASK COMMAND` inside a task, `grey run COMMAND` as a new one".to_owned(),
         "start-task" => "`grey run COMMAND`".to_owned(),
         "remove" | "delete" | "rm" if arguments.windows(2).any(|words| words == ["tenant", unknown]) => {
             "tenants cannot be removed; `grey tenant suspend NAME` refuses their new jobs".to_owned()
@@ -122,10 +120,10 @@ pub fn argument_advice(command: &Command, arguments: &[OsString], unknown: &str)
             "`count`, `each` and `parallel` of a task file make and limit arrays: grey submit job.yaml"
                 .to_owned()
         }
-        ("run", "--gpus" | "--gres") => "`--gpu 1` reserves a card".to_owned(),
+        ("run", "--gpus" | "--gres") => "`--gpu 1` reserves a GPU".to_owned(),
         ("run", "--time" | "--time-limit" | "--walltime") => "`--timeout 2h` limits the run time".to_owned(),
-        ("run", "--rm") => "leave it out: the files of a task are removed when it ends".to_owned(),
-        ("run", "--background") => "`--detach` prints the task and returns".to_owned(),
+        ("run", "--rm") => "leave it out: the files of a task are removed when it finishes".to_owned(),
+        ("run", "--background") => "`--detach` prints the task's id and returns".to_owned(),
         ("run", "-i" | "--tty") => "`-it` gives the program a terminal, and `--stdin -` sends standard input".to_owned(),
         ("run", "--workdir" | "--cwd" | "--chdir") => {
             "each task has a working directory of its own, into which `--in FILE` copies files".to_owned()
@@ -137,7 +135,7 @@ pub fn argument_advice(command: &Command, arguments: &[OsString], unknown: &str)
             "a command follows `--`: grey schedule create NAME --cron @daily -- echo hello".to_owned()
         }
         ("job", "--results" | "--junit") => {
-            format!("`grey job result JOB {option} PATH` writes them once the job has ended")
+            format!("`grey job result JOB {option} PATH` writes them once the job has finished")
         }
         ("verify", word) if !word.starts_with('-') => {
             "`grey verify` takes 1 file; `grey job proof JOB --bundle FILE` writes one with all proofs of a job"

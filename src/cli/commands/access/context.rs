@@ -27,9 +27,9 @@ Examples:
   grey context use local                  back to the local cluster
   sudo grey context add lab https://head:7654 --ca ca.pem --machine
 
-The first of these counts: --addr, --context or --data-dir; GREY_ADDR or GREY_CONTEXT; GREY_DATA; the context of a task
-with --api-access; the current context; that of the machine; the local cluster. A cluster that does not answer is never
-replaced by another one.")]
+Grey takes the cluster from the first of these that is set: --addr, --context or --data-dir; GREY_ADDR or GREY_CONTEXT;
+GREY_DATA; the context of a task with --api-access; your current context; the machine's context. Otherwise it uses the
+local cluster. If the chosen cluster does not answer, Grey never falls back to another one.")]
 pub enum ContextCommand {
     /// Show a context, without its token
     Show {
@@ -62,7 +62,8 @@ pub enum ContextCommand {
 pub struct AddArguments {
     /// Name of the context
     name: String,
-    /// The cluster's servers, such as https://grey.example.com:7654; if one does not answer, the next is tried
+    /// URLs of the cluster's servers, such as https://grey.example.com:7654; if one does not answer, Grey tries the
+    /// next
     #[arg(required = true, value_name = "ADDRESS")]
     addresses: Vec<String>,
     /// Root certificate (PEM) of the cluster, needed for https; the context stores a copy
@@ -83,7 +84,8 @@ pub struct AddArguments {
     /// Replace an existing context of the same name
     #[arg(long, help_heading = "Saving")]
     replace: bool,
-    /// Make it the default of all users of this machine, in /etc/grey/context.json; each has a token of their own
+    /// Make it the default for all users of this machine, in /etc/grey/context.json; each user still needs their own
+    /// token
     #[arg(long, conflicts_with_all = ["token", "token_file", "tenant", "and_use"], help_heading = "Saving")]
     machine: bool,
 }
@@ -239,7 +241,7 @@ fn add_for_machine(arguments: &AddArguments, output: &Output) -> Result<(), CliE
     let Context { addresses, ca, .. } = of_arguments(arguments)?;
     let path = provided::machine_path().and_then(|path| std::path::absolute(path).ok());
     let path = path.ok_or_else(|| {
-        CliError::usage("the machine's context has no place; set GREY_MACHINE_CONTEXT to a file")
+        CliError::usage("there is no path for the machine's context; set GREY_MACHINE_CONTEXT to a file")
     })?;
     if path.exists() && !arguments.replace {
         return Err(

@@ -31,16 +31,16 @@ const MAX_FAILURES: u32 = 3;
 Examples:
   grey login production https://grey.example.com:7654 --ca ca.pem --use     the first time
   grey login production                                                     when the token has expired
-  grey login production --browser                                           with a browser of this machine
+  grey login production --browser                                           with a browser on this machine
   grey login ci $GREY_URL --ca ca.pem --use --id-token-env GREY_ID_TOKEN    in a job of GitLab CI
   grey login ci $GREY_URL --ca ca.pem --use --github-actions                in a job of GitHub Actions
 
-The command shows an address and a code. Open the address in any browser, and log in. The context then has a token that
-ends soon.")]
+The command shows a URL and a code. Open the URL in any browser and log in. Grey then stores a short-lived token in the
+context.")]
 pub struct LoginArguments {
     /// Name of the context to create or to renew [default: that of --context or GREY_CONTEXT, or the current one]
     name: Option<String>,
-    /// The cluster's servers, such as https://grey.example.com:7654 [default: those of the context]
+    /// URLs of the cluster's servers, such as https://grey.example.com:7654 [default: those of the context]
     #[arg(value_name = "ADDRESS")]
     addresses: Vec<String>,
     /// Root certificate (PEM) of the cluster; the context stores a copy [default: that of the context]
@@ -49,7 +49,7 @@ pub struct LoginArguments {
     /// Identity provider, by the operator's name for it [default: that of the last login, or the only one for people]
     #[arg(long, value_name = "NAME")]
     provider: Option<String>,
-    /// Log in with a browser of this machine, which returns to PORT of 127.0.0.1 [default: any port]
+    /// Log in with a browser on this machine, which is redirected to 127.0.0.1:PORT afterwards [default: any port]
     #[arg(
         long,
         value_name = "PORT",
@@ -59,7 +59,7 @@ pub struct LoginArguments {
         conflicts_with_all = ["id_token_env", "github_actions"]
     )]
     browser: Option<u16>,
-    /// Environment variable with an ID token, as a CI job has one
+    /// Environment variable that holds an ID token, such as that of a CI job
     #[arg(long, value_name = "VARIABLE")]
     id_token_env: Option<String>,
     /// Get the ID token of a GitHub Actions job, which needs the permission `id-token: write`
@@ -284,7 +284,7 @@ async fn of_person(
 async fn of_github(providers: LoginProviders, name: Option<&str>) -> Result<String, CliError> {
     let variable = |name: &str| {
         std::env::var(name).map_err(|_| {
-            CliError::usage(format!("{name} is not set, so this is no GitHub Actions job with ID tokens"))
+            CliError::usage(format!("{name} is not set, so this is not a GitHub Actions job with ID tokens"))
                 .hint("give the job the permission `id-token: write`")
         })
     };

@@ -59,7 +59,7 @@ async fn serve(stream: &mut TcpStream, state: &str) -> std::io::Result<Option<Re
     let (status, told) = match &redirected {
         Some(Redirected::Code(_)) => ("200 OK", "The terminal completes the login. You can close this page."),
         Some(Redirected::Refused(_)) => ("200 OK", "The login was refused. The terminal shows the reason."),
-        None => ("404 Not Found", "This address belongs to another login."),
+        None => ("404 Not Found", "This URL belongs to another login."),
     };
     let page = format!("<!doctype html><meta charset=\"utf-8\"><title>Grey</title><p>{told}</p>\n");
     let answer = format!(

@@ -19,8 +19,8 @@ Examples:
   grey ui j17                 open a job, or a task such as t42
   grey ui --no-browser        only print the link
 
-The link has your token behind `#`. Browsers do not send that part to servers, and the page removes it from the address.
-Do not pass the link on.")]
+The link contains your token after the `#`, so do not share it. Browsers do not send that part to servers, and the page
+removes it from the URL.")]
 pub struct UiArguments {
     /// A job or a task to show, such as j17, t42 or a name
     id: Option<String>,
@@ -72,7 +72,9 @@ pub fn ui(arguments: &UiArguments, target: &Target, output: &Output) -> Result<u
     let shown = serde_json::json!({ "address": address, "link": link });
     output.result(&shown, || format!("{link}\n"))?;
     if address.starts_with("https:") {
-        output.note("if the browser does not trust this address, give it the certificate `browser-ca.pem` of a server");
+        output.note(
+            "if the browser does not trust this URL, give it the certificate `browser-ca.pem` of a server",
+        );
     }
     if arguments.no_browser || output.is_for_programs() || !std::io::stdout().is_terminal() {
         return Ok(0);

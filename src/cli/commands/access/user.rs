@@ -9,7 +9,7 @@ use crate::cli::system::block_on;
 
 /// The most unmapped logins that a list names.
 const MAX_SHOWN_LOGINS: usize = 20;
-const NOT_REQUIRED: &str = "below the sandbox level `full`, unmapped submitters run as the worker's user, which may be \
+const NOT_REQUIRED: &str = "below the isolation level `full`, unmapped submitters run as the worker's user, which may be \
                             root; `grey user require on` refuses them";
 
 /// Subcommands of `grey user`.
@@ -21,7 +21,7 @@ Examples:
   grey user require on
   grey user unmap ada --cancel")]
 pub enum UserCommand {
-    /// Run the later jobs of a token or a login as a Unix user, on workers that run as root
+    /// Run future jobs of a token or a login as a Unix user; the workers must run as root
     #[command(group(clap::ArgGroup::new("person").args(["token", "login"]).required(true)))]
     Map {
         #[command(flatten)]
@@ -40,7 +40,7 @@ pub enum UserCommand {
         #[arg(long)]
         cancel: bool,
     },
-    /// Refuse tasks below the sandbox level `full` from submitters without a Unix user
+    /// Refuse tasks below the isolation level `full` from submitters without a Unix user
     Require {
         /// Whether to refuse them
         #[arg(value_parser = ["on", "off"])]
@@ -100,7 +100,8 @@ async fn map(client: &Client, mapping: &Mapping, uid: Option<u32>, output: &Outp
     let mapped = client.call(calls::map_user(&request)).await?;
     output.result(&mapped, || listed(core::slice::from_ref(&mapped)))?;
     if request.token.is_some() {
-        output.note("the maker of a token has seen its secret, so map only tokens that an operator has made");
+        output
+            .note("whoever created a token has seen its secret, so map only tokens that an operator created");
     }
     if !before.required {
         output.note(NOT_REQUIRED);
@@ -119,7 +120,7 @@ async fn list(client: &Client, output: &Output) -> Result<(), CliError> {
         ));
     }
     output.note(if list.required {
-        "unmapped submitters are refused below the sandbox level `full`"
+        "unmapped submitters are refused below the isolation level `full`"
     } else {
         NOT_REQUIRED
     });
@@ -144,7 +145,7 @@ pub fn user(command: &UserCommand, target: &Target, output: &Output) -> Result<u
                 };
                 let done = client.call(calls::unmap_user(&request)).await?;
                 output.result(&done, || format!("unmapped; {} job(s) cancelled\n", done.cancelled_jobs))?;
-                output.note("tokens stay valid without the user; `grey token revoke` ends one");
+                output.note("tokens stay valid without the user; `grey token revoke` revokes one");
                 if !client.call(calls::list_users()).await?.required {
                     output.note(NOT_REQUIRED);
                 }

@@ -82,7 +82,7 @@ pub struct ExportArguments {
     /// Number of the first record
     #[arg(long, default_value_t = 1, value_name = "NUMBER")]
     from: u64,
-    /// Continue this export. Fails if the cluster's log does not continue it, as after a restore
+    /// Continue from this earlier export. Fails if the cluster's log does not match it, for example after a restore
     #[arg(long, value_name = "FILE", conflicts_with = "from")]
     after: Option<PathBuf>,
 }
@@ -90,7 +90,7 @@ pub struct ExportArguments {
 /// Arguments of `grey audit verify`.
 #[derive(clap::Args)]
 pub struct VerifyArguments {
-    /// The export, and its continuations in their order
+    /// The export, followed by any later exports that continue it, in order
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Root file to trust [default: the local cluster's]

@@ -107,20 +107,20 @@ pub(super) fn shown_user(signed: &str) -> String {
 /// The requirements of a reader, from flags or from a task file.
 #[derive(clap::Args)]
 pub(super) struct Requirements {
-    /// Tenant that must have run the tasks
+    /// Require that the tasks ran for this tenant
     #[arg(long, value_name = "NAME", help_heading = TRUST_SUBJECT)]
     pub(super) tenant: Option<String>,
-    /// Unix user as whom the tasks must have run
+    /// Require that the tasks ran as this Unix user
     #[arg(long, value_name = "NAME", help_heading = TRUST_SUBJECT)]
     user: Option<String>,
-    /// Lowest tier that the workers may have
+    /// Require workers of at least this trust tier
     #[arg(long, value_parser = PossibleValuesParser::new(Tier::ASKED_FOR.map(Tier::name)), help_heading = TRUST_SUBJECT)]
     tier: Option<String>,
-    /// Lowest isolation level that the tasks may have
+    /// Require at least this isolation level
     #[arg(long, value_name = "LEVEL", help_heading = TRUST_SUBJECT)]
     #[arg(value_parser = PossibleValuesParser::new(SandboxLevel::ALL.map(SandboxLevel::name)))]
     isolation: Option<String>,
-    /// Minimum number of other owners whose workers must have got each result of a bundle, too
+    /// Require that workers of this many other owners reproduced each result in a bundle
     #[arg(long, value_name = "OWNERS", value_parser = clap::value_parser!(u32).range(1..), help_heading = TRUST_SUBJECT)]
     pub(super) reproduced: Option<u32>,
 }

@@ -34,12 +34,12 @@ Examples:
   grey cluster root > root.json                       on the cluster, once
   grey verify --root root.json proof.json             anywhere, without a network
   grey verify --root root.json --stdout out.txt --results plots proof.json
-  grey verify --root root.json --quorum 2 proof.json  two servers at least must have signed the log's root
+  grey verify --root root.json --quorum 2 proof.json  at least two servers must have signed the log's root
   grey verify --strict --root root.json job.bundle --task-file job.toml --results results
   grey verify --root root.json --reproduced 2 job.bundle
   grey verify --root root.json bill.jsonl             a bill of `grey tenant usage --bill`: its sums and its cost
 
-The root is never taken from the proof. Exit status: 0 every check holds, 1 one does not, 2 a file cannot be read.")]
+The root is never taken from the proof. Exit status: 0 all checks pass, 1 a check fails, 2 a file cannot be read.")]
 pub struct VerifyArguments {
     /// The proof, a bundle, a bill, or a file with one proof per line
     #[arg(value_name = "PROOF")]
@@ -52,8 +52,8 @@ pub struct VerifyArguments {
     quorum: Option<u32>,
     #[command(flatten)]
     requirements: Requirements,
-    /// Exit with 0 only if everything was compared, all tasks succeeded, and the results have no other file [default:
-    /// for a task file of version 2]
+    /// Exit with 0 only if everything was compared, all tasks succeeded, and there are no extra files among the results
+    /// [default: on for a task file of version 2]
     #[arg(long, help_heading = COMPARE_SUBJECT)]
     strict: bool,
     /// Accept a partial check, also for a task file of version 2
@@ -65,7 +65,7 @@ pub struct VerifyArguments {
     /// Task file whose commands and files to compare with those of a bundle
     #[arg(long, value_name = "FILE", help_heading = COMPARE_SUBJECT)]
     task_file: Option<PathBuf>,
-    /// Ask registries for the images that the task file names. Nothing else contacts a registry
+    /// Look up the task file's images in their registries. Without this option, no registry is contacted
     #[arg(long, requires = "task_file", help_heading = COMPARE_SUBJECT)]
     resolve_images: bool,
     /// Read the task file without its project's grey-project.toml [env: GREY_NO_DEFAULTS=1]
@@ -192,7 +192,7 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
     ];
     if let Some((flag, _)) = of_bundles.into_iter().find(|(_, is_given)| *is_given) {
         let error =
-            CliError::usage(format!("{flag} needs a bundle, and {} is none", arguments.proof.display()));
+            CliError::usage(format!("{flag} needs a bundle, and {} is not one", arguments.proof.display()));
         return Err(error.hint("`grey job proof JOB --bundle FILE --commands` writes one"));
     }
     let compares = arguments.stdout.is_some()

@@ -31,10 +31,10 @@ Examples:
   grey bench                                    all figures, about half a minute
   grey bench --tasks 1000000 --only throughput  one figure, longer
   grey bench --dir /mnt/fast --json             on another disk
-  grey bench --addr https://10.0.0.1:7654       the cluster at that address, with your token
+  grey bench --addr https://10.0.0.1:7654       the cluster at that URL, with your token
 
 Without --addr, --context or their variables, it starts a cluster of its own and removes it afterwards.
-A cluster that is named runs the tasks as yours, beside whatever else it does; they stay in its history.")]
+If you name a cluster, the tasks run there as yours, alongside its other work, and stay in its history.")]
 pub struct BenchArguments {
     /// Directory for the temporary cluster, removed afterwards [default: the system's temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Selection")]
@@ -64,7 +64,7 @@ pub struct BenchArguments {
 enum Figure {
     /// Latency of a submission, one at a time
     Commit,
-    /// Latency of a `noop` task from submission to end, one at a time
+    /// Latency of a `noop` task from submission to finish, one at a time
     OneAtATime,
     /// Throughput of `noop` tasks
     Throughput,
@@ -136,7 +136,7 @@ fn facts(process_id: u32) -> Option<String> {
     (!fields.starts_with(['Z', 'X'])).then(|| fields.to_owned())
 }
 
-/// Processor time of a process so far, in microseconds (fields 14 and 15, in ticks of 10 ms).
+/// CPU time of a process so far, in microseconds (fields 14 and 15, in ticks of 10 ms).
 fn cpu_us(process_id: u32) -> u64 {
     let fields = facts(process_id).unwrap_or_default();
     fields.split_whitespace().skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum::<u64>()
@@ -474,7 +474,8 @@ fn shown(report: &Report) -> String {
     ] {
         if let Some(found) = found {
             let cpu = found.node_cpu_us_per_task;
-            let cpu = cpu.map(|cpu| format!(", {cpu} µs of the node's processor a task")).unwrap_or_default();
+            let cpu =
+                cpu.map(|cpu| format!(", {cpu} µs of the node's CPU time per task")).unwrap_or_default();
             text.push_str(&format!(
                 "{name:16} {} tasks/s  ({} tasks in {} ms{cpu})\n",
                 found.tasks_per_s, found.tasks, found.elapsed_ms

@@ -13,14 +13,14 @@ Examples:
   grey cluster clock
   grey cluster clock --accept
 
-A single server cannot tell a jump of its clock from time in which it was off. It counts neither towards retention, so
-data stays longer. A majority of several servers confirms the date without you.";
+A single server cannot tell whether its clock jumped or it was switched off. It counts neither towards retention, so it
+keeps data longer until you accept the date. With several servers, a majority confirms the date automatically.";
 
 /// Arguments of `grey cluster clock`.
 #[derive(clap::Args)]
 #[command(after_help = CLOCK_EXAMPLES)]
 pub struct ClockArguments {
-    /// Confirm that the cluster's time is right. Data that has expired by it is removed for good
+    /// Confirm that the cluster's time is right. Data that has expired by that time is deleted permanently
     #[arg(long)]
     accept: bool,
 }

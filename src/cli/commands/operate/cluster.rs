@@ -64,8 +64,8 @@ Examples:
   grey cluster quota
   grey cluster quota --max-memory 16GiB --max-concurrent 100";
 const CAPS_HELP: &str = "\
-From the sandbox level `limits` on, a task is capped at what it reserves of its tenant's quota. A task that names no
-memory gets a quarter of the quota, up to 1 GiB. One that names no processors gets its tenant's default.";
+At the isolation levels `limits` and `full`, a task cannot use more than it reserves from its tenant's quota. A task
+without `memory` gets a quarter of the quota, up to 1 GiB. A task without `cpu` gets its tenant's default.";
 const REKEY_EXAMPLES: &str = "\
 Examples:
   grey cluster rekey --root-key safe/root.key";
@@ -90,7 +90,7 @@ pub struct JoinTokenArguments {
     /// Lifetime of the token [default: 1h, or 90d with --uses]
     #[arg(long, value_parser = units::duration_ms, value_name = "TIME", help_heading = "Token")]
     valid: Option<u64>,
-    /// Number of workers that the token admits, or `unlimited` [default: 1]
+    /// Number of workers that can join with the token, or `unlimited` [default: 1]
     #[arg(long, value_parser = uses, value_name = "COUNT", help_heading = "Token")]
     uses: Option<Uses>,
     /// Label that its workers get, such as pool=spot; may be repeated
@@ -99,10 +99,10 @@ pub struct JoinTokenArguments {
     /// Give its workers only the labels of --label [default: they also keep their own labels with other keys]
     #[arg(long, help_heading = "Workers")]
     exact_labels: bool,
-    /// Owner of its workers, such as physics-lab. Proofs show it, and tenants can choose by it
+    /// Owner of its workers, such as physics-lab. Proofs show it, and tenants can choose workers by owner
     #[arg(long, value_name = "NAME", help_heading = "Workers")]
     owner: Option<String>,
-    /// Tenant whose tasks its workers run; may be repeated [default: all]
+    /// Let its workers run only this tenant's tasks; may be repeated [default: all tenants]
     #[arg(long = "only-tenant", value_delimiter = ',', value_name = "TENANT", help_heading = "Workers")]
     tenants: Vec<String>,
 }
@@ -148,19 +148,19 @@ impl JoinTokenArguments {
 /// Arguments of `grey cluster retention`.
 #[derive(clap::Args)]
 pub struct RetentionArguments {
-    /// Standard output and error, after the end of their job
+    /// How long to keep stdout and stderr after their job finishes
     #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
     logs: Option<u64>,
-    /// Output files, after the end of their job
+    /// How long to keep output files after their job finishes
     #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
     results: Option<u64>,
-    /// Inputs of ended jobs, and uploaded content that no job uses; at least 1d
+    /// How long to keep the inputs of finished jobs, and uploads that no job uses; at least 1d
     #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
     inputs: Option<u64>,
-    /// Records and proofs, after the end of their job
+    /// How long to keep records and proofs after their job finishes
     #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
     history: Option<u64>,
-    /// Audit records
+    /// How long to keep audit records
     #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
     audit: Option<u64>,
 }
@@ -223,7 +223,7 @@ pub enum ClusterCommand {
     /// Show the cluster's status as the leader sees it. Without a leader, show this server's local status and
     /// exit with 4
     Status {
-        /// Show the status that the contacted server has; it may lag behind the leader's
+        /// Show the contacted server's own view; it may lag behind the leader's
         #[arg(long)]
         here: bool,
     },
@@ -235,28 +235,28 @@ pub enum ClusterCommand {
     },
     /// Raise the feature level after all servers run the new version. This cannot be undone
     Upgrade,
-    /// Set the half-life of tenants' past service in their fair shares
+    /// Set how quickly a tenant's past usage stops counting against its fair share
     #[command(after_help = HALF_LIFE_EXAMPLES)]
     HalfLife {
-        /// The half-life, from 1m to 365d; `none` keeps all past service, which is the default
+        /// The half-life, from 1m to 365d; with `none`, the default, past usage counts forever
         #[arg(value_parser = half_life)]
         time: HalfLife,
     },
-    /// Set the least sandbox level of all tasks. It applies to jobs that are submitted afterwards
+    /// Set the minimum isolation level of all tasks. It applies to jobs that are submitted afterwards
     #[command(after_help = ISOLATION_EXAMPLES)]
     Isolation {
         /// The level; `none` lets tasks and tenants choose, which is the default
         #[arg(value_parser = PossibleValuesParser::new(SandboxName::ALL))]
         level: String,
     },
-    /// Set the widest network of tasks at the sandbox level `full`, for tenants without a setting of their own. It applies
-    /// to jobs that are submitted afterwards
+    /// Limit the network access of tasks at the isolation level `full`, unless their tenant has its own setting. It
+    /// applies to jobs that are submitted afterwards
     Network {
         /// The network; `default` is the same as `internet`
         #[arg(value_parser = PossibleValuesParser::new(NETWORKS))]
         network: String,
     },
-    /// Show or change the time for which attempts go on while their worker has no contact with the cluster
+    /// Show or change how long tasks keep running when their worker loses contact with the cluster
     #[command(after_help = DISCONNECT_EXAMPLES)]
     Disconnect(DisconnectArguments),
     /// Allow or forbid `grey task exec` and `grey task port` for all tasks, also for running ones
@@ -264,20 +264,21 @@ pub enum ClusterCommand {
         /// The setting; `allow` leaves it to tenants and tasks, which is the default
         permission: Permission,
     },
-    /// Show or set whether waiting tasks may stop the attempts of tenants that hold more than their share
+    /// Show or set whether waiting tasks may preempt the tasks of tenants that use more than their share
     #[command(after_help = PREEMPTION_EXAMPLES)]
     Preemption(PreemptionArguments),
-    /// Show or set whether a secret sample of reproducible tasks runs again, to find workers that miscompute
+    /// Show or set whether a secret sample of reproducible tasks runs again, to find workers that return wrong results
     Sampling(SamplingArguments),
-    /// Show or change the retention times of the cluster's data. Omitted times stay
+    /// Show or change how long the cluster keeps data. Times that you leave out are unchanged
     #[command(after_help = RETENTION_EXAMPLES)]
     Retention(RetentionArguments),
     /// Show the clocks of the servers, or accept a jump of the date
     Clock(ClockArguments),
-    /// Show or change the limits of tenants that have none of their own
+    /// Show or change the default quota, for tenants without their own
     #[command(after_help = CLUSTER_QUOTA_EXAMPLES)]
     Quota(LimitArguments),
-    /// Set whether quotas of memory and processors cap tasks. It applies to jobs that are submitted afterwards
+    /// Set whether CPU and memory quotas also cap what tasks actually use. It applies to jobs that are submitted
+    /// afterwards
     #[command(after_help = CAPS_HELP)]
     Caps {
         /// The setting; new clusters have `on`
@@ -293,14 +294,14 @@ pub enum ClusterCommand {
     /// Create the first server of a cluster from a backup in the data directory. Start it with `grey server`
     #[command(after_help = RESTORE_EXAMPLES, hide = IS_ABSENT)]
     Restore(Box<RestoreArguments>),
-    /// Move the content of a stopped server from its disk into the bucket that its configuration names
+    /// Move a stopped server's stored files from its disk to the bucket in its configuration
     #[command(after_help = MOVE_CONTENT_EXAMPLES, hide = IS_ABSENT)]
     MoveContent(Box<ServerArguments>),
-    /// Continue the cluster with only the server in the data directory, after a permanent loss of the majority.
-    /// Start it with `grey server`
+    /// Recover from the permanent loss of most servers, keeping only the one in the data directory. Start it with `grey
+    /// server`
     #[command(after_help = RECOVER_EXAMPLES, hide = IS_ABSENT)]
     Recover(RecoverArguments),
-    /// Replace the issuing key by a new one. This machine certifies it with the root key
+    /// Replace the issuing key with a new one. This machine certifies it with the root key
     #[command(after_help = REKEY_EXAMPLES, hide = IS_ABSENT)]
     Rekey(RekeyArguments),
     /// Print the public key that verifies a tenant's exports of `grey task proof --sigstore` and `--slsa`
@@ -333,17 +334,17 @@ pub fn widest_network(network: &str) -> WidestNetwork {
 /// The widest network, for people.
 pub fn networked(widest: Option<&str>) -> String {
     match widest {
-        Some("none") => "tasks at the sandbox level full have no network".to_owned(),
-        Some(widest) => format!("tasks at the sandbox level full may use the network {}", harmless(widest)),
-        None => "tasks at the sandbox level full may use the network internet".to_owned(),
+        Some("none") => "tasks at the isolation level full have no network".to_owned(),
+        Some(widest) => format!("tasks at the isolation level full may use the network {}", harmless(widest)),
+        None => "tasks at the isolation level full may use the network internet".to_owned(),
     }
 }
 
-/// The least sandbox level, for people.
+/// The least isolation level, for people.
 pub fn isolated(least: Option<&str>) -> String {
     match least {
-        Some(least) => format!("tasks run at the sandbox level {} or above", harmless(least)),
-        None => "tasks choose their sandbox level".to_owned(),
+        Some(least) => format!("tasks run at the isolation level {} or above", harmless(least)),
+        None => "tasks choose their isolation level".to_owned(),
     }
 }
 
@@ -388,7 +389,7 @@ async fn retention(
     } else {
         if let Target::Local(_) = target {
             output.note(
-                "a local cluster keeps these times until it stops; for lasting ones, set variables such as \
+                "a local cluster keeps these times until it stops; to make them permanent, set variables such as \
                  GREY_RETAIN_LOGS",
             );
         }
@@ -503,7 +504,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
             ClusterCommand::Caps { setting } => {
                 let now = client.call(calls::set_quota_caps(&QuotaCaps { on: setting == "on" })).await?;
                 let effect = if now.on {
-                    "cap tasks from the sandbox level limits on"
+                    "cap tasks from the isolation level limits on"
                 } else {
                     "count only reservations"
                 };

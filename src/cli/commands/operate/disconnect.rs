@@ -10,10 +10,10 @@ Examples:
   grey tenant disconnect ada --default 30m
   grey tenant disconnect ada --default none
 
-An attempt goes on while its worker has no contact with the cluster, and the cluster waits for it. A task's own
-`disconnect` comes first, then the default of its tenant, then that of the cluster. Without any, the tolerance is the time
-that the attempt has run, up to 10 minutes. The lower cap of tenant and cluster bounds all of them. Running attempts keep
-the tolerance that they have.";
+When a worker loses contact with the cluster, its tasks keep running for a while, and the cluster waits for them. This
+time is the task's own `disconnect`, or else its tenant's default, or else the cluster's. If none is set, it is as long
+as the attempt has already run, up to 10 minutes. It never exceeds the --max of the tenant or of the cluster. A change
+does not affect attempts that are already running.";
 
 /// A time, or `None` to remove the setting.
 #[derive(Clone, Copy)]
@@ -29,10 +29,11 @@ fn time_or_none(text: &str) -> Result<Time, String> {
 /// The parts of the setting to change.
 #[derive(clap::Args)]
 pub struct DisconnectArguments {
-    /// Fixed tolerance of tasks that name none, such as 30m; `none` removes it
+    /// How long a task keeps running without contact unless it sets `disconnect`, such as 30m; `none` removes the
+    /// default
     #[arg(long, value_parser = time_or_none, value_name = "TIME")]
     default: Option<Time>,
-    /// Cap of every tolerance, such as 1h; `none` removes it
+    /// Longest time that any task may run without contact, such as 1h; `none` removes the limit
     #[arg(long, value_parser = time_or_none, value_name = "TIME")]
     max: Option<Time>,
 }

@@ -36,7 +36,7 @@ Examples:
   grey node drain worker1
   grey node drain worker1 --wait 10m && ssh worker1 systemctl stop grey-worker
 
-Exits with 1 when it still holds work after that time, or when somebody uncordons it meanwhile. It stays cordoned:
+Exits with 1 if the worker still has tasks after that time, or if somebody uncordons it meanwhile. It stays cordoned:
 `grey node uncordon` gives it work again.";
 
 const QUARANTINE_EXAMPLES: &str = "\
@@ -44,8 +44,8 @@ Examples:
   grey node quarantine worker1
   grey node release worker1
 
-It lasts 30 s, the next time a minute, and so on; then a few tasks have to succeed on the worker before it gets as many as before. To keep work
-away for as long as you like, cordon it.";
+The first quarantine lasts 30 s, the next one a minute, and so on. Afterwards, a few tasks must succeed on the worker
+before it gets its full load again. To keep work away indefinitely, use `grey node cordon`.";
 
 const DECLARE_OFF_EXAMPLES: &str = "\
 Examples:
@@ -53,15 +53,16 @@ Examples:
 
 The cluster waits for the long tasks of a disconnected worker, because they may still run there. This command ends the wait.
 
-Use it only if you know that the machine is off. It is the only exception to the promise that a task never runs twice at once: if the
-machine only lacks its network, its tasks go on there until their tolerance ends. The audit log records the command.";
+Use it only if you know that the machine is off. If it has only lost its network, its tasks keep running there until
+their `disconnect` time expires. This is the only way in which a task can run twice at once. The audit log records the
+command.";
 
 const PROMOTE_EXAMPLES: &str = "\
 Examples:
   grey node promote grey4
 
-A spare is a server that was started with --spare, or one that was lost for so long that a spare took its place. It also votes, without this
-command, once another server has been lost for 10 minutes (--replace-lost-after).";
+A spare is a server that was started with --spare, or one that was lost for so long that a spare took its place. A spare is
+promoted automatically once another server has been lost for 10 minutes (--replace-lost-after).";
 
 /// Subcommands of `grey node`.
 #[derive(clap::Subcommand)]
@@ -90,20 +91,21 @@ pub enum NodeCommand {
     Quarantine(Selection),
     /// End a worker's quarantine or probation, and forget earlier ones
     Release(Selection),
-    /// Declare the machine of a disconnected worker off, so that its tasks run elsewhere now
+    /// Declare that a disconnected worker's machine is switched off, so that its tasks restart elsewhere right away
     #[command(after_help = DECLARE_OFF_EXAMPLES)]
     DeclareOff(Selection),
-    /// Show how often workers are checked by sample, and the evidence against them
+    /// Show how often each worker's results are spot-checked, and any evidence of wrong results
     Checks {
         /// Name or identity of a worker [default: all workers]
         node: Option<String>,
     },
-    /// Drop the evidence against an outvoted worker, and check it like a new one
+    /// Discard the evidence against a worker whose results others contradicted, and check it as often as a new one
     Clear {
         /// Name or identity of the worker
         node: String,
     },
-    /// Block a node: the cluster refuses its connections, and its tasks move elsewhere when their tolerance ends
+    /// Block a node: the cluster refuses its connections, and its tasks move elsewhere when their `disconnect` time
+    /// expires
     Block(Selection),
     /// Remove a node from the cluster. A server first transfers leadership; a worker finishes its tasks, and gets no new ones
     Remove(Selection),
@@ -514,7 +516,7 @@ pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u
         let one = act(&client, node, action, output).await?;
         output.result(&one, || described(&one))?;
         if one.standing == "leaving" && held(&one) > 0 {
-            output.note("the worker leaves once its attempts have ended; `grey node unblock` keeps it");
+            output.note("the worker leaves once its attempts have finished; `grey node unblock` keeps it");
         }
         Ok(0)
     })

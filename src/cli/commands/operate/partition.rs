@@ -43,10 +43,10 @@ pub enum PartitionCommand {
 pub struct SetArguments {
     /// Name: letters, digits, `_`, `.` and `-`
     name: String,
-    /// Take all workers
+    /// Include all workers
     #[arg(long, conflicts_with_all = ["workers", "labels"], help_heading = "Workers")]
     all: bool,
-    /// Take the workers with these names
+    /// Include the workers with these names
     #[arg(
         long,
         value_name = "NAME,...",
@@ -55,16 +55,16 @@ pub struct SetArguments {
         help_heading = "Workers"
     )]
     workers: Vec<String>,
-    /// Take the workers that have all of these labels; may be repeated for further workers
+    /// Include the workers that have all of these labels; repeat it to include more workers
     #[arg(long, value_name = "KEY=VALUE,...", value_parser = words::labels, help_heading = "Workers")]
     labels: Vec<BTreeMap<String, String>>,
     /// Longest timeout of a task [default: 30d]
     #[arg(long, value_parser = units::duration_ms, value_name = "TIME", help_heading = "Rules")]
     max_timeout: Option<u64>,
-    /// Timeout of a task that has none [default: that of its tenant, up to the longest]
+    /// Timeout of tasks that do not set one [default: their tenant's, up to --max-timeout]
     #[arg(long, value_parser = units::duration_ms, value_name = "TIME", help_heading = "Rules")]
     default_timeout: Option<u64>,
-    /// Give it the tasks that name no partition
+    /// Use this partition for tasks that do not name one
     #[arg(long, help_heading = "Rules")]
     default: bool,
     /// Let several nodes of a Slurm job run on the same worker

@@ -11,25 +11,26 @@ Examples:
   grey cluster preemption on --max-grace 30s
   grey cluster preemption off
 
-A task that has waited may stop the youngest attempts of a tenant that still holds at least as much afterwards, for its
-weight. A victim keeps its place in the queue, and uses no retry. Omitted times stay while preemption is on.";
+After --wait, a waiting task can preempt the newest attempts of another tenant, provided that this tenant still has at
+least as large a share afterwards, relative to its weight. A preempted task keeps its place in the queue and does not use
+up a retry. While preemption is on, times that you leave out are unchanged.";
 
 /// Arguments of `grey cluster preemption`.
 #[derive(clap::Args)]
 pub struct PreemptionArguments {
-    /// The setting; without it, the command shows the present one
+    /// Turn it on or off; leave this out to show the current setting
     #[arg(value_parser = ["on", "off"])]
     setting: Option<String>,
-    /// Time for which a task waits before it preempts [default: 1m]
+    /// How long a task waits before it preempts others [default: 1m]
     #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
     wait: Option<u64>,
-    /// Time for which a new attempt is safe [default: 1m]
+    /// How long a new attempt is safe from preemption [default: 1m]
     #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
     min_run: Option<u64>,
-    /// An attempt that would lose more work than this is safe [default: 1h]
+    /// Never preempt an attempt that would lose more work than this [default: 1h]
     #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
     max_age: Option<u64>,
-    /// Cap of a victim's stop grace [default: 10m]
+    /// Longest time that a preempted task gets to shut down [default: 10m]
     #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
     max_grace: Option<u64>,
 }

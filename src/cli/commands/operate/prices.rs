@@ -19,10 +19,10 @@ reserved_memory_gib_hour, gpu_hour, device_KIND_hour and storage_gib_month.";
 /// Arguments of `grey cluster prices`.
 #[derive(clap::Args)]
 pub struct PriceArguments {
-    /// New prices, or the currency. Omitted ones stay, and 0 removes one
+    /// New prices, or the currency. Prices that you leave out are unchanged, and 0 removes a price
     #[arg(value_parser = setting, value_name = "NAME=PRICE")]
     settings: Vec<Setting>,
-    /// Their start: a date or a time in UTC. Only the first prices may start in the past [default: now]
+    /// When the prices take effect: a date or a time in UTC. Only the first prices may start in the past [default: now]
     #[arg(long, value_parser = time_ms, value_name = "TIME", requires = "settings")]
     from: Option<u64>,
 }

@@ -23,10 +23,10 @@ other owners. The tenant of a task pays for its checks.";
 #[derive(clap::Args)]
 #[command(after_help = SAMPLING_EXAMPLES)]
 pub struct SamplingArguments {
-    /// The setting; without it, the command shows the present one
+    /// Turn it on or off; leave this out to show the current setting
     #[arg(value_parser = ["on", "off"])]
     setting: Option<String>,
-    /// Lowest share of a worker's results that is checked [default: as before, or 2%]
+    /// Minimum share of each worker's results to check [default: as before, or 2%]
     #[arg(long, value_parser = floor_ppm, value_name = "PERCENT")]
     floor: Option<u32>,
 }

@@ -53,7 +53,7 @@ pub fn stalled_removal(removed: &ServerStatus, servers: &[ServerStatus]) -> Opti
     is_stalled.then(|| {
         let lost: Vec<String> = lost.iter().map(|server| harmless(&server.name)).collect();
         let (name, lost) = (harmless(&removed.name), lost.join(" or "));
-        format!("{name} leaves once {lost} is back or removed, because the others would be no majority")
+        format!("{name} leaves once {lost} is back or removed, because the others would not be a majority")
     })
 }
 

@@ -17,23 +17,23 @@ Examples:
   grey whatif --without worker2
   grey whatif --preemption on
 
-The cluster simulates its planner on a copy of the present state, and changes nothing. Each task takes the mean duration
+The cluster simulates its planner on a copy of the current state, and changes nothing. Each task takes the mean duration
 of its job's earlier tasks, or 1 s.";
 
 /// Arguments of `grey whatif`.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct SimulationArguments {
-    /// Another weight of a tenant, in thousandths; may be repeated
+    /// Try this weight for a tenant, in thousandths; may be repeated
     #[arg(long = "weight", value_delimiter = ',', value_parser = counted, value_name = "TENANT=THOUSANDTHS")]
     weights: Vec<(String, u32)>,
-    /// More workers like an existing one; may be repeated
+    /// Try adding workers like an existing one; may be repeated
     #[arg(long = "more", value_delimiter = ',', value_parser = counted, value_name = "WORKER=COUNT")]
     more: Vec<(String, u32)>,
-    /// A worker that gets no more tasks; may be repeated
+    /// Try giving this worker no more tasks; may be repeated
     #[arg(long = "without", value_delimiter = ',', value_name = "WORKER")]
     without: Vec<String>,
-    /// Another setting of preemption
+    /// Try turning preemption on or off
     #[arg(long, value_parser = ["on", "off"], value_name = "SETTING")]
     preemption: Option<String>,
     /// The time to simulate, up to 7d

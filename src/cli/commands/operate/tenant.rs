@@ -38,16 +38,16 @@ pub enum TenantCommand {
         /// Name of the tenant
         name: String,
     },
-    /// Change a tenant's quota and weight. Omitted values stay, but --rate also sets the burst
+    /// Change a tenant's quota and weight. Values that you leave out are unchanged, but --rate also sets the burst
     #[command(after_help = QUOTA_EXAMPLES)]
     Quota(QuotaArguments),
-    /// Show the usage of tenants: tasks, processor time, memory, output, waiting time and cost
+    /// Show the usage of tenants: tasks, CPU time, memory, output, waiting time and cost
     #[command(after_help = tenant_usage::USAGE_EXAMPLES)]
     Usage(UsageArguments),
-    /// Show each tenant's fair share, and what it was owed and got
+    /// Compare each tenant's fair share with what it actually got
     #[command(after_help = tenant_usage::FAIRNESS_HELP)]
     Fairness(FairnessArguments),
-    /// Set the least sandbox level of a tenant's tasks. It applies to jobs that are submitted afterwards
+    /// Set the minimum isolation level of a tenant's tasks. It applies to jobs that are submitted afterwards
     Isolation {
         /// Name of the tenant
         name: String,
@@ -55,8 +55,8 @@ pub enum TenantCommand {
         #[arg(value_parser = PossibleValuesParser::new(SandboxName::ALL))]
         level: String,
     },
-    /// Set the widest network of a tenant's tasks at the sandbox level `full`. It applies to jobs that are submitted
-    /// afterwards
+    /// Limit the network access of a tenant's tasks at the isolation level `full`. It applies to jobs that are
+    /// submitted afterwards
     Network {
         /// Name of the tenant
         name: String,
@@ -64,7 +64,7 @@ pub enum TenantCommand {
         #[arg(value_parser = PossibleValuesParser::new(NETWORKS))]
         network: String,
     },
-    /// Set the time for which a tenant's attempts go on while their worker has no contact with the cluster
+    /// Set how long a tenant's tasks keep running when their worker loses contact with the cluster
     #[command(after_help = DISCONNECT_EXAMPLES)]
     Disconnect {
         /// Name of the tenant
@@ -79,16 +79,16 @@ pub enum TenantCommand {
         /// The setting; `allow` leaves it to the cluster and to each task
         permission: Permission,
     },
-    /// Show or set the further names of a tenant, such as the accounts in scripts for Slurm
+    /// Show or set other names for a tenant, such as the account names in Slurm scripts
     #[command(after_help = ALIASES_EXAMPLES)]
     Aliases(AliasesArguments),
-    /// List, add or remove the people who may use a tenant with the token of another one
+    /// List, add or remove people from other tenants who may also use this one
     #[command(after_help = MEMBERS_EXAMPLES)]
     Members(MembersArguments),
-    /// Show or set the only owners whose workers run a tenant's tasks. It also applies to tasks that wait
+    /// Show or restrict whose workers may run a tenant's tasks. A change also applies to waiting tasks
     #[command(after_help = OWNERS_EXAMPLES)]
     Owners(OwnersArguments),
-    /// Show or choose the Unix user of a tenant's tasks at the sandbox level `full`
+    /// Show or choose the Unix user of a tenant's tasks at the isolation level `full`
     #[command(after_help = USER_EXAMPLES)]
     User(UserArguments),
     /// Show the hit rate of a tenant's build tools, or let them put their own results into its cache
@@ -124,7 +124,7 @@ pub struct CreateArguments {
     /// Weight in the fair share, in thousandths
     #[arg(long, default_value_t = 1_000, value_parser = units::weight, value_name = "THOUSANDTHS", help_heading = "Fair share")]
     weight: u32,
-    /// Default processor share of a task, such as 500m or 2 [default: 1]
+    /// Default CPU cores for a task, such as 500m or 2 [default: 1]
     #[arg(long, value_parser = units::cpu_millicores, value_name = "CORES", help_heading = "Defaults of tasks")]
     cpu: Option<u64>,
     /// Default memory of a task [default: 64MiB]
@@ -182,8 +182,7 @@ fn described(tenant: &TenantStatus) -> String {
         stored.unused_uploads_bytes.map(|bytes| format!(" ({} in unused uploads)", units::shown_size(bytes)));
     let unused = unused.unwrap_or_default();
     let text = format!(
-        "tenant    {} ({}), weight {}\nquota     {}\nwork      {} task(s) wait, {} run, with {}m of \
-         processors and {} of memory\nstorage   {} of logs, {} of output files, {} of inputs{unused}\ndefaults  {}m of processors, {} of memory, timeout {}, output limit \
+        "tenant    {} ({}), weight {}\nquota     {}\nwork      {} task(s) wait, {} run, with {}m of CPU and {} of memory\nstorage   {} of logs, {} of output files, {} of inputs{unused}\ndefaults  {}m of CPU, {} of memory, timeout {}, output limit \
          {}, priority {}\n",
         harmless(&tenant.name),
         standing(tenant),
@@ -325,7 +324,7 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
         let has_weight = matches!(command, TenantCommand::Create(_) | TenantCommand::Quota(_));
         if has_weight && one.weight_milli < SMALL_WEIGHT {
             output.note(&format!(
-                "the weight {} is that many thousandths of the usual one; 2000 counts double",
+                "the weight {} is in thousandths: 1000 is normal, and 2000 counts double",
                 one.weight_milli
             ));
         }

@@ -66,7 +66,7 @@ fn count_or_none(text: &str) -> Result<Limit, String> {
 
 fn burst(text: &str) -> Result<u64, String> {
     text.parse()
-        .map_err(|_| format!("`{text}` is no whole number; `--rate` without `--burst` resets the burst"))
+        .map_err(|_| format!("`{text}` is not a whole number; `--rate` without `--burst` resets the burst"))
 }
 
 fn device_limit(text: &str) -> Result<(String, Limit), String> {
@@ -102,17 +102,17 @@ fn guarantee(text: &str) -> Result<Choice<GuaranteeRequest>, String> {
 /// Limits of a tenant, or of all tenants without their own.
 #[derive(clap::Args)]
 pub struct LimitArguments {
-    /// Maximum memory of the running tasks, such as 64GiB; `none` for the cluster's default
+    /// Maximum total memory of running tasks, such as 64GiB; `none` for the cluster's default
     #[arg(long, value_parser = size_limit, value_name = "SIZE", help_heading = "Quota")]
     max_memory: Option<Limit>,
-    /// Maximum processor share of the running tasks, such as 2.5; `none` for the cluster's default
+    /// Maximum total CPU cores of running tasks, such as 2.5; `none` for the cluster's default
     #[arg(long, value_parser = cpu_limit, value_name = "CORES", help_heading = "Quota")]
     max_cpu: Option<Limit>,
-    /// Maximum running tasks; `none` for the cluster's default
+    /// Maximum number of tasks that are running or about to start; `none` for the cluster's default
     #[arg(long, value_parser = task_limit, value_name = "TASKS", help_heading = "Quota")]
     max_concurrent: Option<Limit>,
-    /// Maximum stored content, such as 500GiB: logs, output files and inputs until their retention ends, and the output
-    /// limits of the running tasks; `none` for the cluster's default
+    /// Maximum stored data, such as 500GiB. It counts logs, output files and inputs until they expire, plus the output
+    /// limits of running tasks; `none` for the cluster's default
     #[arg(long, value_parser = size_limit, value_name = "SIZE", help_heading = "Quota")]
     max_storage: Option<Limit>,
     /// Maximum devices of the running tasks, such as gpu=2; `gpu=none` for the cluster's default
@@ -127,7 +127,7 @@ pub struct LimitArguments {
     /// Sustained submission rate, in tasks per second; `none` for the cluster's default. It also sets the burst
     #[arg(long, value_parser = count_or_none, value_name = "TASKS", help_heading = "Submissions")]
     rate: Option<Limit>,
-    /// Maximum burst, in tasks; it is set only together with --rate, and `--rate none` clears it [default: the tasks of one second]
+    /// Maximum number of tasks in a burst; it needs --rate, and `--rate none` clears it [default: one second's worth]
     #[arg(long, requires = "rate", value_parser = burst, value_name = "TASKS", help_heading = "Submissions")]
     burst: Option<u64>,
 }
@@ -162,7 +162,8 @@ pub struct QuotaArguments {
     /// Weight in the fair share, in thousandths
     #[arg(long, value_parser = units::weight, value_name = "THOUSANDTHS", help_heading = "Fair share")]
     weight: Option<u32>,
-    /// Resources that the tenant gets back by preemption, such as cpu=64,memory=256GiB,gpu=8; `none` removes them
+    /// Resources that the tenant can always claim, by preempting others, such as cpu=64,memory=256GiB,gpu=8; `none`
+    /// removes them
     #[arg(long, value_parser = guarantee, value_name = "AMOUNTS", help_heading = "Fair share")]
     guarantee: Option<Choice<GuaranteeRequest>>,
     #[command(flatten)]
@@ -183,7 +184,7 @@ impl QuotaArguments {
 
 /// The caps of tasks that name no amounts, and the warning, as lines of `grey tenant show`.
 pub fn parts_text(parts: &QuotaParts) -> String {
-    let cpu = parts.cpu_millicores.map(|cpu| format!("{cpu}m of processors"));
+    let cpu = parts.cpu_millicores.map(|cpu| format!("{cpu}m of CPU"));
     let memory = parts.memory_bytes.map(|size| format!("{} of memory", units::shown_size(size)));
     let amounts = cpu.into_iter().chain(memory).reduce(|cpu, memory| format!("{cpu} and {memory}"));
     let caps = amounts.map(|amounts| {
@@ -195,7 +196,7 @@ pub fn parts_text(parts: &QuotaParts) -> String {
 
 /// A guarantee and its warning, as lines of `grey tenant show`.
 pub fn guarantee_text(guarantee: &Guarantee) -> String {
-    let cpu = guarantee.cpu_millicores.map(|cpu| format!("{cpu}m of processors"));
+    let cpu = guarantee.cpu_millicores.map(|cpu| format!("{cpu}m of CPU"));
     let memory = guarantee.memory_bytes.map(|size| format!("{} of memory", units::shown_size(size)));
     let devices = guarantee.devices.iter().map(|(kind, count)| format!("{count} {}", harmless(kind)));
     let amounts: Vec<String> = cpu.into_iter().chain(memory).chain(devices).collect();
@@ -208,7 +209,7 @@ pub fn limits_text(limits: &QuotaLimits) -> String {
     let within = |limit: Option<u64>| limit.filter(|limit| *limit < UNLIMITED);
     let mut said: Vec<String> = Vec::new();
     said.extend(within(limits.max_concurrent_tasks).map(|tasks| format!("{tasks} task(s) may run")));
-    said.extend(within(limits.max_cpu_units).map(|cpu| format!("{cpu}m of processors")));
+    said.extend(within(limits.max_cpu_units).map(|cpu| format!("{cpu}m of CPU")));
     said.extend(within(limits.max_memory_bytes).map(|size| format!("{} of memory", units::shown_size(size))));
     said.extend(
         within(limits.max_storage_bytes).map(|size| format!("{} of storage", units::shown_size(size))),

@@ -20,7 +20,7 @@ Examples:
 pub struct OwnersArguments {
     /// Name of the tenant
     name: String,
-    /// The only owners; they replace the present list
+    /// The permitted owners; they replace the current list
     #[arg(value_delimiter = ',', value_name = "OWNER")]
     owners: Vec<String>,
     /// Permit all workers, also those without an owner
@@ -65,7 +65,7 @@ pub struct UserArguments {
     /// Group id, from 1000. Tenants may share it [default: the automatic one]
     #[arg(long, value_name = "ID")]
     gid: Option<u32>,
-    /// Take a user id that another tenant had before, and with it the files that still have this owner
+    /// Reuse a user id that another tenant had before. This tenant then owns any files that still have that id
     #[arg(long, requires = "uid")]
     reassign: bool,
     /// Return to the automatic user
@@ -103,7 +103,7 @@ pub fn trust_lines(tenant: &TenantStatus) -> String {
     }
     text.extend(tenant.user.map(|user| {
         let origin = if user.chosen { "chosen" } else { "automatic" };
-        format!("user      uid {}, gid {} ({origin}), at the sandbox level `full`\n", user.uid, user.gid)
+        format!("user      uid {}, gid {} ({origin}), at the isolation level `full`\n", user.uid, user.gid)
     }));
     text
 }

@@ -20,21 +20,21 @@ Examples:
   grey tenant usage --month 2026-11 --tenant team-a --bill bill.jsonl
   grey verify --root root.json bill.jsonl                 anywhere: the same sums and cost
 
-An attempt counts in the period in which it ended. Processor time and peak memory are the figures that workers sign. Only
+An attempt counts in the period in which it finished. CPU time and peak memory are the figures that workers sign. Only
 an attempt that failed because of the cluster costs nothing.";
 
 pub const FAIRNESS_HELP: &str = "\
-A tenant's fair share is its weight over the weights of all active tenants. Over the period, a tenant was owed its fair
-share, or less while its tasks asked for less; the others were owed the rest. The index is 1 when all tenants got the same
-part of what they were owed.";
+A tenant's fair share is its weight divided by the total weight of all active tenants. It is owed that share, or less if
+its tasks ask for less, in which case the rest is owed to the others. The index is 1 if every tenant got the same
+fraction of what it was owed.";
 
 /// Arguments of `grey tenant usage`.
 #[derive(clap::Args)]
 pub struct UsageArguments {
-    /// Begin of the period: a date, a time in UTC, or a duration before now [default: 30 days before its end]
+    /// Start of the period: a date, a time in UTC, or a duration before now [default: 30 days before its end]
     #[arg(long, value_parser = time_ms, value_name = "TIME", help_heading = "Selection")]
     from: Option<u64>,
-    /// End of the period, which does not belong to it [default: now]
+    /// End of the period, exclusive [default: now]
     #[arg(long, value_parser = time_ms, value_name = "TIME", help_heading = "Selection")]
     to: Option<u64>,
     /// A whole month in UTC, such as 2026-11
@@ -43,7 +43,7 @@ pub struct UsageArguments {
     /// Only this tenant
     #[arg(long, short, value_name = "NAME", help_heading = "Selection")]
     tenant: Option<String>,
-    /// A row for each day, submitter, label (all labels of a job) or label:NAME
+    /// Group the rows by day, submitter, label (all labels of a job) or label:NAME
     #[arg(long, value_name = "GROUP", help_heading = "Report")]
     by: Option<String>,
     /// Write comma-separated values, for spreadsheets
@@ -60,7 +60,7 @@ pub struct UsageArguments {
 /// Arguments of `grey tenant fairness`.
 #[derive(clap::Args)]
 pub struct FairnessArguments {
-    /// Length of the period that ends now
+    /// How far to look back
     #[arg(long, value_parser = units::duration_ms, default_value = "1h", value_name = "TIME")]
     over: u64,
 }

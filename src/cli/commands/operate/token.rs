@@ -52,7 +52,7 @@ pub enum TokenCommand {
         /// Revoke a join token
         #[arg(long)]
         join: bool,
-        /// Also remove the workers that have joined with it, once their tasks have ended
+        /// Also remove the workers that have joined with it, once their tasks have finished
         #[arg(long, requires = "join")]
         remove_workers: bool,
     },
@@ -89,7 +89,7 @@ fn root_login(arguments: &CreateArguments, file: &Path) -> Result<RootLoginReque
         .and_then(|mut text| text.read_to_end(&mut bytes));
     read.map_err(|error| CliError::io("read", file.display(), &error))?;
     let seed: Digest = String::from_utf8_lossy(&bytes).trim().parse().map_err(|_| {
-        CliError::usage(format!("{} is no root key: a key has 64 hexadecimal digits", file.display()))
+        CliError::usage(format!("{} is not a root key: a key has 64 hexadecimal digits", file.display()))
             .hint("name the file `root.key` of `grey cluster init`")
     })?;
     Ok(RootLoginRequest::signed(
@@ -210,7 +210,7 @@ pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result
                     let removed = client.call(calls::remove_workers_of_token(id)).await?;
                     output.result(&removed, || format!("{}\n", removed.id))?;
                     output.note(&format!(
-                        "revoked the token; {} worker(s) leave once their tasks have ended",
+                        "revoked the token; {} worker(s) leave once their tasks have finished",
                         removed.workers
                     ));
                     return Ok(0);

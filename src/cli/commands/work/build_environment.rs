@@ -48,7 +48,8 @@ pub struct BuildArguments {
 }
 
 fn hide_unlisted(argument: clap::Arg) -> clap::Arg {
-    const OWN: [&str; 5] = ["source", "tenant", "refresh_environment", "environment_network", "no_defaults"];
+    const OWN: [&str; 6] =
+        ["source", "tenant", "build_env", "refresh_environment", "environment_network", "no_defaults"];
     let is_listed = LISTED_FLAGS.iter().chain(&OWN).any(|name| argument.get_id() == *name);
     argument.hide(!is_listed)
 }

@@ -24,7 +24,8 @@ Examples:
 /// Commands about images.
 #[derive(clap::Subcommand)]
 pub enum ImageCommand {
-    /// Upload an image for remote builds. The property `container-image` takes its name, or the printed value
+    /// Upload an image for remote builds. Set the property `container-image` to its name, or to the value that this
+    /// command prints
     #[command(after_help = EXAMPLES)]
     Upload {
         /// A name such as gcc:14, a file as `docker save` writes it, or an OCI layout
@@ -92,7 +93,7 @@ Ok(now) if earlier.as_ref().is_some_and(|earlier| earlier.value != now.value) =>
                 Err(grey_api::ClientError::Refused(problem))
                     if problem.code == grey_api::ErrorCode::NotFound =>
                 {
-                    output.note("this cluster keeps no names of images before an upgrade")
+                    output.note("this cluster needs an upgrade to store image names")
                 }
                 Err(error) => return Err(error.into()),
             }

@@ -66,7 +66,7 @@ pub enum JobCommand {
         /// The job [default: your latest job]
         job: Option<String>,
     },
-    /// Print the events of a job's tasks until it ends
+    /// Print the events of a job's tasks until it finishes
     Events {
         /// The job [default: your latest job]
         job: Option<String>,
@@ -81,11 +81,11 @@ pub enum JobCommand {
         /// One file for `grey verify`, with all proofs and the digests of the tasks' inputs
         #[arg(long, value_name = "FILE")]
         bundle: Option<PathBuf>,
-        /// Let the bundle disclose commands and variables, too
+        /// Include commands and environment variables in the bundle
         #[arg(long, requires = "bundle")]
         commands: bool,
     },
-    /// Wait until a job has ended; exits with 0 when all of its tasks succeeded
+    /// Wait until a job finishes; exits with 0 when all of its tasks succeeded
     Wait {
         /// The job [default: your latest job]
         job: Option<String>,
@@ -109,11 +109,11 @@ pub enum JobCommand {
         /// Idempotency key: repeating the command with the same key returns the same job
         #[arg(long, value_parser = units::key)]
         key: Option<String>,
-        /// Wait for the new job's end, as `grey job wait` does
+        /// Wait until the new job finishes, as `grey job wait` does
         #[arg(long)]
         wait: bool,
     },
-    /// Delete the logs, output files and inputs of ended jobs. Their records, hashes and proofs remain
+    /// Delete the logs, output files and inputs of finished jobs. Their records, hashes and proofs remain
     #[command(
         after_help = "An uploaded input stays on the servers for the retention time of inputs, because other jobs may name it."
     )]
@@ -122,13 +122,13 @@ pub enum JobCommand {
         #[arg(required = true)]
         jobs: Vec<String>,
     },
-    /// Cancel the remaining tasks of jobs; exits with 1 when none remained
+    /// Cancel the remaining tasks of jobs; exits with 1 if there are none
     Cancel {
         /// The jobs
         #[arg(required = true, value_name = "JOB")]
         jobs: Vec<String>,
     },
-    /// Change the timeout of the remaining tasks of a job, also of running ones
+    /// Change the timeout of a job's unfinished tasks, including running ones
     Timeout {
         /// The job
         job: String,
@@ -149,7 +149,7 @@ pub struct ResultArguments {
     /// Write a JUnit report of all tasks to this file
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Directory or s3:// prefix for output, output files and proofs of these tasks
+    /// Directory or s3:// prefix for the logs, output files and proofs of these tasks
     #[arg(long, value_name = "DIR")]
     results: Option<PathBuf>,
     /// Write only output files, as DIR/STAGE/FILE, and fetch only what has changed. JOB/STAGE implies this
@@ -213,7 +213,7 @@ const MAX_FAILURES: u64 = 10_000;
 const CAUSES_SHOWN: usize = 8;
 /// The most characters of a command in a table that is not wide.
 const COMMAND_WIDTH: usize = 40;
-const STOPPING: &str = "cancelled tasks still stop, for at most their `stop_grace`";
+const STOPPING: &str = "cancelled tasks are still stopping, for at most their `stop_grace`";
 
 fn state(job: &JobStatus) -> &'static str {
     match job {
@@ -228,7 +228,7 @@ fn state(job: &JobStatus) -> &'static str {
 fn only_assigned(assigned: u64, running: u64) -> Option<String> {
     (assigned > 0 && running == 0).then(|| {
         format!(
-            "{assigned} waiting task(s) are on workers: they get their inputs, or end too soon to count as running"
+            "{assigned} waiting task(s) are on workers: they are fetching their inputs, or finish too quickly to count as running"
         )
     })
 }
@@ -664,7 +664,7 @@ pub async fn causes(
 /// The note for results that are saved before their job has ended.
 fn unfinished(status: &JobStatus) -> Option<String> {
     let job = Some(&status.id).filter(|_| !status.ended)?;
-    let why = if is_stopping(status) { STOPPING } else { "tasks still wait or run" };
+    let why = if is_stopping(status) { STOPPING } else { "tasks are still waiting or running" };
     Some(format!("the results of {job} are incomplete: {why}; repeat this after `grey job wait {job}`"))
 }
 

@@ -20,7 +20,7 @@ fn row(name: &str, requested: u64, used: UsedAmount, shown: fn(u64) -> String) -
 
 fn described(group: &GroupUsage) -> String {
     let name = if group.name.is_empty() { String::new() } else { format!(" `{}`", harmless(&group.name)) };
-    let mut text = format!("{} task(s){name}, {} ended attempt(s)\n", group.tasks, group.attempts);
+    let mut text = format!("{} task(s){name}, {} finished attempt(s)\n", group.tasks, group.attempts);
     let Some((cpu, memory)) = group.advised_cpu_millicores.zip(group.advised_memory_bytes) else {
         return text;
     };
@@ -52,7 +52,7 @@ pub async fn usage(client: &Client, job: &str, output: &Output) -> Result<u8, Cl
         output.note("the job is large, so the figures cover only a part of it");
     }
     if usage.groups.iter().all(|group| group.attempts == 0) {
-        output.note("no attempt has run to its end; `grey top` shows the use of running ones");
+        output.note("no attempt has finished; `grey top` shows what running ones use");
     }
     Ok(0)
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{Client, JobRequest, ONLY_INDEX_DIFFERS, TaskResult, calls};
+use grey_proof::DIRECTORY_MARK;
 use grey_request::{check_job, limits, names_index};
 use grey_taskfile::{JOB_SUBJECT, RESULTS_SUBJECT, map_by_item, map_lines, map_warning};
 
@@ -18,6 +19,7 @@ use crate::cli::environment::{Environments, ProjectArguments, advise_job};
 use crate::cli::error::{ANSWER_IS_NO, CliError};
 use crate::cli::files::commit::record_commit;
 use crate::cli::files::file_times::warn_of_file_times;
+use crate::cli::files::ignored::warn_of_ignored_path;
 use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::files::upload;
 use crate::cli::output::job_progress::while_silent;
@@ -27,7 +29,9 @@ use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::logs;
 use crate::cli::results::logs::Route;
 use crate::cli::results::messages::Messages;
-use crate::cli::results::task_results::{every_task, keep_changes, keeps_changes, relative, save_outputs};
+use crate::cli::results::task_results::{
+    count_of_files, every_task, keep_changes, keeps_changes, save_outputs,
+};
 use crate::cli::system::block_on;
 use crate::cli::units;
 
@@ -43,10 +47,12 @@ Examples:
   seq 100 | grey map --cache --in sim.py -- python3 sim.py --seed {}
   ls *.log | grey map -- sh -c 'grep -c ERROR \"$GREY_ITEM\"'
 
-{} is the line, {.} the line without its extension, {/} its last name, {//} its directory, and {/.} its last name
-without the extension. A command without any of them gets the line as its last word. A script reads $GREY_ITEM instead.
+{} is the line, {.} the line without its extension, {/} its file name, {//} its directory, and {/.} its file name
+without the extension. If the command has none of them, the line is added as its last argument. In a shell script, use
+$GREY_ITEM instead.
 
-A task gets a copy of the file that its line names. Its new and changed files are kept, and no local original changes.
+A task gets a copy of the file that its line names. --results fetches its new and changed files, so your originals
+change only if you fetch into their directory.
 Output is printed in the order of the lines. Ctrl-C cancels the job. Exit status: 0 all tasks succeeded, 1 one did not.")]
 pub struct MapArguments {
     #[command(flatten)]
@@ -58,10 +64,10 @@ pub struct MapArguments {
     /// Directory or s3:// prefix for the files of all tasks
     #[arg(long, value_name = "DIR", help_heading = RESULTS_SUBJECT)]
     results: Option<PathBuf>,
-    /// Give the tasks no $GREY_INDEX, so that --cache finds the result of a line at any position
+    /// Do not set $GREY_INDEX, so that --cache still finds a line's result after the line has moved
     #[arg(long, help_heading = RESULTS_SUBJECT)]
     by_item: bool,
-    /// Items end with a NUL byte, as `find -print0` writes them
+    /// Items are separated by NUL bytes, as with `find -print0`
     #[arg(long, short = '0', help_heading = JOB_SUBJECT)]
     null: bool,
     /// Maximum number of tasks that run at the same time
@@ -95,10 +101,35 @@ fn lines(arguments: &MapArguments) -> Result<Vec<u8>, CliError> {
     Ok(bytes)
 }
 
+/// Warns of habits from GNU parallel that have another effect here.
+fn warn_of_lines(arguments: &MapArguments, (bytes, separator): &(Vec<u8>, char), output: &Output) {
+    if arguments.command.iter().any(|word| word == ":::") {
+        output.line_on_stderr("warning: `:::` has no special meaning here; pipe the items in, one per line");
+    }
+    let text = String::from_utf8_lossy(bytes);
+    let absolute = text.split(*separator).find(|line| line.starts_with('/'));
+    if let Some(line) = absolute.filter(|line| arguments.results.is_some() && Path::new(line).is_file()) {
+        output.line_on_stderr(&format!(
+            "warning: `{}` is an absolute path, so files written beside it land under that whole path inside --results; \
+             use relative paths to avoid that",
+            harmless(line)
+        ));
+    }
+}
+
+/// Adds to an error that the job is not lost, so that the user does not submit it again.
+fn with_way_back(error: CliError, job: &str) -> CliError {
+    let earlier = error.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
+    error.hint(format!(
+        "{earlier}`grey job wait {job}` waits for the job, and `grey job result {job} --results DIR` fetches its files"
+    ))
+}
+
 pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
     let flags = arguments.setting.flags(&arguments.task.0, output)?;
     let items = (lines(arguments)?, if arguments.null { '\0' } else { '\n' });
+    warn_of_lines(arguments, &items, output);
     let mut inputs = arguments.reading.inputs(arguments.results.as_deref());
     let (mut task, notes) = output.during_blocking("reading the inputs", || {
         let mut task = flags.request(&arguments.command, &mut inputs)?;
@@ -116,6 +147,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
     }
     let could_follow_items = !arguments.by_item && task.cache.is_some() && !names_index(&task);
     keep_changes(&mut task);
+    warn_of_ignored_path(&task, &flags, &inputs, output);
     results.iter().for_each(|results| results.note_inputs(&inputs, keeps_changes(&task)));
     let name = task.name.clone().unwrap_or_default();
     let tenant = arguments.tenant.clone().or_else(|| target.tenant());
@@ -147,7 +179,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
             }
         };
         let status = tokio::select! {
-            status = while_silent(&client, job, output, ending) => status?,
+            status = while_silent(&client, job, output, ending) => status.map_err(|error| with_way_back(error, job))?,
             () = stops.recv() => {
                 client.call(calls::cancel_job(job)).await?;
                 output.note(&format!("{job} is cancelled; `grey job result {job} --results DIR` fetches the files that it has kept"));
@@ -185,14 +217,14 @@ async fn has_only_moved(client: &Client, ran: &[String]) -> bool {
 }
 
 /// Fetches the files of all tasks into one directory. A task gets a subdirectory if one of its files would replace that of
-/// another task, or an original. Returns the tasks that were no cache hits.
+/// another task. Returns the tasks that were no cache hits.
 async fn save(
     client: &Client,
     job: &str,
     to: Option<&Destination>,
     output: &Output,
 ) -> Result<Vec<String>, CliError> {
-    let mut ran = Vec::new();
+    let (mut ran, mut first_equal) = (Vec::new(), None::<String>);
     let (mut taken, mut results) = (BTreeMap::<String, String>::new(), Vec::<(TaskResult, bool)>::new());
     let (mut files, mut first_apart, messages) = (0, None, Messages::default());
     every_task(client, job, None, async |task| {
@@ -203,15 +235,17 @@ async fn save(
         else {
             return Ok(());
         };
-        files += result.directory.as_ref().map_or(result.files.len() as u64, |directory| directory.files);
-        let clash = result.files.iter().find(|file| {
-            taken.get(&file.path).is_some_and(|digest| *digest != file.digest)
-                || to.zip(relative(file)).is_some_and(|(to, path)| to.would_change_input(&path, &file.digest))
-        });
-        let clash =
-            clash.map(|file| file.path.clone()).or_else(|| result.directory.as_ref().map(|_| ".".to_owned()));
-        let is_apart = clash.is_some();
-        first_apart = first_apart.take().or(clash.map(|path| (result.task.clone(), path)));
+        files += count_of_files(&result);
+        let mut shared = result.files.iter().filter(|file| taken.contains_key(&file.path));
+        let clash = shared.clone().find(|file| taken.get(&file.path) != Some(&file.digest));
+        let why = match clash {
+            Some(file) => Some(format!("another task also wrote `{}`", harmless(&file.path))),
+            None => result.directory.as_ref().map(|_| "its result is stored as a whole directory".to_owned()),
+        };
+        let is_apart = why.is_some();
+        first_apart = first_apart.take().or(why.map(|why| (result.task.clone(), why)));
+        let equal = shared.find(|file| !is_apart && !file.path.ends_with(DIRECTORY_MARK));
+        first_equal = first_equal.take().or(equal.map(|file| harmless(&file.path)));
         taken.extend(
             result.files.iter().filter(|_| !is_apart).map(|file| (file.path.clone(), file.digest.clone())),
         );
@@ -236,11 +270,16 @@ async fn save(
     if saved.is_ok() {
         output.note(&format!("{files} output file(s) in {to}"));
     }
-    if let Some((task, path)) = first_apart {
+    if let Some((task, why)) = first_apart {
         let apart = results.iter().filter(|(_, is_apart)| *is_apart).count();
-        output.note(&format!(
-            "{apart} task(s) have a directory of their own there, such as {task}, because `{}` would replace another file",
-            harmless(&path)
+        output.line_on_stderr(&format!(
+            "{apart} task(s) have a directory of their own in {to}, such as {task}, because {why}"
+        ));
+    }
+    if let Some(path) = first_equal {
+        output.line_on_stderr(&format!(
+            "several tasks wrote identical files, such as `{path}`, and {to} has only one copy; tasks cannot append to a \
+             shared file"
         ));
     }
     to.finish(saved, output).map(|()| ran)

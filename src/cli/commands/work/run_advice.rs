@@ -38,9 +38,8 @@ pub fn unsent_stdin(command: &[String], inputs: &[InputRequest]) -> Option<Strin
     let (program, arguments) = command.split_first()?;
     let is_filter = FILTERS.contains(&program.as_str()) && inputs.is_empty();
     let is_interpreter = INTERPRETERS.contains(&program.as_str()) && arguments.is_empty();
-    (is_filter || is_interpreter).then(|| {
-        format!("`{program}` had no standard input; `grey run --stdin - ...` sends that of this command")
-    })
+    (is_filter || is_interpreter)
+        .then(|| format!("`{program}` had no standard input; `grey run --stdin - ...` passes yours on"))
 }
 
 /// A path relative to the working directory, without `.` parts; `None` if it leads elsewhere.
@@ -127,7 +126,8 @@ fn not_found(program: &str, arguments: &[String], inputs: &[InputRequest]) -> Op
         format!("to run the tasks of a file: grey submit {} --wait", shell_word(program))
     } else {
         let (path, name) = (shell_word(&path.to_string_lossy()), shell_word(&format!("./{name}")));
-        format!("`{program}` is a file on this machine; to send it: grey run --in {path} -- {name}")
+        let repeat = if inputs.is_empty() { "" } else { "; if it is one more input, it needs its own --in" };
+        format!("`{program}` is a file on this machine; to send it: grey run --in {path} -- {name}{repeat}")
     })
 }
 

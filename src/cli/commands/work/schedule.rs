@@ -49,7 +49,7 @@ pub enum ScheduleCommand {
     Show(NamedSchedule),
     /// Submit no more jobs until the schedule is resumed
     Pause(NamedSchedule),
-    /// Resume a paused schedule. Due times that have passed are missed runs
+    /// Resume a paused schedule. Runs that were due during the pause count as missed
     Resume(NamedSchedule),
     /// Submit the job of a schedule now
     Run(NamedSchedule),
@@ -79,7 +79,7 @@ pub struct NamedSchedule {
 pub struct CreateArguments {
     /// Name: letters, digits, `_`, `.` and `-`
     name: String,
-    /// Task file with the job of each run. Its table `schedule` can have the settings below
+    /// Task file to submit for each run. Its `schedule` table can also hold the settings below
     #[arg(value_name = "FILE", conflicts_with = "command")]
     file: Option<PathBuf>,
     /// Cron expression, such as '0 3 * * mon-fri', or @hourly, @daily, @weekly, @monthly, @yearly
@@ -88,15 +88,15 @@ pub struct CreateArguments {
     /// Time zone of the expression, such as Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE", help_heading = "Due times")]
     zone: Option<String>,
-    /// If the previous run has not ended: skip the new one, replace the previous one, or allow both [default: skip]
+    /// If the previous run has not finished: skip the new one, replace the previous one, or allow both [default: skip]
     #[arg(long, value_name = "RULE", value_parser = ["skip", "replace", "allow"], help_heading = "Runs")]
     overlap: Option<String>,
-    /// If due times passed while no server led or the schedule was paused: skip them, run once, or run all, up to 100
-    /// [default: once]
+    /// If runs were missed because the cluster had no leader or the schedule was paused: skip them, run once, or run
+    /// all, up to 100 [default: once]
     #[arg(long, value_name = "RULE", value_parser = ["skip", "once", "all"], help_heading = "Runs")]
     missed: Option<String>,
-    /// Count due times since then as missed runs: a date or a time in the schedule's zone, a time in UTC with `Z`, or a
-    /// duration before now
+    /// Treat runs that were due since this time as missed: a date or a time in the schedule's zone, a time in UTC with
+    /// `Z`, or a duration before now
     #[arg(long, value_parser = Since::parse, value_name = "TIME", help_heading = "Due times")]
     since: Option<Since>,
     /// Replace the schedule of this name, if there is one. Its missed runs stay, unless --since is given
@@ -142,7 +142,7 @@ fn note_unused_since(since_ms: u64, created: &ScheduleStatus, output: &Output) {
     let mut earlier =
         created.runs.iter().filter(|run| run.at_ms < created.changed_at_ms && run.due_at_ms < run.at_ms);
     if since_ms > created.changed_at_ms {
-        output.note("--since lies in the future: it names missed runs, and is no start date");
+        output.note("--since is in the future: it selects missed runs, and is not a start date");
     } else if earlier.any(|run| run.job.is_some() && run.due_at_ms >= since_ms) {
         output.note(
             "--since has no effect on due times up to the latest run; to run them, create a schedule of another name",

@@ -29,7 +29,7 @@ Examples:
   grey run --secret DB_PASSWORD -- ./migrate           gives the task $DB_PASSWORD
   grey run --secret-file tls.key -- sh -c 'curl --key $GREY_SECRETS/tls.key https://db.example.com'
 
-Nothing shows a value again. A task can print its secrets, and its output is stored as it is.")]
+Grey never shows a value again. But if a task prints a secret, it is stored with the task's output, unmasked.")]
 pub enum SecretCommand {
     /// Create a secret, or replace its value, which comes from standard input or a file
     Set(SetArguments),
@@ -47,8 +47,8 @@ pub enum SecretCommand {
     },
     /// Encrypt the secrets of all tenants with another key, while tasks run (operators)
     ///
-    /// Without a key file of the operator, the servers create the next key. Otherwise, write it beside the present one
-    /// first, to a file with `.next` at the end of its name.
+    /// The servers create the new key, unless you provide your own key file. In that case, first write the new key
+    /// beside that file, under the same name plus `.next`.
     Rekey {
         /// Return at once. `grey cluster status` shows the progress
         #[arg(long)]
@@ -67,12 +67,13 @@ pub struct TenantArgument {
 /// Arguments of `grey secret set`.
 #[derive(clap::Args)]
 pub struct SetArguments {
-    /// Name: letters, digits, `_`, `.` and `-`; a variable can have no `.` and `-`
+    /// Name: letters, digits, `_`, `.` and `-`; avoid `.` and `-` if tasks get it as an environment variable
     name: String,
-    /// File with the value, which is taken as it is [default: standard input, without the end of a single line]
+    /// File with the value, which is taken as it is [default: standard input, without the newline if it is a single
+    /// line]
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
-    /// Remove white space, line ends and a byte order mark around the value, and store it as UTF-8
+    /// Remove whitespace, newlines and a byte order mark around the value, and store it as UTF-8
     #[arg(long)]
     trim: bool,
     #[command(flatten)]
@@ -126,7 +127,9 @@ fn invisible_bytes(value: &[u8]) -> Option<String> {
             ends.collect::<Vec<_>>().join(" and ")
         }
     };
-    Some(format!("the value {found}, and tasks get it so; set it again with --trim if they should not"))
+    Some(format!(
+        "the value {found}, and tasks get it like that; set it again with --trim if they should not"
+    ))
 }
 
 /// Reads a line that a person types, without showing it. `None` after Ctrl-C.
@@ -188,7 +191,7 @@ async fn value(arguments: &SetArguments, output: &Output) -> Result<Option<Vec<u
     }
     if arguments.trim {
         let not_text =
-            || CliError::usage("the value is no text; nothing was stored").hint("leave out --trim");
+            || CliError::usage("the value is not text; nothing was stored").hint("leave out --trim");
         return trimmed(&given).map(|text| Some(text.into_bytes())).ok_or_else(not_text);
     }
     invisible_bytes(&given).iter().for_each(|note| output.note(note));
@@ -234,7 +237,7 @@ async fn rekey(
         tokio::select! {
             () = tokio::time::sleep(REKEY_POLL_INTERVAL) => {}
             _ = interrupts.recv() => {
-                output.note("the servers go on; `grey cluster status` shows the progress");
+                output.note("the servers continue; `grey cluster status` shows the progress");
                 return Ok(None);
             }
         }
@@ -303,7 +306,7 @@ pub fn secret(command: &SecretCommand, target: &Target, output: &Output) -> Resu
                 output.result(&key, || format!("{}\n", key.key))?;
                 if key.remaining.is_none() {
                     output.note(
-                        "all secrets have this key; keep the earlier one as long as backups from before",
+                        "all secrets use this key; keep the old key for as long as you keep older backups",
                     );
                 }
             }

@@ -18,7 +18,7 @@ pub enum SlurmCommand {
     /// Create sbatch, squeue, sacct, scancel, sinfo, srun, salloc, scontrol and sacctmgr in a directory
     #[command(after_help = EXAMPLES)]
     Install {
-        /// The directory, which belongs into PATH
+        /// The directory, which should be on your PATH
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },

@@ -28,7 +28,7 @@ use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::failures::next_step;
 use crate::cli::results::job_results::save_results;
 use crate::cli::results::junit;
-use crate::cli::results::stages::{Pipeline, save_no_stages, save_stages};
+use crate::cli::results::stages::{Pipeline, save_stages};
 use crate::cli::results::task_results::keep_changes_of_project;
 use crate::cli::system::{block_on, interrupts};
 use crate::cli::units;
@@ -37,13 +37,13 @@ use crate::cli::units;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  grey submit job.toml                            submit and go on
+  grey submit job.toml                            submit without waiting
   grey submit job.toml --check                    print all problems of the file, and submit nothing
   grey submit job.toml --wait --results results   wait, and fetch the results
   grey submit job.toml --dry-run                  say which stages would run, and why
-  grey job rerun j7                               run those again that failed
+  grey job rerun j7                               run the failed tasks again
   envsubst '$DATE' <job.yaml | grey submit -      a task file from a pipe
-  produce | grey submit -                         any number of tasks, one a line: {\"command\": [\"true\"]}
+  produce | grey submit -                         any number of tasks, one per line: {\"command\": [\"true\"]}
 
 A task file:
   version = 2
@@ -73,14 +73,14 @@ pub struct SubmitArguments {
     /// Start the job only after this one has succeeded, such as j12; may be repeated. If it fails, the job is cancelled
     #[arg(long, value_name = "JOB", help_heading = "Job")]
     after: Vec<String>,
-    /// Start the job only after this one has ended, with any result; may be repeated
+    /// Start the job only after this one has finished, with any result; may be repeated
     #[arg(long, value_name = "JOB", help_heading = "Job")]
     after_any: Vec<String>,
     /// Start the job only after this one has failed; may be repeated. If it succeeds, the job is cancelled
     #[arg(long, value_name = "JOB", help_heading = "Job")]
     after_failure: Vec<String>,
-    /// Take earlier results for all tasks without a setting of `cache`; `always` also for those with secrets, mounts or
-    /// a network
+    /// Use cached results for all tasks that do not set `cache` themselves; `always` includes tasks with secrets,
+    /// mounts or a network
     #[arg(long, value_name = "always", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = ["on", "always"], hide_possible_values = true, help_heading = "Job")]
     cache: Option<String>,
     /// Check the file and print all problems, without submitting it; exits with 1 if there are any
@@ -93,11 +93,12 @@ pub struct SubmitArguments {
     /// Submit nothing. List the files that would be sent or left out, and say which stages would run, and why
     #[arg(long, conflicts_with = "check", help_heading = FILES_SUBJECT)]
     dry_run: bool,
-    /// Wait until the job has ended; exits with 0 when all of its tasks succeeded
+    /// Wait until the job finishes; exits with 0 when all of its tasks succeeded
     #[arg(long, help_heading = "Results")]
     pub wait: bool,
-    /// Directory or s3:// prefix for the results: a directory per stage with its output files, or in version 1 a directory
-    /// per task with stdout, stderr, output files, result and proof
+    /// Directory or s3:// prefix for the results. With a version 2 task file, each stage gets a directory with the
+    /// output files of its successful tasks. With version 1, each task gets one with its stdout, stderr, output files,
+    /// result and proof
     #[arg(long, value_name = "DIR", requires = "with_results", help_heading = "Results")]
     results: Option<PathBuf>,
     /// Write results as in version 2: as DIR/STAGE/FILE, fetching only what has changed, and removing outdated files
@@ -267,7 +268,13 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     }
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
     let mut prepared = read(arguments, (&source, arguments.dry_run), target, output)?;
-    prepared.notes.iter().for_each(|note| output.note(note));
+    // Without a job, the results of an earlier run stay, and could pass for new ones.
+    let say = if prepared.request.tasks.is_empty() && results.is_some() {
+        Output::line_on_stderr
+    } else {
+        Output::note
+    };
+    prepared.notes.iter().for_each(|note| say(output, note));
     let environments = Environments::of_file(&prepared, &arguments.reading)?;
     if arguments.dry_run {
         environments.describe(target, output)?;
@@ -301,10 +308,6 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         rehashes: arguments.reading.rehashes(),
     });
     if prepared.request.tasks.is_empty() {
-        pipeline
-            .zip(results.as_ref())
-            .map(|(pipeline, to)| save_no_stages(pipeline, to, output))
-            .transpose()?;
         return nothing(arguments, output);
     }
     block_on(async {
@@ -385,7 +388,7 @@ async fn save(
     tokio::select! {
         saved = saving => saved.map(Some),
         _ = interrupts.recv() => {
-            output.note(&format!("{job} has ended; `grey job result {job}` has its results"));
+            output.note(&format!("{job} has finished; `grey job result {job}` has its results"));
             Ok(None)
         }
     }

@@ -38,7 +38,7 @@ use crate::cli::units;
 /// Subcommands of `grey task`.
 #[derive(clap::Subcommand)]
 pub enum TaskCommand {
-    /// Show a task's state and its reason
+    /// Show a task's state, and the reason for it
     #[command(alias = "show")]
     Status {
         /// The task, such as t42 or JOB/STAGE/ITEM [default: the only task of your latest job]
@@ -51,7 +51,7 @@ pub enum TaskCommand {
     },
     /// List unfinished tasks, or all tasks of one job
     List {
-        /// List only this job's tasks, with the finished ones
+        /// List only this job's tasks, including finished ones
         #[arg(long)]
         job: Option<String>,
         /// List only tasks in this state
@@ -61,7 +61,7 @@ pub enum TaskCommand {
         #[arg(long, default_value_t = 100)]
         limit: u64,
     },
-    /// Print what a task wrote to stdout and stderr, each on the same stream
+    /// Print a task's stdout on stdout, and its stderr on stderr
     Logs {
         /// The task, such as t42 or JOB/STAGE/ITEM [default: the only task of your latest job]
         task: Option<String>,
@@ -71,7 +71,7 @@ pub enum TaskCommand {
         /// Number of the attempt [default: the latest]
         #[arg(long, conflicts_with = "follow")]
         attempt: Option<u32>,
-        /// Wait for the task's start, and print its output as it is written
+        /// Wait for the task to start, and print its output as it is written
         #[arg(long, short)]
         follow: bool,
     },
@@ -91,7 +91,7 @@ pub enum TaskCommand {
         /// The task
         #[arg(required_unless_present = "of")]
         task: Option<String>,
-        /// Take the latest task that has produced a file with this content, and did not get it as an input
+        /// Choose the latest task that produced this file, skipping tasks that got it as an input
         #[arg(long, value_name = "FILE", conflicts_with_all = ["task", "attempt"], help_heading = "Attempt")]
         of: Option<PathBuf>,
         /// Number of the attempt [default: the latest]
@@ -106,10 +106,10 @@ pub enum TaskCommand {
         /// Export SLSA provenance in a plain DSSE envelope instead
         #[arg(long, group = "provenance", conflicts_with = "attempt", help_heading = "Form")]
         slsa: bool,
-        /// Write one file for `grey verify` instead, with this task and all from which its files came
+        /// Write one file for `grey verify` instead, covering this task and all tasks that its inputs came from
         #[arg(long, value_name = "FILE", group = "provenance", conflicts_with_all = ["attempt", "out"], help_heading = "Form")]
         bundle: Option<PathBuf>,
-        /// Let the export or the bundle disclose commands and variables, too
+        /// Include commands and environment variables in the export or bundle
         #[arg(long, requires = "provenance", help_heading = "Form")]
         commands: bool,
     },
@@ -123,7 +123,7 @@ pub enum TaskCommand {
         #[arg(long)]
         attempt: Option<u32>,
     },
-    /// Run a program inside of a running task
+    /// Run a program inside a running task
     #[command(after_help = EXEC_EXAMPLES)]
     Exec(ExecArguments),
     /// Forward local ports to ports of a running task, such as those of Jupyter or TensorBoard
@@ -146,13 +146,13 @@ pub enum TaskCommand {
         #[arg(default_value = ".")]
         destination: PathBuf,
     },
-    /// Run an ended task again on workers of other owners, and compare the results
+    /// Run a finished task again on workers of other owners, and compare the results
     Verify(VerifyTaskArguments),
     /// List the results that a worker has signed, or those of all blocked workers
     Signed(SignedArguments),
     /// Verify the results that a worker has signed, or those of all blocked workers
     Recheck(RecheckArguments),
-    /// Wait until a task has ended; exits with the task's status
+    /// Wait until a task finishes; exits with the task's status
     Wait {
         /// The task, such as t42 or JOB/STAGE/ITEM [default: the only task of your latest job]
         task: Option<String>,
@@ -168,7 +168,7 @@ pub enum TaskCommand {
         /// The task
         task: String,
     },
-    /// Change a task's timeout, also while it runs
+    /// Change a task's timeout, even while it runs
     Timeout {
         /// The task
         task: String,
@@ -230,7 +230,7 @@ fn machine(task: &TaskStatus) -> Option<&str> {
 /// An attempt's result as text.
 pub fn result_text(result: &TaskResult) -> String {
     let mut text = format!(
-        "task      {} (job {}), attempt {}\noutcome   {}, exit code {}\ntime      {}, processor {}\nmemory    {} at most\nsandbox   {}\nworker    {}\nstdout    {}, sha256 {}\nstderr    {}\n",
+        "task      {} (job {}), attempt {}\noutcome   {}, exit code {}\ntime      {}, CPU {}\nmemory    {} at most\nsandbox   {}\nworker    {}\nstdout    {}, sha256 {}\nstderr    {}\n",
         result.task,
         result.job,
         result.attempt,
@@ -297,7 +297,7 @@ fn status_text(status: &TaskStatus) -> String {
     }
     if let Some((usage, asked)) = status.usage.zip(status.resources.as_ref()) {
         text.push_str(&format!(
-            "uses      {} of {} processors, {} of {} memory, {} of disk\n",
+            "uses      {} of {} CPUs, {} of {} memory, {} of disk\n",
             units::shown_cores(usage.cpu_millicores),
             units::shown_cores(asked.cpu_millicores),
             units::shown_size(usage.memory_bytes),
@@ -307,7 +307,7 @@ fn status_text(status: &TaskStatus) -> String {
     }
     if let Some(tolerance_ms) = status.tolerance_ms.filter(|_| status.disconnected.is_none()) {
         let tolerance = units::shown_time(tolerance_ms.saturating_mul(1_000));
-        text.push_str(&format!("outages   it goes on for up to {tolerance} without contact\n"));
+        text.push_str(&format!("outages   it keeps running for up to {tolerance} without contact\n"));
     }
     text.extend(status.dropped_checkpoint.iter().map(|dropped| format!("lost work {}\n", harmless(dropped))));
     if let Some(wait) = status.disconnected {
@@ -342,10 +342,10 @@ fn explanation_text(explanation: &TaskExplanation) -> String {
                 let shown = units::shown_time(wait_ms.saturating_mul(1_000));
                 match explanation.estimated_from.as_deref() {
                     Some("durations") => {
-                        format!("estimate  {shown}, as tasks of its job take and as many run\n")
+                        format!("estimate  {shown}, judging by the duration and concurrency of its job's tasks\n")
                     }
                     Some("running_times") => {
-                        format!("estimate  at least {shown}, as tasks of its job have run so far\n")
+                        format!("estimate  at least {shown}, judging by how long its job's tasks have run so far\n")
                     }
                     Some("share") => {
                         format!("estimate  {shown}, as its tenant shares the workers with others\n")
@@ -357,7 +357,7 @@ fn explanation_text(explanation: &TaskExplanation) -> String {
                 "estimate  none: it starts when a worker joins that can run it\n".to_owned()
             }
             None => {
-                "estimate  unknown: no similar task has ended, or other tenants, a quota or workers decide\n"
+                "estimate  unknown: no similar task has finished, or other tenants, a quota or workers decide\n"
                     .to_owned()
             }
         });
@@ -513,7 +513,7 @@ async fn list(
         && let Some(state) = state.filter(|state| ["completed", "failed", "cancelled"].contains(state))
     {
         output.note(&format!(
-            "this list has only unfinished tasks; `grey job list --state {state}` lists ended jobs, and \
+            "this list has only unfinished tasks; `grey job list --state {state}` lists finished jobs, and \
              `grey task list --job JOB` their tasks"
         ));
     }

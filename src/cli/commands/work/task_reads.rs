@@ -10,7 +10,7 @@ use crate::cli::units::shown_size;
 pub struct ReadsArguments {
     /// The task, such as t42 or JOB/STAGE/ITEM [default: the only task of your latest job]
     pub task: Option<String>,
-    /// Also list directories, symlinks, and the paths that it looked for in vain
+    /// Also list directories, symlinks, and paths that the task looked for but did not find
     #[arg(long)]
     all: bool,
 }

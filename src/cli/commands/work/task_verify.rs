@@ -13,7 +13,7 @@ use crate::cli::system::interrupts;
 /// Arguments of `grey task verify`.
 #[derive(clap::Args)]
 pub struct VerifyTaskArguments {
-    /// The task, which must have ended
+    /// The task, which must have finished
     pub task: String,
     /// Number of re-executions, each on a worker of another owner
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=8), value_name = "COUNT")]
@@ -22,7 +22,7 @@ pub struct VerifyTaskArguments {
     /// verification is inconclusive [default on a terminal]
     #[arg(long)]
     wait: bool,
-    /// Return at once, also on a terminal
+    /// Return immediately, even on a terminal
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
 }
@@ -83,7 +83,7 @@ fn advise(verification: &TaskVerification, output: &Output) {
         ));
     } else if verification.verdict.as_deref() == Some("not-reproducible") {
         output.note(
-            "different results accuse no worker: times, random numbers and the task's own number differ, too, and so \
+            "different results do not prove that a worker is at fault: times, random numbers and the task's own number differ, too, and so \
              can changed secrets and the output files of workers of different versions. \
              `grey task proof TASK --attempt N` writes the proof of each result",
         );

@@ -94,7 +94,7 @@ fn refused(location: &Location, action: &str, error: &Error) -> CliError {
         } else if text.contains("status code: 400") {
             "check AWS_REGION, and renew AWS_SESSION_TOKEN if it has expired"
         } else {
-            "try again, or check the server's address: AWS_ENDPOINT_URL and AWS_REGION"
+            "try again, or check the server's URL: AWS_ENDPOINT_URL and AWS_REGION"
         }),
     }
 }

@@ -162,7 +162,7 @@ impl Settings {
         let endpoint = endpoint.or_else(|| kept("s3.endpoint_url")).or_else(|| kept("endpoint_url"));
         if let Some(address) = endpoint.as_deref().filter(|address| !address.starts_with("https://")) {
             if !address.starts_with("http://") {
-                let message = format!("the address of the object storage, `{address}`, is no URL");
+                let message = format!("the endpoint of the object storage, `{address}`, is not a URL");
                 return Err(CliError::usage(message).hint("AWS_ENDPOINT_URL=https://s3.example.com"));
             }
             if !allow_http {

@@ -78,6 +78,21 @@ impl Wanted {
         }
     }
 
+    /// A note about an image with this configuration, if it is for another platform. A name with only one image
+    /// leaves no choice, so [`Wanted::choose`] takes it, as Docker does.
+    pub(super) fn mismatch(&self, config: &[u8]) -> Option<String> {
+        let found: Platform = serde_json::from_slice(config).ok()?;
+        let suits = found.fit(&self.platform).is_some_and(|fit| self.takes(fit));
+        (!suits).then(|| {
+            format!(
+                "is an image for {:.64}, not for {}; check its tag, and that DOCKER_DEFAULT_PLATFORM names the \
+                 platform of the workers",
+                found.to_string(),
+                self.platform
+            )
+        })
+    }
+
     fn not_among(&self, others: BTreeSet<String>) -> CliError {
         if others.is_empty() {
             return CliError::failed("it is neither an OCI image nor a Docker image of schema 2 for Linux")
@@ -213,6 +228,17 @@ mod tests {
         ] {
             assert_eq!(chosen(wanted, &shape), expected, "{wanted} of {shape}");
         }
+    }
+
+    #[test]
+    fn only_image_of_a_name_gets_a_note_if_it_is_for_another_platform() {
+        let note = |wanted: &str, os: &str| {
+            let config = json!({ "os": os, "architecture": "amd64" }).to_string();
+            Wanted::named(wanted).mismatch(config.as_bytes())
+        };
+        assert!(note("linux/arm64", "linux").unwrap().contains("for linux/amd64, not for linux/arm64"));
+        assert!(note("linux/amd64", "windows").unwrap().contains("for windows/amd64, not for linux/amd64"));
+        assert_eq!(note("linux/x86_64/v3", "linux"), None);
     }
 
     #[test]

@@ -117,6 +117,6 @@ impl<'a> Download<'a> {
         self.wrong_copies += 1;
         let kind = if self.wrong_copies < MAX_WRONG_COPIES { Kind::Transient(None) } else { Kind::Permanent };
         let digest = &self.layer.digest;
-        kind.of(CliError::failed(format!("the registry sent other content for the layer sha256:{digest}")))
+        kind.of(CliError::failed(format!("the registry sent the wrong data for the layer sha256:{digest}")))
     }
 }

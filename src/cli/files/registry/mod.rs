@@ -21,6 +21,7 @@ use source::{Hosts, Source};
 
 use super::blocking::Blocking;
 use crate::cli::error::CliError;
+use crate::cli::output::interject;
 
 /// The repositories from which a command has pulled.
 #[derive(Default)]
@@ -50,12 +51,16 @@ impl Registries for Pulls {
     fn resolve(&mut self, name: &ImageName) -> Result<ResolvedImage, Error> {
         self.pull(name, |mut source| {
             let (root, mut fetched) = source.digest()?;
-            let chosen = Wanted::by_workers().choose(root, |kind, digest| {
+            let wanted = Wanted::by_workers();
+            let chosen = wanted.choose(root, |kind, digest| {
                 fetched
                     .take_if(|_| digest == root)
                     .map_or_else(|| source.document(kind, digest), Ok)
                     .map(Some)
             })?;
+            if let Some(mismatch) = wanted.mismatch(&chosen.image.config) {
+                interject(&format!("warning: {name} {mismatch}"));
+            }
             documents::remember(&chosen);
             Ok(chosen.image)
         })

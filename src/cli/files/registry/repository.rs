@@ -173,8 +173,7 @@ impl Repository {
         let realm = parameter(challenge, "realm").and_then(|realm| Url::parse(realm).ok());
         let is_plain = self.origins.first().is_some_and(|origin| origin.starts_with("http://"));
         let realm = realm.filter(|realm| realm.scheme() == "https" || is_plain);
-        let realm =
-            realm.ok_or_else(|| CliError::failed("the registry names no encrypted address for its login"))?;
+        let realm = realm.ok_or_else(|| CliError::failed("the registry names no HTTPS URL for its login"))?;
         let scope = format!("repository:{}:pull", self.name);
         let mut fields = vec![("scope", scope.as_str())];
         fields.extend(parameter(challenge, "service").map(|service| ("service", service)));

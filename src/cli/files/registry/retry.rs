@@ -97,7 +97,7 @@ impl Retries {
                 return Err(error);
             }
             Kind::Transient(_) if self.0 >= MAX_RETRIES => {
-                error.message += &format!(", also after {MAX_RETRIES} retries");
+                error.message += &format!(", even after {MAX_RETRIES} retries");
                 return Err(error);
             }
             Kind::Transient(asked) => asked,

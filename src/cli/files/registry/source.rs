@@ -130,7 +130,7 @@ impl Source<'_> {
         };
         let bytes = self.with_retries(|repository, requests| wait(requests, fetch(repository, &path)))?;
         if Digest::of(&bytes) != digest {
-            return Err(CliError::failed(format!("the registry sent other content for sha256:{digest}")));
+            return Err(CliError::failed(format!("the registry sent the wrong data for sha256:{digest}")));
         }
         cache::keep(&bytes);
         Ok(bytes)

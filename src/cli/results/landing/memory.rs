@@ -33,7 +33,7 @@ struct Entry(String, #[serde(with = "StoredContent")] PathContent);
 
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "PathContent")]
-enum StoredContent {
+pub enum StoredContent {
     File { digest: Digest, executable: bool },
     Link(Vec<u8>),
     Directory,

@@ -20,7 +20,7 @@ use grey_files::{GIT_IGNORE, REBUILDABLE_MARKS, Stamp, portable};
 use grey_proof::Digest;
 use grey_taskfile::inputs::{Originals, PathContent};
 use history::History;
-pub use memory::Memory;
+pub use memory::{Memory, StoredContent};
 pub use report::{CONFLICT, listed};
 use verdict::{Verdict, Versions, content_of};
 
@@ -129,13 +129,6 @@ impl Landing {
     /// Tells when an earlier command has submitted the job.
     pub fn set_submitted(&self, time: SystemTime) {
         self.state().submitted = Some(time);
-    }
-
-    /// Whether a file was sent from this path with another content.
-    pub fn is_other_original(&self, path: &Path, digest: &str) -> bool {
-        let Originals { sent, sent_elsewhere, .. } = &self.state().originals;
-        let found = sent.get(path).or(sent_elsewhere.get(path));
-        matches!(found, Some(PathContent::File { digest: sent, .. }) if sent.to_string() != digest)
     }
 
     /// Creates a directory with those above it.

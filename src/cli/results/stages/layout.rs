@@ -67,20 +67,20 @@ pub fn item_directories<'a>(keys: &BTreeSet<&'a str>) -> BTreeMap<&'a str, Strin
     names
 }
 
-/// Whether the files of different tasks cannot share a directory, also where letter case does not count. Each file has the
+/// A path, in lower case, that keeps tasks from sharing a directory where letter case does not count. Each file has the
 /// key of its task and its path. Equal content is no exception, or the paths would change with the data.
-pub fn clashes<'a>(files: impl Iterator<Item = (&'a str, String)>) -> bool {
+pub fn first_clash<'a>(files: impl Iterator<Item = (&'a str, String)>) -> Option<String> {
     let (mut owners, mut directories) = (BTreeMap::new(), BTreeSet::new());
     for (key, path) in files {
         let path = path.to_lowercase();
         directories.extend(path.match_indices('/').filter_map(|(end, _)| path.get(..end)).map(str::to_owned));
         if path.rsplit('/').next() != Some(DIRECTORY_MARK)
-            && owners.insert(path, key).is_some_and(|other| other != key)
+            && owners.insert(path.clone(), key).is_some_and(|other| other != key)
         {
-            return true;
+            return Some(path);
         }
     }
-    directories.iter().any(|path| owners.contains_key(path))
+    directories.into_iter().find(|path| owners.contains_key(path))
 }
 
 #[cfg(test)]
@@ -117,7 +117,7 @@ mod tests {
             ("a/.grey-directory", "a", true),
         ] {
             assert_eq!(
-                clashes([("1", one.to_owned()), ("2", other.to_owned())].into_iter()),
+                first_clash([("1", one.to_owned()), ("2", other.to_owned())].into_iter()).is_some(),
                 expected,
                 "{one} {other}"
             );

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::{Client, TaskResult, TaskStatus};
+use grey_api::{Client, TaskStatus};
 use grey_taskfile::inputs::PathContent;
 use layout::stage_directory;
 use plan::{Download, Plan, Task};
@@ -20,9 +20,9 @@ use super::destination::Destination;
 use super::expired::Expired;
 use super::landing::{Landing, listed};
 use super::messages::Messages;
-use super::task_results::{every_task, save_outputs};
+use super::task_results::{count_of_files, every_task, save_outputs};
 use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, harmless};
 
 /// Tasks whose files are fetched at the same time.
 const CONCURRENT_TASKS: usize = 8;
@@ -38,10 +38,6 @@ pub struct Pipeline<'a> {
     pub rehashes: bool,
 }
 
-fn files_of(result: &TaskResult) -> u64 {
-    result.directory.as_ref().map_or(result.files.len() as u64, |directory| directory.files)
-}
-
 /// Saves the files of the successful tasks of a job for which `is_wanted` holds.
 pub async fn save_stages(
     client: &Client,
@@ -51,7 +47,7 @@ pub async fn save_stages(
     mut is_wanted: impl FnMut(&TaskStatus) -> bool,
 ) -> Result<(), CliError> {
     let (mut stages, mut wanted) = (BTreeMap::<String, Vec<Task>>::new(), BTreeSet::new());
-    let (messages, mut files, mut with_partial_files) = (Messages::default(), 0, None);
+    let (messages, mut files, mut left_out) = (Messages::default(), 0, 0_u64);
     let mut has_succeeded = true;
     every_task(client, job, None, async |task| {
         let (stage, is_wanted) = (stage_directory(&task.name), is_wanted(&task));
@@ -61,10 +57,10 @@ pub async fn save_stages(
         match task.kept.as_deref().or(task.result.as_ref()) {
             Some(result) if is_fetched => {
                 messages.add(result, output);
-                files += files_of(result);
+                files += count_of_files(result);
             }
-            Some(result) if is_wanted && files_of(result) > 0 => with_partial_files = Some(task.id.clone()),
-            _ if is_wanted && task.awaits_files => with_partial_files = Some(task.id.clone()),
+            Some(result) if is_wanted && count_of_files(result) > 0 => left_out += 1,
+            _ if is_wanted && task.awaits_files => left_out += 1,
             _ => {}
         }
         let (index, result) = (task.index.unwrap_or(0), task.result.filter(|_| is_fetched));
@@ -81,22 +77,25 @@ pub async fn save_stages(
     client.outlast_restarts();
     stages.retain(|stage, _| wanted.contains(stage));
     let mut update = Update::plan(stages, pipeline, has_succeeded, to)?;
+    for (stage, plan) in &update.plans {
+        if let Some(why) = &plan.newly_apart {
+            output.line_on_stderr(&harmless(&format!(
+                "each task of `{stage}` now has its own directory, because {why}"
+            )));
+        }
+    }
     let fetched = update.download(client, to).await?;
-    output.note(&match files {
-        0 => format!("there are no output files for {to}; `grey logs {job}` has what the tasks printed"),
+    output.note(&match (files, left_out) {
+        (0, 0) => format!("there are no output files for {to}; `grey logs {job}` has what the tasks printed"),
         _ => format!("{files} output file(s) in {to}: {fetched} fetched, {} unchanged", files - fetched),
     });
-    if let Some(task) = with_partial_files {
-        output.note(&format!(
-            "the files of failed and cancelled tasks are no results; `grey task result {task} --results DIR` fetches those of one"
+    if left_out > 0 {
+        output.line_on_stderr(&format!(
+            "the files of {left_out} failed or cancelled task(s) were not fetched; `grey job result {job} --results DIR` \
+             fetches those of every task"
         ));
     }
     update.finish(output)
-}
-
-/// Removes the earlier results of a pipeline that has no tasks any more.
-pub fn save_no_stages(pipeline: Pipeline<'_>, to: &Destination, output: &Output) -> Result<(), CliError> {
-    Update::plan(BTreeMap::new(), pipeline, true, to)?.finish(output)
 }
 
 struct Update<'a> {
@@ -157,7 +156,7 @@ impl<'a> Update<'a> {
             expired.tolerate(save_outputs(client, result, &to.below(directory)).await)
         });
         saving.buffer_unordered(CONCURRENT_TASKS).try_collect::<()>().await?;
-        expired.finish().map(|()| downloads.map(|download| files_of(&download.result)).sum())
+        expired.finish().map(|()| downloads.map(|download| count_of_files(&download.result)).sum())
     }
 
     /// Before the downloads, only the entries in the place of a new file go, so that a broken fetch loses no others.

@@ -7,7 +7,7 @@ use grey_api::{FileStatus, TaskResult};
 use grey_proof::DIRECTORY_MARK;
 use grey_taskfile::inputs::PathContent;
 
-use super::layout::{clashes, item_directories, task_keys};
+use super::layout::{first_clash, item_directories, task_keys};
 use super::record::{Entry, StageRecord};
 use crate::cli::results::landing::Landing;
 use crate::cli::results::task_results::relative;
@@ -38,6 +38,8 @@ pub(super) struct Plan {
     pub(super) outdated: Vec<Entry>,
     /// Earlier entries of tasks for which this job has no result.
     pub(super) kept: Vec<Entry>,
+    /// The reason why tasks that shared a directory in the earlier fetch get one each.
+    pub(super) newly_apart: Option<String>,
     /// Whether an earlier fetch of these tasks is known.
     has_earlier: bool,
 }
@@ -89,10 +91,16 @@ impl Plan {
                 Some((entry.owner.as_str(), String::from_utf8_lossy(&path).into_owned()))
             });
         // The missing tasks may be those that clash, and an archive does not list its paths.
-        let is_apart = (earlier.is_apart && !is_complete)
-            || (owners.len() > 1
-                && (results().any(|(_, result)| result.directory.is_some())
-                    || clashes(files.chain(kept_files))));
+        let why_apart = if owners.len() < 2 {
+            None
+        } else if results().any(|(_, result)| result.directory.is_some()) {
+            Some("one result is stored as a whole directory".to_owned())
+        } else {
+            first_clash(files.chain(kept_files))
+                .map(|path| format!("several wrote `{path}`, ignoring letter case"))
+        };
+        let is_apart = (earlier.is_apart && !is_complete) || why_apart.is_some();
+        let newly_apart = why_apart.filter(|_| !earlier.is_apart && !outdated.is_empty());
         let directories = if is_apart { item_directories(&owners) } else { Default::default() };
 
         let record = StageRecord {
@@ -118,7 +126,7 @@ impl Plan {
             plan.add(Download { owner, directory, result }, (entries, archive), landing);
         }
         plan.outdated.extend(by_owner.into_values().flatten());
-        Plan { kept, ..plan }
+        Plan { kept, newly_apart, ..plan }
     }
 
     /// Adds a result. `earlier` and `archive` describe the last result of its task.

@@ -10,19 +10,12 @@ use grey_proof::Digest;
 use grey_taskfile::inputs::{PathContent, read_bounded, remove_old_records};
 use serde::{Deserialize, Serialize};
 
+use crate::cli::results::landing::StoredContent;
 use crate::cli::system::cache_directory;
 
 /// The most pipelines of a directory that are remembered, and the size of some millions of entries.
 const MAX_PIPELINES: usize = 64;
 const MAX_BYTES: u64 = 1 << 30;
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "PathContent")]
-enum StoredContent {
-    File { digest: Digest, executable: bool },
-    Link(Vec<u8>),
-    Directory,
-}
 
 /// A file, a symlink or a directory of a result.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]

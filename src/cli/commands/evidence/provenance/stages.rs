@@ -10,7 +10,7 @@ use super::super::verdict::{Findings, Gap};
 use super::chain::{Chain, Task};
 use super::results::{CHECK, Signed, WITHOUT_STDOUT, differences, differences_of_task, other_paths};
 use crate::cli::error::CliError;
-use crate::cli::results::stages::layout::{clashes, item_directories, stage_directory, task_keys};
+use crate::cli::results::stages::layout::{first_clash, item_directories, stage_directory, task_keys};
 
 /// The tasks with their numbers, by the directories of their stages.
 fn stages<'a>(signed: &Signed<'a>) -> BTreeMap<String, Vec<(u64, &'a Task)>> {
@@ -62,7 +62,9 @@ fn differences_of_stage(
     let paths = files().map(|(key, file)| (key, String::from_utf8_lossy(&file.path).into_owned()));
     let found = match tasks {
         [(id, task)] => differences_of_task(chain, *id, directory, signed_files(task))?,
-        _ if files().any(|(_, file)| file.path == WHOLE_RESULT) || clashes(paths) => return apart(),
+        _ if files().any(|(_, file)| file.path == WHOLE_RESULT) || first_clash(paths).is_some() => {
+            return apart();
+        }
         _ => {
             // Tasks may have the same empty directory.
             let distinct: BTreeMap<_, _> =

@@ -44,7 +44,7 @@ A file with 1 pool of Slurm allocations:
   time = \"4h\"
   slurm = [\"--partition=batch\"]
 
-It needs an operator's token, and runs until it is stopped. It can be stopped at any time: the next start continues with
+It needs an operator's token, and runs until it is stopped. You can stop it at any time: the next start continues with
 the same machines.";
 
 /// Arguments of `grey autoscale`.

@@ -23,7 +23,7 @@ A member is a submitter of the tenant, or a viewer if its own token has that rol
 pub struct AliasesArguments {
     /// Name of the tenant
     name: String,
-    /// The aliases, whose letter case does not count; they replace the present list
+    /// The aliases, which are case-insensitive; they replace the current list
     #[arg(value_delimiter = ',', value_name = "ALIAS")]
     aliases: Vec<String>,
     /// Remove all aliases
@@ -48,7 +48,7 @@ impl AliasesArguments {
 pub struct MembersArguments {
     /// Name of the tenant
     name: String,
-    /// Add the bearer of this token; `grey token list` shows the ids
+    /// Add the person who uses this token; `grey token list` shows the ids
     #[arg(long, value_name = "ID", group = "person")]
     token: Option<String>,
     /// Add the person with this login name

@@ -27,8 +27,8 @@ const MIN_REFRESH_MS: u64 = 100;
 
 pub const EXAMPLES: &str = "\
 Examples:
-  grey top                          a live view at a terminal; q ends it
-  grey top | head                   one look, as text
+  grey top                          a live view at a terminal; q quits
+  grey top | head                   one snapshot, as text
   grey top --json -n 60 --every 1s  a document a second, for a minute";
 
 /// Arguments of `grey top`.

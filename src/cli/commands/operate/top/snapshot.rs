@@ -45,7 +45,7 @@ pub struct Snapshot {
     pub jobs_live: u64,
     /// The newest jobs that have not ended.
     pub jobs: Vec<JobView>,
-    /// The running tasks that use the most processor time.
+    /// The running tasks that use the most CPU time.
     pub tasks: Vec<TaskView>,
     /// Tenants, the busiest first.
     pub tenants: Vec<TenantView>,
@@ -389,7 +389,7 @@ mod tests {
         let snapshot = Snapshot::from_parts(cluster(&workers), &[], &of_tenants);
         let found: Vec<(&str, u64)> =
             snapshot.tenants.iter().map(|tenant| (tenant.name.as_str(), tenant.share_permille)).collect();
-        // Half of the processors; four of ten slots; nothing.
+        // Half of the CPUs; four of ten slots; nothing.
         assert_eq!(found, [("b", 500), ("c", 400), ("a", 0)]);
     }
 

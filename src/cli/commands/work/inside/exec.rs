@@ -19,8 +19,8 @@ Examples:
   grey task exec -it t42 -- sh
   tar c data | grey task exec -i t42 -- tar x
 
-The program has the task's user, limits, files and network, and ends with the task. It also ends with this command, and
-when its token is revoked or expires. Its exit status becomes that of this command. The audit log names the program.
+The program has the task's user, limits, files and network, and this command exits with its status. It is killed when
+the task finishes, when you stop this command, or when your token is revoked or expires. The audit log names the program.
 The task counts as entered: its result is not cached, and does not verify against a task file.";
 
 /// The consequence of entering a task.
@@ -117,7 +117,7 @@ async fn stopped(stops: Option<&mut StopSignals>) -> Option<u8> {
 }
 
 pub(super) fn broken() -> CliError {
-    CliError::failed("the connection ended before the program")
+    CliError::failed("the connection closed before the program exited")
 }
 
 /// Opens the streams to and from a task, and sends the first frame.
@@ -184,7 +184,7 @@ pub async fn exec(
             piece = body.next() => match piece {
                 Ok(Some(piece)) => frames.push(&piece),
                 Ok(None) => return Err(broken().in_run()),
-                Err(error) => return Err(CliError::failed(format!("the program's end is unknown: {error}")).in_run()),
+                Err(error) => return Err(CliError::failed(format!("the program's exit status is unknown: {error}")).in_run()),
             },
             Some(error) = input_errors.recv() => return Err(CliError::io("read", "standard input", &error).in_run()),
             Some(exit_status) = stopped(stops.as_mut()) => return Ok(exit_status),

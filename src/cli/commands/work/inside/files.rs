@@ -27,7 +27,7 @@ Examples:
   grey task cp t42:checkpoints/best.pt .
   grey task cp 't42:$GREY_OUT' so-far
 
-Paths begin in the task's working directory. The task needs no shell or other program for this. It counts as entered:
+Paths are relative to the task's working directory. The task needs no shell or other program for this. It counts as entered:
 its result is not cached, and does not verify against a task file.";
 
 const MAX_LIST_BYTES: usize = 256 << 20;
@@ -90,12 +90,14 @@ async fn must_run(client: &Client, task: &str, output: &Output) -> Result<(), Cl
         output.note(&format!("entering {task}: {ENTERED_RESULT}"));
         return Ok(());
     }
-    Err(CliError::failed(format!("{task} does not run: it is {}", status.state)).hint(match status.ended() {
-        true => format!(
-            "`grey task result {task}` lists the files that it has kept, and `--results DIR` fetches them"
-        ),
-        false => format!("`grey task explain {task}` says why it waits"),
-    }))
+    Err(CliError::failed(format!("{task} is not running: it is {}", status.state)).hint(
+        match status.ended() {
+            true => format!(
+                "`grey task result {task}` lists the files that it has kept, and `--results DIR` fetches them"
+            ),
+            false => format!("`grey task explain {task}` says why it waits"),
+        },
+    ))
 }
 
 pub async fn list(client: &Client, task: &str, place: &TaskPath, output: &Output) -> Result<u8, CliError> {
@@ -108,7 +110,7 @@ pub async fn list(client: &Client, task: &str, place: &TaskPath, output: &Output
     inspect(client, task, &["list", &place.path], None, take, output).await?;
     let records = String::from_utf8_lossy(&records);
     let entries: Option<Vec<Listed>> = records.split_terminator('\0').map(Listed::parse).collect();
-    let entries = entries.ok_or_else(|| damaged("it is no list of files"))?;
+    let entries = entries.ok_or_else(|| damaged("it is not a list of files"))?;
     output.results(&entries, || {
         table(&["SIZE", "MODIFIED", "NAME"], &Vec::from_iter(entries.iter().map(Listed::row)))
     })?;

@@ -20,9 +20,10 @@ Examples:
   grey task port t42 8888
   grey task port t42 16006:6006 0:8000
 
-LOCAL:PORT chooses another local port, and 0 any free one. The task must listen at localhost, or at all addresses. The
-command ends with the task, or by Ctrl-C. It needs the rights of `grey task exec`, and the audit log names each connection.
-With the first one, the task counts as entered: its result is not cached, and does not verify against a task file.";
+LOCAL:PORT chooses another local port, and 0 any free one. The task must listen on localhost or on all addresses.
+Forwarding stops when the task finishes or you press Ctrl-C. You need the same rights as for `grey task exec`, and the
+audit log records each connection.
+After the first one, the task counts as entered: its result is not cached, and does not verify against a task file.";
 
 /// A local port, and the task's port to which it leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +50,7 @@ pub struct PortArguments {
     /// Ports of the task
     #[arg(required = true, value_parser = mapping, value_name = "[LOCAL:]PORT")]
     ports: Vec<Mapping>,
-    /// Local address to listen at. Everybody who reaches it reaches the task
+    /// Local address to listen on. Anyone who can connect to it can reach the task
     #[arg(long, default_value_t = Ipv4Addr::LOCALHOST.into(), value_name = "IP")]
     address: IpAddr,
 }
@@ -71,7 +72,7 @@ pub async fn port(
     let mut status = client.call(calls::get_task(task)).await?;
     if status.ended() {
         return Err(CliError::failed(format!(
-            "task {task} has ended, so it has no ports: it is {}",
+            "task {task} has finished, so it has no ports: it is {}",
             status.state
         )));
     }

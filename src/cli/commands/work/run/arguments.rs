@@ -29,7 +29,7 @@ pub const COMMON_FLAGS: [(&str, &str, &str); 13] = [
     ("results", "--results out", "Fetch new and changed files into this directory"),
     ("env", "-e, --env NAME=VALUE", "Set an environment variable"),
     ("interactive", "-it, --interactive", "Give the program a terminal"),
-    ("detach", "-d, --detach", "Print the task and return; `grey attach` follows it"),
+    ("detach", "-d, --detach", "Run in the background; `grey attach` follows it"),
     ("port", "-p, --port 8888", "Forward a local port to the task"),
 ];
 
@@ -78,13 +78,13 @@ Examples:
   grey run --print-task-file --cpu 2 -- make >job.toml
 
 The task sees PATH, HOME, TMPDIR, LANG, PYTHONUNBUFFERED, its own variables and GREY_TASK, GREY_JOB,
-GREY_INDEX, GREY_ATTEMPT and GREY_OUT, nothing of this shell.
+GREY_INDEX, GREY_ATTEMPT and GREY_OUT. It inherits no variables from your shell.
 
 stdout and stderr appear while the task runs. If the task is repeated because its worker was lost or it failed,
-output that was already printed is skipped. If the new output differs, a terminal shows it below a new line, and a
-pipe or file ends with status 125. `--buffered` prints only the output of the last attempt, at its end.
+output that was already printed is skipped. If the new output differs, a terminal shows it after a notice. With a
+pipe or a file, the command exits with 125 instead. `--buffered` waits, and prints only the last attempt's output.
 
-Ctrl-C and SIGTERM cancel the task.")]
+Ctrl-C and SIGTERM cancel the task. So does writing to a closed pipe, unless the task exits within 5 s.")]
 pub struct RunArguments {
     #[command(flatten)]
     pub task: TaskArguments,
@@ -92,28 +92,28 @@ pub struct RunArguments {
     pub reading: ReadingArguments,
     #[command(flatten)]
     pub setting: ProjectArguments,
-    /// Give the program a terminal, and connect this one to it, as `grey shell` does; `-it` is short for it
+    /// Run the program interactively in your terminal, as `grey shell` does; `-it` for short
     #[arg(long, help_heading = SESSION_SUBJECT)]
     pub interactive: bool,
-    /// Time for which a terminal waits for `grey attach` after its connection is lost [default: 10m]
+    /// How long an interactive task waits for `grey attach` after you are disconnected [default: 10m]
     #[arg(long, value_parser = units::duration_ms, value_name = "TIME", help_heading = SESSION_SUBJECT)]
     pub linger: Option<u64>,
-    /// Print the task and return; `grey attach` follows it, and fetches its files
+    /// Print the task's id and return; `grey attach` follows it later and fetches its files
     #[arg(long, short, conflicts_with = "print_task_file", help_heading = SESSION_SUBJECT)]
     pub detach: bool,
-    /// Forward a local port to the task, which then counts as entered; may be repeated
+    /// Forward a local port to the task; may be repeated. The task then counts as entered, so its result is not cached
     #[arg(long, short, value_parser = mapping, value_name = "[LOCAL:]PORT", help_heading = SESSION_SUBJECT)]
     pub port: Vec<Mapping>,
-    /// Run nothing, and list the files that would be sent, and the rule for each path that is left out
+    /// Run nothing. List the files that would be sent, and say why the others are left out
     #[arg(long, conflicts_with = "print_task_file", help_heading = FILES_SUBJECT)]
     pub dry_run: bool,
-    /// Directory or s3:// prefix for the kept files; with --project and no --out, for all new and changed files
+    /// Directory or s3:// prefix for the output files; with --project and no --out, these are all new and changed files
     #[arg(long, value_name = "DIR", help_heading = RESULTS_SUBJECT)]
     pub results: Option<PathBuf>,
     /// File for the signed proof
     #[arg(long, value_name = "FILE", help_heading = RESULTS_SUBJECT)]
     pub proof: Option<PathBuf>,
-    /// Print stdout and stderr when the task has ended, exactly as its last attempt wrote them
+    /// Print stdout and stderr when the task has finished, exactly as its last attempt wrote them
     #[arg(long, help_heading = RESULTS_SUBJECT)]
     pub buffered: bool,
     /// Tenant of the task [default: the context's, else `default`] [env: GREY_TENANT]
@@ -122,13 +122,13 @@ pub struct RunArguments {
     /// Start only after this job has succeeded, such as j12; may be repeated. If it fails, the task is cancelled
     #[arg(long, value_name = "JOB", help_heading = JOB_SUBJECT)]
     after: Vec<String>,
-    /// Start only after this job has ended, with any result; may be repeated
+    /// Start only after this job has finished, with any result; may be repeated
     #[arg(long, value_name = "JOB", help_heading = JOB_SUBJECT)]
     after_any: Vec<String>,
     /// Start only after this job has failed; may be repeated. If it succeeds, the task is cancelled
     #[arg(long, value_name = "JOB", help_heading = JOB_SUBJECT)]
     after_failure: Vec<String>,
-    /// URL that gets a signed request when the task has ended; the operator must allow its host
+    /// URL to send a signed webhook to when the task finishes; the operator must allow its host
     #[arg(long, value_name = "URL", help_heading = JOB_SUBJECT)]
     notify: Option<String>,
     /// Secret of the tenant that signs this request [default: WEBHOOK_SECRET, if the tenant has it]
@@ -137,7 +137,7 @@ pub struct RunArguments {
     /// Idempotency key: repeating the command with the same key returns the same task
     #[arg(long, value_parser = units::key, help_heading = JOB_SUBJECT)]
     pub key: Option<String>,
-    /// Run nothing, and print a task file with this job, for `grey submit` in this directory
+    /// Run nothing. Print an equivalent task file, which you can submit from this directory
     #[arg(long, conflicts_with_all = ["results", "proof", "buffered", "key"], help_heading = JOB_SUBJECT)]
     pub print_task_file: bool,
     /// The program and its arguments, as separate words [default: the program of the image]

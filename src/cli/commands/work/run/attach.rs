@@ -24,15 +24,16 @@ Examples:
   grey attach
   grey attach t42 --port 6006
 
-It prints the output from its start, or returns to the terminal of `grey shell`. On the machine of the run, it also fetches
-the files and the proof as that run would. It exits with the task's status. Ctrl-C leaves the task running.")]
+It prints the output from its start, or returns to the terminal of `grey shell`. On the machine where you started
+the task, it also fetches the files and the proof that you asked for. It exits with the task's status.
+Ctrl-C leaves the task running.")]
 pub struct AttachArguments {
     /// The task, such as t42 or the name of its job [default: the only task of your latest job]
     task: Option<String>,
-    /// Forward a local port to the task; may be repeated [default: the ports of the run]
+    /// Forward a local port to the task; may be repeated [default: those given to `grey run`]
     #[arg(long, short, value_parser = mapping, value_name = "[LOCAL:]PORT")]
     port: Vec<Mapping>,
-    /// Directory or s3:// prefix for the kept files [default: that of the run]
+    /// Directory or s3:// prefix for the output files [default: the one given to `grey run`]
     #[arg(long, value_name = "DIR")]
     results: Option<PathBuf>,
 }

@@ -10,7 +10,7 @@ use crate::cli::output::outcome::summarise;
 use crate::cli::output::{Output, harmless, is_stopping};
 use crate::cli::results::destination::with_way_to_results;
 use crate::cli::results::live_output::LiveOutput;
-use crate::cli::results::task_results::{save_kept_files, save_outputs, save_proof};
+use crate::cli::results::task_results::{count_of_files, save_kept_files, save_outputs, save_proof};
 use crate::cli::system::has_unread_input;
 
 /// The most earlier attempts of a task with `resume` whose messages are printed.
@@ -47,10 +47,6 @@ pub async fn end(
         saved.map_err(|error| with_way_to_results(error, &status.job))?;
     }
     Ok(without_result(wishes, status, output))
-}
-
-fn count_of_files(result: &TaskResult) -> u64 {
-    result.directory.as_ref().map_or(result.files.len() as u64, |directory| directory.files)
 }
 
 /// Says why a task has no result, and returns the exit status.
@@ -104,6 +100,8 @@ async fn finish(
         let fetching = output.during("fetching the output files", save_outputs(client, result, results));
         saved = fetching.await.map(|()| output.note(&format!("{count} output file(s) in {results}")));
         saved = results.finish(saved, output);
+    } else if asked.is_some() && count_of_files(result) > 0 {
+        output.note(&format!("`grey task result {} --results DIR` fetches its files", result.task));
     }
     if wishes.view.resumes {
         note_earlier_attempts(client, result, output).await;
@@ -129,6 +127,10 @@ async fn finish(
 }
 
 async fn advise(client: &Client, asked: &TaskRequest, result: &TaskResult, output: &Output) {
+    let is_assignment = |word: &&String| word.contains('=') && !word.contains(' ');
+    if let Some(word) = asked.command.first().filter(is_assignment).filter(|_| result.exit_code == 127) {
+        return output.note(&format!("to set a variable, write `-e {}` before the program", harmless(word)));
+    }
     if let Some(advice) =
         advice(&asked.command, &asked.inputs, result).filter(|_| asked.directories.is_empty())
     {
@@ -137,7 +139,7 @@ async fn advise(client: &Client, asked: &TaskRequest, result: &TaskResult, outpu
     if asked.stdin.is_none()
         && let Some(advice) = unsent_stdin(&asked.command, &asked.inputs).filter(|_| has_unread_input())
     {
-        output.note(&advice);
+        output.line_on_stderr(&format!("warning: {advice}"));
     }
     environment::advise(client, asked, result, output).await;
 }

@@ -72,7 +72,7 @@ impl Following<'_> {
         let finished = tokio::select! {
             finished = end(client, &status, wishes, asked, &mut live, output) => finished,
             () = stops.recv() => {
-                output.note(&format!("the task has ended; `grey job result {}` has its results", status.job));
+                output.note(&format!("the task has finished; `grey job result {}` has its results", status.job));
                 return Ok(INTERRUPTED);
             }
         };
@@ -85,13 +85,15 @@ impl Following<'_> {
 
 fn cluster_stopped(error: CliError, task: &str) -> CliError {
     CliError { message: format!("the local cluster stopped: {}", error.message), ..error }.hint(format!(
-        "{task} is not lost; `grey task wait {task}` starts the cluster again and waits for the task"
+        "{task} is not lost; `grey attach {task}` starts the cluster again, follows the task and fetches its files"
     ))
 }
 
 /// Adds to an error that the task goes on, so that the user does not start it again.
 fn still_running(error: CliError, task: &str) -> CliError {
-    let continues = format!("{task} continues: `grey task wait {task}` waits for it");
+    let continues = format!(
+        "{task} continues: `grey task wait {task}` waits for it, and `grey attach {task}` also fetches its files"
+    );
     match &error.hint {
         _ if error.message.ends_with(CANCELLED) => error,
         Some(hint) if hint.contains("grey task wait") => error,

@@ -29,6 +29,7 @@ use crate::cli::error::{CliError, INTERRUPTED};
 use crate::cli::files::atomic_file::writable;
 use crate::cli::files::commit::record_commit;
 use crate::cli::files::file_times::warn_of_file_times;
+use crate::cli::files::ignored::warn_of_ignored_path;
 use crate::cli::files::upload;
 use crate::cli::output::{Output, is_stopping};
 use crate::cli::results::cache::restrict_cache;
@@ -155,6 +156,10 @@ fn task(
             );
         }
     }
+    if let Some(Destination::Directory(landing, _)) = results {
+        landing.warn_of_old_targets(output);
+    }
+    warn_of_ignored_path(&task, flags, inputs, output);
     warn_of_file_times(core::slice::from_ref(&task), output);
     restrict_cache(core::slice::from_mut(&mut task), inputs, output);
     Ok(task)

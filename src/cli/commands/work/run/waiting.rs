@@ -21,6 +21,8 @@ const PROGRESS_MS: u64 = 1_000;
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a cancel may still take after a second signal. Both signals can come at once.
 const LAST_CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a task may still run after its output has met a closed pipe. One that is about to exit keeps its result.
+const CLOSED_PIPE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The effect of the first Ctrl-C or SIGTERM.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -91,7 +93,7 @@ async fn note_queue(client: &Client, task: &str, output: &Output) {
     if let Some(ahead) = found.ahead.filter(|ahead| *ahead > 0) {
         let least = if found.ahead_is_lower_bound { "at least " } else { "" };
         output.note(&format!(
-            "{least}{ahead} task(s) of its tenant are before it; one with a higher --priority starts earlier"
+            "{least}{ahead} task(s) of its tenant are ahead of it; one with a higher --priority starts earlier"
         ));
     }
 }
@@ -110,14 +112,22 @@ pub async fn follow_until_end(
     let mut following = pin!(live.follow());
     let (mut is_following, mut has_reader) = (true, true);
     let status = {
+        let mut closed = pin!(async {
+            output.until_closed().await;
+            tokio::time::sleep(CLOSED_PIPE_TIMEOUT).await;
+        });
         let mut waiting = pin!(wait(client, task, stops, on_signal, output));
         loop {
             tokio::select! {
                 status = &mut waiting => break status?,
-                () = output.until_closed(), if has_reader => {
+                () = &mut closed, if has_reader => {
+                    if on_signal == OnSignal::Detach {
+                        return Ok(None);
+                    }
                     has_reader = false;
-                    let effect = if on_signal == OnSignal::Cancel { "cancels" } else { "detaches from" };
-                    output.note(&format!("nothing reads the output any more; {task} continues, and Ctrl-C {effect} it"));
+                    // In a shell, SIGPIPE would kill the program.
+                    output.line_on_stderr(&format!("cancelling {task}, because nothing reads its output any more"));
+                    client.call(calls::cancel_task(task)).await?;
                 }
                 ended = &mut following, if is_following => {
                     ended?;
@@ -132,7 +142,7 @@ pub async fn follow_until_end(
             tokio::time::sleep(LAST_OUTPUT_TIMEOUT).await;
             if !is_stopping() && grace > LAST_OUTPUT_TIMEOUT {
                 output.note(&format!(
-                    "{task} is cancelled, and has its stop grace to end; Ctrl-C detaches from it"
+                    "{task} is cancelled, and has until the end of its `stop_grace` to exit; Ctrl-C detaches from it"
                 ));
             }
             tokio::time::sleep(grace).await;
