@@ -25,6 +25,11 @@ use crate::reading::digest_of;
 const COPY_BYTES: u64 = 16 << 20;
 /// The most bytes that a layer adds to the inputs. With hard links, they can be far more than the layer has.
 const MAX_GENERATED_BYTES: u64 = 4 << 30;
+/// The modes of a usual checkout, which programs such as `tar` copy into their output. Other users still cannot reach
+/// the inputs, because only the task's user can enter the directory that they are placed in.
+const FILE_MODE: Mode = Mode::from_raw_mode(0o644);
+const EXECUTABLE_MODE: Mode = Mode::from_raw_mode(0o755);
+const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);
 
 /// The content of a file.
 #[derive(Clone, Copy)]
@@ -205,12 +210,15 @@ impl<'a> Placer<'a> {
 
     /// Creates a directory, unless it is there.
     fn directory(&mut self, path: &[u8]) -> rustix::io::Result<()> {
-        match rustix::fs::mkdirat(&self.root, path, Mode::RWXU) {
+        match rustix::fs::mkdirat(&self.root, path, DIRECTORY_MODE) {
             Err(Errno::EXIST) => {
                 let found = rustix::fs::statat(&self.root, path, AtFlags::SYMLINK_NOFOLLOW)?;
                 if FileType::from_raw_mode(found.st_mode).is_dir() { Ok(()) } else { Err(Errno::EXIST) }
             }
-            created => created.and_then(|()| self.adopt(path)),
+            // The worker's umask must not decide the mode.
+            created => created
+                .and_then(|()| rustix::fs::chmodat(&self.root, path, DIRECTORY_MODE, AtFlags::empty()))
+                .and_then(|()| self.adopt(path)),
         }
     }
 
@@ -238,7 +246,7 @@ impl<'a> Placer<'a> {
             return Err(NotPlaced::Stopped);
         }
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let mode = if executable { Mode::RWXU } else { Mode::RUSR | Mode::WUSR };
+        let mode = if executable { EXECUTABLE_MODE } else { FILE_MODE };
         let mut file = match rustix::fs::openat(&self.root, path, flags, mode) {
             Ok(file) => File::from(file),
             Err(error) => return Ok(Err(error)),
@@ -252,7 +260,14 @@ impl<'a> Placer<'a> {
             rustix::fs::fchown(&file, user, group).map_err(io::Error::from)?;
         }
         file.set_modified(self.baseline.time())?;
-        self.baseline.add_file(path, &rustix::fs::fstat(&file).map_err(io::Error::from)?, || match content {
+        let mut stat = rustix::fs::fstat(&file).map_err(io::Error::from)?;
+        // Only a worker with a strict umask pays for these calls.
+        if Mode::from_raw_mode(stat.st_mode) != mode {
+            stat = rustix::fs::fchmod(&file, mode)
+                .and_then(|()| rustix::fs::fstat(&file))
+                .map_err(io::Error::from)?;
+        }
+        self.baseline.add_file(path, &stat, || match content {
             Content::Bytes(bytes) => Blob::of(bytes),
             Content::Stored(blob, _) | Content::Copied(blob, _) => blob,
         });

@@ -3,9 +3,7 @@
 //! The task may have put anything there, and only regular files and harmless links are taken. Anything else is left out
 //! and named, so that it costs no other result.
 
-use std::collections::BTreeSet;
-use std::fs::File;
-use std::io;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::AsFd;
 
 use grey_agent::{Captured, CapturedFile};
@@ -15,6 +13,7 @@ use grey_directory::{LEFT_OUT_MARK, MAX_ENTRIES, MAX_FILES, REMOVED_MARK, link_s
 use grey_proof::DIRECTORY_MARK;
 use rustix::fs::{AtFlags, FileType, OFlags, ResolveFlags};
 
+use super::copies::differ;
 pub(crate) use super::file::Refusal;
 use super::file::{Base, shown, take};
 use super::packing::Packer;
@@ -23,7 +22,7 @@ use super::search::{EVERYTHING, Search, Wanted};
 use crate::directory::{AttemptDirectory, LACKS_OUTPUTS, OUT, PACKS, WORK};
 use crate::inputs::baseline::{Baseline, removed_from_project};
 use crate::inputs::overlay::Layers;
-use crate::reading::{digest_of, open, open_with, read_link};
+use crate::reading::{open, open_with, read_link};
 
 /// The entries of a directory that are read, unless the cluster takes more output files than a result lists.
 const ENTRIES: usize = 65_536;
@@ -55,10 +54,16 @@ fn is_below(path: &[u8], directory: &[u8]) -> bool {
     path.strip_prefix(directory).is_some_and(|rest| rest.starts_with(b"/"))
 }
 
-/// The matches of all places in the order of a walk, and the paths that lose content to another match. Of two that exclude
-/// each other, the first one stays, and of two with the same path that of `$GREY_OUT`.
-fn choose<'a>(places: &'a [Place<'_>]) -> (Vec<Chosen<'a>>, Vec<&'a [u8]>) {
-    let (mut chosen, mut clashes) = (Vec::new(), Vec::new());
+/// The paths that both places have, each with whether it is a directory with matches in only one of them.
+type Clashes<'a> = BTreeMap<&'a [u8], bool>;
+
+/// The new and changed regular files of an attempt, each with the name of its place.
+type NewFiles = Vec<(&'static str, Vec<u8>)>;
+
+/// The matches of all places in the order of a walk. A file wins over a directory with the same path, and otherwise
+/// `$GREY_OUT` wins over the working directory.
+fn choose<'a>(places: &'a [Place<'_>]) -> (Vec<Chosen<'a>>, Clashes<'a>) {
+    let (mut chosen, mut clashes) = (Vec::new(), Clashes::new());
     for (number, place) in places.iter().enumerate() {
         chosen.extend(
             place.search.wanted.iter().map(|one| Chosen { path: &one.path, source: Some((number, one)) }),
@@ -66,28 +71,46 @@ fn choose<'a>(places: &'a [Place<'_>]) -> (Vec<Chosen<'a>>, Vec<&'a [u8]>) {
         chosen.extend(place.search.empty.iter().map(|path| Chosen { path, source: None }));
     }
     chosen.sort_by(|left, right| walk_order(left.path, right.path));
-    let content = |one: &Chosen<'_>| {
-        let root = places.get(one.source?.0)?.search.root.as_fd();
-        let file = File::from(open_with(root, one.path, OFlags::empty(), ResolveFlags::empty()).ok()?);
-        file.metadata().ok()?.is_file().then(|| digest_of(file, io::sink()).ok())?
-    };
     chosen.dedup_by(|next, kept| {
         let is_inside = kept.source.is_some() && is_below(next.path, kept.path);
-        // Tasks often copy a file to `$GREY_OUT`, which loses nothing.
-        if is_inside || (next.path == kept.path && content(next) != content(kept)) {
-            clashes.push(kept.path);
+        let is_hidden = is_inside || next.path == kept.path;
+        if is_hidden {
+            clashes.insert(kept.path, is_inside);
         }
-        is_inside || next.path == kept.path
+        is_hidden
     });
-    clashes.dedup();
     (chosen, clashes)
 }
 
-fn clash(path: &[u8]) -> (String, Vec<usize>) {
-    (
-        format!("one {}, because $GREY_OUT and the working directory each have their own", quoted(path)),
-        Vec::new(),
-    )
+fn find<'a, 'b>(chosen: &'a [Chosen<'b>], path: &[u8]) -> Option<&'a Chosen<'b>> {
+    chosen.get(chosen.binary_search_by(|one| walk_order(one.path, path)).ok()?)
+}
+
+/// Names the files that the result lacks because it has another one at their path. Tasks often copy a file to
+/// `$GREY_OUT`, which loses nothing.
+fn hidden<'a>(
+    directory: &AttemptDirectory,
+    spec: &TaskSpec,
+    chosen: &[Chosen<'a>],
+    mut clashes: Clashes<'a>,
+    new: &NewFiles,
+) -> Vec<(String, Vec<usize>)> {
+    // Without a project, a pattern that matches in `$GREY_OUT`, the first place, is not looked up in the second one.
+    let kept = new.iter().filter(|(place, _)| *place == WORK).filter_map(|(_, path)| find(chosen, path));
+    for one in kept.filter(|one| one.source.is_none_or(|(place, _)| place == 0)) {
+        clashes.entry(one.path).or_default();
+    }
+    let mut left_bytes = spec.output_limit_bytes;
+    clashes.retain(|path, is_inside| *is_inside || differ(directory, path, &mut left_bytes));
+    let note = |(path, is_inside): (&[u8], bool)| {
+        let why = if is_inside {
+            "it is a directory in only one of $GREY_OUT and the working directory (the directory is not kept)"
+        } else {
+            "$GREY_OUT and the working directory have different ones (the one in $GREY_OUT wins)"
+        };
+        (format!("one {}, because {why}", quoted(path)), Vec::new())
+    };
+    clashes.into_iter().map(note).collect()
 }
 
 /// Drops the files beyond a limit, and says so.
@@ -193,20 +216,24 @@ pub(crate) fn collect(
     let is_over_limit = !too_large.is_empty();
     left_out.splice(..0, too_large.into_iter().chain(cut.clone().map(|why| (why, Vec::new()))));
     let without_file = spec.outputs.iter().enumerate().find(|(number, _)| !found.contains(number));
+    let new = if is_exact { Vec::new() } else { new_files(directory, &baseline) };
+    let dropped = dropped(&new, &chosen);
     let missing =
-        cut.or_else(|| without_file.map(|(number, text)| missing(number, text, &left_out, directory)));
+        cut.or_else(|| without_file.map(|one| missing(one, &left_out, dropped.as_deref(), directory)));
     let lost = left_out.iter().find(|(_, patterns)| is_exact && !patterns.is_empty());
     let missing = missing.or(lost.map(|(why, _)| why.clone()));
-    let dropped = if is_exact { None } else { dropped(directory, &baseline, &chosen) };
     let notes = [removed(directory, spec), dropped, stayed_behind(&places)];
     let dropped = notes.into_iter().flatten().reduce(|one, other| format!("{one}; {other}"));
-    left_out.extend(clashes.into_iter().map(clash));
+    left_out.extend(hidden(directory, spec, &chosen, clashes, &new));
     left_out.splice(..0, lost_with_checkpoint(directory).map(|why| (why, Vec::new())));
-    let left_out = match &left_out[..] {
+    Ok(Collected { files, missing, left_out: summary(&left_out), dropped, is_over_limit })
+}
+
+fn summary(left_out: &[(String, Vec<usize>)]) -> String {
+    match left_out {
         [] => String::new(),
         all => format!("{LEFT_OUT_MARK}{}", some_of(all.iter().map(|(why, _)| why.clone()), "; ")),
-    };
-    Ok(Collected { files, missing, left_out, dropped, is_over_limit })
+    }
 }
 
 /// Whether the result must be a directory, because a list of files cannot have links. A list has a link to a file as a
@@ -297,9 +324,9 @@ fn some_of(texts: impl ExactSizeIterator<Item = String>, separator: &str) -> Str
 
 /// Why a pattern has no file, as far as it is known.
 fn missing(
-    number: usize,
-    text: &str,
+    (number, text): (usize, &String),
     left_out: &[(String, Vec<usize>)],
+    dropped: Option<&str>,
     directory: &AttemptDirectory,
 ) -> String {
     if let Some((why, _)) = left_out.iter().find(|(_, patterns)| patterns.contains(&number)) {
@@ -315,30 +342,32 @@ fn missing(
         {
             format!("{none}: the input of that name has not changed")
         }
-        None => none,
+        // The names of the files that the task did write show a misspelt pattern.
+        None => dropped.map(|dropped| format!("{none}; {dropped}")).unwrap_or(none),
     }
 }
 
-/// Names the new and changed files that are not kept. Hidden files and Python's caches are nobody's results.
-fn dropped(directory: &AttemptDirectory, baseline: &Baseline, kept: &[Chosen<'_>]) -> Option<String> {
-    let is_cache = |path: &[u8]| {
-        path.split(|byte| *byte == b'/').any(|name| name.starts_with(b".") || name == b"__pycache__")
-    };
-    let mut paths = BTreeSet::new();
+fn new_files(directory: &AttemptDirectory, baseline: &Baseline) -> NewFiles {
+    let mut new = Vec::new();
     for (name, baseline) in [(OUT, None), (WORK, Some(baseline))] {
         let Ok(root) = open(directory.descriptor(), name.as_bytes(), OFlags::DIRECTORY) else { continue };
         let mut search = Search::new(root, &[EVERYTHING], baseline);
         (search.skips_rebuildable, search.trusts_stamps) = (true, true);
         // A part of the files is enough for a note.
         drop(search.walk(ENTRIES));
-        let files =
-            search.wanted.into_iter().filter(|one| one.kind == FileType::RegularFile && !is_cache(&one.path));
-        paths.extend(
-            files
-                .map(|one| one.path)
-                .filter(|path| kept.binary_search_by(|one| walk_order(one.path, path)).is_err()),
-        );
+        let files = search.wanted.into_iter().filter(|one| one.kind == FileType::RegularFile);
+        new.extend(files.map(|one| (name, one.path)));
     }
+    new
+}
+
+/// Names the new and changed files that are not kept. Dotfiles and Python's caches are nobody's results.
+fn dropped(new: &NewFiles, kept: &[Chosen<'_>]) -> Option<String> {
+    let is_cache = |path: &[u8]| {
+        path.split(|byte| *byte == b'/').any(|name| name.starts_with(b".") || name == b"__pycache__")
+    };
+    let all = new.iter().map(|(_, path)| path.as_slice());
+    let paths: BTreeSet<&[u8]> = all.filter(|path| !is_cache(path) && find(kept, path).is_none()).collect();
     let names = some_of(paths.iter().map(|path| quoted(path)), ", ");
     (!paths.is_empty()).then(|| format!("new files were dropped: {names}; `--out` or `outputs` keeps them"))
 }

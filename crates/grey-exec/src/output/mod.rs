@@ -3,6 +3,7 @@
 pub(crate) mod capture;
 mod carried;
 pub(crate) mod collect;
+mod copies;
 mod file;
 mod packing;
 pub(crate) mod pattern;

@@ -10,6 +10,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("inputs_and_stdin_reach_the_task", inputs_and_stdin_reach_the_task),
     ("failed_input_copy_names_input", failed_input_copy_names_input),
     ("output_files_match_patterns_in_sorted_order", output_files_match_patterns_in_sorted_order),
+    ("hidden_and_unmatched_files_are_named", hidden_and_unmatched_files_are_named),
     ("output_must_be_regular_file", output_must_be_regular_file),
     ("missing_output_is_refused_only_after_success", missing_output_is_refused_only_after_success),
     ("output_files_count_against_the_limit", output_files_count_against_the_limit),
@@ -24,7 +25,7 @@ fn inputs_and_stdin_reach_the_task() {
         let rig = Rig::with(level, 4);
         let large = vec![b'x'; 3_000_000];
         let mut wanted =
-            script("cat; bin/run; wc -c <data; stat -c '%a %n' data bin/run; echo changed >>data");
+            script("cat; bin/run; wc -c <data; stat -c '%a %n' . bin data bin/run; echo changed >>data");
         wanted.inputs = vec![input("bin/run", true), input("data", false)];
         let mut execution = execution(fresh_attempt(), wanted);
         let data = rig.file("blob-data", &large);
@@ -32,7 +33,10 @@ fn inputs_and_stdin_reach_the_task() {
         execution.stdin = Some(rig.file("blob-stdin", b"from stdin\n"));
         let executed = rig.run_execution(execution);
         assert_eq!(executed.outcome, Outcome::Exited(0), "{}", executed.message);
-        assert_eq!(text(&executed.stdout), "from stdin\nran\n3000000\n600 data\n700 bin/run\n");
+        assert_eq!(
+            text(&executed.stdout),
+            "from stdin\nran\n3000000\n700 .\n755 bin\n644 data\n755 bin/run\n"
+        );
         assert_eq!(
             std::fs::read(data).unwrap(),
             large,
@@ -84,6 +88,25 @@ fn output_files_match_patterns_in_sorted_order() {
     let large = &executed.files[1].content;
     let Captured::File { path, .. } = large else { panic!("{large:?} is not a file") };
     assert_eq!(*path, rig.directory(attempt).join("out/d/e/large.bin"));
+}
+
+fn hidden_and_unmatched_files_are_named() {
+    let rig = Rig::new();
+    let message = |line: &str| {
+        let mut wanted = script(line);
+        wanted.outputs = vec!["log".to_owned()];
+        rig.run_execution(execution(fresh_attempt(), wanted)).message
+    };
+    for (line, expected) in [
+        ("echo 1 >log; echo 22 >$GREY_OUT/log", "left out: one `log`"),
+        ("seq 50000 | tee log >$GREY_OUT/log; echo 1 >>log; echo 2 >>$GREY_OUT/log", "left out: one `log`"),
+        ("echo 1 >logs", "new files were dropped: `logs`"),
+    ] {
+        let said = message(line);
+        assert!(said.contains(expected), "{line}: {said}");
+    }
+    assert_eq!(message("seq 50000 >log; cp log $GREY_OUT"), "");
+    assert_eq!(message("echo 1 >log"), "");
 }
 
 fn output_must_be_regular_file() {
