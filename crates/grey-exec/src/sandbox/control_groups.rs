@@ -1,4 +1,4 @@
-//! A task's view of its own control groups, as in a container. Runtimes size their heaps and thread pools by it.
+//! A task's view of its own cgroups, as in a container. Runtimes size their heaps and thread pools by it.
 
 use std::path::{Path, PathBuf};
 

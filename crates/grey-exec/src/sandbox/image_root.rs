@@ -16,12 +16,13 @@ use super::private_root::{
     DEVICE_FILES, PROCESSES, TEMPORARY_FILES, attach, below, copy, new_mount, open_in,
 };
 use super::spec::{Entry, EntryContent};
+use super::sysfs::has_interfaces;
 use crate::os::system;
 
 /// The most bytes of a file with accounts.
 const ACCOUNTS_BYTES: u64 = 256 * 1024;
 /// The entries of every private root that a task with an image has, too: its accounts, names of hosts, resolvers, and
-/// the topology of the machine. The image has everything else.
+/// the topology of the machine. The image has everything else, except for the network interfaces.
 const KEPT: [&str; 5] =
     ["/etc/passwd", "/etc/group", "/etc/hosts", "/etc/resolv.conf", "/sys/devices/system"];
 
@@ -116,7 +117,9 @@ impl ImageRoot {
 /// The entries of a private root for a task with an image, from those without one.
 pub(crate) fn adapted(entries: Vec<Entry>, files: &Path) -> io::Result<Vec<Entry>> {
     let image = ImageRoot::open(files)?;
-    let kept = entries.into_iter().filter(|entry| KEPT.iter().any(|path| entry.path == Path::new(path)));
+    let kept = entries
+        .into_iter()
+        .filter(|entry| has_interfaces(&entry.path) || KEPT.iter().any(|path| entry.path == Path::new(path)));
     let mut adapted: Vec<Entry> = kept
         .map(|entry| match entry.content {
             // Programs look for accounts of the image, such as that of a web server.

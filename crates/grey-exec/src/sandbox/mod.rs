@@ -15,3 +15,4 @@ pub(crate) mod privileges;
 pub(crate) mod seccomp;
 pub(crate) mod spec;
 pub(crate) mod surroundings;
+mod sysfs;

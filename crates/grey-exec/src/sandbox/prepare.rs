@@ -41,9 +41,9 @@ const SETTINGS: [&str; 15] = [
 const JAVA_SETTINGS: &str = "java";
 /// The files with the accounts that a task sees.
 const ACCOUNTS: [&str; 2] = ["/etc/passwd", "/etc/group"];
-/// The topology of processors and memory, which numeric libraries read.
+/// The topology of CPUs and memory, which numeric libraries read.
 const TOPOLOGY: &str = "/sys/devices/system";
-/// Java ignores all control groups of version 1 unless a part of this one is mounted.
+/// Java ignores all cgroups of version 1 unless a part of this one is mounted.
 const PROCESSOR_SET: &str = "/sys/fs/cgroup/cpuset/cpuset.cpus";
 
 /// Why the level `full` cannot be enforced here.

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 
 use libc::{c_long, sock_filter};
 
-/// The identifier of this processor's system calls; `None` if Grey has no filter for it.
+/// The identifier of this architecture's system calls; `None` if Grey has no filter for it.
 pub(crate) const ARCHITECTURE: Option<u32> = if cfg!(target_arch = "x86_64") {
     Some(0xc000_003e)
 } else if cfg!(target_arch = "aarch64") {
@@ -23,11 +23,11 @@ pub(crate) const X32_CALLS: u32 = 0x4000_0000;
 /// The places of the facts about a call.
 const NUMBER: u32 = 0;
 const ARCHITECTURE_PLACE: u32 = 4;
-/// The lower halves of the first and the third argument, on these little-endian processors.
+/// The lower halves of the first and the third argument, on these little-endian architectures.
 pub(crate) const FIRST_ARGUMENT: u32 = 16;
 const THIRD_ARGUMENT: u32 = 32;
 
-/// Flags of `clone` that create namespaces: for mounts, control groups, host names, IPC, users, processes and the
+/// Flags of `clone` that create namespaces: for mounts, cgroups, host names, IPC, users, processes and the
 /// network.
 const NAMESPACES: u32 = 0x7e02_0000;
 
@@ -219,7 +219,7 @@ fn add_jumps(ranges: &[(u32, usize)], reversed: &mut Vec<sock_filter>) -> Option
     Some(reversed.len())
 }
 
-/// The filter for tasks with these sockets; `None` on a processor for which Grey has none.
+/// The filter for tasks with these sockets; `None` on an architecture for which Grey has none.
 ///
 /// It is built once. A shim does that before it forks guards, which then have it.
 pub(crate) fn with_sockets(sockets: Sockets) -> Option<&'static [sock_filter]> {
@@ -289,7 +289,7 @@ pub(crate) mod tests {
     #[test]
     fn filter_refuses_its_rules_and_allows_everything_else() {
         let (Some(filter), Some(own)) = (with_sockets(Sockets::Internet), ARCHITECTURE) else {
-            return grey_testkit::missing("seccomp", "no filter for this processor");
+            return grey_testkit::missing("seccomp", "no filter for this architecture");
         };
         let error = |number: i32| libc::SECCOMP_RET_ERRNO | number as u32;
         let special = [libc::SYS_socket, libc::SYS_socketpair, libc::SYS_clone, libc::SYS_clone3];
@@ -320,7 +320,7 @@ pub(crate) mod tests {
     #[test]
     fn filter_refuses_calls_of_other_architectures() {
         let (Some(filter), Some(own)) = (with_sockets(Sockets::Internet), ARCHITECTURE) else {
-            return grey_testkit::missing("seccomp", "no filter for this processor");
+            return grey_testkit::missing("seccomp", "no filter for this architecture");
         };
         let unknown = libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32;
         assert_eq!(decide(filter, 0x4000_0003, 1, 0), unknown);
@@ -332,7 +332,7 @@ pub(crate) mod tests {
     #[test]
     fn filter_for_the_internet_allows_its_protocols_only() {
         let (Some(filter), Some(own)) = (with_sockets(Sockets::Internet), ARCHITECTURE) else {
-            return grey_testkit::missing("seccomp", "no filter for this processor");
+            return grey_testkit::missing("seccomp", "no filter for this architecture");
         };
         let socket = |family: i32, protocol: i32| {
             decide_both(filter, own, libc::SYS_socket as u32, [family as u32, protocol as u32])
@@ -361,7 +361,7 @@ pub(crate) mod tests {
     #[test]
     fn filter_for_all_sockets_keeps_the_other_rules() {
         let (Some(filter), Some(own)) = (with_sockets(Sockets::All), ARCHITECTURE) else {
-            return grey_testkit::missing("seccomp", "no filter for this processor");
+            return grey_testkit::missing("seccomp", "no filter for this architecture");
         };
         let decide = |call: c_long| decide(filter, own, call as u32, libc::AF_PACKET as u32);
         assert_eq!(decide(libc::SYS_socket), libc::SECCOMP_RET_ALLOW);

@@ -22,7 +22,7 @@ const DEVICES: &str = "/dev/net/tun";
 /// The task's device in its namespace.
 const DEVICE: &str = "grey0";
 
-/// Enters the network namespace of a task. `cgroups` are those of its control groups. Returns its gateway, if it
+/// Enters the network namespace of a task. `cgroups` are those of its cgroups. Returns its gateway, if it
 /// has one.
 pub(crate) fn enter(
     thread: &SingleThread,

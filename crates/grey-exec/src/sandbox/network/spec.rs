@@ -12,6 +12,7 @@ use grey_core::{TaskNetwork, TaskSpec};
 use super::destinations::{AddressRange, Destinations};
 use crate::encoding::{put, put_length, take, take_byte, take_list, take_u32};
 use crate::sandbox::spec::{Confinement, Entry, EntryContent};
+use crate::sandbox::sysfs;
 
 /// The addresses of a task and of its gateway. They are reserved for translators of addresses (RFC 7335), so no other
 /// machine has them.
@@ -141,7 +142,8 @@ impl Network {
         Some(Network::Internet(Gateway { destinations: Destinations { allowed, cluster }, resolvers }))
     }
 
-    /// Replaces the files of a task without a network that say where names come from.
+    /// Replaces the files of a task without a network that say where names come from. With the worker's network, the
+    /// task also sees its interfaces.
     pub(crate) fn describe_names(&self, confinement: &mut Confinement) {
         let written = |path: &str, text: String| Entry {
             path: path.into(),
@@ -154,6 +156,7 @@ impl Network {
             Network::Host => {
                 entries.push(written(RESOLVER_FILE, resolver_file));
                 entries.push(written(HOSTS_FILE, read(HOSTS_FILE)));
+                entries.extend(sysfs::views());
             }
             Network::Internet(gateway) => {
                 let asked = RESOLVER_ADDRESSES.iter().take(gateway.resolvers.len());

@@ -59,7 +59,7 @@ pub(crate) struct Started {
     socket: OwnedFd,
 }
 
-/// Forks the gateway, which stays in the present namespaces. `cgroups` are those of the task's control groups.
+/// Forks the gateway, which stays in the present namespaces. `cgroups` are those of the task's cgroups.
 pub(crate) fn start(
     thread: &SingleThread,
     user: Option<UnixUser>,
