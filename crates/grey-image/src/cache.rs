@@ -211,27 +211,14 @@ impl TreeCache {
     /// # Errors
     /// [`TreeError::NoRoom`] while other trees in use take the room, and the errors of the archive and the system.
     pub fn unpack(&self, digest: &Digest, archive: &Path) -> Result<Tree, TreeError> {
-        self.unpack_beside(digest, (archive, &Layers::new()), &[])
+        self.unpack_as(digest, (archive, &Layers::new()), None, &[])
     }
 
     /// Like [`TreeCache::unpack`], with separate layers, for a task that also needs the different trees `others`.
+    /// With a `place`, the archive is a layer of an environment, and `digest` must depend on that place.
     ///
     /// # Errors
-    /// Also [`TreeError::Refused`] if the trees exceed the limit together.
-    pub fn unpack_beside(
-        &self,
-        digest: &Digest,
-        archive: (&Path, &Layers),
-        others: &[Tree],
-    ) -> Result<Tree, TreeError> {
-        self.unpack_as(digest, archive, None, others)
-    }
-
-    /// Like [`TreeCache::unpack_beside`]. With a `place`, the archive is a layer of an environment, and `digest` must
-    /// depend on that place.
-    ///
-    /// # Errors
-    /// Also [`TreeError::Refused`] if the layer's manifest is wrong.
+    /// Also [`TreeError::Refused`] if the trees exceed the limit together, or the layer's manifest is wrong.
     pub fn unpack_as(
         &self,
         digest: &Digest,

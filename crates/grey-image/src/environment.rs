@@ -99,7 +99,7 @@ fn manifest(root: &File) -> Result<LayerManifest, TreeError> {
     match manifest.architecture.as_deref().filter(|built| *built != own).map(shown) {
         None => Ok(manifest),
         Some(built) => Err(TreeError::Refused(format!(
-            "it was built for {built}, and this worker is {own}; give the task the `architecture` {built}"
+            "it was built for {built}, but this worker is {own}; give the task the `architecture` {built}"
         ))),
     }
 }

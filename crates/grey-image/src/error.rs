@@ -39,7 +39,7 @@ pub enum TreeError {
     #[error("{0}")]
     Refused(String),
     /// Trees in use take the room. It is free again when their tasks have ended.
-    #[error("other trees are in use, and leave no room for this one")]
+    #[error("the images and archives of other tasks leave no room for this one")]
     NoRoom,
     #[error("cannot {action} {subject}: {source}")]
     Io { action: &'static str, subject: String, source: io::Error },

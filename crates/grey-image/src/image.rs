@@ -43,6 +43,7 @@ struct Saved {
 
 #[derive(Deserialize)]
 struct Config {
+    os: Option<String>,
     architecture: Option<String>,
     config: Option<Settings>,
     rootfs: Option<RootFiles>,
@@ -100,6 +101,8 @@ pub(crate) fn find(members: &Members<'_>) -> Result<Option<Image>, TreeError> {
     for (name, layers) in candidates {
         let config: Config = members.document(&name)?.ok_or_else(|| missing(&name))?;
         match config.architecture {
+            // Any other name passes: a tool that builds an image for Linux may have written that of its own system.
+            _ if config.os.as_deref() == Some("windows") => others.push("Windows".to_owned()),
             Some(other) if Platform::linux(&other, None).architecture() != worker().architecture() => {
                 others.push(other)
             }
@@ -123,8 +126,8 @@ pub(crate) fn find(members: &Members<'_>) -> Result<Option<Image>, TreeError> {
         (None, _, Some(other)) => {
             let other: String = other.chars().take(32).collect();
             Err(TreeError::Refused(format!(
-                "the image is for {other}, and the processor of this worker is {}",
-                worker().architecture()
+                "the image is for {other}, but this worker is {}; use an image for that platform",
+                worker()
             )))
         }
         (None, ..) => Err(TreeError::Refused(format!("the archive has no image for {}", worker()))),

@@ -58,7 +58,7 @@ fn link_failed(path: &Path, linked: &Path, error: io::Error) -> TreeError {
         return TreeError::io("unpack", path)(error);
     }
     TreeError::Refused(format!(
-        "`{path}` in the archive is a hard link to `{linked}`, which is no file in it"
+        "`{path}` in the archive is a hard link to `{linked}`, which is not a file in the archive"
     ))
 }
 

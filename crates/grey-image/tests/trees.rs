@@ -348,10 +348,13 @@ fn layer_may_end_without_padding_and_not_inside_of_a_file() {
 }
 
 #[test]
-fn image_of_another_processor_and_several_images_are_refused() {
+fn image_of_another_platform_and_several_images_are_refused() {
     let layer = tar(&[("a", Regular, "1")]);
     let other = oci(std::slice::from_ref(&layer), &json!({ "architecture": "s390x" }));
     assert!(Unpacked::of(&other).refusal().contains("the image is for s390x"));
+    let windows = json!({ "architecture": architecture(), "os": "windows" });
+    let windows = oci(std::slice::from_ref(&layer), &windows);
+    assert!(Unpacked::of(&windows).refusal().contains("the image is for Windows"));
     let saved = |count: usize| {
         let image =
             json!({ "Config": "c.json", "RepoTags": ["x"], "Layers": ["a/layer.tar", "b/layer.tar"] });
@@ -376,7 +379,7 @@ fn image_of_another_processor_and_several_images_are_refused() {
 
 #[test]
 fn saved_image_is_chosen_among_the_platforms_that_the_archive_contains() {
-    // Each platform has a processor, a variant, and whether Docker has pulled it. Its layer names its position.
+    // Each platform has an architecture, a variant, and whether Docker has pulled it. Its layer names its position.
     let saved = |platforms: &[(&str, Option<&str>, bool)]| {
         let mut archive = Builder::new(Vec::new());
         add(&mut archive, "oci-layout", Regular, "", b"{}");
@@ -469,7 +472,7 @@ fn cache_shares_trees_and_evicts_unused_ones_first() {
     assert!(matches!(cache.unpack(&c.0, &c.1), Err(TreeError::NoRoom)));
     // A task that needs all 3 would wait for ever.
     let both = [&a.0, &b.0].map(|digest| cache.get(digest).unwrap());
-    let refusal = cache.unpack_beside(&c.0, (&c.1, &Layers::new()), &both).unwrap_err().to_string();
+    let refusal = cache.unpack_as(&c.0, (&c.1, &Layers::new()), None, &both).unwrap_err().to_string();
     assert!(refusal.contains("archives are larger than 8 MiB"), "{refusal}");
     drop((first, both));
     cache.unpack(&c.0, &c.1).unwrap();
@@ -550,7 +553,7 @@ fn cache_remembers_a_refusal_and_removes_stray_files() {
     let other = cache.unpack(&Digest::of(b"other"), &file).unwrap();
     std::fs::write(&file, "").unwrap();
     let first =
-        cache.unpack_beside(&Digest::ZERO, (&file, &Layers::new()), &[other]).unwrap_err().to_string();
+        cache.unpack_as(&Digest::ZERO, (&file, &Layers::new()), None, &[other]).unwrap_err().to_string();
     std::fs::remove_file(&file).unwrap();
     assert_eq!(cache.unpack(&Digest::ZERO, &file).unwrap_err().to_string(), first);
 }
