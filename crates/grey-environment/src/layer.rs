@@ -1,10 +1,11 @@
 //! Writes a layer: a tar archive with a manifest of the files that name its prefix.
 
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
 use grey_files::layer::{LayerManifest, MANIFEST};
+use grey_taskfile::inputs::is_executable;
 use memchr::memmem;
 use tar::{EntryType, Header};
 
@@ -163,16 +164,6 @@ fn header(kind: EntryType, size: u64, executable: bool) -> Header {
     header.set_uid(0);
     header.set_gid(0);
     header
-}
-
-#[cfg(unix)]
-fn is_executable(metadata: &Metadata) -> bool {
-    std::os::unix::fs::MetadataExt::mode(metadata) & 0o100 != 0
-}
-
-#[cfg(not(unix))]
-fn is_executable(_: &Metadata) -> bool {
-    false
 }
 
 #[cfg(test)]

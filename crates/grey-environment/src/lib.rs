@@ -23,7 +23,7 @@ pub use error::EnvironmentError;
 pub use planning::plan;
 pub use recipe::{Kind, Selection};
 pub use settings::Settings;
-pub use source::{LocalPackage, Source};
+pub use source::Source;
 pub use step::{
     BUILD_ARGUMENT, CodeStep, Content, LAYER_FILE, Plan, REPORT_FILE, RESOLUTION_FILE, Report, Secret, Step,
 };

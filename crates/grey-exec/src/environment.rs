@@ -11,7 +11,7 @@ use rustix::fs::StatVfsMountFlags;
 use rustix::mount::MountFlags;
 
 /// The message of an attempt whose environment [`has_changed`].
-pub(crate) const CHANGED: &str = "this task or one beside it has changed their shared environment, so the result does \
+pub(crate) const CHANGED: &str = "this task or another one has changed their shared environment, so the result does \
                                   not count; add packages to the lock file, or install them below $TMPDIR";
 
 /// Adds the variables of the layers. `project` is the root of the attempt's inputs.

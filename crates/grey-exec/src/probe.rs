@@ -155,10 +155,10 @@ fn wait(mailbox: &Mailbox) -> Option<Ending> {
 fn describe(fence: Fence, highest: SandboxLevel, proc_error: Option<io::Error>, notes: &mut Vec<String>) {
     match fence {
         Fence::Namespaces => notes.push(
-            "Every attempt has a pid namespace: when it ends, the kernel ends all of its processes.".to_owned(),
+            "Every attempt has a pid namespace: when the attempt finishes, the kernel kills all of its processes.".to_owned(),
         ),
         Fence::UserNamespaces => notes.push(
-            "Every attempt has a pid namespace within a user namespace: when it ends, the kernel ends all of its processes."
+            "Every attempt has a pid namespace within a user namespace: when the attempt finishes, the kernel kills all of its processes."
                 .to_owned(),
         ),
         Fence::Subreaper => {
@@ -176,7 +176,7 @@ fn describe(fence: Fence, highest: SandboxLevel, proc_error: Option<io::Error>, 
     }
     notes.extend(
         [
-            "Memory and processor time are not limited below the level `limits`; a task that asks for less can take more.",
+            "Memory and CPU time are not limited below the level `limits`; a task that asks for less can take more.",
             "Below the level `full`, every task has the network of this machine.",
             "Below the level `full`, a task runs as the same user as Grey and can read and write whatever Grey can.",
             "Core dumps are off and set-user-id programs gain nothing; other resource limits are those that Grey runs under.",

@@ -167,7 +167,7 @@ impl ProcessExecutor {
         }
         options.max_running = options.max_running.min(attempts_with_descriptors());
         let work = WorkDirectory::open(&options.work_dir)?;
-        // In version 2 of control groups, this may move the process into another group, and the shim has to follow.
+        // In version 2 of cgroups, this may move the process into another group, and the shim has to follow.
         let groups = control_groups(&work, options.resources.cpu_millicores);
         let directories = groups.as_ref().map(Groups::directories).unwrap_or_default();
         let (launcher, socket) = (options.launcher.clone(), options.shim_socket.clone());
@@ -350,7 +350,7 @@ impl Executor for ProcessExecutor {
 
     fn drop_state(&self, attempt: AttemptId) {
         if let Err(error) = state::remove_taken(&self.shared.work, attempt) {
-            tracing::warn!(task = %attempt.task, epoch = %attempt.epoch, %error, "a saved state was not removed");
+            tracing::warn!(task = %attempt.task, epoch = %attempt.epoch, %error, "a checkpoint was not removed");
         }
     }
 
@@ -434,12 +434,12 @@ fn limits(
     options: &ProcessOptions,
 ) -> Result<Limits, Unenforceable> {
     if trial.fence.level() < SandboxLevel::PidNamespace {
-        let detail = "processes could outlive their control group".to_owned();
+        let detail = "processes could outlive their cgroup".to_owned();
         return Err(Unenforceable { obstacle: LimitsObstacle::NoNamespace, detail });
     }
     let kept = held.iter().filter_map(|found| Some(found.kept.resource_caps.as_ref()?.group.number));
     if let Err(error) = groups.sweep(&kept.collect()) {
-        tracing::warn!(%error, "control groups of an earlier worker were not removed");
+        tracing::warn!(%error, "cgroups of an earlier worker were not removed");
     }
     if let Err(error) = groups.limit_all(memory_for_all_tasks(options.resources.memory_bytes)) {
         tracing::warn!(%error, "the memory of all tasks together is not capped, so they can use the worker's reserve");
@@ -669,7 +669,7 @@ impl Shared {
             Ok(Ran::Left | Ran::Lacked(_)) => None,
             Err(_) => {
                 self.shim_client.release(attempt);
-                let message = "the worker failed at the attempt";
+                let message = "the worker had an internal error while it ran the attempt";
                 Some(never_ran(attempt, self.capabilities.sandbox, Outcome::Infrastructure, message))
             }
         }

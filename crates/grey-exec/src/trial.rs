@@ -216,7 +216,7 @@ fn in_group<T>(
         attempt(ResourceCaps { cgroup_files: groups.cgroup_files(&group), group, ..ResourceCaps::default() });
     // A process that is still exiting keeps its group busy, which says nothing about the worker's rights.
     if let Err(error) = groups.discard(&group) {
-        tracing::debug!(%error, "the cgroup of a trial stays until the worker ends");
+        tracing::debug!(%error, "the cgroup of a trial stays until the worker exits");
     }
     ran
 }

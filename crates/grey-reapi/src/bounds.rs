@@ -129,7 +129,7 @@ impl Bounds {
                 "the {name} has more than {max_entries} entries in its lists; divide it"
             ))),
             None => {
-                Err(Status::invalid_argument(format!("the {name} is no valid message of Protocol Buffers")))
+                Err(Status::invalid_argument(format!("the {name} is not a valid Protocol Buffers message")))
             }
         }
     }
@@ -231,7 +231,7 @@ mod tests {
         assert_eq!(action(1_024).unwrap(), 1_024 * ENTRY_BYTES);
         assert!(action(1_025).unwrap_err().message().contains("more than 1024 entries"));
         for wrong in [&[0x52, 1][..], &[0x52], &[0x0b], &[0xff; 11]] {
-            assert!(Action::BOUNDS.entries_bytes(wrong).unwrap_err().message().contains("no valid"));
+            assert!(Action::BOUNDS.entries_bytes(wrong).unwrap_err().message().contains("not a valid"));
         }
     }
 }

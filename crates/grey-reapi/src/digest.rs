@@ -13,7 +13,9 @@ pub(crate) fn blob(hash: &str, size_bytes: impl TryInto<i64>) -> Result<Blob> {
     let found = hash.parse().ok().zip(size_bytes).map(|(digest, size_bytes)| Blob { digest, size_bytes });
     // Only the empty blob may pass without a look at the storage.
     found.filter(|blob| blob.size_bytes > 0 || *blob == Blob::of(&[])).ok_or_else(|| {
-        Status::invalid_argument(format!("`{hash:.70}` with its size is no digest of SHA-256 in lower case"))
+        Status::invalid_argument(format!(
+            "`{hash:.70}` is not a valid digest; expected a SHA-256 hash in lower case, and the blob's size"
+        ))
     })
 }
 

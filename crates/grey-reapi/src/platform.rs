@@ -84,7 +84,7 @@ fn agree<T: Clone + PartialEq>(
     let value: T = value.into();
     match option.replace(value.clone()) {
         Some(other) if other != value => {
-            Err("another property gives this option another value; remove one".to_owned())
+            Err("another property sets the same option to a different value; remove one".to_owned())
         }
         _ => Ok(()),
     }

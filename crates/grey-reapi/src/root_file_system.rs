@@ -61,7 +61,7 @@ impl RootFileSystem {
             == Some("full")
         {
             return Err(Status::failed_precondition(
-                "the action brings its own root file system, which needs namespaces that the sandbox level `full` \
+                "the action brings its own root file system, which needs namespaces that the isolation level `full` \
                  forbids; an operator can lower the level with `grey tenant isolation`",
             ));
         }

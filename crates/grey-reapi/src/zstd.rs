@@ -33,7 +33,7 @@ pub(crate) fn max_compressed_bytes(size_bytes: u64) -> u64 {
 }
 
 fn invalid(reason: impl std::fmt::Display) -> Status {
-    Status::invalid_argument(format!("the blob is no valid zstd of the size in its digest: {reason}"))
+    Status::invalid_argument(format!("the blob is not valid zstd data of the size in its digest: {reason}"))
 }
 
 struct Decoder {

@@ -27,8 +27,9 @@ impl Features {
             return Err(given.unsupported("all nodes of a job are alike; write a&b, a|b, (a|b)&c or [a|b]"));
         }
         let alternatives = if text.is_empty() { Some(Vec::new()) } else { expression(text) };
-        let alternatives = alternatives
-            .ok_or_else(|| given.invalid("features as in (a|b)&c, which leave 1 to 64 alternatives"))?;
+        let alternatives = alternatives.ok_or_else(|| {
+            given.invalid("features as in (a|b)&c, which expand to between 1 and 64 alternatives")
+        })?;
         Ok(Features { alternatives, must_match: inside.is_some() })
     }
 }

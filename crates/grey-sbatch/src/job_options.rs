@@ -23,7 +23,7 @@ pub enum Memory {
     PerGpu(u64),
 }
 
-/// A number of graphics cards.
+/// A number of GPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Gpus {
     PerJob(u32),
@@ -113,7 +113,10 @@ impl JobOptions {
     pub fn apply(&mut self, given: &Given) -> Result<(), OptionError> {
         let value = given.value.as_str();
         let number = |text: &str| {
-            text.parse().ok().filter(|count| *count > 0).ok_or_else(|| given.invalid("a number from 1 on"))
+            text.parse()
+                .ok()
+                .filter(|count| *count > 0)
+                .ok_or_else(|| given.invalid("a number of at least 1"))
         };
         let size =
             || mebibytes(value).ok_or_else(|| given.invalid("a whole number with K, M, G or T, such as 4G"));
@@ -195,7 +198,7 @@ impl JobOptions {
         self.devices.clear();
         self.shards = None;
         if given.value.matches("gpu:").count() > 1 {
-            return Err(given.unsupported("the GPUs of a job have 1 model"));
+            return Err(given.unsupported("all GPUs of a job must be of the same model"));
         }
         for entry in list(&given.value) {
             let entry =
@@ -302,6 +305,6 @@ fn refuse(given: &Given) -> Result<(), OptionError> {
         ("tres-per-task", _) => "use --cpus-per-task and --gpus-per-task",
         ("overcommit", _) => "a job reserves a CPU for each task; use it with srun inside of the job",
         ("export-file", _) => "use --export",
-        _ => "Grey has nothing like it; remove the option",
+        _ => "Grey has no equivalent; remove the option",
     }))
 }

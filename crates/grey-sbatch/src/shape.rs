@@ -16,11 +16,11 @@ pub struct Shape {
     /// The tasks of the whole job.
     pub tasks: u32,
     pub cpus_per_task: u32,
-    /// The processors of each node.
+    /// The CPUs of each node.
     pub cpus: u32,
     /// The memory of each node, if the job names it. 0 is all memory of a node.
     pub memory_mib: Option<u64>,
-    /// The graphics cards of each node.
+    /// The GPUs of each node.
     pub gpus: u32,
 }
 

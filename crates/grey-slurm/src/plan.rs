@@ -136,7 +136,7 @@ pub(crate) struct Labels {
     pub(crate) user: String,
     #[serde(rename = "slurm.partition", skip_serializing_if = "Option::is_none")]
     partition: Option<String>,
-    /// Nodes, processors and mebibytes of each, and minutes.
+    /// Nodes, CPUs and mebibytes of each, and minutes.
     #[serde(rename = "slurm.size")]
     size: String,
     /// An array that is too long for a label is only in the plan.

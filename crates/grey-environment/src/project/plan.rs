@@ -132,7 +132,7 @@ impl ProjectBuild {
         self.needs.extend(self.sources.shown().filter(is_needed).cloned());
         if self.needs.len() == known {
             return Err(EnvironmentError::Unsupported(
-                "the build of the project asks for files that it has or that do not exist; check that the workers run \
+                "the build of the project asks for files that it already has or that do not exist; check that the workers run \
                  the same version of Grey"
                     .to_owned(),
             ));

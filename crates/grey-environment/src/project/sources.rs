@@ -2,11 +2,12 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use grey_files::{Found, Purpose, Walk};
+use grey_taskfile::inputs::is_executable;
 
 use super::order::{Item, PACK_FILE};
 use crate::error::EnvironmentError;
@@ -50,16 +51,6 @@ fn above(path: &str) -> impl Iterator<Item = &str> {
 
 fn is_within(path: &str, top: &str) -> bool {
     top.is_empty() || path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
-#[cfg(unix)]
-fn is_executable(facts: &Metadata) -> bool {
-    std::os::unix::fs::MetadataExt::mode(facts) & 0o100 != 0
-}
-
-#[cfg(not(unix))]
-fn is_executable(_: &Metadata) -> bool {
-    false
 }
 
 #[derive(Debug)]

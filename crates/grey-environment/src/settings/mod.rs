@@ -178,7 +178,7 @@ impl Settings {
                     values.push(Value::from(self.urls.strip(word)));
                 } else {
                     self.hints.push(format!(
-                        "pip's {key} {word} is a path of this machine, so the build did not use it"
+                        "pip's {key} {word} is a path on this machine, so the build did not use it"
                     ));
                 }
             }

@@ -11,7 +11,6 @@ mod uv;
 
 use std::path::{Path, PathBuf};
 
-pub use outline::LocalPackage;
 pub(crate) use outline::Outline;
 
 use crate::error::EnvironmentError;

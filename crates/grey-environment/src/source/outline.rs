@@ -16,7 +16,7 @@ const MAX_FILES: usize = 5_000;
 
 /// A directory of the project that is installed as a package. The first layer has only its dependencies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LocalPackage {
+pub(crate) struct LocalPackage {
     /// Its path from the project's root, with `/`. The root itself is empty.
     pub path: String,
     /// Whether Python imports its files from the project.

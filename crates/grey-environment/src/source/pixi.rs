@@ -34,8 +34,10 @@ pub(super) fn describe(
     {
         let others = text::entries(manifest.get("environments")).map(|(name, _)| name.as_str());
         let names: Vec<_> = ["default"].into_iter().chain(others.filter(|name| *name != "default")).collect();
-        let problem =
-            format!("pixi takes no extras, and one of its environments as the group: {}", names.join(", "));
+        let problem = format!(
+            "a pixi project takes no extras, and at most one group, which must be one of its environments: {}",
+            names.join(", ")
+        );
         return Err(EnvironmentError::invalid(&file, problem));
     }
     let features: Vec<_> = text::strings(environment.map(|one| one.get("features").unwrap_or(one))).collect();

@@ -48,8 +48,10 @@ pub(super) fn uv(settings: &ToolSettings, credentials: &Credentials) -> Result<V
     let page = format!("{}/uv/", default_index(settings).trim_end_matches('/'));
     eprintln!("Downloading uv from {page}");
     let download = || -> Result<Vec<u8>, Failure> {
-        let (_, name, digest) =
-            UV_WHEELS.iter().find(|wheel| wheel.0 == ARCH).ok_or("no uv is known for this CPU")?;
+        let (_, name, digest) = UV_WHEELS
+            .iter()
+            .find(|wheel| wheel.0 == ARCH)
+            .ok_or("Grey has no download of uv for this CPU architecture")?;
         let web = Web::new(settings, credentials)?;
         let (base, html) = web.get(&page)?;
         let html = String::from_utf8_lossy(&html);

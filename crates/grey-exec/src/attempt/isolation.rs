@@ -26,7 +26,7 @@ pub(super) fn cap<'a>(
     })?;
     let resource_caps = limits
         .reserve(&execution.spec, named)
-        .map_err(|error| NotStarted::failed("the attempt's control group cannot be prepared", error))?;
+        .map_err(|error| NotStarted::failed("the attempt's cgroup cannot be prepared", error))?;
     plan.resource_caps = Some(resource_caps.clone());
     Ok(Some(Capped::new(limits, resource_caps)))
 }
@@ -88,7 +88,7 @@ fn check_workdir(execution: &Execution) -> Result<(), NotStarted> {
             Outcome::InputRefused,
             format!(
                 "the working directory {workdir} cannot be used: at the level `full`, the task has its own empty {own}, \
-                 whose files are lost at its end; choose a directory in a mount that is granted to the tenant"
+                 whose files are lost when it exits; choose a directory in a mount that is granted to the tenant"
             ),
         )),
         _ => Ok(()),

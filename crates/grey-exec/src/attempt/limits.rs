@@ -19,7 +19,7 @@ const HUGE_PAGE_BYTES: u64 = 2 * 1024 * 1024;
 const MIN_DISK_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest.
 const MAX_DISK_INTERVAL: Duration = Duration::from_secs(10);
-/// Measurements take at most this part of a processor, as long as they take less than a second.
+/// Measurements take at most this part of a CPU, as long as they take less than a second.
 const DISK_PART: u32 = 10;
 /// The nesting of directories that attempts measure at the same time.
 const SHALLOW_DEPTH: usize = 8;
@@ -46,7 +46,7 @@ fn measure_in_turn(
     }
 }
 
-/// The control groups of a worker, and the caps of tasks that name none.
+/// The cgroups of a worker, and the caps of tasks that name none.
 pub(crate) struct Limits {
     groups: Groups,
     defaults: TaskLimits,
@@ -92,7 +92,7 @@ impl Limits {
     /// Ends what is left of an attempt, and frees its group.
     pub(crate) fn open_again(&self, resource_caps: &ResourceCaps) {
         if let Err(error) = self.groups.put_back(resource_caps.group) {
-            tracing::warn!(%error, "the control group of an attempt was not freed");
+            tracing::warn!(%error, "the cgroup of an attempt was not freed");
         }
     }
 }
@@ -231,7 +231,7 @@ impl Drop for Capped<'_> {
             Some(before) => self.limits.groups.keep(Group { before, ..self.resource_caps.group }),
         };
         if let Err(error) = kept {
-            tracing::warn!(%error, "the control group of an attempt was not removed");
+            tracing::warn!(%error, "the cgroup of an attempt was not removed");
         }
     }
 }

@@ -392,7 +392,7 @@ impl<'a> Running<'a> {
         let measured = self.capped.as_mut().and_then(|capped| match capped.usage() {
             Ok(usage) => Some(usage),
             Err(error) => {
-                tracing::warn!(%error, "the usage of an attempt cannot be read from its control group");
+                tracing::warn!(%error, "the usage of an attempt cannot be read from its cgroup");
                 None
             }
         });

@@ -43,7 +43,7 @@ impl Running<'_> {
                 return (outcome, self.explain_failure(stage, error, position));
             }
             Some(Report::Probed(_) | Report::Started | Report::LeaseEnded | Report::MainEnded) | None => {
-                let message = "the attempt's guard ended without reporting the program's exit";
+                let message = "the attempt's guard exited without reporting the program's exit";
                 return (Outcome::Infrastructure, message.to_owned());
             }
         };
@@ -63,9 +63,9 @@ impl Running<'_> {
                 (Outcome::OutputLimit, message.unwrap_or_default())
             }
             (None, Some(signal)) => {
-                (Outcome::Signaled(number(signal)), format!("signal {signal} ended the program"))
+                (Outcome::Signaled(number(signal)), format!("signal {signal} killed the program"))
             }
-            (None, None) => (Outcome::Infrastructure, "the program ended in an unknown way".to_owned()),
+            (None, None) => (Outcome::Infrastructure, "the program stopped for an unknown reason".to_owned()),
         }
     }
 
@@ -108,7 +108,7 @@ impl Running<'_> {
         options.requeue?;
         rustix::fs::statat(self.directory.descriptor(), REQUEUE, AtFlags::SYMLINK_NOFOLLOW).ok()?;
         Some(if options.restarts < Some(limits::RESTARTS) {
-            (Outcome::Interrupted, "the task asked for its requeue".to_owned())
+            (Outcome::Interrupted, "the task asked to be requeued".to_owned())
         } else {
             (
                 Outcome::OutputRefused,
@@ -196,7 +196,7 @@ impl Running<'_> {
         let has_trees = self.execution.spec.options.trees.is_some();
         let what = match stage {
             Stage::Fence if is_stale && !self.execution.surroundings.is_empty() => {
-                return "a directory of the worker that the task names has vanished".to_owned();
+                return "a directory that the task needs has disappeared from the worker".to_owned();
             }
             Stage::Plan => "invalid attempt plan",
             Stage::Fence if position == NETWORK_REFUSED => "the attempt's network cannot be created",
@@ -206,7 +206,7 @@ impl Running<'_> {
                 "a path of the image, an archive or a mount is in the way of the task's own files, or too long"
             }
             Stage::WorkDirectory if has_trees && self.execution.surroundings.start.is_some() => {
-                "the image's working directory is closed to the task's user, or lies in its own /tmp, /dev or /proc"
+                "the image's working directory cannot be entered by the task's user, or is inside the task's own /tmp, /dev or /proc"
             }
             Stage::Fence => "the attempt's sandbox cannot be created",
             Stage::Stdin => "standard input cannot be opened",

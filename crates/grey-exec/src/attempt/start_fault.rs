@@ -101,7 +101,7 @@ pub(crate) fn explain(
                 "its file is not marked as executable; run `chmod +x` on it, or name its interpreter, as in `sh FILE`"
                     .to_owned()
             }
-            Errno::NOEXEC => "it is no program for this worker's processor, and no script".to_owned(),
+            Errno::NOEXEC => "it is neither a script nor a program for this worker's CPU".to_owned(),
             _ => io::Error::from_raw_os_error(error).to_string(),
         },
     };
@@ -152,7 +152,7 @@ mod tests {
             ("tool", NotStarted::NoInterpreter, missing, "interpreter or loader"),
             ("./other", NotStarted::NotExecutable, access, "chmod +x"),
             ("./", NotStarted::NotExecutable, access, "is a directory"),
-            ("./other", NotStarted::NotExecutable, Errno::NOEXEC.raw_os_error(), "no script"),
+            ("./other", NotStarted::NotExecutable, Errno::NOEXEC.raw_os_error(), "neither a script"),
             ("absent", NotStarted::NotFound, missing, "the program `absent` was not found"),
         ] {
             let text = explain(root.path(), (&[], true), program, why, error);

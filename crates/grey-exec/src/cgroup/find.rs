@@ -1,4 +1,4 @@
-//! Finds the control groups that this process may divide.
+//! Finds the cgroups that this process may divide.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! How a new process gets into the control groups of an attempt.
+//! How a new process gets into the cgroups of an attempt.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -12,7 +12,7 @@ use rustix::process::Pid;
 use super::PROCESSES;
 use crate::os::system::{self, SingleThread};
 
-/// The open control groups of an attempt; none at a level below `limits`.
+/// The open cgroups of an attempt; none at a level below `limits`.
 #[derive(Default)]
 pub(crate) struct CgroupHandles {
     /// The files to which a process with one thread writes `0`.

@@ -14,9 +14,9 @@ use super::find::{Found, WORKER_GROUP};
 use super::ownership::{claim, make};
 use super::{Caps, Counters, Unenforceable};
 
-/// The length of a period in which a quota of processor time applies, in microseconds: the kernel's default.
+/// The length of a period in which a quota of CPU time applies, in microseconds: the kernel's default.
 const PERIOD_US: u64 = 100_000;
-/// The weight of an ordinary program, which a reservation of a whole processor gives, in version 1 and 2.
+/// The weight of an ordinary program, which a reservation of a whole CPU gives, in version 1 and 2.
 const ORDINARY_SHARES: u64 = 1_024;
 const ORDINARY_WEIGHT: u64 = 100;
 /// The most bytes that are read of a file of a group. A list of processes may have more, and is then read in parts.
@@ -62,7 +62,7 @@ fn refused(path: &Path, error: &io::Error) -> Unenforceable {
 }
 
 impl Hierarchy {
-    /// Creates the worker's group. It weighs as much as an ordinary program on each of the worker's processors.
+    /// Creates the worker's group. It weighs as much as an ordinary program on each of the worker's CPUs.
     pub(crate) fn below(found: Found, name: &str, cpu_millicores: u64) -> Result<Hierarchy, Unenforceable> {
         let found = match found {
             Found::Version2 { group } => Found::Version2 { group: divide(group)? },
@@ -86,7 +86,7 @@ impl Hierarchy {
             Found::Version1 { memory, .. } => (1, memory),
             Found::Version2 { group } => (2, group),
         };
-        format!("control groups of version {version} below {}", at.display())
+        format!("cgroups of version {version} below {}", at.display())
     }
 
     /// The directories of the worker's group, each once.
@@ -170,7 +170,7 @@ impl Hierarchy {
         write(&memory(&self.found).join(&self.name).join(file), &cap)
     }
 
-    /// Gives a group time on busy processors in proportion to what its task has reserved.
+    /// Gives a group time on busy CPUs in proportion to what its task has reserved.
     pub(crate) fn weigh(&self, group: u64, reserved_millicores: u64) -> io::Result<()> {
         let mut weights = self.weights.lock().unwrap_or_else(PoisonError::into_inner);
         if weights.get(&group) != Some(&reserved_millicores) {

@@ -1,4 +1,4 @@
-//! Control groups of attempts, version 1 and 2. A worker reuses them, because creating one costs more than starting a
+//! Cgroups of attempts, version 1 and 2. A worker reuses them, because creating one costs more than starting a
 //! process.
 
 mod find;
@@ -41,7 +41,7 @@ pub(crate) struct Unenforceable {
 /// The limits of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Caps {
-    /// Thousandths of a processor core; without a cap, all of them.
+    /// Thousandths of a core; without a cap, all of them.
     pub(crate) cpu_millicores: Option<u64>,
     /// Memory with swap, in bytes.
     pub(crate) memory_bytes: u64,
@@ -108,7 +108,7 @@ pub(crate) struct Groups {
 
 impl Groups {
     /// Creates the worker's group. Its name comes from the work directory, which one worker uses at a time.
-    /// `cpu_millicores` are the processors that the worker offers.
+    /// `cpu_millicores` are the CPUs that the worker offers.
     pub(crate) fn open(
         mounted: &Mounted,
         work_dir: &Path,
@@ -150,7 +150,7 @@ impl Groups {
         Ok(())
     }
 
-    /// Returns a group with these limits in force, and without usage. On busy processors, it gets time in proportion to
+    /// Returns a group with these limits in force, and without usage. On busy CPUs, it gets time in proportion to
     /// `reserved_millicores`.
     pub(crate) fn take(&self, caps: Caps, reserved_millicores: u64) -> io::Result<Group> {
         while let Some(spare) = self.take_spare(&caps) {
@@ -282,7 +282,7 @@ impl Groups {
             }
             if deadline.is_none_or(|deadline| Instant::now() >= deadline) {
                 return Err(io::Error::other(format!(
-                    "the control group {number} still has processes 5 s after they were killed"
+                    "the cgroup {number} still has processes 5 s after they were killed"
                 )));
             }
             self.hierarchy.kill(number)?;

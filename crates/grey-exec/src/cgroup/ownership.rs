@@ -1,4 +1,4 @@
-//! Ownership of a worker's control group. A worker holds a lock on the group's directories, which the kernel frees when
+//! Ownership of a worker's cgroup. A worker holds a lock on the group's directories, which the kernel frees when
 //! the worker is killed. Its shim ends last, and removes the groups unless another worker has taken them.
 
 use std::ffi::OsStr;

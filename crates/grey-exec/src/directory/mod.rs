@@ -290,7 +290,9 @@ impl WorkDirectory {
                     std::thread::sleep(SWEEP_LOOK);
                 }
                 Err(Errno::WOULDBLOCK) => {
-                    return Err(io::Error::other(format!("{name:?} still has processes of an earlier life")));
+                    return Err(io::Error::other(format!(
+                        "{name:?} still has processes from before the worker restarted"
+                    )));
                 }
                 result => return result.map_err(io::Error::from),
             }

@@ -58,7 +58,7 @@ pub(super) fn start(
     }
 }
 
-/// Restricts the process and becomes the program. `is_inside` tells whether it is in its control groups already. Writes
+/// Restricts the process and becomes the program. `is_inside` tells whether it is in its cgroups already. Writes
 /// an answer and ends when that fails.
 fn run(
     thread: &SingleThread,
@@ -118,8 +118,8 @@ fn failed(stage: Stage) -> impl FnOnce(io::Error) -> StartError {
     move |error| StartError::Failed(stage, error.raw_os_error().unwrap_or(0))
 }
 
-/// Lowers a limit of the process. Its descendants cannot raise it or leave the control groups, unless they have Grey's
-/// user and see the control groups, as at the isolation level `limits`.
+/// Lowers a limit of the process. Its descendants cannot raise it or leave the cgroups, unless they have Grey's
+/// user and see the cgroups, as at the isolation level `limits`.
 fn lower(resource: Resource, most: u64) -> io::Result<()> {
     let most = rustix::process::getrlimit(resource).maximum.map_or(most, |maximum| most.min(maximum));
     Ok(rustix::process::setrlimit(resource, Rlimit { current: Some(most), maximum: Some(most) })?)
@@ -158,7 +158,7 @@ pub(super) fn prepare(
         system::close_all_but(thread, kept).map_err(failed(Stage::Process))?;
     }
     if let Some(confinement) = &plan.confinement {
-        // The task's control groups become the root of those that it sees. Without that, it runs all the same.
+        // The task's cgroups become the root of those that it sees. Without that, it runs all the same.
         let _ = system::unshare(thread, rustix::thread::UnshareFlags::NEWCGROUP);
         let groups = plan.login.as_ref().map_or(&[][..], |login| &login.identity.groups);
         let confined = enter_sandbox::restrict(&plan.directory, confinement, groups, plan.network.as_ref());

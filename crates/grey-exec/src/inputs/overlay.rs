@@ -133,7 +133,7 @@ pub(super) fn probe(attempt: &Path) -> io::Result<()> {
         let (flags, mut found) = (OFlags::RDONLY | OFlags::CLOEXEC, Vec::new());
         File::from(rustix::fs::openat(layers.overlay()?, "file", flags, Mode::empty())?)
             .read_to_end(&mut found)?;
-        if found == CONTENT { Ok(()) } else { Err(io::Error::other("a shared file has other content")) }
+        if found == CONTENT { Ok(()) } else { Err(io::Error::other("a shared file has changed")) }
     })();
     // The folder goes with the attempt's directory otherwise.
     drop(std::fs::remove_dir_all(folder));

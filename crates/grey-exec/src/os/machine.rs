@@ -54,15 +54,15 @@ pub(crate) fn memory_for_all_tasks(offered_bytes: u64) -> Option<u64> {
         .map(|limit| without_reserve(limit).max(offered_bytes))
 }
 
-/// Processor, memory and disk of this machine, as far as this process may use them: processors by affinity and control
-/// group, memory by the machine's total and the control groups above this process, disk by the free space at `path`.
+/// CPU, memory and disk of this machine, as far as this process may use them: CPUs by affinity and
+/// cgroup, memory by the machine's total and the cgroups above this process, disk by the free space at `path`.
 /// Each is at most `RESOURCE_TOTAL`.
 ///
 /// # Errors
 /// [`ExecError::Machine`] when one of them cannot be read.
 pub fn machine_resources(path: &Path) -> Result<Resources, ExecError> {
     let unreadable = |what: &'static str| move |source: io::Error| ExecError::Machine { what, source };
-    let processors = std::thread::available_parallelism().map_err(unreadable("the number of processors"))?;
+    let processors = std::thread::available_parallelism().map_err(unreadable("the number of CPUs"))?;
     let information = std::fs::read_to_string("/proc/meminfo").map_err(unreadable("/proc/meminfo"))?;
     let total = memory_total_bytes(&information)
         .ok_or_else(|| unreadable("/proc/meminfo")(io::Error::from(io::ErrorKind::InvalidData)))?;

@@ -1,6 +1,6 @@
 //! The system calls of shims and guards that have no safe form.
 //!
-//! Shims and guards use them, which have one thread. [`SingleThread`] proves it where more threads would be unsound.
+//! These processes have one thread. [`SingleThread`] proves it where more threads would be unsound.
 #![allow(unsafe_code, reason = "fork, exec and signals have no safe form; each use says why it is sound")]
 
 use std::ffi::{CStr, CString};
@@ -108,7 +108,7 @@ pub(crate) fn run_until_exec<F: FnMut()>(_proof: &SingleThread, mut brief: F) ->
     if pid > 0 { Pid::from_raw(pid) } else { None }.ok_or_else(io::Error::last_os_error)
 }
 
-/// As [`run_until_exec`], but the kernel creates the process in a control group of version 2, which `group` is open on.
+/// As [`run_until_exec`], but the kernel creates the process in a cgroup of version 2, which `group` is open on.
 #[cfg(target_arch = "x86_64")]
 pub(crate) fn run_in_group_until_exec<F: FnMut()>(
     _proof: &SingleThread,
@@ -161,7 +161,7 @@ pub(crate) fn run_in_group_until_exec<F: FnMut()>(
     }
 }
 
-/// Other processors have other instructions for it, so that their attempts enter the group themselves.
+/// Other architectures have other instructions for it, so that their attempts enter the group themselves.
 #[cfg(not(target_arch = "x86_64"))]
 pub(crate) fn run_in_group_until_exec<F: FnMut()>(
     _proof: &SingleThread,
@@ -650,7 +650,7 @@ mod tests {
 /// The usage of an attempt's reaped processes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Consumed {
-    /// Processor time in microseconds.
+    /// CPU time in microseconds.
     pub(crate) cpu_time_us: u64,
     /// Largest resident set of one process, in bytes.
     pub(crate) peak_memory_bytes: u64,

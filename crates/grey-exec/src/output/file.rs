@@ -157,7 +157,7 @@ pub(crate) fn take(
 ) -> Result<Option<CapturedFile>, Refusal> {
     let (descriptor, real) = match listed {
         FileType::Symlink if base.spec.options.output_paths.is_some() => {
-            let why = "is a symlink that would not work elsewhere; make it relative, and keep it inside";
+            let why = "is a symlink that would not work elsewhere; make it relative, and keep it inside the task's directory";
             let is_file = |stat: Stat| FileType::from_raw_mode(stat.st_mode).is_file();
             follow(base, path)
                 .filter(|(opened, _)| rustix::fs::fstat(opened).is_ok_and(is_file))
@@ -180,7 +180,7 @@ pub(crate) fn take(
         ));
     }
     if is_foreign(&stat, base.spec) {
-        return Err(refused(path, "belongs to another user than the task (`cp` makes a copy)"));
+        return Err(refused(path, "does not belong to the task's user (`cp` makes a copy)"));
     }
     let size_bytes = u64::try_from(stat.st_size).unwrap_or(u64::MAX);
     if size_bytes > *left_bytes {

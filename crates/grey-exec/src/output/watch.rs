@@ -11,7 +11,7 @@ use grey_core::TaskSpec;
 
 /// Time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The same as a multiple of the time that a measurement takes: at most 5 % of a processor.
+/// The same as a multiple of the time that a measurement takes: at most 5 % of a CPU.
 const TIMES_ITS_COST: u32 = 20;
 
 /// When the output files of an attempt are measured next.

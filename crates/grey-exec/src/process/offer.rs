@@ -14,7 +14,7 @@ pub(super) fn findings(limits: &Result<Limits, Unenforceable>, tried: &Tried) ->
     let mut findings = Vec::new();
     findings.push(match limits {
         Ok(limits) => Ok(format!(
-            "The level `limits` caps memory, processor time, processes, disk and open files, with {}.",
+            "The level `limits` caps memory, CPU time, processes, disk and open files, with {}.",
             limits.groups().description()
         )),
         Err(why) => Err(format!("The level `limits` cannot be enforced: {why}.")),
@@ -22,10 +22,8 @@ pub(super) fn findings(limits: &Result<Limits, Unenforceable>, tried: &Tried) ->
     findings.push(match tried.full.get() {
         Some(Ok(confiner)) => Ok(confiner.description()),
         Some(Err(why)) => Err(format!("The level `full` cannot be enforced: {why}.")),
-        None => {
-            Err("The level `full` can be enforced once the tasks of the previous version have ended."
-                .to_owned())
-        }
+        None => Err("The level `full` can be enforced once the tasks of the previous version have finished."
+            .to_owned()),
     });
     if tried.confiner().is_some_and(|confiner| confiner.switches_users())
         && !own_capabilities().contains(CapabilitySet::SYS_PTRACE)

@@ -121,7 +121,7 @@ pub(crate) enum ToShim {
     Sockets(AttemptId),
     /// Pass the 2 pipes that come along to an attempt's channel. Only for a shim that lists [`CONNECTION_TAG`].
     Connection(AttemptId),
-    /// Remove the worker's control groups when you exit without a worker. A file with their directories comes along,
+    /// Remove the worker's cgroups when you exit without a worker. A file with their directories comes along,
     /// each ended by a NUL byte. Only for a shim that lists [`GROUPS_TAG`].
     Groups,
     /// Let an attempt outlive the lease, and store its output while no worker does, up to its output limit in bytes.

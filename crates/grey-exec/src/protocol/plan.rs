@@ -87,7 +87,7 @@ impl fmt::Debug for PlannedSecret {
 /// refuse them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct ResourceCaps {
-    /// The files to which the first process writes `0` to enter its control groups.
+    /// The files to which the first process writes `0` to enter its cgroups.
     pub(crate) cgroup_files: Vec<PathBuf>,
     /// The most open files of a process; without it, the worker's limit for tasks.
     pub(crate) open_files: Option<u64>,

@@ -63,12 +63,7 @@ impl ReadList {
         })
     }
 
-    /// `None` if the bytes are no list.
-    pub fn decode(bytes: &[u8]) -> Option<ReadList> {
-        ReadList::decode_within(bytes, &|_| true)
-    }
-
-    /// Also `None` if there is no room for a path of some length. A small list can have many long paths.
+    /// `None` if the bytes are not a list, or `has_room` refuses a path. A small list can have many long paths.
     pub fn decode_within(mut bytes: &[u8], has_room: &dyn Fn(usize) -> bool) -> Option<ReadList> {
         let (mut entries, mut path, mut left_bytes) = (Vec::new(), Vec::new(), MAX_LIST_BYTES);
         while !bytes.is_empty() && entries.len() <= 2 * MAX_PATHS {
@@ -119,20 +114,24 @@ mod tests {
 
     use super::*;
 
+    fn decode(bytes: &[u8]) -> Option<ReadList> {
+        ReadList::decode_within(bytes, &|_| true)
+    }
+
     proptest! {
         #[test]
         fn list_reads_back_and_a_cut_one_is_refused(paths in vec("[ab/]{1,9}", 1..20)) {
             let entry = Entry { access: Access::READ, state: State::Other, data: Some((1, Data::Stamped(7))) };
             let list = ReadList(paths.into_iter().map(|path| (path.into_bytes(), entry.clone())).collect());
             let bytes = list.encode().unwrap();
-            prop_assert_eq!(ReadList::decode(&bytes), Some(list));
-            prop_assert_eq!(ReadList::decode(&bytes[..bytes.len() - 1]), None);
+            prop_assert_eq!(decode(&bytes), Some(list));
+            prop_assert_eq!(decode(&bytes[..bytes.len() - 1]), None);
         }
 
         #[test]
         fn any_bytes_are_refused_or_a_list_that_reads_back(bytes in vec(0..4u8, 0..12)) {
-            if let Some(list) = ReadList::decode(&bytes) {
-                prop_assert_eq!(ReadList::decode(&list.encode().unwrap()), Some(list));
+            if let Some(list) = decode(&bytes) {
+                prop_assert_eq!(decode(&list.encode().unwrap()), Some(list));
             }
         }
     }

@@ -68,7 +68,7 @@ struct Shim<'a> {
     thread: &'a SingleThread,
     owner: Owner,
     descriptors: Option<u64>,
-    /// The directories of the worker's control group.
+    /// The directories of the worker's cgroup.
     groups: Vec<PathBuf>,
     /// The listening socket; `None` if the shim ends with its only worker.
     shim_socket: Option<OwnedFd>,

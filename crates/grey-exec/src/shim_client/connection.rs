@@ -304,7 +304,7 @@ impl Shared {
         let ending = if leaving && outlives { Ending::Left } else { Ending::Lost };
         let mut state = self.state();
         if !state.mailboxes.is_empty() && !leaving {
-            tracing::warn!(attempts = state.mailboxes.len(), "the shim ended, and its attempts are lost");
+            tracing::warn!(attempts = state.mailboxes.len(), "the shim exited, and its attempts are lost");
         }
         state.lost = true;
         state.outgoing.clear();

@@ -48,7 +48,7 @@ pub(crate) struct ShimClient {
     starting: Mutex<()>,
     /// The soft descriptor limit of tasks, if it is not this process's limit.
     descriptors: Option<u64>,
-    /// The directories of the worker's control group, which the shim removes if it outlives the worker.
+    /// The directories of the worker's cgroup, which the shim removes if it outlives the worker.
     groups: Vec<PathBuf>,
     /// The end of the lease in nanoseconds of the boot clock; 0 without a lease.
     lease_ns: Arc<AtomicU64>,
@@ -427,7 +427,7 @@ fn end(reached: &Reached) {
     let mut descriptors = [PollFd::new(&reached.process, PollFlags::IN)];
     let patience = timespec(u64::try_from(SHIM_TIMEOUT.as_nanos()).unwrap_or(u64::MAX));
     if !poll(&mut descriptors, Some(&patience)).is_ok_and(|ready| ready > 0) {
-        tracing::warn!("an unused shim does not end; killing it");
+        tracing::warn!("an unused shim does not exit; killing it");
         let _ = rustix::process::pidfd_send_signal(&reached.process, Signal::KILL);
         let _ = poll(&mut descriptors, Some(&patience));
     }
@@ -442,7 +442,7 @@ fn read_added_tags(file: OwnedFd) -> Vec<u8> {
 
 /// Sends the first message, and reads the shim's answer to its end.
 fn greet(reached: &Reached) -> io::Result<Greeting> {
-    let lost = || io::Error::other("it ended without an answer");
+    let lost = || io::Error::other("it exited without an answer");
     let sent = datagram::send(&reached.socket, &ToShim::Hello(PROTOCOL).encode(), &[]);
     if sent != datagram::Sent::Whole {
         return Err(lost());

@@ -1,4 +1,4 @@
-//! Processor time and memory of an attempt without a control group, summed over the processes below its guard.
+//! CPU time and memory of an attempt without a cgroup, summed over the processes below its guard.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -10,7 +10,7 @@ const SMALL_BYTES: u64 = 8 << 20;
 #[derive(Default)]
 pub(super) struct Processes {
     children: HashMap<i32, Vec<i32>>,
-    /// The processor time of each process and of the children that it has reaped, in ticks.
+    /// The CPU time of each process and of the children that it has reaped, in ticks.
     ticks: HashMap<i32, u64>,
 }
 
@@ -29,7 +29,7 @@ impl Processes {
         Ok(all)
     }
 
-    /// Processor time in microseconds, and memory without cached files in bytes, of everything below a guard.
+    /// CPU time in microseconds, and memory without cached files in bytes, of everything below a guard.
     pub(super) fn below(&self, guard: i32) -> Option<(u64, u64)> {
         let mut ticks = *self.ticks.get(&guard)?;
         let (mut waiting, mut seen, mut own_bytes) = (vec![guard], HashSet::new(), Vec::new());

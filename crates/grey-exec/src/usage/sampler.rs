@@ -1,5 +1,5 @@
 //! Samples all running attempts in rounds. A round that costs more makes the pause after it longer, so that sampling
-//! takes a bounded part of a processor, whatever runs.
+//! takes a bounded part of a CPU, whatever runs.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ use crate::shim_client::mailbox::Mailbox;
 
 pub(crate) const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
-/// The pause after a round is this many times its processor time.
+/// The pause after a round is this many times its CPU time.
 const PAUSE_FACTOR: u32 = 200;
 /// The same for the measurement of one attempt's files, so that a task with many does not slow the samples of all.
 const DISK_PAUSE_FACTOR: u32 = 5_000;
@@ -29,7 +29,7 @@ pub(crate) struct Source {
     /// Its start, in nanoseconds of the monotonic clock.
     pub(crate) started_ns: u64,
     pub(crate) directory: PathBuf,
-    /// Its control group. Without one, the processes below its guard count.
+    /// Its cgroup. Without one, the processes below its guard count.
     pub(crate) group: Option<Group>,
     pub(crate) mailbox: Arc<Mailbox>,
 }
@@ -38,7 +38,7 @@ pub(crate) struct Source {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Peaks {
     pub(crate) memory_bytes: u64,
-    /// Memory of its control group that the system can reclaim.
+    /// Memory of its cgroup that the system can reclaim.
     pub(crate) cached_bytes: u64,
 }
 
@@ -72,7 +72,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The processor time of this thread. Unlike the wall clock, it does not grow with the load of the machine.
+/// The CPU time of this thread. Unlike the wall clock, it does not grow with the load of the machine.
 fn thread_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
@@ -122,7 +122,7 @@ impl Watched {
         };
         let now_ns = monotonic_ns();
         let disk = (now_ns >= disk_due_ns).then(|| self.measure_files());
-        // Another attempt may have got the control group meanwhile.
+        // Another attempt may have got the cgroup meanwhile.
         if self.source.mailbox.is_over() {
             return None;
         }
@@ -168,7 +168,7 @@ impl Drop for Sampling<'_> {
 
 impl Peaks {
     /// The most memory that an attempt has needed. The kernel knows the peak of its largest process, and that of its
-    /// control group, which includes cached files. Each figure misses something, so the highest lower bound counts.
+    /// cgroup, which includes cached files. Each figure misses something, so the highest lower bound counts.
     pub(crate) fn needed_bytes(self, largest_process_bytes: u64, group_peak_bytes: Option<u64>) -> u64 {
         let seen_bytes = self.memory_bytes.max(largest_process_bytes);
         group_peak_bytes
@@ -186,7 +186,7 @@ mod tests {
         assert_eq!(peaks(2, 299).needed_bytes(3, Some(301)), 3, "it wrote a large file");
         assert_eq!(peaks(0, 1).needed_bytes(50, Some(201)), 200, "4 processes, between two samples");
         assert_eq!(peaks(10, 300).needed_bytes(200, Some(310)), 200, "a peak before the file");
-        assert_eq!(peaks(400, 0).needed_bytes(100, None), 400, "several processes without a control group");
+        assert_eq!(peaks(400, 0).needed_bytes(100, None), 400, "several processes without a cgroup");
         assert_eq!(peaks(0, 0).needed_bytes(9, Some(4)), 4, "libraries that another group has cached");
     }
 }

@@ -129,7 +129,7 @@ fn look_up(
         AccountError::Unavailable(user.clone(), format!("`{program}` fails: {why}"))
     };
     if user.check().is_err() {
-        return Err(refused("it is root, a user of the system, or no valid name"));
+        return Err(refused("it is root or a user of the system, or its name is invalid"));
     }
     let unknown = || refused("it has no such account; an operator can create it, or correct `grey user map`");
     let answer = |program: &str, table: &str, key: &str| match ask(&[program, table, key]) {

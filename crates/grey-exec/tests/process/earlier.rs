@@ -97,7 +97,7 @@ fn idle_shim_of_earlier_version_is_replaced() {
     let mut earlier = stand_before_shim(&left.door_path());
     // When: the next worker starts.
     let next = left.next();
-    // A worker without control groups also announces that obstacle.
+    // A worker without cgroups also announces that obstacle.
     let supported = || {
         let abilities = next.executor().capabilities().abilities;
         abilities.iter().filter(|ability| !matches!(ability, Ability::NoLimits(_))).collect::<Vec<_>>()

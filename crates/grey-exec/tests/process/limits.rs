@@ -1,4 +1,4 @@
-//! Enforced limits, with the control groups of this machine. Where it has none, the tests say so and check nothing.
+//! Enforced limits, with the cgroups of this machine. Where it has none, the tests say so and check nothing.
 //!
 //! A script that uses too much first checks that its group has the expected limits, so that it cannot harm the machine.
 
@@ -138,10 +138,10 @@ fn processor_cap_slows_busy_task() {
     let executed = rig.run(wanted);
     assert_eq!(executed.outcome, Outcome::TimedOut);
     let share = executed.usage.cpu_time_us as f64 / executed.usage.duration_us as f64;
-    assert!(share > 0.0 && share < 0.3, "the task had {share} processors");
+    assert!(share > 0.0 && share < 0.3, "the task had {share} CPUs");
 }
 
-/// Compares the speed of a task that has reserved one of two processors with its speed beside ten that have reserved a
+/// Compares the speed of a task that has reserved one of two CPUs with its speed beside ten that have reserved a
 /// tenth of the other one each, and prints both.
 fn busy_neighbours_leave_a_task_its_processor() {
     const NEIGHBOURS: usize = 10;
@@ -159,7 +159,7 @@ fn busy_neighbours_leave_a_task_its_processor() {
         wanted
     };
     for at_full in [false, true].into_iter().take(1 + usize::from(is_full)) {
-        // The elapsed time and the processor time of the same work, in microseconds.
+        // The elapsed time and the CPU time of the same work, in microseconds.
         let count = || {
             let work = "i=0; while [ $i -lt 1000000 ]; do i=$((i+1)); done";
             let executed = rig.run(reserving(1_000, work, at_full));
@@ -188,11 +188,11 @@ fn busy_neighbours_leave_a_task_its_processor() {
         }
         let speed = alone.0 as f64 / beside.0 as f64;
         println!(
-            "full: {at_full}; elapsed and processor time in µs: {alone:?} alone, {beside:?} beside {NEIGHBOURS}; \
+            "full: {at_full}; elapsed and CPU time in µs: {alone:?} alone, {beside:?} beside {NEIGHBOURS}; \
              {:.0} % of the speed",
             100.0 * speed
         );
-        // Without weights, it has 2 of 11 parts of both processors. Other programs of the machine slow it down, too.
+        // Without weights, it has 2 of 11 parts of both CPUs. Other programs of the machine slow it down, too.
         assert!(speed > 0.5, "{speed}");
     }
 }
@@ -228,7 +228,7 @@ fn open_files_are_capped() {
 
 fn usage_includes_hidden_children() {
     let Some(rig) = rig() else { return };
-    // The processor time of a child that its parent does not wait for is missing in the kernel's resource usage.
+    // The CPU time of a child that its parent does not wait for is missing in the kernel's resource usage.
     let busy = "i=0; while [ $i -lt 50000 ]; do i=$((i+1)); done";
     let executed =
         rig.run(capped(&format!("({busy}; touch done) & while ! test -e done; do sleep 0.02; done")));
@@ -250,7 +250,7 @@ fn group_is_reused_without_earlier_usage() {
     assert!(second.usage.cpu_time_us < first.usage.cpu_time_us + 1_000_000);
 }
 
-/// The directories of control groups whose name is `name`.
+/// The directories of cgroups whose name is `name`.
 fn groups_named(name: &str) -> Vec<std::path::PathBuf> {
     let mut waiting = vec![std::path::PathBuf::from("/sys/fs/cgroup")];
     let mut found = Vec::new();

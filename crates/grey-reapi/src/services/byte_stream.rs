@@ -57,7 +57,7 @@ impl Upload {
             || (!resource_name.is_empty() && resource_name != self.name)
         {
             return Err(Status::invalid_argument(format!(
-                "the write must go on with its resource at the offset {}",
+                "the write must continue with the same resource name at the offset {}",
                 self.offset
             )));
         }
@@ -69,7 +69,7 @@ impl Upload {
         };
         if self.offset > max_bytes || (finish_write && self.offset < min_bytes) {
             return Err(Status::invalid_argument(format!(
-                "the content does not have the {} bytes of its digest",
+                "the data does not have the {} bytes of its digest",
                 self.size_bytes
             )));
         }
@@ -114,7 +114,7 @@ async fn store(caller: &Caller, blob: Blob, upload: Upload) -> Result<u64> {
         // A new leader has no part of the upload. At this code, clients ask for the status and try again.
         (received, _) if offset != 0 && offset != received => {
             return Err(Status::aborted(format!(
-                "the upload goes on at the offset {received}, and not at {offset}"
+                "the upload must continue at the offset {received}, not at {offset}"
             )));
         }
         _ => {}
@@ -136,7 +136,7 @@ impl ByteStream for Services {
         let Resource { instance, blob, is_compressed } = of_resource(&request.resource_name)?;
         let caller = sender.within(instance).await?;
         if is_compressed && request.read_limit != 0 {
-            return Err(Status::invalid_argument("a compressed blob is read without a limit"));
+            return Err(Status::invalid_argument("`read_limit` must be 0 for a compressed blob"));
         }
         let offset = u64::try_from(request.read_offset).ok().filter(|offset| *offset <= blob.size_bytes);
         let offset =

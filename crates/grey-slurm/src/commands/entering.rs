@@ -35,7 +35,7 @@ pub(super) async fn run(
         std::future::pending().await
     };
     let receive = async {
-        let (mut frames, mut said) = (ExecFrames::default(), "the job has not taken it".to_owned());
+        let (mut frames, mut said) = (ExecFrames::default(), "the job did not accept it".to_owned());
         while let Some(piece) = body.next().await? {
             frames.push(&piece);
             while let Some(frame) =

@@ -21,7 +21,7 @@ pub(super) struct StepSize {
     pub(super) tasks: u32,
     /// 0 with `--overcommit`.
     pub(super) cpus_per_task: u32,
-    /// Without it, the step reserves no card and sees all.
+    /// Without it, the step reserves no GPU and sees all.
     pub(super) gpus: Option<Gpus>,
     /// The number of nodes, unless any will do.
     pub(super) nodes: Option<u32>,

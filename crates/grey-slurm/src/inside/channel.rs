@@ -66,7 +66,7 @@ pub(super) struct Launch {
     pub(super) variables: BTreeMap<String, String>,
     /// The files of its streams. The others pass through the connection.
     pub(super) files: Streams,
-    /// Positions among the cards of the node; `None` for all.
+    /// Positions among the GPUs of the node; `None` for all.
     pub(super) cards: Option<Vec<u32>>,
     #[serde(deserialize_with = "or_default")]
     pub(super) services: Services,

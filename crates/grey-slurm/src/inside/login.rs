@@ -73,7 +73,7 @@ fn of_login(job: &Variables) -> Result<Variables> {
         Err(_) => format!("took more than {} s", LOGIN_TIMEOUT.as_secs()),
     };
     refuse(format!(
-        "cannot get the login environment: `{shell} -l -c env` {problem}; mend your profile, or use --export=ALL \
+        "cannot get the login environment: `{shell} -l -c env` {problem}; fix your shell's profile, or use --export=ALL \
          or --export=NIL without --get-user-env"
     ))
 }

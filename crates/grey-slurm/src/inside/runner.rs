@@ -149,7 +149,7 @@ fn join(node: &Node, first: (&str, u16), message: &Message) -> Result<(Roster, C
     loop {
         match Channel::ask(first, &node.key, message) {
             Ok((Message::Roster(roster), channel)) => return Ok((roster, channel)),
-            Ok(_) => return refuse("the first node of the job has sent no roster"),
+            Ok(_) => return refuse("the first node of the job did not send the list of nodes"),
             Err(_) if started.elapsed() < JOIN_TIMEOUT && !node.is_stopping() => {
                 std::thread::sleep(POLL_INTERVAL)
             }

@@ -137,7 +137,7 @@ pub(super) fn of_job(plan: &JobPlan, rank: u32, names: &[String]) -> Variables {
     variables
 }
 
-/// Moves the variables of a task to the node that has `own`, and shows it only the `cards` at these positions.
+/// Moves the variables of a task to the node that has `own`, and shows it only the GPUs at the positions `cards`.
 pub(super) fn move_to_node(variables: &mut Variables, own: &Variables, cards: Option<&[u32]>) {
     let attempt = |variables: &Variables| Some(variables.get("GREY_OUT")?.rsplit_once('/')?.0.to_owned());
     if let Some((there, here)) = attempt(variables).zip(attempt(own)).filter(|(there, here)| there != here) {

@@ -49,7 +49,7 @@ pub(crate) struct Job {
     /// The id of the job or the array: the number of its first task.
     pub(crate) id: u64,
     pub(crate) nodes: u64,
-    /// The processors of each node.
+    /// The CPUs of each node.
     pub(crate) cpus: u64,
     pub(crate) memory_mib: u64,
     pub(crate) minutes: u64,

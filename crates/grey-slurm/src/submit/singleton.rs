@@ -47,7 +47,7 @@ pub(super) fn submit(cluster: &Cluster, request: &JobRequest) -> Result<JobCreat
             created => {
                 if let Some(other) = others.first() {
                     note(&format!(
-                        "warning: singleton holds within 1 account, so the job does not wait for job {}",
+                        "warning: singleton applies only within an account, so the job does not wait for job {}",
                         other.id
                     ));
                 }

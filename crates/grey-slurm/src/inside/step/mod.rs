@@ -68,7 +68,7 @@ impl Step<'_> {
             (Message::Granted(step, slots), reservation) => {
                 Ok((Layout::new(step, slots, size.cpus_per_task), reservation))
             }
-            _ => refuse("the runner of the job has granted no room"),
+            _ => refuse("the job's runner did not reserve resources for the step"),
         }
     }
 

@@ -158,7 +158,7 @@ fn failure(status: Option<ExitStatus>) -> Option<(u8, String)> {
         Some((Some(0), _)) => return None,
         Some((Some(code), _)) => (code, format!("Exited with exit code {code}")),
         Some((_, Some(signal))) => (128 + signal, format!("Killed by signal {signal}")),
-        _ => (1, "Its node or its output is gone".to_owned()),
+        _ => (1, "Lost the connection to its node, or could not write its output".to_owned()),
     };
     Some((code.try_into().unwrap_or(u8::MAX), how))
 }

@@ -59,7 +59,7 @@ impl Settings {
         let mpi = setting(options, "mpi", "MPI_TYPE");
         if let Some(other) = mpi.as_deref().filter(|name| !MPI_TYPES.contains(name)) {
             return refuse(format!(
-                "`--mpi={other}` is not supported: srun has none and pmi2, which MPICH speaks; start programs of Open MPI with mpirun"
+                "`--mpi={other}` is not supported: srun has none and pmi2; use pmi2 for MPICH, and start Open MPI programs with mpirun"
             ));
         }
         let wait_seconds = setting(options, "wait", "WAIT").map(|text| number("wait", &text)).transpose()?;

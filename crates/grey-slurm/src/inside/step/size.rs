@@ -71,7 +71,7 @@ impl Step<'_> {
         if let Some((each, times)) = options.tasks_per_gpu.zip(gpus).or(per_node.zip(Some(spread))) {
             let tasks = each.saturating_mul(times).max(1);
             if let Some(all) = inherited.filter(|all| *all != tasks) {
-                self.remark(&format!("the step has {tasks} task(s), where Slurm 22.05 asks for all {all} of the job; -n says which you mean"));
+                self.remark(&format!("the step has {tasks} task(s), where Slurm 22.05 asks for all {all} of the job; set the number with -n"));
             }
             return tasks;
         }
