@@ -2,6 +2,8 @@
 # The rate of `true` tasks at each isolation level, as a share of the rates of `xargs -P` and of `pid-namespace`.
 # It needs root: benches/isolation.sh GREY [ROUNDS] [TASKS]
 set -euo pipefail
+# shellcheck source=benches/timing.sh
+. "$(dirname "$0")/timing.sh"
 # shellcheck source=benches/local_cluster.sh
 . "$(dirname "$0")/local_cluster.sh"
 rounds=${2:-6} tasks=${3:-2000} levels=(pid-namespace limits full)
@@ -11,7 +13,6 @@ rate() { # COMMAND...
   "$@" >log 2>&1 || { cat log >&2; exit 1; }
   echo $((tasks * 1000000 / (${EPOCHREALTIME/./} - begun)))
 }
-median() { sort -n "$1" | sed -n "$(((rounds + 1) / 2))p"; }
 
 "$grey" run --quiet -- true
 for ((round = 0; round < rounds; round++)); do

@@ -110,7 +110,7 @@ fn test_quota_enforcement() {
     assert_eq!(simulation.counts(others).completed, 40);
 }
 
-/// The share of the processors that each tenant uses from the 2nd to the 12th second, in percent. The first tenant's
+/// The share of the CPUs that each tenant uses from the 2nd to the 12th second, in percent. The first tenant's
 /// tasks take `times` as long as those of the others.
 fn shares(weights_milli: &[u32], times: u64) -> Vec<f64> {
     const WINDOW_MS: std::ops::Range<u64> = 2_000..12_000;

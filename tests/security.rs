@@ -14,11 +14,12 @@ mod security {
 use grey_api::{ENDPOINTS, Right};
 use grey_proof::{Certificate, Digest, ProofError, Role, SigningKey};
 use grey_testkit::attest::{Authority, Simulator};
+use grey_testkit::channel::credentials;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 use security::enclave::{Behaviour, Enclave};
 use security::log_commands::{WAYS, Way};
-use security::node_calls::{Callers, calls, credentials, is_let_in};
+use security::node_calls::{Callers, calls, is_let_in};
 use serde_json::Value;
 
 const HOUR_S: i64 = 3_600;

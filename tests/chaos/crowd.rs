@@ -30,7 +30,7 @@ pub struct Crowd<'a> {
     head_starts: BTreeMap<String, u64>,
 }
 
-/// Different tasks that use little processor time, and half a processor of the workers.
+/// Different tasks that use little CPU time, and half a CPU of the workers.
 fn job(name: &str) -> Value {
     let task =
         |number| json!({ "name": format!("{name}-{number}"), "command": ["sleep", "0.05"], "cpu": "500m" });

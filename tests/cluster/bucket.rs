@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use grey_api::{BlobParts, BlobRequest, Client, ErrorCode, PartClient, PartError, Trust, calls};
+use grey_api::{BlobParts, BlobRequest, ErrorCode, PartClient, PartError, calls};
 use grey_proof::Digest;
 use grey_testkit::bucket::TestBucket;
 use grey_testkit::cluster::TestCluster;
@@ -143,9 +143,7 @@ fn tenant_gets_no_content_for_a_digest_alone_and_a_damaged_copy_is_sent_again() 
     let first = run();
     wait_until("the job is there", || cluster.json(&["job", "status", "j1"]).is_some());
     // When: another tenant writes other bytes under the digest.
-    let trust = Trust::from_pem(&std::fs::read(cluster.path("ca.pem")).unwrap()).unwrap();
-    let (client, runtime) =
-        (Client::new(cluster.address(1).parse().unwrap(), Some(blue)).with_trust(trust), runtime());
+    let (client, runtime) = (client(&cluster, 1, &blue), runtime());
     let blob =
         BlobRequest { digest: Digest::of(secret.as_bytes()).to_string(), size_bytes: secret.len() as u64 };
     let next = || runtime.block_on(client.post::<_, BlobParts>("/v1/blobs/parts", &blob, None));

@@ -5,7 +5,7 @@ mod refusals;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use grey_api::{Address, Client, ClientError, JobList, LoginRequest, RootLoginRequest, TokenCreated, Trust};
+use grey_api::{Client, ClientError, JobList, LoginRequest, RootLoginRequest, TokenCreated};
 use grey_proof::{Digest, SigningKey};
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::provider::{
@@ -61,7 +61,7 @@ impl Site {
     }
 
     fn client(&self, token: Option<String>) -> Client {
-        client_of(&self.cluster, token)
+        self.cluster.client_with(1, token.as_deref()).with_retries(None)
     }
 
     fn exchange(&self, id_token: String, nonce: Option<&str>) -> Result<TokenCreated, ClientError> {
@@ -75,12 +75,6 @@ impl Site {
             "iss": self.provider.issuer(), "aud": CLIENT, "sub": "u1", "exp": now_s() + 300, "groups": ["blue"],
         })
     }
-}
-
-fn client_of(cluster: &TestCluster, token: Option<String>) -> Client {
-    let trust = Trust::from_pem(&std::fs::read(cluster.path("ca.pem")).unwrap()).unwrap();
-    let address: Address = cluster.address(1).parse().unwrap();
-    Client::new(address, token).with_trust(trust).with_retries(None)
 }
 
 /// The reason of a refusal.
@@ -463,7 +457,7 @@ fn root_key_creates_an_operator_token_after_the_last_one_was_revoked() {
         let log_in = |time_ms: u64| {
             let request =
                 RootLoginRequest::signed(&SigningKey::from_seed(seed.0), "eve".to_owned(), 60_000, time_ms);
-            let client = client_of(&cluster, None);
+            let client = cluster.client_with(1, None).with_retries(None);
             runtime().block_on(client.post::<_, TokenCreated>("/v1/login/root", &request, None)).map(drop)
         };
         let now_ms = now_s() * 1_000;

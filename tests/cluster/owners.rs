@@ -4,11 +4,7 @@ use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, wait_until};
 use serde_json::{Value, json};
 
-fn succeeds(cluster: &TestCluster, line: &str) -> String {
-    let ran = cluster.grey(&line.split(' ').collect::<Vec<_>>());
-    assert_eq!(ran.status, 0, "{line}: {ran:?}");
-    ran.text.trim().to_owned()
-}
+use super::elastic::succeeds;
 
 fn read(cluster: &TestCluster, file: &str) -> Value {
     serde_json::from_slice(&std::fs::read(cluster.path(file)).unwrap()).unwrap()

@@ -7,6 +7,7 @@ use grey_testkit::metrics::scrape;
 use grey_testkit::{Home, wait_until};
 use serde_json::{Value, json};
 
+use super::verification::verification;
 use crate::pipelines::User;
 
 /// Workers with their owners.
@@ -45,10 +46,6 @@ fn api_of_lab(cluster: &TestCluster, options: &str, path: &str) -> Value {
     let options =
         format!("-H \"Authorization: Bearer $(cat lab.token)\" -H Content-Type:application/json {options}");
     cluster.reads(&curl(cluster, &options, path))
-}
-
-fn verification(cluster: &TestCluster, task: &str) -> Value {
-    cluster.json(&["task", "status", task]).map_or(Value::Null, |status| status["verification"].clone())
 }
 
 fn suspects(cluster: &TestCluster) -> Vec<Value> {

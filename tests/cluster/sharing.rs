@@ -1,4 +1,4 @@
-//! Long tasks on a real cluster: preemption, saved states, guarantees, gangs and GPUs.
+//! Long tasks on a real cluster: preemption, checkpoints, guarantees, gangs and GPUs.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
@@ -33,7 +33,7 @@ fn with_workers(names: &[&str]) -> TestCluster {
     cluster
 }
 
-/// A part of the processors of a worker.
+/// A part of the CPUs of a worker.
 fn cpu(cluster: &TestCluster, parts: u64) -> String {
     format!(
         "{}m",

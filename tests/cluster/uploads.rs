@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use grey_api::{BlobCreated, Client, ErrorCode, Trust, calls};
+use grey_api::{BlobCreated, Client, ErrorCode, calls};
 use grey_proof::Digest;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, code, wait_until};
@@ -24,8 +24,7 @@ pub(super) fn limited_tenant(cluster: &TestCluster) -> String {
 }
 
 pub(super) fn client(cluster: &TestCluster, server: usize, token: &str) -> Client {
-    let trust = Trust::from_pem(&std::fs::read(cluster.path("ca.pem")).unwrap()).unwrap();
-    Client::new(cluster.address(server).parse().unwrap(), Some(token.to_owned())).with_trust(trust)
+    cluster.client_with(server, Some(token))
 }
 
 pub(super) fn inputs_bytes(cluster: &TestCluster) -> usize {

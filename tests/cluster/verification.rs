@@ -42,7 +42,7 @@ fn ended(cluster: &TestCluster, name: &str, task: &Value) -> String {
     job["first_task"].as_str().unwrap().to_owned()
 }
 
-fn verification(cluster: &TestCluster, task: &str) -> Value {
+pub(super) fn verification(cluster: &TestCluster, task: &str) -> Value {
     cluster.json(&["task", "status", task]).map_or(Value::Null, |status| status["verification"].clone())
 }
 

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::leader;
 
-/// Processors that the tasks of each tenant reserved times their duration, in milliseconds.
+/// CPUs that the tasks of each tenant reserved times their duration, in milliseconds.
 fn used(cluster: &TestCluster) -> Option<[u64; 2]> {
     let report = cluster.json(&["tenant", "usage", "--from", "1h"])?;
     let of = |tenant: &str| {

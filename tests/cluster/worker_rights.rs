@@ -11,12 +11,11 @@ use grey_core::{
     Stage, TaskId, TaskRange, WorkerMessage,
 };
 use grey_directory::Index;
-use grey_proof::{Digest, derive_seed};
+use grey_proof::Digest;
 use grey_testkit::bucket::TestBucket;
-use grey_testkit::channel::connect;
+use grey_testkit::channel::{connect, credentials};
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{patience, wait_until};
-use grey_trust::{IdentityHandle, TlsIdentity};
 use grey_wire::{
     BlobBatch, BlobDigests, BlobPiece, ExecPiece, FetchBlobRequest, GatherRequest, NodePlaneClient,
     PartAddress, ReadPartRequest, ReceiptsRequest, SecretsRequest, SnapshotRequest, WorkReply, WorkRequest,
@@ -87,12 +86,7 @@ impl Rogue {
             assert_eq!(ran.status, 0, "{ran:?}");
         }
         cluster.terminate("w1");
-        let secret: Digest =
-            std::fs::read_to_string(cluster.path("w1/node.key")).unwrap().trim().parse().unwrap();
-        let chain = std::fs::read(cluster.path("w1/tls.chain")).unwrap();
-        let identity =
-            IdentityHandle::new(&TlsIdentity::decode(derive_seed(&secret.0, "tls"), &chain).unwrap())
-                .unwrap();
+        let identity = credentials(&cluster.path("w1"));
         let root: Value = serde_json::from_slice(&cluster.grey(&["cluster", "root"]).stdout).unwrap();
         let id = root["cluster"].as_str().unwrap().parse().unwrap();
         let runtime =

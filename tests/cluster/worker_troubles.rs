@@ -1,20 +1,15 @@
 //! A worker's report reaches the operator and the task's tenant, as far as it is about that worker. The test sends the
 //! report itself, with the keys of a real worker.
 
-use grey_proof::{Digest, derive_seed};
-use grey_testkit::channel::connect;
+use grey_proof::Digest;
+use grey_testkit::channel::{connect, credentials};
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, runtime, wait_until};
-use grey_trust::{IdentityHandle, TlsIdentity};
 use grey_wire::{NodePlaneClient, NodeTrouble, ReportTroublesRequest};
 
 /// Reports to the follower as `w1`, and claims to be `w2`.
 fn report(cluster: &TestCluster, troubles: &[(&str, u64, &str)]) {
-    let secret: Digest =
-        std::fs::read_to_string(cluster.path("w1/node.key")).unwrap().trim().parse().unwrap();
-    let chain = std::fs::read(cluster.path("w1/tls.chain")).unwrap();
-    let identity =
-        IdentityHandle::new(&TlsIdentity::decode(derive_seed(&secret.0, "tls"), &chain).unwrap()).unwrap();
+    let identity = credentials(&cluster.path("w1"));
     let status = cluster.json(&["cluster", "status"]).unwrap();
     let id = status["cluster"].as_str().unwrap().parse().unwrap();
     let follower = cluster.address(if status["leader"] == 1 { 2 } else { 1 }).replace("https://", "");

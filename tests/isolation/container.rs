@@ -1,4 +1,4 @@
-//! Programs that expect a container: they read their control group, and talk over a loopback interface.
+//! Programs that expect a container: they read their cgroup, and talk over a loopback interface.
 
 use grey_testkit::forwarding::{ECHO_SERVER, forwarded};
 use grey_testkit::{finish, require};

@@ -1,4 +1,4 @@
-//! Device nodes and driver files of tasks. Ordinary nodes of this machine stand for those of a graphics card.
+//! Device nodes and driver files of tasks. Ordinary nodes of this machine stand for those of a GPU.
 
 use std::os::unix::fs::PermissionsExt;
 

@@ -25,7 +25,7 @@ pub struct Machine {
     home: Home,
     who: Who,
     binary: PathBuf,
-    /// The control groups that belong to the ordinary user.
+    /// The cgroups that belong to the ordinary user.
     groups: Vec<PathBuf>,
 }
 
@@ -35,7 +35,7 @@ pub fn as_each_user(test: impl Fn(&Machine)) {
     users.iter().filter_map(|who| Machine::new(*who)).for_each(|machine| test(&machine));
 }
 
-/// Control groups for a user, in every hierarchy that limits need.
+/// The cgroups of a user, in every hierarchy that limits need.
 fn delegate() -> Vec<PathBuf> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let name = format!("grey-test-{}-{}", getpid().as_raw_nonzero(), NEXT.fetch_add(1, Ordering::SeqCst));
@@ -60,7 +60,7 @@ fn delegate() -> Vec<PathBuf> {
     groups
 }
 
-/// Removes a control group with those below it. Returns whether it is gone.
+/// Removes a cgroup with those below it. Returns whether it is gone.
 fn remove(group: &Path) -> bool {
     let below = std::fs::read_dir(group).into_iter().flatten().flatten().map(|entry| entry.path());
     for path in below.filter(|path| path.is_dir()) {

@@ -13,7 +13,7 @@ struct Bomb {
     says: &'static str,
 }
 
-/// Ends a script that does not run in a control group, which would let it harm the machine.
+/// Ends a script that does not run in a cgroup, which would let it harm the machine.
 const CHECKED: &str = "test -e /sys/fs/cgroup/pids.max -o -e /sys/fs/cgroup/pids/pids.max || exit 99; ";
 
 const BOMBS: &[Bomb] = &[

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::machine::within;
 use grey_testkit::{Ran, require, wait_until};
 
 const LEAST: [&str; 8] =
@@ -11,21 +12,8 @@ const LEAST: [&str; 8] =
 /// A command with the least capabilities for the level `full`, except for one.
 fn without(lacking: &str, command: &Command) -> Command {
     let kept: Vec<&str> = LEAST.into_iter().filter(|name| *name != lacking).collect();
-    let mut bounded = Command::new("setpriv");
-    bounded.arg(format!("--bounding-set=-all,+{}", kept.join(",+")));
-    bounded.arg("--inh-caps=-all");
-    through(bounded, command)
-}
-
-fn through(mut wrapper: Command, command: &Command) -> Command {
-    wrapper.arg(command.get_program()).args(command.get_args());
-    for (name, value) in command.get_envs() {
-        match value {
-            Some(value) => wrapper.env(name, value),
-            None => wrapper.env_remove(name),
-        };
-    }
-    wrapper
+    let bounds = format!("--bounding-set=-all,+{}", kept.join(",+"));
+    within(&["setpriv", &bounds, "--inh-caps=-all"], command)
 }
 
 fn demanding_full(cluster: &TestCluster, name: &str, token: &str, lacking: &str) -> Command {
@@ -116,9 +104,8 @@ fn first_process_of_a_container_obeys_sigterm_while_it_joins() {
     let (home, silent) = (grey_testkit::Home::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     silent.set_nonblocking(true).unwrap();
     let mut worker = home.command(&["worker", "--join", &silent.local_addr().unwrap().to_string()]);
-    let mut container = Command::new("unshare");
-    container.args(["--pid", "--mount-proc", "--kill-child"]);
-    let mut container = through(container, worker.env("GREY_JOIN_TOKEN", token)).spawn().unwrap();
+    let unshare = ["unshare", "--pid", "--mount-proc", "--kill-child"];
+    let mut container = within(&unshare, worker.env("GREY_JOIN_TOKEN", token)).spawn().unwrap();
     wait_until("the worker tries to join", || silent.accept().is_ok());
     let first = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", container.id())).unwrap();
     assert!(Command::new("kill").arg(first.trim()).status().unwrap().success());

@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
+use grey_testkit::machine::within;
 use grey_testkit::{Ran, wait_until};
 
 use super::machine::{Machine, Who, as_each_user};
@@ -58,16 +59,9 @@ fn attempts_of_one_tenant_share_only_the_mount(machine: &Machine) {
     machine.text(&["job", "wait", &job]);
     // The kernel counts the processes of all attempts of a user against this limit.
     machine.text(&["down"]);
-    let start = machine.command(&[]);
-    let mut limited = std::process::Command::new("prlimit");
-    limited.arg("--nproc=2:").arg(start.get_program()).current_dir(machine.path(""));
-    for (name, value) in start.get_envs() {
-        match value {
-            Some(value) => limited.env(name, value),
-            None => limited.env_remove(name),
-        };
-    }
-    limited.args(["run", "--sandbox", "full", "--", "sh", "-c", "echo forked | cat | cat | cat"]);
+    let run =
+        machine.command(&["run", "--sandbox", "full", "--", "sh", "-c", "echo forked | cat | cat | cat"]);
+    let mut limited = within(&["prlimit", "--nproc=2:"], &run);
     assert_eq!(Ran::of(limited.output().unwrap()).text, "forked\n");
 }
 

@@ -1,4 +1,4 @@
-//! Enforced limits in a local cluster, with the control groups of this machine. Where it has none, the tests say so.
+//! Enforced limits in a local cluster, with the cgroups of this machine. Where it has none, the tests say so.
 //!
 //! A task that uses too much first checks that its group has the expected limit.
 

@@ -56,7 +56,6 @@ impl Terminal {
         String::from_utf8_lossy(&seen).into_owned()
     }
 
-    #[allow(dead_code, reason = "not every command needs keys")]
     pub fn type_keys(&mut self, keys: &[u8]) {
         self.person.write_all(keys).unwrap();
     }

@@ -55,7 +55,7 @@ fn top_prints_one_view_without_terminal_and_counted_json_documents() {
 fn top_shows_running_and_waiting_tasks_with_tenant_share() {
     let home = Home::new();
     assert_eq!(home.grey(&["tenant", "create", "red"]).status, 0);
-    // Each takes all processors, so that one runs and the others wait.
+    // Each takes all CPUs, so that one runs and the others wait.
     let cpu = home.json(&["cluster", "status", "--json"])["workers"][0]["cpu_millicores"].as_u64().unwrap();
     let task = serde_json::json!({ "command": ["sleep", "600"], "cpu_millicores": cpu, "count": 3 });
     let job: Value = home.post("/v1/tasks?tenant=red", "application/json", task.to_string(), None).unwrap();

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::machine::within;
 use grey_testkit::{require, runtime, wait_until};
 use serde_json::{Value, json};
 use tar::{Builder, EntryType, Header};
@@ -155,15 +156,9 @@ fn worker_without_namespaces_gives_later_tasks_a_new_copy_of_a_changed_environme
     }
     // Given: a worker without privileges, in a user namespace of the test that allows no further namespaces.
     let cluster = TestCluster::founded(1);
-    let (worker, mut limited) =
-        (cluster.worker_command("w1", Some(&cluster.token("worker"))), Command::new("unshare"));
+    let worker = cluster.worker_command("w1", Some(&cluster.token("worker")));
     let script = "echo 0 >/proc/sys/user/max_user_namespaces && exec setpriv --bounding-set=-all \"$@\"";
-    limited
-        .args(["--map-root-user", "sh", "-c", script, "sh"])
-        .arg(worker.get_program())
-        .args(worker.get_args());
-    limited.envs(worker.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    cluster.spawn("w1", limited);
+    cluster.spawn("w1", within(&["unshare", "--map-root-user", "sh", "-c", script, "sh"], &worker));
     let packages = packages(&cluster, "word");
     let inside =
         |script| run(&cluster, &[&packages], &format!("cd $GREY_ENVIRONMENT/lib; {script}"), json!({}));

@@ -1,13 +1,12 @@
 //! Every call between nodes, tried by every kind of node. The list comes from the schema, and so do the callers that
 //! each call names, so that a new call cannot be forgotten.
 
-use std::path::Path;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut};
-use grey_proof::{Digest, derive_seed};
+use grey_proof::Digest;
 use grey_testkit::channel::connect;
-use grey_trust::{IdentityHandle, TlsIdentity};
+use grey_trust::IdentityHandle;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Request, Status};
@@ -90,14 +89,6 @@ impl Decoder for Raw {
         buffer.advance(buffer.remaining());
         Ok(Some(()))
     }
-}
-
-/// The credentials in a node's data directory.
-pub fn credentials(directory: &Path) -> IdentityHandle {
-    let secret = std::fs::read_to_string(directory.join("node.key")).unwrap();
-    let secret: Digest = secret.trim_end().parse().unwrap();
-    let chain = std::fs::read(directory.join("tls.chain")).unwrap();
-    IdentityHandle::new(&TlsIdentity::decode(derive_seed(&secret.0, "tls"), &chain).unwrap()).unwrap()
 }
 
 /// Whether a server lets a node make a call. It may still refuse the empty message.

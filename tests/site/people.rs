@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use grey_api::{Client, ClientError, JobRequest, TaskRequest, Trust, UnprovedRequest, calls};
+use grey_api::{Client, ClientError, JobRequest, TaskRequest, UnprovedRequest, calls};
 use grey_testkit::accounts::{ADA, BOB, LAB, Person, Site};
 use grey_testkit::{Ran, runtime, wait_until};
 use serde_json::Value;
@@ -24,9 +24,7 @@ fn with_token(site: &Site, token: &str, line: &str) -> Ran {
 }
 
 fn client(site: &Site, person: Person) -> Client {
-    let trust = Trust::from_pem(&std::fs::read(site.cluster.path("ca.pem")).unwrap()).unwrap();
-    Client::new(site.cluster.address(1).parse().unwrap(), Some(site.token(person).to_owned()))
-        .with_trust(trust)
+    site.cluster.client_with(1, Some(site.token(person)))
 }
 
 fn task(script: &str) -> TaskRequest {

@@ -6,15 +6,11 @@ use grey_testkit::accounts::{ADA, BOB, LAB, Site};
 use grey_testkit::shell::with_slurm_commands;
 use grey_testkit::{Home, wait_until};
 
+use crate::pipelines::assert_has;
+
 fn locally(script: &str) -> String {
     let home = Home::new();
     with_slurm_commands(home.command_of(Path::new("bash"), &[]).env("GREY_WORKER_CPUS", "2"), script)
-}
-
-fn assert_has(said: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(said.contains(part), "{part}: {said}");
-    }
 }
 
 #[test]

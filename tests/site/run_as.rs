@@ -5,7 +5,7 @@ use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::process::Command;
 
-use grey_api::{Client, TaskRequest, Trust};
+use grey_api::TaskRequest;
 use grey_testkit::accounts::{ADA, BOB, LAB, Person, Site};
 use grey_testkit::machine::within;
 use grey_testkit::{Ran, grey_binary, runtime, wait_until};
@@ -148,8 +148,7 @@ fn task_reaches_the_binary_its_environment_and_its_checkpoint_under_a_private_wo
 
     site.accounts.write(ADA, "grey-layer.json", r#"{"prefix": "/built"}"#);
     let layer = site.shell(ADA, "mkdir lib; echo word >lib/word; tar -c grey-layer.json lib").stdout;
-    let client = Client::new(cluster.address(1).parse().unwrap(), Some(site.token(ADA).to_owned()))
-        .with_trust(Trust::from_pem(&fs::read(cluster.path("ca.pem")).unwrap()).unwrap());
+    let client = cluster.client_with(1, Some(site.token(ADA)));
     let script = "cd $GREY_STATE; test -e last || { seq 300000 >new; mv new 1.done; exit 1; }
         seq 300000 | cmp - last; cd $GREY_ENVIRONMENT/lib; cat word; touch word || touch new || echo unchanged";
     let created: Value = runtime().block_on(async {

@@ -23,7 +23,7 @@ const START_PROCESSES: [&str; 22] = [
     "crates/grey-exec/src/shim_client/mod.rs",
     // `getent` and `id`, with the checked name of a mapped user.
     "crates/grey-exec/src/user/database.rs",
-    // The tools that list graphics cards.
+    // The tools that list GPUs.
     "crates/grey-node/src/worker/devices/vendor_tools.rs",
     // `mkfifo`, for the input of a job.
     "crates/grey-slurm/src/inside/live_input.rs",

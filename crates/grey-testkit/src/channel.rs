@@ -1,11 +1,12 @@
 //! A gRPC connection to a server of a cluster.
 
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use grey_proof::Digest;
-use grey_trust::{IdentityHandle, JOIN_EXPORTER_LABEL, Trust, client_config};
+use grey_proof::{Digest, derive_seed};
+use grey_trust::{IdentityHandle, JOIN_EXPORTER_LABEL, TlsIdentity, Trust, client_config};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -15,6 +16,14 @@ use tokio_rustls::rustls::time_provider::TimeProvider;
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
+
+/// The credentials in a node's data directory.
+pub fn credentials(directory: &Path) -> IdentityHandle {
+    let secret = std::fs::read_to_string(directory.join("node.key")).unwrap();
+    let secret: Digest = secret.trim_end().parse().unwrap();
+    let chain = std::fs::read(directory.join("tls.chain")).unwrap();
+    IdentityHandle::new(&TlsIdentity::decode(derive_seed(&secret.0, "tls"), &chain).unwrap()).unwrap()
+}
 
 pub async fn connect(
     server: (Digest, &str),

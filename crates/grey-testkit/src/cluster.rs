@@ -312,6 +312,12 @@ impl TestCluster {
         self.client_for(&self.route(Some(number)).unwrap()).unwrap()
     }
 
+    /// A client of one server with another token, or with none.
+    pub fn client_with(&self, number: usize, token: Option<&str>) -> Client {
+        let trust = Trust::from_pem(&std::fs::read(self.path("ca.pem")).unwrap()).unwrap();
+        Client::new(self.address(number).parse().unwrap(), token.map(str::to_owned)).with_trust(trust)
+    }
+
     fn route(&self, server: Option<usize>) -> Option<Route> {
         let token = std::fs::read_to_string(self.path("operator.token")).ok()?.trim().to_owned();
         Some(Route { server, token, roots: std::fs::read(self.path("ca.pem")).ok()? })

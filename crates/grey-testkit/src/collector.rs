@@ -14,6 +14,8 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message;
 
+use crate::hex;
+
 /// A span, and the resource that exported it.
 #[derive(Debug, Clone)]
 pub struct Told {
@@ -50,10 +52,6 @@ impl Told {
     pub fn parent(&self) -> String {
         hex(&self.span.parent_span_id)
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[derive(Clone, Default)]

@@ -64,6 +64,11 @@ pub use home::*;
 pub use poll::wait_until;
 pub use require::{conda_program, missing, require};
 
+#[cfg(any(feature = "attest", feature = "nodes"))]
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 /// Whether tests run at their full size, as they do in the workflow `test`.
 pub fn is_thorough() -> bool {
     std::env::var_os("GREY_TEST_THOROUGH").is_some_and(|value| value == "1")

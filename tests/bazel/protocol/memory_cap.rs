@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use grey_api::{ErrorCode, Problem, Trust};
+use grey_api::{ErrorCode, Problem};
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::machine::within;
 use grey_testkit::{patience, wait_until};
@@ -29,12 +29,6 @@ fn capped() -> TestCluster {
     cluster
 }
 
-/// A client that does not retry.
-fn api(cluster: &TestCluster, token: Option<String>) -> grey_api::Client {
-    let trust = Trust::from_pem(&std::fs::read(cluster.path("ca.pem")).unwrap()).unwrap();
-    grey_api::Client::new(cluster.address(1).parse().unwrap(), token).with_trust(trust).with_retries(None)
-}
-
 struct Tenant {
     grpc: Client,
     http: grey_api::Client,
@@ -43,7 +37,7 @@ struct Tenant {
 impl Tenant {
     async fn new(cluster: &TestCluster, name: &str) -> Tenant {
         let grpc = Client::of_tenant(cluster, name).await;
-        Tenant { http: api(cluster, Some(grpc.token.clone())), grpc }
+        Tenant { http: cluster.client_with(1, Some(&grpc.token)).with_retries(None), grpc }
     }
 
     async fn upload(&self, content: Vec<u8>) -> Digest {
@@ -181,7 +175,8 @@ async fn documents_beyond_their_limits_are_refused_while_another_tenant_is_serve
     });
     blue.is_served_during(join_all(at_once)).await;
 
-    let login = api(&cluster, None).post::<_, Value>("/v1/login/root", &"a".repeat(200_000), None).await;
+    let stranger = cluster.client_with(1, None).with_retries(None);
+    let login = stranger.post::<_, Value>("/v1/login/root", &"a".repeat(200_000), None).await;
     assert_eq!(login.unwrap_err().into_problem().code, ErrorCode::TooLarge);
 
     // The share of a tenant holds 7 of these bodies, which never end.

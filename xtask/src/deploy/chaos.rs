@@ -103,7 +103,7 @@ impl Composed {
             }
             Err(_) => {
                 let machine = Machine::start()?;
-                machine.build_image(NEW)?;
+                machine.build_image()?;
                 Composed { own_engine: Some(machine), program, tag: NEW.to_owned() }
             }
         };

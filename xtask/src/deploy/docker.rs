@@ -58,25 +58,23 @@ impl Machine {
     }
 
     /// Imports a base image.
-    fn base(&self, binary: &Path, version: &str) -> Result<(), String> {
+    fn base(&self, binary: &Path) -> Result<(), String> {
         let mut files = Command::new(root().join("deploy/rehearsal/base"));
         let mut files =
             files.arg(binary).stdout(Stdio::piped()).spawn().map_err(|error| error.to_string())?;
         let from = files.stdout.take().ok_or("the base image has no content")?;
-        let mut import = self.docker();
-        import.arg("import");
-        text_of(import.args(["-", &format!("grey-base:{version}")]).stdin(from))?;
+        text_of(self.docker().args(["import", "-", &format!("grey-base:{NEW}")]).stdin(from))?;
         let ended = files.wait().map_err(|error| error.to_string())?;
         if ended.success() { Ok(()) } else { Err(format!("deploy/rehearsal/base ended with {ended}")) }
     }
 
     /// Builds the images from the debug binary, without a registry.
-    pub fn build_image(&self, version: &str) -> Result<(), String> {
+    pub fn build_image(&self) -> Result<(), String> {
         let binary = build_this_version()?.join("grey");
-        self.base(&binary, version)?;
+        self.base(&binary)?;
         let mut build = Command::new(root().join("deploy/image/build"));
-        build.arg(&binary).env("DOCKER_HOST", self.socket()).env("GREY_TAG", version);
-        text_of(build.env("GREY_BASE", format!("grey-base:{version}"))).map(drop)
+        build.arg(&binary).env("DOCKER_HOST", self.socket()).env("GREY_TAG", NEW);
+        text_of(build.env("GREY_BASE", format!("grey-base:{NEW}"))).map(drop)
     }
 }
 

@@ -225,6 +225,10 @@ impl Kubernetes {
         serde_json::from_slice(&output).map_err(|error| format!("kubectl prints no JSON: {error}"))
     }
 
+    pub fn pods(&self) -> Result<Value, String> {
+        self.json(&["get", "pods", "--selector", ALL, "--output", "json"])
+    }
+
     /// A set as Kubernetes has it, or null.
     pub fn object(&self, set: &str) -> Result<Value, String> {
         self.json(&["get", kind(set), set, "--ignore-not-found", "--output", "json"])
@@ -270,14 +274,14 @@ impl Operator for Kubernetes {
 
 impl Engine for Kubernetes {
     fn nodes(&self) -> Result<Vec<Node>, String> {
-        let nodes = nodes_in(&self.json(&["get", "pods", "--selector", ALL, "--output", "json"])?);
+        let nodes = nodes_in(&self.pods()?);
         *self.admin() =
             nodes.iter().find(|node| node.set == ADMIN && node.is_ready).map(|node| node.name.clone());
         Ok(nodes)
     }
 
     fn ending(&self) -> Result<Vec<String>, String> {
-        let pods = self.json(&["get", "pods", "--selector", ALL, "--output", "json"])?;
+        let pods = self.pods()?;
         let ending = items(&pods["items"]).filter(|pod| !pod["metadata"]["deletionTimestamp"].is_null());
         Ok(ending.filter_map(|pod| pod["metadata"]["name"].as_str().map(str::to_owned)).collect())
     }

@@ -211,7 +211,7 @@ impl<'a> Site<'a> {
             _ => &[SERVERS, WORKERS, ADMIN],
         };
         let (wanted, nodes, members) = (self.sets()?, self.engine.nodes()?, members(&self.engine)?);
-        let pods = self.engine.json(&["get", "pods", "--selector", ALL, "--output=json"])?;
+        let pods = self.engine.pods()?;
         for set in sets {
             let spec = wanted.get(*set).ok_or_else(|| format!("there is no {set}"))?;
             // The edge has the only node of the test cluster.

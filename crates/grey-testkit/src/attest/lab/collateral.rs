@@ -1,7 +1,5 @@
 //! Signed statements about the laboratory's platform, and its revocation lists.
 
-use std::fmt::Write;
-
 use rcgen::{
     CertificateRevocationListParams, CertifiedIssuer, Error, KeyIdMethod, KeyPair, RevokedCertParams,
     SerialNumber,
@@ -11,6 +9,7 @@ use serde_json::json;
 use super::certificates::{AUTHORITY_SERIAL, PLATFORM_SERIAL, PLATFORM_SVN, date};
 use super::quote::{QE_SIGNER, qe_product};
 use super::{DcapLab, LAB_FMSPC, LabKind, TcbStatus, sign};
+use crate::hex;
 
 /// A time as Intel writes it.
 fn utc(unix_s: u64) -> String {
@@ -166,11 +165,4 @@ impl DcapLab {
         });
         Ok(collateral.to_string().into_bytes())
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
