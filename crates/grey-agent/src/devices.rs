@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grey_core::{AttemptId, Devices, GPU, TaskSpec};
 
-/// A card of which running attempts have parts.
+/// A GPU of which running attempts have parts.
 #[derive(Debug)]
 struct SharedCard {
     numbers: Vec<u32>,
@@ -20,7 +20,7 @@ pub(crate) struct FreeDevices {
     shared: BTreeMap<AttemptId, SharedCard>,
 }
 
-/// The name of the card that a task shares, if this kind of device is that card.
+/// The name of the GPU that a task shares, if this kind of device is that GPU.
 fn shared_name(spec: &TaskSpec, kind: &str) -> Option<AttemptId> {
     spec.attempt_facts().shared_card.filter(|_| kind == GPU)
 }
@@ -47,7 +47,7 @@ impl FreeDevices {
         })
     }
 
-    /// Takes the devices with the lowest numbers of each kind, or the card that the task shares.
+    /// Takes the devices with the lowest numbers of each kind, or the GPU that the task shares.
     pub(crate) fn take(&mut self, spec: &TaskSpec) -> Vec<(String, Vec<u32>)> {
         let numbers = |kind: &Devices| match self.card_in_use(spec, &kind.name) {
             Some(card) => Some(card.numbers.clone()),
@@ -74,7 +74,7 @@ impl FreeDevices {
         }
     }
 
-    /// Frees devices, and a shared card with its last attempt. Ignores those that the worker has lost since an earlier start.
+    /// Frees devices, and a shared GPU with its last attempt. Ignores those that the worker has lost since an earlier start.
     pub(crate) fn give_back(&mut self, spec: &TaskSpec, devices: &[(String, Vec<u32>)]) {
         for (name, numbers) in devices {
             if let Some(card) = shared_name(spec, name) {

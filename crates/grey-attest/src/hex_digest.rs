@@ -32,7 +32,7 @@ impl<const N: usize> HexDigest<N> {
                 .ok()
                 .filter(|pair| pair.bytes().all(|digit| digit.is_ascii_hexdigit()))
                 .and_then(|pair| u8::from_str_radix(pair, 16).ok())
-                .ok_or_else(|| format!("{text:?} has a character that is no hexadecimal digit"))?;
+                .ok_or_else(|| format!("{text:?} has a character that is not a hexadecimal digit"))?;
         }
         Ok(HexDigest(bytes))
     }
@@ -78,6 +78,6 @@ mod tests {
             HexDigest::<2>::parse("ab0").unwrap_err(),
             r#""ab0" has 3 hexadecimal digits, expected 4"#
         );
-        assert!(HexDigest::<2>::parse("+b01").unwrap_err().contains("no hexadecimal digit"));
+        assert!(HexDigest::<2>::parse("+b01").unwrap_err().contains("not a hexadecimal digit"));
     }
 }

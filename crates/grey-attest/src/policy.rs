@@ -239,7 +239,7 @@ impl TrustPolicy {
             certificates(pem).unwrap_or_default().into_iter().zip(1..).filter_map(move |(root, number)| {
                 let error = webpki::anchor_from_trusted_cert(&root).err()?;
                 Some(format!(
-                    "{name}: block {number} is no usable X.509 certificate ({error}). Replace or remove it"
+                    "{name}: block {number} is not a usable X.509 certificate ({error}). Replace or remove it"
                 ))
             })
         })
@@ -463,7 +463,7 @@ mod tests {
     fn new_policy_refuses_a_root_that_is_no_certificate() {
         let file = b"[tpm]\nroots = '''\n-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n'''";
         let error = TrustPolicy::parse_new(file).unwrap_err().to_string();
-        assert!(error.contains("[tpm] roots: block 1 is no usable X.509 certificate"), "{error}");
+        assert!(error.contains("[tpm] roots: block 1 is not a usable X.509 certificate"), "{error}");
         assert!(TrustPolicy::parse(file).is_ok(), "a policy in force stays readable");
     }
 

@@ -56,7 +56,7 @@ fn digests_of_pair(messages: [&[[u8; BLOCK_BYTES]]; 2]) -> [[u8; 32]; 2] {
     #[cfg(target_arch = "x86_64")]
     if std::arch::is_x86_feature_detected!("sha") && std::arch::is_x86_feature_detected!("sse4.1") {
         #[expect(unsafe_code, reason = "the compiler does not see the check of the processor's features")]
-        // SAFETY: the processor has the instructions that the function uses. SSE4.1 includes SSSE3.
+        // SAFETY: the CPU has the instructions that the function uses. SSE4.1 includes SSSE3.
         return unsafe { crate::sha_pairs::digests_of_pair(messages) };
     }
     messages.map(|blocks| {
@@ -70,7 +70,7 @@ fn digests_of_pair(messages: [&[[u8; BLOCK_BYTES]]; 2]) -> [[u8; 32]; 2] {
     })
 }
 
-/// Whether the processor has SHA instructions, so that 2 messages in turn are fastest. Others than x86-64 use the `sha2`
+/// Whether the CPU has SHA instructions, so that 2 messages in turn are fastest. Other architectures use the `sha2`
 /// crate.
 fn prefers_pairs() -> bool {
     #[cfg(target_arch = "x86_64")]
@@ -99,7 +99,7 @@ mod tests {
                 for count in 0..=MAX_LANES {
                     assert_eq!(batch.digests(count)[..count], expected[..count], "{count} of {BYTES} bytes");
                 }
-                // A processor uses only one of the two.
+                // A CPU uses only one of the two.
                 assert_eq!(lanes::digests_of_batch(&batch.0)[..], expected, "{BYTES} bytes in lanes");
                 assert_eq!(batch.in_pairs(MAX_LANES)[..], expected, "{BYTES} bytes in pairs");
             }

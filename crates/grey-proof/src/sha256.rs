@@ -1,6 +1,6 @@
-//! SHA-256 with the fastest implementation for this processor.
+//! SHA-256 with the fastest implementation for this CPU.
 //!
-//! On processors with SHA instructions the `sha2` crate is as fast as any, and has the least overhead for short inputs.
+//! On CPUs with SHA instructions the `sha2` crate is as fast as any, and has the least overhead for short inputs.
 //! Without them it takes twice as long as `ring`, which is assembly. Hashing several messages side by side in the
 //! vector unit is faster still.
 
@@ -56,7 +56,7 @@ impl Sha256 {
     }
 }
 
-/// Whether the processor hashes faster side by side.
+/// Whether the CPU hashes faster side by side.
 pub(crate) fn has_lanes() -> bool {
     #[cfg(target_arch = "x86_64")]
     return !std::arch::is_x86_feature_detected!("sha") && std::arch::is_x86_feature_detected!("avx2");

@@ -1,6 +1,6 @@
 //! SHA-256 (FIPS 180-4) of 2 messages in turn, with the SHA instructions of x86-64.
 //!
-//! Each round waits for the one before it, which leaves half of the processor's SHA unit idle. The rounds of a second
+//! Each round waits for the one before it, which leaves half of the CPU's SHA unit idle. The rounds of a second
 //! message fill it.
 
 use core::arch::x86_64::{

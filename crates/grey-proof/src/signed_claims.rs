@@ -39,7 +39,7 @@ pub struct Claims<'a> {
     pub completed_at_ms: u64,
     /// Run time by the monotonic clock, in microseconds.
     pub duration_us: u64,
-    /// Processor time in microseconds.
+    /// CPU time in microseconds.
     pub cpu_time_us: u64,
     /// Highest resident memory in bytes.
     pub peak_memory_bytes: u64,

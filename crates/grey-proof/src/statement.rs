@@ -51,11 +51,11 @@ pub struct ExecutionStatement {
     pub completed_at_ms: u64,
     /// Run time by the monotonic clock, in microseconds.
     pub duration_us: u64,
-    /// Processor time in microseconds.
+    /// CPU time in microseconds.
     pub cpu_time_us: u64,
     /// Highest resident memory in bytes.
     pub peak_memory_bytes: u64,
-    /// Source of the processor time and the peak memory.
+    /// Source of the CPU time and the peak memory.
     pub usage_source: String,
     /// Digest of the worker's certificate.
     pub certificate: Digest,

@@ -38,7 +38,7 @@ pub struct ExecutionContext {
     pub tenant: String,
     /// The worker's trust tier.
     pub tier: String,
-    /// Source of the processor time and the peak memory.
+    /// Source of the CPU time and the peak memory.
     pub usage_source: String,
     /// The worker's node: digest of its public key.
     pub worker_id: Digest,
@@ -79,7 +79,7 @@ pub struct AttemptStatement {
     pub started_at_ms: u64,
     /// Run time by the monotonic clock, in microseconds.
     pub duration_us: u64,
-    /// Processor time in microseconds.
+    /// CPU time in microseconds.
     pub cpu_time_us: u64,
     /// Highest resident memory in bytes.
     pub peak_memory_bytes: u64,

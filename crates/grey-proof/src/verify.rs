@@ -483,7 +483,7 @@ const TIER_LIMITS: [(&str, &str); 4] = [
     ("software", "no hardware vouches for what the worker ran"),
     ("measured-tpm", "software that the worker started after its boot is not measured"),
     ("hardware-degraded", "the worker's platform has known weaknesses that the trust policy tolerates"),
-    ("hardware", "the keys and processors of the worker's manufacturer are trusted"),
+    ("hardware", "the keys and CPUs of the worker's manufacturer are trusted"),
 ];
 
 fn disclaim(verification: &mut Verification, claims: &Claims<'_>, root: &RootFile, evidence: &Evidence) {

@@ -1,4 +1,4 @@
-//! The virtual time that work takes: counts times constants. The processor's own time would differ from run to run.
+//! The virtual time that work takes: counts times constants. The CPU's own time would differ from run to run.
 //!
 //! The constants describe a slow machine without SHA extensions and with other load. A run with smaller limits
 //! ([`crate::swarm::Limits`]) handles fewer units at a time, and each unit takes longer by the same factor. So the work

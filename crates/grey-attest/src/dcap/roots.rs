@@ -21,7 +21,7 @@ pub(super) fn verify(
     let lab = lab_roots.into_iter().map(|root| (QuoteVerifier::new(root.to_vec()), RootClass::Lab));
     // The modules `tcb` and `identity` judge the claims, with a refusal for each reason. `QuotePolicy::strict` would
     // also refuse platforms that are dynamic, cache their keys or have hyper-threading: usual servers with several
-    // processors, among them Intel's own samples. These flags describe a platform's build, not a weakness.
+    // CPUs, among them Intel's own samples. These flags describe a platform's build, not a weakness.
     let claims_only = QuotePolicy::claims_only(now_s);
     for (verifier, class) in std::iter::once((QuoteVerifier::new_prod(), RootClass::Vendor)).chain(lab) {
         // `identity` refuses debug mode after the signatures, so that its refusal is about a genuine quote.

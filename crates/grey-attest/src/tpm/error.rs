@@ -9,7 +9,7 @@ pub enum TpmError {
     #[error("the security module {path} cannot be opened for reading and writing: {source}{}", access_hint(.source), path = .path.display())]
     Open { path: PathBuf, source: io::Error },
     #[error(
-        "{path} is no security module: expected a character device such as /dev/tpmrm0, or a socket of swtpm",
+        "{path} is not a security module: expected a character device such as /dev/tpmrm0, or a socket of swtpm",
         path = .path.display()
     )]
     NoDevice { path: PathBuf },

@@ -44,7 +44,7 @@ pub fn is_currency(text: &str) -> bool {
 
 fn check(list: &PriceList) -> Result<(), Stop> {
     if !is_currency(&list.currency) {
-        let problem = "is empty, too long, or has other characters than letters and digits";
+        let problem = "is empty, too long, or has characters other than letters and digits";
         return refuse("currency", problem, limits::CURRENCY_BYTES as u64);
     }
     if utc(list.from_ms).is_none() {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
 use crate::model::{AUTHORITY_LEVEL, Answer, Rejection, limits};
-use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction};
+use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, check_expiry};
 
 /// The current issuing key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,15 +104,7 @@ impl Transaction<'_> {
         if current.is_some_and(|current| body.serial <= current.serial) {
             return not_followed("its serial number is not higher than that of the current one");
         }
-        let longest = body.wall_ms.saturating_add(limits::AUTHORITY_MS);
-        if body.not_after_wall_ms <= body.wall_ms || body.not_after_wall_ms > longest {
-            return Err(Rejection::OutOfBounds {
-                field: "not_after".to_owned(),
-                problem: "is in the past, or too far in the future".to_owned(),
-                limit: limits::AUTHORITY_MS,
-            }
-            .into());
-        }
+        check_expiry("not_after", body.not_after_wall_ms, body.wall_ms, limits::AUTHORITY_MS)?;
         let cluster = self.rows.meta.cluster.unwrap_or_default();
         if let Some((id, bytes)) = body.previous {
             self.keep_certificate(cluster, id, bytes)?;

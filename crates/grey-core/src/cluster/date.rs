@@ -8,13 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::audit::{Audited, Description};
 use crate::content::Retained;
 use crate::model::{
-    Answer, ConfirmTime, ConfirmedTime, MAX_CLOCK_SKEW_MS, RESILIENCE_LEVEL, Rejection, TaskId, TenantId,
+    Answer, CLUSTER, ConfirmTime, ConfirmedTime, MAX_CLOCK_SKEW_MS, RESILIENCE_LEVEL, Rejection, TaskId,
     Uptime,
 };
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
-
-/// The key of the only row.
-const CLUSTER: TenantId = TenantId(0);
 
 /// An operator vouches for the leader's clock, whichever way it has moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

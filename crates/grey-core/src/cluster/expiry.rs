@@ -49,7 +49,7 @@ impl Transaction<'_> {
         let has_returned =
             self.rows.base.workers.values().any(|worker| worker.node == node && is_in_use(worker));
         if has_returned || !may_expire(self.node_row(node)?) {
-            return not_admitted("the node is no lost worker, or it is blocked");
+            return not_admitted("the node is not a lost worker, or it is blocked");
         }
         self.forget_worker(&node)?;
         self.remove_node_rows(node);

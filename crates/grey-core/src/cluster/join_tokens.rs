@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use super::node_rows::NodeRole;
 use crate::audit::{Audited, Description};
 use crate::model::{Answer, Rejection, limits};
-use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, refuse, too_many};
+use crate::state::{
+    ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, check_expiry, refuse, too_many,
+};
 
 /// A token that admits 1 node, unless it is part of a [`WorkerTokenRow`](super::WorkerTokenRow).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,10 +79,7 @@ impl Transaction<'_> {
     ) -> Result<ClusterKey, Stop> {
         let JoinTokenRow { id, expires_wall_ms, created_wall_ms, .. } = *token;
         self.sweep(created_wall_ms);
-        let longest = created_wall_ms.saturating_add(longest_ms);
-        if expires_wall_ms <= created_wall_ms || expires_wall_ms > longest {
-            return refuse("expires", "is in the past, or too far in the future", longest_ms);
-        }
+        check_expiry("expires", expires_wall_ms, created_wall_ms, longest_ms)?;
         let key = ClusterKey::JoinToken(id);
         if self.rows.cluster.get(&key).is_some() {
             return refuse("id", "is taken", 0);

@@ -433,7 +433,7 @@ impl Transaction<'_> {
         let mut workers = self.rows.base.workers.iter();
         let Some((worker, row)) = workers.find(|(_, row)| row.node == *node) else { return Ok(()) };
         if row.held > 0 {
-            return not_admitted("the worker's attempts have not ended yet");
+            return not_admitted("the worker's attempts have not finished yet");
         }
         self.rows.workers.remove(worker);
         self.rows.breakers.remove(worker);

@@ -199,8 +199,7 @@ impl Transaction<'_> {
         if self.rows.base.deleted.len() >= limits::DELETED_JOBS {
             return Err(Rejection::OutOfBounds {
                 field: "jobs".to_owned(),
-                problem: "with deleted content are too many; wait until the retention of their records ends"
-                    .to_owned(),
+                problem: "with deleted files are too many; wait until their records expire".to_owned(),
                 limit: limits::DELETED_JOBS as u64,
             }
             .into());

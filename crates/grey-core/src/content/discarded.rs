@@ -15,32 +15,18 @@ use super::uploads::total;
 use crate::audit::{Audited, Description};
 use crate::model::{Answer, Rejection, TenantId};
 use crate::state::{State, Stop, Transaction};
-use crate::table::{RowIndex, RowKey};
+use crate::table::RowIndex;
 
 /// The most discarded blobs. The oldest make room, which servers have usually removed long before.
 const MAX_DISCARDED: usize = 1 << 18;
 /// Deleted amounts are summed over this time.
 const SUM_PERIOD_MS: u64 = 60_000;
 
-/// The key of a discarded blob. Its row is the time of the deletion.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct DiscardedBlob(Digest);
-
-impl RowKey for DiscardedBlob {
-    fn write(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.0.0);
-    }
-
-    fn read(bytes: &[u8]) -> Option<DiscardedBlob> {
-        Some(DiscardedBlob(Digest(bytes.try_into().ok()?)))
-    }
-}
-
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct DiscardedByTime(BTreeSet<(u64, DiscardedBlob)>);
+pub(crate) struct DiscardedByTime(BTreeSet<(u64, Digest)>);
 
-impl RowIndex<DiscardedBlob, u64> for DiscardedByTime {
-    fn set(&mut self, key: &DiscardedBlob, at_ms: &u64, present: bool) {
+impl RowIndex<Digest, u64> for DiscardedByTime {
+    fn set(&mut self, key: &Digest, at_ms: &u64, present: bool) {
         set_entry(&mut self.0, (*at_ms, *key), present);
     }
 }
@@ -85,13 +71,12 @@ impl State {
 
     /// Whether a blob was deleted, and no tenant has it any more.
     pub fn is_discarded(&self, digest: Digest) -> bool {
-        self.discarded.contains_key(&DiscardedBlob(digest))
-            && !self.inputs.index.holders.contains_key(&digest)
+        self.discarded.contains_key(&digest) && !self.is_input(digest)
     }
 
     /// The deleted blobs from a digest on, each with the time of its deletion. A tenant may still have some of them.
     pub fn deleted_blobs_from(&self, first: Digest) -> impl Iterator<Item = (Digest, u64)> {
-        self.discarded.range(DiscardedBlob(first)..).map(|(key, at_ms)| (key.0, *at_ms))
+        self.discarded.range(first..).map(|(key, at_ms)| (*key, *at_ms))
     }
 }
 
@@ -156,7 +141,7 @@ impl Transaction<'_> {
             self.rows.discarded.remove(key);
         }
         for digest in digests.into_iter().take(MAX_DISCARDED) {
-            self.rows.discarded.insert(DiscardedBlob(digest), times.at_ms);
+            self.rows.discarded.insert(digest, times.at_ms);
         }
         self.change_upload_sums(tenant, |sums| {
             let done_ms = times.done_ms.div_ceil(SUM_PERIOD_MS).saturating_mul(SUM_PERIOD_MS);
@@ -167,7 +152,7 @@ impl Transaction<'_> {
     }
 
     pub(super) fn restore_discarded(&mut self, digest: Digest) {
-        self.rows.discarded.remove(&DiscardedBlob(digest));
+        self.rows.discarded.remove(&digest);
     }
 
     /// Forgets the deletions up to a time, since which all earlier promises have run out.

@@ -227,6 +227,11 @@ impl State {
         self.inputs.contains_key(&(tenant, digest))
     }
 
+    /// Whether any tenant has uploaded or named this blob, and still may use it.
+    pub fn is_input(&self, digest: Digest) -> bool {
+        self.inputs.index.holders.contains_key(&digest)
+    }
+
     pub(super) fn input_sums(&self, tenant: TenantId) -> InputSums {
         self.inputs.index.tenants.get(&tenant).copied().unwrap_or_default()
     }

@@ -30,7 +30,7 @@ struct First<'a> {
 /// The first tenants of all workers for which somebody waits, ascending by their service.
 struct Firsts<'a> {
     state: &'a State,
-    /// Without tasks that need devices, since these leave the processors of their workers to others.
+    /// Without tasks that need devices, since these leave the CPUs of their workers to others.
     for_room: Vec<First<'a>>,
     for_devices: Vec<First<'a>>,
     known: Vec<(&'a TaskSpec, &'a [String], Option<u128>)>,
@@ -116,7 +116,7 @@ impl State {
             let levels =
                 self.first_of_kinds(tenant).map(|(_, spec)| firsts.level(tenant, spec).unwrap_or(own(spec)));
             let mut gap = top.saturating_sub(levels.max()?);
-            // With its credit, the tenant would keep the processors of its workers from one that has no others.
+            // With its credit, the tenant would keep the CPUs of its workers from one that has no others.
             if protects_waiting && self.first_of_kinds(tenant).all(|(_, spec)| !spec.devices.is_empty()) {
                 let beside =
                     self.first_of_kinds(tenant).map(|(_, spec)| firsts.gap_beside(tenant, spec, top));

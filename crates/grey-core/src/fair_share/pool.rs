@@ -56,7 +56,7 @@ impl Pool {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PoolUse {
     pub(crate) pool: Pool,
-    /// The task's resources, or its devices in the place of memory, so that a part of a card has an amount.
+    /// The task's resources, or its devices in the place of memory, so that a part of a GPU has an amount.
     pub(crate) amount: Resources,
 }
 

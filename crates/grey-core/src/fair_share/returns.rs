@@ -97,7 +97,7 @@ impl Transaction<'_> {
     }
 
     /// Converts a tenant's lead over its competitors to a higher weight. Otherwise the correction of a tiny weight would
-    /// leave it without a processor for many times as long as it has run.
+    /// leave it without a CPU for many times as long as it has run.
     pub(crate) fn reweigh_service(&mut self, tenant: TenantId, before_milli: u32, weight_milli: u32) {
         if self.old_rules().credits_pauses() || weight_milli <= before_milli {
             return;

@@ -29,7 +29,7 @@ pub(crate) struct TaskKind {
     options: Vec<u16>,
     /// The directories of workers that the task names.
     mounts: Option<TaskMounts>,
-    /// The part, the model and the memory of its cards.
+    /// The part, the model and the memory of its GPUs.
     cards: (Option<CardPart>, Option<String>, Option<u64>),
     /// Whether it is not preemptible, which counts against a quota, and whether it preempts within its tenant.
     preemption: (Option<()>, Option<()>),

@@ -59,7 +59,7 @@ pub(crate) fn check_after_jobs(groups: &[GroupSubmission]) -> Result<(), Rejecti
     for (number, group) in groups.iter().enumerate() {
         let options = &group.spec.options;
         if options.unmet_job.is_some() {
-            return refuse("has a result, which only the cluster notes", 0);
+            return refuse("has a result, which only the cluster may set", 0);
         }
         if options.after_failure.as_ref().map(Vec::len) > options.after_jobs.as_ref().map(Vec::len) {
             return refuse("lacks jobs whose failure is awaited", 0);

@@ -28,7 +28,7 @@ impl Transaction<'_> {
     pub(crate) fn requeue(&mut self, body: Requeue) -> Result<Answer, Stop> {
         let (_, _, members) = self.target(body.tenant, Target::Task(body.task))?;
         let Some(Phase::Running { worker }) = self.rows.live.get(&body.task).map(|live| live.phase) else {
-            return refuse("task", "does not run, so it has no attempt to stop", 0);
+            return refuse("task", "is not running, so it has no attempt to stop", 0);
         };
         if !self.has_ability(worker, Ability::Interruption) {
             return refuse("task", "runs on a worker of an earlier version; upgrade the worker", 0);

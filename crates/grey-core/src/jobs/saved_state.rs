@@ -12,7 +12,7 @@ use crate::model::{
 use crate::state::{State, Stop, Transaction};
 use crate::table::Table;
 
-/// Replaces the saved state of a task. Its content is durable. The worker repeats the message until it gets an answer.
+/// Replaces the checkpoint of a task. Its content is durable. The worker repeats the message until it gets an answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SaveState {
     pub worker: WorkerId,
@@ -156,7 +156,7 @@ impl Transaction<'_> {
         self.rows.saved_states.get(&owner_of_state(task, group, spec))
     }
 
-    /// The part of an attempt's run time that no saved state has, in microseconds.
+    /// The part of an attempt's run time that no checkpoint covers, in microseconds.
     pub(crate) fn unsaved_us(&self, task: TaskId, live: &LiveTask, duration_us: u64) -> u64 {
         let kept_ms = live.clock.zip(self.saved_state(task, live.group));
         let kept_ms = kept_ms.map_or(0, |(clock, state)| state.saved_ms.saturating_sub(clock.started_ms));

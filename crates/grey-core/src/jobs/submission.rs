@@ -211,7 +211,11 @@ pub(crate) fn check_flow(flow: &FlowSubmission, groups: &[GroupSubmission]) -> R
         let ascending = stage.after.windows(2).all(|pair| matches!(pair, [left, right] if left < right));
         let known = stage.after.iter().all(|number| (*number as usize) < flow.stages.len());
         if !ascending || !known {
-            return refuse("after", "names a stage that is not there, or twice", flow.stages.len() as u64);
+            return refuse(
+                "after",
+                "names a stage that does not exist, or names one twice",
+                flow.stages.len() as u64,
+            );
         }
         let mut places = BTreeSet::new();
         for (number, input) in stage.inputs.iter().enumerate() {
@@ -224,7 +228,11 @@ pub(crate) fn check_flow(flow: &FlowSubmission, groups: &[GroupSubmission]) -> R
                 Source::Tasks(range) => range.count > 0,
             });
             if !waited_for || (is_whole && !places.insert(&input.path)) {
-                return refuse("inputs_from", "names a place twice, or a task that is not waited for", 0);
+                return refuse(
+                    "inputs_from",
+                    "names a path twice, or a task that this one does not wait for",
+                    0,
+                );
             }
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::cancel::Target;
-use crate::model::{Answer, JobId, Rejection, TenantId, WorkTally, limits, refuse};
+use crate::model::{Answer, JobId, Rejection, TenantId, WorkTally, check_size, limits, refuse};
 use crate::state::{Stop, Transaction};
 
 const MAX_PARTS: usize = 16;
@@ -27,11 +27,9 @@ impl SetTally {
     /// The field that exceeds its limit.
     pub fn check(&self) -> Result<(), Rejection> {
         let WorkTally { unit, parts, spare_tasks: _ } = &self.tally;
-        if unit.is_empty() || unit.len() > MAX_UNIT_BYTES {
-            return refuse("unit", "is empty or too long", MAX_UNIT_BYTES as u64);
-        }
+        check_size("unit", unit.len(), MAX_UNIT_BYTES)?;
         if parts.len() > MAX_PARTS {
-            return refuse("parts", "are too many; add the smallest ones up", MAX_PARTS as u64);
+            return refuse("parts", "are too many; combine the smallest ones", MAX_PARTS as u64);
         }
         if parts.iter().any(|(name, ..)| name.len() > limits::NAME_BYTES) {
             return refuse("parts", "have a name that is too long", limits::NAME_BYTES as u64);

@@ -9,7 +9,7 @@ use super::cancel::Target;
 use super::rows::{Phase, RunClock};
 use crate::model::{
     Answer, AttemptId, ENTERING_LEVEL, Effect, Rejection, TaskId, TaskRange, TaskSpec, TenantId, WorkerId,
-    limits,
+    check_amount, limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -40,14 +40,7 @@ impl Transaction<'_> {
     }
 
     pub(crate) fn change_timeout(&mut self, body: ChangeTimeout) -> Result<Answer, Stop> {
-        if body.timeout_ms == 0 || body.timeout_ms > limits::TIMEOUT_MS {
-            return Err(Rejection::OutOfBounds {
-                field: "timeout_ms".to_owned(),
-                problem: "is zero or too long".to_owned(),
-                limit: limits::TIMEOUT_MS,
-            }
-            .into());
-        }
+        check_amount("timeout_ms", body.timeout_ms, "is too long", limits::TIMEOUT_MS)?;
         let (_, row, tasks) = self.target(body.tenant, body.target)?;
         let state = self.rows.base;
         let first = state.group_of(tasks.first).map_or(tasks.first, |(first, _)| first);

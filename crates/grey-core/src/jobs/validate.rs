@@ -4,8 +4,8 @@ use super::after_jobs::check_after_jobs;
 use super::submission::{GroupSubmission, Submit, check_flow};
 use crate::model::{
     DEVICE_MILLI, DUE_VARIABLE, Devices, ExecutorKind, GPU, GpuNeeds, JobWebhook, Rejection, SandboxLevel,
-    TaskMounts, TaskOptions, TaskSpec, TaskTree, TimeoutWarning, check_devices, check_labels, check_places,
-    check_trees, limits, refuse,
+    TaskMounts, TaskOptions, TaskSpec, TaskTree, TimeoutWarning, check_amount, check_devices, check_labels,
+    check_places, check_size, check_trees, limits, refuse,
 };
 
 /// Variables that mark a task of an array or of a scheduled run. A submission may set them if its task was taken from
@@ -60,7 +60,7 @@ pub fn submission(body: &Submit) -> Result<u32, Rejection> {
         return refuse("tasks", "that avoid nodes are too many", limits::REEXECUTIONS as u64);
     }
     if body.groups.iter().skip(1).any(|group| group.spec.job_settings().webhook.is_some()) {
-        return refuse("notify", "belongs to another group of tasks than the first one", 0);
+        return refuse("notify", "can only be set on the first group of tasks", 0);
     }
     let webhook = body.groups.first().and_then(|group| group.spec.job_settings().webhook);
     webhook.map_or(Ok(()), JobWebhook::check)?;
@@ -91,7 +91,7 @@ fn check_gangs(body: &Submit) -> Result<(), Rejection> {
             ("items", has_items || spec.follows_by_item()),
             ("`cache`", options.cache.is_some()),
             ("`verify`", options.reexecutions.is_some() || options.avoided_nodes.is_some()),
-            ("a part of a card", options.card_part.is_some()),
+            ("a fraction of a GPU", options.card_part.is_some()),
         ];
         let checked = if members > limits::GANG_MEMBERS {
             refuse("gang", "has too many members", limits::GANG_MEMBERS.into())
@@ -109,7 +109,7 @@ fn check_gangs(body: &Submit) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Checks the requirements of a task for its graphics cards.
+/// Checks the requirements of a task for its GPUs.
 fn cards(spec: &TaskSpec) -> Result<(), Rejection> {
     let GpuNeeds { part, model, memory_bytes } = spec.needs().gpu;
     let count = spec.devices.iter().find(|kind| kind.name == GPU).map_or(0, |kind| kind.count);
@@ -118,13 +118,17 @@ fn cards(spec: &TaskSpec) -> Result<(), Rejection> {
         return refuse("gpu_model", "names no model; write a word of its name, such as a100", 0);
     }
     if count == 0 && (model.is_some() || memory_bytes.is_some()) {
-        return refuse("gpu_milli", "is missing, and the task has requirements for its cards", 0);
+        return refuse(
+            "gpu_milli",
+            "is missing, but the task asks for a GPU model or GPU memory; say how many GPUs it needs",
+            0,
+        );
     }
     let parts = u64::from(limits::MIN_CARD_MILLI)..DEVICE_MILLI;
     if part.is_some_and(|part| count != 1 || !parts.contains(&part.milli.into())) {
         return refuse(
             "gpu_milli",
-            "is neither a whole number of cards nor a part of 1 card from 0.01 on",
+            "must be a whole number of GPUs, or a fraction of one GPU of at least 0.01",
             0,
         );
     }
@@ -201,9 +205,7 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     cards(spec)?;
     check_labels("constraints.labels", &spec.constraints.labels)?;
     spec.options.placement.iter().try_for_each(|rules| rules.check(spec.options.gang))?;
-    if spec.timeout_ms == 0 || spec.timeout_ms > limits::TIMEOUT_MS {
-        return refuse("timeout_ms", "is zero or too long", limits::TIMEOUT_MS);
-    }
+    check_amount("timeout_ms", spec.timeout_ms, "is too long", limits::TIMEOUT_MS)?;
     if spec.output_limit_bytes > limits::OUTPUT_LIMIT_BYTES {
         return refuse("output_limit_bytes", "is too large", limits::OUTPUT_LIMIT_BYTES);
     }
@@ -213,9 +215,8 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     if spec.options.disconnect_ms > Some(limits::DISCONNECT_MS) {
         return refuse("disconnect_ms", "is too long", limits::DISCONNECT_MS);
     }
-    if spec.options.reexecutions.is_some_and(|count| count == 0 || usize::from(count) > limits::REEXECUTIONS)
-    {
-        return refuse("verify", "demands no re-execution or too many", limits::REEXECUTIONS as u64);
+    if let Some(count) = spec.options.reexecutions {
+        check_amount("verify", count.into(), "asks for too many re-executions", limits::REEXECUTIONS as u64)?;
     }
     if let Some(other) = spec.options.reproducible.and_then(|()| spec.unfit_for_samples()) {
         return refuse("reproducible", &format!("cannot be combined with {other}; remove one of them"), 0);
@@ -236,7 +237,7 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     at_most("columns", columns.clone().count(), limits::ITEM_COLUMNS)?;
     columns.clone().try_for_each(|name| at_most("columns", name.len(), limits::NAME_BYTES))?;
     if spec.options.cached_tasks.is_some() {
-        return refuse("cache", "has a result, which only the cluster notes", 0);
+        return refuse("cache", "has a result, which only the cluster may set", 0);
     }
     let has_note = spec.options.was_empty.or(spec.options.retimed).is_some()
         || spec.options.entered.is_some()
@@ -258,7 +259,7 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     start_and_stop(&spec.options)?;
     surroundings(spec)?;
     if spec.options.internet.is_some() && spec.options.full_isolation.is_none() {
-        return refuse("network", "is `internet`, which needs the sandbox level `full`", 0);
+        return refuse("network", "is `internet`, which needs the isolation level `full`", 0);
     }
     if spec.options.internet.is_some() && spec.options.host_network.is_some() {
         return refuse("network", "is both `internet` and `host`", 0);
@@ -292,15 +293,15 @@ fn start_and_stop(options: &TaskOptions) -> Result<(), Rejection> {
         if TimeoutWarning::SIGNALS.iter().all(|(_, known)| *known != signal) {
             return refuse("warn_signal", "is not a signal that tasks can choose", 0);
         }
-        if before_ms == 0 || before_ms > limits::TIMEOUT_MS {
-            return refuse("warn_before_ms", "is zero or too long", limits::TIMEOUT_MS);
-        }
+        check_amount("warn_before_ms", before_ms, "is too long", limits::TIMEOUT_MS)?;
     }
     match options.secret_env {
         None if options.sealed_env.is_some() => refuse("secret_env", "has values without an id", 0),
-        Some(_) if options.reexecutions.is_some() => {
-            refuse("secret_env", "ends with its job, so `verify` could not use it; use `secrets`", 0)
-        }
+        Some(_) if options.reexecutions.is_some() => refuse(
+            "secret_env",
+            "is deleted when its job finishes, so `verify` could not use it; use `secrets`",
+            0,
+        ),
         _ => Ok(()),
     }
 }
@@ -316,10 +317,8 @@ fn surroundings(spec: &TaskSpec) -> Result<(), Rejection> {
             return refuse("image_layers", "need an `image`", 0);
         }
     }
-    if let Some(layers) = &spec.options.environment_layers
-        && !(1..=limits::ENVIRONMENT_LAYERS).contains(&layers.len())
-    {
-        return refuse("environment_layers", "are none or too many", limits::ENVIRONMENT_LAYERS as u64);
+    if let Some(layers) = &spec.options.environment_layers {
+        check_size("environment_layers", layers.len(), limits::ENVIRONMENT_LAYERS)?;
     }
     let field = match (mounts, trees) {
         (None, None) => return Ok(()),

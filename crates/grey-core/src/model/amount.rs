@@ -1,4 +1,4 @@
-//! Sizes, times and shares of processors in messages, in units that people use.
+//! Sizes, times and shares of CPUs in messages, in units that people use.
 
 /// Bytes, exactly if a unit allows it with one decimal: `900 GiB`, `1.5 MB`; else rounded down: `23.5 GiB`.
 #[must_use]
@@ -35,7 +35,8 @@ pub fn of_field(field: &str, value: u64) -> String {
     } else if field.ends_with("cpu_millicores") {
         let (cores, rest) = (value / 1_000, value % 1_000);
         let text = format!("{cores}.{rest:03}");
-        format!("{} processor(s)", text.trim_end_matches('0').trim_end_matches('.'))
+        let unit = if value == 1_000 { "CPU" } else { "CPUs" };
+        format!("{} {unit}", text.trim_end_matches('0').trim_end_matches('.'))
     } else {
         value.to_string()
     }
@@ -56,9 +57,10 @@ mod tests {
             ("disk_bytes", 100_000, "100 kB"),
             ("disk_bytes", 1_500_000, "1.5 MB"),
             ("output_limit_bytes", u64::MAX, "16777215.9 TiB"),
-            ("tasks[2].cpu_millicores", 2_000, "2 processor(s)"),
-            ("cpu_millicores", 1_250, "1.25 processor(s)"),
-            ("cpu_millicores", 500, "0.5 processor(s)"),
+            ("tasks[2].cpu_millicores", 2_000, "2 CPUs"),
+            ("cpu_millicores", 1_250, "1.25 CPUs"),
+            ("cpu_millicores", 1_000, "1 CPU"),
+            ("cpu_millicores", 500, "0.5 CPUs"),
             ("timeout_ms", 90_000, "90 s"),
             ("timeout_ms", 200, "200 ms"),
             ("timeout_ms", 0, "0 ms"),

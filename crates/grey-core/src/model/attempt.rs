@@ -91,7 +91,7 @@ pub enum UsageSource {
     None,
     /// The kernel's resource usage of reaped processes. Children that a task hides from `wait` are missing.
     ResourceUsage,
-    /// The control group of the attempt.
+    /// The cgroup of the attempt.
     ControlGroup,
 }
 
@@ -113,7 +113,7 @@ pub struct Usage {
     pub started_at_ms: u64,
     /// Run time by the worker's monotonic clock, in microseconds.
     pub duration_us: u64,
-    /// Processor time in microseconds.
+    /// CPU time in microseconds.
     pub cpu_time_us: u64,
     /// Highest resident memory in bytes.
     pub peak_memory_bytes: u64,

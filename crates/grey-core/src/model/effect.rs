@@ -64,7 +64,7 @@ pub enum EventKind {
         attempt: AttemptId,
         /// The task that gets its room, and the tenant of that task.
         by: (TaskId, TenantId),
-        /// Its run time since its last saved state, in milliseconds.
+        /// Its run time since its last checkpoint, in milliseconds.
         lost_ms: u64,
     },
     /// The verification of a task has a verdict.
@@ -95,7 +95,7 @@ pub enum Effect {
     Revoke { worker: WorkerId, attempts: Vec<AttemptId> },
     /// Tell the worker that the cluster has handled the state with this digest. Leader only.
     StateSaved { worker: WorkerId, attempt: AttemptId, digest: Digest },
-    /// No task needs the saved state with this index any more. Every replica.
+    /// No task needs the checkpoint with this index any more. Every replica.
     StateDropped(Digest),
     /// Send the new timeout of attempts to the worker. Leader only.
     ChangeTimeout {

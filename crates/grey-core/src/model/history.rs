@@ -134,7 +134,7 @@ tagged_fields! {
         reused: Reused = 3, since PIPELINE_LEVEL;
         /// The leaves whose attempts an interruption has ended, ascending.
         interrupted: Vec<(u32, Interrupted)> = 4, since SHARING_LEVEL;
-        /// The leaves whose attempts began with a saved state, ascending, each with the digest of that state.
+        /// The leaves whose attempts began with a checkpoint, ascending, each with the digest of that checkpoint.
         resumed: Vec<(u32, Digest)> = 5, since SHARING_LEVEL;
         /// The leaves whose attempts were entered, ascending, also if their worker is too old to sign that. Each says
         /// whether its task has asked for the cache.
@@ -188,7 +188,7 @@ impl ReportRecord {
         of_leaf(self.added.interrupted.as_deref()?, leaf)
     }
 
-    /// The digest of the saved state with which the attempt of a leaf began.
+    /// The digest of the checkpoint with which the attempt of a leaf began.
     pub fn resumed(&self, leaf: u32) -> Option<Digest> {
         of_leaf(self.added.resumed.as_deref()?, leaf)
     }

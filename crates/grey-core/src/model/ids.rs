@@ -116,6 +116,9 @@ impl TaskRange {
     }
 }
 
+/// The key of the cluster's own row in a table by tenant. No tenant has this number.
+pub(crate) const CLUSTER: TenantId = TenantId(0);
+
 /// Key of an idempotency record.
 pub type KeyId = (TenantId, String);
 

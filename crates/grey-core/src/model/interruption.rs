@@ -42,7 +42,7 @@ impl Interruption {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interrupted {
     pub cause: InterruptionCause,
-    /// The attempt's run time since its last saved state, in microseconds.
+    /// The attempt's run time since its last checkpoint, in microseconds.
     pub lost_us: u64,
     /// See [`Interruption::is_free`].
     pub is_free: bool,

@@ -62,7 +62,7 @@ pub const AUDIT_LEVEL: u16 = 10;
 /// Introduces enforced limits of tasks: the isolation level `limits`, and the caps that a task names.
 pub const TASK_LIMITS_LEVEL: u16 = 11;
 
-/// Introduces quotas of memory, processor time, devices and concurrent tasks.
+/// Introduces quotas of memory, CPU time, devices and concurrent tasks.
 pub const RESOURCE_QUOTA_LEVEL: u16 = 12;
 
 /// Introduces charges and quotas of stored content, the cluster's retention times, and the deletion of content.
@@ -138,7 +138,7 @@ pub const UNSIGNED_WEBHOOK_LEVEL: u16 = 35;
 /// statements of version 3.
 pub const PIPELINE_LEVEL: u16 = 35;
 
-/// Introduces preemption, guarantees, gangs, saved states, and parts of cards.
+/// Introduces preemption, guarantees, gangs, checkpoints, and parts of GPUs.
 pub const SHARING_LEVEL: u16 = 35;
 
 /// Introduces tokens for many workers, workers with a deadline or for some tenants, and workers that leave or expire.

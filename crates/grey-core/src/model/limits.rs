@@ -432,7 +432,7 @@ pub const DEFAULT_STOP_GRACE_MS: u64 = 2_000;
 /// The longest time between `SIGTERM` and `SIGKILL` for an attempt: 10 minutes, in milliseconds.
 pub const STOP_GRACE_MS: u64 = 10 * 60 * 1_000;
 
-/// The lowest cap on a task's processor time, in thousandths of a core. The kernel grants no less in a period.
+/// The lowest cap on a task's CPU time, in thousandths of a core. The kernel grants no less in a period.
 pub const MIN_CPU_CAP_MILLICORES: u64 = 10;
 
 /// The lowest cap on a task's memory, in bytes. A shell starts with it.
@@ -490,7 +490,7 @@ pub const CLAIMS: usize = 512;
 /// stored meanwhile.
 pub const CLAIM_SLACK_MS: u64 = 30_000;
 
-/// The smallest part of a card that a task can ask for, in thousandths.
+/// The smallest part of a GPU that a task can ask for, in thousandths.
 pub const MIN_CARD_MILLI: u16 = 10;
 
 /// Deadlines that an entry handles at most, so that the cost of an entry is bounded.

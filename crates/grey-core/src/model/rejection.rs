@@ -37,7 +37,7 @@ pub enum Rejection {
         limit: u64,
     },
     /// A waiting task of an array has no row of its own that could change.
-    #[error("task {task} of the array has not started; until it starts, change the whole of {job}")]
+    #[error("task {task} of the array has not started, so it can only be changed together with all of {job}")]
     NotStarted {
         task: TaskId,
         /// The job, whose timeout can change instead.
@@ -173,12 +173,12 @@ pub enum Rejection {
     #[error("the secrets of this cluster have the key {needed}, and the server has {given}")]
     OtherSecretsKey { needed: Digest, given: Digest },
     /// A submission waits for a job that has ended since the proposer looked for it.
-    #[error("job {0} has just ended")]
+    #[error("job {0} has just finished")]
     JobJustEnded(JobId),
     /// The tenant has no schedule of this name.
     #[error("the tenant has no schedule `{0}`")]
     UnknownSchedule(String),
-    #[error("the tenant has a schedule `{0}`")]
+    #[error("the tenant already has a schedule `{0}`")]
     ScheduleExists(String),
     /// The schedule has another due time than the one that the proposer read.
     #[error("the schedule `{0}` has changed, or its run is not due")]
@@ -198,7 +198,7 @@ pub enum Rejection {
 
 fn in_use_text(job: JobId, by: JobId) -> String {
     if job == by {
-        format!("job {job} has not ended")
+        format!("job {job} has not finished")
     } else {
         format!("job {by} uses output files of job {job}")
     }
@@ -233,6 +233,24 @@ fn raise_first(needed: u16, in_force: u16) -> &'static str {
 /// Refuses the value of a field.
 pub(crate) fn refuse<T>(field: &str, problem: &str, limit: u64) -> Result<T, Rejection> {
     Err(Rejection::OutOfBounds { field: field.to_owned(), problem: problem.to_owned(), limit })
+}
+
+/// Refuses an amount outside of 1 to `limit`, and says on which side. `excess` is the problem of one above the limit.
+pub(crate) fn check_amount(field: &str, amount: u64, excess: &str, limit: u64) -> Result<(), Rejection> {
+    match amount {
+        0 => refuse(field, "is zero", limit),
+        _ if amount > limit => refuse(field, excess, limit),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a text or a list that is empty, or longer than `limit`.
+pub(crate) fn check_size(field: &str, size: usize, limit: usize) -> Result<(), Rejection> {
+    match size {
+        0 => refuse(field, "is empty", limit as u64),
+        _ if size > limit => refuse(field, "is too long", limit as u64),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use super::limits::SERIES_SAMPLES;
 pub struct Sample {
     /// The time since the start of the attempt, in milliseconds.
     pub age_ms: u64,
-    /// Processor time since the start, in microseconds.
+    /// CPU time since the start, in microseconds.
     pub cpu_time_us: u64,
     /// Memory without cached files, in bytes.
     pub memory_bytes: u64,
@@ -52,7 +52,7 @@ impl Series {
         self.0.push(sample);
     }
 
-    /// Each sample with the mean number of processors since the one before it, in thousandths.
+    /// Each sample with the mean number of CPUs since the one before it, in thousandths.
     pub fn with_rates(&self) -> impl Iterator<Item = (Sample, u64)> + '_ {
         let before = core::iter::once(Sample::default()).chain(self.0.iter().copied());
         self.0.iter().zip(before).map(|(sample, before)| {

@@ -50,7 +50,11 @@ impl RunAs {
             return refuse("user", "is not the name of a Unix user; write it as `id -un` prints it", 0);
         }
         if self.name == "root" {
-            return refuse("user", "is root, as whom no task may run; choose the person's own user", 0);
+            return refuse(
+                "user",
+                "is root, but tasks must not run as root; choose the person's own user",
+                0,
+            );
         }
         UnixUser::check_ordinary("uid", self.uid)
     }

@@ -3,11 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, TenantId, amount, limits};
+use crate::model::{Answer, CLUSTER, amount, limits};
 use crate::state::{State, Stop, Transaction, refuse};
-
-/// The key of the only row. No tenant has this number.
-const CLUSTER: TenantId = TenantId(0);
 
 /// The times that govern preemption, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

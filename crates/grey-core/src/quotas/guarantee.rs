@@ -5,8 +5,8 @@ use crate::model::{Rejection, TaskSpec, TenantId};
 use crate::state::State;
 
 impl State {
-    /// The thousandths of processor cores and the bytes of memory that a tenant is guaranteed. Without an amount of its
-    /// own, its memory is the same part of the cluster as its processors.
+    /// The thousandths of CPU cores and the bytes of memory that a tenant is guaranteed. Without an amount of its
+    /// own, its memory is the same part of the cluster as its CPUs.
     pub(crate) fn guaranteed_room(&self, tenant: TenantId) -> [u64; 2] {
         let cpu = self.limit_of(tenant, &QuotaResource::GuaranteedCpu).unwrap_or(0);
         let [all_cpu, all_memory, _] = self.totals.divisors().map(u128::from);
@@ -16,7 +16,7 @@ impl State {
     }
 
     /// Refuses a task that is not preemptible, unless its tenant has an allowance, or a guarantee of the task's devices.
-    /// A task without devices needs one of processors.
+    /// A task without devices needs a guarantee of CPUs.
     pub(crate) fn check_non_preemptible(
         &self,
         tenant: TenantId,

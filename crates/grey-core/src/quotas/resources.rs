@@ -1,4 +1,4 @@
-//! Quotas of what a tenant's tasks hold: memory, processor time, devices, stored content, and their number.
+//! Quotas of what a tenant's tasks hold: memory, CPU time, devices, stored content, and their number.
 //!
 //! An attempt counts from its assignment until its worker confirms the end. No entry takes a tenant above a limit. A
 //! lower limit ends no attempt: the tenant gets no new ones until it is below again.
@@ -24,7 +24,7 @@ pub(crate) const DEFAULT_QUOTA: TenantId = TenantId(0);
 pub enum QuotaResource {
     /// Bytes of memory.
     Memory,
-    /// Thousandths of processor cores.
+    /// Thousandths of CPU cores.
     Cpu,
     /// Tasks that are assigned or run.
     ConcurrentTasks,
@@ -38,7 +38,7 @@ pub enum QuotaResource {
     BurstTasks,
     /// Bytes of stored content, and of the output that running tasks may still store.
     Storage,
-    /// Thousandths of processor cores that the tenant gets back by preemption. Like the other guarantees, it limits only
+    /// Thousandths of CPU cores that the tenant gets back by preemption. Like the other guarantees, it limits only
     /// tasks that are not preemptible.
     GuaranteedCpu,
     /// The same for bytes of memory.

@@ -182,7 +182,7 @@ impl Transaction<'_> {
             return refuse(
                 "name",
                 &format!(
-                    "is that of a schedule of {user}, which nobody else may replace; choose another one"
+                    "is taken by a schedule of {user}, which nobody else may replace; choose another name"
                 ),
                 0,
             );

@@ -193,7 +193,11 @@ pub fn check_schedule_name(name: &str) -> Result<(), Rejection> {
     let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
     if !name.bytes().next().is_some_and(|first| first.is_ascii_alphanumeric()) || !name.bytes().all(is_usual)
     {
-        return refuse("name", "begins with a letter or digit, and has letters, digits, `_`, `.` and `-`", 0);
+        return refuse(
+            "name",
+            "must begin with a letter or digit, and may contain only letters, digits, `_`, `.` and `-`",
+            0,
+        );
     }
     Ok(())
 }
@@ -250,7 +254,7 @@ impl ScheduleDefinition {
             return Err(Rejection::Malformed);
         }
         if !submission.after_jobs().is_empty() {
-            return refuse("after", "names a job, and a schedule repeats its own job only", 0);
+            return refuse("after", "names a job, but the runs of a schedule cannot wait for other jobs", 0);
         }
         let mut inputs = submission.flow.stages.iter().flat_map(|stage| &stage.inputs);
         if inputs.any(|input| input.sources.iter().any(|source| matches!(source, Source::Tasks(_)))) {

@@ -25,8 +25,8 @@ pub use transaction::*;
 use crate::billing::{MeteredDay, PriceLists, TenantDay};
 use crate::cluster::{DateRow, Drafts, Meta};
 use crate::content::{
-    DeletedContent, DiscardedBlob, DiscardedByTime, InputIndex, InputKey, InputRow, ReservedUploads,
-    StorageExpiry, StoredBytes, UploadReservation, UploadSums,
+    DeletedContent, DiscardedByTime, InputIndex, InputKey, InputRow, ReservedUploads, StorageExpiry,
+    StoredBytes, UploadReservation, UploadSums,
 };
 use crate::fair_share::{JobService, PoolFloors, PoolServices, Running, TenantService, Waiting};
 use crate::jobs::{
@@ -148,7 +148,8 @@ declare::declare_state! {
         /// Unfinished uploads, by tenant and id.
         reserved_uploads: KeyedTable<InputKey, UploadReservation, ReservedUploads> = 87;
         upload_sums: Table<TenantId, UploadSums> = 88;
-        discarded: KeyedTable<DiscardedBlob, u64, DiscardedByTime> = 89;
+        /// The time at which each blob was deleted.
+        discarded: KeyedTable<Digest, u64, DiscardedByTime> = 89;
         /// Only the cluster has a row, with the number 0.
         date: Table<TenantId, DateRow> = 90;
         /// The tasks whose attempts have asked for a tolerance before their start.

@@ -37,7 +37,7 @@ pub enum Mutant {
     ForgetSuspension,
     /// Quotas are not enforced.
     IgnoreQuota,
-    /// Quotas of memory, processor time, devices and concurrent tasks are not enforced.
+    /// Quotas of memory, CPU time, devices and concurrent tasks are not enforced.
     IgnoreResourceQuota,
     /// The leader writes entries that an earlier version does not understand, and only applying them refuses them.
     WriteTooEarly,

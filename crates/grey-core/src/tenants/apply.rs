@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::Tenant;
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, Rejection, Resources, TaskDefaults, TenantId, limits};
+use crate::model::{Answer, Rejection, Resources, TaskDefaults, TenantId, check_amount, limits};
 use crate::state::{Stop, Transaction, check_name, refuse, too_many};
 
 /// Creates a tenant.
@@ -42,9 +42,7 @@ impl Audited for SetTenantSuspended {
 impl Transaction<'_> {
     pub(crate) fn create_tenant(&mut self, body: CreateTenant) -> Result<Answer, Stop> {
         check_name("name", &body.name)?;
-        if !(1..=limits::WEIGHT_MILLI).contains(&body.weight_milli) {
-            return refuse("weight", "is zero or too large", u64::from(limits::WEIGHT_MILLI));
-        }
+        check_amount("weight", body.weight_milli.into(), "is too large", limits::WEIGHT_MILLI.into())?;
         check_defaults(&body.defaults)?;
         if self.rows.base.tenant_named(&body.name).is_some()
             || self.rows.base.tenant_with_alias(&body.name).is_some()
@@ -86,7 +84,7 @@ impl Transaction<'_> {
 fn check_defaults(defaults: &TaskDefaults) -> Result<(), Stop> {
     let Resources { cpu_millicores, memory_bytes, disk_bytes } = defaults.resources;
     if cpu_millicores.max(memory_bytes).max(disk_bytes) >= limits::RESOURCE_TOTAL {
-        return refuse("defaults", "have too large resources", limits::RESOURCE_TOTAL);
+        return refuse("defaults", "ask for too many resources", limits::RESOURCE_TOTAL);
     }
     if !(1..=limits::TIMEOUT_MS).contains(&defaults.timeout_ms) {
         return refuse("defaults", "have a timeout of zero, or one that is too long", limits::TIMEOUT_MS);

@@ -3,11 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, Rejection, TenantId, amount, limits};
+use crate::model::{Answer, CLUSTER, Rejection, TenantId, amount, limits};
 use crate::state::{State, Stop, Transaction, refuse};
-
-/// The key of the cluster's row. No tenant has this number.
-const CLUSTER: TenantId = TenantId(0);
 
 /// Tolerances for lost contact, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -3,11 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, Rejection, TaskId, TenantId};
+use crate::model::{Answer, CLUSTER, Rejection, TaskId, TenantId};
 use crate::state::{State, Stop, Transaction};
-
-/// The key of the cluster's row. No tenant has this number.
-const CLUSTER: TenantId = TenantId(0);
 
 /// Allows or forbids further programs and connections, also in tasks that run already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,12 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description, audit_text};
 use crate::jobs::Submit;
-use crate::model::{Answer, ExecutorKind, JobId, Rejection, RunAs, SandboxLevel, TaskSpec, TenantId, limits};
-use crate::state::{ClusterKey, State, Stop, Transaction, refuse};
+use crate::model::{
+    Answer, CLUSTER, ExecutorKind, JobId, Rejection, RunAs, SandboxLevel, TaskSpec, TenantId, limits,
+};
+use crate::state::{ClusterKey, State, Stop, Transaction, check_text, refuse};
 use crate::table::{RowIndex, RowKey, numbered_keys};
-
-/// The key of the cluster's row. No tenant has this number.
-const CLUSTER: TenantId = TenantId(0);
 
 /// The holder of a token. The name of a token identifies nobody, because a tenant's administrator chooses it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -142,14 +141,7 @@ impl Submit {
 }
 
 fn check_login(name: &str) -> Result<(), Stop> {
-    if name.is_empty() || name.len() > limits::LOGIN_TEXT_BYTES || name.contains(char::is_control) {
-        return refuse(
-            "login",
-            "is empty, too long, or has control characters",
-            limits::LOGIN_TEXT_BYTES as u64,
-        );
-    }
-    Ok(())
+    check_text("login", name, limits::LOGIN_TEXT_BYTES)
 }
 
 impl State {
@@ -207,7 +199,7 @@ impl State {
             {
                 refuse(
                     "submitter",
-                    "has no Unix user, which this cluster requires below the sandbox level `full`; ask an operator for \
+                    "has no Unix user, which this cluster requires below the isolation level `full`; ask an operator for \
                  `grey user map`",
                     0,
                 )
@@ -285,12 +277,16 @@ impl Transaction<'_> {
         }
         if let Some(tenant) = state.tenant_with_user(user.uid).map(|tenant| self.tenant_name(tenant)) {
             let problem = format!(
-                "is the user of the tenant `{tenant}`, all of whose tokens have it; end that with `grey tenant user {tenant} --auto`"
+                "is the user of the tenant `{tenant}`, so all of its tokens run tasks as that user; undo that with `grey tenant user {tenant} --auto`"
             );
             return refuse("uid", &problem, 0);
         }
         if known.is_none() && state.users.len() >= limits::MAPPED_USERS {
-            return refuse("user", "is one too many; unmap those who have left", limits::MAPPED_USERS as u64);
+            return refuse(
+                "user",
+                "cannot be added, because too many users are mapped; unmap those who have left",
+                limits::MAPPED_USERS as u64,
+            );
         }
         let mut row = known.cloned().unwrap_or(UserRow { user, people: BTreeSet::new() });
         row.people.insert(person);

@@ -78,7 +78,7 @@ impl Transaction<'_> {
         }
         if let Some(row) = self.rows.users.get(&Uid(user.uid)) {
             let problem = format!(
-                "is that of the mapped user `{}`, and every token of the tenant would get it; choose another one",
+                "belongs to the mapped user `{}`, and every token of the tenant would get it; choose another one",
                 row.user.name
             );
             return refuse("uid", &problem, 0);

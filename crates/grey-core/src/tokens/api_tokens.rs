@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::audit::{Audited, Description};
 use crate::model::{AUDIT_LEVEL, Answer, OLDEST_FEATURE_LEVEL, Rejection, TRUST_LEVEL, TenantId, limits};
 use crate::state::{
-    ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, check_name, refuse, too_many,
+    ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, check_expiry, check_name, refuse, too_many,
 };
 
 /// The role of a principal with a token.
@@ -144,16 +144,16 @@ impl Transaction<'_> {
             return refuse("created_by", "is too long", limits::NAME_BYTES as u64);
         }
         if token.role.is_of_tenant() != token.tenant.is_some() {
-            return refuse("tenant", "is missing for a role within a tenant, or given for another role", 0);
+            return refuse(
+                "tenant",
+                "is required for a role within a tenant, and not allowed for other roles",
+                0,
+            );
         }
         if let Some(tenant) = token.tenant.filter(|tenant| !self.rows.tenants.contains(tenant)) {
             return Err(Rejection::UnknownTenant(tenant).into());
         }
-        let longest = token.created_wall_ms.saturating_add(limits::TOKEN_MS);
-        if token.expires_wall_ms <= token.created_wall_ms || token.expires_wall_ms > longest {
-            return refuse("expires", "is in the past, or too far in the future", limits::TOKEN_MS);
-        }
-        Ok(())
+        check_expiry("expires", token.expires_wall_ms, token.created_wall_ms, limits::TOKEN_MS)
     }
 
     pub(crate) fn create_token(&mut self, body: CreateToken) -> Result<Answer, Stop> {

@@ -75,7 +75,11 @@ impl Transaction<'_> {
     ) -> Result<(), Stop> {
         for spec in specs.filter(|spec| spec.options.api_access.is_some()) {
             let Some(grantor) = spec.options.grantor.take() else {
-                return refuse("api_access", "needs a submitter, which schedules and verifications lack", 0);
+                return refuse(
+                    "api_access",
+                    "needs a submitter, so it cannot be used in schedules or verifications",
+                    0,
+                );
             };
             self.rows.grantors.insert(job, *grantor);
         }

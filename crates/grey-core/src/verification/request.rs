@@ -8,7 +8,7 @@ use crate::content::Retained;
 use crate::jobs::GroupSubmission;
 use crate::model::{
     Answer, AttemptId, AttemptResult, ComparedResult, JobId, Outcome, Rejection, TRUST_LEVEL, TaskId,
-    TaskRange, TenantId, Verdict, WorkerId, limits, tagged_fields, tail,
+    TaskRange, TenantId, Verdict, WorkerId, check_amount, limits, tagged_fields, tail,
 };
 use crate::state::{State, Stop, Transaction, check_name, refuse, too_many};
 
@@ -49,9 +49,7 @@ pub struct OpenDeferred {
 }
 
 fn check_request(reexecutions: u16, facts: Option<&ResultFacts>) -> Result<(), Stop> {
-    if reexecutions == 0 || usize::from(reexecutions) > limits::REEXECUTIONS {
-        return refuse("workers", "are none or too many", limits::REEXECUTIONS as u64);
-    }
+    check_amount("workers", reexecutions.into(), "are too many", limits::REEXECUTIONS as u64)?;
     facts.and_then(|facts| facts.owner.as_deref()).map_or(Ok(()), |owner| check_name("owner", owner))
 }
 

@@ -7,11 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::reputation::Reputation;
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, TaskId, TaskSpec, TenantId, WorkerId};
+use crate::model::{Answer, CLUSTER, TaskId, TaskSpec, TenantId, WorkerId};
 use crate::state::{State, Stop, Transaction, refuse};
-
-/// The key of the cluster's row. No tenant has this number.
-const CLUSTER: TenantId = TenantId(0);
 
 /// The rate at which every result is checked.
 const ALL_PPM: u32 = 1_000_000;
@@ -104,7 +101,7 @@ impl Transaction<'_> {
     pub(crate) fn set_sampling(&mut self, body: SetSampling) -> Result<Answer, Stop> {
         match body.sampling {
             Some(sampling) if !(1..=ALL_PPM).contains(&sampling.floor_ppm) => {
-                return refuse("floor", "is zero, or more than all results", ALL_PPM.into());
+                return refuse("floor", "must be above 0 % and at most 100 %", ALL_PPM.into());
             }
             Some(sampling) => self.rows.sampling.insert(CLUSTER, sampling),
             None => self.rows.sampling.remove(&CLUSTER),

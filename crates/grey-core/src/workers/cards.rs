@@ -1,4 +1,4 @@
-//! Cards of which several attempts have a part. Such a card counts as 1 device of its worker until its last part is free.
+//! GPUs of which several attempts have a part. Such a GPU counts as 1 device of its worker until its last part is free.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::state::{State, Stop, Transaction};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct SharedCard {
-    /// The first attempt on it. The worker knows the card by this name.
+    /// The first attempt on it. The worker knows the GPU by this name.
     name: AttemptId,
     tenant: TenantId,
     /// The tasks on it, each with its thousandths.
@@ -27,18 +27,18 @@ impl SharedCard {
     }
 }
 
-/// The shared cards of a worker.
+/// The shared GPUs of a worker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedCards(Vec<SharedCard>);
 
 impl SharedCards {
-    /// The number of such parts that fit on these cards and on `free` further ones.
+    /// The number of such parts that fit on these GPUs and on `free` further ones.
     pub(crate) fn room_for(&self, part: CardPart, free: u64) -> u64 {
         let on_free = free.saturating_mul(DEVICE_MILLI / u64::from(part.milli.max(1)));
         self.0.iter().map(|card| card.room_for(part)).fold(on_free, u64::saturating_add)
     }
 
-    /// Puts a part on the fullest card with room for it. Returns whether it takes a further card.
+    /// Puts a part on the fullest GPU with room for it. Returns whether it takes a further GPU.
     pub(crate) fn add(&mut self, attempt: AttemptId, part: CardPart) -> bool {
         let open = self.0.iter_mut().filter(|card| card.room_for(part) > 0);
         if let Some(card) = open.min_by_key(|card| card.room_for(part)) {
@@ -58,7 +58,7 @@ impl SharedCards {
         self.add(AttemptId { task: TaskId(0), epoch: Epoch(0) }, part)
     }
 
-    /// Removes the part of a task. Returns whether its card is free afterwards.
+    /// Removes the part of a task. Returns whether its GPU is free afterwards.
     pub(crate) fn remove(&mut self, task: TaskId) -> bool {
         let before = self.0.len();
         self.0.retain_mut(|card| {
@@ -78,7 +78,7 @@ impl SharedCards {
 }
 
 impl State {
-    /// Whether a worker has the devices of a task free, or room for its part on a shared card.
+    /// Whether a worker has the devices of a task free, or room for its part on a shared GPU.
     pub fn has_free_devices(&self, (id, worker): (WorkerId, &Worker), spec: &TaskSpec) -> bool {
         let free = |name: &str| {
             let kind = worker.devices.iter().find(|kind| kind.name == name);
@@ -128,7 +128,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Frees the part of a card that a task has, if any.
+    /// Frees the part of a GPU that a task has, if any.
     pub(crate) fn release_card_part(
         &mut self,
         worker: WorkerId,

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::rows::Worker;
 use crate::audit::{Audited, Description};
 use crate::model::{
-    Answer, KeyId, PARTITION_LABEL, Rejection, TaskSpec, TenantId, WorkerId, WorkerSet, label_value, limits,
-    refuse,
+    Answer, KeyId, PARTITION_LABEL, Rejection, TaskSpec, TenantId, WorkerId, WorkerSet, check_amount,
+    label_value, limits, refuse,
 };
 use crate::state::{State, Stop, Transaction, not_admitted};
 
@@ -85,8 +85,8 @@ impl Partition {
                 self.max_timeout_ms.unwrap_or(limits::TIMEOUT_MS),
             ),
         ] {
-            if time_ms.is_some_and(|time_ms| time_ms == 0 || time_ms > most_ms) {
-                return refuse(field, "is zero or too long", most_ms);
+            if let Some(time_ms) = time_ms {
+                check_amount(field, time_ms, "is too long", most_ms)?;
             }
         }
         self.workers.iter().try_for_each(|workers| workers.check(""))
@@ -215,7 +215,7 @@ impl Transaction<'_> {
         if state.partitions.len() >= limits::PARTITIONS && !state.partitions.contains_key(&key) {
             return Ok(refuse(
                 "partition",
-                "would be 1 too many; delete another one",
+                "cannot be added, because the cluster has too many partitions; delete one first",
                 limits::PARTITIONS as u64,
             )?);
         }
@@ -237,7 +237,7 @@ impl Transaction<'_> {
         let user = state.specs.iter().find(|(_, spec)| spec.partition() == Some(&name));
         if let Some(job) = user.and_then(|(group, _)| Some(state.groups.get(group)?.job)) {
             return not_admitted(&format!(
-                "job {job} uses the partition `{name}`; wait for its end, or cancel it"
+                "job {job} uses the partition `{name}`; wait until it finishes, or cancel it"
             ));
         }
         self.rows.partitions.remove(&key_of(&name));

@@ -117,12 +117,9 @@ fn invalid_issuing_key_is_refused_and_changes_nothing() {
         ("took effect in the meantime", SetIssuingAuthority { follows: None, ..right.clone() }),
         ("took effect in the meantime", SetIssuingAuthority { follows: Some(issuer(7)), ..right.clone() }),
         ("serial number is not higher", SetIssuingAuthority { serial: 2, ..right.clone() }),
+        ("is in the past", SetIssuingAuthority { not_after_wall_ms: NOW, ..right.clone() }),
         (
-            "in the past, or too far in the future",
-            SetIssuingAuthority { not_after_wall_ms: NOW, ..right.clone() },
-        ),
-        (
-            "in the past, or too far in the future",
+            "is too far in the future",
             SetIssuingAuthority { not_after_wall_ms: NOW + limits::AUTHORITY_MS + 1, ..right.clone() },
         ),
         ("already known", SetIssuingAuthority { issuer: (issuer(1), vec![1]), ..right.clone() }),

@@ -124,7 +124,7 @@ fn limited(state: &State) -> TaskSpec {
     spec
 }
 
-/// The memory and the processors that a submitted task reserves, and its caps of both.
+/// The memory and the CPUs that a submitted task reserves, and its caps of both.
 fn amounts(state: &mut State, spec: TaskSpec) -> ([u64; 2], [Option<u64>; 2]) {
     let Ok(Answer::Submitted { tasks, .. }) = applied(state, Command::Submit(submit(vec![(spec, 1)]))).answer
     else {

@@ -1,9 +1,9 @@
 //! Order and placement of tasks: priority with age, constraints and devices. Also changes of timeouts.
 
 use grey_core::{
-    Answer, AttemptId, ChangeTimeout, Command, Constraints, Devices, Effect, Entry, Epoch, HistoryRecord,
-    Outcome, Placement, Plan, Rejection, SandboxLevel, State, Target, TaskId, TaskRange, TaskSpec, TenantId,
-    Tier, WorkerId, apply, limits, plan,
+    Abilities, Answer, AttemptId, ChangeTimeout, Command, Constraints, Devices, Effect, Entry, Epoch,
+    HistoryRecord, Outcome, Placement, Plan, Rejection, ResolveTasks, SandboxLevel, State, Target, TaskId,
+    TaskRange, TaskSpec, TenantId, Tier, TimeoutWarning, WorkerId, apply, limits, plan,
 };
 use proptest::prelude::*;
 
@@ -221,9 +221,12 @@ fn timeout_change_reaches_running_retried_and_unstarted_tasks() {
     assert!(matches!(not_started, Err(Rejection::NotStarted { .. })), "{not_started:?}");
     let foreign = change(&mut state, TenantId(1), task(1), 5_000).answer;
     assert_eq!(foreign, Err(Rejection::UnknownTask(TaskId(1))));
-    for wrong in [0, limits::TIMEOUT_MS + 1] {
+    for (wrong, said) in [(0, "is zero"), (limits::TIMEOUT_MS + 1, "is too long")] {
         let answer = change(&mut state, TENANT, job, wrong).answer;
-        assert!(matches!(answer, Err(Rejection::OutOfBounds { .. })), "{answer:?}");
+        assert!(
+            matches!(&answer, Err(Rejection::OutOfBounds { problem, .. }) if problem == said),
+            "{answer:?}"
+        );
     }
     // When: the first task fails and is retried, it keeps its own timeout.
     let run = finished(TaskRange::single(TaskId(1)), Epoch(1), Outcome::Exited(1));
@@ -271,4 +274,25 @@ fn changed_timeout_of_a_single_task_is_in_the_record_of_its_job() {
         _ => None,
     });
     assert_eq!(recorded, Some(5_000));
+}
+
+#[test]
+fn changed_timeout_of_one_warned_task_marks_its_array_for_the_cache() {
+    let (mut state, _) = founded_at_newest();
+    let Command::RegisterWorker(mut worker) = register(1, 1, 2, vec![]) else { panic!("no registration") };
+    worker.abilities = Abilities::for_all_options();
+    applied(&mut state, Command::RegisterWorker(worker)).answer.unwrap();
+    let mut warned = spec("a");
+    warned.options.cache = Some(());
+    warned.options.warning = Some(TimeoutWarning::DEFAULT);
+    applied(&mut state, Command::Submit(submit(vec![(warned, 2)]))).answer.unwrap();
+    let (job, misses) = (grey_core::JobId(1), vec![(TaskId(1), None), (TaskId(2), None)]);
+    let found = ResolveTasks { job, misses, hits: Vec::new(), wall_ms: 0, added: Default::default() };
+    applied(&mut state, Command::ResolveTasks(found)).answer.unwrap();
+    placed(&mut state);
+    let is_marked = |state: &State| state.spec(TaskId(1)).unwrap().job_facts().was_retimed;
+    assert!(!is_marked(&state));
+    // The array keeps its timeout, so only the mark tells a lookup that this result may be partial.
+    change(&mut state, TENANT, Target::Task(TaskId(2)), 5_000).answer.unwrap();
+    assert!(is_marked(&state));
 }

@@ -45,7 +45,7 @@ struct Cluster {
     labels: Vec<(String, String)>,
     /// The run time of the ended tasks of each group, in milliseconds.
     group_used_ms: BTreeMap<TaskId, u64>,
-    /// Processor time of each tenant, in milliseconds of a core.
+    /// CPU time of each tenant, in milliseconds of a core.
     used: BTreeMap<TenantId, u64>,
     /// The first start of each task.
     starts: BTreeMap<TaskId, u64>,
@@ -242,12 +242,12 @@ impl Cluster {
         }
     }
 
-    /// A tenant's share of the used processor time, in thousandths.
+    /// A tenant's share of the used CPU time, in thousandths.
     fn share(&self, tenant: TenantId) -> u64 {
         self.used.get(&tenant).copied().unwrap_or(0) * 1_000 / self.used.values().sum::<u64>().max(1)
     }
 
-    /// The utilisation of all processors, in thousandths.
+    /// The utilisation of all CPUs, in thousandths.
     fn busy(&self) -> u64 {
         let all = self.workers.iter().map(|worker| worker.capacity.cpu_millicores / 1_000).sum::<u64>();
         self.used.values().sum::<u64>() * 1_000 / (all * self.now_ms)
@@ -395,7 +395,7 @@ fn full_worker_prefetches_one_long_task_or_several_short_ones() {
     assert!(all >= 3_900, "{all} ms of 4,000 were used");
 }
 
-/// Runs short tasks on a worker with 1 processor until it has prefetched many, and then a long one. Returns the number of
+/// Runs short tasks on a worker with 1 CPU until it has prefetched many, and then a long one. Returns the number of
 /// tasks that it holds before and after.
 fn held_beside_a_long_task(slots: u32) -> [u32; 2] {
     let mut cluster = Cluster::new(&[]);

@@ -460,7 +460,7 @@ fn forget_node_removes_its_worker_once_all_attempts_have_ended() {
         applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
     }
     let refused = applied(&mut state, Command::ForgetNode(ForgetNode { node })).answer.unwrap_err();
-    assert!(refused.to_string().contains("attempts have not ended yet"), "{refused}");
+    assert!(refused.to_string().contains("attempts have not finished yet"), "{refused}");
     let (worker, row) = state.workers().iter().find(|(_, row)| row.node == node).unwrap();
     let lose = LoseWorker { worker: *worker, incarnation: row.incarnation, session: row.session };
     applied(&mut state, Command::LoseWorker(lose)).answer.unwrap();

@@ -1,4 +1,4 @@
-//! Long tasks of several tenants: preemption, guarantees, gangs, parts of cards and saved states.
+//! Long tasks of several tenants: preemption, guarantees, gangs, parts of GPUs and checkpoints.
 
 mod access;
 mod cards;
@@ -50,7 +50,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Workers with these numbers of cores and cards.
+    /// Workers with these numbers of cores and GPUs.
     fn new(workers: &[(u64, u32)]) -> Cluster {
         Cluster::at_sites(workers, &[])
     }

@@ -228,7 +228,7 @@ fn deleted_content_is_neither_charged_nor_used_by_later_jobs() {
         })
     };
     let refused = applied(&mut state, delete(TENANT)).answer.unwrap_err();
-    assert_eq!(refused.to_string(), "job j1 has not ended");
+    assert_eq!(refused.to_string(), "job j1 has not finished");
     place(&mut state);
     end(&mut state, 1, 9_000, 800);
     let uses_output = |state: &mut State| {

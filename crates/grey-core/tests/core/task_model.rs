@@ -167,7 +167,7 @@ fn cases() -> Vec<Case> {
         retimed = set => Hit, Drops;
         tally = Some(Box::default()) => Hit, Drops;
         partial_rerun = Some(grey_core::PartialRerun { of: JobId(1), lacks_tasks: true }) => Hit, Drops;
-        // An attempt. One that began with a saved state had another input.
+        // An attempt. One that began with a checkpoint had another input.
         saved_state = Some(directory) => Miss, Drops;
         rendezvous = Some(Rendezvous { hosts: vec![text()], port: 1 }) => Hit, Drops;
         worker_name = Some(text().into()) => Hit, Drops;

@@ -18,13 +18,13 @@ const MAX_KIND_BYTES: usize = 32;
 /// A resource that can have a price. Each variant states the unit in which its amount is counted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priced {
-    /// Processor time that was used, in microseconds.
+    /// CPU time that was used, in microseconds.
     Cpu,
     /// Peak memory times duration, in byte microseconds.
     Memory,
     /// Standard output and output files, in bytes.
     Output,
-    /// Reserved processors times duration, in millicore microseconds.
+    /// Reserved CPUs times duration, in millicore microseconds.
     ReservedCpu,
     /// Reserved memory times duration, in byte microseconds.
     ReservedMemory,

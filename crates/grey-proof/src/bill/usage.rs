@@ -11,14 +11,14 @@ use crate::proof::Proof;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Reservation {
-    /// Thousandths of processor cores.
+    /// Thousandths of CPU cores.
     pub cpu_millicores: u64,
     /// Memory in bytes.
     pub memory_bytes: u64,
     /// Devices by kind.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub devices: BTreeMap<String, u32>,
-    /// The thousandths of its graphics card, if it had only a part.
+    /// The thousandths of its GPU, if it had only a part.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpu_milli: Option<u16>,
     /// The run time that is free because the cluster has interrupted the attempt, in microseconds.
@@ -60,7 +60,7 @@ pub struct AttemptUsage {
     pub completed_at_ms: u64,
     /// Run time in microseconds.
     pub duration_us: u64,
-    /// Processor time in microseconds.
+    /// CPU time in microseconds.
     pub cpu_time_us: u64,
     /// Highest memory in bytes.
     pub peak_memory_bytes: u64,

@@ -66,7 +66,7 @@ pub enum InputKind {
     Executable,
     /// Any other file.
     File,
-    /// The saved state with which the attempt began, as a directory. Its path is empty.
+    /// The task's checkpoint with which the attempt began, as a directory. Its path is empty.
     State,
     /// Standard input. Its path is empty.
     Stdin,
@@ -104,7 +104,7 @@ pub struct Input {
 }
 
 impl Input {
-    /// The saved state with this digest.
+    /// The task's checkpoint with this digest.
     pub fn of_state(digest: Digest) -> Input {
         Input { path: String::new(), kind: InputKind::State, digest }
     }

@@ -1,4 +1,4 @@
-//! No entry takes a tenant above its quota of memory, processors, devices, storage and concurrent tasks. A tenant can be above a
+//! No entry takes a tenant above its quota of memory, CPUs, devices, storage and concurrent tasks. A tenant can be above a
 //! quota that was lowered, and its usage then only falls.
 
 use std::collections::BTreeMap;

@@ -38,7 +38,7 @@ pub struct Service {
     /// The number of the interval of [`limits::SERVICE_GAP_INTERVAL_MS`] before the entry.
     interval: u64,
     held_back: BTreeSet<(TenantId, TaskId)>,
-    /// All processor time, memory and slots before the entry. A report can change the slots of its worker.
+    /// All CPU time, memory and slots before the entry. A report can change the slots of its worker.
     totals: [u64; 3],
     runs: BTreeMap<(Digest, AttemptId), Run>,
     /// The time until which each worker was last paused. It notices ends only after that.

@@ -89,7 +89,7 @@ fn machine_without_quotes_has_none() {
     let sources = sources(&folder);
     assert_eq!(collect_dcap(&sources, &BINDING).unwrap(), None);
 
-    // The same interface has reports of AMD's processors.
+    // The same interface has reports of AMD's CPUs.
     fs::create_dir_all(&sources.tdx_entry).unwrap();
     fs::write(sources.tdx_entry.join("provider"), "sev_guest\n").unwrap();
     assert_eq!(collect_dcap(&sources, &BINDING).unwrap(), None);

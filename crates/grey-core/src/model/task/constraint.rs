@@ -128,7 +128,7 @@ pub(crate) fn check_devices(devices: &[Devices]) -> Result<(), Rejection> {
         let letters = kind.name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
         if kind.name.is_empty() || kind.name.len() > limits::DEVICE_NAME_BYTES || !letters {
             let problem =
-                "have a name that is empty, too long, or has other characters than a-z, 0-9 and `_`";
+                "have a name that is empty, too long, or has characters other than a-z, 0-9 and `_`";
             return refuse("devices", problem, limits::DEVICE_NAME_BYTES as u64);
         }
         if kind.count == 0 || kind.count > limits::DEVICES {

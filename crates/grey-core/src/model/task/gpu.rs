@@ -1,4 +1,4 @@
-//! Graphics cards: their model and memory, and parts of one card.
+//! GPUs: their model and memory, and parts of one GPU.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,20 +6,20 @@ use super::constraint::Devices;
 use super::spec::TaskSpec;
 use crate::model::ids::TenantId;
 
-/// The kind of devices that graphics cards are.
+/// The device kind of GPUs.
 pub const GPU: &str = "gpu";
-/// The label with the models of a worker's cards, separated by `;`.
+/// The label with the models of a worker's GPUs, separated by `;`.
 pub const GPU_MODEL_LABEL: &str = "gpu.model";
-/// The label with the memory of a worker's smallest card, in MiB.
+/// The label with the memory of a worker's smallest GPU, in MiB.
 pub const GPU_MEMORY_LABEL: &str = "gpu.memory_mib";
 /// A whole device, in thousandths.
 pub const DEVICE_MILLI: u64 = 1_000;
 
-/// A part of one card. Nothing enforces it, so only tasks of the same tenant share a card.
+/// A part of one GPU. Nothing enforces it, so only tasks of the same tenant share a GPU.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CardPart {
     pub tenant: TenantId,
-    /// Thousandths of the card.
+    /// Thousandths of the GPU.
     pub milli: u16,
 }
 
@@ -50,7 +50,7 @@ pub struct GpuNeeds<'a> {
 }
 
 impl GpuNeeds<'_> {
-    /// Whether every card of a worker with these labels has the model that the task names.
+    /// Whether every GPU of a worker with these labels has the model that the task names.
     pub fn accepts_model(&self, labels: &[(String, String)]) -> bool {
         self.model.is_none_or(|wanted| {
             label_value(labels, GPU_MODEL_LABEL)
@@ -58,7 +58,7 @@ impl GpuNeeds<'_> {
         })
     }
 
-    /// Whether every card of a worker with these labels has the memory that the task needs.
+    /// Whether every GPU of a worker with these labels has the memory that the task needs.
     pub fn accepts_memory(&self, labels: &[(String, String)]) -> bool {
         self.memory_bytes.is_none_or(|needed_bytes| {
             let mib = label_value(labels, GPU_MEMORY_LABEL).and_then(|mib| mib.parse::<u64>().ok());

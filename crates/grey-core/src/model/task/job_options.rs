@@ -72,12 +72,12 @@ impl WebhookUrl {
             _ => return Err("begins with neither https:// nor http://"),
         };
         if rest.contains(['#', '\\']) {
-            return Err("has a `#` or a `\\`, which no request has");
+            return Err("must not contain `#` or `\\`");
         }
         let end = rest.find(['/', '?']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at_checked(end).unwrap_or((rest, ""));
         if authority.contains('@') {
-            return Err("has a user name; the signature authenticates the request");
+            return Err("has a user name; remove it, and authenticate requests by their signature");
         }
         let (host, port) = match authority.strip_prefix('[') {
             Some(rest) => {
@@ -112,7 +112,7 @@ impl WebhookUrl {
                 .parse::<u16>()
                 .ok()
                 .filter(|number| *number > 0 && port.bytes().all(|digit| digit.is_ascii_digit()))
-                .ok_or("has a port that is no number from 1 to 65535")?,
+                .ok_or("has a port that is not a number from 1 to 65535")?,
         };
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
         Ok(WebhookUrl { is_https, host: host.to_ascii_lowercase(), port, path })

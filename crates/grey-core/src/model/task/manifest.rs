@@ -125,7 +125,7 @@ impl Definition {
         }
     }
 
-    /// Makes it the definition of an attempt that began with this saved state, or with none.
+    /// Makes it the definition of an attempt that began with this checkpoint, or with none.
     pub fn resume_from(&mut self, state: Option<Digest>) {
         let is_state = |file: &Input| file.kind == InputKind::State;
         if state.is_some() || self.given.files.iter().any(is_state) {

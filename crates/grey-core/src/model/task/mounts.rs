@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::model::limits;
-use crate::model::rejection::{Rejection, refuse};
+use crate::model::rejection::{Rejection, check_size, refuse};
 
 /// The beginning of the keys of these labels. The name of the directory follows, then a number for further labels.
 const LABEL_PREFIX: &str = "grey.mount/";
@@ -100,15 +100,13 @@ pub(crate) fn check_places(field: &str, places: &[&str]) -> Result<(), Rejection
 
 impl TaskMounts {
     pub(crate) fn check(&self) -> Result<(), Rejection> {
-        if self.mounts.is_empty() || self.mounts.len() > limits::MOUNTS {
-            return refuse("mounts", "are none or too many", limits::MOUNTS as u64);
-        }
+        check_size("mounts", self.mounts.len(), limits::MOUNTS)?;
         if self.tenant.len() > limits::NAME_BYTES {
             return refuse("mounts", "have a tenant whose name is too long", limits::NAME_BYTES as u64);
         }
         if self.mounts.iter().any(|mount| !is_mount_name(&mount.name)) {
             let problem =
-                "have a name that is empty, too long, or has other characters than a-z, 0-9, `-` and `_`";
+                "have a name that is empty, too long, or has characters other than a-z, 0-9, `-` and `_`";
             return refuse("mounts", problem, limits::MOUNT_NAME_BYTES as u64);
         }
         if !self.mounts.is_sorted_by(|left, right| left.name < right.name) {

@@ -44,7 +44,7 @@ impl NetworkObstacle {
             NetworkObstacle::NoDevice => {
                 "Grey cannot open /dev/net/tun; load the kernel module `tun`, and let Grey's user read and write the device"
             }
-            NetworkObstacle::Refused => "the system refuses a network of its own to a task",
+            NetworkObstacle::Refused => "the system does not let Grey give a task its own network",
         }
     }
 }

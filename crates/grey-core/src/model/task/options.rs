@@ -133,13 +133,13 @@ task_options! {
         gang: u32 = Gang, since SHARING_LEVEL;
         /// Gives the task a directory whose last complete state its next attempt finds.
         resume: () = Resume, since SHARING_LEVEL;
-        /// The task needs only a part of its 1 card.
+        /// The task needs only a part of its 1 GPU.
         card_part: CardPart = CardPart, since SHARING_LEVEL;
         /// The addresses of the gang's members. Only assignments have it.
         rendezvous: Rendezvous = Rendezvous, since SHARING_LEVEL;
         /// The state with which the attempt begins. Only assignments have it.
         saved_state: DirectoryReference = SavedState, since SHARING_LEVEL;
-        /// The card of which the attempt has a part, named by the first attempt on it. Only assignments have it.
+        /// The GPU of which the attempt has a part, named by the first attempt on it. Only assignments have it.
         shared_card: AttemptId = SharedCard, since SHARING_LEVEL;
         /// The directory in which the program starts: one of the worker, or one below the attempt's own.
         workdir: String = Workdir, since BATCH_LEVEL;
@@ -165,7 +165,7 @@ task_options! {
         run_as: RunAs = RunAs, since SITE_LEVEL;
     }
     hints: {
-        /// The task names its processors, so the thread pools of its programs get that size.
+        /// The task names its CPUs, so the thread pools of its programs get that size.
         sized_pools: () = SizedPools, since USAGE_LEVEL;
         /// The cluster takes a directory in place of more output files than a result lists.
         large_outputs: () = LargeOutputs, since DIRECTORY_LEVEL;
@@ -213,9 +213,9 @@ task_options! {
         non_preemptible: () = 37, since SHARING_LEVEL;
         /// The task may preempt attempts of its own tenant that have a lower priority.
         preempts: () = 38, since SHARING_LEVEL;
-        /// Words that the model of its cards must have.
+        /// Words that the model of its GPUs must have.
         gpu_model: String = 39, since SHARING_LEVEL;
-        /// The least memory of each of its cards, in bytes.
+        /// The least memory of each of its GPUs, in bytes.
         gpu_memory_bytes: u64 = 40, since SHARING_LEVEL;
         /// The result of its gang. The state sets it.
         gang_end: GangEnd = 41, since SHARING_LEVEL;

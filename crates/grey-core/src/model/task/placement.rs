@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::constraint::check_labels;
 use crate::model::limits;
-use crate::model::rejection::{Rejection, refuse};
+use crate::model::rejection::{Rejection, check_size, refuse};
 
 /// The label by which a task names its partition. A worker with it is in that partition.
 pub const PARTITION_LABEL: &str = "partition";
@@ -119,8 +119,8 @@ impl PlacementRules {
                 0,
             );
         }
-        if same_label.as_ref().is_some_and(|key| key.is_empty() || key.len() > limits::NAME_BYTES) {
-            return refuse("constraints.same_label", "is empty or too long", limits::NAME_BYTES as u64);
+        if let Some(key) = same_label {
+            check_size("constraints.same_label", key.len(), limits::NAME_BYTES)?;
         }
         if included.len() > gang.unwrap_or(0) as usize {
             let problem = "need a `gang` with a member for each; `workers` names workers to choose from";

@@ -15,7 +15,7 @@ pub enum SandboxLevel {
     ProcessGroup,
     /// A separate pid namespace. The end of its init ends every descendant.
     PidNamespace,
-    /// Also enforced limits of memory, processor time, processes, disk and open files. Reports of this level need
+    /// Also enforced limits of memory, CPU time, processes, disk and open files. Reports of this level need
     /// [`crate::TASK_LIMITS_LEVEL`]. Specifications and registrations state it by a tagged option.
     Limits,
     /// Also a private root file system, a user or user namespace of the attempt's own, no capabilities, a system-call
@@ -50,7 +50,7 @@ impl SandboxLevel {
 /// an amount that is left out. The form is published, so a further cap becomes an option of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TaskLimits {
-    /// Thousandths of a processor core.
+    /// Thousandths of a CPU core.
     pub cpu_millicores: Option<u64>,
     /// Memory of all processes together, in bytes.
     pub memory_bytes: Option<u64>,
@@ -73,7 +73,7 @@ impl TaskLimits {
         ];
         for (field, amount, limit) in least {
             if amount.is_some_and(|amount| amount < limit) {
-                let problem = "is below the least that a program needs".to_owned();
+                let problem = "is too small for any program to start".to_owned();
                 return Err(Rejection::OutOfBounds { field: field.to_owned(), problem, limit });
             }
         }
@@ -118,13 +118,13 @@ impl Isolation {
 /// Why a worker cannot enforce limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LimitsObstacle {
-    /// The system has no control groups, or does not show them.
+    /// The system has no cgroups, or does not show them.
     NoControlGroups,
-    /// A controller is missing: memory, processes or processor time.
+    /// A controller is missing: memory, processes or CPU time.
     MissingController,
-    /// Grey may not create control groups.
+    /// Grey may not create cgroups.
     NotDelegated,
-    /// Other programs run in the control group in which Grey was started.
+    /// Other programs run in the cgroup in which Grey was started.
     SharedGroup,
     /// Tasks have no pid namespace, so their processes cannot be ended together.
     NoNamespace,
@@ -134,17 +134,15 @@ impl LimitsObstacle {
     /// The obstacle and its remedy, for people.
     pub fn explanation(self) -> &'static str {
         match self {
-            LimitsObstacle::NoControlGroups => {
-                "the system shows no control groups; mount them at /sys/fs/cgroup"
-            }
+            LimitsObstacle::NoControlGroups => "the system shows no cgroups; mount them at /sys/fs/cgroup",
             LimitsObstacle::MissingController => {
-                "the control groups lack a controller for memory, processes or processor time; enable it in the group above Grey's"
+                "the cgroup controller for memory, processes or CPU is missing; enable it in the parent of Grey's cgroup"
             }
             LimitsObstacle::NotDelegated => {
-                "Grey may not create control groups; with version 2 of them, start it as a systemd service with Delegate=yes; version 1 needs root"
+                "Grey may not create cgroups; with cgroup v2, start it as a systemd service with Delegate=yes; cgroup v1 needs root"
             }
             LimitsObstacle::SharedGroup => {
-                "other programs run in Grey's control group; start Grey as a systemd service, or with `systemd-run --user --scope -p Delegate=yes`"
+                "other programs run in Grey's cgroup; start Grey as a systemd service, or with `systemd-run --user --scope -p Delegate=yes`"
             }
             LimitsObstacle::NoNamespace => "tasks have no pid namespace here",
         }
@@ -164,7 +162,7 @@ pub enum FullObstacle {
     NoOwnUser,
     /// The system has no system-call filters.
     NoFilter,
-    /// Grey has no system-call filter for this processor.
+    /// Grey has no system-call filter for this CPU.
     UnknownProcessor,
     /// Grey's data lies in a directory that every task sees.
     DataIsVisible,
@@ -185,7 +183,7 @@ impl FullObstacle {
                 "Grey runs as root and may not change to another user; run it with all privileges of root, or as an ordinary user"
             }
             FullObstacle::NoFilter => "the system has no system-call filters; it needs CONFIG_SECCOMP_FILTER",
-            FullObstacle::UnknownProcessor => "it works on x86-64 and ARM64 processors",
+            FullObstacle::UnknownProcessor => "it works only on x86-64 and ARM64 CPUs",
             FullObstacle::DataIsVisible => {
                 "Grey's data directory lies among the programs that every task sees; move it, for example below /var/lib"
             }

@@ -11,7 +11,7 @@ use crate::model::level::AUTOMATION_LEVEL;
 /// Resources in integers, as a task requires, a worker has or a tenant uses them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Resources {
-    /// Thousandths of a processor core.
+    /// Thousandths of a CPU core.
     pub cpu_millicores: u64,
     /// Memory in bytes.
     pub memory_bytes: u64,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::spec::{BlobReference, TaskSpec};
 use crate::model::limits;
-use crate::model::rejection::Rejection;
+use crate::model::rejection::{Rejection, check_size, refuse};
 
 /// The place of a container image, or of another archive with a whole root file system.
 const ROOT: &str = "/";
@@ -44,15 +44,9 @@ impl TaskTree {
 
 /// Checks the number and the order of a task's trees.
 pub(crate) fn check_trees(trees: &[TaskTree]) -> Result<(), Rejection> {
-    let refuse = |problem: &str, limit: usize| {
-        let (field, problem) = ("trees".to_owned(), problem.to_owned());
-        Err(Rejection::OutOfBounds { field, problem, limit: limit as u64 })
-    };
-    if trees.is_empty() || trees.len() > limits::TREES {
-        return refuse("are none or too many", limits::TREES);
-    }
+    check_size("trees", trees.len(), limits::TREES)?;
     if !trees.is_sorted_by(|left, right| left.place < right.place) {
-        return refuse("name a path twice or are not sorted", 0);
+        return refuse("trees", "name a path twice or are not sorted", 0);
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Prefetched tasks must not cost another tenant its turns, or leave processors idle.
+//! Prefetched tasks must not cost another tenant its turns, or leave CPUs idle.
 
 use grey_core::{FlowSubmission, QuotaResource};
 

@@ -35,7 +35,7 @@ impl Cluster {
         self.apply(Command::SetResourceQuota(SetResourceQuota { tenant: Some(tenant), limits }));
     }
 
-    /// The share of `first` in the processor time that both tenants get in the next 100 s, in thousandths.
+    /// The share of `first` in the CPU time that both tenants get in the next 100 s, in thousandths.
     pub(super) fn next_share(&mut self, first: TenantId, second: TenantId) -> u64 {
         let used = |cluster: &Cluster| [first, second].map(|id| cluster.used.get(&id).copied().unwrap_or(0));
         let before = used(self);

@@ -1,4 +1,4 @@
-//! Parts of graphics cards.
+//! Parts of GPUs.
 
 use grey_core::{CardPart, Outcome, TaskId, TaskSpec, TenantId};
 

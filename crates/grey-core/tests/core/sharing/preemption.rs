@@ -128,7 +128,7 @@ fn higher_priority_preempts_its_own_tenant_only_on_request() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
-    /// Tenant, cores, thousandths of a card, members, tasks, and the minutes until the next submission.
+    /// Tenant, cores, thousandths of a GPU, members, tasks, and the minutes until the next submission.
     #[test]
     fn preemptions_among_endless_tasks_come_to_rest(
         has_guarantee in any::<bool>(),

@@ -1,4 +1,4 @@
-//! Random preemptions, guarantees, gangs, partitions, parts of cards and saved states.
+//! Random preemptions, guarantees, gangs, partitions, parts of GPUs and checkpoints.
 
 use grey_core::{
     CardPart, Command, DeletePartition, Devices, DirectoryReference, Outcome, Partition, PlacementRules,
