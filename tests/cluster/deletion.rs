@@ -3,7 +3,7 @@
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 
-use super::leader;
+use super::{leader, uploads};
 
 /// The task prints it in capitals, because its record keeps the command.
 const SECRET: &str = "CORRECT-HORSE-BATTERY";
@@ -116,6 +116,25 @@ fn upload_with_the_content_of_a_deleted_job_stays() {
 }
 
 #[test]
+fn deletion_keeps_identical_uploads_when_inputs_have_a_short_retention() {
+    let (cluster, runtime) = (TestCluster::founded(1), grey_testkit::runtime());
+    cluster.start_worker("w1");
+    wait_until("the cluster has retention times", || {
+        cluster.grey(&["cluster", "retention", "--inputs", "24h"]).status == 0
+    });
+    let script = "seq 5000; seq 6000 >&2; seq 70000 >$GREY_OUT/x";
+    assert_eq!(cluster.grey(&["run", "--out", "x", "--", "sh", "-c", script]).status, 0);
+    let tenant = uploads::client(&cluster, 1, &uploads::limited_tenant(&cluster));
+    for (client, last) in [(tenant, 5_000), (cluster.client(1), 6_000)] {
+        let lines: String = (1..=last).map(|number: u32| number.to_string() + "\n").collect();
+        runtime.block_on(client.post_blob(lines.into())).unwrap();
+    }
+    assert_eq!(cluster.grey(&["job", "delete", "j1"]).status, 0);
+    let looked = || cluster.json(&["cluster", "status"]).unwrap()["retention"]["blob_bytes"].as_u64();
+    wait_until("a scan has removed only the output file", || looked() == Some(23_893 + 28_893));
+}
+
+#[test]
 fn deletion_keeps_content_that_a_running_attempt_may_have_uploaded() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
@@ -127,10 +146,10 @@ fn deletion_keeps_content_that_a_running_attempt_may_have_uploaded() {
     let printed = cluster.grey(&["run", "--", "sh", "-c", script]).text;
     assert_eq!(cluster.grey(&["submit", cluster.task_file("slow", "sleep 600").to_str().unwrap()]).status, 0);
     wait_until("it runs", || cluster.json(&["task", "status", "t2"]).unwrap()["state"] == "running");
-    // The server cannot tell this upload from that of the attempt, whose report is still to come.
-    let client = cluster.client(1);
-    let upload = client.post_bytes("/v1/blobs", "application/octet-stream", printed.into(), None);
-    let _: grey_api::BlobCreated = grey_testkit::runtime().block_on(upload).unwrap();
+    // Once it is pruned, the server cannot tell this upload from that of the attempt, whose report is still to come.
+    let client = uploads::client(&cluster, 1, &uploads::limited_tenant(&cluster));
+    grey_testkit::runtime().block_on(client.post_blob(printed.into())).unwrap();
+    assert_eq!(cluster.grey(&["tenant", "prune", "red"]).status, 0);
     assert_eq!(cluster.grey(&["job", "delete", "j1"]).status, 0);
     let looked = || cluster.json(&["cluster", "status"]).unwrap()["retention"]["blob_bytes"].as_u64();
     wait_until("a scan has removed only the other stream", || looked() == Some(23_893));

@@ -116,6 +116,7 @@ fn start_collector(threads: &mut ServerThreads, node: &Node, configured: Retenti
     let wiring = CollectorWiring {
         history: threads.history.clone(),
         blobs: node.blobs.local.clone(),
+        claims: node.claims.clone(),
         retention: node.retention.clone(),
         references: LiveReferences {
             control: threads.control.clone(),

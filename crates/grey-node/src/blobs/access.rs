@@ -143,6 +143,13 @@ impl BlobAccess {
         Some(claim)
     }
 
+    /// Whether a blob is an upload that has no row in the state: that of an operator, or one in a tenant's pool.
+    pub(crate) fn is_upload_without_row(&self, digest: &Digest) -> bool {
+        let tenants = self.tenants();
+        let mut claims = tenants.values().filter_map(|sent| sent.by_digest.get(digest));
+        claims.any(|(_, claim)| claim.payer.is_none() && matches!(claim.basis, Basis::Pool | Basis::Memory))
+    }
+
     /// Takes a blob out of the pool, at most once. Returns the time of its upload and its size.
     pub(crate) fn unpool(&self, tenant: TenantId, digest: &Digest) -> Option<(u64, u64)> {
         let mut tenants = self.tenants();

@@ -39,7 +39,7 @@ use super::stop::Stop;
 use super::stopwatch::Stopwatch;
 use super::verdicts::NeededVerdicts;
 use super::{Cutoffs, RetentionState};
-use crate::blobs::{Blobs, BlobsError, item_lists};
+use crate::blobs::{BlobAccess, Blobs, BlobsError, item_lists};
 use crate::clock::wall_ms;
 use crate::error::NodeError;
 use crate::history::records::Records;
@@ -50,7 +50,7 @@ use crate::spawn::spawn;
 
 /// How much of a segment is read at once, in bytes.
 const READ_BYTES: usize = 1024 * 1024;
-/// The thread rests this many times as long as it worked, and so uses at most 10 % of a processor. A rest is
+/// The thread rests this many times as long as it worked, and so uses at most 10 % of a CPU. A rest is
 /// at most `MAX_REST`.
 const REST_FACTOR: u32 = 9;
 const MAX_REST: Duration = Duration::from_secs(2);
@@ -60,7 +60,7 @@ const MIN_PAUSE_FACTOR: u32 = 4;
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before the first scan if there are other servers.
 const FIRST_COPIES_AFTER: Duration = Duration::from_secs(1);
-/// The longest scan interval while tasks replace their saved states.
+/// The longest scan interval while tasks replace their checkpoints.
 const DROPPED_STATES_PAUSE: Duration = Duration::from_secs(10);
 /// How often a waiting collector checks for deleted content.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -77,6 +77,7 @@ const LOWEST_PRIORITY: i32 = 19;
 pub(crate) struct CollectorWiring {
     pub(crate) history: HistoryCollector,
     pub(crate) blobs: Arc<BlobStore>,
+    pub(crate) claims: Arc<BlobAccess>,
     pub(crate) retention: Arc<RetentionState>,
     pub(crate) references: LiveReferences,
     /// Blobs of other servers, if there are any.
@@ -209,7 +210,7 @@ impl Collector {
             warned("setting the retention times failed", settled)?;
             if Instant::now() >= retry && self.has_deleted_content() {
                 let redacted = self.redact_deleted();
-                warned("removing deleted content failed", redacted)?;
+                warned("removing deleted data failed", redacted)?;
                 if !self.has_deleted_content() {
                     return Ok(());
                 }
@@ -306,7 +307,7 @@ impl Collector {
         // Records that this server lacks may refer to blobs without a mark.
         if !self.lacked_history && !self.lacks_history() {
             let swept = self.sweep_bucket(begin, (&marks, &live), unreported_since);
-            warned("removing expired content from the bucket failed", swept.map(|swept| in_bucket = swept))?;
+            warned("removing expired data from the bucket failed", swept.map(|swept| in_bucket = swept))?;
             self.remove_deleted_blobs(&marks, unreported_since)?;
             let stays = |digest: &Digest| {
                 if is_disk_a_cache { lists.contains_key(digest) } else { marks.has(digest) }
@@ -496,7 +497,7 @@ impl Collector {
             self.working_since = Stopwatch::start();
             return self.sleep(Duration::ZERO);
         };
-        tracing::debug!(%digest, %error, "a copy did not come; it is tried again at the next look");
+        tracing::debug!(%digest, %error, "fetching a copy failed; retrying at the next scan");
         // A blob that no server has must not prevent all removals of servers.
         self.lacks_copies |= blobs.local.continue_download(*digest).incoming.is_some()
             || (!matches!(error, BlobsError::Elsewhere { .. }) && !error.is_damage());

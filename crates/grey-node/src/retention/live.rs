@@ -225,6 +225,19 @@ impl LiveReferences {
         Ok(all)
     }
 
+    /// Those of `digests` that some tenant has as an input.
+    pub(crate) fn inputs_among(&self, digests: &[Digest]) -> Result<BTreeSet<Digest>, Stop> {
+        let mut inputs = BTreeSet::new();
+        for some in digests.chunks(STEP) {
+            let some = some.to_vec();
+            let (found, _) = self.read(move |state| {
+                some.into_iter().filter(|digest| state.is_input(*digest)).collect::<Vec<Digest>>()
+            })?;
+            inputs.extend(found);
+        }
+        Ok(inputs)
+    }
+
     /// The jobs that have not ended, in the order of `jobs`. When this returns, history has the ends of the others.
     pub(crate) fn live_of(&self, jobs: &[u64]) -> Result<Vec<u64>, Stop> {
         let mut live = Vec::new();

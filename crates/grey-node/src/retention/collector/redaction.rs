@@ -80,7 +80,7 @@ impl Collector {
                 // The new records name the digests of small files, which a later task may have stored as blobs.
                 self.passing.remove(&number);
                 self.wiring.history.put_note(number, &[])?;
-                tracing::info!(segment = number, "removed deleted or expired content from history")
+                tracing::info!(segment = number, "removed deleted or expired data from history")
             }
             Rewritten::Unchanged => {}
         }
@@ -89,13 +89,18 @@ impl Collector {
 
     /// Removes the logs and output files of deleted jobs at once. A worker's upload is promised for days, in case that its
     /// report comes late. A copy that was stored after the deletion belongs to another job.
+    ///
+    /// An upload with the same bytes stays. Its file does not reveal it if its promise ends before that of the output.
     pub(super) fn remove_deleted_blobs(
         &mut self,
         marks: &Marks,
         unreported_since: SystemTime,
     ) -> Result<(), Stop> {
-        for (digest, at) in core::mem::take(&mut self.deleted_blobs) {
-            if !marks.has(&digest) {
+        let mut deleted = core::mem::take(&mut self.deleted_blobs);
+        deleted.retain(|digest, _| !marks.has(digest) && self.wiring.blobs.path_of(digest).exists());
+        let inputs = self.wiring.references.inputs_among(&deleted.keys().copied().collect::<Vec<_>>())?;
+        for (digest, at) in deleted {
+            if !inputs.contains(&digest) && !self.wiring.claims.is_upload_without_row(&digest) {
                 let deletion = Deletion { at, unreported_since, longest_promise: UPLOAD_GRACE };
                 self.wiring.blobs.remove(&digest, deletion)?;
             }
