@@ -1,6 +1,7 @@
 //! Places the inputs of an attempt into its working directory.
 
 pub(crate) mod baseline;
+mod modes;
 pub(crate) mod overlay;
 mod placer;
 

@@ -16,6 +16,7 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
 
 use super::baseline::NewBaseline;
+use super::modes::{DIRECTORY_MODE, HEAD_BYTES, file_mode};
 use super::overlay::Layers;
 use super::{NotPlaced, Placement};
 use crate::directory::{AttemptDirectory, OPEN_DIRECTORY};
@@ -25,11 +26,6 @@ use crate::reading::digest_of;
 const COPY_BYTES: u64 = 16 << 20;
 /// The most bytes that a layer adds to the inputs. With hard links, they can be far more than the layer has.
 const MAX_GENERATED_BYTES: u64 = 4 << 30;
-/// The modes of a usual checkout, which programs such as `tar` copy into their output. Other users still cannot reach
-/// the inputs, because only the task's user can enter the directory that they are placed in.
-const FILE_MODE: Mode = Mode::from_raw_mode(0o644);
-const EXECUTABLE_MODE: Mode = Mode::from_raw_mode(0o755);
-const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);
 
 /// The content of a file.
 #[derive(Clone, Copy)]
@@ -39,6 +35,17 @@ enum Content<'a> {
     Stored(Blob, &'a Path),
     /// A file that is no blob of the cluster, and so is never shared.
     Copied(Blob, &'a Path),
+}
+
+impl Content<'_> {
+    fn mode(self, path: &[u8], executable: bool) -> io::Result<Mode> {
+        let mut head = [0; HEAD_BYTES];
+        let length = match self {
+            Content::Bytes(mut bytes) => bytes.read(&mut head)?,
+            Content::Stored(_, source) | Content::Copied(_, source) => File::open(source)?.read(&mut head)?,
+        };
+        Ok(file_mode(path, executable, head.get(..length).unwrap_or_default()))
+    }
 }
 
 pub(super) struct Placer<'a> {
@@ -246,7 +253,7 @@ impl<'a> Placer<'a> {
             return Err(NotPlaced::Stopped);
         }
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let mode = if executable { EXECUTABLE_MODE } else { FILE_MODE };
+        let mode = content.mode(path, executable)?;
         let mut file = match rustix::fs::openat(&self.root, path, flags, mode) {
             Ok(file) => File::from(file),
             Err(error) => return Ok(Err(error)),
