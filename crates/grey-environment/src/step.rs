@@ -25,8 +25,6 @@ pub struct Step {
     pub arguments: Vec<String>,
     /// Files by their path in the task's directory.
     pub inputs: BTreeMap<String, Content>,
-    /// Variables that count for the cache.
-    pub variables: BTreeMap<String, String>,
     /// Variables that must reach neither a log nor the cache key.
     pub secrets: BTreeMap<String, Secret>,
     /// The files that it writes to `$GREY_OUT`.

@@ -173,7 +173,6 @@ impl<'a> Builder<'a> {
         Ok(TaskRequest {
             name: Some(name),
             command: [TaskRequest::OWN_BINARY.to_owned()].into_iter().chain(step.arguments.clone()).collect(),
-            env: self.placement.env.clone().into_iter().chain(step.variables.clone()).collect(),
             secret_env: step.secrets.iter().map(|(name, secret)| (name.clone(), secret.0.clone())).collect(),
             inputs: step.inputs.iter().map(input).collect::<Result<_, _>>()?,
             outputs: step.outputs.clone(),
