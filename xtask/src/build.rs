@@ -29,7 +29,7 @@ fn clippy() -> Result<(), String> {
     // With the same packages, the dependencies keep their features and are not checked again.
     run(cargo()
         .args(["clippy", "--locked", "--workspace"])
-        .args(["--test=upgrade", "--test=large", "--test=hosts", "--test=interop"])
+        .args(["--test=upgrade", "--test=large", "--test=hosts", "--test=interop", "--test=record_release"])
         .args(lints))
 }
 
