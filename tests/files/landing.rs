@@ -98,11 +98,9 @@ fn run_warns_of_an_ignored_argument_and_of_an_outdated_target() {
 }
 
 #[test]
-fn run_explains_a_closed_pipe_an_assignment_and_unfetched_files() {
+fn run_explains_an_assignment_and_unfetched_files() {
     let home = Home::new();
-    let endless = "grey run -q --timeout 1m sh -c 'while echo y; do sleep 0.2; done' | head -n 1";
-    assert_has(&said(&home, endless), &["cancelling t1, because nothing reads", "t1 cancelled"]);
-    assert_has(&said(&home, "grey run --out o touch o"), &["`grey task result t2 --results DIR`"]);
+    assert_has(&said(&home, "grey run --out o touch o"), &["`grey task result t1 --results DIR`"]);
     assert_has(&home.fails("grey run N=1 true"), &["`-e N=1`"]);
 }
 

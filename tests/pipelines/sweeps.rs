@@ -54,7 +54,7 @@ fn placeholder_in_script_is_refused_with_its_variable_and_other_arrays_keep_thei
 }
 
 #[test]
-fn map_sends_named_files_and_changes_originals_only_through_results() {
+fn map_sends_named_files_and_changes_no_original() {
     let home = Home::new();
     for name in ["a b.txt", "it's.txt", "sub/c.d.txt"] {
         home.writes(name, name);
@@ -69,7 +69,7 @@ fn map_sends_named_files_and_changes_originals_only_through_results() {
     assert_eq!(words, "sub/c.d c.d.txt sub c.d\nno file no file . no file\n");
     assert_eq!(home.runs("printf 'a\\nb\\0c' | grey map --null -- echo x"), "x a\nb\nx c\n");
     home.runs("ls *.txt | grey map --results . -- sed -i s/txt/new/ {}");
-    assert_eq!(home.runs("cat *.txt"), "a b.newit's.new");
+    assert_eq!(home.runs("cat *.txt t*/*.txt"), "a b.txtit's.txta b.newit's.new");
     assert_eq!(home.runs("grey map -- false < /dev/null"), "");
     assert_eq!(home.tries("seq 2 | grey map -- test {} = 1").status, 1);
 }

@@ -104,6 +104,11 @@ impl Destination {
         }
     }
 
+    /// Whether a file of a result would change one of the user's own files that this command has sent.
+    pub fn would_change_original(&self, path: &Path, digest: &str) -> bool {
+        matches!(self, Destination::Directory(landing, below) if landing.is_other_original(&below.join(path), digest))
+    }
+
     /// Ends a fetch, also one that has failed, and says what it has kept beside the results.
     pub fn finish(&self, fetched: Result<(), CliError>, output: &Output) -> Result<(), CliError> {
         match self {

@@ -30,7 +30,7 @@ use crate::cli::results::logs;
 use crate::cli::results::logs::Route;
 use crate::cli::results::messages::Messages;
 use crate::cli::results::task_results::{
-    count_of_files, every_task, keep_changes, keeps_changes, save_outputs,
+    count_of_files, every_task, keep_changes, keeps_changes, relative, save_outputs,
 };
 use crate::cli::system::block_on;
 use crate::cli::units;
@@ -51,8 +51,8 @@ Examples:
 without the extension. If the command has none of them, the line is added as its last argument. In a shell script, use
 $GREY_ITEM instead.
 
-A task gets a copy of the file that its line names. --results fetches its new and changed files, so your originals
-change only if you fetch into their directory.
+A task gets a copy of the file that its line names. --results fetches its new and changed files. They replace earlier
+results, but never your originals.
 Output is printed in the order of the lines. Ctrl-C cancels the job. Exit status: 0 all tasks succeeded, 1 one did not.")]
 pub struct MapArguments {
     #[command(flatten)]
@@ -217,7 +217,7 @@ async fn has_only_moved(client: &Client, ran: &[String]) -> bool {
 }
 
 /// Fetches the files of all tasks into one directory. A task gets a subdirectory if one of its files would replace that of
-/// another task. Returns the tasks that were no cache hits.
+/// another task, or an original. Returns the tasks that were no cache hits.
 async fn save(
     client: &Client,
     job: &str,
@@ -238,9 +238,15 @@ async fn save(
         files += count_of_files(&result);
         let mut shared = result.files.iter().filter(|file| taken.contains_key(&file.path));
         let clash = shared.clone().find(|file| taken.get(&file.path) != Some(&file.digest));
-        let why = match clash {
-            Some(file) => Some(format!("another task also wrote `{}`", harmless(&file.path))),
-            None => result.directory.as_ref().map(|_| "its result is stored as a whole directory".to_owned()),
+        let original = result.files.iter().find(|file| {
+            to.zip(relative(file)).is_some_and(|(to, path)| to.would_change_original(&path, &file.digest))
+        });
+        let why = match (clash, original) {
+            (Some(file), _) => Some(format!("another task also wrote `{}`", harmless(&file.path))),
+            (_, Some(file)) => {
+                Some(format!("`grey map` never changes your original `{}`", harmless(&file.path)))
+            }
+            _ => result.directory.as_ref().map(|_| "its result is stored as a whole directory".to_owned()),
         };
         let is_apart = why.is_some();
         first_apart = first_apart.take().or(why.map(|why| (result.task.clone(), why)));

@@ -131,6 +131,21 @@ impl Landing {
         self.state().submitted = Some(time);
     }
 
+    /// Whether a different file was sent from this path that is the user's own, and not the result of an earlier fetch.
+    pub fn is_other_original(&self, path: &Path, digest: &str) -> bool {
+        let State { originals, history, .. } = &mut *self.state();
+        let found = originals.sent.get(path).or(originals.sent_elsewhere.get(path));
+        let Some(sent @ PathContent::File { digest: sent_digest, .. }) = found else { return false };
+        if history.is_none() {
+            *history = self.open_history();
+        }
+        sent_digest.to_string() != digest && !history.as_mut().is_some_and(|history| history.has(path, sent))
+    }
+
+    fn open_history(&self) -> Option<History> {
+        self.top.canonicalize().ok().map(|real| History::open(&real))
+    }
+
     /// Creates a directory with those above it.
     pub fn create_directory(&self, path: &Path) -> Result<(), CliError> {
         let mut state = self.state();
@@ -270,12 +285,7 @@ impl Landing {
         let way = match path.parent().map(|parent| self.way(state, parent)).transpose()? {
             None => {
                 std::fs::create_dir_all(&self.top).map_err(failed("create", &self.top))?;
-                state.history = self
-                    .top
-                    .canonicalize()
-                    .ok()
-                    .filter(|_| !state.is_temporary)
-                    .map(|real| History::open(&real));
+                state.history = if state.is_temporary { None } else { self.open_history() };
                 Way::Open
             }
             Some(Way::Open) => match self.judge(state, path, &PathContent::Directory)? {

@@ -84,7 +84,7 @@ stdout and stderr appear while the task runs. If the task is repeated because it
 output that was already printed is skipped. If the new output differs, a terminal shows it after a notice. With a
 pipe or a file, the command exits with 125 instead. `--buffered` waits, and prints only the last attempt's output.
 
-Ctrl-C and SIGTERM cancel the task. So does writing to a closed pipe, unless the task exits within 5 s.")]
+Ctrl-C and SIGTERM cancel the task. A closed pipe, as with `| head`, does not.")]
 pub struct RunArguments {
     #[command(flatten)]
     pub task: TaskArguments,

@@ -21,8 +21,6 @@ const PROGRESS_MS: u64 = 1_000;
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a cancel may still take after a second signal. Both signals can come at once.
 const LAST_CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a task may still run after its output has met a closed pipe. One that is about to exit keeps its result.
-const CLOSED_PIPE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The effect of the first Ctrl-C or SIGTERM.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -112,22 +110,14 @@ pub async fn follow_until_end(
     let mut following = pin!(live.follow());
     let (mut is_following, mut has_reader) = (true, true);
     let status = {
-        let mut closed = pin!(async {
-            output.until_closed().await;
-            tokio::time::sleep(CLOSED_PIPE_TIMEOUT).await;
-        });
         let mut waiting = pin!(wait(client, task, stops, on_signal, output));
         loop {
             tokio::select! {
                 status = &mut waiting => break status?,
-                () = &mut closed, if has_reader => {
-                    if on_signal == OnSignal::Detach {
-                        return Ok(None);
-                    }
+                () = output.until_closed(), if has_reader => {
                     has_reader = false;
-                    // In a shell, SIGPIPE would kill the program.
-                    output.line_on_stderr(&format!("cancelling {task}, because nothing reads its output any more"));
-                    client.call(calls::cancel_task(task)).await?;
+                    let effect = if on_signal == OnSignal::Cancel { "cancels" } else { "detaches from" };
+                    output.note(&format!("nothing reads the output any more; {task} continues, and Ctrl-C {effect} it"));
                 }
                 ended = &mut following, if is_following => {
                     ended?;
