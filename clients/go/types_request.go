@@ -23,13 +23,13 @@ type JobRequest struct {
 	WithinQuota bool `json:"within_quota,omitempty"`
 	// Jobs that must succeed before this one starts, such as `j12`. If a task of them fails, this job is cancelled.
 	After []string `json:"after,omitempty"`
-	// Jobs that must end before this one starts, with any result.
+	// Jobs that must finish before this one starts, with any result.
 	AfterAny []string `json:"after_any,omitempty"`
-	// URL that gets a signed request when the job has ended. The operator must allow its host.
+	// URL that gets a signed request when the job has finished. The operator must allow its host.
 	Notify string `json:"notify,omitempty"`
 	// The tenant's secret that signs this request; when left out, `WEBHOOK_SECRET` if the tenant has it.
 	NotifySecret string `json:"notify_secret,omitempty"`
-	// Jobs that must end without success before this one starts. If one succeeds, this job is cancelled.
+	// Jobs that must finish without success before this one starts. If one succeeds, this job is cancelled.
 	AfterFailure []string `json:"after_failure,omitempty"`
 }
 
@@ -56,15 +56,15 @@ type TaskRequest struct {
 	InputsFrom []OutputsOf `json:"inputs_from,omitempty"`
 	// Patterns of files to keep, relative to `GREY_OUT`.
 	Outputs []string `json:"outputs,omitempty"`
-	// Thousandths of a processor core.
+	// CPU in thousandths of a core.
 	CPUMillicores *uint64 `json:"cpu_millicores,omitempty"`
 	// Memory in bytes.
 	MemoryBytes *uint64 `json:"memory_bytes,omitempty"`
 	// Scratch disk in bytes.
 	DiskBytes *uint64 `json:"disk_bytes,omitempty"`
-	// The most processes and threads of an attempt at the same time. It demands the sandbox level `limits`.
+	// The most processes and threads of an attempt at the same time. It requires the isolation level `limits`.
 	Processes *uint32 `json:"processes,omitempty"`
-	// The most open files of each process. It demands the sandbox level `limits`.
+	// The most open files of each process. It requires the isolation level `limits`.
 	OpenFiles *uint32 `json:"open_files,omitempty"`
 	// The most that an attempt may write, in bytes.
 	OutputLimitBytes *uint64 `json:"output_limit_bytes,omitempty"`
@@ -72,17 +72,17 @@ type TaskRequest struct {
 	Devices map[string]uint32 `json:"devices,omitempty"`
 	// Requirements on the worker.
 	Constraints *Constraints `json:"constraints,omitempty"`
-	// Network at the sandbox level `full`; none when left out. `none` and `internet` demand this level. `host` needs
-	// an operator's permission at this level. Below it, every task has the network of its worker.
+	// Network at the isolation level `full`; none when left out. `none` and `internet` require this level. `host`
+	// needs an operator's permission at this level. Below it, every task has the network of its worker.
 	Network string `json:"network,omitempty"`
-	// An uploaded container image, whose files the task sees instead of the worker's programs. It demands the sandbox
-	// level `full`.
+	// An uploaded container image, whose files the task sees instead of the worker's programs. It requires the
+	// isolation level `full`.
 	Image *Content `json:"image,omitempty"`
-	// Uploaded archives whose content the task sees. They demand the sandbox level `full`.
+	// Uploaded archives whose files the task sees. They require the isolation level `full`.
 	Trees []Tree `json:"trees,omitempty"`
-	// Directories of the worker that the task sees. They demand the sandbox level `full`.
+	// Directories of the worker that the task sees. They require the isolation level `full`.
 	Mounts []Mount `json:"mounts,omitempty"`
-	// Longest run of an attempt in milliseconds.
+	// Maximum run time of an attempt in milliseconds.
 	TimeoutMS *uint64 `json:"timeout_ms,omitempty"`
 	// Time between `SIGTERM` and `SIGKILL` when an attempt is stopped, in milliseconds; 2,000 when left out, at most
 	// 600,000.
@@ -91,7 +91,7 @@ type TaskRequest struct {
 	Priority *uint8 `json:"priority,omitempty"`
 	// Number of retries.
 	Retries *Retries `json:"retries,omitempty"`
-	// Number of equal tasks; 1 when left out.
+	// Number of identical tasks; 1 when left out.
 	Count uint32 `json:"count,omitempty"`
 	// `GREY_ITEM` of the first of `count` tasks. It increases by 1 with each further task.
 	FirstItem *uint64 `json:"first_item,omitempty"`
@@ -100,9 +100,9 @@ type TaskRequest struct {
 	Items *Content `json:"items,omitempty"`
 	// Names of tasks of the same job that must succeed first.
 	After []string `json:"after,omitempty"`
-	// `always` runs the task again on a worker of another owner once it has ended, and compares the results.
+	// `always` runs the task again on a worker of another owner once it has finished, and compares the results.
 	Verify string `json:"verify,omitempty"`
-	// Names of tasks of the same job that must end first, with any result. The task gets the files of those that
+	// Names of tasks of the same job that must finish first, with any result. The task gets the files of those that
 	// succeeded.
 	AfterAny []string `json:"after_any,omitempty"`
 	// Whether the array of `items_from` succeeds without files. It is then 1 completed task without a result.
@@ -110,14 +110,14 @@ type TaskRequest struct {
 	// Lets each attempt list, submit and cancel jobs of its tenant in the name of its submitter. Grey's clients find
 	// the connection by themselves. The task never uses the cache. Workers of 0.3.0 ignore this field.
 	APIAccess bool `json:"api_access,omitempty"`
-	// The CPU that the worker must have, such as `x86_64` or `aarch64`.
+	// The CPU architecture that the worker must have, such as `x86_64` or `aarch64`.
 	Architecture string `json:"architecture,omitempty"`
 	// `on` takes an earlier result with the same key while all that it read is unchanged, unless the task has secrets,
 	// mounts or a granted network. `strict` also refuses results of Grey 0.3.0, which did not watch reads. `always`
 	// needs only the same key. `refresh` runs the task, and its result replaces an earlier one.
 	Cache string `json:"cache,omitempty"`
-	// Whether its standard input is a socket that brings the connections of clients. Its proof says so, and it is
-	// never cached. Before an upgrade of cluster and worker, the task runs without one.
+	// Whether its standard input is a socket over which it receives connections from clients. Its proof says so, and
+	// it is never cached. This is ignored until both the cluster and the worker are upgraded from 0.3.0.
 	Channel bool `json:"channel,omitempty"`
 	// Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
 	// `{name}` in the command.
@@ -130,16 +130,16 @@ type TaskRequest struct {
 	// Whether users may start programs in it and connect to its ports; true when left out.
 	Enter *bool `json:"enter,omitempty"`
 	// The archives of the task's environment, the lowest first: uploads, or output files of the tenant. They work at
-	// every sandbox level.
+	// every isolation level.
 	EnvironmentLayers []Content `json:"environment_layers,omitempty"`
-	// Number of equal tasks that start together or not at all, and stop together. It excludes `count` and items.
+	// Number of identical tasks that start together or not at all, and stop together. It excludes `count` and items.
 	Gang *uint32 `json:"gang,omitempty"`
-	// The least memory of each card in bytes. Without a number of cards, the task gets 1.
+	// The minimum memory of each GPU in bytes. Without a number of GPUs, the task gets 1.
 	GPUMemoryBytes *uint64 `json:"gpu_memory_bytes,omitempty"`
-	// Thousandths of graphics cards: whole cards, or a part of 1 card that only tasks of the same tenant share.
-	// Nothing enforces a part.
+	// GPUs in thousandths: whole GPUs, or a fraction of one, which is shared only with tasks of the same tenant. Grey
+	// does not enforce the fraction.
 	GPUMilli *uint64 `json:"gpu_milli,omitempty"`
-	// Words of the name of each card, such as `a100`. Without a number of cards, the task gets 1.
+	// Words that the name of each GPU must contain, such as `a100`. Without a number of GPUs, the task gets 1.
 	GPUModel string `json:"gpu_model,omitempty"`
 	// Uploaded layers that `image` names by their digests and does not contain. Images share them.
 	ImageLayers []Content `json:"image_layers,omitempty"`
@@ -147,20 +147,20 @@ type TaskRequest struct {
 	// gets only their files from `inputs_from`.
 	ItemsAfter []string `json:"items_after,omitempty"`
 	// The name of tasks whose output files are the items: each becomes a task that gets this file. Until they have
-	// ended, 1 task stands for the array.
+	// finished, 1 task stands for the array.
 	ItemsFrom string `json:"items_from,omitempty"`
 	// Whether the array of `items_from` runs on the files of the successful tasks if others fail. Tasks that need the
 	// whole array are then cancelled.
 	KeepGoing bool `json:"keep_going,omitempty"`
-	// Whether a task that is cancelled while it runs keeps the output files that it has by then. Before an upgrade of
-	// cluster and worker, the task runs without this.
+	// Whether a task that is cancelled while it runs keeps the output files that it has written so far. This is
+	// ignored until both the cluster and the worker are upgraded from 0.3.0.
 	KeepOnCancel bool `json:"keep_on_cancel,omitempty"`
 	// Whether a task with an item goes without `GREY_INDEX`, so that the cache finds its result at any position.
 	NoIndex bool `json:"no_index,omitempty"`
-	// Patterns of files to keep that need no match.
+	// Patterns of files to keep if there are any.
 	OptionalOutputs []string `json:"optional_outputs,omitempty"`
-	// Exact paths of files, links and directories of the working directory to keep, instead of patterns. They need not
-	// exist at the end, and the directories above them exist at the start.
+	// Exact paths of files, symlinks and directories in the working directory to keep, instead of patterns. Their
+	// parent directories are created before the task starts. A path that the task does not create is not an error.
 	OutputPaths []string `json:"output_paths,omitempty"`
 	// Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command, as in GNU parallel.
 	Placeholders bool `json:"placeholders,omitempty"`
@@ -170,25 +170,25 @@ type TaskRequest struct {
 	Preempt bool `json:"preempt,omitempty"`
 	// Whether other tasks may preempt it; true when left out. False needs a guarantee or an allowance of the tenant.
 	Preemptible *bool `json:"preemptible,omitempty"`
-	// Whether each run gives the same exit code, standard output and files, so that the cluster may check it by
-	// sample.
+	// Whether each run gives the same exit code, standard output and files, so that the cluster may run it again to
+	// check its worker.
 	Reproducible bool `json:"reproducible,omitempty"`
 	// Whether an attempt that creates the file `GREY_REQUEUE` returns the task to the queue, without using a retry.
 	Requeue bool `json:"requeue,omitempty"`
-	// Whether the task saves states in `GREY_STATE`, of which its next attempt finds the last one.
+	// Whether the task writes checkpoints to `GREY_STATE`. Its next attempt finds the latest one there.
 	Resume bool `json:"resume,omitempty"`
-	// Environment variables that are stored encrypted, only until the job ends. No record or proof has them.
+	// Environment variables that are stored encrypted, only until the job finishes. No record or proof has them.
 	SecretEnv map[string]string `json:"secret_env,omitempty"`
 	// The main process gets `warn_signal` this long before the timeout, in milliseconds; 60,000 if only that is given.
 	WarnBeforeMS *uint64 `json:"warn_before_ms,omitempty"`
 	// The signal before the timeout; `USR1` if only `warn_before_ms` is given.
 	WarnSignal string `json:"warn_signal,omitempty"`
 	// The directory in which the program starts: an absolute path on the worker, or a path below the task's own
-	// directory. At the sandbox level `full`, a directory of the worker must lie in a mount.
+	// directory. At the isolation level `full`, a directory of the worker must lie in a mount.
 	Workdir string `json:"workdir,omitempty"`
 }
 
-// Content describes uploaded content, named by its digest. See [Client.Upload].
+// Content is an uploaded blob, named by its digest. See [Client.Upload].
 type Content struct {
 	// SHA-256.
 	Digest string `json:"digest"`
@@ -221,7 +221,7 @@ type Constraints struct {
 	Labels map[string]string `json:"labels,omitempty"`
 	// The lowest trust tier of the worker: `software` when left out, `measured-tpm`, `hardware-degraded`, `hardware`.
 	Tier string `json:"tier,omitempty"`
-	// The lowest sandbox level of the worker: `none` when left out, `process-group`, `pid-namespace`.
+	// The lowest isolation level of the worker: `none` when left out, `process-group`, `pid-namespace`.
 	Sandbox string `json:"sandbox,omitempty"`
 	// Alternative sets of labels. The worker must have all labels of at least 1 set.
 	AnyLabels []map[string]string `json:"any_labels,omitempty"`
@@ -235,13 +235,13 @@ type Constraints struct {
 	Partition string `json:"partition,omitempty"`
 	// The key of a label that the workers of all members of a gang must have, with the same value.
 	SameLabel string `json:"same_label,omitempty"`
-	// Whether the worker must have no more CPU than the task reserves, so that no other task with CPU runs beside it.
+	// Whether to run only on a worker whose CPUs the task reserves in full, so that no other task can reserve any.
 	WholeWorker bool `json:"whole_worker,omitempty"`
 	// Names of workers. The task runs only on one of these.
 	Workers []string `json:"workers,omitempty"`
 }
 
-// Tree is an uploaded archive whose content the task sees, read-only.
+// Tree is an uploaded archive whose files the task sees, read-only.
 type Tree struct {
 	// Absolute path at which the task sees it.
 	Path string `json:"path"`
@@ -273,7 +273,7 @@ type DirectoryRequest struct {
 	Path string `json:"path"`
 	// Its SHA-256 and its length.
 	Content
-	// The number of its files and links.
+	// The number of its files and symlinks.
 	Files uint64 `json:"files"`
 	// SHA-256 of the blob that lists its other blobs.
 	IndexDigest string `json:"index_digest"`

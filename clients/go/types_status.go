@@ -33,9 +33,9 @@ type TaskPage struct {
 
 // Cancelled is the result of a cancellation.
 type Cancelled struct {
-	// Tasks that it ended.
+	// Tasks that it cancelled.
 	Cancelled uint64 `json:"cancelled"`
-	// Tasks that had ended before.
+	// Tasks that had already finished.
 	AlreadyEnded uint64 `json:"already_ended"`
 }
 
@@ -61,13 +61,13 @@ type ClusterStatus struct {
 	JobsSubmitted uint64 `json:"jobs_submitted"`
 	// Tasks submitted so far. A restored cluster skips 1,000,000,000 numbers, which count here.
 	TasksSubmitted uint64 `json:"tasks_submitted"`
-	// Jobs that have not ended.
+	// Jobs that have not finished.
 	JobsLive uint64 `json:"jobs_live"`
 	// Placements that were dropped because the state had changed.
 	StalePlacements uint64 `json:"stale_placements"`
 	// Results that were refused.
 	RefusedResults uint64 `json:"refused_results"`
-	// Retention of ended jobs, and its disk usage.
+	// Retention of finished jobs, and its disk usage.
 	Retention RetentionStatus `json:"retention"`
 	// Its workers.
 	Workers []Worker `json:"workers"`
@@ -75,13 +75,13 @@ type ClusterStatus struct {
 	DataDir string `json:"data_dir"`
 	// Id of this node's process.
 	ProcessID uint32 `json:"process_id"`
-	// Attempts that ended within the last minute, or since this server started if that is later.
+	// Attempts that finished within the last minute, or since this server started if that is later.
 	AttemptsEndedInLastMinute uint64 `json:"attempts_ended_in_last_minute"`
 	// Automatic backups; absent when none are configured.
 	Backup *BackupStatus `json:"backup"`
 	// Times of the latest commits. Absent until this server has led and committed something.
 	CommitTimes *CommitTimes `json:"commit_times"`
-	// The default and the cap of the tolerance for lost contact, if one of them is set.
+	// How long tasks keep running on a disconnected worker, if a default or a maximum is set.
 	Disconnect *DisconnectSetting `json:"disconnect"`
 	// The feature level in force, which limits the formats that servers write.
 	FeatureLevel uint32 `json:"feature_level"`
@@ -97,7 +97,7 @@ type ClusterStatus struct {
 	Leader *uint64 `json:"leader"`
 	// Servers that receive the log and do not vote yet.
 	Learners []uint64 `json:"learners"`
-	// Least sandbox level of all tasks, if one is set.
+	// Minimum isolation level of all tasks, if one is set.
 	LeastIsolation string `json:"least_isolation"`
 	// Number of further servers that the cluster can lose without stopping. Only the leader has it.
 	LossesTolerated *uint64 `json:"losses_tolerated"`
@@ -107,7 +107,7 @@ type ClusterStatus struct {
 	Pressure string `json:"pressure"`
 	// The reason why this server refuses new work; absent when it accepts work.
 	Refusing string `json:"refusing"`
-	// The checks by sample, while they are on or a worker is suspected.
+	// The state of sampling, while it is on or a worker is suspected.
 	Sampling *SamplingStatus `json:"sampling"`
 	// The key of the tenants' secrets; absent while there are no secrets.
 	Secrets *SecretsKeyStatus `json:"secrets"`
@@ -115,16 +115,16 @@ type ClusterStatus struct {
 	ServerName string `json:"server_name"`
 	// Replication state of the servers. Only the leader has it; absent in answers of other servers.
 	Servers []ServerStatus `json:"servers"`
-	// Half-life of the service that tenants received, in milliseconds; absent when it does not fade.
+	// The half-life of past usage in fair shares, in milliseconds; absent if past usage counts forever.
 	ServiceHalfLifeMS *uint64 `json:"service_half_life_ms"`
-	// The place of content, and its largest users. Older servers do not send it.
+	// Where files are stored, and who stores the most. Older servers do not send it.
 	Storage *StorageStatus `json:"storage"`
-	// Number of tenants whose tasks can use more memory or processors than their quota, because the caps are off or
-	// their sandbox level is below `limits`. Absent if there is none.
+	// Number of tenants whose tasks can use more memory or CPUs than their quota, because the caps are off or their
+	// isolation level is below `limits`. Absent if there is none.
 	UncappedTenants *uint64 `json:"uncapped_tenants"`
 	// The newest feature level that every server understands.
 	UnderstoodByAll uint32 `json:"understood_by_all"`
-	// Number of tenants whose tasks may run below the sandbox level `full`, and so may read files of other tenants.
+	// Number of tenants whose tasks may run below the isolation level `full`, and so may read files of other tenants.
 	// Absent if there is none, or only 1 tenant.
 	UnisolatedTenants *uint64 `json:"unisolated_tenants"`
 	// Servers that vote, by their numbers.
@@ -143,7 +143,7 @@ type JobStatus struct {
 	Tenant string `json:"tenant"`
 	// Labels.
 	Labels map[string]string `json:"labels"`
-	// Whether all its tasks have ended.
+	// Whether all its tasks have finished.
 	Ended bool `json:"ended"`
 	// Number of its tasks in each state.
 	Counts JobCounts `json:"counts"`
@@ -161,7 +161,7 @@ type JobStatus struct {
 	Command string `json:"command"`
 	// Whether a user has deleted its logs, output files and inputs.
 	ContentDeleted bool `json:"content_deleted"`
-	// When its last task ended, by the worker's clock.
+	// When its last task finished, by the worker's clock.
 	EndedAtMS *int64 `json:"ended_at_ms"`
 	// The job of which it repeats only some tasks, if it is such a rerun.
 	PartialRerunOf string `json:"partial_rerun_of"`
@@ -193,8 +193,8 @@ type TaskStatus struct {
 	Tenant string `json:"tenant"`
 	// `pending`, `assigned`, `running`, `completed`, `failed` or `cancelled`.
 	State State `json:"state"`
-	// The attempt in flight, or the latest one that has ended; 0 when there is none, for example after a cancellation
-	// before the first attempt.
+	// The attempt in flight, or the latest one that has finished; 0 when there is none, for example after a
+	// cancellation before the first attempt.
 	Attempt uint32 `json:"attempt"`
 	// Program and arguments.
 	Command []string `json:"command"`
@@ -211,7 +211,7 @@ type TaskStatus struct {
 	Index *uint32 `json:"index"`
 	// Its item in its array, as in `GREY_ITEM`.
 	Item string `json:"item"`
-	// The files and streams of a cancelled task with `keep_on_cancel`. They are no result: they have no proof, and
+	// The files and streams of a cancelled task with `keep_on_cancel`. They are not a result: they have no proof, and
 	// neither later tasks nor the cache get them.
 	Kept *TaskResult `json:"kept"`
 	// The name of the node that holds the attempt.
@@ -220,7 +220,7 @@ type TaskStatus struct {
 	Reason string `json:"reason"`
 	// Its resources and limits. Lists of tasks do not have them.
 	Resources *TaskResources `json:"resources"`
-	// The result of the latest ended attempt.
+	// The result of the latest finished attempt.
 	Result *TaskResult `json:"result"`
 	// The time since the start of its running attempt, in milliseconds.
 	RunningMS uint64 `json:"running_ms"`
@@ -239,7 +239,7 @@ type TaskStatus struct {
 	Worker string `json:"worker"`
 }
 
-// RetentionStatus describes retention of ended jobs on a node. Times are milliseconds after the end of a job.
+// RetentionStatus describes retention of finished jobs on a node. Times are milliseconds after a job finishes.
 type RetentionStatus struct {
 	// Retention time of standard output and error that are blobs.
 	LogsMS uint64 `json:"logs_ms"`
@@ -247,7 +247,7 @@ type RetentionStatus struct {
 	ResultsMS uint64 `json:"results_ms"`
 	// Retention time of records and their proofs.
 	HistoryMS uint64 `json:"history_ms"`
-	// Retention time of inputs of ended jobs, and of uploaded content that no job uses.
+	// Retention time of inputs of finished jobs, and of uploads that no job uses.
 	InputsMS uint64 `json:"inputs_ms"`
 	// Segments of history.
 	HistorySegments uint64 `json:"history_segments"`
@@ -263,7 +263,7 @@ type RetentionStatus struct {
 	BlobBytes *uint64 `json:"blob_bytes"`
 	// Number of blobs at the last scan; absent before the first scan.
 	Blobs *uint64 `json:"blobs"`
-	// Records of jobs that ended before this time may be deleted; milliseconds since 1970, absent when none is.
+	// Records of jobs that finished before this time may be deleted; milliseconds since 1970, absent when none is.
 	HistoryGoneUntilMS *uint64 `json:"history_gone_until_ms"`
 	// Time of the last scan, milliseconds since 1970.
 	LookedAtMS *uint64 `json:"looked_at_ms"`
@@ -283,13 +283,13 @@ type Worker struct {
 	Held uint32 `json:"held"`
 	// Number of attempts that the worker asks for.
 	Slots uint32 `json:"slots"`
-	// Thousandths of processor cores.
+	// CPU in thousandths of a core.
 	CPUMillicores uint64 `json:"cpu_millicores"`
 	// Memory in bytes.
 	MemoryBytes uint64 `json:"memory_bytes"`
 	// The address at which the members of a gang reach each other.
 	Address string `json:"address"`
-	// Thousandths of processor cores that the held attempts ask for. They exceed the worker's cores when some attempts
+	// CPU that the held attempts ask for, in thousandths of a core. It exceeds the worker's CPU when some attempts
 	// wait for others.
 	AskedCPUMillicores uint64 `json:"asked_cpu_millicores"`
 	// Memory in bytes that the held attempts ask for.
@@ -312,7 +312,7 @@ type Worker struct {
 	Presence string `json:"presence"`
 	// Whether it is in quarantine, and gets no new tasks.
 	Quarantined bool `json:"quarantined"`
-	// Running attempts. Other held attempts start within moments, or wait until a running one ends.
+	// Running attempts. Other held attempts start within moments, or wait until a running one finishes.
 	Running *uint32 `json:"running"`
 	// The worker's trust tier.
 	Tier string `json:"tier"`
@@ -345,13 +345,14 @@ type CommitTimes struct {
 	P99US uint64 `json:"p99_us"`
 }
 
-// DisconnectSetting is the tolerance of attempts for lost contact, as an operator sets it for a tenant or for the
-// cluster.
+// DisconnectSetting describes how long attempts keep running after their worker has lost contact. An operator sets
+// it for a tenant or the cluster.
 type DisconnectSetting struct {
-	// The fixed tolerance of tasks that name none, in milliseconds. With null, a tenant has the cluster's default, and
-	// in a cluster the tolerance is the time that an attempt has run, up to 10 minutes.
+	// The time for tasks that do not set their own, in milliseconds. With null, a tenant uses the cluster's default,
+	// and the cluster lets an attempt continue for as long as it has already run, up to 10 minutes.
 	DefaultMS *uint64 `json:"default_ms"`
-	// The cap of every tolerance, in milliseconds; null for none. The lower one of tenant and cluster counts.
+	// The maximum for any task, in milliseconds; null for none. If both tenant and cluster have one, the lower
+	// applies.
 	LongestMS *uint64 `json:"longest_ms"`
 }
 
@@ -388,17 +389,17 @@ type IssuingKeyStatus struct {
 type Preemption struct {
 	// The setting.
 	On bool `json:"on"`
-	// An attempt that would lose more run time than this is safe, in milliseconds; 1 hour at first.
+	// An attempt is not preempted if it would lose more run time than this, in milliseconds; initially 1 hour.
 	MaxAgeMS *uint64 `json:"max_age_ms"`
-	// The cap of a victim's stop grace, in milliseconds; at first the longest grace, 10 minutes.
+	// The most time that a preempted attempt gets to shut down, in milliseconds; initially the maximum of 10 minutes.
 	MaxGraceMS *uint64 `json:"max_grace_ms"`
-	// The time for which a new attempt is safe, in milliseconds; 1 minute at first.
+	// How long a new attempt is protected from preemption, in milliseconds; initially 1 minute.
 	MinRunMS *uint64 `json:"min_run_ms"`
-	// The time for which a task waits before it preempts, in milliseconds; 1 minute at first.
+	// How long a task waits before it preempts another, in milliseconds; initially 1 minute.
 	WaitMS *uint64 `json:"wait_ms"`
 }
 
-// SamplingStatus is the state of the checks by sample.
+// SamplingStatus is the state of sampling, which runs some tasks again to check their workers.
 type SamplingStatus struct {
 	// Whether samples are drawn.
 	On bool `json:"on"`
@@ -457,11 +458,11 @@ type ServerStatus struct {
 type StorageStatus struct {
 	// Whether this server's disk is so full that large inputs and outputs wait or are refused.
 	HoldsBack bool `json:"holds_back"`
-	// The tenants with the most content, largest first. Empty for the token of a tenant.
+	// The tenants that store the most, largest first. Empty for the token of a tenant.
 	LargestTenants []StorageUser `json:"largest_tenants"`
-	// The same for jobs. Those that have ended count as of the last scan.
+	// The same for jobs. Those that have finished count as of the last scan.
 	LargestJobs []StorageUser `json:"largest_jobs"`
-	// The bucket with the content; absent if the servers' disks have it.
+	// The bucket that holds the files; absent if they are on the servers' disks.
 	Bucket string `json:"bucket"`
 }
 
@@ -517,8 +518,8 @@ type VerdictCounts struct {
 type WebhookStatus struct {
 	// The host that gets the request. The rest of the URL can be a credential, and is not shown.
 	Host string `json:"host"`
-	// `waiting` until the job has ended, then `pending`, and at last `delivered` or `failed`. It is `unknown` if the
-	// cluster does not store the outcome.
+	// `waiting` until the job has finished, then `pending`, and at last `delivered` or `failed`. It is `unknown` if
+	// the cluster does not store the outcome.
 	State string `json:"state"`
 	// Number of requests that failed.
 	Failures uint32 `json:"failures"`
@@ -561,7 +562,7 @@ type TaskResult struct {
 	StartedAtMS int64 `json:"started_at_ms"`
 	// Run time in microseconds.
 	DurationUS int64 `json:"duration_us"`
-	// Processor time in microseconds.
+	// CPU time in microseconds.
 	CPUTimeUS int64 `json:"cpu_time_us"`
 	// Highest resident memory in bytes.
 	PeakMemoryBytes uint64 `json:"peak_memory_bytes"`
@@ -577,8 +578,8 @@ type TaskResult struct {
 	CachedFrom string `json:"cached_from"`
 	// The output files, if they are too many to list. `GET /v1/tasks/{id}/outputs` has them as an archive.
 	Directory *OutputDirectory `json:"directory"`
-	// Whether somebody started a program in the attempt or connected to a port of it. The same in its gang counts, and
-	// before its checkpoint. It is absent if that is unknown, and for `noop`.
+	// Whether somebody started a program in the attempt or connected to one of its ports. This includes other members
+	// of its gang, and earlier attempts whose checkpoint it resumes. Absent if unknown, and for `noop`.
 	Entered *bool `json:"entered"`
 	// A description of the outcome for users.
 	Message string `json:"message"`
@@ -593,13 +594,13 @@ type TaskResult struct {
 
 // TaskResources describes resources that a task asks for, and limits of its attempts.
 type TaskResources struct {
-	// Thousandths of a processor core.
+	// CPU in thousandths of a core.
 	CPUMillicores uint64 `json:"cpu_millicores"`
 	// Memory in bytes.
 	MemoryBytes uint64 `json:"memory_bytes"`
 	// Scratch disk in bytes.
 	DiskBytes uint64 `json:"disk_bytes"`
-	// Longest run of an attempt in milliseconds.
+	// Maximum run time of an attempt in milliseconds.
 	TimeoutMS uint64 `json:"timeout_ms"`
 	// The most that an attempt may write, in bytes.
 	OutputLimitBytes uint64 `json:"output_limit_bytes"`
@@ -607,9 +608,9 @@ type TaskResources struct {
 	Priority uint32 `json:"priority"`
 	// Number of retries by cause.
 	Retries Retries `json:"retries"`
-	// The lowest sandbox level of the worker.
+	// The lowest isolation level of the worker.
 	Sandbox string `json:"sandbox"`
-	// The CPU that the worker must have.
+	// The CPU architecture that the worker must have.
 	Architecture string `json:"architecture"`
 	// Number of devices of each kind.
 	Devices map[string]uint32 `json:"devices"`
@@ -625,9 +626,9 @@ type TaskResources struct {
 type UsageSample struct {
 	// The time since the start of the attempt, in milliseconds.
 	AgeMS uint64 `json:"age_ms"`
-	// The mean number of processors since the sample before, in thousandths.
+	// The mean number of CPUs since the sample before, in thousandths.
 	CPUMillicores uint64 `json:"cpu_millicores"`
-	// Processor time since the start, in microseconds.
+	// CPU time since the start, in microseconds.
 	CPUTimeUS uint64 `json:"cpu_time_us"`
 	// Memory without cached files; in a series, the most since the sample before.
 	MemoryBytes uint64 `json:"memory_bytes"`
@@ -649,7 +650,7 @@ type Verification struct {
 	Reason string `json:"reason"`
 	// Whether the cluster has drawn the task as a sample.
 	Sampled bool `json:"sampled"`
-	// The verdict; absent until all re-executions have ended.
+	// The verdict; absent until all re-executions have finished.
 	Verdict string `json:"verdict"`
 }
 
@@ -681,11 +682,11 @@ type HealthFinding struct {
 	Task string `json:"task"`
 }
 
-// StorageUser is a tenant or a job with much content.
+// StorageUser is a tenant or a job that stores a lot of data.
 type StorageUser struct {
 	// The name of the tenant, or the id of the job.
 	Name string `json:"name"`
-	// The size of its content; of a job, without its inputs.
+	// The size of its files; for a job, without its inputs.
 	StoredBytes uint64 `json:"stored_bytes"`
 }
 
@@ -717,6 +718,6 @@ type File struct {
 type OutputDirectory struct {
 	// Its SHA-256 and its length.
 	Content
-	// The number of its files and links.
+	// The number of its files and symlinks.
 	Files uint64 `json:"files"`
 }

@@ -10,7 +10,7 @@ groups:
         for: 30s
         labels: { severity: critical, condition: no_leader }
         annotations:
-          summary: "No server leads, so the cluster accepts and starts no tasks."
+          summary: "The cluster has no leader, so it cannot accept or start tasks."
           description: "`grey doctor` has the details. Start or reconnect a majority of the servers. If they are gone for good, run `grey cluster recover`."
       - alert: GreyServerLost
         expr: >-
@@ -138,7 +138,7 @@ groups:
         for: 0s
         labels: { severity: warning, condition: checkpoint_dropped }
         annotations:
-          summary: "A worker gave up the last checkpoint of a task, which repeats the work since the one before."
+          summary: "A worker could not upload the last checkpoint of a task, so the task repeats the work since the previous one."
           description: "`grey doctor` has the details. Raise `--upload-timeout` of leaving workers, and check their link to the servers and the bucket."
       - alert: GreyNoWorkers
         expr: >-
@@ -154,7 +154,7 @@ groups:
         for: 10m
         labels: { severity: warning, condition: worker_lost }
         annotations:
-          summary: "A worker does not answer. Its tasks start elsewhere when their tolerance is over."
+          summary: "A worker does not answer. Its tasks start elsewhere when their `disconnect` time has passed."
           description: "`grey doctor` has the details. Check its process and network. If it stays off, run `grey node remove NAME`."
       - alert: GreyWorkerNeverConnected
         expr: >-
@@ -210,7 +210,7 @@ groups:
         for: 5m
         labels: { severity: critical, condition: worker_outvoted }
         annotations:
-          summary: "Workers of other owners agree against the results of a worker."
+          summary: "Workers of other owners ran a worker's tasks again, and agree on different results."
           description: "`grey doctor` has the details. Read the evidence in `grey node checks`, and block the worker if it is at fault."
       - alert: GreySamplingIsBlind
         expr: >-
@@ -258,7 +258,7 @@ groups:
         for: 5m
         labels: { severity: critical, condition: secrets_key_unusable }
         annotations:
-          summary: "The key of the secrets is missing, or cannot be read or replaced."
+          summary: "The key that encrypts secrets is missing, or cannot be read or replaced."
           description: "`grey doctor` has the details. Start a server with the right key file."
       - alert: GreyBackupIsOld
         expr: >-

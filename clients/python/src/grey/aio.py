@@ -248,7 +248,7 @@ class AsyncClient:
 
         The idempotency key is random by default, so that retries after a broken connection submit the job once. With a
         key of your own you can repeat the call. The job starts once the jobs in `after` have succeeded, those in
-        `after_any` have ended, and those in `after_failure` have failed. `notify` is the URL of a webhook, and
+        `after_any` have finished, and those in `after_failure` have failed. `notify` is the URL of a webhook, and
         `notify_secret` names the secret that signs it.
         """
         return await self._run(
@@ -269,18 +269,18 @@ class AsyncClient:
         )
 
     async def build_environment(self, options: Options) -> TaskRequest:
-        """Build the `environment` of these options. Returns the members with which a task of `submit` gets it."""
+        """Build the `environment` of these options. Returns the fields to add to a task for `submit`."""
         return await self._run(self.client.build_environment, options)
 
     async def upload(self, content: bytes | str | PathLike[str] | IO[bytes]) -> BlobCreated:
-        """Upload bytes, the file of a path, or an open binary file or pipe, for `inputs` and `stdin` of tasks.
+        """Upload bytes, a file by its path, or an open binary file or pipe, for `inputs` and `stdin` of tasks.
 
-        A file that is overwritten meanwhile is refused.
+        Raises `ConfigurationError` if the file is overwritten during the upload.
         """
         return await self._run(self.client.upload, content)
 
     async def missing_blobs(self, digests: Iterable[str]) -> list[str]:
-        """Those of up to 1,000 SHA-256 digests whose content the cluster lacks."""
+        """Check up to 1,000 SHA-256 digests, and return those whose data the cluster does not have."""
         return await self._run(self.client.missing_blobs, digests)
 
     async def rerun(
@@ -291,15 +291,15 @@ class AsyncClient:
         tasks: str | None = None,
         key: str | None = None,
     ) -> JobCreated:
-        """Submit the failed and cancelled tasks of a job again, all of them, or those of a text like `t7,t9..t12`."""
+        """Run tasks of a job again: the failed and cancelled ones, all of them, or a selection such as `t7,t9..t12`."""
         return await self._run(self.client.rerun, job, which=which, tasks=tasks, key=key)
 
     async def job(self, job: str, *, wait: float = 0) -> JobStatus:
-        """A job's status; with `wait`, at its end or after this time, at most 60 s."""
+        """A job's status. `wait` first waits up to that many seconds (at most 60) for the job to finish."""
         return await self._run(self.client.job, job, wait=wait)
 
     async def wait_job(self, job: str, timeout: float | None = None) -> JobStatus:
-        """Wait for the end of a job, also through an outage. Raises `TimeoutError` after `timeout` seconds."""
+        """Wait until a job finishes, even through an outage. Raises `TimeoutError` after `timeout` seconds."""
         return await self._run(self.client.wait_job, job, timeout)
 
     def jobs(
@@ -310,15 +310,15 @@ class AsyncClient:
         labels: Mapping[str, str] | Sequence[str] = (),
         state: str | None = None,
     ) -> AsyncIterator[JobStatus]:
-        """All jobs, newest first. `labels` are a dictionary, or texts such as `team=a`, or `team` for any value."""
+        """All jobs, newest first. `labels` are a dictionary, or strings such as `team=a`, or `team` for any value."""
         return self._iterate(self.client.jobs, tenant=tenant, name=name, labels=labels, state=state)
 
     async def task(self, task: str, *, wait: float = 0) -> TaskStatus:
-        """A task's status; with `wait`, at its end or after this time, at most 60 s."""
+        """A task's status. `wait` first waits up to that many seconds (at most 60) for the task to finish."""
         return await self._run(self.client.task, task, wait=wait)
 
     async def wait_task(self, task: str, timeout: float | None = None) -> TaskStatus:
-        """Wait for the end of a task, also through an outage. Raises `TimeoutError` after `timeout` seconds."""
+        """Wait until a task finishes, even through an outage. Raises `TimeoutError` after `timeout` seconds."""
         return await self._run(self.client.wait_task, task, timeout)
 
     def tasks(self, job: str | None = None, *, state: str | None = None) -> AsyncIterator[TaskStatus]:
@@ -326,9 +326,9 @@ class AsyncClient:
         return self._iterate(self.client.tasks, job, state=state)
 
     async def ended_tasks(self, tasks: Sequence[str], *, wait: float = 0, with_content: bool = False) -> EndedTasks:
-        """Those of up to 10,000 tasks that have ended, at most 1,000 of them, with their results.
+        """Check up to 10,000 tasks, and return up to 1,000 finished ones with their results.
 
-        `tasks` are such as `t7` and `t9..t12`. With `wait` the response comes when the first one has ended.
+        `tasks` are ids or ranges, such as `t7` and `t9..t12`. With `wait`, this waits for the first one to finish.
         """
         return await self._run(self.client.ended_tasks, tasks, wait=wait, with_content=with_content)
 
@@ -337,10 +337,10 @@ class AsyncClient:
         return await self._run(self.client.explain, task)
 
     def events(self, job: str | None = None, *, after: str | None = None) -> AsyncIterator[EventMessage]:
-        """Events of a job until its end, or of all jobs without end. Continues after a broken connection.
+        """Follow the events of a job until it finishes, or those of all jobs forever. Reconnects when necessary.
 
         Each event has its `id`. Pass it as `after` to continue later. The kind `lagged` marks missing events.
-        Without `after` they begin at the first read, so a job that has ended by then has none. See `wait_job`.
+        Without `after`, events begin when you start to iterate, so a finished job has none. Use `wait_job` for that.
         """
         return self._iterate(self.client.events, job, after=after)
 
@@ -360,7 +360,7 @@ class AsyncClient:
         return self._iterate(self.client.follow_logs, task, stream, offset=offset)
 
     def follow_attempts(self, task: str, stream: Stream = "stdout") -> AsyncIterator[bytes]:
-        """Return the output of a task while it runs, one attempt after another, until the task has ended."""
+        """Return the output of a task while it runs, one attempt after another, until the task has finished."""
         return self._iterate(self.client.follow_attempts, task, stream)
 
     async def output(self, task: str, file: int | str, *, attempt: int | None = None) -> bytes:
@@ -370,14 +370,14 @@ class AsyncClient:
     async def save_output(
         self, task: str, file: int | str, path: str | PathLike[str], *, attempt: int | None = None
     ) -> None:
-        """Write an output file of a task to a local file, which is replaced at the end.
+        """Write an output file of a task to a local file, which is replaced once the download is complete.
 
-        A file that is named by its path stays executable.
+        An executable file stays executable if you select it by its path.
         """
         return await self._run(self.client.save_output, task, file, path, attempt=attempt)
 
     async def proof(self, task: str, *, attempt: int | None = None) -> ExecutionProof:
-        """The signed proof of an execution. `grey verify` checks it, if it was written as JSON."""
+        """The signed proof of an execution. Save it as JSON to check it with `grey verify`."""
         return await self._run(self.client.proof, task, attempt=attempt)
 
     async def cluster_root(self) -> RootFile:
@@ -385,26 +385,26 @@ class AsyncClient:
         return await self._run(self.client.cluster_root)
 
     async def verify(self, task: str, *, workers: int = 1) -> TaskVerification:
-        """Run an ended task again on other workers, to compare the results."""
+        """Run a finished task again on other workers, to compare the results."""
         return await self._run(self.client.verify, task, workers=workers)
 
     async def verification(self, task: str, *, wait: float = 0) -> TaskVerification:
-        """The verification of a task; with `wait`, at its end or after this time, at most 60 s."""
+        """The verification of a task. `wait` first waits up to that many seconds (at most 60) for it to finish."""
         return await self._run(self.client.verification, task, wait=wait)
 
     async def exec(self, task: str, command: Sequence[str], *, stdin: bytes = b"") -> ProgramResult:
-        """Run a program inside of a running task, with its files and limits, and wait for its end.
+        """Run a program inside of a running task, with its files and limits, and wait until it exits.
 
         `stdin` has at most 64 KiB.
         """
         return await self._run(self.client.exec, task, command, stdin=stdin)
 
     async def cancel_job(self, job: str) -> CancelResponse:
-        """Cancel the tasks of a job that have not ended."""
+        """Cancel the tasks of a job that have not finished."""
         return await self._run(self.client.cancel_job, job)
 
     async def cancel_task(self, task: str) -> CancelResponse:
-        """Cancel a task, also while it runs."""
+        """Cancel a task, even if it is running."""
         return await self._run(self.client.cancel_task, task)
 
     async def set_job_timeout(self, job: str, timeout: float) -> TimeoutChanged:
@@ -416,7 +416,7 @@ class AsyncClient:
         return await self._run(self.client.set_task_timeout, task, timeout)
 
     async def delete_content(self, job: str) -> ContentDeleted:
-        """Remove logs, output files and inputs of an ended job. Its record and proofs stay."""
+        """Remove logs, output files and inputs of a finished job. Its record and proofs stay."""
         return await self._run(self.client.delete_content, job)
 
     async def cluster(self) -> ClusterStatus:
@@ -453,7 +453,7 @@ class AsyncClient:
         return await self._run(self.client.metrics)
 
     def export_audit_records(self, *, from_: int | None = None) -> AsyncIterator[dict[str, Any]]:
-        """Audit records, oldest first, from one on. `grey audit verify` checks them, if they were written as lines."""
+        """Export audit records, oldest first. Save them as JSON lines to check them with `grey audit verify`."""
         return self._iterate(self.client.export_audit_records, from_=from_)
 
     async def save_snapshot(self, path: str | PathLike[str]) -> None:
@@ -500,7 +500,7 @@ class AsyncClient:
         )
 
     async def upload_blob_parts(self, body: BlobRequest) -> BlobParts:
-        """Check the parts of a blob in the cluster's bucket, and get the addresses for the next ones."""
+        """Check the parts of a blob in the cluster's bucket, and get the URLs for the next ones."""
         return await self._run(self.client.upload_blob_parts, body)
 
     async def get_cache_settings(self, *, tenant: str | None = None) -> CacheSettings:
@@ -545,7 +545,7 @@ class AsyncClient:
         return await self._run(self.client.request_issuing_key)
 
     async def set_quota_caps(self, body: QuotaCaps) -> QuotaCaps:
-        """Set whether quotas of memory and processors cap tasks."""
+        """Set whether memory and CPU quotas also cap what tasks use."""
         return await self._run(self.client.set_quota_caps, body)
 
     async def get_clock(self) -> ClockStatus:
@@ -565,7 +565,7 @@ class AsyncClient:
         return await self._run(self.client.report_pools, body)
 
     async def set_disconnect(self, body: DisconnectSetting) -> DisconnectSetting:
-        """Set the default and the cap of all tasks' tolerance for lost contact."""
+        """Set how long tasks keep running on a disconnected worker, by default and at most."""
         return await self._run(self.client.set_disconnect, body)
 
     async def set_entering(self, body: EnteringSetting) -> EnteringSetting:
@@ -573,11 +573,11 @@ class AsyncClient:
         return await self._run(self.client.set_entering, body)
 
     async def set_service_half_life(self, body: ServiceHalfLife) -> ServiceHalfLife:
-        """Set the half-life of tenants' past service in their fair shares."""
+        """Set the half-life with which past usage counts towards fair shares."""
         return await self._run(self.client.set_service_half_life, body)
 
     async def set_isolation(self, body: LeastIsolation) -> LeastIsolation:
-        """Set the least sandbox level of all tasks."""
+        """Set the minimum isolation level of all tasks."""
         return await self._run(self.client.set_isolation, body)
 
     async def get_cluster_load(self) -> ClusterLoad:
@@ -603,7 +603,7 @@ class AsyncClient:
     async def set_preemption(self, body: Preemption) -> Preemption:
         """Turn preemption on or off.
 
-        Omitted times stay.
+        Omitted times are unchanged.
         """
         return await self._run(self.client.set_preemption, body)
 
@@ -622,16 +622,16 @@ class AsyncClient:
     async def set_retention(self, body: RetentionTimes) -> RetentionTimes:
         """Change retention times.
 
-        Omitted ones stay.
+        Omitted ones are unchanged.
         """
         return await self._run(self.client.set_retention, body)
 
     async def get_sampling(self) -> SamplingStatus:
-        """Get the state of the checks by sample."""
+        """Get the state of sampling, which runs some tasks again to check their workers."""
         return await self._run(self.client.get_sampling)
 
     async def set_sampling(self, body: SamplingRequest) -> SamplingStatus:
-        """Turn the checks by sample on or off, or change their floor."""
+        """Turn sampling on or off, or change its minimum rate."""
         return await self._run(self.client.set_sampling, body)
 
     async def replace_secrets_key(self) -> SecretsKeyStatus:
@@ -667,7 +667,7 @@ class AsyncClient:
         return await self._run(self.client.raise_feature_level)
 
     async def open_web_page(self) -> WebPage:
-        """Serve a local cluster's web page on the loopback interface, and get its address and token."""
+        """Serve a local cluster's web page on the loopback interface, and get its URL and token."""
         return await self._run(self.client.open_web_page)
 
     async def get_identity(self) -> Identity:
@@ -683,7 +683,7 @@ class AsyncClient:
         return await self._run(self.client.set_image_name, image, body, tenant=tenant)
 
     async def get_job_cache(self, job: str) -> JobCache:
-        """Find the results of a job that were not cached, and hits that were never watched."""
+        """Find the results of a job that were not cached, and cache hits whose reads were never watched."""
         return await self._run(self.client.get_job_cache, job)
 
     async def list_contradictions(
@@ -701,7 +701,7 @@ class AsyncClient:
         return await self._run(self.client.list_job_stages, job)
 
     async def set_job_tally(self, job: str, body: JobTally) -> JobTally:
-        """Replace the submitter's own count of the work of an unfinished job."""
+        """Report the work that an unfinished job has done, as its submitter counts it."""
         return await self._run(self.client.set_job_tally, job, body)
 
     async def get_job_timeline(self, job: str) -> JobTimeline:
@@ -747,7 +747,7 @@ class AsyncClient:
         return await self._run(self.client.list_login_providers)
 
     async def log_in(self, body: LoginRequest) -> TokenCreated:
-        """Exchange an ID token for a token that ends soon.
+        """Exchange an ID token for a short-lived token.
 
         Only this response has its secret.
         """
@@ -822,7 +822,7 @@ class AsyncClient:
     async def set_prices(self, body: PriceChange) -> PriceLists:
         """Change prices, from now or from a later time on.
 
-        Omitted ones stay.
+        Omitted ones are unchanged.
         """
         return await self._run(self.client.set_prices, body)
 
@@ -879,7 +879,7 @@ class AsyncClient:
         return await self._run(self.client.run_schedule, schedule, tenant=tenant)
 
     async def list_busiest_tasks(self) -> TaskList:
-        """List the 20 running tasks that use the most processor time now."""
+        """List the 20 running tasks that use the most CPU time now."""
         return await self._run(self.client.list_busiest_tasks)
 
     async def keep_outputs_as_blobs(self, task: str) -> OutputBlobs:
@@ -893,7 +893,7 @@ class AsyncClient:
     async def get_task_output_parts(
         self, task: str, output: str, *, offset: int | None = None, attempt: int | None = None
     ) -> BlobParts:
-        """Get the addresses of an output file in the cluster's bucket."""
+        """Get the URLs of an output file in the cluster's bucket."""
         return await self._run(self.client.get_task_output_parts, task, output, offset=offset, attempt=attempt)
 
     async def get_task_provenance(self, task: str) -> TaskProvenance:
@@ -909,7 +909,7 @@ class AsyncClient:
         return await self._run(self.client.requeue_task, task)
 
     async def get_task_usage(self, task: str, *, attempt: int | None = None) -> TaskUsage:
-        """Get the use of resources by a running or ended attempt over time."""
+        """Get the resource usage of a running or finished attempt over time."""
         return await self._run(self.client.get_task_usage, task, attempt=attempt)
 
     async def create_tenant(self, body: TenantRequest) -> TenantStatus:
@@ -921,11 +921,11 @@ class AsyncClient:
         return await self._run(self.client.get_tenant, tenant)
 
     async def set_tenant_aliases(self, tenant: str, body: TenantAliases) -> TenantStatus:
-        """Set the further names of a tenant."""
+        """Set the aliases of a tenant."""
         return await self._run(self.client.set_tenant_aliases, tenant, body)
 
     async def set_tenant_disconnect(self, tenant: str, body: DisconnectSetting) -> TenantStatus:
-        """Set the default and the cap of a tenant's tolerance for lost contact."""
+        """Set how long a tenant's tasks keep running on a disconnected worker, by default and at most."""
         return await self._run(self.client.set_tenant_disconnect, tenant, body)
 
     async def set_tenant_entering(self, tenant: str, body: EnteringSetting) -> TenantStatus:
@@ -933,11 +933,11 @@ class AsyncClient:
         return await self._run(self.client.set_tenant_entering, tenant, body)
 
     async def set_tenant_isolation(self, tenant: str, body: LeastIsolation) -> TenantStatus:
-        """Set the least sandbox level of a tenant's tasks."""
+        """Set the minimum isolation level of a tenant's tasks."""
         return await self._run(self.client.set_tenant_isolation, tenant, body)
 
     async def list_tenant_members(self, tenant: str) -> MemberList:
-        """List the people who may use a tenant with a token of another one."""
+        """List the people who may use a tenant with another tenant's token."""
         return await self._run(self.client.list_tenant_members, tenant)
 
     async def set_tenant_member(self, tenant: str, body: MemberRequest) -> MemberList:
@@ -945,11 +945,11 @@ class AsyncClient:
         return await self._run(self.client.set_tenant_member, tenant, body)
 
     async def set_tenant_network(self, tenant: str, body: WidestNetwork) -> TenantStatus:
-        """Set the widest network of a tenant's tasks at the sandbox level `full`."""
+        """Set the widest network of a tenant's tasks at the isolation level `full`."""
         return await self._run(self.client.set_tenant_network, tenant, body)
 
     async def set_tenant_owners(self, tenant: str, body: PermittedOwners) -> TenantStatus:
-        """Set the only owners whose workers run a tenant's tasks."""
+        """Restrict a tenant's tasks to the workers of certain owners."""
         return await self._run(self.client.set_tenant_owners, tenant, body)
 
     async def set_tenant_quota(self, tenant: str, body: QuotaRequest) -> TenantStatus:
@@ -984,7 +984,7 @@ class AsyncClient:
         return await self._run(self.client.delete_unused_uploads, tenant)
 
     async def set_tenant_user(self, tenant: str, body: TenantUserRequest) -> TenantStatus:
-        """Choose the Unix user of a tenant's tasks at the sandbox level `full`."""
+        """Choose the Unix user of a tenant's tasks at the isolation level `full`."""
         return await self._run(self.client.set_tenant_user, tenant, body)
 
     async def list_users(self) -> UserMappingList:
@@ -996,7 +996,7 @@ class AsyncClient:
         return await self._run(self.client.map_user, body)
 
     async def require_users(self, body: UserRequirement) -> UserRequirement:
-        """Refuse or accept tasks below the sandbox level `full` from submitters without a Unix user."""
+        """Refuse or accept tasks below the isolation level `full` from submitters without a Unix user."""
         return await self._run(self.client.require_users, body)
 
     async def unmap_user(self, body: UserUnmapRequest) -> UserUnmapped:

@@ -160,7 +160,7 @@ class Operations:
         )
 
     def upload_blob_parts(self, body: BlobRequest) -> BlobParts:
-        """Check the parts of a blob in the cluster's bucket, and get the addresses for the next ones."""
+        """Check the parts of a blob in the cluster's bucket, and get the URLs for the next ones."""
         return cast("BlobParts", self.request("POST", "/v1/blobs/parts", json=body))
 
     def get_cache_settings(self, *, tenant: str | None = None) -> CacheSettings:
@@ -217,7 +217,7 @@ class Operations:
         return cast("IssuingKeyAsked", self.request("POST", "/v1/cluster/authority/request"))
 
     def set_quota_caps(self, body: QuotaCaps) -> QuotaCaps:
-        """Set whether quotas of memory and processors cap tasks."""
+        """Set whether memory and CPU quotas also cap what tasks use."""
         return cast("QuotaCaps", self.request("POST", "/v1/cluster/caps", json=body, repeatable=True))
 
     def get_clock(self) -> ClockStatus:
@@ -237,7 +237,7 @@ class Operations:
         return cast("MachinesWanted", self.request("POST", "/v1/cluster/demand", json=body))
 
     def set_disconnect(self, body: DisconnectSetting) -> DisconnectSetting:
-        """Set the default and the cap of all tasks' tolerance for lost contact."""
+        """Set how long tasks keep running on a disconnected worker, by default and at most."""
         return cast("DisconnectSetting", self.request("POST", "/v1/cluster/disconnect", json=body, repeatable=True))
 
     def set_entering(self, body: EnteringSetting) -> EnteringSetting:
@@ -245,11 +245,11 @@ class Operations:
         return cast("EnteringSetting", self.request("POST", "/v1/cluster/entering", json=body, repeatable=True))
 
     def set_service_half_life(self, body: ServiceHalfLife) -> ServiceHalfLife:
-        """Set the half-life of tenants' past service in their fair shares."""
+        """Set the half-life with which past usage counts towards fair shares."""
         return cast("ServiceHalfLife", self.request("POST", "/v1/cluster/half-life", json=body, repeatable=True))
 
     def set_isolation(self, body: LeastIsolation) -> LeastIsolation:
-        """Set the least sandbox level of all tasks."""
+        """Set the minimum isolation level of all tasks."""
         return cast("LeastIsolation", self.request("POST", "/v1/cluster/isolation", json=body, repeatable=True))
 
     def get_cluster_load(self) -> ClusterLoad:
@@ -278,7 +278,7 @@ class Operations:
     def set_preemption(self, body: Preemption) -> Preemption:
         """Turn preemption on or off.
 
-        Omitted times stay.
+        Omitted times are unchanged.
         """
         return cast("Preemption", self.request("POST", "/v1/cluster/preemption", json=body, repeatable=True))
 
@@ -297,16 +297,16 @@ class Operations:
     def set_retention(self, body: RetentionTimes) -> RetentionTimes:
         """Change retention times.
 
-        Omitted ones stay.
+        Omitted ones are unchanged.
         """
         return cast("RetentionTimes", self.request("POST", "/v1/cluster/retention", json=body, repeatable=True))
 
     def get_sampling(self) -> SamplingStatus:
-        """Get the state of the checks by sample."""
+        """Get the state of sampling, which runs some tasks again to check their workers."""
         return cast("SamplingStatus", self.request("GET", "/v1/cluster/sampling"))
 
     def set_sampling(self, body: SamplingRequest) -> SamplingStatus:
-        """Turn the checks by sample on or off, or change their floor."""
+        """Turn sampling on or off, or change its minimum rate."""
         return cast("SamplingStatus", self.request("POST", "/v1/cluster/sampling", json=body, repeatable=True))
 
     def replace_secrets_key(self) -> SecretsKeyStatus:
@@ -342,7 +342,7 @@ class Operations:
         return cast("FeatureLevelRaised", self.request("POST", "/v1/cluster/upgrade"))
 
     def open_web_page(self) -> WebPage:
-        """Serve a local cluster's web page on the loopback interface, and get its address and token."""
+        """Serve a local cluster's web page on the loopback interface, and get its URL and token."""
         return cast("WebPage", self.request("POST", "/v1/cluster/web"))
 
     def get_identity(self) -> Identity:
@@ -365,7 +365,7 @@ class Operations:
         )
 
     def get_job_cache(self, job: str) -> JobCache:
-        """Find the results of a job that were not cached, and hits that were never watched."""
+        """Find the results of a job that were not cached, and cache hits whose reads were never watched."""
         return cast("JobCache", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/cache"))
 
     def list_contradictions(
@@ -390,7 +390,7 @@ class Operations:
         return cast("JobStages", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/stages"))
 
     def set_job_tally(self, job: str, body: JobTally) -> JobTally:
-        """Replace the submitter's own count of the work of an unfinished job."""
+        """Report the work that an unfinished job has done, as its submitter counts it."""
         return cast(
             "JobTally", self.request("POST", f"/v1/jobs/{quote(job, safe='')}/tally", json=body, repeatable=True)
         )
@@ -438,7 +438,7 @@ class Operations:
         return cast("LoginProviders", self.request("GET", "/v1/login/oidc"))
 
     def log_in(self, body: LoginRequest) -> TokenCreated:
-        """Exchange an ID token for a token that ends soon.
+        """Exchange an ID token for a short-lived token.
 
         Only this response has its secret.
         """
@@ -513,7 +513,7 @@ class Operations:
     def set_prices(self, body: PriceChange) -> PriceLists:
         """Change prices, from now or from a later time on.
 
-        Omitted ones stay.
+        Omitted ones are unchanged.
         """
         return cast("PriceLists", self.request("POST", "/v1/prices", json=body, repeatable=True))
 
@@ -606,7 +606,7 @@ class Operations:
         )
 
     def list_busiest_tasks(self) -> TaskList:
-        """List the 20 running tasks that use the most processor time now."""
+        """List the 20 running tasks that use the most CPU time now."""
         return cast("TaskList", self.request("GET", "/v1/tasks/busiest"))
 
     def keep_outputs_as_blobs(self, task: str) -> OutputBlobs:
@@ -623,7 +623,7 @@ class Operations:
     def get_task_output_parts(
         self, task: str, output: str, *, offset: int | None = None, attempt: int | None = None
     ) -> BlobParts:
-        """Get the addresses of an output file in the cluster's bucket."""
+        """Get the URLs of an output file in the cluster's bucket."""
         return cast(
             "BlobParts",
             self.request(
@@ -646,7 +646,7 @@ class Operations:
         return cast("TaskStatus", self.request("POST", f"/v1/tasks/{quote(task, safe='')}/requeue"))
 
     def get_task_usage(self, task: str, *, attempt: int | None = None) -> TaskUsage:
-        """Get the use of resources by a running or ended attempt over time."""
+        """Get the resource usage of a running or finished attempt over time."""
         return cast(
             "TaskUsage", self.request("GET", f"/v1/tasks/{quote(task, safe='')}/usage", query={"attempt": attempt})
         )
@@ -660,14 +660,14 @@ class Operations:
         return cast("TenantStatus", self.request("GET", f"/v1/tenants/{quote(tenant, safe='')}"))
 
     def set_tenant_aliases(self, tenant: str, body: TenantAliases) -> TenantStatus:
-        """Set the further names of a tenant."""
+        """Set the aliases of a tenant."""
         return cast(
             "TenantStatus",
             self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/aliases", json=body, repeatable=True),
         )
 
     def set_tenant_disconnect(self, tenant: str, body: DisconnectSetting) -> TenantStatus:
-        """Set the default and the cap of a tenant's tolerance for lost contact."""
+        """Set how long a tenant's tasks keep running on a disconnected worker, by default and at most."""
         return cast(
             "TenantStatus",
             self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/disconnect", json=body, repeatable=True),
@@ -681,14 +681,14 @@ class Operations:
         )
 
     def set_tenant_isolation(self, tenant: str, body: LeastIsolation) -> TenantStatus:
-        """Set the least sandbox level of a tenant's tasks."""
+        """Set the minimum isolation level of a tenant's tasks."""
         return cast(
             "TenantStatus",
             self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/isolation", json=body, repeatable=True),
         )
 
     def list_tenant_members(self, tenant: str) -> MemberList:
-        """List the people who may use a tenant with a token of another one."""
+        """List the people who may use a tenant with another tenant's token."""
         return cast("MemberList", self.request("GET", f"/v1/tenants/{quote(tenant, safe='')}/members"))
 
     def set_tenant_member(self, tenant: str, body: MemberRequest) -> MemberList:
@@ -699,14 +699,14 @@ class Operations:
         )
 
     def set_tenant_network(self, tenant: str, body: WidestNetwork) -> TenantStatus:
-        """Set the widest network of a tenant's tasks at the sandbox level `full`."""
+        """Set the widest network of a tenant's tasks at the isolation level `full`."""
         return cast(
             "TenantStatus",
             self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/network", json=body, repeatable=True),
         )
 
     def set_tenant_owners(self, tenant: str, body: PermittedOwners) -> TenantStatus:
-        """Set the only owners whose workers run a tenant's tasks."""
+        """Restrict a tenant's tasks to the workers of certain owners."""
         return cast(
             "TenantStatus",
             self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/owners", json=body, repeatable=True),
@@ -762,7 +762,7 @@ class Operations:
         return cast("UploadsDeleted", self.request("DELETE", f"/v1/tenants/{quote(tenant, safe='')}/uploads"))
 
     def set_tenant_user(self, tenant: str, body: TenantUserRequest) -> TenantStatus:
-        """Choose the Unix user of a tenant's tasks at the sandbox level `full`."""
+        """Choose the Unix user of a tenant's tasks at the isolation level `full`."""
         return cast(
             "TenantStatus",
             self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/user", json=body, repeatable=True),
@@ -777,7 +777,7 @@ class Operations:
         return cast("UserMapping", self.request("POST", "/v1/users", json=body))
 
     def require_users(self, body: UserRequirement) -> UserRequirement:
-        """Refuse or accept tasks below the sandbox level `full` from submitters without a Unix user."""
+        """Refuse or accept tasks below the isolation level `full` from submitters without a Unix user."""
         return cast("UserRequirement", self.request("POST", "/v1/users/requirement", json=body))
 
     def unmap_user(self, body: UserUnmapRequest) -> UserUnmapped:

@@ -47,7 +47,7 @@ ExecutorName: TypeAlias = str
 HealthName: TypeAlias = str
 
 
-# State of a job: `active` until its last task ends, then `completed` if all tasks succeeded, `failed` if one
+# State of a job: `active` until its last task finishes, then `completed` if all tasks succeeded, `failed` if one
 # failed, and otherwise `cancelled`.
 JobState: TypeAlias = str
 
@@ -57,7 +57,7 @@ JobState: TypeAlias = str
 MissedRunsRule: TypeAlias = str
 
 
-# Network of a task at the sandbox level `full`: `none`, `internet` with a gateway to public addresses, or `host`,
+# Network of a task at the isolation level `full`: `none`, `internet` with a gateway to public addresses, or `host`,
 # the network of the worker.
 NetworkName: TypeAlias = str
 
@@ -66,8 +66,8 @@ NetworkName: TypeAlias = str
 NodeRoleName: TypeAlias = str
 
 
-# Treatment of a scheduled run that is due while the previous one has not ended: `skip` it, `replace` the previous
-# one, or `allow` both.
+# Treatment of a scheduled run that is due while the previous one has not finished: `skip` it, `replace` the
+# previous one, or `allow` both.
 OverlapRule: TypeAlias = str
 
 
@@ -95,7 +95,7 @@ RequiredTier: TypeAlias = str
 Role: TypeAlias = str
 
 
-# Sandbox level of a worker, weakest first.
+# Isolation level of a worker, weakest first.
 SandboxName: TypeAlias = str
 
 
@@ -103,7 +103,7 @@ SandboxName: TypeAlias = str
 SeverityName: TypeAlias = str
 
 
-# State of a stage: `waiting` for other stages, `active`, or one of the states of an ended job.
+# State of a stage: `waiting` for other stages, `active`, or one of the states of a finished job.
 StageState: TypeAlias = str
 
 
@@ -111,7 +111,7 @@ StageState: TypeAlias = str
 StandingName: TypeAlias = str
 
 
-# State of a task. It has ended in the last three.
+# State of a task. It has finished in the last three.
 TaskState: TypeAlias = str
 
 
@@ -214,7 +214,7 @@ class BackupStatus(_BackupStatus, total=False):
 
 
 class BlobCreated(TypedDict):
-    """Stored content."""
+    """A stored blob."""
 
     # SHA-256.
     digest: str
@@ -229,7 +229,7 @@ class BlobPart(TypedDict):
     offset: int
     # Its length in bytes.
     size_bytes: int
-    # The address for one `PUT` or `GET` without a token. It is valid for 15 minutes.
+    # The URL for one `PUT` or `GET` without a token. It is valid for 15 minutes.
     url: str
 
 
@@ -238,13 +238,13 @@ class BlobParts(TypedDict):
 
     # The parts to transfer before the next request. Without any, an output file has to come from the server.
     parts: list[BlobPart]
-    # The length of an output file; for an upload, the bytes that the cluster has checked. An upload is complete when
-    # these are all.
+    # For a download, the length of the output file. For an upload, the bytes that the cluster has checked so far; the
+    # upload is complete when this equals the length of the blob.
     size_bytes: int
 
 
 class BlobRequest(TypedDict):
-    """Uploaded content, named by its digest."""
+    """An uploaded blob, named by its digest."""
 
     # SHA-256.
     digest: str
@@ -279,9 +279,9 @@ class CacheSettings(TypedDict):
 class CancelResponse(TypedDict):
     """The result of a cancellation."""
 
-    # Tasks that had ended before.
+    # Tasks that had already finished.
     already_ended: int
-    # Tasks that it ended.
+    # Tasks that it cancelled.
     cancelled: int
 
 
@@ -306,7 +306,7 @@ class Capacity(_Capacity, total=False):
     # Whether tasks can have all `constraints`. Until an upgrade from Grey 0.3.0, only `labels`, `tier` and `sandbox`
     # work.
     placement: bool
-    # The lowest sandbox level at which its tasks run. Grey 0.3.0 does not state it.
+    # The lowest isolation level at which its tasks run. Grey 0.3.0 does not state it.
     sandbox: str | None
     user: MappedUser | None
 
@@ -314,7 +314,7 @@ class Capacity(_Capacity, total=False):
 class _ClockStatus(TypedDict):
     # Whether this is the time of a majority of several servers.
     agreed: bool
-    # The time by which output files now outlive their retention time, because only one clock has seen it pass.
+    # How much longer than their retention time output files are kept, because no second clock confirms the date.
     retention_delay_ms: int
     # The servers that have answered. A local cluster lists none.
     servers: list[ServerClock]
@@ -343,7 +343,7 @@ class _ClusterStatus(TypedDict):
     cluster: str
     # This node's data directory.
     data_dir: str
-    # Jobs that have not ended.
+    # Jobs that have not finished.
     jobs_live: int
     # Jobs submitted so far. A restored cluster skips 1,000,000,000 numbers, which count here.
     jobs_submitted: int
@@ -353,7 +353,7 @@ class _ClusterStatus(TypedDict):
     refused_results: int
     # Reports of results and audit records in the cluster's log.
     reports: int
-    # Retention of ended jobs, and its disk usage.
+    # Retention of finished jobs, and its disk usage.
     retention: RetentionStatus
     # This server's number.
     server: int
@@ -374,7 +374,7 @@ class _ClusterStatus(TypedDict):
 class ClusterStatus(_ClusterStatus, total=False):
     """The state of the cluster, reported by this node."""
 
-    # Attempts that ended within the last minute, or since this server started if that is later.
+    # Attempts that finished within the last minute, or since this server started if that is later.
     attempts_ended_in_last_minute: int
     backup: BackupStatus | None
     commit_times: CommitTimes | None
@@ -405,15 +405,15 @@ class ClusterStatus(_ClusterStatus, total=False):
     server_name: str | None
     # Replication state of the servers. Only the leader has it; absent in answers of other servers.
     servers: list[ServerStatus]
-    # Half-life of the service that tenants received, in milliseconds; absent when it does not fade.
+    # The half-life of past usage in fair shares, in milliseconds; absent if past usage counts forever.
     service_half_life_ms: int | None
     storage: StorageStatus | None
-    # Number of tenants whose tasks can use more memory or processors than their quota, because the caps are off or
-    # their sandbox level is below `limits`. Absent if there is none.
+    # Number of tenants whose tasks can use more memory or CPUs than their quota, because the caps are off or their
+    # isolation level is below `limits`. Absent if there is none.
     uncapped_tenants: int | None
     # The newest feature level that every server understands.
     understood_by_all: int
-    # Number of tenants whose tasks may run below the sandbox level `full`, and so may read files of other tenants.
+    # Number of tenants whose tasks may run below the isolation level `full`, and so may read files of other tenants.
     # Absent if there is none, or only 1 tenant.
     unisolated_tenants: int | None
     # Servers that vote, by their numbers.
@@ -449,16 +449,16 @@ class ConstraintsRequest(TypedDict, total=False):
     same_label: str | None
     sandbox: SandboxName | None
     tier: RequiredTier | None
-    # Whether the worker must have no more CPU than the task reserves, so that no other task with CPU runs beside it.
+    # Whether to run only on a worker whose CPUs the task reserves in full, so that no other task can reserve any.
     whole_worker: bool
     # Names of workers. The task runs only on one of these.
     workers: list[str]
 
 
 class ContentDeleted(TypedDict):
-    """The deletion of a job's content."""
+    """The deletion of a job's files."""
 
-    # Size of the deleted content for which the tenant was charged, in bytes. Small logs are not charged.
+    # Size of the deleted files for which the tenant was charged, in bytes. Small logs are not charged.
     deleted_bytes: int
     # The job.
     job: str
@@ -499,7 +499,7 @@ class ContradictionList(_ContradictionList, total=False):
 
 
 class _DemandKind(TypedDict):
-    # Thousandths of processor cores of each task.
+    # The CPU of each task, in thousandths of a core.
     cpu_millicores: int
     # Memory of each task in bytes.
     memory_bytes: int
@@ -514,7 +514,7 @@ class DemandKind(_DemandKind, total=False):
 
     # Alternative sets of labels, of which a worker must have 1.
     any_labels: list[dict[str, str]]
-    # The devices of each task by kind. A part of a card counts as 1.
+    # The devices of each task by kind. A fraction of a GPU counts as 1.
     devices: dict[str, int]
     # Whether each member of a gang needs a worker of its own.
     distinct_workers: bool
@@ -551,7 +551,7 @@ class DirectoryRequest(TypedDict):
 
     # SHA-256 of its `Directory` message in the Remote Execution API.
     digest: str
-    # The number of its files and links.
+    # The number of its files and symlinks.
     files: int
     # SHA-256 of the blob that lists its other blobs.
     index_digest: str
@@ -559,17 +559,21 @@ class DirectoryRequest(TypedDict):
     index_size_bytes: int
     # Its place below the working directory. Empty for a project, which is the working directory itself.
     path: str
-    # The size of its files together.
+    # The total size of its files.
     size_bytes: int
 
 
 class DisconnectSetting(TypedDict):
-    """The tolerance of attempts for lost contact, as an operator sets it for a tenant or for the cluster."""
+    """How long attempts keep running after their worker has lost contact.
 
-    # The fixed tolerance of tasks that name none, in milliseconds. With null, a tenant has the cluster's default, and
-    # in a cluster the tolerance is the time that an attempt has run, up to 10 minutes.
+    An operator sets it for a tenant or the cluster.
+    """
+
+    # The time for tasks that do not set their own, in milliseconds. With null, a tenant uses the cluster's default,
+    # and the cluster lets an attempt continue for as long as it has already run, up to 10 minutes.
     default_ms: int | None
-    # The cap of every tolerance, in milliseconds; null for none. The lower one of tenant and cluster counts.
+    # The maximum for any task, in milliseconds; null for none. If both tenant and cluster have one, the lower
+    # applies.
     longest_ms: int | None
 
 
@@ -609,7 +613,7 @@ class DryRunStage(TypedDict):
     cached: int
     # The name of its tasks; may be empty.
     name: str
-    # The reasons for the first tasks that are no hits.
+    # The reasons for the first tasks that would miss the cache.
     reasons: list[str]
     # The number of tasks that would run.
     run: int
@@ -622,7 +626,7 @@ class DueTime(TypedDict):
 
     # Milliseconds since 1970.
     at_ms: int
-    # The same in the time zone of the schedule, with its distance from UTC.
+    # The same in the time zone of the schedule, with its UTC offset.
     local: str
 
 
@@ -636,7 +640,7 @@ class _EndedTask(TypedDict):
 
 
 class EndedTask(_EndedTask, total=False):
-    """An ended task."""
+    """A finished task."""
 
     content: SmallContent | None
     # The reason for the state, where the state alone does not explain it.
@@ -645,11 +649,11 @@ class EndedTask(_EndedTask, total=False):
 
 
 class EndedTasks(TypedDict):
-    """Ended tasks of a request."""
+    """The requested tasks that have finished."""
 
-    # Tasks that have ended, lowest first; at most 1,000. Leave them out of the next request.
+    # Tasks that have finished, lowest first; at most 1,000. Leave them out of the next request.
     ended: list[EndedTask]
-    # Number of the request's other tasks. Some of them may have ended, too.
+    # Number of the request's other tasks. Some of them may have finished, too.
     others: int
 
 
@@ -661,11 +665,11 @@ class EnteringSetting(TypedDict):
 
 
 class _EqualWorkers(TypedDict):
-    # Thousandths of processor cores of each.
+    # The CPU of each worker, in thousandths of a core.
     cpu_millicores: int
     # The number of devices of each kind.
     devices: dict[str, int]
-    # The part of them that tasks hold.
+    # The part of that CPU that tasks have reserved.
     held_cpu_millicores: int
     # The labels that their operator has given them.
     labels: dict[str, str]
@@ -688,7 +692,7 @@ class EqualWorkers(_EqualWorkers, total=False):
     owner: str | None
     # The names of their partitions, sorted.
     partitions: list[str]
-    # The highest sandbox level that they offer.
+    # The highest isolation level that they offer.
     sandbox: str | None
 
 
@@ -706,13 +710,13 @@ class EventMessage(_EventMessage, total=False):
 
     # Number of the attempt that started, or was preempted.
     attempt: int | None
-    # The exit code of an attempt that has ended; absent when its worker was lost.
+    # The exit code of an attempt that has finished; absent when its worker was lost.
     exit_code: int | None
-    # How many tasks of a job that has ended have failed.
+    # How many tasks of a job that has finished have failed.
     failed: int | None
     # The task that gets the room of a preempted attempt. It may belong to another tenant.
     for_task: str | None
-    # The run time of a preempted attempt since its last saved state, in milliseconds.
+    # The run time of a preempted attempt since its last checkpoint, in milliseconds.
     lost_ms: int | None
     outcome: AttemptOutcome | None
     # Whether the task is retried.
@@ -758,9 +762,9 @@ class ExecutionProof(TypedDict):
 
 
 class _FairnessReport(TypedDict):
-    # Processors of all available workers, in thousandths.
+    # CPUs of all available workers, in thousandths.
     cpu_millicores: int
-    # Begin of the period, in milliseconds since 1970.
+    # Start of the period, in milliseconds since 1970.
     from_ms: int
     # Memory of all available workers, in bytes.
     memory_bytes: int
@@ -773,8 +777,8 @@ class _FairnessReport(TypedDict):
 class FairnessReport(_FairnessReport, total=False):
     """The fair shares of tenants in a period that ends now: owed and received."""
 
-    # Jain's index of the received parts of what was owed: 1 is fair, and 1 / n is one of n tenants that gets
-    # everything. Absent if nothing was owed.
+    # Jain's fairness index over the fraction of its share that each tenant received. 1 is fair, and 1 / n means that
+    # one of n tenants got everything. Absent if nothing was owed.
     fairness_index: float | None
     # Attempts before this time may be missing, because their records were removed. Absent if nothing was removed.
     incomplete_before_ms: int | None
@@ -810,9 +814,9 @@ class FileStatus(_FileStatus, total=False):
 
 
 class _GroupUsage(TypedDict):
-    # Their ended attempts that the figures cover. Cancelled and lost ones do not count.
+    # Their finished attempts that the figures cover. Cancelled and lost ones do not count.
     attempts: int
-    # The mean number of processors of an attempt, in thousandths.
+    # The mean number of CPUs of an attempt, in thousandths.
     cpu_millicores: UsedAmount
     # The run time of an attempt, in milliseconds.
     duration_ms: UsedAmount
@@ -822,7 +826,7 @@ class _GroupUsage(TypedDict):
     name: str
     # Those of them that were killed for their memory use.
     out_of_memory: int
-    # The processors that each task has reserved, in thousandths.
+    # The CPUs that each task has reserved, in thousandths.
     requested_cpu_millicores: int
     # The disk space that each task has reserved.
     requested_disk_bytes: int
@@ -833,9 +837,9 @@ class _GroupUsage(TypedDict):
 
 
 class GroupUsage(_GroupUsage, total=False):
-    """Request and use of the tasks of a job that have the same name and ask for the same."""
+    """The requested and used resources of a job's tasks that have the same name and the same request."""
 
-    # The processors to request next time, in thousandths; absent without attempts.
+    # The CPUs to request next time, in thousandths; absent without attempts.
     advised_cpu_millicores: int | None
     # The memory to request next time; absent without attempts.
     advised_memory_bytes: int | None
@@ -845,11 +849,11 @@ class GroupUsage(_GroupUsage, total=False):
 class Guarantee(TypedDict, total=False):
     """The resources that a tenant gets back from others by preemption."""
 
-    # Thousandths of processor cores.
+    # CPU in thousandths of a core.
     cpu_millicores: int | None
     # Devices by kind.
     devices: dict[str, int]
-    # Memory in bytes. When absent, it is the same part of the cluster as the processors.
+    # Memory in bytes. When absent, the tenant is guaranteed the same fraction of the cluster's memory as of its CPUs.
     memory_bytes: int | None
     # The reason why the cluster cannot keep its guarantees, if there is one.
     warning: str | None
@@ -858,7 +862,7 @@ class Guarantee(TypedDict, total=False):
 class GuaranteeRequest(TypedDict, total=False):
     """A change of a guarantee. Omitted fields keep their value, and null removes one."""
 
-    # Thousandths of processor cores.
+    # CPU in thousandths of a core.
     cpu_millicores: int | None
     # Devices by kind.
     devices: dict[str, int | None]
@@ -920,7 +924,7 @@ class Identity(_Identity, total=False):
 
 
 class _InputRequest(TypedDict):
-    # SHA-256 of the uploaded content.
+    # SHA-256 of the uploaded file.
     digest: str
     # Relative path, without `..`.
     path: str
@@ -1056,9 +1060,9 @@ class _JobProgress(TypedDict):
 class JobProgress(_JobProgress, total=False):
     """The progress of a job over time. A server keeps it in memory, for the newest 1,000 jobs of several tasks."""
 
-    # The time until the end of the job at that rate, in milliseconds; absent for an ended job.
+    # The time until the end of the job at that rate, in milliseconds; absent for a finished job.
     remaining_ms: int | None
-    # Tasks that have ended per hour over these points; absent before the first one has ended.
+    # Tasks that have finished per hour over these points; absent before the first one has finished.
     tasks_per_hour: int | None
 
 
@@ -1072,9 +1076,9 @@ class JobRequest(_JobRequest, total=False):
 
     # Jobs that must succeed before this one starts, such as `j12`. If a task of them fails, this job is cancelled.
     after: list[str]
-    # Jobs that must end before this one starts, with any result.
+    # Jobs that must finish before this one starts, with any result.
     after_any: list[str]
-    # Jobs that must end without success before this one starts. If one succeeds, this job is cancelled.
+    # Jobs that must finish without success before this one starts. If one succeeds, this job is cancelled.
     after_failure: list[str]
     # Labels.
     labels: dict[str, str]
@@ -1082,7 +1086,7 @@ class JobRequest(_JobRequest, total=False):
     max_failures: int | None
     # A name.
     name: str
-    # URL that gets a signed request when the job has ended. The operator must allow its host.
+    # URL that gets a signed request when the job has finished. The operator must allow its host.
     notify: str | None
     # The tenant's secret that signs this request; when left out, `WEBHOOK_SECRET` if the tenant has it.
     notify_secret: str | None
@@ -1106,7 +1110,7 @@ class _JobStatus(TypedDict):
     counts: JobCounts
     # When it was accepted, by the server's clock.
     created_at_ms: int
-    # Whether all its tasks have ended.
+    # Whether all its tasks have finished.
     ended: bool
     # Its first task.
     first_task: str
@@ -1133,7 +1137,7 @@ class JobStatus(_JobStatus, total=False):
     command: str | None
     # Whether a user has deleted its logs, output files and inputs.
     content_deleted: bool
-    # When its last task ended, by the worker's clock.
+    # When its last task finished, by the worker's clock.
     ended_at_ms: int | None
     # The job of which it repeats only some tasks, if it is such a rerun.
     partial_rerun_of: str | None
@@ -1254,7 +1258,7 @@ class LeadershipTransferred(TypedDict):
 
 
 class LeastIsolation(TypedDict):
-    """Least sandbox level of tasks. It applies to jobs that are submitted afterwards."""
+    """Minimum isolation level of tasks. It applies to jobs that are submitted afterwards."""
 
     least: SandboxName | None
 
@@ -1264,9 +1268,9 @@ class LoadPoint(TypedDict):
 
     # The moment, in milliseconds since 1970.
     at_ms: int
-    # The processors of the reachable workers, in thousandths.
+    # The CPUs of the reachable workers, in thousandths.
     capacity_cpu_millicores: int
-    # The processors that running tasks had reserved, in thousandths.
+    # The CPUs that running tasks had reserved, in thousandths.
     reserved_cpu_millicores: int
     # Tasks that ran.
     running_tasks: int
@@ -1315,7 +1319,7 @@ class LoginRequest(_LoginRequest, total=False):
 
     # The access token that came with a person's ID token, for a provider with `userinfo`.
     access_token: str | None
-    # The nonce of the request that led to the ID token, if it had one. It counts once.
+    # The nonce of the request that led to the ID token, if it had one. It can be used only once.
     nonce: str | None
 
 
@@ -1324,7 +1328,7 @@ class _MachinePool(TypedDict):
     available: int
     # Its name, which explanations of waiting tasks show.
     name: str
-    # Each of its workers at the start.
+    # The resources and labels of each worker that it starts.
     shape: WorkerShape
     # The number of its machines that are starting.
     starting: int
@@ -1500,7 +1504,7 @@ class Outlook(_Outlook, total=False):
 
 
 class OutputBlobs(TypedDict):
-    """The outputs of a task, whose content can now be read as blobs."""
+    """The outputs of a task, which can now be read as blobs."""
 
     # By name, with the entries of a directory right after it. Directories with entries may be left out.
     entries: list[OutputEntry]
@@ -1511,9 +1515,9 @@ class OutputDirectory(TypedDict):
 
     # SHA-256 of its `Directory` message in the Remote Execution API.
     digest: str
-    # The number of its files and links.
+    # The number of its files and symlinks.
     files: int
-    # The size of its files together.
+    # The total size of its files.
     size_bytes: int
 
 
@@ -1525,10 +1529,10 @@ class _OutputEntry(TypedDict):
 
 
 class OutputEntry(_OutputEntry, total=False):
-    """An output file, a link, or else a directory."""
+    """An output file, a symlink, or else a directory."""
 
     file: BlobCreated | None
-    # The target of a link.
+    # The target of a symlink.
     link: str | None
 
 
@@ -1626,13 +1630,13 @@ class _Preemption(TypedDict):
 class Preemption(_Preemption, total=False):
     """Whether waiting tasks may stop running attempts. In a request, omitted times stay while preemption is on."""
 
-    # An attempt that would lose more run time than this is safe, in milliseconds; 1 hour at first.
+    # An attempt is not preempted if it would lose more run time than this, in milliseconds; initially 1 hour.
     max_age_ms: int | None
-    # The cap of a victim's stop grace, in milliseconds; at first the longest grace, 10 minutes.
+    # The most time that a preempted attempt gets to shut down, in milliseconds; initially the maximum of 10 minutes.
     max_grace_ms: int | None
-    # The time for which a new attempt is safe, in milliseconds; 1 minute at first.
+    # How long a new attempt is protected from preemption, in milliseconds; initially 1 minute.
     min_run_ms: int | None
-    # The time for which a task waits before it preempts, in milliseconds; 1 minute at first.
+    # How long a task waits before it preempts another, in milliseconds; initially 1 minute.
     wait_ms: int | None
 
 
@@ -1705,7 +1709,7 @@ class Producer(TypedDict, total=False):
 
 
 class ProgressPoint(TypedDict):
-    """The ended tasks of a job at one moment."""
+    """The finished tasks of a job at one moment."""
 
     # The moment, in milliseconds since 1970.
     at_ms: int
@@ -1714,7 +1718,7 @@ class ProgressPoint(TypedDict):
 
 
 class ProvenanceInput(TypedDict):
-    """Content that an attempt got."""
+    """An input that an attempt got."""
 
     # SHA-256.
     digest: str
@@ -1738,7 +1742,7 @@ class ProvenanceSource(TypedDict):
 class QuotaCaps(TypedDict):
     """Whether quotas cap tasks.
 
-    From the sandbox level `limits` on, a task is then capped at the memory and the processors that it reserves of its
+    From the isolation level `limits` on, a task is then capped at the memory and the CPUs that it reserves of its
     tenant's quota. It applies to jobs that are submitted afterwards.
     """
 
@@ -1753,7 +1757,7 @@ class QuotaLimits(TypedDict, total=False):
     max_burst_tasks: int | None
     # Assigned and running tasks.
     max_concurrent_tasks: int | None
-    # Thousandths of processor cores of the assigned and running tasks.
+    # CPU reserved by the assigned and running tasks, in thousandths of a core.
     max_cpu_units: int | None
     # Devices of the assigned and running tasks, by kind.
     max_devices: dict[str, int]
@@ -1763,18 +1767,18 @@ class QuotaLimits(TypedDict, total=False):
     max_non_preemptible_tasks: int | None
     # Waiting tasks.
     max_queued_tasks: int | None
-    # Bytes of stored content, and of the output that running tasks may still store.
+    # Bytes of stored data, and of the output that running tasks may still store.
     max_storage_bytes: int | None
     # Submitted tasks per second in the long run.
     max_tasks_per_second: int | None
 
 
 class QuotaParts(TypedDict, total=False):
-    """The effect of a tenant's quota of memory or processors on its tasks."""
+    """The effect of a tenant's memory or CPU quota on its tasks."""
 
-    # Thousandths of processor cores at which a task is capped that names none; absent without such a cap.
+    # The CPU cap of a task that does not ask for an amount, in thousandths of a core; absent without such a cap.
     cpu_millicores: int | None
-    # Memory in bytes at which a task is capped that names none; absent without such a cap.
+    # The memory cap of a task that does not ask for an amount, in bytes; absent without such a cap.
     memory_bytes: int | None
     # The reason why tasks can use more than the quota, and the remedy; absent if they cannot.
     warning: str | None
@@ -1789,7 +1793,7 @@ class QuotaRequest(TypedDict, total=False):
     guarantee: GuaranteeRequest | None
     # Assigned and running tasks.
     max_concurrent_tasks: int | None
-    # Thousandths of processor cores of the assigned and running tasks.
+    # CPU reserved by the assigned and running tasks, in thousandths of a core.
     max_cpu_units: int | None
     # Devices of the assigned and running tasks, by kind.
     max_devices: dict[str, int | None]
@@ -1799,7 +1803,7 @@ class QuotaRequest(TypedDict, total=False):
     max_non_preemptible_tasks: int | None
     # Waiting tasks; the same as `queued_tasks`.
     max_queued_tasks: int | None
-    # Bytes of stored content, and of the output that running tasks may still store.
+    # Bytes of stored data, and of the output that running tasks may still store.
     max_storage_bytes: int | None
     # Submitted tasks per second, and at once; the same as `rate` with equal values.
     max_tasks_per_second: int | None
@@ -1813,7 +1817,7 @@ class QuotaRequest(TypedDict, total=False):
 
 
 class _ReadPath(TypedDict):
-    # `file`, `directory`, `symlink`, `other`, or `missing` if the task has looked for it in vain.
+    # `file`, `directory`, `symlink`, `other`, or `missing` if the task looked for it and it did not exist.
     kind: PathKind
     # The absolute path.
     path: str
@@ -1863,7 +1867,7 @@ class _RetentionStatus(TypedDict):
     history_ms: int
     # Segments of history.
     history_segments: int
-    # Retention time of inputs of ended jobs, and of uploaded content that no job uses.
+    # Retention time of inputs of finished jobs, and of uploads that no job uses.
     inputs_ms: int
     # Retention time of standard output and error that are blobs.
     logs_ms: int
@@ -1878,26 +1882,26 @@ class _RetentionStatus(TypedDict):
 
 
 class RetentionStatus(_RetentionStatus, total=False):
-    """Retention of ended jobs on a node. Times are milliseconds after the end of a job."""
+    """Retention of finished jobs on a node. Times are milliseconds after a job finishes."""
 
     # Size of these blobs in bytes.
     blob_bytes: int | None
     # Number of blobs at the last scan; absent before the first scan.
     blobs: int | None
-    # Records of jobs that ended before this time may be deleted; milliseconds since 1970, absent when none is.
+    # Records of jobs that finished before this time may be deleted; milliseconds since 1970, absent when none is.
     history_gone_until_ms: int | None
     # Time of the last scan, milliseconds since 1970.
     looked_at_ms: int | None
 
 
 class RetentionTimes(TypedDict, total=False):
-    """Retention times in milliseconds, after the end of a job. A request changes the given ones; a response has all."""
+    """Retention times in milliseconds, after a job finishes. A request changes the given ones; a response has all."""
 
     # Audit records, after their own time, 1 second to 100 years.
     audit_ms: int | None
     # Records and their proofs, 1 second to 100 years.
     history_ms: int | None
-    # Inputs of ended jobs, and uploaded content that no job uses, 1 day to 100 years.
+    # Inputs of finished jobs, and uploads that no job uses, 1 day to 100 years.
     inputs_ms: int | None
     # Standard output and error, 1 second to 100 years.
     logs_ms: int | None
@@ -1946,8 +1950,8 @@ class _SamplingRequest(TypedDict):
 class SamplingRequest(_SamplingRequest, total=False):
     """A change of the setting."""
 
-    # The lowest share of a worker's results that is checked, in millionths. When left out, it stays, or begins with
-    # 20000.
+    # The minimum share of a worker's results that is checked, in millionths; initially 20000. When left out, it is
+    # unchanged.
     floor_ppm: int | None
 
 
@@ -1961,7 +1965,7 @@ class _SamplingStatus(TypedDict):
 
 
 class SamplingStatus(_SamplingStatus, total=False):
-    """The state of the checks by sample."""
+    """The state of sampling, which runs some tasks again to check their workers."""
 
     # The lowest share of a worker's results that is checked, in millionths; absent while sampling is off.
     floor_ppm: int | None
@@ -2013,7 +2017,7 @@ class _ScheduleStatus(TypedDict):
     name: str
     # The next due times; only the first one in lists.
     next: list[DueTime]
-    # The treatment of a run that is due while the previous one has not ended.
+    # The treatment of a run that is due while the previous one has not finished.
     overlap: OverlapRule
     # Whether it submits no jobs at present.
     paused: bool
@@ -2141,9 +2145,9 @@ class ServerStatus(_ServerStatus, total=False):
 
 
 class ServiceHalfLife(TypedDict):
-    """Half-life of the service that tenants received. Tenants share the workers by this service."""
+    """The half-life with which the past usage of tenants counts towards their fair shares."""
 
-    # Half-life in milliseconds, from 60000 to 31536000000; null when service does not fade.
+    # Half-life in milliseconds, from 60000 to 31536000000; null if past usage counts forever.
     half_life_ms: int | None
 
 
@@ -2217,32 +2221,32 @@ class _StageStatus(TypedDict):
 class StageStatus(_StageStatus, total=False):
     """A stage of a job."""
 
-    # How many tasks have succeeded; absent if the job has ended and not all of them succeeded.
+    # How many tasks have succeeded; absent if the job has finished and not all of them succeeded.
     completed: int | None
 
 
 class _StorageStatus(TypedDict):
     # Whether this server's disk is so full that large inputs and outputs wait or are refused.
     holds_back: bool
-    # The same for jobs. Those that have ended count as of the last scan.
+    # The same for jobs. Those that have finished count as of the last scan.
     largest_jobs: list[StorageUser]
-    # The tenants with the most content, largest first. Empty for the token of a tenant.
+    # The tenants that store the most, largest first. Empty for the token of a tenant.
     largest_tenants: list[StorageUser]
 
 
 class StorageStatus(_StorageStatus, total=False):
     """The state of a cluster's storage."""
 
-    # The bucket with the content; absent if the servers' disks have it.
+    # The bucket that holds the files; absent if they are on the servers' disks.
     bucket: str | None
 
 
 class StorageUser(TypedDict):
-    """A tenant or a job with much content."""
+    """A tenant or a job that stores a lot of data."""
 
     # The name of the tenant, or the id of the job.
     name: str
-    # The size of its content; of a job, without its inputs.
+    # The size of its files; for a job, without its inputs.
     stored_bytes: int
 
 
@@ -2256,7 +2260,7 @@ class _StoredContent(TypedDict):
 
 
 class StoredContent(_StoredContent, total=False):
-    """Stored content for which a tenant is charged, in bytes."""
+    """Stored data for which a tenant is charged, in bytes."""
 
     # The part of `inputs_bytes` that no job uses: finished and unfinished uploads. Absent if there are none.
     unused_uploads_bytes: int | None
@@ -2355,7 +2359,7 @@ class TaskRequest(TypedDict, total=False):
 
     # Names of tasks of the same job that must succeed first.
     after: list[str]
-    # Names of tasks of the same job that must end first, with any result. The task gets the files of those that
+    # Names of tasks of the same job that must finish first, with any result. The task gets the files of those that
     # succeeded.
     after_any: list[str]
     # Whether the array of `items_from` succeeds without files. It is then 1 completed task without a result.
@@ -2363,11 +2367,11 @@ class TaskRequest(TypedDict, total=False):
     # Lets each attempt list, submit and cancel jobs of its tenant in the name of its submitter. Grey's clients find
     # the connection by themselves. The task never uses the cache. Workers of 0.3.0 ignore this field.
     api_access: bool
-    # The CPU that the worker must have, such as `x86_64` or `aarch64`.
+    # The CPU architecture that the worker must have, such as `x86_64` or `aarch64`.
     architecture: str | None
     cache: CachePolicy | None
-    # Whether its standard input is a socket that brings the connections of clients. Its proof says so, and it is
-    # never cached. Before an upgrade of cluster and worker, the task runs without one.
+    # Whether its standard input is a socket over which it receives connections from clients. Its proof says so, and
+    # it is never cached. This is ignored until both the cluster and the worker are upgraded from 0.3.0.
     channel: bool
     # Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
     # `{name}` in the command.
@@ -2375,9 +2379,9 @@ class TaskRequest(TypedDict, total=False):
     # Program and arguments. The program `@grey` is the binary of the worker.
     command: list[str]
     constraints: ConstraintsRequest | None
-    # Number of equal tasks; 1 when left out.
+    # Number of identical tasks; 1 when left out.
     count: int | None
-    # Thousandths of a processor core.
+    # CPU in thousandths of a core.
     cpu_millicores: int | None
     # Number of devices of each kind for exclusive use by an attempt. The workers' operators name the kinds.
     devices: dict[str, int]
@@ -2393,19 +2397,19 @@ class TaskRequest(TypedDict, total=False):
     # Environment variables.
     env: dict[str, str]
     # The archives of the task's environment, the lowest first: uploads, or output files of the tenant. They work at
-    # every sandbox level.
+    # every isolation level.
     environment_layers: list[BlobRequest]
     executor: ExecutorName | None
     # `GREY_ITEM` of the first of `count` tasks. It increases by 1 with each further task.
     first_item: int | None
-    # Number of equal tasks that start together or not at all, and stop together. It excludes `count` and items.
+    # Number of identical tasks that start together or not at all, and stop together. It excludes `count` and items.
     gang: int | None
-    # The least memory of each card in bytes. Without a number of cards, the task gets 1.
+    # The minimum memory of each GPU in bytes. Without a number of GPUs, the task gets 1.
     gpu_memory_bytes: int | None
-    # Thousandths of graphics cards: whole cards, or a part of 1 card that only tasks of the same tenant share.
-    # Nothing enforces a part.
+    # GPUs in thousandths: whole GPUs, or a fraction of one, which is shared only with tasks of the same tenant. Grey
+    # does not enforce the fraction.
     gpu_milli: int | None
-    # Words of the name of each card, such as `a100`. Without a number of cards, the task gets 1.
+    # Words that the name of each GPU must contain, such as `a100`. Without a number of GPUs, the task gets 1.
     gpu_model: str | None
     image: BlobRequest | None
     # Uploaded layers that `image` names by their digests and does not contain. Images share them.
@@ -2419,31 +2423,31 @@ class TaskRequest(TypedDict, total=False):
     # gets only their files from `inputs_from`.
     items_after: list[str]
     # The name of tasks whose output files are the items: each becomes a task that gets this file. Until they have
-    # ended, 1 task stands for the array.
+    # finished, 1 task stands for the array.
     items_from: str | None
     # Whether the array of `items_from` runs on the files of the successful tasks if others fail. Tasks that need the
     # whole array are then cancelled.
     keep_going: bool
-    # Whether a task that is cancelled while it runs keeps the output files that it has by then. Before an upgrade of
-    # cluster and worker, the task runs without this.
+    # Whether a task that is cancelled while it runs keeps the output files that it has written so far. This is
+    # ignored until both the cluster and the worker are upgraded from 0.3.0.
     keep_on_cancel: bool
     # Memory in bytes.
     memory_bytes: int | None
-    # Directories of the worker that the task sees. They demand the sandbox level `full`.
+    # Directories of the worker that the task sees. They require the isolation level `full`.
     mounts: list[MountRequest]
     # A name within the job.
     name: str | None
     network: NetworkName | None
     # Whether a task with an item goes without `GREY_INDEX`, so that the cache finds its result at any position.
     no_index: bool
-    # The most open files of each process. It demands the sandbox level `limits`.
+    # The most open files of each process. It requires the isolation level `limits`.
     open_files: int | None
-    # Patterns of files to keep that need no match.
+    # Patterns of files to keep if there are any.
     optional_outputs: list[str]
     # The most that an attempt may write, in bytes.
     output_limit_bytes: int | None
-    # Exact paths of files, links and directories of the working directory to keep, instead of patterns. They need not
-    # exist at the end, and the directories above them exist at the start.
+    # Exact paths of files, symlinks and directories in the working directory to keep, instead of patterns. Their
+    # parent directories are created before the task starts. A path that the task does not create is not an error.
     output_paths: list[str]
     # Patterns of files to keep, relative to `GREY_OUT`.
     outputs: list[str]
@@ -2457,17 +2461,17 @@ class TaskRequest(TypedDict, total=False):
     preemptible: bool | None
     # 0–255, higher first.
     priority: int | None
-    # The most processes and threads of an attempt at the same time. It demands the sandbox level `limits`.
+    # The most processes and threads of an attempt at the same time. It requires the isolation level `limits`.
     processes: int | None
-    # Whether each run gives the same exit code, standard output and files, so that the cluster may check it by
-    # sample.
+    # Whether each run gives the same exit code, standard output and files, so that the cluster may run it again to
+    # check its worker.
     reproducible: bool
     # Whether an attempt that creates the file `GREY_REQUEUE` returns the task to the queue, without using a retry.
     requeue: bool
-    # Whether the task saves states in `GREY_STATE`, of which its next attempt finds the last one.
+    # Whether the task writes checkpoints to `GREY_STATE`. Its next attempt finds the latest one there.
     resume: bool
     retries: RetriesRequest | None
-    # Environment variables that are stored encrypted, only until the job ends. No record or proof has them.
+    # Environment variables that are stored encrypted, only until the job finishes. No record or proof has them.
     secret_env: dict[str, str]
     # Secrets of the tenant that the task gets as files of the same names in the directory `GREY_SECRETS`.
     secret_files: list[str]
@@ -2477,21 +2481,21 @@ class TaskRequest(TypedDict, total=False):
     # Time between `SIGTERM` and `SIGKILL` when an attempt is stopped, in milliseconds; 2,000 when left out, at most
     # 600,000.
     stop_grace_ms: int | None
-    # Longest run of an attempt in milliseconds.
+    # Maximum run time of an attempt in milliseconds.
     timeout_ms: int | None
-    # Uploaded archives whose content the task sees. They demand the sandbox level `full`.
+    # Uploaded archives whose files the task sees. They require the isolation level `full`.
     trees: list[TreeRequest]
     verify: VerifyPolicy | None
     # The main process gets `warn_signal` this long before the timeout, in milliseconds; 60,000 if only that is given.
     warn_before_ms: int | None
     warn_signal: WarningSignal | None
     # The directory in which the program starts: an absolute path on the worker, or a path below the task's own
-    # directory. At the sandbox level `full`, a directory of the worker must lie in a mount.
+    # directory. At the isolation level `full`, a directory of the worker must lie in a mount.
     workdir: str | None
 
 
 class _TaskResources(TypedDict):
-    # Thousandths of a processor core.
+    # CPU in thousandths of a core.
     cpu_millicores: int
     # Scratch disk in bytes.
     disk_bytes: int
@@ -2503,16 +2507,16 @@ class _TaskResources(TypedDict):
     priority: int
     # Number of retries by cause.
     retries: RetriesRequest
-    # The lowest sandbox level of the worker.
+    # The lowest isolation level of the worker.
     sandbox: SandboxName
-    # Longest run of an attempt in milliseconds.
+    # Maximum run time of an attempt in milliseconds.
     timeout_ms: int
 
 
 class TaskResources(_TaskResources, total=False):
     """Resources that a task asks for, and limits of its attempts."""
 
-    # The CPU that the worker must have.
+    # The CPU architecture that the worker must have.
     architecture: str | None
     # Number of devices of each kind.
     devices: dict[str, int]
@@ -2527,7 +2531,7 @@ class TaskResources(_TaskResources, total=False):
 class _TaskResult(TypedDict):
     # Number of the attempt.
     attempt: int
-    # Processor time in microseconds.
+    # CPU time in microseconds.
     cpu_time_us: int
     # Run time in microseconds.
     duration_us: int
@@ -2564,8 +2568,8 @@ class TaskResult(_TaskResult, total=False):
     # For a cache hit: the task that computed the result. Times, usage and the proof are those of its attempt.
     cached_from: str | None
     directory: OutputDirectory | None
-    # Whether somebody started a program in the attempt or connected to a port of it. The same in its gang counts, and
-    # before its checkpoint. It is absent if that is unknown, and for `noop`.
+    # Whether somebody started a program in the attempt or connected to one of its ports. This includes other members
+    # of its gang, and earlier attempts whose checkpoint it resumes. Absent if unknown, and for `noop`.
     entered: bool | None
     # A description of the outcome for users.
     message: str
@@ -2579,8 +2583,8 @@ class TaskResult(_TaskResult, total=False):
 
 
 class _TaskStatus(TypedDict):
-    # The attempt in flight, or the latest one that has ended; 0 when there is none, for example after a cancellation
-    # before the first attempt.
+    # The attempt in flight, or the latest one that has finished; 0 when there is none, for example after a
+    # cancellation before the first attempt.
     attempt: int
     # Program and arguments.
     command: list[str]
@@ -2667,7 +2671,7 @@ class TaskVerification(_TaskVerification, total=False):
 
 
 class TenantAliases(TypedDict):
-    """The further names of a tenant."""
+    """The aliases of a tenant."""
 
     # Up to 32 names of visible ASCII characters without commas. They replace the present ones.
     aliases: list[str]
@@ -2676,7 +2680,7 @@ class TenantAliases(TypedDict):
 class TenantDefaults(TypedDict, total=False):
     """A tenant's defaults for omitted fields of its tasks."""
 
-    # Thousandths of a processor core; 1000 when left out.
+    # CPU in thousandths of a core; 1000 when left out.
     cpu_millicores: int
     # Scratch disk in bytes; none when left out.
     disk_bytes: int
@@ -2686,14 +2690,14 @@ class TenantDefaults(TypedDict, total=False):
     output_limit_bytes: int
     # 0–255, higher first; 100 when left out.
     priority: int
-    # Longest run of an attempt in milliseconds; 24 hours when left out.
+    # Maximum run time of an attempt in milliseconds; 24 hours when left out.
     timeout_ms: int
 
 
 class TenantFairness(TypedDict):
     """The fair share of a tenant: owed and received."""
 
-    # Processors that its running tasks reserved times their duration, in milliseconds.
+    # CPUs that its running tasks reserved times their duration, in milliseconds.
     got_cpu_ms: int
     # Memory that its running tasks reserved times their duration, in MiB seconds.
     got_memory_mib_s: int
@@ -2701,12 +2705,12 @@ class TenantFairness(TypedDict):
     is_active: bool
     # The tenant.
     name: str
-    # Processor time that it was owed: at each moment its fair share, or less if its tasks asked for less. Other
-    # tenants were owed the rest. In milliseconds.
+    # CPU time that it was owed: at each moment its fair share, or less if its tasks asked for less. Other tenants
+    # were owed the rest. In milliseconds.
     owed_cpu_ms: int
     # Memory that it was owed times the duration, in MiB seconds.
     owed_memory_mib_s: int
-    # Its present fair share of the processors, in thousandths: its weight over the weights of all active tenants.
+    # Its present fair share of the CPUs, in thousandths: its weight over the weights of all active tenants.
     share_cpu_millicores: int
     # Its present fair share of the memory, in bytes.
     share_memory_bytes: int
@@ -2727,7 +2731,7 @@ class _TenantMember(TypedDict):
 
 
 class TenantMember(_TenantMember, total=False):
-    """A person who may use a tenant with a token of another one."""
+    """A person who may use a tenant with another tenant's token."""
 
     # The id of the token; absent for a login.
     token: str | None
@@ -2740,7 +2744,7 @@ class TenantQuota(TypedDict, total=False):
     max_burst_tasks: int | None
     # Assigned and running tasks.
     max_concurrent_tasks: int | None
-    # Thousandths of processor cores of the assigned and running tasks.
+    # CPU reserved by the assigned and running tasks, in thousandths of a core.
     max_cpu_units: int | None
     # Devices of the assigned and running tasks, by kind.
     max_devices: dict[str, int]
@@ -2750,7 +2754,7 @@ class TenantQuota(TypedDict, total=False):
     max_non_preemptible_tasks: int | None
     # Waiting tasks.
     max_queued_tasks: int | None
-    # Bytes of stored content, and of the output that running tasks may still store.
+    # Bytes of stored data, and of the output that running tasks may still store.
     max_storage_bytes: int | None
     # Submitted tasks per second in the long run.
     max_tasks_per_second: int | None
@@ -2781,9 +2785,9 @@ class TenantRequest(_TenantRequest, total=False):
 
 
 class TenantRoom(TypedDict):
-    """The facts by which a client sizes a pool of tasks that wait for its work."""
+    """The capacity and demand from which a client chooses the size of its pool of tasks."""
 
-    # Processors of all workers that take tasks, in thousandths of a core.
+    # CPUs of all workers that take tasks, in thousandths of a core.
     cpu_millicores: int
     # Their memory in bytes.
     memory_bytes: int
@@ -2806,7 +2810,7 @@ class _TenantStatus(TypedDict):
     queued_tasks: int
     # Whether the tenant is suspended and may submit nothing.
     suspended: bool
-    # Thousandths of processor cores of the assigned and running tasks.
+    # CPU reserved by the assigned and running tasks, in thousandths of a core.
     used_cpu_millicores: int
     # Memory in bytes of the assigned and running tasks.
     used_memory_bytes: int
@@ -2817,7 +2821,7 @@ class _TenantStatus(TypedDict):
 class TenantStatus(_TenantStatus, total=False):
     """A tenant."""
 
-    # Its further names. Requests can use them in any letter case.
+    # Its aliases. Requests can use them in any letter case.
     aliases: list[str]
     disconnect: DisconnectSetting | None
     # Whether its own setting forbids entering running tasks.
@@ -2829,11 +2833,11 @@ class TenantStatus(_TenantStatus, total=False):
     quota: TenantQuota
     quota_parts: QuotaParts | None
     room: TenantRoom | None
-    # Thousandths of processor cores of the running tasks.
+    # CPU reserved by the running tasks, in thousandths of a core.
     running_cpu_millicores: int | None
     # Memory in bytes of the running tasks.
     running_memory_bytes: int | None
-    # Running tasks. Other assigned tasks start within moments, or wait on a worker until a running one ends.
+    # Running tasks. Other assigned tasks start within moments, or wait on a worker until a running one finishes.
     running_tasks: int | None
     stored: StoredContent | None
     user: TenantUser | None
@@ -2841,7 +2845,7 @@ class TenantStatus(_TenantStatus, total=False):
 
 
 class TenantUser(TypedDict):
-    """The Unix user of a tenant's tasks at the sandbox level `full`, on workers that run as root."""
+    """The Unix user of a tenant's tasks at the isolation level `full`, on workers that run as root."""
 
     # Whether an operator has chosen it. Tasks with mounts then run under no other user.
     chosen: bool
@@ -2856,7 +2860,8 @@ class TenantUserRequest(TypedDict, total=False):
 
     # The group id; the automatic one if absent. Root and system groups are refused.
     gid: int | None
-    # Whether `uid` may be a former one of another tenant. The files that it has left then change hands.
+    # Whether `uid` may have belonged to another tenant before. This tenant then owns the files that the other one
+    # left.
     reassign: bool
     # The user id; the automatic one if absent. Root and system users are refused.
     uid: int | None
@@ -2914,7 +2919,7 @@ class _TokenCreated(TypedDict):
     id: str
     # A name for people.
     name: str
-    # The token's role; `auditor` or `viewer` where `exact_role` has another one.
+    # The token's role. If `exact_role` is present, this is a stand-in for older clients: `auditor` or `viewer`.
     role: Role
     # The token itself. Only this answer shows it: the cluster keeps its digest.
     token: str
@@ -2949,7 +2954,7 @@ class _TokenStatus(TypedDict):
     id: str
     # A name for people.
     name: str
-    # The token's role; `auditor` or `viewer` where `exact_role` has another one.
+    # The token's role. If `exact_role` is present, this is a stand-in for older clients: `auditor` or `viewer`.
     role: Role
 
 
@@ -2970,7 +2975,7 @@ class TransferRequest(TypedDict, total=False):
 
 
 class TreeRequest(TypedDict):
-    """An uploaded archive whose content the task sees, read-only."""
+    """An uploaded archive whose files the task sees, read-only."""
 
     # SHA-256 of the archive.
     digest: DigestText
@@ -3001,7 +3006,7 @@ class TrustPolicyStatus(_TrustPolicyStatus, total=False):
     Nodes are appraised under it when they join and when they renew their certificates.
     """
 
-    # In the answer to a change: the evidence that the policy accepts and the replaced one did not, one kind an item.
+    # In the response to a change: the kinds of evidence that the new policy accepts and the old one did not.
     newly_allowed: list[str] | None
 
 
@@ -3020,7 +3025,7 @@ class UnprovedRequest(_UnprovedRequest, total=False):
 class UnprovedResult(TypedDict):
     """A result that a client has stored."""
 
-    # The job that holds it. Deleting the job's content removes it.
+    # The job that holds it. Deleting the job's files removes it.
     job: str
     # The name of the token that has stored it.
     submitter: str
@@ -3033,23 +3038,23 @@ class UploadsDeleted(TypedDict):
 
     # Size of the deleted uploads in bytes.
     deleted_bytes: int
-    # Size of those that stay, because they are in flight or their URLs of the bucket are still valid.
+    # Size of those that stay, because they are in flight or their upload URLs are still valid.
     kept_bytes: int
     # The tenant.
     tenant: str
 
 
 class _UsageReport(TypedDict):
-    # Begin of the period, in milliseconds since 1970.
+    # Start of the period, in milliseconds since 1970.
     from_ms: int
     # A row for each tenant and group, in the order of their names.
     rows: list[UsageRow]
-    # End of the period, in milliseconds since 1970. Attempts that ended at this time are not in it.
+    # End of the period, in milliseconds since 1970. Attempts that finished at this time are not in it.
     until_ms: int
 
 
 class UsageReport(_UsageReport, total=False):
-    """The usage of tenants in a period. An attempt counts in the period in which it ended."""
+    """The usage of tenants in a period. An attempt counts in the period in which it finished."""
 
     # The currency of the costs, if the period has prices, all in the same currency.
     currency: str | None
@@ -3064,7 +3069,7 @@ class _UsageRow(TypedDict):
     cancelled: int
     # Tasks that succeeded.
     completed: int
-    # Processor time that the attempts used, in milliseconds. Workers sign it.
+    # CPU time that the attempts used, in milliseconds. Workers sign it.
     cpu_ms: int
     # Attempts that failed.
     failed: int
@@ -3072,7 +3077,7 @@ class _UsageRow(TypedDict):
     memory_mib_s: int
     # Size of their standard output and their output files, in bytes. Workers sign it.
     output_bytes: int
-    # Processors that the attempts reserved times their duration, in milliseconds.
+    # CPUs that the attempts reserved times their duration, in milliseconds.
     reserved_cpu_ms: int
     # Memory that the attempts reserved times their duration, in MiB seconds.
     reserved_memory_mib_s: int
@@ -3093,7 +3098,8 @@ class UsageRow(_UsageRow, total=False):
     device_ms: dict[str, int]
     # The day in UTC, the value of the label, or the submitter. Absent without `by`.
     group: str | None
-    # Stored content times its duration, in MiB seconds. It is measured only while storage has a price.
+    # Size of the stored data times how long it was kept, in MiB seconds. It is measured only while storage has a
+    # price.
     stored_mib_s: int
 
 
@@ -3102,9 +3108,9 @@ class UsageSample(TypedDict):
 
     # The time since the start of the attempt, in milliseconds.
     age_ms: int
-    # The mean number of processors since the sample before, in thousandths.
+    # The mean number of CPUs since the sample before, in thousandths.
     cpu_millicores: int
-    # Processor time since the start, in microseconds.
+    # CPU time since the start, in microseconds.
     cpu_time_us: int
     # The size of its files on the worker's disk, likewise.
     disk_bytes: int
@@ -3113,7 +3119,7 @@ class UsageSample(TypedDict):
 
 
 class UsedAmount(TypedDict):
-    """The middle and the highest of some amounts."""
+    """The median and the maximum of some amounts."""
 
     # The highest amount.
     highest: int
@@ -3135,7 +3141,7 @@ class UserMapping(TypedDict):
 class UserMappingList(TypedDict):
     """The mapped users of a cluster."""
 
-    # Whether tasks below the sandbox level `full` need a mapped submitter.
+    # Whether tasks below the isolation level `full` need a mapped submitter.
     required: bool
     # The login names that have a valid token and no user.
     unmapped_logins: list[str]
@@ -3162,7 +3168,7 @@ class UserMappingRequest(_UserMappingRequest, total=False):
 class UserRequirement(TypedDict):
     """The treatment of submitters without a Unix user."""
 
-    # Whether their tasks are refused below the sandbox level `full`, where they would run as the worker's user.
+    # Whether their tasks are refused below the isolation level `full`, where they would run as the worker's user.
     required: bool
 
 
@@ -3172,7 +3178,7 @@ class _UserUnmapRequest(TypedDict):
 
 
 class UserUnmapRequest(_UserUnmapRequest, total=False):
-    """The removal of 1 token or login of a user, or without both, of the whole user."""
+    """The removal of a user's token or login. With neither `token` nor `login`, the whole user is removed."""
 
     # Whether to cancel all unfinished jobs of the user. A user who has any is removed only with this.
     cancel: bool
@@ -3250,7 +3256,7 @@ class VerifyTasksRequest(_VerifyTasksRequest, total=False):
 
 
 class _WaitingTasks(TypedDict):
-    # Those that have neither started nor ended, as ranges such as `t9..t12`, lowest first.
+    # Those that have neither started nor finished, as ranges such as `t9..t12`, lowest first.
     tasks: list[TasksText]
 
 
@@ -3262,11 +3268,11 @@ class WaitingTasks(_WaitingTasks, total=False):
 
 
 class WebPage(TypedDict):
-    """Address and token of a local cluster's web page."""
+    """URL and token of a local cluster's web page."""
 
-    # Address of the cluster on the loopback interface, such as `http://127.0.0.1:7654`.
+    # URL of the cluster on the loopback interface, such as `http://127.0.0.1:7654`.
     address: str
-    # The token of the cluster's owner for this address.
+    # The token of the cluster's owner for this URL.
     token: str
 
 
@@ -3275,8 +3281,8 @@ class _WebhookStatus(TypedDict):
     failures: int
     # The host that gets the request. The rest of the URL can be a credential, and is not shown.
     host: str
-    # `waiting` until the job has ended, then `pending`, and at last `delivered` or `failed`. It is `unknown` if the
-    # cluster does not store the outcome.
+    # `waiting` until the job has finished, then `pending`, and at last `delivered` or `failed`. It is `unknown` if
+    # the cluster does not store the outcome.
     state: WebhookStateName
 
 
@@ -3305,7 +3311,7 @@ class WhatIf(TypedDict):
 class WhatIfRequest(TypedDict, total=False):
     """Changes to try on a copy of the present state."""
 
-    # How many workers to add, by the name of the worker that they are like.
+    # How many workers to add, by the name of an existing worker to copy.
     more_workers: dict[str, int]
     # The time to simulate, in milliseconds; at most 7 days. 1 hour by default.
     over_ms: int | None
@@ -3317,7 +3323,7 @@ class WhatIfRequest(TypedDict, total=False):
 
 
 class WidestNetwork(TypedDict):
-    """Widest network of tasks at the sandbox level `full`. It applies to jobs that are submitted afterwards."""
+    """Widest network of tasks at the isolation level `full`. It applies to jobs that are submitted afterwards."""
 
     widest: NetworkName | None
 
@@ -3329,7 +3335,7 @@ class _WorkerReputation(TypedDict):
     evidence: list[OutvotedTask]
     # Identity of the worker's node.
     id: str
-    # Number of its results against which all other owners agreed.
+    # Number of its results for which all other owners agreed on a different result.
     outvoted: int
     # The share of its reproducible results that is checked, in millionths; 0 while sampling is off.
     rate_ppm: int
@@ -3349,7 +3355,7 @@ class WorkerReputation(_WorkerReputation, total=False):
 
 
 class _WorkerShape(TypedDict):
-    # Thousandths of processor cores.
+    # CPU in thousandths of a core.
     cpu_millicores: int
     # Memory in bytes.
     memory_bytes: int
@@ -3369,7 +3375,7 @@ class WorkerShape(_WorkerShape, total=False):
 
 
 class _WorkerStatus(TypedDict):
-    # Thousandths of processor cores.
+    # CPU in thousandths of a core.
     cpu_millicores: int
     # Attempts that it holds.
     held: int
@@ -3392,7 +3398,7 @@ class WorkerStatus(_WorkerStatus, total=False):
 
     # The address at which the members of a gang reach each other.
     address: str | None
-    # Thousandths of processor cores that the held attempts ask for. They exceed the worker's cores when some attempts
+    # CPU that the held attempts ask for, in thousandths of a core. It exceeds the worker's CPU when some attempts
     # wait for others.
     asked_cpu_millicores: int
     # Memory in bytes that the held attempts ask for.
@@ -3414,7 +3420,7 @@ class WorkerStatus(_WorkerStatus, total=False):
     presence: PresenceName
     # Whether it is in quarantine, and gets no new tasks.
     quarantined: bool
-    # Running attempts. Other held attempts start within moments, or wait until a running one ends.
+    # Running attempts. Other held attempts start within moments, or wait until a running one finishes.
     running: int | None
     # The worker's trust tier.
     tier: TierName
@@ -3465,5 +3471,5 @@ class WorkersRemoved(TypedDict):
 
     # Digest of the token's secret.
     id: str
-    # The number of workers that leave once their tasks have ended.
+    # The number of workers that leave once their tasks have finished.
     workers: int
