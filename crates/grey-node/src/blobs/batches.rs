@@ -31,10 +31,6 @@ impl Blobs {
         self.peers().filter(|_| self.bucket().is_none()).map(BatchRound::new)
     }
 
-    fn is_worker(&self) -> bool {
-        self.peers().is_some_and(|(_, own)| own.is_none())
-    }
-
     /// Stores blobs on this node's disk.
     pub(crate) async fn put_batch(
         &self,

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use super::bucket::RequestCounts;
 use super::cluster_blobs::Blobs;
-use crate::troubles::Troubles;
 
 impl Blobs {
     /// Checks and probes the bucket of a server, if it has one.
-    pub(crate) async fn watch_bucket(self: Arc<Blobs>, troubles: Troubles) {
+    pub(crate) async fn watch_bucket(self: Arc<Blobs>) {
         if let Some(bucket) = self.bucket() {
-            bucket.report_damage_to(&troubles);
-            bucket.watch(&troubles).await;
+            bucket.report_damage_to(&self.troubles);
+            bucket.watch(&self.troubles).await;
         }
     }
 

@@ -4,8 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use bytes::Bytes;
-use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::health::Condition;
 use grey_blob::{BlobError, BlobStore, Pieces, Swept};
 use grey_core::TaskId;
@@ -182,6 +181,10 @@ impl Blobs {
         self.others.as_ref().map(|others| (&others.servers, others.own))
     }
 
+    pub(super) fn is_worker(&self) -> bool {
+        self.peers().is_some_and(|(_, own)| own.is_none())
+    }
+
     /// The last progress of a transfer that is in flight or [watched](Blobs::watched).
     pub(crate) fn advanced_at(&self, digest: &Digest) -> Option<Instant> {
         self.servers()?.progress.of(*digest).advanced_at()
@@ -352,7 +355,7 @@ impl Blobs {
     /// Fetches a missing blob from another server. A blob that is already on a server keeps its expiry, because reading a
     /// blob does not promise to keep it.
     pub(crate) async fn ensure(&self, digest: &Digest) -> Result<(), BlobsError> {
-        if self.others.as_ref().is_some_and(|others| others.own.is_none()) {
+        if self.is_worker() {
             // The blobs of a worker are a cache, and each has the time of its last use.
             let now = SystemTime::now();
             return match self.local.retain_until(digest, now).await? {
@@ -386,7 +389,7 @@ impl Blobs {
         let elsewhere = |reason: String, is_interrupted: bool| {
             self.local
                 .damage(digest)
-                .filter(|_| !is_interrupted || self.peers().is_some_and(|(_, own)| own.is_some()))
+                .filter(|_| !is_interrupted || !self.is_worker())
                 .map_or(BlobsError::Elsewhere { digest: *digest, reason, is_interrupted }, BlobsError::Local)
         };
         let Some(Others { servers, own, bucket, direct }) = &self.others else {
@@ -434,10 +437,10 @@ impl Blobs {
         }
     }
 
-    async fn keep_until<E: core::error::Error + Send + Sync + 'static>(
+    async fn keep_until(
         &self,
         digest: Digest,
-        content: impl Stream<Item = Result<Bytes, E>> + Unpin + Send,
+        content: Pieces,
         limit_bytes: u64,
         until: SystemTime,
     ) -> Result<(), BlobsError> {

@@ -321,7 +321,7 @@ async fn serve(
         })),
     };
     let (node, _metrics) = start_node(threads, options).await?;
-    spawn_task("watch-bucket", node.blobs.clone().watch_bucket(node.troubles.clone()));
+    spawn_task("watch-bucket", node.blobs.clone().watch_bucket());
     spawn_task("copy", copy(node.blobs.clone(), orders.copies));
     let node_plane = node_plane(&node, &credentials, &link, issuing.clone(), remote_logs);
     let client_plane = http::for_cluster(node.clone(), http::Forwarder::new(client_trust));

@@ -44,7 +44,7 @@ const CACHE_KEYS: RecordKind = RecordKind(11);
 /// Verdicts, by the verified task, and again by each other task in whose proofs they belong.
 const VERDICTS: RecordKind = RecordKind(12);
 /// Certificates that have left the state.
-pub(super) const CERTIFICATES: RecordKind = RecordKind(13);
+const CERTIFICATES: RecordKind = RecordKind(13);
 /// Attempts are stored in blocks of 64 tasks. A record lies within one block.
 const BLOCK_BITS: u32 = 6;
 const BLOCK_TASKS: u64 = 1 << BLOCK_BITS;
@@ -273,12 +273,12 @@ pub(crate) fn decoded(key: RecordKey, bytes: &[u8]) -> Result<Record, StoreError
 /// Reads history in the core's types.
 #[derive(Debug, Clone)]
 pub(crate) struct Records {
-    pub(super) reader: HistoryReader,
+    reader: HistoryReader,
     /// Deleted content is left out from the moment at which its deletion is applied, before it is removed from the disk.
     retention: Arc<AppliedRetention>,
 }
 
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreError> {
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreError> {
     postcard::from_bytes(bytes).map_err(|_| undecodable())
 }
 

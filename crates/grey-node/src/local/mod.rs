@@ -30,8 +30,7 @@ use crate::error::NodeError;
 use crate::format::{check_format, check_local_directory};
 use crate::http;
 use crate::http::metrics_listener::MetricsListener;
-use crate::messages::LoopbackRequests;
-use crate::messages::{Message, ProposalOutcome};
+use crate::messages::{LoopbackRequests, Message, ProposalOutcome};
 use crate::node::{LocalParts, LocalWorker, Node, NodeKind, NodeOptions};
 use crate::server::refusal_recorder::record_last_refusals;
 use crate::server::{
@@ -119,7 +118,7 @@ pub fn run_local(options: &LocalOptions, on_ready: Box<dyn FnOnce(&Ready) + '_>)
     lock.check_sockets()?;
     check_format(&options.data_dir)?;
     let admission = options.intake.admission()?;
-    crate::clock::stay_on_machine(&crate::config::host_name());
+    crate::clock::stay_on_machine(&host_name());
     let identity = Identity::open(&options.data_dir, wall_ms())?;
     let disk: Arc<dyn Disk> = Arc::new(
         DirectoryDisk::open(&options.data_dir).map_err(NodeError::io("open", options.data_dir.display()))?,

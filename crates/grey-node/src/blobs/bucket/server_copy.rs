@@ -44,7 +44,7 @@ async fn copy_parts<Found: Future<Output = object_store::Result<Option<GetResult
 }
 
 impl Bucket {
-    /// Makes the servers' copy from another one. Like any reader, it removes a damaged one instead.
+    /// Makes the servers' copy from another one. If that one is damaged, it is removed instead.
     pub(super) async fn make_server_copy(&self, from: &BlobCopy) -> Result<Option<BlobCopy>, BucketError> {
         let to = BlobCopy { sender: Sender::Server, ..*from };
         let find = |path: Path| async move { self.store.read(&path).await };

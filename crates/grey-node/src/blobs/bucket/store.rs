@@ -101,7 +101,7 @@ impl Store {
         Err(store_error(BucketError(format!("a listing begins with {MAX_EMPTY_PAGES} empty pages"))))
     }
 
-    /// `None` only if the object is surely missing, because callers then remove the rest of its copy.
+    /// `None` only if the object is surely missing, because callers then take its copy for damaged or unfinished.
     pub(super) async fn read(&self, path: &Path) -> Result<Option<GetResult>> {
         let mut found = self.s3.get(path).await;
         if found.as_ref().err().and_then(Refusal::of).is_some_and(Refusal::may_hide_absence) {

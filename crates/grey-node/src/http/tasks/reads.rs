@@ -7,6 +7,7 @@ use axum::response::Response;
 use grey_api::{ErrorCode, Problem, ReadPath, TaskReads};
 use grey_core::TaskId;
 
+use super::has_expired;
 use crate::http::reply::{Refusal, json, value};
 use crate::node::Node;
 use crate::retention::Class;
@@ -19,7 +20,7 @@ pub(crate) async fn list(State(node): State<Arc<Node>>, Path(id): Path<String>) 
     let (facts, attempt) = views::ended_attempt(&node, task, None).await?;
     let what = format!("the list of the reads of task {task}");
     node.retention.must_not_be_deleted(facts.job, &what)?;
-    if node.retention.has_expired(&node.records, facts.ended_at_ms, Class::Results) {
+    if has_expired(&node, &facts, Class::Results) {
         return Err(node.retention.not_retained(what, Class::Results).into());
     }
     let reads = attempt.result().and_then(|result| result.added.reads.as_ref());

@@ -10,7 +10,7 @@ use grey_api::{ErrorCode, MemberList, MemberRequest, Problem, TenantAliases, Ten
 use grey_core::{Command, Person, SetTenantAliases, SetTenantMember, TenantId, limits};
 
 use super::people::person;
-use crate::auth::{Principal, listed};
+use crate::auth::Principal;
 use crate::http::reply::{Refusal, json, parse, whole};
 use crate::http::tenants;
 use crate::node::Node;
@@ -53,7 +53,6 @@ pub(crate) async fn list(
     Extension(principal): Extension<Principal>,
     Path(name): Path<String>,
 ) -> Result<Response, Refusal> {
-    listed(&node.membership(), &principal, Some(&name))?;
     members_of(&node, tenants::id_of(&node, &principal, &name)?).await
 }
 

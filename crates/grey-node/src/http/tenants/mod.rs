@@ -173,9 +173,10 @@ pub(crate) async fn create(
     json(&named(&node, &principal, &name).await?)
 }
 
+/// The tenant of a path, if the principal may see it.
 pub(super) fn id_of(node: &Node, principal: &Principal, name: &str) -> Result<TenantId, Refusal> {
     let membership = node.membership();
-    let entry = membership.tenant_called(name);
+    let entry = membership.tenant_called(name).filter(|entry| principal.scope().has(entry.id));
     Ok(entry.ok_or_else(|| unknown_tenant(&membership, principal, Some(name)))?.id)
 }
 

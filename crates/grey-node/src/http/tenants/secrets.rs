@@ -16,7 +16,8 @@ use grey_core::{
 use grey_request::rejected;
 use zeroize::Zeroizing;
 
-use crate::auth::{Principal, Scope, listed, unknown_tenant};
+use super::id_of;
+use crate::auth::Principal;
 use crate::clock::wall_ms;
 use crate::http::reply::{Refusal, json, whole};
 use crate::node::Node;
@@ -32,15 +33,6 @@ fn status(name: &str, secret: &SealedSecret) -> SecretStatus {
         version: secret.version,
         changed_at_ms: secret.changed_wall_ms,
         changed_by: secret.changed_by.clone(),
-    }
-}
-
-/// The tenant of a path, if the principal may see it.
-fn tenant_of(node: &Node, principal: &Principal, name: &str) -> Result<TenantId, Refusal> {
-    let membership = node.membership();
-    match listed(&membership, principal, Some(name))? {
-        Scope::Only(tenant) => Ok(tenant),
-        Scope::All | Scope::Nothing => Err(Refusal(unknown_tenant(&membership, principal, Some(name)))),
     }
 }
 
@@ -87,7 +79,7 @@ pub(crate) async fn list(
     Extension(principal): Extension<Principal>,
     Path(tenant): Path<String>,
 ) -> Result<Response, Refusal> {
-    let tenant = tenant_of(&node, &principal, &tenant)?;
+    let tenant = id_of(&node, &principal, &tenant)?;
     let secrets = node.control.read_linearizable(move |replica| {
         replica.state().secrets_of(tenant).map(|(name, secret)| status(name, secret)).collect()
     });
@@ -101,7 +93,7 @@ pub(crate) async fn set(
     Path((tenant, name)): Path<(String, String)>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
-    let tenant = tenant_of(&node, &principal, &tenant)?;
+    let tenant = id_of(&node, &principal, &tenant)?;
     check_secret_name("secret", &name).map_err(|rejection| rejected(&rejection))?;
     let value = value_of(&whole(body)?)?;
     let mut tried = 0;
@@ -150,7 +142,7 @@ pub(crate) async fn remove(
     Extension(principal): Extension<Principal>,
     Path((tenant, name)): Path<(String, String)>,
 ) -> Result<Response, Refusal> {
-    let tenant = tenant_of(&node, &principal, &tenant)?;
+    let tenant = id_of(&node, &principal, &tenant)?;
     let secret = stored(&node, tenant, &name).await?.ok_or_else(|| unknown(&name))?;
     node.control.propose(Command::RemoveSecret(RemoveSecret { tenant, name: name.clone() })).await?;
     json(&status(&name, &secret))

@@ -9,7 +9,7 @@ use axum::response::Response;
 use grey_api::{PermittedOwners, TenantUserRequest};
 use grey_core::{Command, SetTenantOwners, SetTenantUser, limits};
 
-use crate::auth::{Principal, unknown_tenant};
+use crate::auth::Principal;
 use crate::http::reply::{Refusal, json, parse, whole};
 use crate::http::tenants;
 use crate::node::Node;
@@ -22,9 +22,6 @@ pub(crate) async fn set_owners(
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let tenant = tenants::id_of(&node, &principal, &name)?;
-    if !principal.scope().has(tenant) {
-        return Err(unknown_tenant(&node.membership(), &principal, Some(&name)).into());
-    }
     let PermittedOwners { mut owners } = parse(&whole(body)?, "the owners")?;
     owners.sort_unstable();
     owners.dedup();
