@@ -1,6 +1,5 @@
 //! HTTP requests to hosts outside of the cluster. Each has time limits, follows no redirect, and reads a bounded answer.
 
-use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -14,6 +13,8 @@ use reqwest::{Client, Proxy, Response, Url};
 use tokio::time::{timeout, timeout_at};
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use crate::node_client::root_of;
 
 /// Time limit for the addresses of a host, and for a connection with TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -149,7 +150,7 @@ impl Outbound {
             Route::Direct(addresses) => client.dns_resolver(Arc::new(addresses)),
             Route::Proxy(proxy) => client.proxy(tunnel(&proxy)?),
         };
-        let (client, (head, body)) = (client.build().map_err(|error| cause(&error))?, request.into_parts());
+        let (client, (head, body)) = (client.build().map_err(|error| root_of(&error))?, request.into_parts());
         let answer = client.request(head.method, url.clone()).headers(head.headers).body(body).send().await;
         answer.map_err(|error| self.explained(url, is_proxied, error))
     }
@@ -157,7 +158,7 @@ impl Outbound {
     /// The reason for a failure. It leaves out the URL's path, which can be a secret.
     fn explained(&self, url: &Url, is_proxied: bool, error: reqwest::Error) -> String {
         let (host, error) = (host_of(url), error.without_url());
-        let cause = cause(&error);
+        let cause = root_of(&error);
         if !error.is_connect() {
             format!("the request was not answered: {cause}")
         } else if error.is_timeout() {
@@ -222,19 +223,11 @@ fn tunnel(proxy: &Intercept) -> Result<Proxy, String> {
     }
     let tunnel = Proxy::https(proxy.uri().to_string());
     let tunnel =
-        tunnel.map_err(|error| format!("HTTPS_PROXY of the server is not usable: {}", cause(&error)))?;
+        tunnel.map_err(|error| format!("HTTPS_PROXY of the server is not usable: {}", root_of(&error)))?;
     Ok(match proxy.basic_auth() {
         Some(credentials) => tunnel.custom_http_auth(credentials.clone()),
         None => tunnel,
     })
-}
-
-/// The innermost error. The outer ones only name the step that has failed.
-fn cause(mut error: &dyn Error) -> String {
-    while let Some(source) = error.source() {
-        error = source;
-    }
-    error.to_string()
 }
 
 /// `None` if the body breaks off or exceeds the limit.

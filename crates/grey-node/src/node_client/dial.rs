@@ -118,7 +118,7 @@ impl Dialled {
 #[derive(Clone)]
 pub(crate) struct Dialler {
     pub(super) tls: Arc<ClientConfig>,
-    pub(super) troubles: Troubles,
+    pub(crate) troubles: Troubles,
     /// Only workers take detours.
     pub(super) detours: Option<Arc<Detours>>,
 }
@@ -126,10 +126,6 @@ pub(crate) struct Dialler {
 impl Dialler {
     pub(crate) fn new(tls: Arc<ClientConfig>) -> Dialler {
         Dialler { tls, troubles: Troubles::default(), detours: None }
-    }
-
-    pub(crate) fn troubles(&self) -> &Troubles {
-        &self.troubles
     }
 
     /// The address of the proxy that this worker has needed last to reach a server.
@@ -241,8 +237,7 @@ impl Dialler {
 }
 
 /// The innermost source of an error: the outer layers only state that there is one.
-pub(super) fn root_of(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut error = error;
+pub(crate) fn root_of(mut error: &(dyn std::error::Error + 'static)) -> String {
     while let Some(source) = error.source() {
         error = source;
     }

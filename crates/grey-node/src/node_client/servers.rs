@@ -32,7 +32,7 @@ use crate::membership::{RenewalCall, ServerPlace};
 /// Timeout for answers that need no transfer of content.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest pause between 2 pieces of content.
-pub(super) const NEXT_PIECE: Duration = Duration::from_secs(30);
+pub(crate) const NEXT_PIECE: Duration = Duration::from_secs(30);
 /// The pause before a broken transfer continues.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const GATHER_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -88,7 +88,7 @@ impl Servers {
     }
 
     /// The servers without the one that has this number.
-    pub(super) fn others(&self, own: Option<u64>) -> Vec<ServerPlace> {
+    pub(crate) fn others(&self, own: Option<u64>) -> Vec<ServerPlace> {
         self.places().into_iter().filter(|place| Some(place.number) != own).collect()
     }
 
@@ -149,13 +149,6 @@ impl Servers {
         self.locked().retain(|(other, _)| *other != number);
     }
 
-    /// Drops a connection if the status concerns it, and not the request.
-    fn refused(&self, number: u64, status: &tonic::Status) {
-        if is_of_the_connection(status) {
-            self.failed(number);
-        }
-    }
-
     async fn answered<T>(
         &self,
         place: &ServerPlace,
@@ -164,7 +157,9 @@ impl Servers {
         match tokio::time::timeout(ANSWER_TIMEOUT, asked).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) => {
-                self.refused(place.number, &status);
+                if is_of_the_connection(&status) {
+                    self.failed(place.number);
+                }
                 Err(io::Error::other(status.message().to_owned()))
             }
             Err(_) => {

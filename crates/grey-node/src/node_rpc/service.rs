@@ -30,7 +30,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Admission;
 use super::batches;
-use super::gate::{Caller, Gate, guard};
+use super::gate::{Caller, Gate, guard, invalid};
 use super::listener::Connection;
 use super::relay::Relays;
 use super::rights::Uploader;
@@ -174,8 +174,7 @@ impl NodePlane for Served {
         match first(&mut stream).await?.message {
             Some(replicate_request::Message::Hello(hello)) => {
                 plane.greeted(&hello)?;
-                let version =
-                    decode_version(&hello).map_err(|error| Status::invalid_argument(error.to_string()))?;
+                let version = decode_version(&hello).map_err(invalid)?;
                 if let Some(version) = version {
                     let event = PeerEvent::Version { server: from, version };
                     plane.control.send(Message::Peer(event)).map_err(stopping)?;
@@ -212,7 +211,7 @@ impl NodePlane for Served {
             return Err(Status::invalid_argument("the first message must be a hello"));
         };
         let version = plane.greeted(&hello)?;
-        let runs = decode_version(&hello).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let runs = decode_version(&hello).map_err(invalid)?;
         let (peer, connection) = (Peer::Worker(row.node), next_connection());
         let (parcels, written) = unbounded_channel();
         plane
@@ -333,14 +332,13 @@ impl NodePlane for Served {
         let kept = tokio::task::spawn_blocking(move || issuing.keep(&request.into_inner().authority)).await;
         match kept {
             Ok(Ok(())) => Ok(Response::new(KeepAuthorityReply {})),
-            Ok(Err(error)) => Err(Status::invalid_argument(error.to_string())),
+            Ok(Err(error)) => Err(invalid(error)),
             Err(error) => Err(Status::internal(error.to_string())),
         }
     }
 
     async fn standing(&self, request: Request<StandingRequest>) -> Answer<StandingReply> {
-        let key = decode_digest(&request.get_ref().tls_key)
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let key = decode_digest(&request.get_ref().tls_key).map_err(invalid)?;
         // Requests need no certificate here, so their number is limited: they must not delay other reads.
         let turn = self.0.standings.try_acquire();
         let _turn = turn.map_err(|_| Status::resource_exhausted("too many such requests are in flight"))?;
@@ -391,13 +389,12 @@ impl NodePlane for Served {
     type SnapshotStream = Outgoing<BlobPiece>;
 
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> Answer<Self::SnapshotStream> {
-        let unavailable = |detail: String| Status::unavailable(detail);
         let (reply, answer) = tokio::sync::oneshot::channel();
         let read = Box::new(move |replica: &grey_replica::Replica| {
             // A requester that has disconnected needs no answer.
             let _ = reply.send(replica.state().applied_index());
         });
-        let ending = || unavailable("the node is stopping".to_owned());
+        let ending = || Status::unavailable("the node is stopping");
         self.0.control.send(Message::ReadLocal(read)).map_err(|_| ending())?;
         let index = answer.await.map_err(|_| ending())?;
         let (caller, source) = (server(&request)?, &self.0.snapshots);
@@ -415,9 +412,9 @@ impl NodePlane for Served {
             return Ok(Response::new(rest.map(message).boxed()));
         }
         let held = if state_only { source.resume(resumed) } else { Ok(None) };
-        let taken = match held.map_err(|problem| unavailable(problem.detail))? {
+        let taken = match held.map_err(|problem| Status::unavailable(problem.detail))? {
             Some(held) => held,
-            None => source.take(index).await.map_err(|problem| unavailable(problem.detail))?,
+            None => source.take(index).await.map_err(|problem| Status::unavailable(problem.detail))?,
         };
         let pieces = if state_only {
             // The requester has no rows of another snapshot.
@@ -514,8 +511,7 @@ impl NodePlane for Served {
     }
 
     async fn named_secrets_key(&self, request: Request<NamedSecretsKeyRequest>) -> Answer<SecretsKeyReply> {
-        let id = decode_digest(&request.into_inner().id);
-        let id = id.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let id = decode_digest(&request.into_inner().id).map_err(invalid)?;
         match self.0.vault.keyring.offered_as(id).await {
             Some((key, may_be_stored)) => {
                 let key = Bytes::copy_from_slice(key.bytes());
@@ -553,7 +549,7 @@ impl NodePlane for Served {
 
     async fn gather(&self, request: Request<GatherRequest>) -> Answer<GatherReply> {
         let GatherRequest { stage, index, taken, skips_failures } = request.into_inner();
-        let stage = decode_stage(&stage).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let stage = decode_stage(&stage).map_err(invalid)?;
         match self
             .0
             .gatherer

@@ -17,10 +17,7 @@ use tonic::{Status, Streaming};
 use super::gate::invalid;
 use super::rights::{Allowance, Arrived, Rights, Transfer, Uploader};
 use crate::blobs::{Blobs, BlobsError, UPLOAD_GRACE};
-use crate::node_client::{RECEIVED, pieces_of};
-
-/// The longest pause between 2 pieces of a blob that a node sends.
-const NEXT_PIECE: Duration = Duration::from_secs(30);
+use crate::node_client::{NEXT_PIECE, RECEIVED, pieces_of};
 
 pub(super) async fn fetch(
     blobs: &Arc<Blobs>,

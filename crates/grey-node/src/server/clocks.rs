@@ -31,8 +31,7 @@ async fn ask(servers: &Servers, place: &ServerPlace) -> Option<(u64, u64, u64)> 
 /// Runs until the server ends.
 pub(crate) async fn compare_clocks(servers: Servers, own: u64, troubles: Troubles) {
     loop {
-        let mut others = servers.places();
-        others.retain(|place| place.number != own);
+        let others = servers.others(Some(own));
         let answers = join_all(others.iter().map(|place| ask(&servers, place))).await;
         let (own_ms, now_ms) = (machine_ms(), uptime_ms());
         let answers = answers.into_iter().flatten();

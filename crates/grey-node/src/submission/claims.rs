@@ -85,9 +85,7 @@ pub(crate) async fn record(
         for (BlobReference { digest, size_bytes }, has_row) in node.control.read_local(read).await? {
             let basis = if has_row { Basis::Row } else { payer.map_or(Basis::Pool, |_| Basis::Memory) };
             node.claims.set(tenant, digest, Claim { size_bytes, since_ms: wall_ms, payer, basis });
-            if !node.claims.may_name(Scope::All, &digest) {
-                node.claims.forget(OPERATORS, &digest);
-            }
+            set_discarded(node, digest, false);
         }
     }
     Ok(Ok(()))

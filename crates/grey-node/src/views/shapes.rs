@@ -10,9 +10,9 @@ pub(crate) fn tenant_names(state: &State, tenants: &[TenantId]) -> Vec<String> {
 }
 
 /// The tenants of these names, ascending.
-pub(crate) fn tenant_ids(directory: &MembershipView, names: &[String]) -> Result<Vec<TenantId>, Problem> {
+pub(crate) fn tenant_ids(membership: &MembershipView, names: &[String]) -> Result<Vec<TenantId>, Problem> {
     let id = |name: &String| {
-        directory.tenant_called(name).map(|tenant| tenant.id).ok_or_else(|| {
+        membership.tenant_called(name).map(|tenant| tenant.id).ok_or_else(|| {
             let detail = format!("there is no tenant `{}`", name.chars().take(64).collect::<String>());
             Problem::new(ErrorCode::NotFound, detail)
                 .field("tenants")
@@ -38,7 +38,7 @@ pub(crate) fn shape_of_worker(state: &State, id: WorkerId, worker: &Worker) -> W
 }
 
 pub(crate) fn shape_of_request(
-    directory: &MembershipView,
+    membership: &MembershipView,
     shape: &WorkerShape,
     owner: Option<String>,
 ) -> Result<Shape, Problem> {
@@ -54,7 +54,7 @@ pub(crate) fn shape_of_request(
         labels,
         owner,
         restriction: Restriction {
-            tenants: tenant_ids(directory, &shape.tenants)?,
+            tenants: tenant_ids(membership, &shape.tenants)?,
             deadline_ms: shape.time_left_ms,
         },
     })

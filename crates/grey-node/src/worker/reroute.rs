@@ -68,7 +68,7 @@ async fn leave_detour(dialler: &Dialler, place: &ServerPlace, present: &Dialled)
                 let detail =
                     format!("cannot reach the leader at {leader} ({error}), so {relay} relays its messages");
                 tracing::warn!("this worker {detail}");
-                raised = Some(dialler.troubles().raise(Condition::WorkerRelayed, None, detail));
+                raised = Some(dialler.troubles.raise(Condition::WorkerRelayed, None, detail));
             }
             // The operator has chosen the way through a proxy.
             (Err(_), _) => {}

@@ -33,7 +33,7 @@ fn receipt_of(blob: &BlobReference) -> Digest {
     hash.finish()
 }
 
-fn encode<'a>(digests: impl IntoIterator<Item = &'a Digest>) -> Bytes {
+fn encode(digests: impl IntoIterator<Item = Digest>) -> Bytes {
     digests.into_iter().flat_map(|digest| digest.0).collect()
 }
 
@@ -77,7 +77,7 @@ impl Receipts {
             if !request.keep.is_empty() {
                 files.add(worker, request.keep.as_chunks().0, |node| membership.node(node).is_some())?;
             }
-            Ok(ReceiptsReply { missing: encode(&files.missing(worker, decode(&request.find))?) })
+            Ok(ReceiptsReply { missing: encode(files.missing(worker, decode(&request.find))?) })
         };
         spawn_blocking(answer).await?
     }
@@ -85,8 +85,8 @@ impl Receipts {
     /// Notes durably that this server has checked a worker's uploads.
     pub(crate) async fn issue(&self, worker: Digest, blobs: Vec<BlobReference>) -> io::Result<()> {
         let request = ReceiptsRequest {
-            worker: encode([&worker]),
-            keep: blobs.iter().flat_map(|blob| receipt_of(blob).0).collect(),
+            worker: encode([worker]),
+            keep: encode(blobs.iter().map(receipt_of)),
             find: Bytes::new(),
         };
         let elsewhere = async {
@@ -117,8 +117,8 @@ impl Receipts {
 
     /// Checks that a worker has uploaded all of these blobs.
     pub(super) async fn check(&self, worker: Digest, blobs: &[BlobReference]) -> Result<(), Refusal> {
-        let find = |find| ReceiptsRequest { worker: encode([&worker]), keep: Bytes::new(), find };
-        let wanted: Bytes = blobs.iter().flat_map(|blob| receipt_of(blob).0).collect();
+        let find = |find| ReceiptsRequest { worker: encode([worker]), keep: Bytes::new(), find };
+        let wanted = encode(blobs.iter().map(receipt_of));
         let here = self.answer(find(wanted)).await.map_err(Refusal::undecided)?.missing;
         let ((others, needed), mut missing, mut answered) = (self.others(), decode(&here), 0);
         let mut answers = FuturesUnordered::new();
