@@ -199,6 +199,19 @@ fn checks_avoid_the_same_owner_and_obey_the_list_of_the_tenant() {
 }
 
 #[test]
+fn check_inherits_the_labels_of_its_job_except_for_the_client_timeout() {
+    let cluster = TestCluster::founded(1);
+    add_workers(&cluster, &HONEST[..2]);
+    cluster.writes_job("labels = { 'grey.client-timeout' = '1h', team = 'a' }\n[[task]]\ncommand = ['true']");
+    cluster.submits("");
+    cluster.runs("grey task verify t1 --workers 1 --wait");
+    assert_eq!(
+        cluster.reads("grey job status j2 --json")["labels"],
+        json!({ "team": "a", "verifies": "t1" })
+    );
+}
+
+#[test]
 fn results_of_several_pages_are_listed_once_and_checked_again() {
     let cluster = TestCluster::founded(1);
     add_workers(&cluster, &[FAULTY]);

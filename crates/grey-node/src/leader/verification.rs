@@ -15,7 +15,7 @@ use crate::auth::Scope;
 use crate::clock::wall_ms;
 use crate::history::reports::Results;
 use crate::node::Node;
-use crate::submission::{flow, propose_as, rerun_spec, trace_job};
+use crate::submission::{flow, inherited_labels, propose_as, rerun_spec, trace_job};
 use crate::views::{self, TASKS_READ, TaskFacts};
 
 /// Time between two searches for requested verifications.
@@ -207,7 +207,7 @@ async fn submission(
     let flow = flow.map(again).unwrap_or_default();
     // Bills by label include the re-executions.
     let mut labels: BTreeMap<String, String> =
-        facts.info.labels.iter().take(limits::LABELS - 1).cloned().collect();
+        inherited_labels(&facts.info.labels).take(limits::LABELS - 1).collect();
     labels.insert(VERIFIES_LABEL.to_owned(), task.to_string());
     Ok(Submit {
         tenant: facts.info.tenant,

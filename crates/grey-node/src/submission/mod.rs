@@ -38,6 +38,11 @@ pub(crate) fn client_timeout_ms(labels: &[(String, String)]) -> Result<Option<u6
         .map_err(|reason| grey_request::refuse("labels", format!("the label `{key}`: {reason}")))
 }
 
+/// The labels of a job that repeats the tasks of another. The client of the first job does not wait for this one.
+pub(crate) fn inherited_labels(labels: &[(String, String)]) -> impl Iterator<Item = (String, String)> {
+    labels.iter().filter(|(key, _)| key != grey_api::JobRequest::CLIENT_TIMEOUT_LABEL).cloned()
+}
+
 /// Exports the span of a new job. `headers` are those of the request that submitted it.
 pub(crate) fn trace_job(node: &Node, headers: Option<&HeaderMap>, created: &JobCreated) {
     if let (Some(traces), false, Ok(job)) = (&node.traces, created.duplicate, created.job.parse()) {

@@ -22,9 +22,9 @@ use crate::http::reply::{Refusal, value};
 use crate::node::Node;
 use crate::problems::unreadable;
 use crate::submission::flow::{self, Form};
-use crate::submission::propose;
 use crate::submission::rerun_spec::for_single_rerun;
 use crate::submission::run_as;
+use crate::submission::{inherited_labels, propose};
 use crate::views;
 
 /// The advice for a selection that is too large: each group has a copy of the spec.
@@ -58,13 +58,7 @@ pub(crate) async fn rerun(
             tenant: info.tenant,
             submitter: submitter.name.clone(),
             name: job.name.clone(),
-            // The client of the first job does not wait for this one.
-            labels: info
-                .labels
-                .iter()
-                .filter(|(key, _)| key != grey_api::JobRequest::CLIENT_TIMEOUT_LABEL)
-                .cloned()
-                .collect(),
+            labels: inherited_labels(&info.labels).collect(),
             key: key.clone(),
             groups,
             flow,
