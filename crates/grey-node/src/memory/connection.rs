@@ -94,6 +94,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for MeteredStream<S> {
             self.pause = None;
             self.retries += 1;
         }
+        self.retries = 0;
         let before = into.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, into);
         let bytes = into.filled().len() - before;
@@ -154,6 +155,15 @@ mod tests {
         }
         let pieces = (0..100).take_while(|_| stream.read(&mut [0; 1_024]).now_or_never().is_some());
         assert_eq!(pieces.count(), FREE_BYTES / 1_024);
+    }
+
+    #[tokio::test]
+    async fn read_with_enough_memory_forgets_earlier_retries() {
+        let mut stream = MeteredStream::new(tokio::io::repeat(0), ConnectionMemory::new(None));
+        stream.retries = MAX_RETRIES;
+        stream.read_exact(&mut [0; FREE_BYTES]).await.unwrap();
+        *stream.memory.0.lock().unwrap() = Peer::Client(Budget::new(0).open(0));
+        assert!(stream.read(&mut [0]).now_or_never().is_none(), "a new shortage closes it at once");
     }
 
     #[tokio::test]
