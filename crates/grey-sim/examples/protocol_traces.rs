@@ -53,6 +53,13 @@ fn write_fault_classes(directory: &Path) {
     }
 }
 
+/// Replicas hash only some states, so the simulator often stops a run before its trace shows that they differ.
+fn has_two_hashes_of_a_state(trace: &str) -> bool {
+    let applied = trace.lines().filter_map(|line| line.split_once("\"apply\",")?.1.split_once(','));
+    let hashes: BTreeSet<(&str, &str)> = applied.collect();
+    hashes.len() > hashes.iter().map(|(index, _)| index).collect::<BTreeSet<_>>().len()
+}
+
 /// Each mistake has the classes of fault that let it take effect, and the first seed to try.
 fn write_mutants(directory: &Path) {
     for (mutant, faults, first_seed) in [
@@ -62,13 +69,15 @@ fn write_mutants(directory: &Path) {
         (Mutant::AcknowledgeBeforeSync, [Fault::SlowDisk, Fault::LostUnsynced], 3),
         (Mutant::ForgetVote, [Fault::Crash, Fault::Loss], 1),
     ] {
-        let is_seen = |outcome: &RunOutcome| {
-            matches!(mutant, Mutant::AcknowledgeBeforeSync | Mutant::ForgetVote) || outcome.broken.is_some()
+        let is_seen = |outcome: &RunOutcome, trace: &str| match mutant {
+            Mutant::AcknowledgeBeforeSync | Mutant::ForgetVote => true,
+            Mutant::ApplyOutOfOrder => has_two_hashes_of_a_state(trace),
+            _ => outcome.broken.is_some(),
         };
-        let found = (first_seed..first_seed + 60).find_map(|seed| {
+        let found = (first_seed..first_seed + 300).find_map(|seed| {
             let options = Options { mutant: Some(mutant), ..options(seed, faults.into()) };
             let (outcome, trace) = trace_protocol(&options).unwrap();
-            is_seen(&outcome).then_some((options, outcome, trace))
+            is_seen(&outcome, &trace).then_some((options, outcome, trace))
         });
         let (options, outcome, trace) = found.unwrap_or_else(|| panic!("{mutant:?} is not seen"));
         write(directory, &format!("mutant-{mutant:?}"), &options, &outcome, &trace);
