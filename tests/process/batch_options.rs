@@ -40,8 +40,8 @@ fn secret_variables_outlast_a_new_key_and_a_restart_and_end_with_their_job() {
         for job in 2 3; do grey -q submit --after-failure j1 job.toml; done >/dev/null
         { grey job cancel j2; grey secret rekey; grey down; grey job cancel j1; grey job wait j3; } >/dev/null
         grey task logs t3
-        grey job rerun --all j3 2>&1 | grep -o 'has ended with its job'
+        grey job rerun --all j3 2>&1 | grep -o 'was deleted when its job finished'
         grey run --after-failure j3 -- true 2>&1 | grep -om1 'j3, which succeeded'
         grep -rl 'correct horse' "$GREY_DATA" || true"#;
-    assert_eq!(output(script), "13\nhas ended with its job\nj3, which succeeded\n");
+    assert_eq!(output(script), "13\nwas deleted when its job finished\nj3, which succeeded\n");
 }

@@ -42,7 +42,7 @@ fn deleted_content_is_refused_at_once_and_removed_from_disk_and_proofs_stay() {
         [&["task", "logs", "t1"][..], &["task", "logs", "t1", "--stderr"], &["job", "logs", "j1"]]
     {
         let refused = home.grey(arguments);
-        assert!(refused.errors.contains("the content of job j1 is deleted"), "{}", refused.errors);
+        assert!(refused.errors.contains("the data of job j1 is deleted"), "{}", refused.errors);
         assert!(!refused.text.contains(&printed));
     }
     let rest = home.grey(&["job", "result", "j1", "--results", "rest"]);

@@ -42,7 +42,7 @@ mod tests {
     #[test]
     fn only_a_deletion_ends_the_requests_for_content() {
         for (detail, expected) in [
-            ("the log is not stored: the content of job j1 is deleted", true),
+            ("the log is not stored: the data of job j1 is deleted", true),
             ("the log is not stored: its retention time is over", false),
         ] {
             let refused = ClientError::Refused(Box::new(Problem::new(ErrorCode::NotRetained, detail)));

@@ -68,7 +68,11 @@ impl Transaction<'_> {
                 _ if jobs > 0 => {}
                 Some(sealed) => self.store_secret_env(tenant, key.1.clone(), *sealed)?,
                 None => {
-                    return refuse("secret_env", "was deleted when its job finished; submit the job again", 0);
+                    return refuse(
+                        "secret_env",
+                        "was deleted when its job finished; submit the job again",
+                        0,
+                    );
                 }
             }
             self.rows.secret_env_jobs.insert(key, jobs + 1);

@@ -264,7 +264,7 @@ impl RetentionState {
         if !self.applied.is_deleted(job) {
             return Ok(());
         }
-        let detail = format!("{what} is not stored: the content of job {job} is deleted");
+        let detail = format!("{what} is not stored: the data of job {job} is deleted");
         Err(Problem::new(ErrorCode::NotRetained, detail)
             .hint("its hashes and proofs remain: `grey job proof`"))
     }

@@ -61,7 +61,7 @@ struct Target {
 fn forbidden(task: TaskId, by: ForbiddenBy, tenant: &str) -> Problem {
     let hint = match by {
         ForbiddenBy::Task => "submit it again without `enter = false`".to_owned(),
-        ForbiddenBy::Tenant => format!("an admin can allow it: `grey tenant entering {tenant} allow`"),
+        ForbiddenBy::Tenant => format!("an operator can allow it: `grey tenant entering {tenant} allow`"),
         ForbiddenBy::Cluster => "an operator can allow it: `grey cluster entering allow`".to_owned(),
     };
     Problem::new(ErrorCode::Forbidden, format!("task {task} cannot be entered: {} forbids that", by.name()))
