@@ -53,6 +53,12 @@ pub(crate) struct Asker {
 /// The selection, the user and the list of the askers that share a question.
 type Subject = (Digest, Option<u32>, Digest);
 
+impl Asker {
+    pub(crate) fn subject(&self) -> Subject {
+        (self.selection, self.uid, self.list)
+    }
+}
+
 /// The new questions of a turn of the leader, each with its askers and their tasks.
 #[derive(Default)]
 pub(crate) struct Questions(pub(crate) BTreeMap<Subject, (Question, BTreeMap<Asker, TaskId>)>);
@@ -98,7 +104,7 @@ impl Confirmations {
             Some(Some((answer, _))) => *answer == Answer::Unchanged,
             None => {
                 if board.answers.len() < MAX_WAITING {
-                    let known = new.0.entry((asker.selection, asker.uid, asker.list));
+                    let known = new.0.entry(asker.subject());
                     known.or_insert_with(|| (question(), BTreeMap::new())).1.entry(asker).or_insert(task);
                 }
                 return None;

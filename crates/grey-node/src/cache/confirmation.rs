@@ -1,11 +1,12 @@
 //! Has workers confirm that the paths which a stored result has read are unchanged.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use grey_core::{Ability, AttemptResult, Content, ReadCheck, Reads, TaskSpec};
+use tokio::runtime::Handle;
 
-use crate::confirmations::{Answer, Question, Questions};
+use crate::confirmations::{Answer, Asker, Question, Questions};
 use crate::node::Node;
 use crate::worker::first_change;
 
@@ -13,6 +14,8 @@ use crate::worker::first_change;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 /// The same for a search for programs. After it, the task is a hit.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that one turn of lookups waits for all its searches. Slower ones are repeated in the background.
+pub(super) const SEARCH_WAIT: Duration = Duration::from_millis(20);
 
 /// The reads that a worker has to confirm before a task takes a result, or the reason why the task cannot take it.
 pub(super) fn reads_to_confirm<'a>(
@@ -72,6 +75,28 @@ impl Question {
 }
 
 impl Questions {
+    /// Asks a new question about a search for programs at once, if `time_left` allows it, and says whether the task is a
+    /// hit. The answer serves a whole array, whose tasks would otherwise be looked up twice. Blocks the thread.
+    pub(super) fn search_now(
+        &mut self,
+        node: &Node,
+        asker: &Asker,
+        time_left: &mut Duration,
+    ) -> Option<bool> {
+        let (question, _) = self.0.get(&asker.subject())?;
+        if question.reads.are_undeclared || time_left.is_zero() {
+            return None;
+        }
+        let begun = Instant::now();
+        let answer =
+            Handle::current().block_on(async { tokio::time::timeout(*time_left, question.ask(node)).await });
+        *time_left = time_left.saturating_sub(begun.elapsed());
+        let answer = answer.ok()?;
+        let (_, askers) = self.0.remove(&asker.subject())?;
+        node.confirmations.note_answer(askers, &answer);
+        Some(answer == Answer::Unchanged)
+    }
+
     /// Asks in the background, so that a slow file system delays no lookup without reads.
     pub(crate) fn ask(self, node: &Arc<Node>) {
         for (question, askers) in self.0.into_values() {

@@ -7,7 +7,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::{Arc, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use grey_api::Problem;
 use grey_core::{
@@ -19,7 +19,7 @@ use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
 use tokio::runtime::Handle;
 
-use super::confirmation::reads_to_confirm;
+use super::confirmation::{SEARCH_WAIT, reads_to_confirm};
 use crate::clock::wall_ms;
 use crate::confirmations::{Answer, Asker, Question, Questions};
 use crate::history::cache_index::Index;
@@ -125,14 +125,37 @@ pub(super) enum Forecast {
     Unconfirmed,
 }
 
+/// The retention of a job that holds results.
+#[derive(Clone, Copy)]
+struct HoldingJob {
+    /// Unset while it lives.
+    ended_at_ms: Option<u64>,
+    has_results: bool,
+    has_logs: bool,
+}
+
+impl HoldingJob {
+    fn of(node: &Node, job: JobId) -> Result<HoldingJob, Unusable> {
+        let ended_at_ms = node.records.end_of(job.0).map_err(|_| Unusable::Expired)?;
+        let has = |class| !node.retention.has_expired(&node.records, ended_at_ms, class);
+        let may_be_named = ended_at_ms
+            .is_none_or(|ended_at_ms| node.retention.may_be_named(&node.records, ended_at_ms, false));
+        Ok(HoldingJob {
+            ended_at_ms,
+            has_results: has(Class::Results) && may_be_named,
+            has_logs: has(Class::Logs),
+        })
+    }
+}
+
 /// The lookups of one turn of the leader.
 pub(crate) struct Lookup<'a> {
     node: &'a Node,
     /// The keys of the misses so far. An equal task waits for the first one.
     claimed: BTreeSet<Digest>,
     signers: BTreeMap<Digest, Option<Signer>>,
-    /// The end of each job that holds a result; unset while it lives.
-    ends: BTreeMap<JobId, Option<u64>>,
+    jobs: BTreeMap<JobId, HoldingJob>,
+    search_time_left: Duration,
     /// Its tasks wait until these are asked and answered.
     pub(crate) questions: Questions,
 }
@@ -143,7 +166,8 @@ impl<'a> Lookup<'a> {
             node,
             claimed: BTreeSet::new(),
             signers: BTreeMap::new(),
-            ends: BTreeMap::new(),
+            jobs: BTreeMap::new(),
+            search_time_left: SEARCH_WAIT,
             questions: Questions::default(),
         }
     }
@@ -282,6 +306,7 @@ impl<'a> Lookup<'a> {
         self.node
             .confirmations
             .is_confirmed((asker, one.task), &mut self.questions, || one.question(attempt, reads))
+            .or_else(|| self.questions.search_now(self.node, &asker, &mut self.search_time_left))
     }
 
     /// The findings for tasks of a job. A task that waits for an equal one or for a worker is in neither list. History
@@ -443,18 +468,11 @@ impl<'a> Lookup<'a> {
         if node.retention.applied.is_deleted(context.job) {
             return Err(Unusable::Deleted);
         }
-        let ended_at_ms = match self.ends.entry(context.job) {
+        let HoldingJob { ended_at_ms, has_results, has_logs } = match self.jobs.entry(context.job) {
             Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(place) => {
-                *place.insert(node.records.end_of(context.job.0).map_err(|_| Unusable::Expired)?)
-            }
+            Entry::Vacant(place) => *place.insert(HoldingJob::of(node, context.job)?),
         };
-        let has_expired = |class| node.retention.has_expired(&node.records, ended_at_ms, class);
-        if has_expired(Class::Results)
-            || (has_expired(Class::Logs) && result.blobs().any(|(is_stream, _)| is_stream))
-            || ended_at_ms
-                .is_some_and(|ended_at_ms| !node.retention.may_be_named(&node.records, ended_at_ms, false))
-        {
+        if !has_results || (!has_logs && result.blobs().any(|(is_stream, _)| is_stream)) {
             return Err(Unusable::Expired);
         }
         let own = || {
