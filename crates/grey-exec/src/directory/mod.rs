@@ -213,8 +213,8 @@ impl WorkDirectory {
             _ => {}
         }
         if let Ok(directory) = rustix::fs::openat(&self.descriptor, &name, OPEN_DIRECTORY, Mode::empty()) {
-            for stream in [STDOUT, STDERR] {
-                let _ = rustix::fs::unlinkat(&directory, stream, AtFlags::empty());
+            for file in [STDOUT, STDERR, READS] {
+                let _ = rustix::fs::unlinkat(&directory, file, AtFlags::empty());
             }
             // If the check fails, the directory is removed.
             if let Some(tenant) = tenant
@@ -498,6 +498,7 @@ mod tests {
         let inode = |attempt: &AttemptDirectory| rustix::fs::fstat(attempt.descriptor()).unwrap().st_ino;
         let first = work.create(attempt(1), &one).unwrap();
         std::fs::write(first.path.join(STDOUT), "captured").unwrap();
+        std::fs::write(first.path.join(READS), "noted").unwrap();
         work.remove(attempt(1)).unwrap();
         assert!(!first.path.exists());
         let of_another = work.create(attempt(2), &other).unwrap();
