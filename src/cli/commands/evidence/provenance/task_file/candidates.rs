@@ -26,8 +26,8 @@ impl Place<'_> {
     }
 }
 
-/// The name, the place, the job and the number of a task.
-type Candidate<'a> = (&'a str, Place<'a>, u64, u64);
+/// The place, the name, the job and the number of a task. The place comes first because a whole array has the same name.
+type Candidate<'a> = (Place<'a>, &'a str, u64, u64);
 
 /// The tasks that are not chosen yet: those of the job, and those of earlier jobs whose files were used, as in a rerun.
 pub(super) struct Candidates<'a> {
@@ -39,7 +39,7 @@ pub(super) struct Candidates<'a> {
 
 fn candidate(id: u64, task: &Task) -> Candidate<'_> {
     let place = task.inputs().map_or(Place::Unknown, |inputs| Place::of(inputs.index, inputs.item.as_ref()));
-    (&task.name, place, task.job, id)
+    (place, &task.name, task.job, id)
 }
 
 impl<'a> Candidates<'a> {
@@ -52,14 +52,14 @@ impl<'a> Candidates<'a> {
         let left =
             BTreeSet::from_iter(ids.into_iter().filter_map(|id| Some(candidate(id, chain.tasks.get(&id)?))));
         let disclosed =
-            left.iter().filter(|(_, place, ..)| *place != Place::Unknown).map(|(name, ..)| *name).collect();
+            left.iter().filter(|(place, ..)| *place != Place::Unknown).map(|(_, name, ..)| *name).collect();
         Candidates { chain, left, disclosed }
     }
 
     /// The job and the number of the first task at a place, in this job or a later one.
     fn first(&self, name: &str, place: Place<'_>, job: u64) -> Option<(u64, u64)> {
         let left: &BTreeSet<Candidate<'_>> = &self.left;
-        left.range((name, place, job, 0)..=(name, place, u64::MAX, u64::MAX))
+        left.range((place, name, job, 0)..=(place, name, u64::MAX, u64::MAX))
             .next()
             .map(|(.., job, id)| (*job, *id))
     }
