@@ -1,11 +1,11 @@
-//! The first requests to a new server of a cluster.
+//! The first requests to a server or a local cluster that is starting.
 
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, ClusterStatus, ErrorCode, Trust};
+use grey_api::{Capacity, Client, ClusterStatus, ErrorCode, Trust};
 use grey_testkit::metrics::free_port;
-use grey_testkit::{Home, runtime};
+use grey_testkit::{Home, runtime, wait_until};
 
 /// A server that ends with the test.
 struct Server(Child);
@@ -42,5 +42,24 @@ fn valid_token_is_never_refused_while_server_starts() {
                 assert!(problem.retry_after_ms.is_some(), "{start}: {problem:?}");
             }
         }
+    }
+}
+
+#[test]
+fn first_answer_of_a_local_cluster_has_the_worker_of_this_start() {
+    let home = Home::new();
+    for zone in ["a", "b", "c"] {
+        let mut command =
+            home.command(&["dev", "--label", &format!("zone={zone}"), "--listen", "127.0.0.1:0"]);
+        command.arg("--data-dir").arg(home.data());
+        let _cluster = Server(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+        // The socket exists early in the start, so the request waits there for the first possible answer.
+        let mut first = None;
+        wait_until("the local cluster answers", || {
+            first = home.get::<Capacity>("/v1/capacity").ok();
+            first.is_some()
+        });
+        let workers = first.unwrap().workers;
+        assert_eq!(Vec::from_iter(workers.iter().map(|equal| &equal.labels["zone"])), [zone]);
     }
 }

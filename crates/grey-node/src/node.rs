@@ -137,8 +137,9 @@ pub(crate) struct Node {
     /// The capacity of a local cluster's only worker: larger tasks would wait forever. `None` in other clusters, where
     /// a larger worker may join.
     pub(crate) capacity: Option<Resources>,
-    /// Set if the cluster refuses the tasks that this worker cannot run.
-    pub(crate) local_worker: Option<LocalWorker>,
+    /// Set if a local cluster refuses the tasks that its worker cannot run. It holds a copy of the worker's row, so
+    /// that a task which suits the worker is accepted without waiting for the control thread.
+    pub(crate) local_worker: Option<std::sync::OnceLock<Box<grey_core::Worker>>>,
     /// Opens the loopback listener of a local cluster; `None` in other clusters, whose servers always listen.
     pub(crate) loopback: Option<LoopbackRequests>,
 }
@@ -215,16 +216,7 @@ pub(crate) enum NodeKind<'a> {
 pub(crate) struct LocalParts {
     pub(crate) process: Arc<ProcessExecutor>,
     pub(crate) loopback: LoopbackRequests,
-    pub(crate) worker: Option<LocalWorker>,
-}
-
-/// The only worker of a local cluster.
-#[derive(Clone)]
-pub(crate) struct LocalWorker {
-    pub(crate) incarnation: u64,
-    pub(crate) started: Instant,
-    /// A copy of its row, so that the check of a task which suits it does not wait for the control thread.
-    pub(crate) registered: std::sync::OnceLock<Box<grey_core::Worker>>,
+    pub(crate) queues_unplaceable: bool,
 }
 
 /// The parts of one server of several.
@@ -349,7 +341,7 @@ impl Node {
             traces: Traces::start(options.traces, &options.span_source, threads.meters.clone())?,
             disk: threads.room.clone(),
             capacity: local.map(|local| local.process.capabilities().resources),
-            local_worker: local.and_then(|local| local.worker.clone()),
+            local_worker: local.filter(|local| !local.queues_unplaceable).map(|_| std::sync::OnceLock::new()),
             loopback: local.map(|local| local.loopback.clone()),
         })
     }

@@ -9,12 +9,12 @@ use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grey_agent::Executor;
 use grey_blob::BlobStore;
-use grey_core::{NEWEST_FEATURE_LEVEL, RELEASED_LEVEL, validate};
+use grey_core::{NEWEST_FEATURE_LEVEL, RELEASED_LEVEL, Worker, validate};
 use grey_exec::AddressRange;
 use grey_replica::ServerOptions;
 use grey_store::{DirectoryDisk, DirectoryLock, Disk};
@@ -31,7 +31,7 @@ use crate::format::{check_format, check_local_directory};
 use crate::http;
 use crate::http::metrics_listener::MetricsListener;
 use crate::messages::{LoopbackRequests, Message, ProposalOutcome};
-use crate::node::{LocalParts, LocalWorker, Node, NodeKind, NodeOptions};
+use crate::node::{LocalParts, Node, NodeKind, NodeOptions};
 use crate::server::refusal_recorder::record_last_refusals;
 use crate::server::{
     ServerThreads, ServerThreadsOptions, ask, end, own_version, raise, start_server_threads,
@@ -51,6 +51,9 @@ pub const SOCKET_FILE: &str = "grey.sock";
 const MAX_SOCKET_PATH_BYTES: usize = 107;
 /// How long open requests may take to end at a shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+/// How long the start waits for the worker. If it cannot register, users must still be able to read their jobs.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
+const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Options of a local cluster.
 #[derive(Debug, Clone)]
@@ -281,11 +284,6 @@ async fn start(
     let executors = Executors::start(processes, threads.worker.0.clone())?;
     let sandbox = executors.process.capabilities().sandbox.name().to_owned();
     crate::worker::date::date_attempts_under(&identity.worker_certificate);
-    let worker = (!options.queues_unplaceable).then(|| LocalWorker {
-        incarnation,
-        started: Instant::now(),
-        registered: OnceLock::new(),
-    });
     let api_access = ApiAccess { key: identity.report_key(), route: ApiRoute::Loopback(loopback.clone()) };
     let node_options = NodeOptions {
         server: SERVER,
@@ -298,7 +296,11 @@ async fn start(
         metrics_listen: options.metrics_listen,
         traces: options.traces.as_ref(),
         span_source: SpanSource { cluster: signer.cluster, node: signer.node, name: None, role: "local" },
-        kind: NodeKind::Local(LocalParts { process: executors.process.clone(), loopback, worker }),
+        kind: NodeKind::Local(LocalParts {
+            process: executors.process.clone(),
+            loopback,
+            queues_unplaceable: options.queues_unplaceable,
+        }),
     };
     let (node, metrics) = start_node(threads, node_options).await?;
     let worker_options = WorkerOptions {
@@ -326,7 +328,31 @@ async fn start(
     };
     let messages = threads.worker.1.take().ok_or(NodeError::ThreadEnded("worker"))?;
     threads.handles.worker = Some(start_worker(worker_options, executors, messages)?);
+    // Until the worker registers, answers would show no worker, or the labels and devices of the previous start.
+    match tokio::time::timeout(REGISTRATION_TIMEOUT, registered_worker(threads, incarnation)).await {
+        Ok(worker) => {
+            let worker = worker?;
+            if let Some(copy) = &node.local_worker {
+                copy.get_or_init(|| Box::new(worker));
+            }
+        }
+        Err(_) => tracing::warn!("the worker has not registered yet, so tasks have to wait"),
+    }
     Ok(Started { node, metrics, sandbox })
+}
+
+/// Waits until the worker of this process has registered.
+async fn registered_worker(threads: &ServerThreads, incarnation: u64) -> Result<Worker, NodeError> {
+    let find = move |state: &grey_core::State| {
+        state.workers().values().find(|worker| worker.incarnation >= incarnation).cloned()
+    };
+    while threads.handles.worker.as_ref().is_some_and(|thread| !thread.is_finished()) {
+        if let Some(worker) = ask(threads, find).await? {
+            return Ok(worker);
+        }
+        tokio::time::sleep(REGISTRATION_POLL_INTERVAL).await;
+    }
+    Err(NodeError::ThreadEnded("worker"))
 }
 
 /// Waits for leadership, founds the cluster if it is new, and raises it to `feature_level`.

@@ -1,22 +1,15 @@
 //! Refuses tasks that the only worker of a local cluster cannot run. No other one can join, so they would wait for ever.
 
-use std::time::Duration;
-
 use grey_api::{ErrorCode, Problem};
 use grey_core::{SandboxLevel, State, TaskSpec, Worker};
 
-use crate::node::{LocalWorker, Node};
+use crate::node::Node;
 use crate::views::unmet_need;
-
-/// How long after the start of the cluster a submission waits for the registration of its worker.
-const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
-const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Checks the task at this position of a request by the planner's own rule.
 pub(super) async fn must_suit(node: &Node, position: usize, spec: &TaskSpec) -> Result<(), Problem> {
     let Some(local) = &node.local_worker else { return Ok(()) };
-    if registered(node, local).await?.is_none_or(|worker| can_run(worker, spec) && spec.partition().is_none())
-    {
+    if local.get().is_some_and(|worker| can_run(worker, spec) && spec.partition().is_none()) {
         return Ok(());
     }
     // The state has the last word, because mounts and partitions appear and vanish.
@@ -29,28 +22,6 @@ pub(super) async fn must_suit(node: &Node, position: usize, spec: &TaskSpec) -> 
     let field = format!("tasks[{position}]");
     let detail = format!("`{field}` cannot run on the local cluster: {reason}");
     Err(Problem::new(ErrorCode::OutOfBounds, detail).field(field).hint(hint))
-}
-
-/// Waits until the state has the labels of a local cluster's worker.
-pub(super) async fn await_registration(node: &Node) -> Result<(), Problem> {
-    let Some(local) = &node.local_worker else { return Ok(()) };
-    registered(node, local).await.map(drop)
-}
-
-/// The worker of this process. Until it registers, the state has the labels and devices of the previous start.
-async fn registered<'a>(node: &Node, local: &'a LocalWorker) -> Result<Option<&'a Worker>, Problem> {
-    let incarnation = local.incarnation;
-    while local.registered.get().is_none() {
-        let found = node.control.read_local(move |replica| {
-            replica.state().workers().values().find(|worker| worker.incarnation >= incarnation).cloned()
-        });
-        match found.await? {
-            Some(worker) => return Ok(Some(local.registered.get_or_init(|| Box::new(worker)))),
-            None if local.started.elapsed() >= REGISTRATION_TIMEOUT => break,
-            None => tokio::time::sleep(REGISTRATION_POLL_INTERVAL).await,
-        }
-    }
-    Ok(local.registered.get().map(Box::as_ref))
 }
 
 fn needs_several(spec: &TaskSpec) -> bool {

@@ -48,7 +48,6 @@ pub(super) async fn complete(
     if undefined.is_empty() {
         return Ok(());
     }
-    super::local_worker::await_registration(node).await?;
     let tenant = submitter.id;
     let check = node.control.read_linearizable(move |replica| {
         let state = replica.state();
