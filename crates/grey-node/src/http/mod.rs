@@ -7,6 +7,7 @@ mod cluster;
 mod jobs;
 mod login;
 mod metered;
+mod methods;
 pub(crate) mod metrics_listener;
 mod middleware;
 mod objects;
@@ -22,13 +23,13 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
-use axum::routing::{delete, get, post};
 use cluster::{audit, authority, join_tokens, nodes, retention, snapshot, transfer, trust, upgrade};
 use grey_api::{DisconnectSetting, EnteringSetting, ErrorCode, LeastIsolation, Problem, WidestNetwork};
 pub(crate) use jobs::submit::submissions;
 pub(crate) use jobs::task_stream::batches;
 use jobs::{content, events, rerun, stages, submit, task_stream};
 use login::{oidc, root, web};
+use methods::{delete, get, post};
 pub(crate) use middleware::forward::Forwarder;
 use middleware::shared_check::SharedCheck;
 use middleware::{MiddlewareState, drain_body, guard};
@@ -44,7 +45,7 @@ type Routes = Router<Arc<Node>>;
 /// Jobs, their events, and the schedules that submit them.
 fn job_routes(router: Routes) -> Routes {
     router
-        .route("/v1/jobs", post(submit::job).get(jobs::list))
+        .route("/v1/jobs", post(submit::job).merge(get(jobs::list)))
         .route("/v1/jobs/{id}", get(jobs::show))
         .route("/v1/jobs/{id}/tasks", get(jobs::tasks))
         .route("/v1/jobs/{id}/waiting", get(jobs::waiting))
@@ -62,8 +63,8 @@ fn job_routes(router: Routes) -> Routes {
         .route("/v1/jobs/{id}/timeout", post(jobs::timeout))
         .route("/v1/jobs/{id}/rerun", post(rerun::rerun))
         .route("/v1/events", get(events::all))
-        .route("/v1/schedules", get(schedules::list).post(schedules::set))
-        .route("/v1/schedules/{schedule}", get(schedules::show).delete(schedules::remove))
+        .route("/v1/schedules", get(schedules::list).merge(post(schedules::set)))
+        .route("/v1/schedules/{schedule}", get(schedules::show).merge(delete(schedules::remove)))
         .route("/v1/schedules/{schedule}/pause", post(schedules::set_paused::<true>))
         .route("/v1/schedules/{schedule}/resume", post(schedules::set_paused::<false>))
         .route("/v1/schedules/{schedule}/run", post(schedules::submit))
@@ -72,7 +73,7 @@ fn job_routes(router: Routes) -> Routes {
 /// Tasks, with their results and proofs.
 fn task_routes(router: Routes) -> Routes {
     router
-        .route("/v1/tasks", post(submit::tasks).get(tasks::list))
+        .route("/v1/tasks", post(submit::tasks).merge(get(tasks::list)))
         .route(task_stream::PATH, post(task_stream::stream))
         .route("/v1/tasks/ended", post(ended::list))
         .route("/v1/tasks/{id}", get(tasks::show))
@@ -112,11 +113,14 @@ fn content_routes(router: Routes) -> Routes {
         .route("/v1/blobs/{digest}", get(blobs::read))
         .route("/v1/tenants/{name}/uploads", delete(blobs::prune))
         .route("/v1/producers/{digest}", get(tasks::provenance::producer))
-        .route("/v1/cache", get(tasks::cache::settings).post(tasks::cache::change_settings))
+        .route("/v1/cache", get(tasks::cache::settings).merge(post(tasks::cache::change_settings)))
         .route(tasks::cache::LOOKUP_PATH, post(tasks::cache::lookup))
         .route("/v1/cache/lookups", get(tasks::cache::lookups))
-        .route("/v1/images/{digest}", get(tasks::cache::image).post(tasks::cache::store_image))
-        .route("/v1/cache/unproved/{digest}", get(tasks::cache::unproved).post(tasks::cache::store_unproved))
+        .route("/v1/images/{digest}", get(tasks::cache::image).merge(post(tasks::cache::store_image)))
+        .route(
+            "/v1/cache/unproved/{digest}",
+            get(tasks::cache::unproved).merge(post(tasks::cache::store_unproved)),
+        )
 }
 
 /// Tenants, and what they use.
@@ -124,27 +128,27 @@ fn tenant_routes(router: Routes) -> Routes {
     router
         .route("/v1/capacity", get(tenants::capacity::show))
         .route("/v1/metrics", get(metrics::show))
-        .route("/v1/tenants", get(tenants::list).post(tenants::create))
+        .route("/v1/tenants", get(tenants::list).merge(post(tenants::create)))
         .route("/v1/tenants/{name}", get(tenants::show))
         .route("/v1/tenants/{name}/quota", post(tenants::change_quota))
         .route("/v1/tenants/{name}/suspend", post(tenants::suspend))
         .route("/v1/tenants/{name}/resume", post(tenants::resume))
         .route("/v1/tenants/{name}/secrets", get(secrets::list))
-        .route("/v1/tenants/{name}/secrets/{secret}", post(secrets::set).delete(secrets::remove))
+        .route("/v1/tenants/{name}/secrets/{secret}", post(secrets::set).merge(delete(secrets::remove)))
         .route("/v1/usage", get(usage::show))
         .route(simulation::PATH, post(simulation::simulate))
         .route("/v1/usage/proofs", get(usage_proofs::list))
         .route("/v1/usage/bill", get(usage_proofs::bill))
-        .route("/v1/prices", get(prices::show).post(prices::change))
+        .route("/v1/prices", get(prices::show).merge(post(prices::change)))
         .route("/v1/fairness", get(usage::shares))
         .route("/v1/tenants/{name}/isolation", post(task_bounds::of_tenant::<LeastIsolation>))
         .route("/v1/tenants/{name}/network", post(task_bounds::of_tenant::<WidestNetwork>))
         .route("/v1/tenants/{name}/disconnect", post(task_bounds::of_tenant::<DisconnectSetting>))
         .route("/v1/tenants/{name}/aliases", post(tenants::members::set_aliases))
-        .route("/v1/tenants/{name}/members", get(tenants::members::list).post(tenants::members::set))
+        .route("/v1/tenants/{name}/members", get(tenants::members::list).merge(post(tenants::members::set)))
         .route("/v1/tenants/{name}/owners", post(tenants::trust::set_owners))
         .route("/v1/tenants/{name}/user", post(tenants::trust::set_user))
-        .route("/v1/users", get(tenants::people::list).post(tenants::people::map))
+        .route("/v1/users", get(tenants::people::list).merge(post(tenants::people::map)))
         .route("/v1/users/unmap", post(tenants::people::unmap))
         .route("/v1/users/requirement", post(tenants::people::require))
         .route("/v1/tenants/{name}/entering", post(task_bounds::of_tenant::<EnteringSetting>))
@@ -153,11 +157,11 @@ fn tenant_routes(router: Routes) -> Routes {
 /// Logins, tokens and the audit log.
 fn access_routes(router: Routes) -> Routes {
     router
-        .route("/v1/login/oidc", get(oidc::providers).post(oidc::exchange))
+        .route("/v1/login/oidc", get(oidc::providers).merge(post(oidc::exchange)))
         .route("/v1/login/root", post(root::exchange))
-        .route("/v1/tokens", get(tokens::list).post(tokens::create))
+        .route("/v1/tokens", get(tokens::list).merge(post(tokens::create)))
         .route("/v1/tokens/{id}", delete(tokens::revoke))
-        .route("/v1/join-tokens", get(join_tokens::list).post(join_tokens::create))
+        .route("/v1/join-tokens", get(join_tokens::list).merge(post(join_tokens::create)))
         .route("/v1/join-tokens/{id}", delete(join_tokens::revoke))
         .route("/v1/join-tokens/workers", post(join_tokens::create_for_workers))
         .route("/v1/join-tokens/{id}/workers", delete(join_tokens::remove_workers))
@@ -183,7 +187,7 @@ fn cluster_routes(router: Routes) -> Routes {
         .route("/v1/nodes/{id}/reputation", get(cluster::sampling::reputation))
         .route("/v1/nodes/{id}/clear", post(cluster::sampling::clear))
         .route("/v1/reputations", get(cluster::sampling::reputations))
-        .route("/v1/cluster/sampling", get(cluster::sampling::show).post(cluster::sampling::change))
+        .route("/v1/cluster/sampling", get(cluster::sampling::show).merge(post(cluster::sampling::change)))
         .route("/v1/cluster", get(cluster::show))
         .route("/v1/cluster/root", get(cluster::root))
         .route("/v1/cluster/export-key", get(tasks::provenance::export_key))
@@ -196,18 +200,18 @@ fn cluster_routes(router: Routes) -> Routes {
         .route("/v1/cluster/partitions", get(cluster::partitions::list))
         .route(
             "/v1/cluster/partitions/{partition}",
-            post(cluster::partitions::set).delete(cluster::partitions::delete),
+            post(cluster::partitions::set).merge(delete(cluster::partitions::delete)),
         )
         .route("/v1/cluster/preemption", post(cluster::set_preemption))
         .route("/v1/cluster/disconnect", post(task_bounds::of_cluster::<DisconnectSetting>))
         .route("/v1/cluster/entering", post(task_bounds::of_cluster::<EnteringSetting>))
-        .route("/v1/cluster/demand", get(cluster::demand::list).post(cluster::demand::report_pools))
+        .route("/v1/cluster/demand", get(cluster::demand::list).merge(post(cluster::demand::report_pools)))
         .route("/v1/cluster/load", get(cluster::load))
-        .route("/v1/cluster/trust-policy", get(trust::show).post(trust::change))
+        .route("/v1/cluster/trust-policy", get(trust::show).merge(post(trust::change)))
         .route("/v1/cluster/caps", post(quota::set_caps))
-        .route("/v1/cluster/clock", get(cluster::clock::show).post(cluster::clock::accept))
-        .route("/v1/cluster/retention", get(retention::show).post(retention::change))
-        .route("/v1/cluster/quota", get(quota::show_default).post(quota::change_default))
+        .route("/v1/cluster/clock", get(cluster::clock::show).merge(post(cluster::clock::accept)))
+        .route("/v1/cluster/retention", get(retention::show).merge(post(retention::change)))
+        .route("/v1/cluster/quota", get(quota::show_default).merge(post(quota::change_default)))
         .route("/v1/cluster/authority/request", post(authority::request))
         .route("/v1/cluster/authority", post(authority::follow))
         .route("/v1/cluster/secrets-key", post(secrets::replace_key))
