@@ -160,9 +160,7 @@ fn resource_limits_of_starting_shell_do_not_apply_to_later_tasks() {
     let home = Home::new();
     let shown = "ulimit -S -t; ulimit -S -f; ulimit -S -n";
     let limited = "ulimit -S -t 5; ulimit -S -f 100000; ulimit -S -n 64; exec \"$0\" run -q -- true";
-    let mut shell = std::process::Command::new("sh");
-    let grey = home.command(&[]);
-    shell.args(["-c", limited]).arg(grey.get_program()).env("GREY_DATA", home.data());
+    let mut shell = home.command_of("sh".as_ref(), &["-c", limited, grey_testkit::grey_binary()]);
     let ran = Ran::of(shell.output().unwrap());
     assert_eq!(ran.status, 0, "{}", ran.errors);
     let hard = Ran::of(
@@ -332,8 +330,7 @@ fn closed_or_full_stdout_causes_no_panic_and_no_hang() {
     assert!(ran.errors.contains("standard output"), "{}", ran.errors);
 
     let binary = env!("CARGO_BIN_EXE_grey");
-    let mut closed = Command::new("sh");
-    closed.args(["-c", &format!("'{binary}' run -- echo x >&-")]).env("GREY_DATA", home.data());
+    let mut closed = home.command_of("sh".as_ref(), &["-c", &format!("'{binary}' run -- echo x >&-")]);
     let ran = Ran::of(closed.output().unwrap());
     assert!(!ran.errors.contains("panicked"), "{}", ran.errors);
 }

@@ -38,10 +38,7 @@ fn guide_examples_work_as_described() {
     for command in &commands {
         let line = command.replacen("grey ", &format!("'{}' ", env!("CARGO_BIN_EXE_grey")), 1);
         let line = if command.starts_with("grey ") { &line } else { command };
-        let mut shell = std::process::Command::new("sh");
-        shell.args(["-c", line]).current_dir(home.path("")).env("GREY_DATA", home.data());
-        shell.env_remove("GREY_ADDR").env_remove("GREY_TOKEN").stdin(Stdio::null());
-        let ran = Ran::of(shell.output().unwrap());
+        let ran = Ran::of(home.command_of("sh".as_ref(), &["-c", line]).output().unwrap());
         assert_eq!(ran.status, 0, "{command}\n{}\n{}", ran.text, ran.errors);
         texts.push(ran.text);
     }

@@ -207,9 +207,8 @@ fn completions_offer_ids_of_running_cluster_and_start_none() {
     let script = "source complete.bash; COMP_WORDS=(\"$0\" logs ''); COMP_CWORD=2; _grey_live \"$0\" '' logs; \
                   echo ${COMPREPLY[*]}; COMP_WORDS=(\"$0\" task list --state c); COMP_CWORD=4; \
                   _grey_live \"$0\" c --state; echo ${COMPREPLY[*]}";
-    let mut bash = std::process::Command::new("bash");
-    bash.args(["-c", script, grey_testkit::grey_binary()]).current_dir(home.path(""));
-    let ran = Ran::of(bash.env("GREY_DATA", home.data()).output().unwrap());
+    let mut bash = home.command_of("bash".as_ref(), &["-c", script, grey_testkit::grey_binary()]);
+    let ran = Ran::of(bash.output().unwrap());
     assert_eq!(ran.text, "j1 t1\ncompleted cancelled\n", "{}", ran.errors);
 }
 

@@ -68,6 +68,12 @@ impl TestBucket {
         if let Some(mut process) = self.process.take() {
             drop(process.kill());
             drop(process.wait());
+            // No option moves these sockets into the store's directory.
+            for (flag, port) in PORT_FLAGS.iter().zip(self.ports) {
+                if let Some(service) = flag.strip_suffix(".port.grpc") {
+                    drop(std::fs::remove_file(format!("/tmp/seaweedfs-{service}-grpc-{port}.sock")));
+                }
+            }
         }
     }
 
@@ -77,6 +83,7 @@ impl TestBucket {
         let log = File::options().create(true).append(true).open(self.directory.path().join("log")).unwrap();
         let mut command = Command::new(&self.program);
         command.args([
+            "-logtostderr",
             "server",
             "-s3",
             "-dir=.",
