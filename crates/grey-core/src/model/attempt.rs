@@ -130,7 +130,7 @@ impl Usage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
     /// The bytes, at most [`crate::limits::INLINE_OUTPUT_BYTES`].
-    Inline(Vec<u8>),
+    Inline(#[serde(with = "serde_bytes")] Vec<u8>),
     /// A blob that was durable before the report was sent.
     Blob(BlobReference),
     /// All output files of an attempt that has more than a result lists. Its path is [`OutputFile::WHOLE`].

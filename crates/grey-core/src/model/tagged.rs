@@ -63,13 +63,13 @@ macro_rules! tagged_fields {
         }
 
         impl $crate::model::tail::Tail for $name {
-            type Item = (u16, Vec<u8>);
+            type Item = (u16, serde_bytes::ByteBuf);
 
             fn is_empty(&self) -> bool {
                 true $(&& self.$field.is_none())+
             }
 
-            fn of_items(items: Vec<(u16, Vec<u8>)>) -> Option<$name> {
+            fn of_items(items: Vec<(u16, serde_bytes::ByteBuf)>) -> Option<$name> {
                 let mut fields = $name::default();
                 for (tag, value) in &items {
                     match *tag {
@@ -83,9 +83,9 @@ macro_rules! tagged_fields {
 
         impl serde::Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                let mut items: Vec<(u16, Vec<u8>)> = Vec::new();
+                let mut items: Vec<(u16, serde_bytes::ByteBuf)> = Vec::new();
                 $(if let Some(value) = &self.$field {
-                    items.push(($tag, postcard::to_allocvec(value).map_err(serde::ser::Error::custom)?));
+                    items.push(($tag, postcard::to_allocvec(value).map_err(serde::ser::Error::custom)?.into()));
                 })+
                 items.sort_unstable_by_key(|(tag, _)| *tag);
                 serde::Serialize::serialize(&items, serializer)
