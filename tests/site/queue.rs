@@ -73,6 +73,16 @@ fn script_gets_the_limits_of_sbatch_and_a_login_beneath_exported_variables() {
 }
 
 #[test]
+fn limit_above_the_hard_one_of_the_worker_is_capped_and_reported() {
+    let script = r#"
+        (ulimit -s 9000; sinfo >/dev/null) # starts the worker
+        ulimit -Ss 10000
+        sbatch -QW -o log --wrap 'ulimit -s'; cat log"#;
+    let warning = "Can't propagate RLIMIT_STACK of 10240000: the hard limit here is 9216000";
+    assert_eq!(locally(script), format!("slurmstepd: error: {warning}\n9000\n"));
+}
+
+#[test]
 fn unwritable_log_and_shared_nodes_are_explained() {
     let script = r#"
         mkdir taken; sbatch -QW -o taken --wrap true 2>&1 || scontrol show job 1

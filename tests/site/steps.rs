@@ -131,3 +131,24 @@ fn cancelled_job_is_completing_until_it_has_stopped() {
     let log = with_slurm_commands(&mut home.command_of(Path::new("bash"), &[]), script);
     assert_eq!(log, "COMPLETING\nCANCELLED\n".repeat(2));
 }
+
+#[test]
+fn each_process_gets_its_own_id_and_reports_a_program_that_cannot_start() {
+    let body = r#"
+        echo 'grep -z ^SLURM_TASK_PID= /proc/$$/environ | tr -d "\0" | grep -cx SLURM_TASK_PID=$$' >check
+        . ./check
+        srun ./check 2>said || echo $? $(grep -o 'execve.*denied' said)
+        chmod +x check; srun -O -n2 ./check
+        srun -e errors missing 2>/dev/null || echo $? $(grep -o 'execve.*directory' errors)
+        # The name is longer than a pipe holds.
+        srun $(printf %0100000d 0) 2>said || echo $? $(grep -o 'File name too long' said)"#;
+    let expected = [
+        "1",
+        "2 execve(): ./check: Permission denied",
+        "1",
+        "1",
+        "2 execve(): missing: No such file or directory",
+        "2 File name too long",
+    ];
+    assert_eq!(locally(body), expected);
+}

@@ -78,7 +78,8 @@ impl Limits {
     }
 
     /// A command for a program under these limits. It passes through this binary, because the runner must keep its own
-    /// limits, and code between `fork` and `exec` would be unsafe.
+    /// limits. Setting them after a `fork` would slow down large steps: each task adds threads to the runner, and each
+    /// thread makes the next `fork` slower.
     pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
         // Unlike a path, this link still names the runner's version after an upgrade of the worker.
         let mut command = Command::new("/proc/self/exe");
