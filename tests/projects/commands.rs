@@ -52,7 +52,7 @@ fn commands_share_one_build_until_it_is_refreshed() {
     let colleague = "XDG_CACHE_HOME=$PWD/../other grey environment build --refresh-environment";
     user.says(0, colleague, "resolved tiny==2.0");
     assert_eq!(user.exits(0, "grey run -q tiny").errors, "");
-    user.prints("grey run tiny; XDG_CACHE_HOME=$PWD/../../new grey run tiny", "tiny 1.0\ntiny 2.0\n");
+    user.prints("grey run tiny; XDG_CACHE_HOME=$PWD/../new grey run tiny", "tiny 1.0\ntiny 2.0\n");
     assert_eq!(builds(&user).len(), 2);
 }
 
