@@ -49,9 +49,12 @@ fn interrupted_attach_leaves_the_task_running() {
     assert_eq!(home.json(&["run", "--json", "-d", "sh", "-c", "echo begun; sleep 300"])["task"], "t1");
     let mut terminal = Terminal::with(home.command(&["attach"]));
     terminal.read_until("begun");
+    // Output comes straight from the worker, so it can arrive before the report of the start.
+    let state = || home.json(&["task", "status", "t1", "--json"])["state"].clone();
+    wait_until("the start is reported", || state() == "running");
     kill(terminal.process_id(), "INT");
     assert_eq!(terminal.finish().status, 130);
-    assert_eq!(home.json(&["task", "status", "t1", "--json"])["state"], "running");
+    assert_eq!(state(), "running");
 }
 
 #[test]
