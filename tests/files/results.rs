@@ -3,6 +3,7 @@
 use grey_testkit::Home;
 
 use super::said;
+use crate::isolation::machine::as_each_user;
 use crate::pipelines::{User, assert_has};
 
 #[test]
@@ -110,4 +111,32 @@ fn make_gets_a_warning_unless_it_builds_everything() {
         let text = said(&home, &format!("grey run -q --project p -- {command} || true"));
         assert_eq!(text.contains("`make -B` builds everything"), warns, "{command}: {text}");
     }
+}
+
+#[test]
+fn killed_background_processes_get_a_warning_at_every_level_and_from_the_cache() {
+    let (script, warning) = ("echo early; (sleep 600; echo late) &", "background processes were killed");
+    as_each_user(|machine| {
+        for sandbox in ["none", "full"] {
+            let ran = machine.grey(&["run", "-q", "--sandbox", sandbox, "sh", "-c", script]);
+            assert!(ran.status == 0 && ran.text == "early\n" && ran.errors.contains(warning), "{ran:?}");
+        }
+    });
+    let home = Home::new();
+    let cached = || home.grey(&["run", "--cache", "--", "sh", "-c", script]).errors;
+    assert_has(&cached(), &[warning]);
+    assert_has(&cached(), &["cache hit", warning]);
+    assert_has(&home.tries("echo 600 | grey map -q -- sh -c 'sleep $0 &' {}").errors, &[warning]);
+    let ran = home.grey(&["run", "-q", "sh", "-c", "sleep 600 & kill $!; true & wait 2>/dev/null"]);
+    assert_eq!((ran.status, ran.errors.as_str()), (0, ""));
+}
+
+#[test]
+fn files_that_are_written_beside_the_working_directory_are_named() {
+    let home = Home::new();
+    home.runs("mkdir p; echo a > p/a");
+    let script = "cat a; cat a >&2; mkdir ../plots; cp a ../plots; cp a ../b; cp a ../.lock; cp a c";
+    let ran = home.grey(&["run", "-q", "--cache", "--project", "p", "--results", "r", "sh", "-c", script]);
+    assert_has(&ran.errors, &["left out: `../b`, `../plots`, because"]);
+    assert_eq!((ran.status, home.runs("ls r").as_str()), (0, "c\n"));
 }

@@ -19,5 +19,6 @@ pub use index::{Index, MAX_INDEX_BYTES};
 pub use merkle::{Merkle, Order, Summary};
 pub use pack::{Cutter, LARGE_FILE_BYTES, MAX_PACK_BYTES, Pack, entries_of};
 pub use provenance::{
-    LEFT_OUT_MARK, REMOVED_MARK, WHOLE_RESULT, digest_of_listing, gathered_directories, gathered_inputs,
+    KILLED_MARK, LEFT_OUT_MARK, REMOVED_MARK, WHOLE_RESULT, digest_of_listing, gathered_directories,
+    gathered_inputs,
 };

@@ -15,6 +15,8 @@ pub const WHOLE_RESULT: &[u8] = b".";
 pub const LEFT_OUT_MARK: &str = "left out: ";
 /// The same for the files of its project that the task has removed, which a result cannot express.
 pub const REMOVED_MARK: &str = "the task has removed files that stay in your project: ";
+/// The start of the message of a task that has exited before its other processes had finished.
+pub const KILLED_MARK: &str = "background processes were killed when the task exited";
 
 impl Entry<'_> {
     /// The entry as a bundle lists it.

@@ -412,6 +412,9 @@ impl<'a> Running<'a> {
             let (collected, instead) = self.collect(status);
             files = collected;
             outcome = instead.unwrap_or(outcome);
+            if status == 0 {
+                outcome.1 = self.with_killed_stragglers(outcome.1);
+            }
         } else if self.keeps_files(outcome.0, end.halted) {
             files = self.collect_rest(&mut outcome.1);
         }

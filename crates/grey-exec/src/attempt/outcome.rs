@@ -6,13 +6,13 @@ use std::process::ExitStatus;
 
 use grey_agent::StopReason;
 use grey_core::{Outcome, RunAs, SandboxLevel, amount, limits};
-use rustix::fs::AtFlags;
+use grey_directory::KILLED_MARK;
 use rustix::io::Errno;
 use rustix::process::Signal;
 
 use super::start_fault::{self, is_fault_of_task};
 use super::{Running, over_limit, stopped};
-use crate::directory::{REQUEUE, WORK};
+use crate::directory::{KILLED_STRAGGLERS, REQUEUE, WORK};
 use crate::environment;
 use crate::guard::enter_sandbox::NETWORK_REFUSED;
 use crate::guard::secret_files::SECRETS_REFUSED;
@@ -102,11 +102,22 @@ impl Running<'_> {
         format!("{message}; {cause}")
     }
 
+    /// Says that processes were killed which a shell would have left running. The note comes first, because a long
+    /// message is cut.
+    pub(super) fn with_killed_stragglers(&self, message: String) -> String {
+        if !self.directory.has(KILLED_STRAGGLERS) {
+            return message;
+        }
+        let separator = if message.is_empty() { "" } else { "; " };
+        format!(
+            "{KILLED_MARK}, so their output may be incomplete (`wait` for them, or stop them){separator}{message}"
+        )
+    }
+
     /// The outcome of an attempt that has asked for its requeue.
     pub(super) fn requeued(&self) -> Option<(Outcome, String)> {
         let options = &self.execution.spec.options;
-        options.requeue?;
-        rustix::fs::statat(self.directory.descriptor(), REQUEUE, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+        options.requeue.filter(|_| self.directory.has(REQUEUE))?;
         Some(if options.restarts < Some(limits::RESTARTS) {
             (Outcome::Interrupted, "the task asked to be requeued".to_owned())
         } else {

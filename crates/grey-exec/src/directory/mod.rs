@@ -51,6 +51,25 @@ pub(crate) const TAKEN_STATE: &str = "state";
 pub(crate) const STATE_PACKS: &str = "state-packs";
 /// File in an attempt's directory: it began with a state that lacks the output files of the attempts before it.
 pub(crate) const LACKS_OUTPUTS: &str = "lacks-outputs";
+/// File in an attempt's directory: its guard has killed processes that outlived the main one.
+pub(crate) const KILLED_STRAGGLERS: &str = "killed-stragglers";
+/// Everything that Grey leaves directly in an attempt's directory.
+const OWN_NAMES: &[&str] = &[
+    STDOUT,
+    STDERR,
+    WORK,
+    OUT,
+    TEMPORARY,
+    SECRETS,
+    BASELINE,
+    PROJECT_PATHS,
+    READS,
+    PACKS,
+    TAKEN_STATE,
+    STATE_PACKS,
+    LACKS_OUTPUTS,
+    KILLED_STRAGGLERS,
+];
 /// After the name of an attempt's directory: the directory with the other layers of its overlay.
 pub(crate) const LAYERS_SUFFIX: &str = ".layers";
 /// After the name of an attempt's directory: the file which says that it was entered. It lies beside the directory, where
@@ -439,6 +458,19 @@ impl AttemptDirectory {
 
     pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
         std::os::fd::AsFd::as_fd(&self.descriptor)
+    }
+
+    pub(crate) fn has(&self, path: &str) -> bool {
+        rustix::fs::statat(&self.descriptor, path, AtFlags::SYMLINK_NOFOLLOW).is_ok()
+    }
+
+    /// The names that the task has created beside its working directory, in order and without hidden ones.
+    pub(crate) fn foreign_names(&self) -> io::Result<Vec<CString>> {
+        let is_foreign =
+            |name: &[u8]| !name.starts_with(b".") && OWN_NAMES.iter().all(|own| own.as_bytes() != name);
+        let mut names = names_in(&self.descriptor, |name| is_foreign(name.to_bytes()))?;
+        names.sort_unstable();
+        Ok(names)
     }
 }
 

@@ -32,8 +32,7 @@ pub(crate) fn place(fence: Fence, plan: &Plan) -> Result<Placed, Failure> {
     if plan.secrets.is_empty() {
         return Ok(Placed { _files: Vec::new() });
     }
-    // In a private root, the guard is in the attempt's directory already.
-    let directory = if plan.confinement.is_some() { SECRETS.into() } else { plan.directory.join(SECRETS) };
+    let directory = plan.behind_fence(SECRETS);
     let user = plan.user();
     let placed = DirBuilder::new().mode(0o700).create(&directory).and_then(|()| match fence {
         Fence::Subreaper => link(&directory, &plan.secrets),

@@ -1,6 +1,7 @@
 //! Supervises one program, as the init of its namespace or as the reaper of its orphans.
 
 use std::collections::{HashMap, HashSet};
+use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use super::lease::{Due, LeaseWatch};
 use super::program::{self, StartError};
 use super::task_channel::TaskChannel;
 use super::{Failure, Opened, send};
+use crate::directory::KILLED_STRAGGLERS;
 use crate::os::fence::Fence;
 use crate::os::system::{self, SingleThread};
 use crate::protocol::plan::{
@@ -51,6 +53,7 @@ pub(crate) fn supervise(
     drop((answer, tracer));
     let programs = Programs::new(thread, plan, opened);
     let watched = Watched {
+        plan,
         main,
         isolated,
         verdict: Some(verdict),
@@ -64,6 +67,7 @@ pub(crate) fn supervise(
 }
 
 struct Watched<'a> {
+    plan: &'a Plan,
     main: Pid,
     isolated: bool,
     /// Closed by a successful exec, or filled by a failed one.
@@ -168,6 +172,7 @@ impl Watched<'_> {
         while self.has_stragglers()? {
             let has_grace = is_terminated && rustix::process::test_kill_process_group(self.main).is_ok();
             if !has_grace && began.elapsed() >= STRAGGLER_TIME {
+                self.mark_stragglers();
                 break;
             }
             if !self.wait_after_end(signals, channel, Some(&STRAGGLER_INTERVAL))? {
@@ -175,6 +180,16 @@ impl Watched<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// Tells the worker by a file, which passes shims and workers of every version. The program of a user who has
+    /// entered the attempt is no work of the task.
+    fn mark_stragglers(&self) {
+        let is_entered = self.programs.sockets().next().is_some();
+        if !is_entered || rustix::process::test_kill_process_group(self.main).is_ok() {
+            // A missing note is no reason to lose the result.
+            let _ = File::create_new(self.plan.behind_fence(KILLED_STRAGGLERS));
+        }
     }
 
     fn has_stragglers(&mut self) -> io::Result<bool> {

@@ -225,6 +225,7 @@ pub(crate) fn collect(
     let notes = [removed(directory, spec), dropped, stayed_behind(&places)];
     let dropped = notes.into_iter().flatten().reduce(|one, other| format!("{one}; {other}"));
     left_out.extend(hidden(directory, spec, &chosen, clashes, &new));
+    left_out.extend(written_outside(directory).map(|why| (why, Vec::new())));
     left_out.splice(..0, lost_with_checkpoint(directory).map(|why| (why, Vec::new())));
     Ok(Collected { files, missing, left_out: summary(&left_out), dropped, is_over_limit })
 }
@@ -270,10 +271,16 @@ fn is_movable(directory: &AttemptDirectory, path: &[u8], target: &[u8]) -> bool 
 }
 
 fn lost_with_checkpoint(directory: &AttemptDirectory) -> Option<String> {
-    rustix::fs::statat(directory.descriptor(), LACKS_OUTPUTS, AtFlags::SYMLINK_NOFOLLOW).ok()?;
     let note = "the output files of earlier attempts are missing, because the checkpoint did not have them (raise \
                 `output_limit` above the size of both, or copy the files into the checkpoint, as a gang must)";
-    Some(note.to_owned())
+    directory.has(LACKS_OUTPUTS).then(|| note.to_owned())
+}
+
+/// Names what the task has written to `..`, which no pattern can match.
+fn written_outside(directory: &AttemptDirectory) -> Option<String> {
+    let names = directory.foreign_names().ok().filter(|names| !names.is_empty())?;
+    let paths = some_of(names.iter().map(|name| quoted(&[b"../", name.to_bytes()].concat())), ", ");
+    Some(format!("{paths}, because Grey keeps only files in the working directory and in $GREY_OUT"))
 }
 
 /// Names the removed files that the task's outputs would cover. A result cannot remove a file, and one that stays, such as

@@ -133,8 +133,7 @@ fn pack_with_outputs(
     spec: &TaskSpec,
 ) -> Result<(DirectoryReference, Vec<Captured>), Refusal> {
     let (mut packer, left_bytes) = pack(directory, spec)?;
-    let lacks_outputs =
-        rustix::fs::statat(directory.descriptor(), LACKS_OUTPUTS, AtFlags::SYMLINK_NOFOLLOW).is_ok();
+    let lacks_outputs = directory.has(LACKS_OUTPUTS);
     // The members of a gang share their state, and not their files.
     if !wants_outputs(spec) || spec.options.gang.is_some() || lacks_outputs {
         return Ok(packer.finish()?);

@@ -317,6 +317,12 @@ impl Plan {
         self.directory.join(crate::directory::WORK)
     }
 
+    /// The path of a name in the attempt's directory, for a guard whose fence is complete. In a private root, the guard
+    /// is in that directory already.
+    pub(crate) fn behind_fence(&self, name: &str) -> PathBuf {
+        if self.confinement.is_some() { name.into() } else { self.directory.join(name) }
+    }
+
     /// The directory the program starts in.
     pub(crate) fn start(&self) -> PathBuf {
         if let Some(workdir) = &self.workdir {

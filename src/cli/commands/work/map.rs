@@ -23,6 +23,7 @@ use crate::cli::files::ignored::warn_of_ignored_path;
 use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::files::upload;
 use crate::cli::output::job_progress::while_silent;
+use crate::cli::output::outcome::may_be_incomplete;
 use crate::cli::output::{Output, harmless};
 use crate::cli::results::cache::{report_cache, restrict_cache};
 use crate::cli::results::destination::{Destination, with_way_to_results};
@@ -229,7 +230,10 @@ async fn save(
     let (mut files, mut first_apart, messages) = (0, None, Messages::default());
     every_task(client, job, None, async |task| {
         ran.extend(task.result.iter().filter(|result| result.cached_from.is_none()).map(|_| task.id.clone()));
-        task.result.iter().filter(|_| to.is_some()).for_each(|result| messages.add(result, output));
+        if let Some(result) = task.result.as_ref().filter(|result| to.is_some() || may_be_incomplete(result))
+        {
+            messages.add(result, output);
+        }
         let Some(result) =
             task.result.filter(|result| !result.files.is_empty() || result.directory.is_some())
         else {
