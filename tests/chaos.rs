@@ -375,6 +375,9 @@ impl Chaos {
                 } else {
                     settle(&self.cluster, &all);
                 }
+                if let (Fault::KillShim, Some(long_tasks)) = (fault, &long_tasks) {
+                    long_tasks.wait_for_second_attempt();
+                }
                 println!("  settled after {:.1?}", struck.elapsed());
             }
             if let Some(long_tasks) = long_tasks {

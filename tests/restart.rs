@@ -149,9 +149,12 @@ fn a_restarted_worker_does_not_read_its_whole_binary_again() {
 #[test]
 fn task_ended_without_worker_is_reported_by_restarted_worker() {
     let cluster = with_worker();
-    let over = cluster.path("over");
-    let script =
-        format!("echo begun; sleep 0.7; echo left >$GREY_OUT/f; touch '{}'; echo over", over.display());
+    let (go, over) = (cluster.path("go"), cluster.path("over"));
+    let script = format!(
+        "echo begun; until test -e '{}'; do sleep 0.02; done; echo left >$GREY_OUT/f; touch '{}'; echo over",
+        go.display(),
+        over.display()
+    );
     let file = cluster.path("ends.json");
     // The next worker has to know the item to find the output.
     let each = serde_json::json!({ "items": ["f"], "placeholders": "everywhere" });
@@ -162,6 +165,7 @@ fn task_ended_without_worker_is_reported_by_restarted_worker() {
     let job = submitted["job"].as_str().unwrap();
     wait_until("the task runs", || runs(&cluster, job));
     cluster.kill_9("w1");
+    std::fs::write(go, "").unwrap();
     wait_until("it has ended", || over.exists());
     assert!(runs(&cluster, job), "nobody can have reported it");
     cluster.restart_worker("w1");

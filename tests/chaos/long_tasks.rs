@@ -48,6 +48,14 @@ impl<'a> LongTasks<'a> {
         LongTasks { cluster, end, tasks }
     }
 
+    /// Waits for the attempt that follows the loss of the shim of `w1`. It survives faults only once it has a tolerance.
+    pub fn wait_for_second_attempt(&self) {
+        wait_until("the long task runs again", || {
+            let status = status(self.cluster, &self.tasks[0]);
+            status["attempt"] == 2 && status["tolerance_ms"].is_u64()
+        });
+    }
+
     /// Ends the tasks, and checks that each ran once, with all its output. The attempts of `w1` end with its shim.
     pub fn finish(self, has_lost_a_shim: bool) {
         std::fs::write(&self.end, "").unwrap();

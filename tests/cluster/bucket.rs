@@ -233,11 +233,12 @@ fn attempt_waits_for_a_store_that_is_slow_and_restarts() {
         go.display()
     );
     let running = copying(&cluster, &waiting).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    wait_until("the task runs", || runs.exists());
+    let state = || cluster.json(&["task", "status", "t1"]).unwrap()["state"].clone();
+    wait_until("the task runs", || runs.exists() && state() == "running");
     bucket.kill_9();
     std::fs::write(go, "").unwrap();
     wait_until("the worker waits", || cluster.said("w1").contains("wait for the bucket"));
-    assert_eq!(cluster.json(&["task", "status", "t1"]).unwrap()["state"], "running");
+    assert_eq!(state(), "running");
     // The waiting attempt leaves the whole worker to others.
     let cpus = format!("{}m", cluster.json(&["cluster", "status"]).unwrap()["workers"][0]["cpu_millicores"]);
     assert_eq!(cluster.grey(&["run", "--cpu", &cpus, "--", "echo", "small"]).text, "small\n");
