@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::isolation::images::image;
 use crate::isolation::machine::as_each_user;
+use crate::pipelines::User;
 use crate::process::terminal::Terminal;
 
 #[test]
@@ -55,6 +56,21 @@ fn interrupted_attach_leaves_the_task_running() {
     kill(terminal.process_id(), "INT");
     assert_eq!(terminal.finish().status, 130);
     assert_eq!(state(), "running");
+}
+
+#[test]
+fn ls_and_requeue_take_a_task_whose_start_is_not_reported_yet() {
+    let home = Home::new();
+    // The pipe wakes the client with the task's first action, sooner than a poll would.
+    home.runs(
+        "for command in ls requeue; do
+             mkfifo $command
+             task=$(grey run -q -d -- sh -c 'echo >$0; exec sleep 300' $PWD/$command)
+             timeout 60 cat $command
+             grey task $command $task
+             grey cancel $task
+         done",
+    );
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod network;
 mod request_body;
 pub(crate) mod retry;
 pub(crate) mod slow_response;
+mod task_start;
 pub(crate) mod task_stream;
 pub(crate) mod token;
 pub(crate) mod trust;

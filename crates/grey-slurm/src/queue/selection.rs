@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{TaskStatus, WaitingTasks, calls};
@@ -22,9 +22,8 @@ pub(crate) const CONCURRENT_REQUESTS: usize = 16;
 const PAGE: u64 = 1_000;
 /// The parts of a long list of jobs that are read at the same time, so that the server writes while the client reads.
 const LANES: u64 = 4;
-/// How long, and how often, a command in a job asks whether the cluster has heard of the job's start.
+/// How long a command in a job waits until the cluster has heard of the job's start.
 const START_LIMIT: Duration = Duration::from_secs(30);
-const START_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The ended jobs that a listing has.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -238,13 +237,8 @@ impl Selection {
 /// `scancel --state=PENDING` would cancel it.
 async fn wait_for_own_start(cluster: &Cluster) {
     let Some(own) = variable("GREY_TASK") else { return };
-    let begun = Instant::now();
     // With other credentials, the task may be hidden. Any other error shows in the command's own requests.
-    while cluster.client.call(calls::get_task(&own)).await.is_ok_and(|task| task.state == "assigned")
-        && begun.elapsed() < START_LIMIT
-    {
-        tokio::time::sleep(START_INTERVAL).await;
-    }
+    drop(cluster.client.task_after_start(&own, START_LIMIT).await);
 }
 
 /// The tasks of ranges such as `t9..t12`.

@@ -9,6 +9,7 @@ use grey_api::{
 
 use super::inside::exec::{EXEC_EXAMPLES, ExecArguments, exec};
 use super::inside::files::{self, FILES_EXAMPLES, TaskPath};
+use super::inside::inspection::START_LIMIT;
 use super::inside::port::{PORT_EXAMPLES, PortArguments, port};
 use super::task_reads::{ReadsArguments, reads};
 use super::task_verify::{self, VerifyTaskArguments};
@@ -477,6 +478,7 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 cancel(&client, calls::cancel_task, &names.tasks(tasks, Purpose::Change).await?, output).await
             }
             TaskCommand::Requeue { .. } => {
+                client.task_after_start(task, START_LIMIT).await?;
                 let status = client.call(calls::requeue_task(task)).await?;
                 output.result(&status, || format!("task {task} stops, and returns to the queue\n"))?;
                 Ok(0)

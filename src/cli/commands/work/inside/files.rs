@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use grey_api::{Client, calls};
+use grey_api::Client;
 use grey_directory::link_stays_inside;
 use serde::Serialize;
 use tar::EntryType;
 
 use super::exec::ENTERED_RESULT;
-use super::inspection::inspect;
+use super::inspection::{START_LIMIT, inspect};
 use crate::cli::clock::minute;
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, harmless, table};
@@ -85,7 +85,7 @@ impl Listed<'_> {
 }
 
 async fn must_run(client: &Client, task: &str, output: &Output) -> Result<(), CliError> {
-    let status = client.call(calls::get_task(task)).await?;
+    let status = client.task_after_start(task, START_LIMIT).await?;
     if status.state == "running" {
         output.note(&format!("entering {task}: {ENTERED_RESULT}"));
         return Ok(());

@@ -3,7 +3,7 @@
 pub mod exec;
 pub mod files;
 pub mod forwarding;
-mod inspection;
+pub mod inspection;
 pub mod port;
 #[cfg(unix)]
 pub mod slurm_terminal;
