@@ -18,6 +18,7 @@ mod tasks;
 mod tenants;
 mod tokens;
 mod web_page;
+mod wrong_field;
 
 use std::sync::Arc;
 

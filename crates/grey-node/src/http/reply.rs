@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::objects;
+use super::wrong_field::wrong_field;
 use crate::memory;
 
 /// The length at which the reason of the JSON parser is cut off. It repeats a wrong text of any size.
@@ -108,10 +109,11 @@ pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8], place: &str) -> Result<T,
         let mut reason = Cursor::new([0; MAX_REASON_BYTES]);
         let rest = if write!(reason, "{error}").is_ok() { "" } else { "…" };
         let reason = reason.get_ref().get(..reason.position() as usize).unwrap_or_default();
-        let detail = format!("{place} cannot be read: {}{rest}", String::from_utf8_lossy(reason));
-        Refusal(
-            Problem::new(ErrorCode::InvalidRequest, detail).hint("GET /openapi.json describes the request"),
-        )
+        let field = wrong_field(bytes, &error);
+        let at = field.as_ref().map(|field| format!(", in `{field}`")).unwrap_or_default();
+        let detail = format!("{place} cannot be read: {}{rest}{at}", String::from_utf8_lossy(reason));
+        let problem = Problem { field, ..Problem::new(ErrorCode::InvalidRequest, detail) };
+        Refusal(problem.hint("GET /openapi.json describes the request"))
     })
 }
 
