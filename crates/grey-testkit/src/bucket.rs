@@ -110,9 +110,11 @@ impl TestBucket {
             .stdout(log.try_clone().unwrap())
             .stderr(log);
         self.process = Some(command.spawn().unwrap());
+        // For its first 15 s, the store holds back all writes after the one that creates its first volume, and fails
+        // some of them with status 500. So only a second write shows that it is ready.
         wait_until("the store takes objects", || {
             drop(self.request("", &["-X", "PUT"]));
-            self.write("ready", "yes") && self.request("/ready", &[]).is_some()
+            (0..2).all(|_| self.write("ready", "yes")) && self.request("/ready", &[]).is_some()
         });
     }
 
@@ -187,5 +189,10 @@ impl TestBucket {
 impl Drop for TestBucket {
     fn drop(&mut self) {
         self.kill_9();
+        if std::thread::panicking() {
+            let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
+            let problems: Vec<_> = log.lines().filter(|line| line.starts_with(['W', 'E', 'F'])).collect();
+            eprintln!("== warnings and errors of the store\n{}", problems.join("\n"));
+        }
     }
 }
