@@ -140,3 +140,36 @@ fn files_that_are_written_beside_the_working_directory_are_named() {
     assert_has(&ran.errors, &["left out: `../b`, `../plots`, because"]);
     assert_eq!((ran.status, home.runs("ls r").as_str()), (0, "c\n"));
 }
+
+#[test]
+fn wait_for_a_job_warns_of_results_that_may_be_incomplete() {
+    let home = Home::new();
+    let job = r#"
+        version = 2
+        [[task]]
+        name = "whole"
+        count = 3
+        command = ["true"]
+        [[task]]
+        name = "killed"
+        count = 2
+        command = ["sh", "-c", "sleep 600 &"]
+        [[task]]
+        name = "failed"
+        command = ["sh", "-c", "sleep 600 & false"]
+    "#;
+    home.writes("job.toml", job);
+    let warning = "t4: background processes were killed";
+    for command in ["grey submit job.toml --wait -q", "grey job wait j1 -q"] {
+        let said = home.tries(command).errors;
+        assert_has(&said, &[warning, "2 results may be incomplete"]);
+        assert_eq!(said.matches("background processes").count(), 1, "{said}");
+    }
+    assert_has(&home.tries("grey job rerun j1 --all --wait -q").errors, &["t10: background processes"]);
+    // A command that fetches the results has its own warnings.
+    let said = home.tries("grey submit job.toml --wait -q --results r").errors;
+    assert_eq!(said.matches("background processes").count(), 2, "{said}");
+    let stream = r#"echo '{"command": ["sh", "-c", "sleep 600 &"]}' | grey submit - --wait -q"#;
+    assert_has(&home.tries(stream).errors, &["background processes"]);
+    assert_eq!(home.tries(r#"echo '{"command": ["true"]}' | grey submit - --wait -q"#).errors, "");
+}

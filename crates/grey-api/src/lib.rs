@@ -80,7 +80,7 @@ pub use types::jobs::cache::{
     CacheLookups, CacheSettings, DryRun, DryRunRequest, DryRunStage, JobCache, ONLY_INDEX_DIFFERS, ReadPath,
     TaskReads, UnprovedRequest, UnprovedResult,
 };
-pub use types::jobs::overview::{JobTally, JobTimeline, TallyPart, TimelineSpan};
+pub use types::jobs::overview::{JobTally, JobTimeline, JobWarnings, TallyPart, TimelineSpan};
 pub use types::jobs::resources::TaskResources;
 pub use types::jobs::verification::{
     Contradiction, ContradictionList, SignedResult, SignedResultList, TaskVerification, VERIFIES_LABEL,

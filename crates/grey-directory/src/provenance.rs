@@ -18,6 +18,11 @@ pub const REMOVED_MARK: &str = "the task has removed files that stay in your pro
 /// The start of the message of a task that has exited before its other processes had finished.
 pub const KILLED_MARK: &str = "background processes were killed when the task exited";
 
+/// Whether the message of a result says that it may lack something that its command would have left in a shell.
+pub fn may_be_incomplete(message: &str) -> bool {
+    [KILLED_MARK, LEFT_OUT_MARK, REMOVED_MARK].iter().any(|mark| message.contains(mark))
+}
+
 impl Entry<'_> {
     /// The entry as a bundle lists it.
     pub fn listed(&self) -> ListedEntry {

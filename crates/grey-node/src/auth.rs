@@ -474,6 +474,7 @@ mod tests {
                 "get /v1/jobs/{id}/tasks",
                 "get /v1/jobs/{id}/stages",
                 "get /v1/jobs/{id}/cache",
+                "get /v1/jobs/{id}/warnings",
                 "get /v1/jobs/{id}/events",
                 "get /v1/tasks",
                 "post /v1/tasks/ended",

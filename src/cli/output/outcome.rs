@@ -1,7 +1,7 @@
 //! The end of an attempt, in words.
 
 use grey_api::TaskResult;
-use grey_directory::{KILLED_MARK, LEFT_OUT_MARK, REMOVED_MARK};
+use grey_directory::may_be_incomplete;
 
 use super::streams::{Output, harmless};
 use crate::cli::units;
@@ -33,7 +33,7 @@ pub fn summarise(result: &TaskResult, output: &Output) {
         let is_unwatched = result.undeclared_reads.is_none() && result.sandbox != "full";
         let label = if is_unwatched { "; Grey did not watch what it read" } else { "" };
         say(&format!("cache hit: {task} {outcome} in {}{label}", units::shown_time(result.duration_us)));
-        if may_be_incomplete(result) {
+        if may_be_incomplete(&result.message) {
             print_message("", result, output);
         }
         return;
@@ -70,13 +70,8 @@ pub fn influence_lines(result: &TaskResult) -> String {
     entered.into_iter().chain(not_cached).collect()
 }
 
-/// Whether a result may lack something that its command would have left in a shell.
-pub fn may_be_incomplete(result: &TaskResult) -> bool {
-    [KILLED_MARK, LEFT_OUT_MARK, REMOVED_MARK].iter().any(|mark| result.message.contains(mark))
-}
-
 /// Prints the message of a result. If the result may be incomplete, `--quiet` keeps it.
 pub fn print_message(start: &str, result: &TaskResult, output: &Output) {
     let text = format!("{start}{}", harmless(&result.message));
-    if may_be_incomplete(result) { output.line_on_stderr(&text) } else { output.note(&text) }
+    if may_be_incomplete(&result.message) { output.line_on_stderr(&text) } else { output.note(&text) }
 }

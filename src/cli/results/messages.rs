@@ -1,16 +1,33 @@
-//! The notes of workers about successful tasks, for a command that fetches many results.
+//! The notes of workers about the successful tasks of a job.
 
 use std::cell::Cell;
 
-use grey_api::TaskResult;
+use grey_api::{Client, TaskResult, calls};
+use grey_directory::may_be_incomplete;
 
-use crate::cli::output::Output;
-use crate::cli::output::outcome::{may_be_incomplete, print_message};
+use crate::cli::output::outcome::print_message;
+use crate::cli::output::{Output, harmless};
 
 /// The most messages of a kind that are printed. The tasks of an array tend to have the same.
 const MAX_MESSAGES: u64 = 3;
+const WAY_TO_EACH: &str = "`grey task result TASK` has the message of each";
 
-/// Counts the messages of results that may be incomplete, and the others.
+/// Warns of the results of an ended job that may be incomplete, for a command that does not fetch them.
+pub async fn warn_of_results(client: &Client, job: &str, output: &Output) {
+    // Earlier servers lack this request.
+    let Ok(found) = client.call(calls::get_job_warnings(job)).await else { return };
+    for (task, message) in &found.messages {
+        output.line_on_stderr(&format!("{task}: {}", harmless(message)));
+    }
+    if found.tasks > found.messages.len() as u64 {
+        let least = if found.is_partial { "at least " } else { "" };
+        output.line_on_stderr(&format!("{least}{} results may be incomplete; {WAY_TO_EACH}", found.tasks));
+    } else if found.is_partial {
+        output.note(&format!("{job} has too many tasks to check all of them for warnings; {WAY_TO_EACH}"));
+    }
+}
+
+/// Prints the messages of results as they are fetched. Counts those that may be incomplete, and the others.
 #[derive(Default)]
 pub struct Messages([Cell<u64>; 2]);
 
@@ -19,13 +36,13 @@ impl Messages {
         if result.exit_code != 0 || result.message.is_empty() {
             return;
         }
-        let count = &self.0[usize::from(may_be_incomplete(result))];
+        let count = &self.0[usize::from(may_be_incomplete(&result.message))];
         count.set(count.get() + 1);
         match count.get() {
             ..=MAX_MESSAGES => print_message(&format!("{}: ", result.task), result, output),
-            count if count == MAX_MESSAGES + 1 && may_be_incomplete(result) => output.line_on_stderr(
-                "more results may be incomplete; `grey task result TASK` has the message of each",
-            ),
+            count if count == MAX_MESSAGES + 1 && may_be_incomplete(&result.message) => {
+                output.line_on_stderr(&format!("more results may be incomplete; {WAY_TO_EACH}"))
+            }
             _ => {}
         }
     }

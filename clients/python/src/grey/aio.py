@@ -54,6 +54,7 @@ if TYPE_CHECKING:
         JobTally,
         JobTimeline,
         JobUsage,
+        JobWarnings,
         JoinTokenCreated,
         JoinTokenList,
         JoinTokenRequest,
@@ -715,6 +716,10 @@ class AsyncClient:
     async def get_waiting_tasks(self, job: str) -> WaitingTasks:
         """Get the pending and assigned tasks of a job, as ranges."""
         return await self._run(self.client.get_waiting_tasks, job)
+
+    async def get_job_warnings(self, job: str) -> JobWarnings:
+        """Find the successful tasks of a job whose results may be incomplete."""
+        return await self._run(self.client.get_job_warnings, job)
 
     async def list_join_tokens(self) -> JoinTokenList:
         """List the join tokens that are not used up."""

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
         JobTally,
         JobTimeline,
         JobUsage,
+        JobWarnings,
         JoinTokenCreated,
         JoinTokenList,
         JoinTokenRequest,
@@ -406,6 +407,10 @@ class Operations:
     def get_waiting_tasks(self, job: str) -> WaitingTasks:
         """Get the pending and assigned tasks of a job, as ranges."""
         return cast("WaitingTasks", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/waiting"))
+
+    def get_job_warnings(self, job: str) -> JobWarnings:
+        """Find the successful tasks of a job whose results may be incomplete."""
+        return cast("JobWarnings", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/warnings"))
 
     def list_join_tokens(self) -> JoinTokenList:
         """List the join tokens that are not used up."""

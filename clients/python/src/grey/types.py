@@ -1193,6 +1193,20 @@ class JobUsage(TypedDict):
     job: str
 
 
+class JobWarnings(TypedDict):
+    """The successful tasks of a job whose results may be incomplete.
+
+    Grey has killed their background processes, or left out files.
+    """
+
+    # Whether the job has more tasks than the server could read in time.
+    is_partial: bool
+    # The first of them for up to 3 different messages, each with its message.
+    messages: dict[str, str]
+    # Their number. If all tasks were cache hits, up to 1,000 of each array are checked.
+    tasks: int
+
+
 class JoinTokenCreated(TypedDict):
     """A new join token."""
 

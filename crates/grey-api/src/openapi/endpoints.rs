@@ -140,6 +140,8 @@ endpoints! {
         "Compare the resources that a job has requested with those that it has used";
     get_job_cache(id: &str) = get "/v1/jobs/{id}/cache", ReadWork, gives JobCache,
         "Find the results of a job that were not cached, and cache hits whose reads were never watched";
+    get_job_warnings(id: &str) = get "/v1/jobs/{id}/warnings", ReadWork, gives JobWarnings,
+        "Find the successful tasks of a job whose results may be incomplete";
     get_job_progress(id: &str) = get "/v1/jobs/{id}/progress", ReadWork, gives JobProgress,
         "Get the progress of a job over time, its rate and its remaining time";
     get_job_timeline(id: &str) = get "/v1/jobs/{id}/timeline", ReadWork, gives JobTimeline,

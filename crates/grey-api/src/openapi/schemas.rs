@@ -35,7 +35,7 @@ use crate::types::entering::EnteringSetting;
 use crate::types::jobs::cache::{
     CacheLookups, CacheSettings, DryRun, DryRunRequest, JobCache, TaskReads, UnprovedRequest, UnprovedResult,
 };
-use crate::types::jobs::overview::{JobTally, JobTimeline, TallyPart, TimelineSpan};
+use crate::types::jobs::overview::{JobTally, JobTimeline, JobWarnings, TallyPart, TimelineSpan};
 use crate::types::jobs::resources::TaskResources;
 use crate::types::jobs::verification::{
     Contradiction, ContradictionList, SignedResult, SignedResultList, TaskVerification, VerdictCounts,
@@ -147,6 +147,7 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     CacheSettings,
     TaskReads,
     JobCache,
+    JobWarnings,
     DryRunRequest,
     DryRun,
     UnprovedRequest,

@@ -52,6 +52,7 @@ fn job_routes(router: Routes) -> Routes {
         .route("/v1/jobs/{id}/waiting", get(jobs::waiting))
         .route("/v1/jobs/{id}/stages", get(stages::list))
         .route("/v1/jobs/{id}/cache", get(jobs::cache::summary))
+        .route("/v1/jobs/{id}/warnings", get(jobs::warnings::show))
         .route("/v1/jobs/{id}/contradictions", get(tasks::recheck::contradictions))
         .route(jobs::cache::DRY_RUN_PATH, post(jobs::cache::dry_run))
         .route("/v1/jobs/{id}/usage", get(jobs::usage::usage))

@@ -14,6 +14,7 @@ pub(crate) mod shapes;
 pub(crate) mod sharing;
 pub(crate) mod signed_results;
 pub(crate) mod storage;
+pub(crate) mod successes;
 mod task_end;
 mod task_facts;
 pub(crate) mod task_filter;

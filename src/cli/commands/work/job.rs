@@ -31,6 +31,7 @@ use crate::cli::results::failures::{MAX_ERRORS, print_error};
 use crate::cli::results::job_results::{save_proofs, save_results};
 use crate::cli::results::junit;
 use crate::cli::results::logs::{self, Route};
+use crate::cli::results::messages::warn_of_results;
 use crate::cli::results::stages::{Pipeline, save_stages};
 use crate::cli::results::table::print_csv;
 use crate::cli::results::task_results::{every_task, task_page};
@@ -406,7 +407,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 if matches!(target, Target::Remote(_)) {
                     client.call(calls::get_job(job)).await?;
                 }
-                Ok(wait(&client, job, output).await?.unwrap_or(INTERRUPTED))
+                wait_without_results(&client, job, output).await
             }
             JobCommand::Rerun { all, tasks, key, wait: waits, .. } => {
                 let tasks = if tasks.is_empty() {
@@ -421,7 +422,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 created.notes.iter().for_each(|note| output.note(&harmless(note)));
                 if *waits {
                     output.note(&format!("job {} with {} task(s)", created.job, created.tasks));
-                    return Ok(wait(&client, &created.job, output).await?.unwrap_or(INTERRUPTED));
+                    return wait_without_results(&client, &created.job, output).await;
                 }
                 output.result(&created, || format!("{}\n", created.job))?;
                 output.note(&format!("{} task(s); next: grey job wait {}", created.tasks, created.job));
@@ -685,6 +686,16 @@ pub async fn waiting_reason(client: &Client, job: &JobStatus) -> Result<Option<S
 pub async fn wait(client: &Client, job: &str, output: &Output) -> Result<Option<u8>, CliError> {
     let table = |status: &JobStatus| jobs_table(core::slice::from_ref(status), output);
     wait_and_show(client, job, output, |status| output.result(status, || table(status))).await
+}
+
+/// Like [`wait`], for a command that fetches nothing afterwards.
+async fn wait_without_results(client: &Client, job: &str, output: &Output) -> Result<u8, CliError> {
+    let Some(status) = wait(client, job, output).await? else { return Ok(INTERRUPTED) };
+    let mut interrupts = interrupts()?;
+    tokio::select! {
+        () = warn_of_results(client, job, output) => Ok(status),
+        _ = interrupts.recv() => Ok(INTERRUPTED),
+    }
 }
 
 /// Like [`wait`], for one of the jobs of a stream.

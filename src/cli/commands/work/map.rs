@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{Client, JobRequest, ONLY_INDEX_DIFFERS, TaskResult, calls};
+use grey_directory::may_be_incomplete;
 use grey_proof::DIRECTORY_MARK;
 use grey_request::{check_job, limits, names_index};
 use grey_taskfile::{JOB_SUBJECT, RESULTS_SUBJECT, map_by_item, map_lines, map_warning};
@@ -23,7 +24,6 @@ use crate::cli::files::ignored::warn_of_ignored_path;
 use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::files::upload;
 use crate::cli::output::job_progress::while_silent;
-use crate::cli::output::outcome::may_be_incomplete;
 use crate::cli::output::{Output, harmless};
 use crate::cli::results::cache::{report_cache, restrict_cache};
 use crate::cli::results::destination::{Destination, with_way_to_results};
@@ -230,7 +230,8 @@ async fn save(
     let (mut files, mut first_apart, messages) = (0, None, Messages::default());
     every_task(client, job, None, async |task| {
         ran.extend(task.result.iter().filter(|result| result.cached_from.is_none()).map(|_| task.id.clone()));
-        if let Some(result) = task.result.as_ref().filter(|result| to.is_some() || may_be_incomplete(result))
+        if let Some(result) =
+            task.result.as_ref().filter(|result| to.is_some() || may_be_incomplete(&result.message))
         {
             messages.add(result, output);
         }

@@ -28,6 +28,7 @@ use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::failures::next_step;
 use crate::cli::results::job_results::save_results;
 use crate::cli::results::junit;
+use crate::cli::results::messages::warn_of_results;
 use crate::cli::results::stages::{Pipeline, save_stages};
 use crate::cli::results::task_results::keep_changes_of_project;
 use crate::cli::system::{block_on, interrupts};
@@ -374,7 +375,10 @@ async fn save(
                 .during("writing the JUnit report", junit::write(client, &Selection::whole(job), path))
                 .await?;
         }
-        let Some(results) = results else { return Ok(()) };
+        let Some(results) = results else {
+            warn_of_results(client, job, output).await;
+            return Ok(());
+        };
         let fetching = output.during("fetching the results", async {
             match pipeline {
                 Some(pipeline) => save_stages(client, (job, pipeline), results, output, |_| true).await,

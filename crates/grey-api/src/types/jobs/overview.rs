@@ -1,5 +1,7 @@
 //! A job as people look at it: its title, the work that it has done, and its attempts over time.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -53,6 +55,18 @@ impl super::JobStatus {
     pub fn spare_tasks(&self) -> u64 {
         self.tally.as_ref().map_or(0, |tally| tally.spare_tasks.min(self.counts.cancelled))
     }
+}
+
+/// The successful tasks of a job whose results may be incomplete. Grey has killed their background processes, or left
+/// out files.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct JobWarnings {
+    /// Their number. If all tasks were cache hits, up to 1,000 of each array are checked.
+    pub tasks: u64,
+    /// The first of them for up to 3 different messages, each with its message.
+    pub messages: BTreeMap<String, String>,
+    /// Whether the job has more tasks than the server could read in time.
+    pub is_partial: bool,
 }
 
 /// The attempts of a job over time. Cache hits and attempts on lost workers have no span.

@@ -13,6 +13,7 @@ pub(crate) mod tally;
 pub(crate) mod task_stream;
 pub(crate) mod timeline;
 pub(crate) mod usage;
+pub(crate) mod warnings;
 
 use std::sync::Arc;
 

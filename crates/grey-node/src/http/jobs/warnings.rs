@@ -1,0 +1,30 @@
+//! The successful tasks of a job whose results may be incomplete.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, State};
+use axum::response::Response;
+use grey_api::JobWarnings;
+use grey_core::{TaskId, TaskSpec};
+use grey_directory::may_be_incomplete;
+
+use crate::history::reports::Attempt;
+use crate::http::reply::{Refusal, json, value};
+use crate::node::Node;
+use crate::views::successes;
+
+const MAX_MESSAGES: usize = 3;
+
+/// `GET /v1/jobs/{id}/warnings`.
+pub(crate) async fn show(State(node): State<Arc<Node>>, Path(id): Path<String>) -> Result<Response, Refusal> {
+    let (found, is_partial) = successes::search(&node, value("id", &id)?, |_| true, add).await?;
+    json(&JobWarnings { is_partial, ..found })
+}
+
+fn add(found: &mut JobWarnings, task: TaskId, _: &TaskSpec, attempt: &Attempt) {
+    let Some(result) = attempt.result().filter(|result| may_be_incomplete(&result.message)) else { return };
+    found.tasks += 1;
+    if found.messages.len() < MAX_MESSAGES && found.messages.values().all(|known| *known != result.message) {
+        found.messages.insert(task.to_string(), result.message.clone());
+    }
+}
