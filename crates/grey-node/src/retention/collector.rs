@@ -54,6 +54,8 @@ const READ_BYTES: usize = 1024 * 1024;
 /// at most `MAX_REST`.
 const REST_FACTOR: u32 = 9;
 const MAX_REST: Duration = Duration::from_secs(2);
+/// The least work between two rests. On a busy machine, the thread waits long for a CPU after each rest.
+const MIN_WORK: Duration = Duration::from_millis(1);
 /// The pause before a scan is at least this many times the duration of the previous scan.
 const MIN_PAUSE_FACTOR: u32 = 4;
 /// The longest scan interval if there are other servers: a scan finds blobs of which this server lacks its copy.
@@ -258,6 +260,9 @@ impl Collector {
 
     /// Rests in proportion to the work since the last rest. Must be called after each small part of a scan.
     fn rest(&mut self) -> Result<(), Stop> {
+        if self.working_since.wall_time() < MIN_WORK {
+            return Ok(());
+        }
         let worked = self.working_since.elapsed();
         self.sleep((worked * REST_FACTOR).min(MAX_REST))?;
         self.working_since = Stopwatch::start();

@@ -18,6 +18,11 @@ impl Stopwatch {
         Stopwatch { started: Instant::now(), queued: run_queue_time() }
     }
 
+    /// The whole time since the start. It is much cheaper to read than [`Stopwatch::elapsed`].
+    pub(super) fn wall_time(&self) -> Duration {
+        self.started.elapsed()
+    }
+
     /// The time since the start in which the thread ran, slept or waited for the disk.
     pub(super) fn elapsed(&self) -> Duration {
         self.started.elapsed().saturating_sub(run_queue_time().saturating_sub(self.queued))
