@@ -24,6 +24,8 @@ fn weights_1_and_2_get_33_and_67_percent_through_a_lost_leader_and_a_restart() {
     wait_until("the worker is there", || cluster.workers() == 1);
     let status = cluster.json(&["cluster", "status"]).unwrap();
     let cpu = status["workers"][0]["cpu_millicores"].as_u64().unwrap();
+    // Both must begin together, because a tenant does not pay back what it has used while it was alone.
+    cluster.terminate("w1");
     for (tenant, weight) in [("one", "1000"), ("two", "2000")] {
         assert_eq!(cluster.grey(&["tenant", "create", tenant, "--weight", weight]).status, 0);
         let task: Value =
@@ -33,6 +35,7 @@ fn weights_1_and_2_get_33_and_67_percent_through_a_lost_leader_and_a_restart() {
         let ran = cluster.grey(&["submit", "-q", "-t", tenant, file.to_str().unwrap()]);
         assert_eq!(ran.status, 0, "{}", ran.errors);
     }
+    cluster.restart_worker("w1");
     let reaches = |total_ms: u64| {
         wait_until("the tenants use the worker", || {
             used(&cluster).is_some_and(|used| used.iter().sum::<u64>() >= total_ms)
