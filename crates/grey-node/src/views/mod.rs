@@ -14,7 +14,6 @@ pub(crate) mod shapes;
 pub(crate) mod sharing;
 pub(crate) mod signed_results;
 pub(crate) mod storage;
-pub(crate) mod successes;
 mod task_end;
 mod task_facts;
 pub(crate) mod task_filter;
@@ -32,7 +31,7 @@ pub(crate) use jobs::{
 };
 pub(crate) use results::{
     add_running_times, attempt_with_files, dropped_checkpoint, ended_attempt, status_and_attempt,
-    stopped_attempt, task_result, task_status,
+    stopped_attempt, successes, task_result, task_status,
 };
 pub(crate) use task_facts::{
     TASKS_READ, TaskFacts, facts, facts_of_ended, facts_of_job, facts_of_live, facts_of_running,

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use grey_api::Problem;
 use grey_core::{JobId, TaskId, TaskSpec};
 
-use super::jobs::{groups, job};
 use crate::history::reports::{Attempt, Results};
 use crate::memory::read_history;
 use crate::node::Node;
+use crate::views::{groups, job};
 
 /// The most tasks of an array that are read if the whole job was cached. Such a job costs little else.
 const MAX_HITS_READ: usize = 1_000;

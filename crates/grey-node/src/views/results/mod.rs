@@ -1,5 +1,7 @@
 //! The status of a task, and the results of its attempts.
 
+pub(crate) mod successes;
+
 use grey_api::{ContentStatus, ErrorCode, FileStatus, OutputDirectory, Problem, TaskResult, TaskStatus};
 use grey_core::{Architecture, AttemptId, Content, Epoch, JobId, Outcome, TaskId, Usage};
 
