@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use grey_api::JobWarnings;
-use grey_core::{TaskId, TaskSpec};
+use grey_core::{ExecutorKind, TaskId, TaskSpec};
 use grey_directory::may_be_incomplete;
 
 use crate::history::reports::Attempt;
@@ -17,7 +17,8 @@ const MAX_MESSAGES: usize = 3;
 
 /// `GET /v1/jobs/{id}/warnings`.
 pub(crate) async fn show(State(node): State<Arc<Node>>, Path(id): Path<String>) -> Result<Response, Refusal> {
-    let (found, is_partial) = successes::search(&node, value("id", &id)?, |_| true, add).await?;
+    let runs_a_program = |spec: &TaskSpec| spec.executor == ExecutorKind::Process;
+    let (found, is_partial) = successes::search(&node, value("id", &id)?, runs_a_program, add).await?;
     json(&JobWarnings { is_partial, ..found })
 }
 
