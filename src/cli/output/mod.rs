@@ -4,9 +4,10 @@ mod bars;
 pub mod finding;
 pub mod items;
 pub mod job_progress;
+pub mod jobs;
 pub mod outcome;
 pub mod paging;
 mod streams;
 
-pub use bars::{Bar, shortened};
+pub use bars::Bar;
 pub use streams::*;

@@ -14,8 +14,14 @@ const WAY_TO_EACH: &str = "`grey task result TASK` has the message of each";
 
 /// Warns of the results of an ended job that may be incomplete, for a command that does not fetch them.
 pub async fn warn_of_results(client: &Client, job: &str, output: &Output) {
-    // Earlier servers lack this request.
-    let Ok(found) = client.call(calls::get_job_warnings(job)).await else { return };
+    let found = match client.call(calls::get_job_warnings(job)).await {
+        Ok(found) => found,
+        // Earlier servers lack this request.
+        Err(error) if error.problem().is_some_and(|problem| problem.status < 429) => return,
+        Err(error) => {
+            return output.note(&format!("the results of {job} were not checked for warnings: {error}"));
+        }
+    };
     for (task, message) in &found.messages {
         output.line_on_stderr(&format!("{task}: {}", harmless(message)));
     }
@@ -41,7 +47,7 @@ impl Messages {
         match count.get() {
             ..=MAX_MESSAGES => print_message(&format!("{}: ", result.task), result, output),
             count if count == MAX_MESSAGES + 1 && may_be_incomplete(&result.message) => {
-                output.line_on_stderr(&format!("more results may be incomplete; {WAY_TO_EACH}"))
+                output.line_on_stderr(&format!("more results may be incomplete; {WAY_TO_EACH}"));
             }
             _ => {}
         }

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use grey_api::{Body, Client, ClientError, EventMessage, JobStatus, Patience, calls};
 
-use super::job::jobs_table;
 use crate::cli::connection::retry::await_cluster;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::interrupts_while_printing;
 use crate::cli::error::CliError;
+use crate::cli::output::jobs::jobs_table;
 use crate::cli::output::outcome::failure;
 use crate::cli::output::{Output, harmless};
 use crate::cli::system::block_on;

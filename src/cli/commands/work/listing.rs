@@ -2,10 +2,10 @@
 
 use grey_api::{Call, JobList, JobStatus, TaskList, TaskStatus, queries};
 
-use super::job::{jobs_header, jobs_rows, note_stopping};
 use super::task::{tasks_header, tasks_rows};
 use crate::cli::clock::minute;
 use crate::cli::error::CliError;
+use crate::cli::output::jobs::{jobs_header, jobs_rows, note_stopping};
 use crate::cli::output::paging::Page;
 use crate::cli::output::{Output, table_part};
 

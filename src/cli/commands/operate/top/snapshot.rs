@@ -9,7 +9,8 @@ use grey_api::{
 use serde::Serialize;
 
 use crate::cli::commands::operate::node::doing;
-use crate::cli::commands::work::job::{is_stopping, title, waiting_reason};
+use crate::cli::commands::work::job::waiting_reason;
+use crate::cli::output::jobs::{is_stopping, title};
 
 /// The most jobs in a view.
 pub const JOBS_SHOWN: usize = 20;

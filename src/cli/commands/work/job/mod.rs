@@ -20,7 +20,8 @@ use crate::cli::connection::submission::note_duplicate;
 use crate::cli::error::{ANSWER_IS_NO, CliError};
 use crate::cli::files::commit::commit_line;
 use crate::cli::files::local_inputs::ReadingArguments;
-use crate::cli::output::{Output, harmless, paging, shortened, table};
+use crate::cli::output::jobs::{STOPPING, is_stopping, jobs_table, note_stopping};
+use crate::cli::output::{Output, harmless, paging};
 use crate::cli::random::fresh_key;
 use crate::cli::results::bundle::{save_bundle, tasks_of_job};
 use crate::cli::results::cache::hits;
@@ -201,19 +202,6 @@ impl ListArguments {
     }
 }
 
-/// The most characters of a command in a table that is not wide.
-const COMMAND_WIDTH: usize = 40;
-const STOPPING: &str = "cancelled tasks are still stopping, for at most their `stop_grace`";
-
-fn state(job: &JobStatus) -> &'static str {
-    match job {
-        job if job.counts.pending + job.counts.assigned + job.counts.running > 0 => "active",
-        job if job.counts.failed > 0 => "failed",
-        job if job.counts.cancelled > job.spare_tasks() => "cancelled",
-        _ => "completed",
-    }
-}
-
 /// Explains a job that makes progress while none of its tasks runs.
 fn only_assigned(assigned: u64, running: u64) -> Option<String> {
     (assigned > 0 && running == 0).then(|| {
@@ -221,35 +209,6 @@ fn only_assigned(assigned: u64, running: u64) -> Option<String> {
             "{assigned} waiting task(s) are on workers: they are fetching their inputs, or finish too quickly to count as running"
         )
     })
-}
-
-/// Whether a job has only cancelled tasks left, which still run on their workers.
-pub fn is_stopping(job: &JobStatus) -> bool {
-    !job.ended && state(job) != "active"
-}
-
-/// Says why jobs have not ended although their rows show no task that waits or runs.
-pub fn note_stopping(jobs: &[JobStatus], output: &Output) {
-    let ids: Vec<&str> = jobs.iter().filter(|job| is_stopping(job)).map(|job| job.id.as_str()).collect();
-    match ids[..] {
-        [] => {}
-        [id] => output.note(&format!("{id}: {STOPPING}")),
-        [id, ..] => output.note(&format!("{id} and {} more: {STOPPING}", ids.len() - 1)),
-    }
-}
-
-/// The name of a job or else its command, and the work that its submitter has counted.
-pub fn title(job: &JobStatus, wide: bool) -> String {
-    let width = if wide || job.command.is_none() { usize::MAX } else { COMMAND_WIDTH };
-    let mut title = shortened(job.title().unwrap_or_default(), width);
-    if let Some(tally) = &job.tally {
-        let (all, failed) = tally.totals();
-        title.push_str(&format!(": {all} {}{}", tally.unit, if all == 1 { "" } else { "s" }));
-        title.extend((failed > 0).then(|| format!(", {failed} failed")));
-    } else if job.labels.get("unit").is_some_and(|unit| unit == "call") {
-        title.push_str(&format!(": {} call{}", job.tasks, if job.tasks == 1 { "" } else { "s" }));
-    }
-    harmless(&title)
 }
 
 /// A line for each kind of work that the submitter has counted.
@@ -261,45 +220,6 @@ fn tally_lines(job: &JobStatus) -> String {
     let spare =
         (job.spare_tasks() > 0).then(|| format!("{} spare task(s) were not needed", job.spare_tasks()));
     parts.chain(spare).map(|line| harmless(&line) + "\n").collect()
-}
-
-pub fn jobs_header(wide: bool) -> Vec<&'static str> {
-    let mut header =
-        vec!["JOB", "STATE", "TASKS", "WAITING", "RUNNING", "COMPLETED", "FAILED", "CANCELLED", "NAME"];
-    if wide {
-        header.extend(["TENANT", "SUBMITTER", "FIRST", "TOOK", "STORED", "LABELS"]);
-    }
-    header
-}
-
-pub fn jobs_rows(jobs: &[JobStatus], wide: bool) -> Vec<Vec<String>> {
-    let row = |job: &JobStatus| {
-        let counts = &job.counts;
-        let waiting = counts.pending + counts.assigned;
-        let mut row = vec![job.id.clone(), state(job).to_owned(), job.tasks.to_string()];
-        row.extend(
-            [waiting, counts.running, counts.completed, counts.failed, counts.cancelled]
-                .map(|n| n.to_string()),
-        );
-        row.push(title(job, wide));
-        if wide {
-            let took_ms = job.ended_at_ms.map(|ended_at_ms| ended_at_ms.saturating_sub(job.created_at_ms));
-            let labels: Vec<String> =
-                job.labels.iter().map(|(key, value)| harmless(&format!("{key}={value}"))).collect();
-            row.push(harmless(&job.tenant));
-            row.push(harmless(&job.submitter));
-            row.push(job.first_task.clone());
-            row.push(took_ms.map_or_else(|| "-".to_owned(), |ms| units::shown_time(ms * 1_000)));
-            row.push(job.stored_bytes.map_or_else(|| "-".to_owned(), units::shown_size));
-            row.push(labels.join(","));
-        }
-        row
-    };
-    jobs.iter().map(row).collect()
-}
-
-pub fn jobs_table(jobs: &[JobStatus], output: &Output) -> String {
-    table(&jobs_header(output.is_wide()), &jobs_rows(jobs, output.is_wide()))
 }
 
 /// The delivery of a job's webhook, as a line; empty without one.

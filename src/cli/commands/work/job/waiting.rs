@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use grey_api::{Client, ClientError, JobStatus, TaskStatus, calls};
 
 use super::super::verification::verdicts;
-use super::{STOPPING, is_stopping, jobs_table};
 use crate::cli::connection::retry::await_cluster;
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use crate::cli::output::job_progress::JobBars;
+use crate::cli::output::jobs::{STOPPING, is_stopping, jobs_table};
 use crate::cli::output::outcome::outcome;
 use crate::cli::output::{Output, harmless};
 use crate::cli::results::cache::report_cache;
