@@ -19,7 +19,8 @@ pub async fn warn_of_results(client: &Client, job: &str, output: &Output) {
         // Earlier servers lack this request.
         Err(error) if error.problem().is_some_and(|problem| problem.status < 429) => return,
         Err(error) => {
-            return output.note(&format!("the results of {job} were not checked for warnings: {error}"));
+            return output
+                .line_on_stderr(&format!("the results of {job} were not checked for warnings: {error}"));
         }
     };
     for (task, message) in &found.messages {
@@ -29,7 +30,9 @@ pub async fn warn_of_results(client: &Client, job: &str, output: &Output) {
         let least = if found.is_partial { "at least " } else { "" };
         output.line_on_stderr(&format!("{least}{} results may be incomplete; {WAY_TO_EACH}", found.tasks));
     } else if found.is_partial {
-        output.note(&format!("{job} has too many tasks to check all of them for warnings; {WAY_TO_EACH}"));
+        output.line_on_stderr(&format!(
+            "{job} has too many tasks to check all of them for warnings; {WAY_TO_EACH}"
+        ));
     }
 }
 
