@@ -131,6 +131,7 @@ mod tests {
         assert_eq!(commit_of("0.1.0").unwrap(), "4d711f0");
         assert_eq!(commit_of("0.2.0").unwrap(), "dbe23590");
         assert_eq!(commit_of("0.3.0").unwrap(), "d527b96a");
+        assert_eq!(commit_of("0.4.0").unwrap(), "25291ed3");
         assert_eq!(commit_of("main").unwrap(), "main");
     }
 }

@@ -13,10 +13,10 @@
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
 /// The newest level of the last release. The entries, rows and rules up to it never change.
-pub const RELEASED_LEVEL: u16 = 35;
+pub const RELEASED_LEVEL: u16 = 36;
 
 /// The level of everything that the next release brings. Its entries, rows and rules may still change.
-pub const OPEN_LEVEL: u16 = 36;
+pub const OPEN_LEVEL: u16 = 37;
 
 /// The newest level that this version understands.
 pub const NEWEST_FEATURE_LEVEL: u16 = OPEN_LEVEL;
@@ -28,6 +28,7 @@ pub const fn draft_of(level: u16) -> Option<u32> {
     match level {
         35 => Some(4),
         36 => Some(6),
+        37 => Some(1),
         _ => None,
     }
 }
@@ -152,23 +153,23 @@ pub const BATCH_LEVEL: u16 = 35;
 pub const BUILD_LEVEL: u16 = 35;
 
 /// Introduces the watching of what cached tasks read.
-pub const WATCH_LEVEL: u16 = OPEN_LEVEL;
+pub const WATCH_LEVEL: u16 = 36;
 
 /// Introduces arrays without an index, placeholders outside of commands, empty and partial arrays over output files,
 /// and the mark of a partial rerun.
-pub const ITEM_LEVEL: u16 = OPEN_LEVEL;
+pub const ITEM_LEVEL: u16 = 36;
 
 /// Introduces the flags of statements, the records and the prohibition of entering attempts, and channels.
-pub const ENTERING_LEVEL: u16 = OPEN_LEVEL;
+pub const ENTERING_LEVEL: u16 = 36;
 
 /// Introduces owners of workers, Unix users of tenants, charges of uploads, samples, and verdicts in the log.
-pub const TRUST_LEVEL: u16 = OPEN_LEVEL;
+pub const TRUST_LEVEL: u16 = 36;
 
 /// Introduces confirmed time, a tolerance while inputs are fetched, and the removal of expired certificates.
-pub const RESILIENCE_LEVEL: u16 = OPEN_LEVEL;
+pub const RESILIENCE_LEVEL: u16 = 36;
 
 /// Introduces the environments of tasks, and the files of cancelled tasks.
-pub const PROJECT_LEVEL: u16 = OPEN_LEVEL;
+pub const PROJECT_LEVEL: u16 = 36;
 
 /// Introduces mapped users, the rights of jobs, aliases of tenants, partitions, and the choice of workers by name.
-pub const SITE_LEVEL: u16 = OPEN_LEVEL;
+pub const SITE_LEVEL: u16 = 36;
