@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The workspace crates that each crate may import. A crate that is not listed may not exist.
-const MAY_IMPORT: [(&str, &[&str]); 27] = [
+const MAY_IMPORT: [(&str, &[&str]); 28] = [
     ("proof", &[]),
     ("core", &["proof"]),
     ("fixtures", &["core"]),
@@ -29,9 +29,10 @@ const MAY_IMPORT: [(&str, &[&str]); 27] = [
     ("api", &["proof"]),
     ("request", &["api", "core", "proof"]),
     ("sbatch", &["api"]),
-    ("reapi", &["api", "directory", "proof", "request", "taskfile"]),
+    ("document", &["api", "request"]),
+    ("reapi", &["api", "directory", "document", "proof", "request"]),
     ("slurm", &["api", "request", "sbatch"]),
-    ("taskfile", &["api", "directory", "files", "proof", "request", "sbatch"]),
+    ("taskfile", &["api", "directory", "document", "files", "proof", "request", "sbatch"]),
     ("ui", &["api", "proof", "request"]),
     ("sim", &["proof", "core", "fixtures", "health", "agent", "replica", "store", "blob", "api"]),
     ("trust", &["core", "proof"]),
@@ -58,7 +59,7 @@ const MAY_IMPORT: [(&str, &[&str]); 27] = [
             "attest",
             "wire",
             "ui",
-            "taskfile",
+            "document",
             "directory",
             "reapi",
         ],
@@ -67,7 +68,7 @@ const MAY_IMPORT: [(&str, &[&str]); 27] = [
         "fuzz",
         &[
             "proof", "core", "fixtures", "health", "agent", "replica", "store", "exec", "api", "request",
-            "node", "trust", "image", "attest", "wire", "taskfile", "slurm",
+            "node", "trust", "image", "attest", "wire", "taskfile", "slurm", "document",
         ],
     ),
 ];

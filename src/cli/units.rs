@@ -1,9 +1,8 @@
 //! Values of options, and amounts for people.
 
+pub use grey_document::words::*;
 pub use grey_request::amount::{size as shown_size, time as shown_span};
 use grey_request::units::with_unit;
-
-pub use grey_taskfile::words::*;
 
 /// The name of a state, as the API spells it.
 pub fn state(text: &str) -> Result<String, std::convert::Infallible> {

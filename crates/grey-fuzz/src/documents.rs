@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use grey_api::{Address, JobRequest, TaskRequest};
+use grey_document::words;
 use grey_taskfile::inputs::Inputs;
-use grey_taskfile::words;
 
 use crate::bytes::Bytes;
 

@@ -6,7 +6,7 @@ use bazel_remote_apis::build::bazel::remote::execution::v2::platform::Property;
 use grey_api::{TaskRequest, calls};
 use grey_directory::Blob;
 use grey_proof::Digest;
-use grey_taskfile::inputs::{ImageName, ResolvedImage};
+use grey_request::image::{ImageName, ResolvedImage};
 use serde_json::Value;
 use tonic::Status;
 

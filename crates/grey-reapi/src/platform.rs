@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bazel_remote_apis::build::bazel::remote::execution::v2::platform::Property;
 use grey_api::TaskRequest;
+use grey_document::words::cpu_millicores;
 use grey_request::units::{duration_ms, size_bytes};
-use grey_taskfile::words::cpu_millicores;
 use tonic::Status;
 
 use crate::status::Result;

@@ -4,6 +4,7 @@
 mod calendar;
 mod devices;
 mod following;
+pub mod image;
 mod items;
 pub mod memory;
 mod parse;
@@ -31,5 +32,5 @@ pub use placeholders::{PATH_PLACEHOLDERS, PlaceholderError, fill_in, has_placeho
 pub use placement::{named_partition, worker_set};
 pub use rejection::{placed, rejected};
 pub use stages::earlier_job;
-pub use submission::{JobFields, TaskGroup, check_job, checked, listed, push, submission};
+pub use submission::{COMMIT_LABELS, JobFields, TaskGroup, check_job, checked, listed, push, submission};
 pub use task::{TenantSettings, uncovered_input};

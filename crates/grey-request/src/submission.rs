@@ -16,6 +16,9 @@ use crate::rejection::{placed, rejected};
 use crate::stages::{flow, has_items};
 use crate::task::{MIN_DEFAULTS, TenantSettings, placeholders, spec};
 
+/// The labels of a job that have its commit, and whether its files differed from it.
+pub const COMMIT_LABELS: [&str; 2] = ["grey.commit", "grey.files"];
+
 /// Consecutive equal tasks.
 pub struct TaskGroup {
     pub request: TaskRequest,

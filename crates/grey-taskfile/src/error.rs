@@ -1,5 +1,8 @@
 //! Errors for users.
 
+use grey_document::location::InvalidLocation;
+use grey_document::problems::InvalidFile;
+
 /// The side that caused an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
@@ -23,6 +26,18 @@ pub struct Error {
 impl From<grey_files::FilesError> for Error {
     fn from(error: grey_files::FilesError) -> Error {
         Error::usage(error.to_string())
+    }
+}
+
+impl From<InvalidFile> for Error {
+    fn from(error: InvalidFile) -> Error {
+        Error::usage(error.to_string())
+    }
+}
+
+impl From<InvalidLocation> for Error {
+    fn from(error: InvalidLocation) -> Error {
+        Error::usage(error.to_string()).hint(error.hint())
     }
 }
 

@@ -1,19 +1,17 @@
 //! Task files: jobs in TOML, YAML or JSON, with the files that they name.
 //!
-//! `document` parses any format, `keys` checks the values against the keys of a task file, and `job` makes a request of
-//! them. Every step collects all problems. The configurations of nodes are documents, too.
+//! `grey-document` parses any format, `keys` checks the values against the keys of a task file, and `job` makes a request of
+//! them. Every step collects all problems.
 
-pub mod document;
 mod drafts;
 mod error;
 pub mod inputs;
 mod job;
 mod keys;
 mod project;
-pub mod words;
 
-pub use document::Format;
 pub use error::{Error, Fault};
+pub use grey_document::Format;
 pub use job::{
     FlaggedTask, MAX_FILE_BYTES, PipedFile, Prepared, ScheduleSettings, check_line, map_by_item, map_lines,
     map_warning, of_other_system, read, read_in_project, read_piped, translated,

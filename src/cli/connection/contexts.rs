@@ -213,7 +213,7 @@ impl Contexts {
         }
         let text = text::decode(read_bounded(path, MAX_FILE_BYTES)?)
             .map_err(|error| CliError::usage(format!("{shown}: {error}")))?;
-        grey_taskfile::document::typed_toml(&text).map_err(|error| {
+        grey_document::typed_toml(&text).map_err(|error| {
             CliError::usage(format!("{shown}: {error}"))
                 .hint("correct the file, or remove it and create the contexts again with `grey context add`")
         })

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, ClientError, ErrorCode, JobCreated, JobRequest, calls};
-use grey_taskfile::inputs::COMMIT_LABELS;
+use grey_request::COMMIT_LABELS;
 
 use super::names::{Names, Purpose, kind_of_id};
 use super::retry::{again, has_ended};

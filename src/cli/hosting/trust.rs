@@ -7,8 +7,8 @@ use grey_attest::tpm::{RecordedQuote, is_quote, verify_recorded};
 use grey_attest::{
     DcapEvidence, HexDigest, RootClass, TcbLevel, TrustPolicy, Verified, kind_of, verify_dcap,
 };
+use grey_document::typed_toml;
 use grey_request::text;
-use grey_taskfile::document::typed_toml;
 use grey_taskfile::inputs::read_bounded;
 use serde::Serialize;
 

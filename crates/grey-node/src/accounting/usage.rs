@@ -44,8 +44,7 @@ impl Grouping {
                 let labels: Vec<String> = labels
                     .iter()
                     .filter(|(key, value)| {
-                        !names_task(key, value)
-                            && !grey_taskfile::inputs::COMMIT_LABELS.contains(&key.as_str())
+                        !names_task(key, value) && !grey_request::COMMIT_LABELS.contains(&key.as_str())
                     })
                     .map(|(key, value)| format!("{key}={value}"))
                     .collect();

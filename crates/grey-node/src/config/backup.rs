@@ -4,8 +4,8 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use grey_document::Section;
 use grey_request::units::duration_ms;
-use grey_taskfile::document::Section;
 
 use super::directory;
 
@@ -107,8 +107,7 @@ fn place(text: &str) -> Result<BackupPlace, String> {
 mod tests {
     use std::path::Path;
 
-    use super::super::ConfigError;
-    use super::super::Configuration;
+    use super::super::{ConfigError, Configuration};
     use super::*;
 
     const SERVER: &str = "[server]\ndata_dir = \"/d\"\nadvertise = \"a\"\n";

@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-use grey_taskfile::document::Section;
-use grey_taskfile::inputs::Location;
+use grey_document::{Location, Section};
 
 /// A service of a cloud that gives a server the keys of its bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

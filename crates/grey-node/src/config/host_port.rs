@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use grey_api::{Address, DEFAULT_PORT};
-use grey_taskfile::document::Section;
+use grey_document::Section;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 /// The longest name of a host, in bytes (RFC 1035).

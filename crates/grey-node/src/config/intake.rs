@@ -1,8 +1,8 @@
 //! Limits for submissions.
 
 use grey_core::RateLimit;
+use grey_document::Section;
 use grey_replica::AdmissionOptions;
-use grey_taskfile::document::Section;
 
 use crate::error::NodeError;
 

@@ -1,10 +1,9 @@
 //! The bounds of a worker's tasks: their resources, their least isolation, and their default caps.
 
 use grey_core::{SandboxLevel, TaskLimits, limits};
+use grey_document::{Section, words};
 use grey_exec::Allotment;
 use grey_request::units::size_bytes;
-use grey_taskfile::document::Section;
-use grey_taskfile::words;
 
 fn amount(section: &mut Section<'_>, name: &'static str, least: u64, most: u64) -> Option<u64> {
     let number = section.number(name)?;

@@ -1,6 +1,6 @@
 //! The form and the levels of a node's log.
 
-use grey_taskfile::document::Section;
+use grey_document::Section;
 
 /// How a node writes its log.
 #[derive(Debug, Clone, PartialEq, Eq)]

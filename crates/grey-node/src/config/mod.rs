@@ -29,15 +29,14 @@ pub use backup::{BackupConfig, BackupPlace};
 pub use content::KeyProvider;
 use grey_api::DEFAULT_PORT;
 use grey_core::{Devices, GPU, OLDEST_FEATURE_LEVEL, SandboxLevel, TaskLimits, validate};
+use grey_document::{Location, Section, Setting, Settings};
+pub use grey_document::{SettingProblem as ConfigProblem, SettingsError as ConfigError};
 use grey_exec::{AddressRange, Allotment};
 use grey_health::{DetectorOptions, HeartbeatOptions};
 use grey_proof::PriceList;
 use grey_replica::ExpiryOptions;
 use grey_request::text;
 use grey_request::units::{duration_ms, size_bytes};
-use grey_taskfile::document::{Section, Setting, Settings};
-pub use grey_taskfile::document::{SettingProblem as ConfigProblem, SettingsError as ConfigError};
-use grey_taskfile::inputs::Location;
 pub use host_port::HostPort;
 pub use intake::Intake;
 use intake::intake;
@@ -740,7 +739,8 @@ pub fn metrics_listen(text: &str) -> Result<SocketAddr, String> {
     }
 }
 
-fn read_bounded(path: &Path, limit_bytes: u64) -> Result<Vec<u8>, ConfigError> {
+/// Reads a file of the operator that must not be larger than `limit_bytes`.
+pub(crate) fn read_bounded(path: &Path, limit_bytes: u64) -> Result<Vec<u8>, ConfigError> {
     let wrong = |reason: String| ConfigError::whole(format!("cannot read {}: {reason}", path.display()));
     let file = std::fs::File::open(path).map_err(|error| wrong(error.to_string()))?;
     let mut bytes = Vec::new();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use grey_core::{DeclaredMount, is_mount_name, limits};
-use grey_taskfile::document::Section;
+use grey_document::Section;
 
 use super::{ConfigError, Configuration, directory};
 

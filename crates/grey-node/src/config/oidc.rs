@@ -7,8 +7,8 @@ use std::str::FromStr;
 
 use grey_api::Role;
 use grey_core::{WebhookUrl, limits};
+use grey_document::Section;
 use grey_request::units::duration_ms;
-use grey_taskfile::document::Section;
 
 use super::directory;
 

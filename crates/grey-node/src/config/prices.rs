@@ -2,8 +2,8 @@
 
 use grey_api::price_micros;
 use grey_core::{is_currency, limits};
+use grey_document::Section;
 use grey_proof::{PriceList, Priced};
-use grey_taskfile::document::Section;
 
 /// The list of `[server.prices]`. It starts in 1970, so that usage from before has a cost, too.
 pub(super) fn prices(mut section: Section<'_>) -> Option<PriceList> {

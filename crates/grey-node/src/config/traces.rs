@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use grey_taskfile::document::Section;
+use grey_document::Section;
 
 use super::directory;
 

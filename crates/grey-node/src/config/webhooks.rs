@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use grey_core::WebhookUrl;
-use grey_taskfile::document::Section;
+use grey_document::Section;
 
 /// The most hosts that a configuration may list.
 const MAX_HOSTS: usize = 1_024;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use grey_document::spelling::{scalar, written};
+use grey_document::syntax::{Format, Key, Node, Value};
 use serde_json::{Value as Json, json};
 
-use crate::document::spelling::{scalar, written};
-use crate::document::syntax::{Format, Key, Node, Value};
 use crate::error::Error;
 
 /// The most tasks of a shown file.

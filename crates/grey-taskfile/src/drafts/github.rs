@@ -1,10 +1,10 @@
 //! Workflows of GitHub Actions.
 
+use grey_document::spelling::scalar;
+use grey_document::syntax::Node;
 use serde_json::json;
 
 use super::draft::{Converted, Variables, at, entries, env, list, text, texts, variables};
-use crate::document::spelling::scalar;
-use crate::document::syntax::Node;
 
 /// The most combinations of a matrix. Each becomes a task.
 const MAX_COMBINATIONS: usize = 50;

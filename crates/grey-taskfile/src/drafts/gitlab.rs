@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use grey_document::spelling::scalar;
+use grey_document::syntax::{Key, Node};
 use serde_json::json;
 
 use super::draft::{Converted, Variables, at, entries, env, list, number, text, texts};
-use crate::document::spelling::scalar;
-use crate::document::syntax::{Key, Node};
 
 /// Keys of a pipeline that are no jobs.
 const GENERAL: [&str; 10] = [

@@ -1,9 +1,9 @@
 //! Jobs, CronJobs and Pods of Kubernetes.
 
+use grey_document::syntax::Node;
 use serde_json::json;
 
 use super::draft::{Converted, Variables, at, env, list, number, text, texts};
-use crate::document::syntax::Node;
 
 /// Retries of a Job that names none.
 const USUAL_RETRIES: u64 = 6;

@@ -11,8 +11,9 @@ mod slurm;
 
 use std::path::Path;
 
+use grey_document::syntax::Node;
+
 use self::draft::{at, entries};
-use crate::document::syntax::Node;
 use crate::error::Error;
 
 /// The error for a document of another tool; `None` if it is none.

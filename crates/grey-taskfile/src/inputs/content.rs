@@ -10,17 +10,19 @@ use std::rc::Rc;
 
 use grey_api::{BlobRequest, DirectoryRequest, InputRequest, TaskRequest};
 use grey_directory::{Blob, Index, LARGE_FILE_BYTES, Summary};
+use grey_document::Location;
 use grey_files::{Purpose, Remark, Walk};
 use grey_proof::provenance::ListedEntry;
 use grey_proof::{DIRECTORY_MARK, Digest};
+use grey_request::image::ImageName;
 
 use super::archives;
 use super::commit::{self, CommitComparison, CommitError};
 use super::comparison::{Comparison, compare};
 use super::directories::{PackPlan, Part, Scanned, blob_of, scan};
-use super::images::{ImageName, Registries};
+use super::images::Registries;
 use super::local::{Local, LocalSettings, Originals, PathContent, Previewed};
-use super::objects::{Location, Objects};
+use super::objects::Objects;
 use super::platform::{is_executable, is_pipe, private};
 use super::reading::{changed, digest_of, unreadable};
 use crate::error::Error;

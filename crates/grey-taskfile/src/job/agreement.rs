@@ -4,13 +4,13 @@ use std::path::Path;
 
 use boon::{Compiler, SchemaIndex, Schemas};
 use grey_api::JobRequest;
+use grey_document::words;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::file::read;
 use crate::inputs::Inputs;
 use crate::keys::schema::schema;
-use crate::words;
 
 /// Tasks that are accepted. Each is the only one of its job.
 const GOOD: [&str; 63] = [

@@ -1,10 +1,9 @@
 //! Braces in the task of an array that may not do what their author expects.
 
 use grey_api::{TaskRequest, closest_match};
+use grey_document::problems::shown;
 use grey_request::PATH_PLACEHOLDERS;
 use serde_json::Value;
-
-use crate::document::problems::shown;
 
 /// Programs that give `{}` a meaning of their own.
 const WITH_OWN_BRACES: [&str; 4] = ["find", "xargs", "parallel", "fd"];

@@ -7,6 +7,11 @@ use grey_api::{
     BlobRequest, ErrorCode, JobRequest, MAX_REQUEST_BYTES, OutputsRequest, Problem, TaskRequest, TreeRequest,
     closest_match,
 };
+use grey_document::Location;
+use grey_document::location::{SCHEME, is_object};
+use grey_document::problems::{Problems, Step, shown};
+use grey_document::spelling::written;
+use grey_document::syntax::Format;
 use grey_proof::DIRECTORY_MARK;
 use grey_request::{Calendar, amount, check_job, earlier_job, names_index};
 use serde::Deserialize;
@@ -17,11 +22,7 @@ use super::empty::EmptyTasks;
 use super::gather;
 use super::index::IndexSearch;
 use super::items::{self, Each, Items};
-use crate::document::problems::{Problems, Step, shown};
-use crate::document::spelling::written;
-use crate::document::syntax::Format;
 use crate::error::Error;
-use crate::inputs::objects::{Location, SCHEME, is_object};
 use crate::inputs::{Image, Inputs};
 use crate::keys::options::{self, Options};
 use crate::keys::tables::key_of_api;
@@ -599,7 +600,7 @@ impl<'a> Builder<'a> {
             }
             Some(to) => plain(to),
             None if path.starts_with(SCHEME) => {
-                let location = Location::of(Path::new(path)).map_err(said)?;
+                let location = Location::of(Path::new(path)).map_err(|error| said(error.into()))?;
                 location.map_or_else(|| plain(path), |location| location.name().to_owned())
             }
             None if is_outside => {

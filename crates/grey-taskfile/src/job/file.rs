@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use grey_document::syntax::Format;
+use grey_document::{problems, syntax};
 use grey_request::text;
 
 use super::builder::{Job, Prepared, build};
-use crate::document::problems;
-use crate::document::syntax::{self, Format};
 use crate::drafts;
 use crate::error::Error;
 use crate::inputs::{Inputs, read_bounded};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use glob::Pattern;
+use grey_document::problems::shown;
 
-use crate::document::problems::shown;
 use crate::inputs::is_hidden_from;
 use crate::inputs::platform::{FileIdentity, identity};
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::TaskRequest;
 use grey_directory::MAX_FILES;
+use grey_document::problems::shown;
+use grey_document::spelling::written;
+use grey_document::syntax::Format;
 use serde_json::json;
 
 use super::places::Places;
-use crate::document::problems::shown;
-use crate::document::spelling::written;
-use crate::document::syntax::Format;
 
 /// The tasks of one name: how many there are, and the files that each of them surely leaves.
 #[derive(Default)]

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use grey_api::{InputRequest, TaskRequest};
+use grey_document::problems::shown;
 use grey_request::{INDEX_VARIABLE, names_index};
 
-use crate::document::problems::shown;
 use crate::inputs::{Inputs, SentFile, Upload, read_bounded};
 
 /// Larger files are not searched.

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use grey_api::{InputRequest, TaskRequest};
+use grey_document::location::is_object;
+use grey_document::problems::shown;
 use grey_request::{limits, text};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -11,8 +13,6 @@ use serde::de::IgnoredAny;
 use super::file_search::{files, start_of};
 use super::places::Places;
 use super::sweep::{self, Axis, Rows};
-use crate::document::problems::shown;
-use crate::inputs::objects::is_object;
 use crate::inputs::{Inputs, read_bounded};
 use crate::keys::advice::is_table;
 use crate::keys::rules::ends;

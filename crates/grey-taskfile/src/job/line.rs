@@ -1,13 +1,13 @@
 //! Lines of a stream of tasks. They may have the keys of the HTTP API, those of task files, or both.
 
 use grey_api::{JobRequest, TaskRequest};
+use grey_document::syntax::{Format, Node, Value};
+use grey_document::{distinct_keys, syntax};
 use grey_request::check_job;
 use serde_json::error::Category;
 use serde_json::{Map, Value as Json, json};
 
 use super::items::{Each, Items};
-use crate::document::distinct_keys;
-use crate::document::syntax::{self, Format, Node, Value};
 use crate::keys::advice;
 use crate::keys::reader::Reader;
 use crate::keys::shape::Field;

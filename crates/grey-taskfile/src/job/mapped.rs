@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use grey_api::TaskRequest;
+use grey_document::problems::shown;
 use grey_request::{has_placeholder, limits, text};
 
 use super::braces::Array;
 use super::flagged::FlaggedTask;
 use super::index::IndexSearch;
-use crate::document::problems::shown;
 use crate::error::Error;
 use crate::inputs::Inputs;
 use crate::keys::tables::MAX_ITEMS;

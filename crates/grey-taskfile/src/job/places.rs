@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 use grey_api::InputRequest;
+use grey_document::problems::shown;
 
-use crate::document::problems::shown;
 use crate::inputs::Inputs;
 
 /// Input files by their path in the working directory.

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use grey_document::problems::shown;
 use grey_request::text::{self, TextError};
 use grey_request::{amount, limits};
 use serde::Deserialize;
 
 use super::table_faults::{SAMPLE_ROWS, checked_quotes, doubts, header_below_title, is_padded, oddity};
-use crate::document::problems::shown;
 use crate::keys::rules::ends;
 use crate::keys::tables::MAX_ITEMS;
 

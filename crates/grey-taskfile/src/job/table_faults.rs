@@ -1,8 +1,7 @@
 //! Tables whose header does not fit their rows, and values that a lenient reader would change.
 
 use csv::StringRecord;
-
-use crate::document::problems::shown;
+use grey_document::problems::shown;
 
 /// The rows that decide about the shape of a table.
 pub(super) const SAMPLE_ROWS: usize = 100;

@@ -1,14 +1,14 @@
 //! Advice for what people write out of habit: keys of other tools, and values in another form.
 
+use grey_document::problems::shown;
+use grey_document::spelling::{meant_key, scalar, written};
+use grey_document::syntax::{Format, Node, Value};
+use grey_document::typography;
 use serde_json::{Value as Json, json};
 
 use super::rules::ends;
 use super::shape::{Field, Table};
 use super::tables::{JOB, TASK};
-use crate::document::problems::shown;
-use crate::document::spelling::{meant_key, scalar, written};
-use crate::document::syntax::{Format, Node, Value};
-use crate::document::typography;
 
 /// The most characters of a user's text that a replacement repeats.
 const MAX_REPEATED_CHARS: usize = 100;

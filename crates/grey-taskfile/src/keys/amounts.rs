@@ -1,10 +1,10 @@
 //! Amounts with units in task files.
 
+use grey_document::words;
 use grey_request::units::{duration_ms, size_bytes};
 use grey_request::{amount, limits};
 
 use super::shape::Amount;
-use crate::words;
 
 /// Sizes as `size_bytes` reads them. Only the smallest unit has no fractions.
 const SIZE_PATTERN: &str = r"^\s*([0-9]+(\.0+)?\s*B|[0-9]+(\.[0-9]+)?\s*([KMGT]iB?|[kKMGT]B))\s*$";

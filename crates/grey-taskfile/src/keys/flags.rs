@@ -1,11 +1,11 @@
 //! The flags of `grey run` that set keys of its task.
 
+use grey_document::words::with_advice;
 use serde_json::Value as Json;
 
 use super::options::SUBJECTS;
 use super::shape::{Field, Flag, Form, Shape};
 use super::tables::TASK;
-use crate::words::with_advice;
 
 /// A flag with the key that it sets.
 #[derive(Clone, Copy)]

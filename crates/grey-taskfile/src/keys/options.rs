@@ -5,13 +5,13 @@
 //! of Python and Go are generated.
 
 use grey_api::{MountRequest, TaskRequest};
+use grey_document::words;
 use grey_request::limits;
 use serde_json::{Map, Value as Json, json};
 
 use super::amounts::{CARDS, CORES, DISCONNECT, GRACE, OUTPUT, SIZE, TIMEOUT};
 use super::rules::{ANY, DEVICE, LABEL, MOUNT_NAME, NAME, SECRET, SECRET_VARIABLE, TASK_PATH, VARIABLE};
 use super::shape::{Field, Form, Merge, Shape, Table, field, flag};
-use crate::words;
 
 /// The headings of flags in the help of `grey run`.
 const RESOURCES: &str = "Resources";

@@ -6,15 +6,14 @@
 use std::collections::HashSet;
 
 use grey_api::closest_match;
+use grey_document::problems::{Problems, Step, shown};
+use grey_document::spelling::{kind, scalar, written};
+use grey_document::syntax::{Format, Key, Node, Value};
+use grey_document::{typography, words};
 use serde_json::{Map, Value as Json, json};
 
 use super::advice;
 use super::shape::{Amount, Rule, Shape, Table};
-use crate::document::problems::{Problems, Step, shown};
-use crate::document::spelling::{kind, scalar, written};
-use crate::document::syntax::{Format, Key, Node, Value};
-use crate::document::typography;
-use crate::words;
 
 pub struct Reader<'a> {
     format: Format,

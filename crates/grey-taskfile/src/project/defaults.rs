@@ -3,14 +3,16 @@
 
 use std::path::{Path, PathBuf};
 
+use grey_document::problems::shown;
+use grey_document::syntax::{Format, Problem, Value};
+use grey_document::{problems, syntax};
+use grey_request::image::ImageName;
 use grey_request::text;
 use serde_json::Value as Json;
 
 use super::environment::ENVIRONMENT_KEYS;
-use crate::document::problems::{self, shown};
-use crate::document::syntax::{self, Format, Problem, Value};
 use crate::error::Error;
-use crate::inputs::{ImageName, Inputs, read_bounded};
+use crate::inputs::{Inputs, read_bounded};
 use crate::keys::options::{self, OPTIONS, Options};
 use crate::keys::reader::Reader;
 use crate::keys::shape::Shape;
@@ -133,7 +135,7 @@ impl ProjectDefaults {
         }
         let (others, more) = reader.problems.take();
         found.extend(others);
-        if found.is_empty() { Ok(options) } else { Err(problems::error(path, text, found, more)) }
+        if found.is_empty() { Ok(options) } else { Err(problems::error(path, text, found, more).into()) }
     }
 
     /// The value of a key that is not free, or the rest of a sentence that refuses it.

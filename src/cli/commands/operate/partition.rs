@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use grey_api::{Capacity, Client, ErrorCode, PartitionSettings, PartitionStatus, PartitionTerms, calls};
+use grey_document::words;
 use grey_request::{amount, worker_set};
-use grey_taskfile::words;
 
 use crate::cli::connection::routes::checked_name;
 use crate::cli::connection::session::{Target, connect};

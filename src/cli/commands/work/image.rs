@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use grey_api::{BlobRequest, TaskRequest, UnprovedRequest, calls};
 use grey_proof::Digest;
-use grey_taskfile::inputs::ImageName;
+use grey_request::image::ImageName;
 use grey_taskfile::{FlaggedTask, task_flags};
 
 use crate::cli::connection::session::{Target, connect};

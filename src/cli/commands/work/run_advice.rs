@@ -3,7 +3,7 @@
 use std::path::{Component, Path, PathBuf};
 
 use grey_api::{InputRequest, TaskResult, shell_word};
-use grey_taskfile::document::typography;
+use grey_document::typography;
 
 /// Endings of task files.
 const TASK_FILES: [&str; 6] = ["toml", "yaml", "yml", "json", "ndjson", "jsonl"];

@@ -9,7 +9,7 @@ mod upload;
 use std::path::Path;
 
 pub use bucket::Bucket;
-use grey_taskfile::inputs::is_object;
+use grey_document::location::is_object;
 pub use inputs::remote_inputs;
 
 use crate::cli::error::CliError;

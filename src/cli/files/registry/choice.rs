@@ -6,7 +6,7 @@ use std::rc::Rc;
 use grey_api::BlobRequest;
 use grey_files::oci::{Descriptor, Fit, MAX_MANIFESTS, Manifest, Platform};
 use grey_proof::Digest;
-use grey_taskfile::inputs::ResolvedImage;
+use grey_request::image::ResolvedImage;
 
 use crate::cli::error::CliError;
 use crate::cli::output::harmless;

@@ -7,7 +7,8 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use grey_proof::Digest;
-use grey_taskfile::inputs::{ResolvedImage, read_bounded};
+use grey_request::image::ResolvedImage;
+use grey_taskfile::inputs::read_bounded;
 
 use super::cache;
 pub use super::choice::digest_in;

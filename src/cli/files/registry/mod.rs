@@ -15,8 +15,9 @@ use std::fs::File;
 
 use choice::Wanted;
 use grey_api::BlobRequest;
+use grey_request::image::{ImageName, ResolvedImage};
 use grey_taskfile::Error;
-use grey_taskfile::inputs::{ImageName, Registries, ResolvedImage};
+use grey_taskfile::inputs::Registries;
 use source::{Hosts, Source};
 
 use super::blocking::Blocking;

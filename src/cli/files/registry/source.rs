@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use grey_api::BlobRequest;
 use grey_proof::Digest;
-use grey_taskfile::inputs::{DEFAULT_REGISTRY, ImageName};
+use grey_request::image::{DEFAULT_REGISTRY, ImageName};
 use reqwest::Method;
 
 use super::cache;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use grey_blob::BlobStore;
-use grey_taskfile::inputs::Location;
+use grey_document::Location;
 
 use crate::error::NodeError;
 use crate::files::write_new;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use grey_taskfile::inputs::read_bounded;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 use object_store::client::{HttpClient, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService};
 use object_store::{HeaderValue, RetryConfig};
@@ -17,7 +16,7 @@ use reqwest::header::AUTHORIZATION;
 use super::keys::{BucketKeys, KeySource};
 use super::refusal::{element, root_cause};
 use super::requests::{Connector, text_of};
-use crate::config::KeyProvider;
+use crate::config::{KeyProvider, read_bounded};
 
 const INSTANCE_URL: &str = "http://169.254.169.254";
 const CONTAINER_URL: &str = "http://169.254.170.2";

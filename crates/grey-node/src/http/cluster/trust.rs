@@ -9,8 +9,8 @@ use axum::response::Response;
 use grey_api::{ErrorCode, NodeAppraisalStatus, Problem, TrustPolicyChange, TrustPolicyStatus};
 use grey_attest::{PolicyError, TrustPolicy};
 use grey_core::{Command, NodeAppraisal, SetTrustPolicy, TrustPolicyRow};
+use grey_document::typed_toml;
 use grey_proof::{Digest, RootClass};
-use grey_taskfile::document::typed_toml;
 
 use crate::http::reply::{Refusal, json, parse, whole};
 use crate::node::Node;

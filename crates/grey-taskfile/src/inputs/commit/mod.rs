@@ -23,9 +23,6 @@ use super::platform::is_executable;
 use super::reading::read_bounded;
 use super::used::{Used, UsedEntry};
 
-/// The labels of a job that have its commit, and whether its files differed from it.
-pub const COMMIT_LABELS: [&str; 2] = ["grey.commit", "grey.files"];
-
 /// The reason why there is no comparison.
 #[derive(Debug, thiserror::Error)]
 pub enum CommitError {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use grey_api::WorkerShape;
-use grey_taskfile::document::{Section, Settings};
+use grey_document::{Section, Settings};
 
 use crate::cli::error::CliError;
 use crate::cli::files::reading::read_text;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::syntax::{Node, Problem, Value};
-use crate::error::Error;
 
 /// The most problems that an error lists.
 const MAX_SHOWN: usize = 50;
@@ -159,13 +158,18 @@ impl<'a> Problems<'a> {
     }
 
     /// The error with all problems, if there are any.
-    pub fn into_result(self, file: &Path, text: &str) -> Result<(), Error> {
+    pub fn into_result(self, file: &Path, text: &str) -> Result<(), InvalidFile> {
         if self.found.is_empty() { Ok(()) } else { Err(error(file, text, self.found, self.more)) }
     }
 }
 
+/// The problems of a file, with their lines.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidFile(String);
+
 /// The error for the problems of a file.
-pub fn error(file: &Path, text: &str, mut problems: Vec<Problem>, mut more: usize) -> Error {
+pub fn error(file: &Path, text: &str, mut problems: Vec<Problem>, mut more: usize) -> InvalidFile {
     problems.sort_by_key(|problem| problem.at);
     more += problems.len().saturating_sub(MAX_SHOWN);
     let (mut line, mut counted) = (1, 0);
@@ -183,7 +187,7 @@ pub fn error(file: &Path, text: &str, mut problems: Vec<Problem>, mut more: usiz
     }
     let file = file.display();
     match lines.as_slice() {
-        [line] => Error::usage(format!("{file}: {line}")),
-        _ => Error::usage(format!("{file}:\n  {}", lines.join("\n  "))),
+        [line] => InvalidFile(format!("{file}: {line}")),
+        _ => InvalidFile(format!("{file}:\n  {}", lines.join("\n  "))),
     }
 }
