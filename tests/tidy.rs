@@ -14,8 +14,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The workspace crates that each crate may import. A crate that is not listed may not exist.
-const MAY_IMPORT: [(&str, &[&str]); 28] = [
-    ("proof", &[]),
+const MAY_IMPORT: &[(&str, &[&str])] = &[
+    ("sha256", &[]),
+    ("proof", &["sha256"]),
     ("core", &["proof"]),
     ("fixtures", &["core"]),
     ("health", &["core"]),
@@ -44,31 +45,85 @@ const MAY_IMPORT: [(&str, &[&str]); 28] = [
     (
         "node",
         &[
-            "proof",
-            "core",
             "agent",
-            "health",
-            "replica",
-            "store",
-            "blob",
-            "exec",
             "api",
-            "request",
-            "trust",
-            "image",
             "attest",
-            "wire",
-            "ui",
-            "document",
+            "blob",
+            "core",
             "directory",
+            "document",
+            "exec",
+            "health",
+            "proof",
+            "replica",
+            "request",
+            "store",
+            "trust",
+            "wire",
+        ],
+    ),
+    (
+        "worker",
+        &[
+            "agent", "api", "blob", "core", "exec", "health", "image", "node", "proof", "request", "store",
+            "wire",
+        ],
+    ),
+    (
+        "server",
+        &[
+            "agent",
+            "api",
+            "attest",
+            "blob",
+            "core",
+            "directory",
+            "exec",
+            "health",
+            "node",
+            "proof",
+            "replica",
+            "request",
+            "store",
+            "trust",
+            "wire",
+        ],
+    ),
+    (
+        "http",
+        &[
+            "agent",
+            "api",
+            "attest",
+            "blob",
+            "core",
+            "directory",
+            "document",
+            "exec",
+            "health",
+            "node",
+            "proof",
             "reapi",
+            "replica",
+            "request",
+            "server",
+            "store",
+            "trust",
+            "ui",
+        ],
+    ),
+    (
+        "hosting",
+        &[
+            "agent", "api", "blob", "core", "exec", "http", "node", "proof", "reapi", "replica", "server",
+            "store", "trust", "worker",
         ],
     ),
     (
         "fuzz",
         &[
-            "proof", "core", "fixtures", "health", "agent", "replica", "store", "exec", "api", "request",
-            "node", "trust", "image", "attest", "wire", "taskfile", "slurm", "document",
+            "agent", "api", "attest", "core", "document", "exec", "fixtures", "health", "http", "image",
+            "node", "proof", "replica", "request", "slurm", "store", "taskfile", "trust", "wire",
         ],
     ),
 ];
@@ -136,7 +191,7 @@ fn our_sources() -> Vec<PathBuf> {
 
 #[test]
 fn crates_import_only_allowed_crates() {
-    let allowed: BTreeMap<&str, &[&str]> = MAY_IMPORT.into_iter().collect();
+    let allowed: BTreeMap<&str, &[&str]> = MAY_IMPORT.iter().copied().collect();
     for entry in fs::read_dir(root().join("crates")).unwrap().flatten() {
         let folder = entry.file_name().into_string().unwrap();
         let name = folder.strip_prefix("grey-").unwrap_or(&folder);
@@ -154,14 +209,39 @@ fn crates_import_only_allowed_crates() {
     }
 }
 
+/// The crates that a crate may reach, also through others.
+fn reached_by(name: &str) -> BTreeSet<&'static str> {
+    let (_, imports) = MAY_IMPORT.iter().find(|(known, _)| *known == name).unwrap();
+    imports.iter().flat_map(|import| reached_by(import).into_iter().chain([*import])).collect()
+}
+
+#[test]
+fn worker_and_server_reach_neither_each_other_nor_the_reader_of_task_files() {
+    for (name, others) in [
+        ("worker", &["server", "http", "taskfile"][..]),
+        ("http", &["worker", "taskfile"]),
+        ("hosting", &["taskfile"]),
+    ] {
+        let reached = reached_by(name);
+        assert!(
+            reached.contains("core") && others.iter().all(|other| !reached.contains(other)),
+            "{name}: {reached:?}"
+        );
+    }
+}
+
 /// Crates that run a cluster, which the client-only build must not have.
-const CLUSTER: [&str; 17] = [
+const CLUSTER: [&str; 21] = [
     "grey-agent",
     "grey-attest",
     "grey-blob",
     "grey-exec",
     "grey-health",
+    "grey-hosting",
+    "grey-http",
     "grey-node",
+    "grey-server",
+    "grey-worker",
     "grey-replica",
     "grey-sim",
     "grey-store",

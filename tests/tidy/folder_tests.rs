@@ -2,15 +2,21 @@
 
 use std::fs;
 
-use super::folders::{
-    MAX_FOLDER_FILES, REGISTRIES, WITHOUT_ANY_CYCLE, crowded_folders, cycles, cycles_in, read_sources,
-};
+use super::folders::{MAX_FOLDER_FILES, REGISTRIES, crowded_folders, cycles, cycles_in, read_sources};
 use super::imports::Modules;
 use super::root;
 
 /// The source directories whose folders have a limited number of files.
-const WITH_SMALL_FOLDERS: [&str; 4] =
-    ["src", "crates/grey-api/src", "crates/grey-exec/src", "crates/grey-node/src"];
+const WITH_SMALL_FOLDERS: [&str; 8] = [
+    "src",
+    "crates/grey-api/src",
+    "crates/grey-exec/src",
+    "crates/grey-hosting/src",
+    "crates/grey-http/src",
+    "crates/grey-node/src",
+    "crates/grey-server/src",
+    "crates/grey-worker/src",
+];
 
 #[test]
 fn no_cycle_of_imports_passes_through_a_folder() {
@@ -29,9 +35,9 @@ fn no_cycle_of_imports_passes_through_a_folder() {
 }
 
 #[test]
-fn checker_finds_the_imports_of_the_node() {
-    let imports = Modules::read(&read_sources(&root().join(WITHOUT_ANY_CYCLE))).imports();
-    assert!(imports.iter().any(|import| import.from == ["http"] && import.to == ["node"]));
+fn checker_finds_the_imports_of_the_server() {
+    let imports = Modules::read(&read_sources(&root().join("crates/grey-server/src"))).imports();
+    assert!(imports.iter().any(|import| import.from == ["leader", "gates"] && import.to == ["node"]));
 }
 
 #[test]

@@ -16,8 +16,9 @@ pub const REGISTRIES: &[(&str, &str, &str)] = &[
     ("crates/grey-core/src", "command", "it has the commands of all features in one encoded type"),
 ];
 
-/// The source directory among whose children even a cycle of files is forbidden.
-pub const WITHOUT_ANY_CYCLE: &str = "crates/grey-node/src";
+/// The source directories among whose children even a cycle of files is forbidden.
+pub const WITHOUT_ANY_CYCLE: [&str; 3] =
+    ["crates/grey-node/src", "crates/grey-server/src", "crates/grey-hosting/src"];
 
 /// A folder should have about 20 files at most. Its `mod.rs` and files of tests do not count.
 pub const MAX_FOLDER_FILES: usize = 22;
@@ -122,5 +123,5 @@ pub fn cycles_in(root: &Path, source: &str) -> Vec<String> {
     let modules = Modules::read(&read_sources(&root.join(source)));
     let registries: Vec<&str> =
         REGISTRIES.iter().filter(|(of, ..)| *of == source).map(|(_, module, _)| *module).collect();
-    cycles(&modules, &registries, source == WITHOUT_ANY_CYCLE)
+    cycles(&modules, &registries, WITHOUT_ANY_CYCLE.contains(&source))
 }

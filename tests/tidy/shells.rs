@@ -23,8 +23,6 @@ const START_PROCESSES: [&str; 22] = [
     "crates/grey-exec/src/shim_client/mod.rs",
     // `getent` and `id`, with the checked name of a mapped user.
     "crates/grey-exec/src/user/database.rs",
-    // The tools that list GPUs.
-    "crates/grey-node/src/worker/devices/vendor_tools.rs",
     // `mkfifo`, for the input of a job.
     "crates/grey-slurm/src/inside/live_input.rs",
     // The login shell of a job's user, with a fixed script.
@@ -35,6 +33,8 @@ const START_PROCESSES: [&str; 22] = [
     "crates/grey-slurm/src/limits.rs",
     // `git cat-file`, with fixed arguments.
     "crates/grey-taskfile/src/inputs/commit/objects.rs",
+    // The tools that list GPUs.
+    "crates/grey-worker/src/devices/vendor_tools.rs",
     // `id`, for the id of a Unix user.
     "src/cli/commands/access/user.rs",
     // The operator's commands for machines.

@@ -14,7 +14,7 @@ pub(crate) fn submission(data: &[u8]) {
         let written = serde_json::to_vec(&request).expect("a request is written");
         assert_eq!(serde_json::from_slice::<JobRequest>(&written).ok().as_ref(), Some(&request));
     }
-    for command in grey_node::fuzzing::submissions(data) {
+    for command in grey_http::fuzzing::submissions(data) {
         let encoded = grey_core::Entry { time_ms: 0, command: grey_core::Command::Submit(command) }.encode();
         let Ok(encoded) = encoded else { continue };
         let mut state = crate::commands::busy();
@@ -49,8 +49,8 @@ pub(crate) fn task_stream(data: &[u8]) {
         200..230 => text.repeat(usize::from(shape - 190) * 8),
         _ => [text, &b" ".repeat(usize::from(shape) * 1_024), text].concat(),
     };
-    let whole = grey_node::fuzzing::batches(&text, text.len().max(1));
-    let cut = grey_node::fuzzing::batches(&text, piece.max(text.len() / 400));
+    let whole = grey_http::fuzzing::batches(&text, text.len().max(1));
+    let cut = grey_http::fuzzing::batches(&text, piece.max(text.len() / 400));
     assert_eq!(whole, cut, "batches follow from the lines alone");
     if let Ok(batches) = &whole {
         let joined: Vec<u8> = batches.concat();
@@ -59,7 +59,7 @@ pub(crate) fn task_stream(data: &[u8]) {
         assert!(left.iter().all(u8::is_ascii_whitespace), "a task of a stream is lost");
     }
     for line in text.split(|byte| *byte == b'\n').take(64) {
-        if let Some(item) = grey_node::fuzzing::item(line) {
+        if let Some(item) = grey_http::fuzzing::item(line) {
             assert!(!item.contains('\0'), "an item is a variable's value");
         }
     }

@@ -25,46 +25,46 @@ fn millis(time: Duration) -> u64 {
 }
 
 /// The machine's own clock, in milliseconds since 1970; 0 for an earlier one.
-pub(crate) fn machine_ms() -> u64 {
+pub fn machine_ms() -> u64 {
     millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 /// Milliseconds since the boot, including sleep.
-pub(crate) fn uptime_ms() -> u64 {
+pub fn uptime_ms() -> u64 {
     millis(Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default())
 }
 
 /// Milliseconds since 1970.
-pub(crate) fn wall_ms() -> u64 {
+pub fn wall_ms() -> u64 {
     agreed_ms().unwrap_or_else(machine_ms)
 }
 
 /// The time of the majority. It follows the uptime, so a jump of this machine's clock never gets through.
-pub(crate) fn agreed_ms() -> Option<u64> {
+pub fn agreed_ms() -> Option<u64> {
     let boot_ms = Some(AGREED_BOOT_MS.load(Ordering::Relaxed)).filter(|boot_ms| *boot_ms > 0)?;
     let (agreed_ms, own_ms) = (boot_ms.saturating_add(uptime_ms()), machine_ms());
     Some(if own_ms.abs_diff(agreed_ms) > MAX_CLOCK_SKEW_MS { agreed_ms } else { own_ms })
 }
 
 /// Sets the time that a majority, or a worker's leader, had at an uptime. With `None`, the machine's clock counts.
-pub(crate) fn set_agreed(agreed_ms: Option<u64>, at_uptime_ms: u64) {
+pub fn set_agreed(agreed_ms: Option<u64>, at_uptime_ms: u64) {
     AGREED_BOOT_MS.store(agreed_ms.unwrap_or(0).saturating_sub(at_uptime_ms), Ordering::Relaxed);
 }
 
 /// Notes the leader's last reading, unless its clock has jumped.
-pub(crate) fn set_steady(reading: Option<ConfirmTime>) {
+pub fn set_steady(reading: Option<ConfirmTime>) {
     let boot_ms = reading.map_or(0, |reading| reading.wall_ms.saturating_sub(reading.uptime.elapsed_ms));
     STEADY_BOOT_MS.store(boot_ms, Ordering::Relaxed);
 }
 
 /// The time that workers take over. A single server must not pass a jump of its clock on to them.
-pub(crate) fn for_workers_ms() -> Option<u64> {
+pub fn for_workers_ms() -> Option<u64> {
     let boot_ms = STEADY_BOOT_MS.load(Ordering::Relaxed);
     agreed_ms().or_else(|| (boot_ms > 0).then(|| boot_ms.saturating_add(uptime_ms())))
 }
 
 /// The difference between this machine's clock and the cluster's time, if it is too large.
-pub(crate) fn skew(cluster_ms: u64) -> Option<String> {
+pub fn skew(cluster_ms: u64) -> Option<String> {
     let own_ms = machine_ms();
     let (offset_ms, side) =
         (own_ms.abs_diff(cluster_ms), if own_ms > cluster_ms { "ahead of" } else { "behind" });
@@ -73,24 +73,24 @@ pub(crate) fn skew(cluster_ms: u64) -> Option<String> {
 }
 
 /// The milliseconds by which the machine of each server that answers is ahead of [`wall_ms`], by the server's number.
-pub(crate) fn offsets_ms() -> BTreeMap<u64, i64> {
+pub fn offsets_ms() -> BTreeMap<u64, i64> {
     OFFSETS_MS.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
-pub(crate) fn set_offsets(offsets_ms: BTreeMap<u64, i64>) {
+pub fn set_offsets(offsets_ms: BTreeMap<u64, i64>) {
     *OFFSETS_MS.lock().unwrap_or_else(PoisonError::into_inner) = offsets_ms;
 }
 
 /// Lets the time from a boot to the start of this process count, which is most of it for a local cluster. Servers must
 /// not do that: their machines may be copies of one image.
-pub(crate) fn stay_on_machine(host_name: &str) {
+pub fn stay_on_machine(host_name: &str) {
     if let Some(id) = std::fs::read("/etc/machine-id").ok().filter(|id| !id.trim_ascii().is_empty()) {
         MACHINE.get_or_init(|| Digest::of(&[&id, host_name.as_bytes()].concat()));
     }
 }
 
 /// The clocks of this moment.
-pub(crate) fn reading() -> ConfirmTime {
+pub fn reading() -> ConfirmTime {
     static BOOT: OnceLock<(u64, bool)> = OnceLock::new();
     let (boot, is_of_kernel) = *BOOT.get_or_init(|| match std::fs::read("/proc/sys/kernel/random/boot_id") {
         Ok(id) => (Digest::of(&id).0.first_chunk().copied().map_or(0, u64::from_le_bytes), true),
@@ -103,12 +103,12 @@ pub(crate) fn reading() -> ConfirmTime {
 }
 
 /// A date in milliseconds since 1970, for comparisons with the times of files.
-pub(crate) fn system_time(wall_ms: u64) -> SystemTime {
+pub fn system_time(wall_ms: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(wall_ms)
 }
 
 /// A difference between clocks, rounded for people.
-pub(crate) fn roughly(time_ms: u64) -> String {
+pub fn roughly(time_ms: u64) -> String {
     let units = [(86_400_000, "days"), (3_600_000, "hours"), (60_000, "minutes")];
     let (unit_ms, name) =
         units.into_iter().find(|(unit_ms, _)| time_ms >= unit_ms * 3 / 2).unwrap_or((1_000, "s"));

@@ -269,13 +269,13 @@ pub enum NodeError {
 }
 
 impl NodeError {
-    pub(crate) fn io(action: &'static str, what: impl ToString) -> impl FnOnce(std::io::Error) -> NodeError {
+    pub fn io(action: &'static str, what: impl ToString) -> impl FnOnce(std::io::Error) -> NodeError {
         let what = what.to_string();
         move |source| NodeError::Io { action, what, source }
     }
 
     /// The error of a listener whose address the operator has chosen with `flag`.
-    pub(crate) fn listening(
+    pub fn listening(
         address: std::net::SocketAddr,
         flag: &'static str,
     ) -> impl FnOnce(std::io::Error) -> NodeError {
@@ -288,7 +288,7 @@ impl NodeError {
 
 /// The reason why the inputs of an attempt are missing.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum GatherError {
+pub enum GatherError {
     /// The inputs are invalid, so a retry cannot help.
     #[error("{0}")]
     Refused(String),

@@ -17,7 +17,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const LOCK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Reads a secret of 32 bytes, written as hexadecimal digits, or creates it.
-pub(crate) fn secret(directory: &Path, name: &str) -> Result<[u8; 32], NodeError> {
+pub fn secret(directory: &Path, name: &str) -> Result<[u8; 32], NodeError> {
     match secret_in(&directory.join(name)) {
         Err(NodeError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
             let bytes = random()?;
@@ -41,7 +41,7 @@ pub(crate) fn secret_in(path: &Path) -> Result<[u8; 32], NodeError> {
 }
 
 /// Reads the root key in a file that the operator has named. Such a file is more likely the wrong one than damaged.
-pub(crate) fn root_key_in(path: &Path) -> Result<SigningKey, NodeError> {
+pub fn root_key_in(path: &Path) -> Result<SigningKey, NodeError> {
     match secret_in(path) {
         Err(NodeError::DamagedKey { file, .. }) => Err(NodeError::Config(format!(
             "{file} is not a root key: a key has 64 hexadecimal digits; name the file `root.key` of `grey cluster init`"
@@ -51,7 +51,7 @@ pub(crate) fn root_key_in(path: &Path) -> Result<SigningKey, NodeError> {
 }
 
 /// Writes a file atomically and durably. Only its owner can read it.
-pub(crate) fn write_new(directory: &Path, name: &str, content: &[u8]) -> Result<(), NodeError> {
+pub fn write_new(directory: &Path, name: &str, content: &[u8]) -> Result<(), NodeError> {
     let (path, temporary) = (directory.join(name), directory.join(format!("{name}.new")));
     let write = || -> std::io::Result<()> {
         let mut file =
@@ -65,13 +65,13 @@ pub(crate) fn write_new(directory: &Path, name: &str, content: &[u8]) -> Result<
 }
 
 /// Makes a rename durable.
-pub(crate) fn sync_directory(directory: &Path) -> Result<(), NodeError> {
+pub fn sync_directory(directory: &Path) -> Result<(), NodeError> {
     let synced = File::open(directory).and_then(|opened| opened.sync_all());
     synced.map_err(NodeError::io("sync", directory.display()))
 }
 
 /// Locks a node's data directory. A process that was killed a moment ago holds the lock until its last thread has ended.
-pub(crate) fn lock_after_predecessor(directory: &Path) -> Result<DirectoryLock, StoreError> {
+pub fn lock_after_predecessor(directory: &Path) -> Result<DirectoryLock, StoreError> {
     let begun = Instant::now();
     loop {
         match DirectoryLock::take(directory) {

@@ -9,9 +9,9 @@ use crate::credentials::NODE_FILE;
 use crate::error::NodeError;
 
 /// The file with the format's number.
-pub(crate) const FORMAT_FILE: &str = "format";
+pub const FORMAT_FILE: &str = "format";
 /// Exists while a restore writes the directory.
-pub(crate) const RESTORING_FILE: &str = "restoring";
+pub const RESTORING_FILE: &str = "restoring";
 /// Data directories of format 1 have this file, and no format file.
 const FIRST_FILE: &str = "certificates.json";
 /// The only format that this version reads and writes.
@@ -63,7 +63,7 @@ fn check_foreign_files(data_dir: &Path) -> Result<(), NodeError> {
 }
 
 /// Returns when a data directory was removed or moved. Writes to its open files would succeed, and be lost.
-pub(crate) async fn until_directory_is_gone(data_dir: &Path) -> NodeError {
+pub async fn until_directory_is_gone(data_dir: &Path) -> NodeError {
     while data_dir.join(FORMAT_FILE).try_exists().unwrap_or(true) {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
@@ -72,7 +72,7 @@ pub(crate) async fn until_directory_is_gone(data_dir: &Path) -> NodeError {
 
 /// Like [`check_format`], for a server or worker. It refuses the directory of a local cluster: a founder would declare
 /// that root to be one of production, with all of its earlier proofs.
-pub(crate) fn check_node_directory(data_dir: &Path) -> Result<(), NodeError> {
+pub fn check_node_directory(data_dir: &Path) -> Result<(), NodeError> {
     if data_dir.join(FIRST_FILE).exists() && !data_dir.join(NODE_FILE).exists() {
         return Err(NodeError::IsLocal { directory: data_dir.display().to_string() });
     }
@@ -80,7 +80,7 @@ pub(crate) fn check_node_directory(data_dir: &Path) -> Result<(), NodeError> {
 }
 
 /// Refuses the remains of an interrupted restore, on which a founder would create another cluster.
-pub(crate) fn check_restore(data_dir: &Path) -> Result<(), NodeError> {
+pub fn check_restore(data_dir: &Path) -> Result<(), NodeError> {
     if data_dir.join(RESTORING_FILE).exists() {
         return Err(NodeError::RestoreInterrupted { directory: data_dir.display().to_string() });
     }
@@ -88,7 +88,7 @@ pub(crate) fn check_restore(data_dir: &Path) -> Result<(), NodeError> {
 }
 
 /// Refuses a directory whose records this version cannot read, and marks a new one.
-pub(crate) fn check_format(data_dir: &Path) -> Result<(), NodeError> {
+pub fn check_format(data_dir: &Path) -> Result<(), NodeError> {
     check_restore(data_dir)?;
     let path = data_dir.join(FORMAT_FILE);
     let shown = path.display().to_string();

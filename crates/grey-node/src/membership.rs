@@ -9,65 +9,77 @@ use grey_core::{
 };
 use grey_proof::Digest;
 
+/// The number of the first server: every log begins with it as the only voter.
+pub const FOUNDER: u64 = 1;
+
+/// The leadership as this server sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Role {
+    /// Whether this server leads.
+    pub leads: bool,
+    /// The number of the leader; 0 if it is unknown.
+    pub leader: u64,
+}
+
 /// A tenant as requests need it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TenantEntry {
-    pub(crate) id: TenantId,
+pub struct TenantEntry {
+    pub id: TenantId,
     /// Defaults for the options that a task leaves unset.
-    pub(crate) defaults: TaskDefaults,
+    pub defaults: TaskDefaults,
     /// The least isolation of its tasks: its own setting or the cluster's, whichever is higher.
-    pub(crate) least_isolation: SandboxLevel,
+    pub least_isolation: SandboxLevel,
     /// Share relative to other tenants, in thousandths.
-    pub(crate) weight_milli: u32,
+    pub weight_milli: u32,
     /// Whether submissions of the tenant are refused.
-    pub(crate) suspended: bool,
+    pub suspended: bool,
 }
 
 /// The address and the key of another server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ServerPlace {
-    pub(crate) number: u64,
+pub struct ServerPlace {
+    pub number: u64,
     /// Host and port.
-    pub(crate) address: String,
+    pub address: String,
     /// SHA-256 of its TLS key's SubjectPublicKeyInfo.
-    pub(crate) tls_key: Digest,
+    pub tls_key: Digest,
 }
 
 /// The reasons for a node to renew its certificate before half of its lifetime.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct RenewalCall {
+pub struct RenewalCall {
     /// The current issuing key. Certificates by earlier ones are replaced.
-    pub(crate) issuer: Option<Digest>,
+    pub issuer: Option<Digest>,
     /// Whether the node's tier rests on an earlier trust policy.
-    pub(crate) appraisal_outdated: bool,
+    pub appraisal_outdated: bool,
 }
 
 /// The nodes, tenants and tokens of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct MembershipView {
-    pub(crate) feature_level: u16,
+pub struct MembershipView {
+    pub feature_level: u16,
     /// Tenants by name.
-    pub(crate) tenants: BTreeMap<String, TenantEntry>,
+    pub tenants: BTreeMap<String, TenantEntry>,
     /// Tokens of the client API by the digests of their secrets; some may have expired.
-    pub(crate) tokens: BTreeMap<Digest, TokenRow>,
+    pub tokens: BTreeMap<Digest, TokenRow>,
     /// Certificates of issuing keys, as far as the state has them.
-    pub(crate) issuers: Vec<Vec<u8>>,
+    pub issuers: Vec<Vec<u8>>,
     /// The current issuing key, if the state names one.
-    pub(crate) authority: Option<AuthorityRow>,
+    pub authority: Option<AuthorityRow>,
     /// The key of the tenants' secrets, if there are any.
-    pub(crate) secrets_key: Option<SecretsKeyRow>,
+    pub secrets_key: Option<SecretsKeyRow>,
     /// The key that replaces it, during a replacement.
-    pub(crate) next_secrets_key: Option<SecretsKeyRow>,
+    pub next_secrets_key: Option<SecretsKeyRow>,
     /// The login name behind each token that a login has made.
-    pub(crate) logins: BTreeMap<Digest, String>,
+    pub logins: BTreeMap<Digest, String>,
     /// The Unix users of tokens, also of those of logins.
     users: BTreeMap<Digest, RunAs>,
-    pub(crate) partitions: Vec<Arc<grey_core::Partition>>,
+    pub partitions: Vec<Arc<grey_core::Partition>>,
     tenant_names: BTreeMap<TenantId, Arc<str>>,
     /// Tenants by their aliases in lower case.
     aliases: BTreeMap<String, TenantId>,
     /// The further tenants of people.
-    pub(crate) members: BTreeMap<grey_core::Person, Vec<TenantId>>,
+    pub members: BTreeMap<grey_core::Person, Vec<TenantId>>,
     nodes: BTreeMap<Digest, NodeRow>,
     by_tls_key: BTreeMap<Digest, Digest>,
     join_tokens: BTreeMap<Digest, JoinTokenRow>,
@@ -77,7 +89,7 @@ pub(crate) struct MembershipView {
 
 impl MembershipView {
     /// Whether it names the keys that the secrets need. Secret variables come and go with their jobs.
-    pub(crate) fn has_secrets_keys_of(&self, state: &State) -> bool {
+    pub fn has_secrets_keys_of(&self, state: &State) -> bool {
         let in_use = |row: Option<&SecretsKeyRow>| row.map(|row| (row.id, row.secrets > 0));
         in_use(self.secrets_key.as_ref()) == in_use(state.secrets_key())
             && (self.secrets_key.is_none()
@@ -85,7 +97,7 @@ impl MembershipView {
     }
 
     /// Reads the view from a state.
-    pub(crate) fn of(state: &State) -> MembershipView {
+    pub fn of(state: &State) -> MembershipView {
         let tenant = |(id, tenant): (&TenantId, &grey_core::Tenant)| {
             let entry = TenantEntry {
                 id: *id,
@@ -125,14 +137,14 @@ impl MembershipView {
     }
 
     /// A view without tenants and tokens.
-    pub(crate) fn of_nodes(rows: impl IntoIterator<Item = NodeRow>) -> MembershipView {
+    pub fn of_nodes(rows: impl IntoIterator<Item = NodeRow>) -> MembershipView {
         let nodes: BTreeMap<Digest, NodeRow> = rows.into_iter().map(|row| (row.node, row)).collect();
         let by_tls_key = nodes.values().map(|row| (row.tls_key, row.node)).collect();
         MembershipView { nodes, by_tls_key, ..MembershipView::default() }
     }
 
     /// The tenant that a client means by a name or an alias, in any letter case.
-    pub(crate) fn tenant_called(&self, name: &str) -> Option<&TenantEntry> {
+    pub fn tenant_called(&self, name: &str) -> Option<&TenantEntry> {
         self.tenants.get(name).or_else(|| {
             let name = name.to_ascii_lowercase();
             let aliased = self.aliases.get(&name).and_then(|id| self.tenant_names.get(id));
@@ -141,11 +153,11 @@ impl MembershipView {
     }
 
     /// The tenants of which the bearer of a token is a member.
-    pub(crate) fn further_tenants(&self, token: &Digest) -> &[TenantId] {
+    pub fn further_tenants(&self, token: &Digest) -> &[TenantId] {
         self.members.get(&self.person_of(token)).map_or(&[], Vec::as_slice)
     }
 
-    pub(crate) fn login_of(&self, token: &Digest) -> Option<&str> {
+    pub fn login_of(&self, token: &Digest) -> Option<&str> {
         self.logins.get(token).map(String::as_str)
     }
 
@@ -154,58 +166,58 @@ impl MembershipView {
     }
 
     /// The Unix user of the holder of a token.
-    pub(crate) fn run_as_of(&self, token: &Digest) -> Option<RunAs> {
+    pub fn run_as_of(&self, token: &Digest) -> Option<RunAs> {
         self.users.get(token).cloned()
     }
 
     /// The name of a tenant, or its number if it is unknown.
-    pub(crate) fn tenant_name(&self, id: TenantId) -> String {
+    pub fn tenant_name(&self, id: TenantId) -> String {
         self.tenant_names.get(&id).map_or_else(|| id.to_string(), ToString::to_string)
     }
 
     /// All nodes; none in a cluster of one process.
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = &NodeRow> {
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeRow> {
         self.nodes.values()
     }
 
-    pub(crate) fn node(&self, node: &Digest) -> Option<&NodeRow> {
+    pub fn node(&self, node: &Digest) -> Option<&NodeRow> {
         self.nodes.get(node)
     }
 
     /// The node with a TLS key, by the digest of its SubjectPublicKeyInfo.
-    pub(crate) fn node_of_key(&self, tls_key: &Digest) -> Option<&NodeRow> {
+    pub fn node_of_key(&self, tls_key: &Digest) -> Option<&NodeRow> {
         self.nodes.get(self.by_tls_key.get(tls_key)?)
     }
 
     /// Why a node has to renew its certificate before half of its lifetime.
-    pub(crate) fn renewal_call(&self, node: &Digest) -> RenewalCall {
+    pub fn renewal_call(&self, node: &Digest) -> RenewalCall {
         RenewalCall { issuer: self.issuer(), appraisal_outdated: self.outdated_appraisals.contains(node) }
     }
 
     /// A join token that was not used; it may have expired.
-    pub(crate) fn join_token(&self, id: &Digest) -> Option<&JoinTokenRow> {
+    pub fn join_token(&self, id: &Digest) -> Option<&JoinTokenRow> {
         self.join_tokens.get(id)
     }
 
     /// All nodes that are not blocked, even if their certificates have expired: a worker that was off for longer than
     /// its certificate is valid returns and renews it first.
-    pub(crate) fn trusted_nodes(&self) -> impl Iterator<Item = &NodeRow> {
+    pub fn trusted_nodes(&self) -> impl Iterator<Item = &NodeRow> {
         self.nodes.values().filter(|row| row.standing != NodeStanding::Blocked)
     }
 
     /// The digest of the current issuing key's certificate, if the state names one.
-    pub(crate) fn issuer(&self) -> Option<Digest> {
+    pub fn issuer(&self) -> Option<Digest> {
         self.authority.as_ref()?.current.as_ref().map(|current| current.issuer)
     }
 
     /// Whether a server may have the issuing key. Servers that are leaving may not.
-    pub(crate) fn may_have_authority(&self, server: u64) -> bool {
+    pub fn may_have_authority(&self, server: u64) -> bool {
         let row = self.nodes.values().find(|row| row.server == Some(server));
         row.is_some_and(|row| row.standing == NodeStanding::Admitted)
     }
 
     /// The servers that are not blocked.
-    pub(crate) fn servers(&self) -> impl Iterator<Item = ServerPlace> {
+    pub fn servers(&self) -> impl Iterator<Item = ServerPlace> {
         self.trusted_nodes().filter(|row| row.role == NodeRole::Server).filter_map(|row| {
             let (address, tls_key) = (row.address.clone(), row.tls_key);
             Some(ServerPlace { number: row.server?, address, tls_key })
@@ -213,7 +225,7 @@ impl MembershipView {
     }
 
     /// The numbers of the servers that neither leave nor are blocked, ascending.
-    pub(crate) fn admitted_servers(&self) -> Vec<u64> {
+    pub fn admitted_servers(&self) -> Vec<u64> {
         let admitted = self.trusted_nodes().filter(|row| row.standing == grey_core::NodeStanding::Admitted);
         let mut numbers: Vec<u64> = admitted.filter_map(|row| row.server).collect();
         numbers.sort_unstable();

@@ -28,10 +28,10 @@ const AGENT: &str = concat!("Grey/", env!("CARGO_PKG_VERSION"));
 const ROOTS_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Decides whether a request may go to an address.
-pub(crate) type MayReach<'a> = &'a (dyn Fn(IpAddr) -> bool + Sync);
+pub type MayReach<'a> = &'a (dyn Fn(IpAddr) -> bool + Sync);
 
 /// Sends requests, each on a connection of its own.
-pub(crate) struct Outbound {
+pub struct Outbound {
     roots: Roots,
     proxies: Matcher,
     connect_timeout: Duration,
@@ -85,7 +85,7 @@ impl Outbound {
     ///
     /// # Errors
     /// The reason why there is no answer, for the user who chose the URL.
-    pub(crate) async fn send(
+    pub async fn send(
         &self,
         url: &WebhookUrl,
         request: Request<Vec<u8>>,

@@ -3,7 +3,7 @@
 use crate::error::NodeError;
 
 /// Random bytes of the operating system.
-pub(crate) fn random() -> Result<[u8; 32], NodeError> {
+pub fn random() -> Result<[u8; 32], NodeError> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(|error| {
         NodeError::io("read", "the system's random source")(std::io::Error::other(error.to_string()))
@@ -12,7 +12,7 @@ pub(crate) fn random() -> Result<[u8; 32], NodeError> {
 }
 
 /// A random number to seed a generator.
-pub(crate) fn seed() -> Result<u64, NodeError> {
+pub fn seed() -> Result<u64, NodeError> {
     let [a, b, c, d, e, f, g, h, ..] = random()?;
     Ok(u64::from_le_bytes([a, b, c, d, e, f, g, h]))
 }

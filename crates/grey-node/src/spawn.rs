@@ -21,7 +21,7 @@ impl Drop for Indispensable {
 }
 
 /// Starts a named thread. A panic in it ends the process.
-pub(crate) fn spawn<T: Send + 'static>(
+pub fn spawn<T: Send + 'static>(
     name: &'static str,
     body: impl FnOnce() -> T + Send + 'static,
 ) -> Result<JoinHandle<T>, NodeError> {
@@ -34,7 +34,7 @@ pub(crate) fn spawn<T: Send + 'static>(
 }
 
 /// Starts a named task that lasts as long as the node. A panic in it ends the process; the runtime alone would hide it.
-pub(crate) fn spawn_task<T: Send + 'static>(
+pub fn spawn_task<T: Send + 'static>(
     name: &'static str,
     body: impl Future<Output = T> + Send + 'static,
 ) -> tokio::task::JoinHandle<T> {

@@ -44,7 +44,8 @@ fn logged_error(log: &Path, begin: u64) -> Option<String> {
 /// Refuses a directory in which this user can neither start nor reach a local cluster.
 pub fn check_directory(directory: &Path) -> Result<(), CliError> {
     let shown = directory.display();
-    grey_node::check_local_directory(directory).map_err(|error| CliError::usage(error.to_string()))?;
+    grey_node::format::check_local_directory(directory)
+        .map_err(|error| CliError::usage(error.to_string()))?;
     if directory.symlink_metadata().is_ok() && !directory.is_dir() {
         let error = CliError::failed(format!("{shown} is a file, or a broken symlink"));
         return Err(error.hint("name a directory in GREY_DATA or --data-dir"));

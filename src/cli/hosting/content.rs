@@ -5,8 +5,9 @@ mod credential_process;
 use std::path::Path;
 use std::sync::Arc;
 
+use grey_hosting::BucketAccess;
+use grey_node::blobs::{BucketKeys, KeySource};
 use grey_node::config::ServerConfig;
-use grey_node::{BucketAccess, BucketKeys, KeySource};
 use object_store::aws::AwsCredential;
 use serde::Serialize;
 
@@ -63,7 +64,7 @@ pub fn move_content(
     output: &Output,
 ) -> Result<u8, CliError> {
     let config = arguments.config(data_dir)?;
-    let moved = grey_node::move_content(&config, access(&config)?)
+    let moved = grey_hosting::move_content(&config, access(&config)?)
         .map_err(|error| CliError::failed(error.to_string()))?;
     if moved.damaged > 0 {
         output.line_on_stderr(&format!(

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, ClientError, calls};
+use grey_hosting::{LocalOptions, Ready, run_local};
 use grey_node::config::metrics_listen;
-use grey_node::{LocalOptions, Ready, run_local};
 
 use super::node_config::TracesArguments;
 use super::serve::{
@@ -137,7 +137,7 @@ pub fn down(target: &Target, output: &Output) -> Result<u8, CliError> {
             Ok(status) => status,
             Err(ClientError::Broken { .. }) if !is_locked(&directory) => return Ok(0),
             Err(ClientError::Unreachable { .. }) => {
-                if is_locked(&directory) && grey_node::check_local_directory(&directory).is_ok() {
+                if is_locked(&directory) && grey_node::format::check_local_directory(&directory).is_ok() {
                     crate::cli::connection::start::check_directory(&directory)?;
                 }
                 output.note(&format!("no local cluster runs in {}", directory.display()));

@@ -37,8 +37,8 @@ pub fn init(arguments: &InitArguments, data_dir: Option<&Path>, output: &Output)
     let class = if arguments.lab { RootClass::Lab } else { RootClass::Production };
     create_private_directory(&config.data_dir)
         .map_err(|error| CliError::io("make", config.data_dir.display(), &error))?;
-    let founded = grey_node::found(&config, class).map_err(|error| match error {
-        grey_node::NodeError::FoundedOtherwise { .. } => {
+    let founded = grey_node::found::found(&config, class).map_err(|error| match error {
+        grey_node::error::NodeError::FoundedOtherwise { .. } => {
             CliError { exit_status: REFUSED, ..CliError::failed(error.to_string()) }.hint(
                 "the first server keeps its name and address; for another cluster, choose another directory \
                  with --data-dir",

@@ -5,7 +5,10 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, FromArgMatches};
 use grey_node::config::WorkerConfig;
-use grey_node::{Inspection, disk_floor_bytes, is_node_directory, lacks_inodes};
+use grey_node::format::is_node_directory;
+use grey_server::threads::disk_floor_bytes;
+use grey_store::lacks_inodes;
+use grey_worker::inspection::Inspection;
 
 use super::node_config::WorkerArguments;
 use super::serve::LAUNCHER;
@@ -76,7 +79,7 @@ pub fn look_at_sandbox(directory: Option<&Path>, findings: &mut Vec<Finding>) {
         Err(error) => findings.push(finding("sandbox", false, error.to_string())),
     }
     // A machine that runs no worker needs no working driver.
-    match grey_node::find_gpus().as_deref() {
+    match grey_worker::devices::gpus::find_gpus().as_deref() {
         Ok([]) => {}
         Ok(gpus) => {
             let models =

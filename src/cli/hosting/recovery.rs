@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use grey_api::calls;
-use grey_node::SnapshotSummary;
+use grey_server::backup::SnapshotSummary;
 use serde::Serialize;
 
 use super::node_config::ServerArguments;
@@ -125,7 +125,7 @@ fn warn_of_missing_parts(summary: &SnapshotSummary, output: &Output) {
 }
 
 fn check(file: &Path) -> Result<SnapshotSummary, CliError> {
-    grey_node::check_snapshot(file).map_err(|error| CliError::failed(error.to_string()))
+    grey_server::backup::check_snapshot(file).map_err(|error| CliError::failed(error.to_string()))
 }
 
 /// Writes a checked backup of the cluster to a file, atomically.
@@ -203,7 +203,7 @@ pub fn restore(
     output: &Output,
 ) -> Result<u8, CliError> {
     let config = arguments.server.config(data_dir)?;
-    let restored = grey_node::restore(
+    let restored = grey_hosting::restore(
         &config,
         super::content::access(&config)?,
         &arguments.file,
@@ -266,7 +266,7 @@ pub fn recover(
              them can return",
         ));
     }
-    let recovery = grey_node::recover(directory, arguments.without_history)
+    let recovery = grey_hosting::recover(directory, arguments.without_history)
         .map_err(|error| CliError::failed(error.to_string()))?;
     let result = Recovered {
         cluster: recovery.cluster.to_string(),

@@ -23,7 +23,7 @@ pub fn rekey(arguments: &RekeyArguments, target: &Target, output: &Output) -> Re
     block_on(async {
         let client = connect(target, output).await?;
         let asked = client.call(calls::request_issuing_key()).await?;
-        let certified = grey_node::certify(&arguments.root_key, &asked);
+        let certified = grey_node::credentials::certify(&arguments.root_key, &asked);
         let certified = certified.map_err(|error| CliError::failed(error.to_string()))?;
         let key = client.call(calls::certify_issuing_key(&certified)).await?;
         output.note("nodes renew their certificates within 1 min; earlier proofs stay valid");

@@ -6,8 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use grey_exec::AddressRange;
-use grey_node::config::{Configuration, LogConfig, LogFormat, MountConfig, WebhookHost, WebhookHosts};
-use grey_node::{Intake, LocalOptions, NodeError, Ready, Retention, run_local, run_server, run_worker};
+use grey_hosting::{LocalOptions, Ready, run_local, run_server, run_worker};
+use grey_node::config::{
+    Configuration, Intake, LogConfig, LogFormat, MountConfig, Retention, WebhookHost, WebhookHosts,
+};
+use grey_node::error::NodeError;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
@@ -211,7 +214,27 @@ fn log_filter(text: &str) -> Option<EnvFilter> {
     let is_valid = |part: &&str| {
         part.contains(['=', '[']) || part.starts_with("grey") || part.parse::<LevelFilter>().is_ok()
     };
-    EnvFilter::try_new(parts.join(",")).ok().filter(|_| parts.iter().all(is_valid))
+    let directives: Vec<String> = parts.iter().flat_map(|part| in_each_crate(part)).collect();
+    EnvFilter::try_new(directives.join(",")).ok().filter(|_| parts.iter().all(is_valid))
+}
+
+/// A directive for `grey_node` means the whole node, whichever crate has the module.
+fn in_each_crate(directive: &str) -> Vec<String> {
+    const PLACES: [(&str, &str); 5] = [
+        ("", "grey_hosting"),
+        ("", "grey_server"),
+        ("::http", "grey_http"),
+        ("::server", "grey_server::threads"),
+        ("::worker", "grey_worker"),
+    ];
+    let mut directives = vec![directive.to_owned()];
+    if let Some(rest) = directive.strip_prefix("grey_node") {
+        for (module, place) in PLACES {
+            let below = if rest.starts_with("::") { rest.strip_prefix(module) } else { Some(rest) };
+            directives.extend(below.map(|below| format!("{place}{below}")));
+        }
+    }
+    directives
 }
 
 fn start_log(level: &str, default_level: &str, format: LogFormat) {
@@ -342,7 +365,7 @@ pub fn local(arguments: &LocalArguments, data_dir: PathBuf) -> u8 {
             tracing::info!("ended");
             0
         }
-        Err(NodeError::Store(grey_store_error @ grey_node::StoreError::Locked { .. })) => {
+        Err(NodeError::Store(grey_store_error @ grey_store::StoreError::Locked { .. })) => {
             tracing::info!(reason = %grey_store_error, "another process uses the data directory");
             tell(&StartReport::Locked);
             1
@@ -363,7 +386,20 @@ mod tests {
 
     #[test]
     fn log_filter_may_have_spaces_and_no_unknown_level() {
-        assert_eq!(log_filter("warn, grey_node=debug").unwrap().to_string(), "grey_node=debug,warn");
+        assert_eq!(log_filter("warn, grey_exec=debug").unwrap().to_string(), "grey_exec=debug,warn");
         assert!(["warning", "warn,grey_node=verbose"].map(log_filter).iter().all(Option::is_none));
+    }
+
+    #[test]
+    fn log_filter_for_the_node_covers_its_crates() {
+        let has = |text: &str, directive: &str| {
+            log_filter(text).unwrap().to_string().split(',').any(|one| one == directive)
+        };
+        for name in ["node", "server", "worker", "http", "hosting"] {
+            assert!(has("warn,grey_node=debug", &format!("grey_{name}=debug")), "{name}");
+        }
+        assert!(has("grey_node::worker::thread=trace", "grey_worker::thread=trace"));
+        assert!(has("grey_node::leader=trace", "grey_server::leader=trace"));
+        assert!(!has("grey_node::leader=trace", "grey_worker=trace"));
     }
 }

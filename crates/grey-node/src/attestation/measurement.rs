@@ -10,11 +10,11 @@ use crate::error::NodeError;
 
 /// Only evidence needs the digest, so the binary is not read at every start of a node.
 #[derive(Default)]
-pub(crate) struct Measurement(OnceCell<Digest>);
+pub struct Measurement(OnceCell<Digest>);
 
 impl Measurement {
     /// The digest; the binary is read the first time.
-    pub(crate) async fn get(&self) -> Result<Digest, NodeError> {
+    pub async fn get(&self) -> Result<Digest, NodeError> {
         let measure = async || {
             let measured = tokio::task::spawn_blocking(measure).await;
             measured.unwrap_or(Err(NodeError::ThreadEnded("measurement")))

@@ -3,7 +3,7 @@
 //! A node always sends the claim about its software. Evidence of hardware comes in addition, and can only raise its tier.
 //! So a fault of the hardware does not stop a node: it logs the fault and joins without that evidence.
 
-pub(crate) mod measurement;
+pub mod measurement;
 
 use std::path::Path;
 
@@ -17,10 +17,10 @@ use crate::config::AttestationConfig;
 
 /// The sources of evidence that the operator configured.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct PlatformSources(AttestationConfig);
+pub struct PlatformSources(AttestationConfig);
 
 impl PlatformSources {
-    pub(crate) fn new(config: &AttestationConfig) -> PlatformSources {
+    pub fn new(config: &AttestationConfig) -> PlatformSources {
         PlatformSources(config.clone())
     }
 
@@ -37,7 +37,7 @@ impl PlatformSources {
 
     /// The message beside the evidence of the software, which answers the server's challenge; empty without one. Servers
     /// of earlier versions send no challenge for hardware.
-    pub(crate) async fn answer(&self, challenge: &[u8], binding: [u8; 64]) -> Vec<u8> {
+    pub async fn answer(&self, challenge: &[u8], binding: [u8; 64]) -> Vec<u8> {
         if challenge.is_empty() {
             return Vec::new();
         }

@@ -32,7 +32,7 @@ impl Blobs {
     }
 
     /// Stores blobs on this node's disk.
-    pub(crate) async fn put_batch(
+    pub async fn put_batch(
         &self,
         blobs: Vec<(BlobReference, Bytes)>,
         until: SystemTime,
@@ -42,7 +42,7 @@ impl Blobs {
     }
 
     /// Stores blobs on this server, and makes them durable as [`Blobs::spread`] does.
-    pub(crate) async fn spread_batch(
+    pub async fn spread_batch(
         &self,
         blobs: Vec<(BlobReference, Bytes)>,
         until: SystemTime,
@@ -62,7 +62,7 @@ impl Blobs {
     }
 
     /// Tries to make the small ones of a worker's blobs durable. Returns those that are, and calls `on_stored` for each.
-    pub(crate) async fn send_small(
+    pub async fn send_small(
         &self,
         blobs: BTreeSet<BlobReference>,
         on_stored: impl Fn(Digest),
@@ -88,7 +88,7 @@ impl Blobs {
 
     /// Tries to fetch the small ones of these blobs: before [`Blobs::ensure`] on a worker, and before
     /// [`Blobs::copy_here`] on a server.
-    pub(crate) async fn fetch_small(&self, blobs: BTreeSet<BlobReference>) {
+    pub async fn fetch_small(&self, blobs: BTreeSet<BlobReference>) {
         let until = if self.is_worker() { SystemTime::now() } else { SystemTime::now() + SWEEP_GRACE };
         let fetch = |digests: Vec<Digest>| self.fetch_batch(digests, until);
         let mut fetching = stream::iter(batches_of(blobs)).map(fetch).buffer_unordered(batch::CONCURRENT);
@@ -119,7 +119,7 @@ impl Blobs {
     }
 
     /// Those blobs of a batch that this server has, or gets from the others.
-    pub(crate) async fn find_batch(&self, mut digests: Vec<Digest>) -> BTreeMap<Digest, Bytes> {
+    pub async fn find_batch(&self, mut digests: Vec<Digest>) -> BTreeMap<Digest, Bytes> {
         let mut found = self.local.clone().get_batch(digests.clone(), batch::MAX_BYTES).await;
         digests.retain(|digest| !found.contains_key(digest));
         if !digests.is_empty() {
@@ -135,7 +135,7 @@ impl Blobs {
     }
 
     /// All blobs of a batch, wherever they are.
-    pub(crate) async fn read_batch(
+    pub async fn read_batch(
         &self,
         mut blobs: BTreeSet<BlobReference>,
     ) -> Result<BTreeMap<Digest, Bytes>, ReadError> {

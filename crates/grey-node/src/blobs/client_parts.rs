@@ -11,7 +11,7 @@ use super::cluster_blobs::Blobs;
 const SIGNED_PARTS: usize = 16;
 
 /// The state of a client's upload in parts.
-pub(crate) enum Upload {
+pub enum Upload {
     /// The bytes that are checked, and the URLs of the next parts that are missing.
     Unfinished(BlobParts),
     Whole,
@@ -35,16 +35,12 @@ async fn signed_parts<Signing: Future<Output = Result<String, BucketError>>>(
 
 impl Blobs {
     /// Whether clients can transfer parts at signed URLs.
-    pub(crate) fn signs_parts(&self) -> bool {
+    pub fn signs_parts(&self) -> bool {
         self.bucket().is_some()
     }
 
     /// Checks the parts that a client has written since its last request. Fails unless [`Blobs::signs_parts`].
-    pub(crate) async fn receive_parts(
-        &self,
-        blob: BlobReference,
-        sender: Sender,
-    ) -> Result<Upload, BucketError> {
+    pub async fn receive_parts(&self, blob: BlobReference, sender: Sender) -> Result<Upload, BucketError> {
         let bucket = self.bucket().ok_or_else(|| BucketError("the cluster has none".to_owned()))?;
         let copy = BlobCopy::of(blob, sender);
         let (checked, parts) = match bucket.receive(copy).await? {
@@ -59,13 +55,13 @@ impl Blobs {
     }
 
     /// Removes the parts that a client has written of a blob that it has not finished.
-    pub(crate) async fn abandon_parts(&self, blob: BlobReference, sender: Sender) -> Result<(), BucketError> {
+    pub async fn abandon_parts(&self, blob: BlobReference, sender: Sender) -> Result<(), BucketError> {
         let Some(bucket) = self.bucket() else { return Ok(()) };
         bucket.abandon(BlobCopy::of(blob, sender)).await
     }
 
     /// The URLs of a task's output from `offset` on. Without any, the client reads it from a server.
-    pub(crate) async fn parts_of_output(
+    pub async fn parts_of_output(
         &self,
         task: TaskId,
         digest: Digest,

@@ -18,7 +18,7 @@ use crate::node_client::{PerBlob, RECEIVED, SENT, Servers};
 use crate::troubles::Troubles;
 
 /// How long content from another node stays without a record that names it. Records arrive far sooner.
-pub(crate) const UPLOAD_GRACE: Duration = Duration::from_secs(48 * 3_600);
+pub const UPLOAD_GRACE: Duration = Duration::from_secs(48 * 3_600);
 
 /// How long fetched content stays if something already names it. A sweep in flight may have missed that name, and takes
 /// less time than this.
@@ -37,7 +37,7 @@ const STUCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How far a server looks for a blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Search {
+pub enum Search {
     /// Only where it keeps blobs itself.
     OwnCopies,
     /// Also on the other servers.
@@ -46,7 +46,7 @@ pub(crate) enum Search {
 
 /// The reason why a blob cannot be fetched or replicated.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BlobsError {
+pub enum BlobsError {
     /// The local store failed.
     #[error(transparent)]
     Local(#[from] BlobError),
@@ -95,12 +95,12 @@ fn directly(outcome: Result<(), DirectError>) -> Option<Result<(), BlobsError>> 
 
 impl BlobsError {
     /// Whether no copy of the blob was found.
-    pub(crate) fn is_absent(&self) -> bool {
+    pub fn is_absent(&self) -> bool {
         matches!(self, BlobsError::Elsewhere { .. } | BlobsError::Local(BlobError::NotFound { .. }))
     }
 
     /// Whether a link broke or a server was unavailable. The next try continues the transfer.
-    pub(crate) fn is_interrupted(&self) -> bool {
+    pub fn is_interrupted(&self) -> bool {
         matches!(
             self,
             BlobsError::Elsewhere { is_interrupted: true, .. }
@@ -109,12 +109,12 @@ impl BlobsError {
     }
 
     /// Whether a disk is full, which is a temporary condition.
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         matches!(self, BlobsError::Local(BlobError::Full { .. }))
     }
 
     /// Whether the local copy was damaged, and no server sent another one.
-    pub(crate) fn is_damage(&self) -> bool {
+    pub fn is_damage(&self) -> bool {
         matches!(self, BlobsError::Local(BlobError::Damaged { .. }))
     }
 }
@@ -125,8 +125,8 @@ type FetchLock = tokio::sync::Mutex<Option<(Instant, String, bool)>>;
 
 /// The blobs of the cluster as one node reaches them. A server's *own copy* of a blob is on its disk, or in the bucket if
 /// the cluster has one.
-pub(crate) struct Blobs {
-    pub(crate) local: Arc<BlobStore>,
+pub struct Blobs {
+    pub local: Arc<BlobStore>,
     /// Other servers; none for a cluster of one process.
     others: Option<Others>,
     /// See [`Blobs::copied_among`].
@@ -135,8 +135,8 @@ pub(crate) struct Blobs {
     fetches: PerBlob<FetchLock>,
     pub(super) downloads: Downloads,
     pub(super) unfinished: Unfinished,
-    pub(crate) missing: MissingCopies,
-    pub(crate) troubles: Troubles,
+    pub missing: MissingCopies,
+    pub troubles: Troubles,
 }
 
 struct Others {
@@ -151,7 +151,7 @@ struct Others {
 
 impl Blobs {
     /// Blobs of a cluster of one process.
-    pub(crate) fn alone(local: Arc<BlobStore>) -> Blobs {
+    pub fn alone(local: Arc<BlobStore>) -> Blobs {
         Blobs {
             local,
             others: None,
@@ -165,14 +165,14 @@ impl Blobs {
     }
 
     /// Blobs of one node of several. `own` is the node's number if it is a server.
-    pub(crate) fn among(local: Arc<BlobStore>, servers: Servers, own: Option<u64>) -> Blobs {
+    pub fn among(local: Arc<BlobStore>, servers: Servers, own: Option<u64>) -> Blobs {
         Blobs {
             others: Some(Others { servers, own, bucket: None, direct: DirectTransfers::default() }),
             ..Blobs::alone(local)
         }
     }
 
-    pub(crate) fn with_troubles(self, troubles: Troubles) -> Blobs {
+    pub fn with_troubles(self, troubles: Troubles) -> Blobs {
         Blobs { missing: MissingCopies::new(troubles.clone()), troubles, ..self }
     }
 
@@ -186,12 +186,12 @@ impl Blobs {
     }
 
     /// The last progress of a transfer that is in flight or [watched](Blobs::watched).
-    pub(crate) fn advanced_at(&self, digest: &Digest) -> Option<Instant> {
+    pub fn advanced_at(&self, digest: &Digest) -> Option<Instant> {
         self.servers()?.progress.of(*digest).advanced_at()
     }
 
     /// Runs all tries of a blob's transfer, and raises `transfer_stuck` while they make no progress.
-    pub(crate) async fn watched<T>(
+    pub async fn watched<T>(
         &self,
         task: Option<TaskId>,
         digest: Digest,
@@ -215,7 +215,7 @@ impl Blobs {
     }
 
     /// Lets a server keep content in a bucket.
-    pub(crate) fn with_bucket(mut self, bucket: Option<Bucket>) -> Blobs {
+    pub fn with_bucket(mut self, bucket: Option<Bucket>) -> Blobs {
         if let Some(others) = &mut self.others {
             others.bucket = bucket.map(Arc::new);
         }
@@ -227,22 +227,18 @@ impl Blobs {
     }
 
     /// The URL of the store that all servers share, if there is one.
-    pub(crate) fn store_url(&self) -> Option<String> {
+    pub fn store_url(&self) -> Option<String> {
         self.bucket().map(|bucket| bucket.location().to_string())
     }
 
     /// Whether the disk of this server is only a cache of a shared store, which needs [`Blobs::sweep_shared`].
-    pub(crate) fn is_disk_a_cache(&self) -> bool {
+    pub fn is_disk_a_cache(&self) -> bool {
         self.bucket().is_some()
     }
 
     /// Removes garbage from the shared store, and counts the rest. Only the leader may. The search for the parts of
     /// broken uploads lists every object.
-    pub(crate) async fn sweep_shared(
-        &self,
-        garbage: &impl Garbage,
-        with_parts: bool,
-    ) -> Result<Swept, BlobsError> {
+    pub async fn sweep_shared(&self, garbage: &impl Garbage, with_parts: bool) -> Result<Swept, BlobsError> {
         let Some(bucket) = self.bucket() else { return Ok(Swept::default()) };
         if with_parts {
             bucket.sweep_parts(garbage, UPLOAD_GRACE).await?;
@@ -251,16 +247,12 @@ impl Blobs {
     }
 
     /// The time until which this disk keeps content that the cluster keeps `until` then.
-    pub(crate) fn kept_here(&self, until: SystemTime) -> SystemTime {
+    pub fn kept_here(&self, until: SystemTime) -> SystemTime {
         if self.is_disk_a_cache() { SystemTime::now() + SWEEP_GRACE } else { until }
     }
 
     /// Promises to keep the own copy of a blob. Returns its length, or `None` without such a copy.
-    pub(crate) async fn retain_until(
-        &self,
-        digest: &Digest,
-        until: SystemTime,
-    ) -> Result<Option<u64>, BlobsError> {
+    pub async fn retain_until(&self, digest: &Digest, until: SystemTime) -> Result<Option<u64>, BlobsError> {
         Ok(match self.bucket() {
             Some(bucket) => bucket.retain(*digest).await?,
             None => self.local.retain_until(digest, until).await?,
@@ -269,7 +261,7 @@ impl Blobs {
 
     /// Like [`Blobs::retain_until`], but also for a blob that only other servers have. An earlier leader stored its blobs
     /// on a majority of the servers, which may not include this one.
-    pub(crate) async fn retain_or_fetch(
+    pub async fn retain_or_fetch(
         &self,
         digest: &Digest,
         until: SystemTime,
@@ -282,7 +274,7 @@ impl Blobs {
     }
 
     /// Promises to keep many blobs. Returns the lengths of those that the search finds.
-    pub(crate) async fn retain_all(
+    pub async fn retain_all(
         &self,
         mut digests: Vec<Digest>,
         until: SystemTime,
@@ -303,18 +295,18 @@ impl Blobs {
     }
 
     /// Brings the own copy of a blob to this disk. It waits for no other server, so the disk may still lack the blob.
-    pub(crate) async fn load_own_copy(&self, digest: &Digest) -> Result<(), BlobsError> {
+    pub async fn load_own_copy(&self, digest: &Digest) -> Result<(), BlobsError> {
         if self.is_disk_a_cache() { self.ensure(digest).await } else { Ok(()) }
     }
 
     /// Whether this server has to fetch its own copy of a blob from another one.
-    pub(crate) fn lacks_own_copy(&self, digest: &Digest) -> bool {
+    pub fn lacks_own_copy(&self, digest: &Digest) -> bool {
         self.bucket().is_none()
             && (!self.local.path_of(digest).exists() || self.local.damage(digest).is_some())
     }
 
     /// The length of a blob, wherever it is, and its content from `offset` on. Content from a bucket passes no disk.
-    pub(crate) async fn reader(&self, digest: &Digest, offset: u64) -> Result<(u64, Pieces), BlobsError> {
+    pub async fn reader(&self, digest: &Digest, offset: u64) -> Result<(u64, Pieces), BlobsError> {
         match self.bucket() {
             Some(bucket) if self.local.size_bytes(digest).await?.is_none() => {
                 let copy =
@@ -328,7 +320,7 @@ impl Blobs {
     }
 
     /// Reads a blob to check it. Another copy replaces a damaged one.
-    pub(crate) async fn verify(&self, digest: &Digest) -> Result<(), BlobsError> {
+    pub async fn verify(&self, digest: &Digest) -> Result<(), BlobsError> {
         let read = async || {
             Ok(self.reader(digest, 0).await?.1.try_for_each(|_| core::future::ready(Ok(()))).await?)
         };
@@ -339,22 +331,22 @@ impl Blobs {
     }
 
     /// The servers of the cluster; `None` in a cluster of one process.
-    pub(crate) fn servers(&self) -> Option<&Servers> {
+    pub fn servers(&self) -> Option<&Servers> {
         self.others.as_ref().map(|others| &others.servers)
     }
 
     /// The admitted servers at the beginning of the last scan in which this server fetched all blobs that it lacked.
-    pub(crate) fn copied_among(&self) -> Vec<u64> {
+    pub fn copied_among(&self) -> Vec<u64> {
         self.copied_among.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn set_copied_among(&self, servers: Vec<u64>) {
+    pub fn set_copied_among(&self, servers: Vec<u64>) {
         *self.copied_among.lock().unwrap_or_else(PoisonError::into_inner) = servers;
     }
 
     /// Fetches a missing blob from another server. A blob that is already on a server keeps its expiry, because reading a
     /// blob does not promise to keep it.
-    pub(crate) async fn ensure(&self, digest: &Digest) -> Result<(), BlobsError> {
+    pub async fn ensure(&self, digest: &Digest) -> Result<(), BlobsError> {
         if self.is_worker() {
             // The blobs of a worker are a cache, and each has the time of its last use.
             let now = SystemTime::now();
@@ -369,7 +361,7 @@ impl Blobs {
 
     /// Fetches a missing blob that something here already names. This name alone keeps the blob, once a sweep has seen
     /// it.
-    pub(crate) async fn copy_here(&self, digest: &Digest) -> Result<(), BlobsError> {
+    pub async fn copy_here(&self, digest: &Digest) -> Result<(), BlobsError> {
         if self.bucket().is_some() {
             return Ok(());
         }
@@ -454,12 +446,12 @@ impl Blobs {
 
     /// Makes a blob from another node this server's own copy, and with `replicate` durable. Returns how
     /// many servers have it.
-    pub(crate) async fn finish_transfer(&self, digest: &Digest, replicate: bool) -> Result<u32, BlobsError> {
+    pub async fn finish_transfer(&self, digest: &Digest, replicate: bool) -> Result<u32, BlobsError> {
         if replicate || self.is_disk_a_cache() { self.spread(digest, Sender::Server).await } else { Ok(1) }
     }
 
     /// Makes a blob of this node durable: in the bucket, or on a majority of the servers. Returns how many have it.
-    pub(crate) async fn spread(&self, digest: &Digest, sender: Sender) -> Result<u32, BlobsError> {
+    pub async fn spread(&self, digest: &Digest, sender: Sender) -> Result<u32, BlobsError> {
         let Some(Others { servers, own, bucket, direct }) = &self.others else { return Ok(1) };
         if let Some(bucket) = bucket {
             let mut hold = self.local.hold();

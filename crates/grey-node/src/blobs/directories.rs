@@ -27,7 +27,7 @@ const LARGE_INDEX_BYTES: u64 = 4 << 20;
 
 /// The reason why a directory cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ReadError {
+pub enum ReadError {
     #[error(transparent)]
     Blobs(#[from] BlobsError),
     #[error(transparent)]
@@ -52,11 +52,7 @@ impl From<ReadError> for GatherError {
 }
 
 /// A whole blob. A copy of another server replaces a missing or damaged one.
-pub(crate) async fn read(
-    blobs: &Blobs,
-    digest: &Digest,
-    limit_bytes: u64,
-) -> Result<bytes::Bytes, ReadError> {
+pub async fn read(blobs: &Blobs, digest: &Digest, limit_bytes: u64) -> Result<bytes::Bytes, ReadError> {
     if let Ok(opened) = blobs.local.reader(digest, 0).await
         && let read @ (Ok(_) | Err(ReadError::Memory(_))) = whole(digest, opened, limit_bytes).await
     {
@@ -81,7 +77,7 @@ async fn whole(
     Ok(memory::held_by(account, bytes.into()))
 }
 
-pub(crate) async fn index(blobs: &Blobs, directory: &DirectoryReference) -> Result<Index, ReadError> {
+pub async fn index(blobs: &Blobs, directory: &DirectoryReference) -> Result<Index, ReadError> {
     let waits = !memory::is_metered() && directory.index.size_bytes >= LARGE_INDEX_BYTES;
     let _turn = if waits { memory::decoder_turn().await } else { None };
     let bytes = read(blobs, &directory.index.digest, MAX_INDEX_BYTES).await?;
@@ -90,16 +86,13 @@ pub(crate) async fn index(blobs: &Blobs, directory: &DirectoryReference) -> Resu
 }
 
 /// Takes the memory for an entry that the current request lists.
-pub(crate) fn take_for(entry: &Entry<'_>) -> Result<(), Problem> {
+pub fn take_for(entry: &Entry<'_>) -> Result<(), Problem> {
     let target_bytes = if let Kind::Link(target) = entry.kind { target.len() } else { 0 };
     memory::take(ENTRY_BYTES + 3 * (entry.path.len() + target_bytes))
 }
 
 /// The entries of a directory.
-pub(crate) async fn listing(
-    blobs: &Blobs,
-    directory: &DirectoryReference,
-) -> Result<Vec<ListedEntry>, ReadError> {
+pub async fn listing(blobs: &Blobs, directory: &DirectoryReference) -> Result<Vec<ListedEntry>, ReadError> {
     let (mut entries, mut order) = (Vec::new(), Order::default());
     for pack in index(blobs, directory).await?.packs {
         for entry in entries_of(&read(blobs, &pack.digest, MAX_PACK_BYTES).await?) {
@@ -113,12 +106,7 @@ pub(crate) async fn listing(
 }
 
 /// Writes a directory as a tar archive. Blocks the thread. The archive has an end also after an error.
-pub(crate) fn write_tar(
-    blobs: &Blobs,
-    index: &Index,
-    runtime: &Handle,
-    to: impl Write,
-) -> Result<(), ReadError> {
+pub fn write_tar(blobs: &Blobs, index: &Index, runtime: &Handle, to: impl Write) -> Result<(), ReadError> {
     let (mut archive, mut order) = (Builder::new(to), Order::default());
     for pack in &index.packs {
         for entry in entries_of(&runtime.block_on(read(blobs, &pack.digest, MAX_PACK_BYTES))?) {

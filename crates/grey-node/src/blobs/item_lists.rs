@@ -14,14 +14,11 @@ use grey_request::{MAX_ITEM_LINE_BYTES, parse_item};
 use crate::memory;
 
 /// The memory for a file of a list, in a collection that grows by doubling.
-pub(crate) const FILE_BYTES: usize = 2 * size_of::<(u32, BlobReference)>();
+pub const FILE_BYTES: usize = 2 * size_of::<(u32, BlobReference)>();
 
 /// Reads a list line by line, until `each` returns an error. Returns the number of lines. A line above the limit is
 /// cut off after the byte that makes it too long.
-pub(crate) fn walk<E>(
-    file: &File,
-    mut each: impl FnMut(u32, &[u8]) -> Result<(), E>,
-) -> Result<u32, WalkError<E>> {
+pub fn walk<E>(file: &File, mut each: impl FnMut(u32, &[u8]) -> Result<(), E>) -> Result<u32, WalkError<E>> {
     let mut reader = BufReader::with_capacity(256 * 1024, file);
     let (mut line, mut number) = (Vec::new(), 0u32);
     loop {
@@ -43,18 +40,18 @@ pub(crate) fn walk<E>(
     }
 }
 
-pub(crate) enum WalkError<E> {
+pub enum WalkError<E> {
     Io(std::io::Error),
     Said(E),
 }
 
 /// The file that a line of a list names.
-pub(crate) fn file_of(line: &[u8]) -> Option<BlobReference> {
+pub fn file_of(line: &[u8]) -> Option<BlobReference> {
     Some(parse_item(line).ok()?.file?.blob)
 }
 
 /// Calls `each` with every file that a list names. Invalid lines are skipped.
-pub(crate) fn files(path: &Path, mut each: impl FnMut(BlobReference)) -> std::io::Result<()> {
+pub fn files(path: &Path, mut each: impl FnMut(BlobReference)) -> std::io::Result<()> {
     let walked = walk(&File::open(path)?, |_, line| {
         file_of(line).into_iter().for_each(&mut each);
         Ok::<(), core::convert::Infallible>(())
@@ -67,7 +64,7 @@ pub(crate) fn files(path: &Path, mut each: impl FnMut(BlobReference)) -> std::io
 
 /// The lines of a list that have tasks.
 #[derive(Clone)]
-pub(crate) enum UsedLines {
+pub enum UsedLines {
     /// All lines, of which there must be this many.
     All(u32),
     /// The lines of parts of an array, ascending. The list was counted for the whole array.
@@ -76,7 +73,7 @@ pub(crate) enum UsedLines {
 
 impl UsedLines {
     /// The lines of the groups of a stage.
-    pub(crate) fn of(groups: &[GroupSubmission]) -> UsedLines {
+    pub fn of(groups: &[GroupSubmission]) -> UsedLines {
         if let [array] = groups
             && array.spec.options.array_part.is_none()
         {
@@ -95,7 +92,7 @@ impl UsedLines {
 }
 
 /// The reason why a list is invalid for an array.
-pub(crate) enum ListProblem {
+pub enum ListProblem {
     /// A line is invalid. Lines are counted from 1.
     Line(u32, String),
     /// The number of lines differs from that of the tasks.
@@ -107,7 +104,7 @@ pub(crate) enum ListProblem {
 }
 
 /// Checks that a list has valid items. Returns the files of the used lines, with their lines counted from 1.
-pub(crate) async fn check(
+pub async fn check(
     blobs: &BlobStore,
     list: BlobReference,
     used: UsedLines,

@@ -20,7 +20,7 @@ struct State {
 }
 
 #[derive(Default)]
-pub(crate) struct MissingCopies {
+pub struct MissingCopies {
     state: watch::Sender<State>,
     troubles: Troubles,
 }
@@ -30,7 +30,7 @@ impl MissingCopies {
         MissingCopies { state: watch::Sender::default(), troubles }
     }
 
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.state.borrow().blobs.len() as u64
     }
 
@@ -69,12 +69,12 @@ impl MissingCopies {
     }
 
     /// Notes that a record still names a blob.
-    pub(crate) fn confirm(&self, digest: &Digest) {
+    pub fn confirm(&self, digest: &Digest) {
         self.change(|state| state.blobs.get_mut(digest).into_iter().for_each(|is_named| *is_named = true));
     }
 
     /// Forgets the blobs that nothing has named since the scan before.
-    pub(crate) fn end_scan(&self) {
+    pub fn end_scan(&self) {
         self.change(|state| state.blobs.retain(|_, is_named| core::mem::take(is_named)));
     }
 

@@ -123,7 +123,7 @@ impl Blobs {
 }
 
 /// Forwards uploads, fetches the blobs that reports name, and retries missing copies, until the node ends.
-pub(crate) async fn copy(blobs: Arc<Blobs>, mut named: Receiver<BlobReference>) {
+pub async fn copy(blobs: Arc<Blobs>, mut named: Receiver<BlobReference>) {
     let (observer, mut arriving) = channel(MAX_UNFINISHED);
     if !blobs.is_disk_a_cache() {
         blobs.local.observe(observer);

@@ -49,7 +49,7 @@ impl Blobs {
     }
 
     /// Answers a worker that wants to read a part. Without a bucket, the answer sends it to the servers.
-    pub(crate) async fn address_to_read(&self, request: ReadPartRequest) -> Result<PartAddress, Status> {
+    pub async fn address_to_read(&self, request: ReadPartRequest) -> Result<PartAddress, Status> {
         let Some(bucket) = self.bucket() else { return Ok(PartAddress::default()) };
         let digest = digest_of(&request.digest)?;
         let signed = async {
@@ -68,7 +68,7 @@ impl Blobs {
 
     /// Answers a worker that wants to write a part, or that has written all. The server reads the parts once,
     /// because a worker could otherwise claim a blob of which it knows only the digest.
-    pub(crate) async fn address_to_write<Noted: Future<Output = std::io::Result<()>>>(
+    pub async fn address_to_write<Noted: Future<Output = std::io::Result<()>>>(
         &self,
         worker: Digest,
         request: WritePartRequest,

@@ -19,12 +19,12 @@ pub struct Intake {
 
 impl Intake {
     /// The rate of tenants without a quota, if the operator has set one.
-    pub(crate) fn configured_rate(self) -> Option<RateLimit> {
+    pub fn configured_rate(self) -> Option<RateLimit> {
         self.tasks_per_second.or(self.burst_tasks)?;
         self.admission().ok()?.rate
     }
 
-    pub(crate) fn admission(self) -> Result<AdmissionOptions, NodeError> {
+    pub fn admission(self) -> Result<AdmissionOptions, NodeError> {
         let mut admission = AdmissionOptions::default();
         if let Some(rate) = &mut admission.rate {
             rate.tasks_per_second = self.tasks_per_second.unwrap_or(rate.tasks_per_second);

@@ -42,11 +42,9 @@ pub use intake::Intake;
 use intake::intake;
 use log::log;
 pub use log::{LogConfig, LogFormat};
-pub use mounts::MountConfig;
-pub(crate) use mounts::all_labels;
+pub use mounts::{MountConfig, all_labels};
 pub use oidc::{OidcProvider, OidcRule, RuleHolders, RuleTenant};
-pub use retention::Retention;
-pub(crate) use retention::{SECOND_MS, shown};
+pub use retention::{Retention, SECOND_MS, shown};
 pub use traces::{HTTP_PATH, TracesConfig};
 pub use webhooks::{WebhookHost, WebhookHosts};
 
@@ -59,7 +57,7 @@ const MAX_NAME_BYTES: usize = 64;
 const CACHE_TIME: Duration = Duration::from_secs(3_600);
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Log after which a checkpoint is due, in bytes.
-pub(crate) const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
+pub const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
 /// The limits for the size of the log after which a checkpoint is written.
 const MIN_CHECKPOINT_BYTES: u64 = 1024 * 1024;
 const MAX_CHECKPOINT_BYTES: u64 = 1024 * 1024 * 1024;
@@ -79,7 +77,7 @@ const MAX_RANGES: usize = 1_024;
 const DEFAULT_LISTEN: &str = "0.0.0.0:7654";
 
 /// The name of this machine, cut to the longest name of a node.
-pub(crate) fn host_name() -> String {
+pub fn host_name() -> String {
     let name = rustix::system::uname();
     let name = name.nodename().to_string_lossy().into_owned();
     name.chars().take(64).collect()

@@ -75,7 +75,7 @@ pub(super) fn mounts(mut section: Section<'_>, data_dirs: &[Option<&Path>]) -> V
 }
 
 /// The labels with all directories, to check them at the start.
-pub(crate) fn all_labels(configs: &[MountConfig], own: &[(String, String)]) -> Vec<(String, String)> {
+pub fn all_labels(configs: &[MountConfig], own: &[(String, String)]) -> Vec<(String, String)> {
     let declared = configs.iter().map(|config| DeclaredMount {
         name: config.name.clone(),
         writable: config.writable,

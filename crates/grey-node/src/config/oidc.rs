@@ -80,12 +80,12 @@ pub struct OidcProvider {
 
 impl OidcProvider {
     /// The beginning of its login names. It is never the beginning of those of another provider.
-    pub(crate) fn login_prefix(&self) -> String {
+    pub fn login_prefix(&self) -> String {
         self.name.replace('%', "%25").replace(':', "%3A") + ":"
     }
 
     /// The clients with which people log in.
-    pub(crate) fn clients(&self) -> impl Iterator<Item = &str> {
+    pub fn clients(&self) -> impl Iterator<Item = &str> {
         self.client_id.iter().chain(&self.cli_client_id).map(String::as_str)
     }
 }

@@ -4,7 +4,7 @@ use grey_core::{Retained, RetentionRow, limits};
 
 use crate::error::NodeError;
 
-pub(crate) const SECOND_MS: u64 = 1_000;
+pub const SECOND_MS: u64 = 1_000;
 pub(crate) const DAY_MS: u64 = 24 * 3_600 * SECOND_MS;
 
 /// Retention times of a node, in milliseconds after the end of a job.
@@ -29,7 +29,7 @@ impl Default for Retention {
 }
 
 /// A time for people: the largest unit in which it is a whole number.
-pub(crate) fn shown(time_ms: u64) -> String {
+pub fn shown(time_ms: u64) -> String {
     const UNITS: [(u64, &str); 4] = [(DAY_MS, "d"), (3_600_000, "h"), (60_000, "m"), (SECOND_MS, "s")];
     let unit = UNITS.iter().find(|(unit_ms, _)| time_ms >= *unit_ms && time_ms.is_multiple_of(*unit_ms));
     unit.map_or_else(|| format!("{time_ms}ms"), |(unit_ms, name)| format!("{}{name}", time_ms / unit_ms))
@@ -37,7 +37,7 @@ pub(crate) fn shown(time_ms: u64) -> String {
 
 impl Retention {
     /// The cluster's times.
-    pub(crate) fn of(row: &RetentionRow) -> Retention {
+    pub fn of(row: &RetentionRow) -> Retention {
         Retention {
             logs_ms: row.time_ms(Retained::Logs),
             results_ms: row.time_ms(Retained::Results),
@@ -47,7 +47,7 @@ impl Retention {
         }
     }
 
-    pub(crate) fn time_ms(&self, retained: Retained) -> u64 {
+    pub fn time_ms(&self, retained: Retained) -> u64 {
         match retained {
             Retained::Logs => self.logs_ms,
             Retained::Results => self.results_ms,

@@ -56,7 +56,7 @@ pub struct WebhookHosts(pub Vec<WebhookHost>);
 
 impl WebhookHosts {
     /// Whether webhooks may go to a URL.
-    pub(crate) fn allow(&self, url: &WebhookUrl) -> bool {
+    pub fn allow(&self, url: &WebhookUrl) -> bool {
         self.0.iter().any(|allowed| {
             let is_host = match url.host.strip_suffix(allowed.name.as_str()) {
                 Some(before) if allowed.is_wildcard => !before.is_empty(),
@@ -68,7 +68,7 @@ impl WebhookHosts {
     }
 
     /// Whether an entry is this very address.
-    pub(crate) fn name_address(&self, address: IpAddr) -> bool {
+    pub fn name_address(&self, address: IpAddr) -> bool {
         self.0.iter().any(|allowed| allowed.name.parse() == Ok(address))
     }
 }

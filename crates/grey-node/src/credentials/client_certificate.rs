@@ -50,7 +50,7 @@ fn refused(files: &CertificateFiles, error: &TrustError) -> NodeError {
 }
 
 /// The certificate of the files. New content replaces it within `RELOAD_INTERVAL`.
-pub(crate) fn follow_certificate(
+pub fn follow_certificate(
     files: CertificateFiles,
     troubles: Troubles,
 ) -> Result<ClientCertificate, NodeError> {

@@ -19,7 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const RENEW_MS: u64 = 24 * 3_600 * 1_000;
 
 /// A server's own certificate for clients, and their roots.
-pub(crate) struct ClientRoots {
+pub struct ClientRoots {
     issuing: Arc<Issuing>,
     /// The certificate to renew, with the names and addresses of this server. Clients of a server with a certificate of
     /// its operator's need none.
@@ -28,7 +28,7 @@ pub(crate) struct ClientRoots {
 
 impl ClientRoots {
     /// Issues the first certificate, and keeps it and the roots current until the server ends.
-    pub(crate) async fn start(issuing: Arc<Issuing>, shown: Option<(ClusterCertificate, Vec<String>)>) {
+    pub async fn start(issuing: Arc<Issuing>, shown: Option<(ClusterCertificate, Vec<String>)>) {
         // A change during the first issue counts, too.
         let changes = issuing.changes();
         let roots = Arc::new(ClientRoots { issuing, shown });

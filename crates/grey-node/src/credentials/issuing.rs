@@ -19,8 +19,7 @@ use zeroize::Zeroizing;
 use super::node_credentials::NodeCredentials;
 use crate::clock::wall_ms;
 use crate::error::NodeError;
-use crate::membership::{MembershipView, ServerPlace};
-use crate::messages::Role;
+use crate::membership::{MembershipView, Role, ServerPlace};
 use crate::node_client::Servers;
 
 /// How often a server without the current key asks the others for it.
@@ -53,19 +52,19 @@ struct Held {
 }
 
 /// A request to certify an issuing key with the root key.
-pub(crate) struct Asked {
+pub struct Asked {
     /// The new issuing key.
-    pub(crate) key: VerifyingKey,
+    pub key: VerifyingKey,
     /// The serial number of its certificate.
-    pub(crate) serial: u64,
+    pub serial: u64,
     /// The root's certificate, in DER.
-    pub(crate) root: Vec<u8>,
+    pub root: Vec<u8>,
     /// A request to certify the P-256 key of the new issuing key, in DER.
-    pub(crate) p256_request: Vec<u8>,
+    pub p256_request: Vec<u8>,
 }
 
 /// The issuing keys of a server.
-pub(crate) struct Issuing {
+pub struct Issuing {
     cluster: Digest,
     data_dir: PathBuf,
     root: Vec<u8>,
@@ -80,20 +79,20 @@ pub(crate) struct Issuing {
     servers: Arc<Servers>,
     /// Held from before the next key is sent to other servers until its result is known. Two keys would overwrite each
     /// other on those servers.
-    pub(crate) following: Mutex<()>,
+    pub following: Mutex<()>,
 }
 
 /// The digest of an issuing key's certificate, and the certificate as the state stores it.
-pub(crate) type Kept = (Digest, Vec<u8>);
+pub type Kept = (Digest, Vec<u8>);
 
 /// Encodes a certificate for the state.
-pub(crate) fn kept(envelope: &Envelope) -> Result<Kept, NodeError> {
+pub fn kept(envelope: &Envelope) -> Result<Kept, NodeError> {
     Ok((certificate_id(envelope)?, serde_json::to_vec(envelope).unwrap_or_default()))
 }
 
 impl Issuing {
     /// Opens the issuing keys in this server's directory.
-    pub(crate) fn open(
+    pub fn open(
         credentials: &NodeCredentials,
         membership: watch::Receiver<Arc<MembershipView>>,
         servers: Servers,
@@ -150,7 +149,7 @@ impl Issuing {
     }
 
     /// The digest of the current key, if the applied state names one.
-    pub(crate) fn named(&self) -> Option<Digest> {
+    pub fn named(&self) -> Option<Digest> {
         self.row().current.map(|current| current.issuer)
     }
 
@@ -159,7 +158,7 @@ impl Issuing {
     }
 
     /// Calls `issue` with the issuing key that the state names, if this server has it.
-    pub(crate) fn with<T>(
+    pub fn with<T>(
         &self,
         named: Option<Digest>,
         issue: impl FnOnce(&Authority) -> T,
@@ -182,11 +181,11 @@ impl Issuing {
     }
 
     /// The root's certificate, in DER.
-    pub(crate) fn root(&self) -> &[u8] {
+    pub fn root(&self) -> &[u8] {
         &self.root
     }
 
-    pub(crate) fn directory(&self) -> &Path {
+    pub fn directory(&self) -> &Path {
         &self.data_dir
     }
 
@@ -196,18 +195,18 @@ impl Issuing {
     }
 
     /// The current key for another server; `None` if this server only has an earlier one.
-    pub(crate) fn encoded(&self) -> Option<Vec<u8>> {
+    pub fn encoded(&self) -> Option<Vec<u8>> {
         self.current_as(self.named()).map(|key| key.authority.encode().to_vec())
     }
 
     /// The certificate of this server's issuing key, which may be an earlier one.
-    pub(crate) fn certificate(&self) -> Option<Envelope> {
+    pub fn certificate(&self) -> Option<Envelope> {
         self.read().key.as_ref().map(|key| key.authority.issuer().clone())
     }
 
     /// Creates a key for the root to certify. Repeated calls return the same key until it is certified. After that, a
     /// new attempt gets another key, because other servers have received this one and may have left since.
-    pub(crate) fn ask(&self, seed: [u8; 32]) -> Result<Asked, NodeError> {
+    pub fn ask(&self, seed: [u8; 32]) -> Result<Asked, NodeError> {
         let row = self.row();
         let mut held = self.write();
         let known = row.current.map(|current| current.serial);
@@ -219,7 +218,7 @@ impl Issuing {
     }
 
     /// Stores the requested key as the next one, with its certificate from the root.
-    pub(crate) async fn certified(self: &Arc<Self>, certified: CertifiedIssuer) -> Result<Next, NodeError> {
+    pub async fn certified(self: &Arc<Self>, certified: CertifiedIssuer) -> Result<Next, NodeError> {
         self.on_disk(move |issuing| issuing.take_certified(certified)).await
     }
 
@@ -233,7 +232,7 @@ impl Issuing {
     }
 
     /// Stores the next key that another server sends. It waits for the disk.
-    pub(crate) fn keep(&self, bytes: &[u8]) -> Result<(), NodeError> {
+    pub fn keep(&self, bytes: &[u8]) -> Result<(), NodeError> {
         self.keep_next(Key::new(Authority::decode(bytes, &self.cluster)?)?)
     }
 
@@ -252,12 +251,12 @@ impl Issuing {
     }
 
     /// Whether this server may create the next key. A leaving server may not, because it would have that key.
-    pub(crate) fn may_make(&self) -> bool {
+    pub fn may_make(&self) -> bool {
         self.membership.borrow().may_have_authority(self.own)
     }
 
     /// Sends the next key to the other servers. Returns the servers that have stored it durably, this one included.
-    pub(crate) async fn spread(&self, next: &Next) -> Vec<u64> {
+    pub async fn spread(&self, next: &Next) -> Vec<u64> {
         let others = self.others();
         let bytes = next.0.authority.encode();
         let given = others.iter().map(|place| async {
@@ -352,7 +351,7 @@ impl Issuing {
     }
 
     /// Keeps the current key on this server, and logs a warning when a new one is due, until the server ends.
-    pub(crate) async fn follow(self: Arc<Self>, mut role: watch::Receiver<Role>) {
+    pub async fn follow(self: Arc<Self>, mut role: watch::Receiver<Role>) {
         let mut membership = self.membership.clone();
         let mut warned: Option<Instant> = None;
         loop {
@@ -387,7 +386,7 @@ impl Issuing {
     }
 
     /// Waits up to `longest` until this server has the current key.
-    pub(crate) async fn settled(&self, longest: Duration) {
+    pub async fn settled(&self, longest: Duration) {
         let begun = Instant::now();
         while !self.is_complete() && begun.elapsed() < longest {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -395,7 +394,7 @@ impl Issuing {
     }
 
     /// The status of the current key; `None` if neither the state nor this server has one.
-    pub(crate) fn status(&self) -> Option<IssuingKeyStatus> {
+    pub fn status(&self) -> Option<IssuingKeyStatus> {
         let row = self.row();
         let (id, serial, not_after_ms, since_ms) = match row.current {
             Some(current) => {
@@ -424,10 +423,10 @@ impl Issuing {
 }
 
 /// The next key, which this server has stored.
-pub(crate) struct Next(Arc<Key>);
+pub struct Next(Arc<Key>);
 
 impl Next {
-    pub(crate) fn authority(&self) -> &Authority {
+    pub fn authority(&self) -> &Authority {
         &self.0.authority
     }
 }
@@ -449,7 +448,7 @@ fn warning(not_after_ms: u64, servers_left: u64, now_ms: u64) -> Option<String> 
 }
 
 /// The digest by which reports name a certificate.
-pub(crate) fn certificate_id(envelope: &Envelope) -> Result<Digest, NodeError> {
+pub fn certificate_id(envelope: &Envelope) -> Result<Digest, NodeError> {
     Ok(Certificate::decode(&envelope.payload)?.id()?)
 }
 
@@ -481,7 +480,7 @@ mod tests {
     fn founded(directory: &Path) -> (Issuing, SigningKey) {
         let mut configuration: crate::config::Configuration = CONFIG.parse().unwrap();
         configuration.set(&["server", "data_dir"], directory.to_str().unwrap());
-        crate::cluster::found(&configuration.server().unwrap(), grey_proof::RootClass::Production).unwrap();
+        crate::found::found(&configuration.server().unwrap(), grey_proof::RootClass::Production).unwrap();
         let credentials = NodeCredentials::open(directory, grey_core::NodeRole::Server).unwrap().unwrap();
         let trust = grey_trust::Trust::of_cluster(credentials.cluster());
         let dialler =

@@ -18,18 +18,18 @@ const VALIDITY_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
 const BACKDATED_MS: u64 = 24 * 3_600 * 1_000;
 
 /// The keys and certificates of this node.
-pub(crate) struct Identity {
+pub struct Identity {
     /// The root that verifiers keep.
-    pub(crate) root: RootFile,
+    pub root: RootFile,
     /// Signs reports.
     worker_seed: [u8; 32],
     /// Signs checkpoints.
-    pub(crate) server_key: SigningKey,
-    pub(crate) worker_certificate: Envelope,
-    pub(crate) server_certificate: Envelope,
+    pub server_key: SigningKey,
+    pub worker_certificate: Envelope,
+    pub server_certificate: Envelope,
     /// The fields that all statements of this node share.
-    pub(crate) signer: Signer,
-    pub(crate) worker_key: VerifyingKey,
+    pub signer: Signer,
+    pub worker_key: VerifyingKey,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -40,39 +40,39 @@ struct Certificates {
 }
 
 /// The certificates of a server's key, which are renewed together.
-pub(crate) struct Certified {
-    pub(crate) server_certificate: Envelope,
+pub struct Certified {
+    pub server_certificate: Envelope,
     /// The certificates of the issuing keys that signed it; none if the root did.
-    pub(crate) issuers: Vec<Envelope>,
+    pub issuers: Vec<Envelope>,
 }
 
 impl Signing {
     /// The current certificates of the server's key.
-    pub(crate) fn certified(&self) -> Arc<Certified> {
+    pub fn certified(&self) -> Arc<Certified> {
         self.certified.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Replaces the certificates of the server's key.
-    pub(crate) fn renewed(&self, certified: Arc<Certified>) {
+    pub fn renewed(&self, certified: Arc<Certified>) {
         *self.certified.write().unwrap_or_else(PoisonError::into_inner) = certified;
     }
 }
 
 /// The keys and certificates with which a server signs and builds proofs.
-pub(crate) struct Signing {
+pub struct Signing {
     /// The root that verifiers keep.
-    pub(crate) root: RootFile,
-    pub(crate) cluster: Digest,
+    pub root: RootFile,
+    pub cluster: Digest,
     /// Signs checkpoints.
-    pub(crate) server_key: SigningKey,
-    pub(crate) certified: RwLock<Arc<Certified>>,
+    pub server_key: SigningKey,
+    pub certified: RwLock<Arc<Certified>>,
     /// The signer and certificate of the worker in the same process. The state has the certificates of other workers.
-    pub(crate) worker: Option<(Signer, Envelope)>,
+    pub worker: Option<(Signer, Envelope)>,
 }
 
 impl Identity {
     /// The keys and certificates for this node's role as a server.
-    pub(crate) fn into_signing(self) -> Signing {
+    pub fn into_signing(self) -> Signing {
         Signing {
             root: self.root,
             cluster: self.signer.cluster,
@@ -86,7 +86,7 @@ impl Identity {
     }
 
     /// Opens the identity in `directory`, or creates it.
-    pub(crate) fn open(directory: &Path, wall_ms: u64) -> Result<Identity, NodeError> {
+    pub fn open(directory: &Path, wall_ms: u64) -> Result<Identity, NodeError> {
         let path = directory.join("certificates.json");
         // A new key in place of a lost one would sign results that no certificate vouches for.
         let key =
@@ -158,12 +158,12 @@ impl Identity {
         })
     }
 
-    pub(crate) fn cluster(&self) -> Digest {
+    pub fn cluster(&self) -> Digest {
         self.signer.cluster
     }
 
     /// The key that signs reports.
-    pub(crate) fn report_key(&self) -> SigningKey {
+    pub fn report_key(&self) -> SigningKey {
         SigningKey::from_seed(self.worker_seed)
     }
 }

@@ -11,13 +11,13 @@ mod renewal_limit;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use client_certificate::follow_certificate;
-pub(crate) use client_roots::ClientRoots;
-pub(crate) use issuing::{Issuing, certificate_id, kept};
-pub(crate) use local_identity::{Identity, Signing};
-pub(crate) use node_credentials::{
+pub use client_certificate::follow_certificate;
+pub use client_roots::ClientRoots;
+pub use issuing::{Issuing, certificate_id, kept};
+pub use local_identity::{Identity, Signing};
+pub use node_credentials::{
     CA_FILE, NODE_FILE, NODE_KEY_FILE, NodeCredentials, node_secret, proof_key, tls_seed,
 };
 pub use rekey::certify;
-pub(crate) use renewal::{FirstRenewal, Renewal};
-pub(crate) use renewal_limit::RenewalLimit;
+pub use renewal::{FirstRenewal, Renewal};
+pub use renewal_limit::RenewalLimit;

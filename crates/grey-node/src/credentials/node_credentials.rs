@@ -17,14 +17,14 @@ use crate::error::NodeError;
 use crate::files::{secret, sync_directory, write_new};
 use crate::membership::ServerPlace;
 
-pub(crate) const NODE_FILE: &str = "node.json";
-pub(crate) const NODE_KEY_FILE: &str = "node.key";
+pub const NODE_FILE: &str = "node.json";
+pub const NODE_KEY_FILE: &str = "node.key";
 const TLS_FILE: &str = "tls.chain";
 const AUTHORITY_FILE: &str = "authority.key";
 /// The next issuing key, before it is current.
 const NEXT_AUTHORITY_FILE: &str = "authority.next";
 /// The cluster's root certificates, for clients.
-pub(crate) const CA_FILE: &str = "ca.pem";
+pub const CA_FILE: &str = "ca.pem";
 /// The second root alone. Browsers import only the first certificate of a file, and none with an Ed25519 key.
 const BROWSER_CA_FILE: &str = "browser-ca.pem";
 const ROOT_FILE: &str = "root.json";
@@ -51,12 +51,12 @@ struct NodeFile {
 }
 
 /// The credentials of a node.
-pub(crate) struct NodeCredentials {
+pub struct NodeCredentials {
     directory: PathBuf,
     role: NodeRole,
     secret: [u8; 32],
     file: NodeFile,
-    pub(crate) tls: TlsIdentity,
+    pub tls: TlsIdentity,
 }
 
 fn damaged(path: &Path) -> impl FnOnce(String) -> NodeError + '_ {
@@ -71,11 +71,11 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, NodeError> {
     }
 }
 
-pub(crate) fn tls_seed(secret: &[u8; 32]) -> [u8; 32] {
+pub fn tls_seed(secret: &[u8; 32]) -> [u8; 32] {
     derive_seed(secret, "tls")
 }
 
-pub(crate) fn proof_key(secret: &[u8; 32], role: NodeRole) -> SigningKey {
+pub fn proof_key(secret: &[u8; 32], role: NodeRole) -> SigningKey {
     SigningKey::from_seed(derive_seed(secret, role.name()))
 }
 
@@ -99,7 +99,7 @@ pub(crate) fn keep_roots(
 }
 
 /// The secret of the node in this directory. It is created for a node that has not joined yet.
-pub(crate) fn node_secret(directory: &Path) -> Result<[u8; 32], NodeError> {
+pub fn node_secret(directory: &Path) -> Result<[u8; 32], NodeError> {
     let path = directory.join(NODE_KEY_FILE);
     if directory.join(NODE_FILE).exists() && read(&path)?.is_none() {
         // With a new key, the node would start and then fail every handshake.
@@ -112,7 +112,7 @@ pub(crate) fn node_secret(directory: &Path) -> Result<[u8; 32], NodeError> {
 
 impl NodeCredentials {
     /// Reads the credentials in a directory; none where the node has not joined a cluster yet.
-    pub(crate) fn open(directory: &Path, role: NodeRole) -> Result<Option<NodeCredentials>, NodeError> {
+    pub fn open(directory: &Path, role: NodeRole) -> Result<Option<NodeCredentials>, NodeError> {
         let path = directory.join(NODE_FILE);
         let Some(bytes) = read(&path)? else { return Ok(None) };
         let file: NodeFile =
@@ -131,11 +131,7 @@ impl NodeCredentials {
     }
 
     /// Stores the credentials of an admitted node. Without `node.json`, which is written last, the others do not count.
-    pub(crate) fn accepted(
-        directory: &Path,
-        role: NodeRole,
-        accept: &Accept,
-    ) -> Result<NodeCredentials, NodeError> {
+    pub fn accepted(directory: &Path, role: NodeRole, accept: &Accept) -> Result<NodeCredentials, NodeError> {
         let credentials = NodeCredentials::of(directory, role, node_secret(directory)?, accept)?;
         credentials.write()?;
         Ok(credentials)
@@ -172,7 +168,7 @@ impl NodeCredentials {
 
     /// Replaces the credentials with renewed ones. They are in use before [`NodeCredentials::write`] stores them, because the
     /// cluster already counts on them.
-    pub(crate) fn renewed(&mut self, accept: &Accept) -> Result<(), NodeError> {
+    pub fn renewed(&mut self, accept: &Accept) -> Result<(), NodeError> {
         let next = NodeCredentials::of(&self.directory, self.role, self.secret, accept)?;
         // An unusable certificate must not replace a usable one, least of all on the disk.
         IdentityHandle::new(&next.tls)?;
@@ -181,7 +177,7 @@ impl NodeCredentials {
     }
 
     /// Writes the credentials to the disk, `node.json` last.
-    pub(crate) fn write(&self) -> Result<(), NodeError> {
+    pub fn write(&self) -> Result<(), NodeError> {
         let root_certificate = self.tls.root().unwrap_or_default();
         let root = root_of_chain(&[root_certificate.to_vec()], &self.file.cluster)?;
         let root_file = RootFile::new(self.class(), &root, 1);
@@ -200,7 +196,7 @@ impl NodeCredentials {
     }
 
     /// Stores the addresses of the servers for the next start.
-    pub(crate) fn know(&mut self, servers: &[ServerPlace]) -> Result<(), NodeError> {
+    pub fn know(&mut self, servers: &[ServerPlace]) -> Result<(), NodeError> {
         let known = servers.iter().map(|place| Known {
             number: place.number,
             address: place.address.clone(),
@@ -210,21 +206,21 @@ impl NodeCredentials {
         self.write_file()
     }
 
-    pub(crate) fn cluster(&self) -> Digest {
+    pub fn cluster(&self) -> Digest {
         self.file.cluster
     }
 
     /// The cluster's class, from its root certificate.
-    pub(crate) fn class(&self) -> RootClass {
+    pub fn class(&self) -> RootClass {
         class_of_root(self.tls.root().unwrap_or_default())
     }
 
     /// The server's number; 0 for a worker.
-    pub(crate) fn number(&self) -> u64 {
+    pub fn number(&self) -> u64 {
         self.file.server.unwrap_or(0)
     }
 
-    pub(crate) fn servers(&self) -> Vec<ServerPlace> {
+    pub fn servers(&self) -> Vec<ServerPlace> {
         let place = |known: &Known| ServerPlace {
             number: known.number,
             address: known.address.clone(),
@@ -234,28 +230,28 @@ impl NodeCredentials {
     }
 
     /// The key that signs a worker's statements, or a server's checkpoints.
-    pub(crate) fn proof_key(&self) -> SigningKey {
+    pub fn proof_key(&self) -> SigningKey {
         proof_key(&self.secret, self.role)
     }
 
     /// The certificate of its proof key.
-    pub(crate) fn certificate(&self) -> &Envelope {
+    pub fn certificate(&self) -> &Envelope {
         &self.file.certificate
     }
 
     /// The certificate of its proof key, with that of the issuing key that signed it.
-    pub(crate) fn certified(&self) -> Arc<Certified> {
+    pub fn certified(&self) -> Arc<Certified> {
         let (server_certificate, issuers) = (self.file.certificate.clone(), vec![self.file.issuer.clone()]);
         Arc::new(Certified { server_certificate, issuers })
     }
 
     /// The digest of the certificate of the issuing key that signed its certificates.
-    pub(crate) fn issuer(&self) -> Result<Digest, NodeError> {
+    pub fn issuer(&self) -> Result<Digest, NodeError> {
         certificate_id(&self.file.issuer)
     }
 
     /// The keys and certificates with which a server signs.
-    pub(crate) fn signing(&self) -> Result<Signing, NodeError> {
+    pub fn signing(&self) -> Result<Signing, NodeError> {
         let path = self.directory.join(ROOT_FILE);
         let bytes = std::fs::read(&path).map_err(NodeError::io("read", path.display()))?;
         Ok(Signing {
@@ -268,7 +264,7 @@ impl NodeCredentials {
     }
 
     /// The current issuing key, if this server has it.
-    pub(crate) fn authority(&self) -> Result<Option<Authority>, NodeError> {
+    pub fn authority(&self) -> Result<Option<Authority>, NodeError> {
         self.authority_in(AUTHORITY_FILE)
     }
 
@@ -312,7 +308,7 @@ impl NodeCredentials {
         }
     }
 
-    pub(crate) fn directory(&self) -> &Path {
+    pub fn directory(&self) -> &Path {
         &self.directory
     }
 }

@@ -25,11 +25,11 @@ const AGAIN: Duration = Duration::from_secs(60);
 const UNDECIDED_PAUSE: Duration = Duration::from_secs(2);
 
 /// The renewal with which a worker sends new evidence at its start.
-pub(crate) struct FirstRenewal {
+pub struct FirstRenewal {
     /// The renewal waits for this, because only a registered worker gets the orders to stop tasks if its tier falls.
-    pub(crate) has_registered: Arc<AtomicBool>,
+    pub has_registered: Arc<AtomicBool>,
     /// Set when a server has accepted or refused the evidence.
-    pub(crate) is_appraised: Arc<AtomicBool>,
+    pub is_appraised: Arc<AtomicBool>,
 }
 
 /// An answered request for a renewal.
@@ -53,7 +53,7 @@ impl Asked {
 }
 
 /// Renews a node's certificate whenever that is due.
-pub(crate) struct Renewal {
+pub struct Renewal {
     credentials: Arc<Mutex<NodeCredentials>>,
     cluster: Digest,
     joining: Joining,
@@ -66,7 +66,7 @@ pub(crate) struct Renewal {
 }
 
 impl Renewal {
-    pub(crate) fn new(
+    pub fn new(
         credentials: NodeCredentials,
         joining: Joining,
         link: ClusterLink,
@@ -77,11 +77,7 @@ impl Renewal {
     }
 
     /// Runs until the node ends. `call` has the cluster's reasons for a renewal.
-    pub(crate) async fn run(
-        mut self,
-        mut call: watch::Receiver<RenewalCall>,
-        mut first: Option<FirstRenewal>,
-    ) {
+    pub async fn run(mut self, mut call: watch::Receiver<RenewalCall>, mut first: Option<FirstRenewal>) {
         let mut look = tokio::time::interval(CHECK_INTERVAL);
         loop {
             // Without a sender of reasons, only the interval triggers a check.

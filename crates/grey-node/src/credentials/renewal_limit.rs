@@ -22,7 +22,7 @@ const _: () = assert!(
 /// A node has reached the limit.
 #[derive(Debug, thiserror::Error)]
 #[error("the node has reached the limit of {MAX_RENEWALS} renewals a minute; it can try again in a minute")]
-pub(crate) struct TooManyRenewals;
+pub struct TooManyRenewals;
 
 #[derive(Default)]
 struct Window {
@@ -32,11 +32,11 @@ struct Window {
 
 /// The recent renewals of each node.
 #[derive(Default)]
-pub(crate) struct RenewalLimit(Mutex<Window>);
+pub struct RenewalLimit(Mutex<Window>);
 
 impl RenewalLimit {
     /// Counts a renewal. The node must have proved its key, or a stranger could use up its renewals.
-    pub(crate) fn count(&self, node: Digest, now: Instant) -> Result<(), TooManyRenewals> {
+    pub fn count(&self, node: Digest, now: Instant) -> Result<(), TooManyRenewals> {
         let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if window.end.is_none_or(|end| now >= end) {
             *window = Window { end: Some(now + WINDOW), renewals: BTreeMap::new() };

@@ -31,7 +31,7 @@ fn founded(address: &str) -> (TempDir, NodeCredentials) {
     let directory = tempfile::tempdir().unwrap();
     let mut configuration: Configuration = format!("[server]\nadvertise = '{address}'").parse().unwrap();
     configuration.set(&["server", "data_dir"], directory.path().to_str().unwrap());
-    crate::cluster::found(&configuration.server().unwrap(), RootClass::Production).unwrap();
+    crate::found::found(&configuration.server().unwrap(), RootClass::Production).unwrap();
     let credentials = NodeCredentials::open(directory.path(), NodeRole::Server).unwrap().unwrap();
     (directory, credentials)
 }

@@ -37,7 +37,7 @@ tokio::task_local! {
 }
 
 /// A new account for a request of a tenant, or of a role of the cluster.
-pub(crate) fn of_tenant(tenant: Option<TenantId>) -> Account {
+pub fn of_tenant(tenant: Option<TenantId>) -> Account {
     TENANTS.open(tenant.map_or(CLUSTER_ROLES, |tenant| tenant.0.into()))
 }
 
@@ -47,12 +47,12 @@ pub(super) fn of_connection(tenant: Option<TenantId>) -> Account {
 }
 
 /// A new account for work that the node begins by itself.
-pub(crate) fn of_background() -> Account {
+pub fn of_background() -> Account {
     TENANTS.open(BACKGROUND)
 }
 
 /// A new account for a sender without a valid token.
-pub(crate) fn of_stranger(address: Option<IpAddr>) -> Account {
+pub fn of_stranger(address: Option<IpAddr>) -> Account {
     STRANGERS.open(match address.map(|address| address.to_canonical()) {
         Some(IpAddr::V4(address)) => address.to_bits().into(),
         // One machine can use all addresses of its network.
@@ -62,7 +62,7 @@ pub(crate) fn of_stranger(address: Option<IpAddr>) -> Account {
 }
 
 /// Does work that takes its memory from an account.
-pub(crate) fn within<F: Future>(account: Account, work: F) -> impl Future<Output = F::Output> {
+pub fn within<F: Future>(account: Account, work: F) -> impl Future<Output = F::Output> {
     CURRENT.scope(account, work)
 }
 
@@ -77,12 +77,12 @@ pub(super) fn current_sender() -> Option<u128> {
 }
 
 /// Takes memory for as long as the current account lasts.
-pub(crate) fn take(bytes: usize) -> Result<(), Problem> {
+pub fn take(bytes: usize) -> Result<(), Problem> {
     CURRENT.try_with(|account| account.take(bytes)).unwrap_or(Ok(()))
 }
 
 /// Takes memory until the result is dropped.
-pub(crate) fn hold(bytes: usize) -> Result<Option<Account>, Problem> {
+pub fn hold(bytes: usize) -> Result<Option<Account>, Problem> {
     CURRENT.try_with(Account::part).ok().map(|part| part.take(bytes).map(|()| part)).transpose()
 }
 
@@ -94,18 +94,18 @@ fn charged_to<T>(account: Option<Account>, work: impl FnOnce() -> T) -> T {
 }
 
 /// Does work whose memory is free when it returns.
-pub(crate) fn briefly<T>(work: impl FnOnce() -> T) -> T {
+pub fn briefly<T>(work: impl FnOnce() -> T) -> T {
     charged_to(CURRENT.try_with(Account::part).ok(), work)
 }
 
 /// Work for another thread. It keeps the current account, also if the client leaves meanwhile.
-pub(crate) fn carried<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+pub fn carried<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     let account = CURRENT.try_with(Account::clone).ok();
     move || charged_to(account, work)
 }
 
 /// Bytes that keep an account for as long as they exist.
-pub(crate) fn held_by(account: Option<Account>, bytes: Bytes) -> Bytes {
+pub fn held_by(account: Option<Account>, bytes: Bytes) -> Bytes {
     struct Owner {
         bytes: Bytes,
         _account: Option<Account>,
@@ -120,6 +120,6 @@ pub(crate) fn held_by(account: Option<Account>, bytes: Bytes) -> Bytes {
 
 /// Waits for a turn to decode a large input of an attempt, which has no client that could retry. The holder of a turn
 /// must not wait for another one.
-pub(crate) async fn decoder_turn() -> Option<SemaphorePermit<'static>> {
+pub async fn decoder_turn() -> Option<SemaphorePermit<'static>> {
     DECODERS.acquire().await.ok()
 }

@@ -31,17 +31,17 @@ enum Peer {
 
 /// The account of a connection.
 #[derive(Clone)]
-pub(crate) struct ConnectionMemory(Arc<Mutex<Peer>>);
+pub struct ConnectionMemory(Arc<Mutex<Peer>>);
 
 impl ConnectionMemory {
     /// `stranger` is the address of a peer without the certificate of a node.
-    pub(crate) fn new(stranger: Option<IpAddr>) -> ConnectionMemory {
+    pub fn new(stranger: Option<IpAddr>) -> ConnectionMemory {
         let peer = stranger.map_or(Peer::Node, |address| Peer::Stranger(of_stranger(Some(address))));
         ConnectionMemory(Arc::new(Mutex::new(peer)))
     }
 
     /// The peer has shown a valid token. The first such tenant pays from then on.
-    pub(crate) fn identify(&self, tenant: Option<TenantId>) {
+    pub fn identify(&self, tenant: Option<TenantId>) {
         let mut peer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if matches!(*peer, Peer::Stranger(_)) {
             *peer = Peer::Client(of_connection(tenant));
@@ -61,7 +61,7 @@ impl ConnectionMemory {
 }
 
 /// A connection that reads more than [`FREE_BYTES`] only if there is memory for them.
-pub(crate) struct MeteredStream<S> {
+pub struct MeteredStream<S> {
     stream: S,
     memory: ConnectionMemory,
     read_bytes: usize,
@@ -73,7 +73,7 @@ pub(crate) struct MeteredStream<S> {
 }
 
 impl<S> MeteredStream<S> {
-    pub(crate) fn new(stream: S, memory: ConnectionMemory) -> MeteredStream<S> {
+    pub fn new(stream: S, memory: ConnectionMemory) -> MeteredStream<S> {
         let (read_bytes, unanswered_bytes, largest_bytes) = (0, 0, 0);
         MeteredStream { stream, memory, read_bytes, unanswered_bytes, largest_bytes, retries: 0, pause: None }
     }

@@ -28,7 +28,7 @@ fn turns_of(sender: u128) -> Arc<Semaphore> {
 
 /// Does work on a thread that may block, in a turn of the current request's sender. The thread keeps the turn, also if
 /// the client leaves meanwhile.
-pub(crate) async fn read_history<T: Send + 'static>(
+pub async fn read_history<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Problem> {
     let turn = match current_sender().filter(|_| HAS_TURN.try_with(|()| ()).is_err()) {

@@ -4,9 +4,9 @@ mod accounts;
 mod connection;
 mod history_reads;
 
-pub(crate) use accounts::{
-    briefly, carried, decoder_turn, held_by, hold, is_metered, of_background, of_stranger, of_tenant, take,
-    within,
+pub(crate) use accounts::is_metered;
+pub use accounts::{
+    briefly, carried, decoder_turn, held_by, hold, of_background, of_stranger, of_tenant, take, within,
 };
-pub(crate) use connection::{ConnectionMemory, MeteredStream};
-pub(crate) use history_reads::read_history;
+pub use connection::{ConnectionMemory, MeteredStream};
+pub use history_reads::read_history;

@@ -15,16 +15,18 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 const PREFIX: &str = "grey";
 
 /// Labels of one value of a family, by name.
-pub(super) type Labels = Vec<(&'static str, String)>;
+pub type Labels = Vec<(&'static str, String)>;
 
 /// The metrics of one scrape.
-pub(crate) struct Exposition(Registry);
+pub struct Exposition(Registry);
 
-impl Exposition {
-    pub(crate) fn new() -> Exposition {
+impl Default for Exposition {
+    fn default() -> Exposition {
         Exposition(Registry::with_prefix(PREFIX))
     }
+}
 
+impl Exposition {
     /// Adds a metric that is kept elsewhere.
     pub(crate) fn metric(&mut self, name: &str, help: &str, metric: impl Metric) {
         self.0.register(name, help, metric);
@@ -36,7 +38,7 @@ impl Exposition {
     }
 
     /// A number that may go up and down.
-    pub(crate) fn gauge<N>(&mut self, name: &str, help: &str, value: N)
+    pub fn gauge<N>(&mut self, name: &str, help: &str, value: N)
     where
         N: EncodeGaugeValue + core::fmt::Debug + Send + Sync + 'static,
     {
@@ -44,7 +46,7 @@ impl Exposition {
     }
 
     /// A number of bytes; its name ends in the unit.
-    pub(crate) fn bytes(&mut self, name: &str, help: &str, bytes: u64) {
+    pub fn bytes(&mut self, name: &str, help: &str, bytes: u64) {
         self.0.register_with_unit(name, help, Unit::Bytes, ConstGauge::new(bytes));
     }
 
@@ -59,12 +61,12 @@ impl Exposition {
     }
 
     /// How long something took, each time, counted elsewhere; the name ends in the unit.
-    pub(super) fn times(&mut self, name: &str, help: &str, times: impl Metric) {
+    pub fn times(&mut self, name: &str, help: &str, times: impl Metric) {
         self.0.register_with_unit(name, help, Unit::Seconds, times);
     }
 
     /// A number that only grows. Its name gets the suffix `_total`.
-    pub(crate) fn total(&mut self, name: &str, help: &str, count: u64) {
+    pub fn total(&mut self, name: &str, help: &str, count: u64) {
         self.metric(name, help, ConstCounter::new(count));
     }
 
@@ -74,7 +76,7 @@ impl Exposition {
     }
 
     /// Numbers that may go up and down, by their labels.
-    pub(crate) fn gauges(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (Labels, u64)>) {
+    pub fn gauges(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (Labels, u64)>) {
         let family = Family::<Labels, Gauge<u64, AtomicU64>>::default();
         for (labels, value) in values {
             family.get_or_create(&labels).set(value);
@@ -83,7 +85,7 @@ impl Exposition {
     }
 
     /// Parts of a whole, by their labels; the name ends in the unit.
-    pub(crate) fn ratios(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (Labels, f64)>) {
+    pub fn ratios(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (Labels, f64)>) {
         let family = Family::<Labels, Gauge<f64, AtomicU64>>::default();
         for (labels, value) in values {
             family.get_or_create(&labels).set(value);
@@ -92,7 +94,7 @@ impl Exposition {
     }
 
     /// Numbers that only grow, by their labels.
-    pub(crate) fn totals(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (Labels, u64)>) {
+    pub fn totals(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (Labels, u64)>) {
         let family = Family::<Labels, Counter>::default();
         for (labels, value) in values {
             family.get_or_create(&labels).inc_by(value);
@@ -101,7 +103,7 @@ impl Exposition {
     }
 
     /// All metrics as text.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let mut text = String::new();
         // Writing to a string fails only if a metric cannot be encoded, and all of these can.
         let _ = encode(&mut text, &self.0);
@@ -138,7 +140,7 @@ pub(crate) fn plain(open_metrics: &str) -> String {
 }
 
 /// The labels of a value with one label.
-pub(crate) fn label(name: &'static str, value: impl Into<String>) -> Labels {
+pub fn label(name: &'static str, value: impl Into<String>) -> Labels {
     vec![(name, value.into())]
 }
 
@@ -148,7 +150,7 @@ mod tests {
 
     #[test]
     fn plain_text_names_families_after_their_samples() {
-        let mut exposition = Exposition::new();
+        let mut exposition = Exposition::default();
         exposition.info("1");
         exposition.total("restarts", "How often", 3);
         exposition.bytes("disk_free", "Free space", 5);

@@ -11,14 +11,14 @@ use super::exposition::Exposition;
 use crate::clock::wall_ms;
 
 #[derive(Debug, Default)]
-pub(crate) struct Lookups {
+pub struct Lookups {
     hits: Counter,
     misses: Counter,
     tenants: Mutex<BTreeMap<TenantId, CacheLookups>>,
 }
 
 impl Lookups {
-    pub(crate) fn count(&self, tenant: TenantId, is_hit: bool) {
+    pub fn count(&self, tenant: TenantId, is_hit: bool) {
         let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
         let own = tenants.entry(tenant).or_default();
         own.since_ms.get_or_insert_with(wall_ms);
@@ -28,7 +28,7 @@ impl Lookups {
         *of_tenant += 1;
     }
 
-    pub(crate) fn of(&self, tenant: TenantId) -> CacheLookups {
+    pub fn of(&self, tenant: TenantId) -> CacheLookups {
         self.tenants.lock().unwrap_or_else(PoisonError::into_inner).get(&tenant).copied().unwrap_or_default()
     }
 

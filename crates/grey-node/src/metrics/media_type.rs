@@ -22,7 +22,7 @@ fn takes_open_metrics(headers: &HeaderMap) -> bool {
 }
 
 /// The media type and the text of metrics for a client with these headers.
-pub(crate) fn encoded_for(headers: &HeaderMap, open_metrics: Bytes) -> (&'static str, Bytes) {
+pub fn encoded_for(headers: &HeaderMap, open_metrics: Bytes) -> (&'static str, Bytes) {
     if takes_open_metrics(headers) {
         return (OPEN_METRICS_TYPE, open_metrics);
     }

@@ -49,7 +49,7 @@ impl SpanFate {
 
 /// Counters and histograms of one node.
 #[derive(Debug)]
-pub(crate) struct Meters {
+pub struct Meters {
     started_at: SystemTime,
     commits: Histogram,
     /// Microseconds of the latest commits, in a ring; 0 for a free place.
@@ -65,11 +65,11 @@ pub(crate) struct Meters {
     spans: Fixed<1>,
     cache_hits: Counter,
     cache_misses: Counter,
-    pub(crate) lookups: Lookups,
+    pub lookups: Lookups,
 }
 
-impl Meters {
-    pub(crate) fn new() -> Meters {
+impl Default for Meters {
+    fn default() -> Meters {
         let refusals = Fixed::<1>::default();
         // Create all counters at 0, so that a rate shows the first event too.
         for code in ErrorCode::ALL {
@@ -96,9 +96,11 @@ impl Meters {
             lookups: Lookups::default(),
         }
     }
+}
 
+impl Meters {
     /// Records the time from a proposal until it was applied.
-    pub(crate) fn committed(&self, took: Duration) {
+    pub fn committed(&self, took: Duration) {
         self.commits.observe(took.as_secs_f64());
         let place = self.next_commit.fetch_add(1, Ordering::Relaxed) % KEPT_COMMITS as u64;
         if let Some(place) = usize::try_from(place).ok().and_then(|place| self.latest_commits.get(place)) {
@@ -107,7 +109,7 @@ impl Meters {
     }
 
     /// The times of the latest commits; `None` without any.
-    pub(crate) fn commit_times(&self) -> Option<CommitTimes> {
+    pub fn commit_times(&self) -> Option<CommitTimes> {
         let times = self.latest_commits.iter().map(|time| time.load(Ordering::Relaxed));
         let mut times: Vec<u32> = times.filter(|time| *time > 0).collect();
         times.sort_unstable();
@@ -116,18 +118,18 @@ impl Meters {
     }
 
     /// Records the time until a batch of the log was durable.
-    pub(crate) fn synced(&self, took: Duration) {
+    pub fn synced(&self, took: Duration) {
         self.syncs.observe(took.as_secs_f64());
     }
 
     /// Records a turn of the control thread: its elapsed time and its CPU time.
-    pub(crate) fn turned(&self, took: Duration, worked: Duration) {
+    pub fn turned(&self, took: Duration, worked: Duration) {
         self.turns.observe(worked.as_secs_f64());
         self.stall_us.fetch_max(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Counts a response.
-    pub(crate) fn answered(&self, method: &Method, status: StatusCode) {
+    pub fn answered(&self, method: &Method, status: StatusCode) {
         let method = match method.as_str() {
             "GET" => "get",
             "POST" => "post",
@@ -146,17 +148,17 @@ impl Meters {
     }
 
     /// Records the time until a response began.
-    pub(crate) fn answered_within(&self, took: Duration) {
+    pub fn answered_within(&self, took: Duration) {
         self.answers.observe(took.as_secs_f64());
     }
 
     /// Counts a refused request, or a refused part of a stream.
-    pub(crate) fn refused(&self, code: ErrorCode) {
+    pub fn refused(&self, code: ErrorCode) {
         self.refusals.get_or_create(&[("code", code.name())]).inc();
     }
 
     /// Counts the tasks of one batch of lookups in the result cache.
-    pub(crate) fn looked_up(&self, hits: usize, misses: usize) {
+    pub fn looked_up(&self, hits: usize, misses: usize) {
         self.cache_hits.inc_by(hits as u64);
         self.cache_misses.inc_by(misses as u64);
     }
@@ -173,7 +175,7 @@ impl Meters {
     }
 
     /// Exposes the metrics that every node has.
-    pub(crate) fn expose_start(&self, exposition: &mut Exposition) {
+    pub fn expose_start(&self, exposition: &mut Exposition) {
         let started = self.started_at.duration_since(UNIX_EPOCH).unwrap_or_default();
         exposition.info(env!("CARGO_PKG_VERSION"));
         exposition.seconds(
@@ -189,7 +191,7 @@ impl Meters {
     }
 
     /// Exposes the metrics that only a server has.
-    pub(crate) fn expose(&self, exposition: &mut Exposition) {
+    pub fn expose(&self, exposition: &mut Exposition) {
         exposition.durations(
             "commit_duration",
             "Time from a proposal until it is committed and applied",

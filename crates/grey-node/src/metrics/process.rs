@@ -23,7 +23,7 @@ fn resident_bytes(statm: &str) -> Option<u64> {
 }
 
 /// Exposes the resources that the process uses. Values that the system does not provide are left out.
-pub(crate) fn expose(exposition: &mut Exposition, data_dir: &Path) {
+pub fn expose(exposition: &mut Exposition, data_dir: &Path) {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     if let Some(bytes) = resident_bytes(&read("/proc/self/statm")) {
         exposition.bytes("process_resident", "Resident memory of the process", bytes);

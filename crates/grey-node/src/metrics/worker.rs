@@ -24,13 +24,13 @@ const OUTCOMES: [Outcome; 12] = [
 ];
 
 /// The class of every outcome.
-pub(super) fn classes() -> impl Iterator<Item = &'static str> {
+pub fn classes() -> impl Iterator<Item = &'static str> {
     OUTCOMES.into_iter().map(Outcome::class)
 }
 
 /// A sample of a worker's state.
 #[derive(Debug, Clone)]
-pub(crate) struct WorkerSample {
+pub struct WorkerSample {
     is_registered: bool,
     held: u64,
     running: u64,
@@ -41,11 +41,7 @@ pub(crate) struct WorkerSample {
 
 impl WorkerSample {
     /// Samples an agent. `ended` has the attempts that ended since the process started, by the class of their outcome.
-    pub(crate) fn of(
-        agent: &Agent,
-        ended: &BTreeMap<&'static str, u64>,
-        checkpoint_age_s: u64,
-    ) -> WorkerSample {
+    pub fn of(agent: &Agent, ended: &BTreeMap<&'static str, u64>, checkpoint_age_s: u64) -> WorkerSample {
         WorkerSample {
             is_registered: agent.is_registered(),
             held: agent.held() as u64,
@@ -56,7 +52,7 @@ impl WorkerSample {
         }
     }
 
-    pub(crate) fn expose(&self, exposition: &mut Exposition) {
+    pub fn expose(&self, exposition: &mut Exposition) {
         exposition.gauge(
             "worker_registered",
             "1 while a leader knows the worker, else 0",

@@ -14,7 +14,7 @@ use super::responsive::Turn;
 use super::servers::{ANSWER_TIMEOUT, Servers, within};
 use crate::membership::ServerPlace;
 
-pub(crate) fn digest_list(digests: impl IntoIterator<Item = Digest>) -> BlobDigests {
+pub fn digest_list(digests: impl IntoIterator<Item = Digest>) -> BlobDigests {
     BlobDigests { digests: digests.into_iter().flat_map(|digest| digest.0).collect() }
 }
 

@@ -16,7 +16,7 @@ const TRIES_PER_PROXY: usize = 2;
 
 /// The first hop of a detour.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Detour {
+pub enum Detour {
     Server(ServerPlace),
     /// An address of `--join` that no server advertises. Any server may answer there.
     Proxy(String),

@@ -63,10 +63,10 @@ type Redial = (Dialler, String, Option<Digest>);
 
 /// A connection to a server.
 #[derive(Clone)]
-pub(crate) struct Dialled {
-    pub(crate) client: NodePlaneClient<Channel>,
+pub struct Dialled {
+    pub client: NodePlaneClient<Channel>,
     /// A secret that only the 2 ends of the connection know.
-    pub(crate) exporter: [u8; 32],
+    pub exporter: [u8; 32],
     /// The client connects again by itself, and may then take another way.
     detour: Arc<Mutex<Option<Detour>>>,
     opened: Instant,
@@ -104,7 +104,7 @@ impl Dialled {
     }
 
     /// `None` for a direct connection.
-    pub(crate) fn detour(&self) -> Option<Detour> {
+    pub fn detour(&self) -> Option<Detour> {
         self.detour.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -116,30 +116,30 @@ impl Dialled {
 
 /// Makes connections to servers of the cluster.
 #[derive(Clone)]
-pub(crate) struct Dialler {
+pub struct Dialler {
     pub(super) tls: Arc<ClientConfig>,
-    pub(crate) troubles: Troubles,
+    pub troubles: Troubles,
     /// Only workers take detours.
     pub(super) detours: Option<Arc<Detours>>,
 }
 
 impl Dialler {
-    pub(crate) fn new(tls: Arc<ClientConfig>) -> Dialler {
+    pub fn new(tls: Arc<ClientConfig>) -> Dialler {
         Dialler { tls, troubles: Troubles::default(), detours: None }
     }
 
     /// The address of the proxy that this worker has needed last to reach a server.
-    pub(crate) fn last_proxy(&self) -> Option<String> {
+    pub fn last_proxy(&self) -> Option<String> {
         self.detours.as_ref()?.last_proxy()
     }
 
     /// Connects to a server of the cluster at `address`. With `key`, only the server with that TLS key is accepted.
-    pub(crate) async fn dial(&self, address: &str, key: Option<Digest>) -> io::Result<Dialled> {
+    pub async fn dial(&self, address: &str, key: Option<Digest>) -> io::Result<Dialled> {
         self.start(address, key, self.reach(address, key).await?).await
     }
 
     /// The same, without a detour.
-    pub(crate) async fn dial_directly(&self, address: &str, key: Digest) -> io::Result<Dialled> {
+    pub async fn dial_directly(&self, address: &str, key: Digest) -> io::Result<Dialled> {
         let first = Dialler { detours: None, ..self.clone() }.reach(address, Some(key)).await?;
         self.start(address, Some(key), first).await
     }

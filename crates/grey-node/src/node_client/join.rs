@@ -21,7 +21,7 @@ use crate::error::NodeError;
 use crate::random::seed;
 
 /// Timeout for the answer to a challenge.
-pub(crate) const CHALLENGE_TIMEOUT: Duration = Duration::from_secs(60);
+pub const CHALLENGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The shortest wait before a node that was not admitted retries. `RETRY_BACKOFF` adds a random backoff.
 const MIN_RETRY_MS: u64 = 500;
 const RETRY_BACKOFF: BackoffOptions = BackoffOptions { first_ms: 500, longest_ms: 15_000 };
@@ -29,32 +29,32 @@ const RETRY_BACKOFF: BackoffOptions = BackoffOptions { first_ms: 500, longest_ms
 /// leader in 1 of 130 such rounds.
 const FURTHER_TRIES: usize = 12;
 /// The version of this handshake.
-pub(crate) const JOIN_VERSION: u32 = 1;
+pub const JOIN_VERSION: u32 = 1;
 
 /// Encodes a message of the handshake.
-pub(crate) fn encode_message(message: &Said) -> JoinMessage {
+pub fn encode_message(message: &Said) -> JoinMessage {
     JoinMessage { body: message.encode().into(), ..JoinMessage::default() }
 }
 
 /// The identity that a node presents when it joins or renews its certificate.
-pub(crate) struct Joining {
-    pub(crate) role: NodeRole,
-    pub(crate) name: String,
+pub struct Joining {
+    pub role: NodeRole,
+    pub name: String,
     /// The address that others dial; empty for a worker.
-    pub(crate) address: String,
+    pub address: String,
     /// Whether a server joins as a spare.
-    pub(crate) is_spare: bool,
+    pub is_spare: bool,
     /// Signs its statements, and its evidence.
-    pub(crate) key: SigningKey,
-    pub(crate) tls_seed: [u8; 32],
+    pub key: SigningKey,
+    pub tls_seed: [u8; 32],
     /// The digest of the running binary.
-    pub(crate) measurement: Measurement,
+    pub measurement: Measurement,
     /// The sources of evidence of this machine's hardware.
-    pub(crate) platform: PlatformSources,
+    pub platform: PlatformSources,
 }
 
 /// The servers' answer to a node.
-pub(crate) enum Answered {
+pub enum Answered {
     Accepted(Box<Accept>),
     Rejected(Reject),
 }
@@ -119,7 +119,7 @@ impl Round {
 
 impl Joining {
     /// Sends one server a request: to join with a token, to renew the certificate without one.
-    pub(crate) async fn ask(
+    pub async fn ask(
         &self,
         dialled: &Dialled,
         cluster: &Digest,
@@ -180,7 +180,7 @@ impl Joining {
     ///
     /// # Errors
     /// [`NodeError::NotAdmitted`] when a server refuses the node permanently.
-    pub(crate) async fn enter(
+    pub async fn enter(
         &self,
         dialler: &Dialler,
         addresses: &[String],

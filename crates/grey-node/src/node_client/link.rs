@@ -15,19 +15,19 @@ use crate::troubles::Troubles;
 
 /// Everything that a node needs to call the servers.
 #[derive(Clone)]
-pub(crate) struct ClusterLink {
-    pub(crate) trust: Trust,
+pub struct ClusterLink {
+    pub trust: Trust,
     /// The node's certificate, which a renewal replaces.
-    pub(crate) identity: IdentityHandle,
-    pub(crate) dialler: Dialler,
-    pub(crate) places: watch::Receiver<Vec<ServerPlace>>,
+    pub identity: IdentityHandle,
+    pub dialler: Dialler,
+    pub places: watch::Receiver<Vec<ServerPlace>>,
     /// The conditions that the node sees of itself.
-    pub(crate) troubles: Troubles,
+    pub troubles: Troubles,
 }
 
 impl ClusterLink {
     /// A link to the `known` servers, and the sender of later lists of servers.
-    pub(crate) fn new(
+    pub fn new(
         cluster: Digest,
         tls: &TlsIdentity,
         known: Vec<ServerPlace>,
@@ -41,7 +41,7 @@ impl ClusterLink {
     }
 
     /// Lets a worker reach a server through the other servers, or through its `configured` addresses.
-    pub(crate) fn with_detours(mut self, configured: &[impl ToString]) -> Result<ClusterLink, NodeError> {
+    pub fn with_detours(mut self, configured: &[impl ToString]) -> Result<ClusterLink, NodeError> {
         let configured = configured.iter().map(ToString::to_string).collect();
         let rotation = usize::try_from(crate::random::seed()? >> 32).unwrap_or(0);
         self.dialler.detours = Some(Arc::new(Detours::new(self.places.clone(), configured, rotation)));
@@ -49,12 +49,12 @@ impl ClusterLink {
     }
 
     /// A client with connections of its own.
-    pub(crate) fn servers(&self) -> Servers {
+    pub fn servers(&self) -> Servers {
         Servers::new(self.dialler.clone(), self.places.clone())
     }
 
     /// A client that shows no certificate, so that it also works after the node's has expired.
-    pub(crate) fn servers_without_certificate(&self) -> Result<Servers, NodeError> {
+    pub fn servers_without_certificate(&self) -> Result<Servers, NodeError> {
         let detours = self.dialler.detours.as_ref().map(|detours| Arc::new(detours.without_failures()));
         let dialler = Dialler { detours, ..Dialler::new(Arc::new(client_config(&self.trust, None)?)) };
         Ok(Servers::new(dialler, self.places.clone()))

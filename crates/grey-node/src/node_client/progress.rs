@@ -9,27 +9,27 @@ use grey_proof::Digest;
 
 /// The bytes of blobs and snapshots that this process has exchanged with other nodes, or as a worker with the bucket.
 /// A process is one node.
-pub(crate) static SENT: Traffic = Traffic(AtomicU64::new(0));
-pub(crate) static RECEIVED: Traffic = Traffic(AtomicU64::new(0));
+pub static SENT: Traffic = Traffic(AtomicU64::new(0));
+pub static RECEIVED: Traffic = Traffic(AtomicU64::new(0));
 
-pub(crate) struct Traffic(AtomicU64);
+pub struct Traffic(AtomicU64);
 
 impl Traffic {
-    pub(crate) fn count(&self, piece: &[u8]) {
+    pub fn count(&self, piece: &[u8]) {
         self.0.fetch_add(piece.len() as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 /// A value for each blob, which exists while somebody holds it.
 #[derive(Default)]
-pub(crate) struct PerBlob<T>(Mutex<BTreeMap<Digest, Weak<T>>>);
+pub struct PerBlob<T>(Mutex<BTreeMap<Digest, Weak<T>>>);
 
 impl<T: Default> PerBlob<T> {
-    pub(crate) fn of(&self, digest: Digest) -> Arc<T> {
+    pub fn of(&self, digest: Digest) -> Arc<T> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.get(&digest).and_then(Weak::upgrade).unwrap_or_else(|| {
             all.retain(|_, value| value.strong_count() > 0);
@@ -51,7 +51,7 @@ struct State {
 
 /// The progress of one blob's transfer, over all of its tries.
 #[derive(Default)]
-pub(crate) struct Progress(Mutex<State>);
+pub struct Progress(Mutex<State>);
 
 impl Progress {
     fn state(&self) -> MutexGuard<'_, State> {
@@ -84,11 +84,11 @@ impl Progress {
     }
 
     /// Notes that neither a link nor the bucket holds the transfer up. A full disk has a condition of its own.
-    pub(crate) fn rest(&self) {
+    pub fn rest(&self) {
         self.state().due_since = None;
     }
 
-    pub(crate) fn advanced_at(&self) -> Option<Instant> {
+    pub fn advanced_at(&self) -> Option<Instant> {
         self.state().advanced_at
     }
 

@@ -25,24 +25,24 @@ const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The node that asks.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Asker {
+pub enum Asker {
     Server { number: u64 },
     Worker { incarnation: u64 },
 }
 
 /// A request to check whether this node still belongs to the cluster.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RemovalCheck(Arc<Notify>);
+pub struct RemovalCheck(Arc<Notify>);
 
 impl RemovalCheck {
     /// Requests a check.
-    pub(crate) fn raise(&self) {
+    pub fn raise(&self) {
         self.0.notify_one();
     }
 
     /// Returns the error to end with, once the leader reports this TLS key's node as removed or superseded. `servers`
     /// are dialled without a certificate.
-    pub(crate) async fn until_removed(
+    pub async fn until_removed(
         &self,
         servers: &Servers,
         tls_key: &Digest,

@@ -10,7 +10,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason why a message was not sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NotTaken {
+pub enum NotTaken {
     /// The connection has ended.
     Gone,
     /// The peer accepts no messages, though it may still answer pings.
@@ -18,7 +18,7 @@ pub(crate) enum NotTaken {
 }
 
 /// Sends a message, which needs room in the channel within `SEND_TIMEOUT`.
-pub(crate) async fn say<T>(channel: &Sender<T>, message: T) -> Result<(), NotTaken> {
+pub async fn say<T>(channel: &Sender<T>, message: T) -> Result<(), NotTaken> {
     channel.send_timeout(message, SEND_TIMEOUT).await.map_err(|error| match error {
         SendTimeoutError::Closed(_) => NotTaken::Gone,
         SendTimeoutError::Timeout(_) => NotTaken::Late,
@@ -27,8 +27,9 @@ pub(crate) async fn say<T>(channel: &Sender<T>, message: T) -> Result<(), NotTak
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use tokio::sync::mpsc::channel;
+
+    use super::*;
 
     #[tokio::test]
     async fn send_times_out_when_receiver_takes_nothing() {

@@ -32,29 +32,29 @@ use crate::membership::{RenewalCall, ServerPlace};
 /// Timeout for answers that need no transfer of content.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest pause between 2 pieces of content.
-pub(crate) const NEXT_PIECE: Duration = Duration::from_secs(30);
+pub const NEXT_PIECE: Duration = Duration::from_secs(30);
 /// The pause before a broken transfer continues.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const GATHER_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait for the only server that can continue a transfer, before another one begins anew.
-pub(crate) const MAX_PATIENCE: Duration = Duration::from_secs(60);
+pub const MAX_PATIENCE: Duration = Duration::from_secs(60);
 /// A blob up to this size travels in one call.
 pub(super) const SMALL_BYTES: u64 = 512 << 10;
 
 /// The outputs of other tasks that an attempt gets.
 #[derive(Debug, Default)]
-pub(crate) struct Gathered {
-    pub(crate) files: Vec<InputFile>,
-    pub(crate) directories: Vec<InputDirectory>,
+pub struct Gathered {
+    pub files: Vec<InputFile>,
+    pub directories: Vec<InputDirectory>,
 }
 
 /// Connections to the servers.
-pub(crate) struct Servers {
-    pub(crate) dialler: Dialler,
+pub struct Servers {
+    pub dialler: Dialler,
     places: watch::Receiver<Vec<ServerPlace>>,
     connected: Mutex<Vec<(u64, Dialled)>>,
     pub(super) responsive: Responsive,
-    pub(crate) progress: PerBlob<Progress>,
+    pub progress: PerBlob<Progress>,
 }
 
 /// A number that differs between calls and processes, and is never 0. It is no secret.
@@ -72,7 +72,7 @@ pub(super) async fn within<T>(
 }
 
 impl Servers {
-    pub(crate) fn new(dialler: Dialler, places: watch::Receiver<Vec<ServerPlace>>) -> Servers {
+    pub fn new(dialler: Dialler, places: watch::Receiver<Vec<ServerPlace>>) -> Servers {
         Servers {
             dialler,
             places,
@@ -83,12 +83,12 @@ impl Servers {
     }
 
     /// The servers that are known here.
-    pub(crate) fn places(&self) -> Vec<ServerPlace> {
+    pub fn places(&self) -> Vec<ServerPlace> {
         self.places.borrow().clone()
     }
 
     /// The servers without the one that has this number.
-    pub(crate) fn others(&self, own: Option<u64>) -> Vec<ServerPlace> {
+    pub fn others(&self, own: Option<u64>) -> Vec<ServerPlace> {
         self.places().into_iter().filter(|place| Some(place.number) != own).collect()
     }
 
@@ -114,11 +114,11 @@ impl Servers {
     }
 
     /// A client for one server, on the open connection or a new one.
-    pub(crate) async fn to(&self, place: &ServerPlace) -> io::Result<NodePlaneClient<Channel>> {
+    pub async fn to(&self, place: &ServerPlace) -> io::Result<NodePlaneClient<Channel>> {
         Ok(self.connection(place).await?.client)
     }
 
-    pub(crate) async fn connection(&self, place: &ServerPlace) -> io::Result<Dialled> {
+    pub async fn connection(&self, place: &ServerPlace) -> io::Result<Dialled> {
         let found = self.locked().iter().find(|(number, _)| *number == place.number).cloned();
         if let Some((_, dialled)) = found.filter(|(_, dialled)| dialled.is_current()) {
             return Ok(dialled);
@@ -129,14 +129,14 @@ impl Servers {
     }
 
     /// Sets the connection for later calls to a server.
-    pub(crate) fn replace(&self, number: u64, dialled: Dialled) {
+    pub fn replace(&self, number: u64, dialled: Dialled) {
         let mut connected = self.locked();
         connected.retain(|(other, _)| *other != number);
         connected.push((number, dialled));
     }
 
     /// A new connection, for a call whose reader may pause. Its unread data would fill the window of a shared one.
-    pub(crate) async fn unshared(&self, place: &ServerPlace) -> io::Result<NodePlaneClient<Channel>> {
+    pub async fn unshared(&self, place: &ServerPlace) -> io::Result<NodePlaneClient<Channel>> {
         Ok(self.dialler.dial(&place.address, Some(place.tls_key)).await?.client)
     }
 
@@ -145,7 +145,7 @@ impl Servers {
     }
 
     /// Drops a connection that failed.
-    pub(crate) fn failed(&self, number: u64) {
+    pub fn failed(&self, number: u64) {
         self.locked().retain(|(other, _)| *other != number);
     }
 
@@ -170,13 +170,13 @@ impl Servers {
     }
 
     /// The standing of a node, according to the leader.
-    pub(crate) async fn standing(&self, place: &ServerPlace, asked: StandingRequest) -> io::Result<Standing> {
+    pub async fn standing(&self, place: &ServerPlace, asked: StandingRequest) -> io::Result<Standing> {
         let mut client = self.to(place).await?;
         Ok(self.answered(place, client.standing(asked)).await?.standing())
     }
 
     /// The issuing key of a server, with its certificates.
-    pub(crate) async fn authority(&self, place: &ServerPlace) -> io::Result<Bytes> {
+    pub async fn authority(&self, place: &ServerPlace) -> io::Result<Bytes> {
         let mut client = self.to(place).await?;
         Ok(self.answered(place, client.authority(AuthorityRequest {})).await?.authority)
     }
@@ -189,7 +189,7 @@ impl Servers {
     }
 
     /// The key that encrypts secrets, or the one with an id during a replacement, and whether this server may store it.
-    pub(crate) async fn secrets_key(
+    pub async fn secrets_key(
         &self,
         place: &ServerPlace,
         named: Option<Digest>,
@@ -207,7 +207,7 @@ impl Servers {
     }
 
     /// The secrets of an attempt that this worker holds, from the leader.
-    pub(crate) async fn secrets(&self, attempt: AttemptId) -> Result<SecretValues, GatherError> {
+    pub async fn secrets(&self, attempt: AttemptId) -> Result<SecretValues, GatherError> {
         let mut last = "no server is known".to_owned();
         let mut untried = self.places();
         while let Some(place) = self.next_to_try(&mut untried).await {
@@ -235,21 +235,21 @@ impl Servers {
     }
 
     /// The reasons for this node to renew its certificate, as a server knows them.
-    pub(crate) async fn renewal_call(&self, place: &ServerPlace) -> io::Result<RenewalCall> {
+    pub async fn renewal_call(&self, place: &ServerPlace) -> io::Result<RenewalCall> {
         let answer = self.membership(place).await?;
         let issuer = decode_digest(&answer.issuer).ok();
         Ok(RenewalCall { issuer, appraisal_outdated: answer.appraisal_outdated })
     }
 
     /// The servers and the leader, as a server knows them.
-    pub(crate) async fn membership(&self, place: &ServerPlace) -> io::Result<ServersReply> {
+    pub async fn membership(&self, place: &ServerPlace) -> io::Result<ServersReply> {
         let mut client = self.to(place).await?;
         self.answered(place, client.servers(ServersRequest {})).await
     }
 
     /// Removes the server to try next from `untried`: one that answers now, if there is one. A request to a server
     /// that hangs would fail only after seconds.
-    pub(crate) async fn next_to_try(&self, untried: &mut Vec<ServerPlace>) -> Option<ServerPlace> {
+    pub async fn next_to_try(&self, untried: &mut Vec<ServerPlace>) -> Option<ServerPlace> {
         self.take_turn(untried, Turn::Home).await
     }
 
@@ -270,26 +270,21 @@ impl Servers {
     }
 
     /// The addresses from which workers are connected to a server.
-    pub(crate) async fn worker_addresses(&self, place: &ServerPlace) -> io::Result<Vec<IpAddr>> {
+    pub async fn worker_addresses(&self, place: &ServerPlace) -> io::Result<Vec<IpAddr>> {
         let mut client = self.to(place).await?;
         let answer = self.answered(place, client.worker_addresses(WorkerAddressesRequest {})).await?;
         Ok(answer.addresses.iter().filter_map(|address| address.parse().ok()).collect())
     }
 
     /// A server's signature of the log's root at a size.
-    pub(crate) async fn cosign(
-        &self,
-        place: &ServerPlace,
-        size: u64,
-        root: Digest,
-    ) -> io::Result<CosignReply> {
+    pub async fn cosign(&self, place: &ServerPlace, size: u64, root: Digest) -> io::Result<CosignReply> {
         let mut client = self.to(place).await?;
         let request = CosignRequest { size, root: Bytes::copy_from_slice(&root.0) };
         self.answered(place, client.cosign(request)).await
     }
 
     /// Hashes of a server's state; nothing where it does not answer.
-    pub(crate) async fn state_hashes(&self, place: &ServerPlace) -> Option<Vec<StateHash>> {
+    pub async fn state_hashes(&self, place: &ServerPlace) -> Option<Vec<StateHash>> {
         let mut client = self.to(place).await.ok()?;
         let answer = self.answered(place, client.state_hashes(StateHashesRequest {})).await.ok()?;
         let hash = |hash: grey_wire::StateHash| Some((hash.index, decode_digest(&hash.hash).ok()?));
@@ -297,11 +292,7 @@ impl Servers {
     }
 
     /// Has a server store or find receipts. An earlier version has none, and none are needed while it is a member.
-    pub(crate) async fn receipts(
-        &self,
-        place: &ServerPlace,
-        request: ReceiptsRequest,
-    ) -> io::Result<ReceiptsReply> {
+    pub async fn receipts(&self, place: &ServerPlace, request: ReceiptsRequest) -> io::Result<ReceiptsReply> {
         let (mut client, missing) = (self.to(place).await?, request.find.clone());
         let mut kind = io::ErrorKind::Other;
         let asked = async {
@@ -394,7 +385,7 @@ impl Servers {
     }
 
     /// The output files that a stage's tasks get as inputs, as a server finds them.
-    pub(crate) async fn gather(
+    pub async fn gather(
         &self,
         (stage, skips_failures): (&Stage, bool),
         index: u64,
@@ -428,12 +419,12 @@ impl Servers {
 #[cfg(test)]
 impl Servers {
     /// A client for one server, on this connection.
-    pub(crate) fn by(client: NodePlaneClient<Channel>) -> Servers {
+    pub fn by(client: NodePlaneClient<Channel>) -> Servers {
         Servers::of([client])
     }
 
     /// A client for servers with numbers from 1 on.
-    pub(crate) fn of(clients: impl IntoIterator<Item = NodePlaneClient<Channel>>) -> Servers {
+    pub fn of(clients: impl IntoIterator<Item = NodePlaneClient<Channel>>) -> Servers {
         use tokio_rustls::rustls::{ClientConfig, RootCertStore};
         let nobody = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
         let dialler = Dialler::new(std::sync::Arc::new(nobody.with_no_client_auth()));

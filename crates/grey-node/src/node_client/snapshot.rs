@@ -60,7 +60,7 @@ impl Fetch<'_> {
 
 impl Servers {
     /// A snapshot of a server, or the part of it that is requested. Its reader checks the digest at its end.
-    pub(crate) async fn snapshot<'a>(
+    pub async fn snapshot<'a>(
         &'a self,
         place: &'a ServerPlace,
         request: SnapshotRequest,

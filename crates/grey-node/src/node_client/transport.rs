@@ -8,20 +8,20 @@ use grey_trust::JOIN_EXPORTER_LABEL;
 use tokio::net::TcpStream;
 
 /// The interval of pings on an idle connection, and the timeout for their answer.
-pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(2);
+pub const KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// How long sent data may stay unacknowledged before the system closes a connection, in milliseconds. Otherwise, a
 /// connection that waits for its next retransmission would stay silent after a partition has healed, for as long again.
 const UNACKNOWLEDGED_MS: u32 = 4_000;
 
 /// Sets the socket options of a connection.
-pub(crate) fn prepare(stream: &TcpStream) -> std::io::Result<()> {
+pub fn prepare(stream: &TcpStream) -> std::io::Result<()> {
     grey_api::tcp::tune(stream)?;
     rustix::net::sockopt::set_tcp_user_timeout(stream.as_fd(), UNACKNOWLEDGED_MS)?;
     Ok(())
 }
 
 /// Opens a TCP connection to a server's host and port.
-pub(crate) async fn open_socket(address: &str) -> std::io::Result<TcpStream> {
+pub async fn open_socket(address: &str) -> std::io::Result<TcpStream> {
     let (host, port) = host_and_port(address)?;
     let stream = grey_api::tcp::connect(&host, port).await?;
     prepare(&stream).map(|()| stream)
@@ -38,7 +38,7 @@ pub(super) fn host_and_port(address: &str) -> std::io::Result<(String, u16)> {
 }
 
 /// The secret of a connection that a join is bound to.
-pub(crate) fn exporter<Data>(
+pub fn exporter<Data>(
     connection: &tokio_rustls::rustls::ConnectionCommon<Data>,
 ) -> std::io::Result<[u8; 32]> {
     let exported = connection.export_keying_material([0; 32], JOIN_EXPORTER_LABEL, None);

@@ -27,7 +27,7 @@ pub(super) async fn open(mut relay: NodePlaneClient<Channel>, key: Digest) -> io
 }
 
 /// The bytes of a connection, until it ends or fails.
-pub(crate) fn read_pieces(reader: impl AsyncRead + Unpin + Send) -> impl Stream<Item = RelayPiece> + Send {
+pub fn read_pieces(reader: impl AsyncRead + Unpin + Send) -> impl Stream<Item = RelayPiece> + Send {
     stream::unfold((reader, vec![0; BUFFER_BYTES]), |(mut reader, mut buffer)| async move {
         let count = reader.read(&mut buffer).await.ok().filter(|count| *count > 0)?;
         let piece = RelayPiece { tls_key: Bytes::new(), data: Bytes::copy_from_slice(buffer.get(..count)?) };
@@ -36,7 +36,7 @@ pub(crate) fn read_pieces(reader: impl AsyncRead + Unpin + Send) -> impl Stream<
 }
 
 /// Writes pieces to a connection until either side ends. The TLS inside reports an early end.
-pub(crate) async fn write_pieces(mut pieces: Streaming<RelayPiece>, mut writer: impl AsyncWrite + Unpin) {
+pub async fn write_pieces(mut pieces: Streaming<RelayPiece>, mut writer: impl AsyncWrite + Unpin) {
     while let Ok(Some(piece)) = pieces.message().await {
         if writer.write_all(&piece.data).await.is_err() {
             break;

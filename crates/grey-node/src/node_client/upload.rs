@@ -306,7 +306,7 @@ async fn stored(
 }
 
 /// Splits a piece into messages, and counts it as sent.
-pub(crate) fn pieces_of(mut piece: Bytes) -> Vec<BlobPiece> {
+pub fn pieces_of(mut piece: Bytes) -> Vec<BlobPiece> {
     SENT.count(&piece);
     let mut pieces = Vec::with_capacity(piece.len().div_ceil(PIECE_BYTES));
     while !piece.is_empty() {

@@ -16,9 +16,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::http::{HeaderMap, Method, StatusCode};
+use export::{Exporting, Queue};
 use grey_api::percent_decoded;
 use grey_core::{AttemptId, AttemptResult, JobId, Outcome, Usage};
 use grey_proof::Digest;
+use ids::Ids;
 use opentelemetry::trace::{
     Link, Span as _, SpanBuilder, SpanContext, SpanKind, Status, TraceContextExt, TraceFlags, TraceState,
     TracerProvider,
@@ -30,8 +32,6 @@ use opentelemetry_sdk::trace::{Sampler, SamplingDecision, SdkTracer, SdkTracerPr
 use crate::config::TracesConfig;
 use crate::error::NodeError;
 use crate::metrics::Meters;
-use export::{Exporting, Queue};
-use ids::Ids;
 
 /// The service name if OTEL_SERVICE_NAME is not set.
 const SERVICE: &str = "grey";
@@ -44,17 +44,17 @@ const METHODS: [Method; 6] =
     [Method::GET, Method::POST, Method::PUT, Method::DELETE, Method::HEAD, Method::OPTIONS];
 
 /// The node that exports spans.
-pub(crate) struct SpanSource<'a> {
-    pub(crate) cluster: Digest,
-    pub(crate) node: Digest,
+pub struct SpanSource<'a> {
+    pub cluster: Digest,
+    pub node: Digest,
     /// The node's name. A local cluster has none.
-    pub(crate) name: Option<&'a str>,
+    pub name: Option<&'a str>,
     /// `server`, `worker`, or `local` for both in one process.
-    pub(crate) role: &'static str,
+    pub role: &'static str,
 }
 
 /// Creates a node's spans and exports them to a collector.
-pub(crate) struct Traces {
+pub struct Traces {
     tracer: SdkTracer,
     cluster: Digest,
     /// The sampling decision for new traces.
@@ -67,7 +67,7 @@ pub(crate) struct Traces {
 impl Traces {
     /// Starts the export of a node's spans if a collector is configured. Must be called in the node's
     /// runtime. The collector need not be reachable.
-    pub(crate) fn start(
+    pub fn start(
         config: Option<&TracesConfig>,
         teller: &SpanSource<'_>,
         meters: Arc<Meters>,
@@ -145,7 +145,7 @@ impl Traces {
 
     /// Starts the span of a request, in the trace that its headers name. The headers then name the new span,
     /// so that the leader continues the trace if the request is forwarded. The request is its method, scheme and path.
-    pub(crate) fn request(
+    pub fn request(
         &self,
         (method, scheme, path): (&Method, &'static str, &str),
         route: Option<&str>,
@@ -175,7 +175,7 @@ impl Traces {
 
     /// Exports the span of a new job, with a link to the request that submitted it. `headers` are the request's; a
     /// run of a schedule has none.
-    pub(crate) fn submitted(&self, job: JobId, tasks: u32, headers: Option<&HeaderMap>) {
+    pub fn submitted(&self, job: JobId, tasks: u32, headers: Option<&HeaderMap>) {
         let (trace, id) = ids::of_job(&self.cluster, job);
         let request = headers.map(|headers| context::parent(headers).span().span_context().clone());
         let attributes =
@@ -197,20 +197,14 @@ impl Traces {
     }
 
     /// The `traceparent` (W3C Trace Context) for the processes of an attempt, whose spans are then below the attempt's.
-    pub(crate) fn traceparent(&self, job: JobId, attempt: AttemptId) -> String {
+    pub fn traceparent(&self, job: JobId, attempt: AttemptId) -> String {
         let job = self.job_context(job);
         let span = ids::of_attempt(&self.cluster, attempt);
         format!("00-{}-{span}-{:02x}", job.trace_id(), job.trace_flags().to_u8())
     }
 
     /// Exports the span of an attempt that has ended, in the trace of its job.
-    pub(crate) fn attempt(
-        &self,
-        attempt: AttemptId,
-        job: Option<JobId>,
-        result: &AttemptResult,
-        usage: &Usage,
-    ) {
+    pub fn attempt(&self, attempt: AttemptId, job: Option<JobId>, result: &AttemptResult, usage: &Usage) {
         let begun = at(usage.started_at_ms);
         let mut attributes = vec![
             KeyValue::new("grey.task", attempt.task.to_string()),
@@ -243,7 +237,7 @@ impl Traces {
     }
 
     /// Waits until all queued spans are exported, for a limited time. Later spans are exported if there is time.
-    pub(crate) async fn flush(&self) {
+    pub async fn flush(&self) {
         self.exporting.flush().await;
     }
 }
@@ -257,17 +251,17 @@ fn whole(number: u64) -> i64 {
 }
 
 /// The span of a request in flight. If it is dropped before the response, it has no status code.
-pub(crate) struct RequestSpan(Span);
+pub struct RequestSpan(Span);
 
 impl RequestSpan {
     /// The trace's id, if the trace is sampled.
-    pub(crate) fn trace(&self) -> Option<String> {
+    pub fn trace(&self) -> Option<String> {
         let context: &SpanContext = self.0.span_context();
         context.is_sampled().then(|| context.trace_id().to_string())
     }
 
     /// Ends the span with the response's status, and with the error code of a refusal.
-    pub(crate) fn answered(mut self, status: StatusCode, code: Option<&'static str>) {
+    pub fn answered(mut self, status: StatusCode, code: Option<&'static str>) {
         self.0.set_attribute(KeyValue::new("http.response.status_code", i64::from(status.as_u16())));
         if let Some(code) = code {
             self.0.set_attribute(KeyValue::new("error.type", code));

@@ -24,7 +24,7 @@ impl Collector {
     }
 
     fn traces(&self, sampled_per_million: u32) -> (Traces, Arc<Meters>) {
-        let meters = Arc::new(Meters::new());
+        let meters = Arc::new(Meters::default());
         let (queue, exporting) = export::start(self.clone(), meters.clone());
         let resource = Resource::builder_empty().build();
         (Traces::new(queue, exporting, resource, sampled_per_million, Digest([1; 32])), meters)
@@ -174,7 +174,7 @@ async fn collector_tls_trusts_only_certificates_of_ca_file() {
         let config = told(endpoint + path, Some(ca_file), false);
         let (cluster, node) = (Digest::of(b"c"), Digest::of(b"n"));
         let teller = SpanSource { cluster, node, name: None, role: "server" };
-        let traces = Traces::start(Some(&config), &teller, Arc::new(Meters::new())).unwrap().unwrap();
+        let traces = Traces::start(Some(&config), &teller, Arc::new(Meters::default())).unwrap().unwrap();
         tell(&traces, 1);
         let flushed = tokio::time::timeout(Duration::from_secs(30), served);
         let (_, believed) = tokio::join!(traces.flush(), flushed);
@@ -183,7 +183,7 @@ async fn collector_tls_trusts_only_certificates_of_ca_file() {
     let nowhere = Some(directory.path().join("nowhere.pem"));
     let config = told("https://localhost:1".to_owned(), nowhere, false);
     let teller = SpanSource { cluster: Digest::of(b"c"), node: Digest::of(b"n"), name: None, role: "server" };
-    let refused = Traces::start(Some(&config), &teller, Arc::new(Meters::new()));
+    let refused = Traces::start(Some(&config), &teller, Arc::new(Meters::default()));
     assert!(refused.err().unwrap().to_string().contains("nowhere.pem"));
 }
 
@@ -207,7 +207,7 @@ async fn unusable_collector_is_ignored_if_shared_and_refused_otherwise() {
             SpanSource { cluster: Digest::of(b"c"), node: Digest::of(b"n"), name: None, role: "server" };
         for is_shared in [true, false] {
             let config = told(endpoint.to_owned(), ca_file.clone(), is_shared);
-            let started = Traces::start(Some(&config), &teller, Arc::new(Meters::new()));
+            let started = Traces::start(Some(&config), &teller, Arc::new(Meters::default()));
             match started {
                 Ok(traces) => assert!(is_shared && traces.is_none(), "{config:?}"),
                 Err(error) => assert!(!is_shared, "{config:?}: {error}"),

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use grey_node::BucketKeys;
+use grey_node::blobs::BucketKeys;
 use jiff::Timestamp;
 use object_store::aws::AwsCredential;
 use rustix::process::{Pid, Signal, kill_process_group};

@@ -29,10 +29,10 @@ const CONTENT: &str = "Grey checks this bucket, and deletes this object at once.
 
 /// The things that a store fails to do.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Lacks {
+pub struct Lacks {
     reasons: Vec<String>,
     /// Whether files cannot be stored or found at all.
-    pub(crate) is_vital: bool,
+    pub is_vital: bool,
 }
 
 impl Lacks {
@@ -45,7 +45,7 @@ impl Lacks {
         self.reasons.push(format!("cannot {action} ({reason})"));
     }
 
-    pub(crate) fn text(&self) -> Option<String> {
+    pub fn text(&self) -> Option<String> {
         (!self.reasons.is_empty()).then(|| self.reasons.join(", and "))
     }
 }
@@ -70,7 +70,7 @@ impl Bucket {
     }
 
     /// Does everything once that Grey needs, with an object that only this server uses.
-    pub(crate) async fn check(&self) -> Lacks {
+    pub async fn check(&self) -> Lacks {
         let (store, path) = (&self.store, self.root.clone().join(CHECKS).join(self.check_name.as_str()));
         let (mut lacks, mut is_locked) = (Lacks::default(), false);
         lacks.note("write", store.put(&path, CONTENT.into()).await.map(|()| true));
@@ -91,7 +91,7 @@ impl Bucket {
     }
 
     /// The reason why the last renewal of the keys failed.
-    pub(crate) fn failure_of_keys(&self) -> Option<String> {
+    pub fn failure_of_keys(&self) -> Option<String> {
         self.store.requests.keys.failure()
     }
 

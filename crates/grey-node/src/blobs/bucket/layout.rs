@@ -21,7 +21,7 @@ pub(super) const PARTS: &str = "parts";
 
 /// The origin of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Sender {
+pub enum Sender {
     Tenant(TenantId),
     Operator,
     Server,
@@ -56,10 +56,10 @@ impl Sender {
 
 /// One sender's copy of a blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct BlobCopy {
-    pub(crate) digest: Digest,
-    pub(crate) sender: Sender,
-    pub(crate) size_bytes: u64,
+pub struct BlobCopy {
+    pub digest: Digest,
+    pub sender: Sender,
+    pub size_bytes: u64,
 }
 
 /// The number of parts of a blob.
@@ -73,17 +73,17 @@ pub(crate) fn part_bytes(size_bytes: u64, number: u64) -> u64 {
 }
 
 impl BlobCopy {
-    pub(crate) fn of(blob: BlobReference, sender: Sender) -> BlobCopy {
+    pub fn of(blob: BlobReference, sender: Sender) -> BlobCopy {
         BlobCopy { digest: blob.digest, sender, size_bytes: blob.size_bytes }
     }
 
     /// Its name among the copies of the blob.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         format!("{}.{}", self.sender, self.size_bytes)
     }
 
     /// The inverse of [`BlobCopy::name`].
-    pub(crate) fn named(digest: Digest, name: &str) -> Option<BlobCopy> {
+    pub fn named(digest: Digest, name: &str) -> Option<BlobCopy> {
         let (sender, size_bytes) = name.split_once('.')?;
         let copy = BlobCopy { digest, sender: Sender::parse(sender)?, size_bytes: size_bytes.parse().ok()? };
         (copy.name() == name).then_some(copy)

@@ -27,22 +27,22 @@ use grey_blob::{BlobError, BlobStore, Pieces, hashed};
 use grey_document::Location;
 use grey_proof::{Digest, StreamDigest};
 pub use keys::{BucketKeys, KeySource};
-pub(crate) use layout::{BlobCopy, PART_BYTES, Sender, part_bytes, part_count};
+pub use layout::Sender;
+pub(crate) use layout::{BlobCopy, PART_BYTES, part_bytes, part_count};
 use object_store::path::Path;
 use object_store::{ObjectMeta, PutPayload};
-pub(crate) use place::{check_place, record_place, until_another_has_a_bucket};
+pub use place::{check_place, record_place, until_another_has_a_bucket};
 pub(crate) use refusal::BucketError;
 pub(crate) use requests::RequestCounts;
 use reqwest::Method;
-pub(crate) use store::ADDRESS_LIFETIME;
-pub use store::BucketAccess;
 use store::Store;
-pub(crate) use sweep::Garbage;
+pub use store::{ADDRESS_LIFETIME, BucketAccess};
+pub use sweep::Garbage;
 use tokio::sync::Semaphore;
 pub(crate) use uploads::Progress;
 
 /// How long a deleted blob stays after a client was told that it is there: twice the deadline of a submission.
-pub(crate) const SUBMISSION_GRACE: Duration = Duration::from_secs(120);
+pub const SUBMISSION_GRACE: Duration = Duration::from_secs(120);
 /// How long a blob stays after a client was told that it is there.
 const PROMISE: Duration = Duration::from_secs(24 * 3_600);
 /// The most promises, of about 80 bytes each. When they are dropped, everything stays for `ADDRESS_LIFETIME`.
@@ -56,7 +56,7 @@ const CLUSTER_DIGITS: usize = 16;
 
 /// The reason why a blob cannot be written to the bucket.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PutError {
+pub enum PutError {
     #[error(transparent)]
     Local(#[from] BlobError),
     #[error(transparent)]
@@ -72,7 +72,7 @@ struct Promises {
 }
 
 /// The folder of a cluster in a bucket.
-pub(crate) struct Bucket {
+pub struct Bucket {
     store: Store,
     probes: Store,
     /// The name of this server, and that of the object of its checks.
@@ -90,7 +90,7 @@ pub(crate) struct Bucket {
 
 impl Bucket {
     /// Sends nothing.
-    pub(crate) fn open(
+    pub fn open(
         access: BucketAccess,
         location: &Location,
         cluster: Digest,
@@ -115,11 +115,11 @@ impl Bucket {
         })
     }
 
-    pub(crate) fn location(&self) -> &Location {
+    pub fn location(&self) -> &Location {
         &self.location
     }
 
-    pub(crate) async fn is_empty(&self) -> Result<bool, BucketError> {
+    pub async fn is_empty(&self) -> Result<bool, BucketError> {
         let checks = self.root.clone().join(layout::CHECKS);
         let is_of_check = |object: ObjectMeta| future::ready(object.location.prefix_matches(&checks));
         Ok(self.store.list(Some(&self.root)).try_all(is_of_check).await?)
@@ -156,7 +156,7 @@ impl Bucket {
     }
 
     /// Promises to keep a blob. Returns its length, or `None` if the bucket lacks it.
-    pub(crate) async fn retain(&self, digest: Digest) -> Result<Option<u64>, BucketError> {
+    pub async fn retain(&self, digest: Digest) -> Result<Option<u64>, BucketError> {
         if let Some(size_bytes) = self.promise(digest).await {
             return Ok(Some(size_bytes));
         }
@@ -167,7 +167,7 @@ impl Bucket {
     }
 
     /// The first whole copy of a blob whose sender `is_wanted`. A damaged one is the last resort.
-    pub(crate) async fn find(
+    pub async fn find(
         &self,
         digest: Digest,
         is_wanted: impl Fn(Sender) -> bool,
@@ -192,7 +192,7 @@ impl Bucket {
     }
 
     /// Declares that all parts of a copy are written.
-    pub(crate) async fn finish(&self, copy: &BlobCopy) -> Result<(), BucketError> {
+    pub async fn finish(&self, copy: &BlobCopy) -> Result<(), BucketError> {
         self.damage.forget(copy);
         Ok(self.store.put(&copy.mark(&self.root), PutPayload::new()).await?)
     }
@@ -208,12 +208,7 @@ impl Bucket {
     }
 
     /// Writes a blob of this server's disk as the copy of a sender. Returns its size.
-    pub(crate) async fn put(
-        &self,
-        local: &BlobStore,
-        digest: Digest,
-        sender: Sender,
-    ) -> Result<u64, PutError> {
+    pub async fn put(&self, local: &BlobStore, digest: Digest, sender: Sender) -> Result<u64, PutError> {
         self.promise(digest).await;
         let (size_bytes, mut pieces) = local.reader(&digest, 0).await?;
         let (copy, mut rest) = (BlobCopy { digest, sender, size_bytes }, Bytes::new());
@@ -251,7 +246,7 @@ impl Bucket {
     }
 
     /// The content of a copy from `offset` on. The last piece comes only after the whole content is verified.
-    pub(crate) fn reader(self: &Arc<Bucket>, copy: BlobCopy, offset: u64) -> Pieces {
+    pub fn reader(self: &Arc<Bucket>, copy: BlobCopy, offset: u64) -> Pieces {
         self.read_from(copy, offset, Some(StreamDigest::new()))
     }
 

@@ -16,12 +16,12 @@ const PLACE_FILE: &str = "content-store";
 const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Notes that the bucket has all content of a data directory.
-pub(crate) fn record_place(directory: &Path, location: &Location) -> Result<(), NodeError> {
+pub fn record_place(directory: &Path, location: &Location) -> Result<(), NodeError> {
     write_new(directory, PLACE_FILE, location.to_string().as_bytes())
 }
 
 /// Refuses a configuration with which a server would not find its content.
-pub(crate) fn check_place(
+pub fn check_place(
     directory: &Path,
     local: &BlobStore,
     configured: Option<&Location>,
@@ -55,7 +55,7 @@ pub(crate) fn check_place(
 
 /// Returns an error when a server without a bucket learns that another one has one. It would store content where no
 /// other server looks for it.
-pub(crate) async fn until_another_has_a_bucket(servers: Servers, own: Option<&Location>) -> NodeError {
+pub async fn until_another_has_a_bucket(servers: Servers, own: Option<&Location>) -> NodeError {
     let mut has_told = false;
     loop {
         for place in servers.places() {

@@ -15,7 +15,7 @@ pub(super) const OBJECT_LOCK: &str =
 /// The reason why a request to the bucket failed. It may succeed later.
 #[derive(Debug, thiserror::Error)]
 #[error("the cluster's bucket fails: {0}")]
-pub(crate) struct BucketError(pub(crate) String);
+pub struct BucketError(pub(crate) String);
 
 /// An answer of the store with the status of an error.
 #[derive(Debug, thiserror::Error)]

@@ -24,7 +24,7 @@ use super::requests::{Connector, Requests, STALL_TIMEOUT};
 use super::signature;
 
 /// How long a signed address is valid, unless its keys expire earlier.
-pub(crate) const ADDRESS_LIFETIME: Duration = Duration::from_secs(15 * 60);
+pub const ADDRESS_LIFETIME: Duration = Duration::from_secs(15 * 60);
 /// How long a failed request is repeated. Callers have retries of their own, and requests of clients a deadline.
 const RETRY_TIMEOUT: Duration = STALL_TIMEOUT.saturating_add(Duration::from_secs(5));
 const MAX_RETRIES: usize = 6;

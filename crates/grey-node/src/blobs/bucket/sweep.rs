@@ -17,7 +17,7 @@ const KEPT_COPIES: usize = 2;
 const COPY_TIME: Duration = Duration::from_secs(30);
 
 /// The facts of a scan that decide on removals.
-pub(crate) trait Garbage {
+pub trait Garbage {
     /// Whether a job, a schedule or a kept record names a blob.
     fn is_named(&self, digest: &Digest) -> bool;
     /// Whether a task's job had not ended at the begin of the scan, so that its report may still come.
@@ -27,7 +27,7 @@ pub(crate) trait Garbage {
     /// The time since the begin of the scan, if the blob was deleted by then, and no tenant had it.
     fn discarded_for(&self, digest: &Digest) -> Option<Duration>;
     /// Whether this server has led since the begin of the scan. Another leader may have named more blobs.
-    async fn still_leads(&self) -> bool;
+    fn still_leads(&self) -> impl Future<Output = bool>;
 }
 
 /// The time after its last use for which a copy of a discarded blob stays. A client could write its copy again while
@@ -110,7 +110,7 @@ impl Bucket {
     }
 
     /// Removes the copies that are not needed, and counts the others.
-    pub(crate) async fn sweep(&self, garbage: &impl Garbage) -> Result<Swept, BucketError> {
+    pub async fn sweep(&self, garbage: &impl Garbage) -> Result<Swept, BucketError> {
         self.promises().blobs.retain(|_, (at, _)| at.elapsed() < PROMISE);
         let mut marks = self.store.list(Some(&self.root.clone().join(COPIES)));
         let (mut swept, mut copies) = (Swept::default(), Vec::<(SystemTime, BlobCopy)>::new());

@@ -46,7 +46,7 @@ impl Uploads {
 
 /// The state of an upload after a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub enum Progress {
     /// The part with this number is the first that the bucket lacks.
     Lacks(u64),
     /// So many parts are checked, and the next one may be there.
@@ -72,7 +72,7 @@ impl Bucket {
     }
 
     /// Checks the parts that a client has written since the last call, and finishes the copy after the last one.
-    pub(crate) async fn receive(&self, copy: BlobCopy) -> Result<Progress, BucketError> {
+    pub async fn receive(&self, copy: BlobCopy) -> Result<Progress, BucketError> {
         // Its live job keeps the copy of a task, and a promise would delay the deletion of that job.
         if !matches!(copy.sender, Sender::Task(..)) {
             self.promise(copy.digest).await;

@@ -1,0 +1,234 @@
+//! Backups, the files of `grey cluster snapshot`: header, check, and restore into a cluster's first server.
+
+use std::fs::{DirEntry, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use grey_blob::BlobStore;
+use grey_core::{Command, Entry, Recover, RecoverySource, Retained, SetRetention, State, limits};
+use grey_node::blobs::{Bucket, Sender, record_place};
+use grey_node::clock::wall_ms;
+use grey_node::config::ServerConfig;
+use grey_node::credentials::{NodeCredentials, certificate_id};
+use grey_node::error::NodeError;
+use grey_node::files::{root_key_in, sync_directory, write_new};
+use grey_node::format::{FORMAT_FILE, RESTORING_FILE, check_format, check_restore};
+use grey_node::found::{FirstServer, Founded, Origin};
+use grey_node::random::random;
+use grey_proof::{Digest, RootClass, SigningKey};
+use grey_server::backup::{Header, Inventory, SnapshotSummary, Visitor, damaged, walk};
+use grey_store::{DirectoryDisk, DirectoryLock, Disk, Restoring, SnapshotPart, Storage, StorageOptions};
+use grey_trust::Authority;
+
+use super::content_move::{BucketAccess, failed, open_bucket};
+use crate::startup::runtime;
+
+/// The file of the blob that is being restored.
+const CONTENT_FILE: &str = "restoring.part";
+const DAY_MS: u64 = 86_400_000;
+
+/// A cluster that was restored from a backup.
+#[derive(Debug, Clone)]
+pub struct Restored {
+    /// The cluster, and the files for its operator.
+    pub founded: Founded,
+    /// The number of its first server.
+    pub server: u64,
+    /// The contents of the backup.
+    pub summary: SnapshotSummary,
+    /// Whether the backup is so old that the server will soon remove much of its content.
+    pub is_expiring: bool,
+}
+
+/// Restores a backup into a directory.
+struct Restores<'a> {
+    directory: &'a Path,
+    disk: Arc<dyn Disk>,
+    runtime: &'a tokio::runtime::Runtime,
+    blobs: BlobStore,
+    bucket: Option<&'a Bucket>,
+    restoring: Option<Restoring>,
+    content: Option<File>,
+}
+
+impl Visitor for Restores<'_> {
+    fn part(&mut self, part: &SnapshotPart) -> Result<(), NodeError> {
+        let path = self.directory.join(CONTENT_FILE);
+        match part {
+            SnapshotPart::Facts(facts) => {
+                let begun = Restoring::begin(&self.disk, &StorageOptions::default(), facts.clone());
+                self.restoring = Some(begun?);
+            }
+            SnapshotPart::Content(_) => {
+                self.content = Some(File::create(&path).map_err(NodeError::io("write", path.display()))?);
+            }
+            SnapshotPart::Piece(piece) => {
+                if let Some(content) = &mut self.content {
+                    content.write_all(piece).map_err(NodeError::io("write", path.display()))?;
+                }
+            }
+            part => {
+                if let Some(restoring) = &mut self.restoring {
+                    restoring.take(part)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn content(&mut self, digest: &Digest, size_bytes: u64) -> Result<(), NodeError> {
+        self.content = None;
+        let path = self.directory.join(CONTENT_FILE);
+        self.runtime.block_on(self.blobs.put_file(&path, digest, size_bytes))?;
+        if let Some(bucket) = self.bucket {
+            self.runtime.block_on(bucket.put(&self.blobs, *digest, Sender::Server)).map_err(failed)?;
+            self.blobs.discard(digest)?;
+        }
+        std::fs::remove_file(&path).map_err(NodeError::io("remove", path.display()))
+    }
+}
+
+/// Restores a backup into a directory, as its cluster's first server. It checks the whole backup before it writes.
+/// `extends_retention` adds the backup's age to the cluster's retention times.
+///
+/// # Errors
+/// When the directory is not empty, the backup is damaged, the root key is that of another cluster, or the disk fails.
+pub fn restore(
+    config: &ServerConfig,
+    access: Option<BucketAccess>,
+    snapshot: &Path,
+    root_key: &Path,
+    extends_retention: bool,
+) -> Result<Restored, NodeError> {
+    let directory = config.data_dir.as_path();
+    if snapshot.metadata().is_ok_and(|facts| !facts.is_file()) {
+        let snapshot = snapshot.display();
+        return Err(NodeError::Config(format!(
+            "{snapshot} is not a regular file; a restore reads the backup twice, so save it first"
+        )));
+    }
+    let root_key = root_key_in(root_key)?;
+    let (header, summary) = walk(snapshot, &mut Inventory::default())?;
+    if root_key.verifying_key().id() != header.cluster {
+        return Err(NodeError::ForeignRootKey { snapshot: snapshot.display().to_string() });
+    }
+    let _lock = DirectoryLock::take(directory)?;
+    check_restore(directory)?;
+    // A server that was started too early leaves these.
+    let is_unused = |path: &PathBuf| path.ends_with(FORMAT_FILE) || path.ends_with("node.key");
+    if !contents(directory)?.iter().all(is_unused) {
+        return Err(NodeError::NotEmpty { directory: directory.display().to_string() });
+    }
+    let (bucket, runtime) = (open_bucket(config, access, header.cluster)?, runtime()?);
+    if let Some(bucket) = &bucket
+        && !runtime.block_on(bucket.is_empty()).map_err(failed)?
+    {
+        // The restored cluster would remove the later content of one that still runs.
+        let location = bucket.location();
+        return Err(failed(format!(
+            "{location} already has files of this cluster; restore into another prefix, or empty this one"
+        )));
+    }
+    let age_ms = wall_ms().saturating_sub(summary.taken_wall_ms);
+    let written = write_server(
+        config,
+        (&runtime, bucket.as_ref()),
+        snapshot,
+        &root_key,
+        &header,
+        extends_retention.then_some(age_ms),
+    );
+    if written.is_err() {
+        // A repetition needs an empty directory.
+        for path in contents(directory).unwrap_or_default() {
+            drop(std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path)));
+        }
+    }
+    let (server, shortest_retention_ms) = written?;
+    Ok(Restored {
+        founded: Founded::in_directory(directory, header.cluster, false),
+        server,
+        summary,
+        is_expiring: !extends_retention && age_ms > shortest_retention_ms / 2,
+    })
+}
+
+/// The entries of a directory, except for the lock file and the `lost+found` of a new file system.
+fn contents(directory: &Path) -> Result<Vec<PathBuf>, NodeError> {
+    let held = std::fs::read_dir(directory).map_err(NodeError::io("read", directory.display()))?;
+    let is_content = |entry: &DirEntry| {
+        ["lock", grey_store::HOST_FILE, "lost+found"].iter().all(|name| entry.file_name() != *name)
+    };
+    Ok(held.flatten().filter(is_content).map(|entry| entry.path()).collect())
+}
+
+/// Writes a backup and new credentials into an empty directory. Returns the number of the server, and the shortest
+/// retention time of results in the backup.
+fn write_server(
+    config: &ServerConfig,
+    (runtime, bucket): (&tokio::runtime::Runtime, Option<&Bucket>),
+    snapshot: &Path,
+    root_key: &SigningKey,
+    header: &Header,
+    extension_ms: Option<u64>,
+) -> Result<(u64, u64), NodeError> {
+    let directory = config.data_dir.as_path();
+    check_format(directory)?;
+    write_new(directory, RESTORING_FILE, b"")?;
+    bucket.map_or(Ok(()), |bucket| record_place(directory, bucket.location()))?;
+    let disk: Arc<dyn Disk> =
+        Arc::new(DirectoryDisk::open(directory).map_err(NodeError::io("open", directory.display()))?);
+    let blobs = BlobStore::open(&directory.join("blobs"))?;
+    let (disk_of_parts, content) = (disk.clone(), None);
+    let mut restores =
+        Restores { directory, disk: disk_of_parts, runtime, blobs, bucket, restoring: None, content };
+    walk(snapshot, &mut restores)?;
+    let Some(restoring) = restores.restoring else { return Err(damaged(snapshot, "the state is missing")) };
+    let rows = restoring.rows().iter().map(|(key, value)| (key.as_slice(), value.as_slice()));
+    let state = State::load(rows).map_err(|error| damaged(snapshot, &error.to_string()))?;
+    let (time_ms, server) = (state.meta().time_ms, state.meta().servers_numbered.saturating_add(1));
+    restoring.finish()?;
+
+    let class = if header.lab { RootClass::Lab } else { RootClass::Production };
+    let authority = Authority::found_as(class, root_key, random()?, wall_ms())?;
+    let [a, b, c, d, e, f, g, h, ..] = random()?;
+    let serial = u64::from_le_bytes([a, b, c, d, e, f, g, h]) >> 12;
+    let origin =
+        Origin { authority, server, serial, token_name: "restored", made_by: "grey cluster restore" };
+    let first = FirstServer::make(config, origin)?;
+    let issuers: Result<Vec<(Digest, Vec<u8>)>, NodeError> = header
+        .issuers
+        .iter()
+        .map(|issuer| Ok((certificate_id(issuer)?, serde_json::to_vec(issuer).unwrap_or_default())))
+        .collect();
+    let keeper = RecoverySource::Newcomer {
+        node: Box::new(first.node.clone()),
+        token: first.token.clone(),
+        issuers: issuers?,
+    };
+    let mut commands = vec![Command::Recover(Recover { keeper, wall_ms: wall_ms() })];
+    // Without the row, the server's configuration has the times.
+    let time_ms_of =
+        |retained| state.retention().map_or(config.retention.time_ms(retained), |row| row.time_ms(retained));
+    if let Some(extension_ms) = extension_ms.filter(|_| state.retention().is_some()) {
+        let extended = |retained| {
+            (
+                retained,
+                time_ms_of(retained)
+                    .saturating_add(extension_ms.next_multiple_of(DAY_MS))
+                    .min(limits::RETENTION_MS),
+            )
+        };
+        commands.push(Command::SetRetention(SetRetention { times_ms: Retained::ALL.map(extended).into() }));
+    }
+    let entries: Result<_, _> =
+        commands.into_iter().map(|command| Entry { time_ms, command }.encode()).collect();
+    let entries = entries.map_err(|error| damaged(snapshot, &error.to_string()))?;
+    Storage::go_on_alone(disk, &StorageOptions::default(), server, entries)?;
+    first.keep_token(directory)?;
+    NodeCredentials::accepted(directory, grey_core::NodeRole::Server, &first.accept)?;
+    std::fs::remove_file(directory.join(RESTORING_FILE)).map_err(NodeError::io("remove", RESTORING_FILE))?;
+    sync_directory(directory)?;
+    Ok((server, time_ms_of(Retained::Logs).min(time_ms_of(Retained::Results))))
+}

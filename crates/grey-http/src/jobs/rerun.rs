@@ -1,0 +1,281 @@
+//! Runs tasks of a job again: the failed ones, all, or some.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use axum::extract::{Extension, Path, Query, State};
+use axum::http::HeaderMap;
+use axum::response::Response;
+use grey_api::{ErrorCode, JobStatus, Problem};
+use grey_core::{
+    ARRAY_PART_LEVEL, ArrayPart, Flow, FlowSubmission, GroupSubmission, ITEM_LEVEL, Items, JobId, JobInfo,
+    JobSettings, Submit, TaskId, TaskRange, TaskSpec, limits,
+};
+use grey_node::clock::wall_ms;
+use grey_proof::Digest;
+use grey_server::auth::{Principal, Scope};
+use grey_server::node::Node;
+use grey_server::problems::unreadable;
+use grey_server::submission::flow::Form;
+use grey_server::submission::rerun_spec::for_single_rerun;
+use grey_server::submission::{flow, inherited_labels, propose, run_as};
+use grey_server::views;
+
+use super::rerun_selection::{PAGE_TASKS, Which, count, select};
+use super::rerun_stages::{Earlier, Omitted};
+use super::submit::{created, given_key, key, keyed_submitter};
+use crate::reply::{Refusal, value};
+
+/// The advice for a selection that is too large: each group has a copy of the spec.
+const FEWER_TASKS: &str =
+    "name fewer tasks (`--task`, or `tasks` in the API), or rerun the whole job (`--all`)";
+
+/// `POST /v1/jobs/{id}/rerun`: a new job of tasks of another.
+pub(crate) async fn rerun(
+    State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
+    Path(id): Path<String>,
+    Query(query): Query<HashMap<String, String>>,
+    headers: HeaderMap,
+) -> Result<Response, Refusal> {
+    let id: JobId = value("id", &id)?;
+    let which = Which::of(&query)?;
+    let job = views::job(&node, id).await?;
+    let selected = match &which {
+        Which::All => None,
+        which => Some(Selected::of(&node, id, &job, which).await?),
+    };
+    let mut selection: Vec<&str> = query.iter().flat_map(|(name, value)| [name.as_str(), value]).collect();
+    selection.sort_unstable();
+    let body = format!("{id} {}", selection.join(" "));
+    let named = matches!(principal.scope(), Scope::All).then_some(job.tenant.as_str());
+    let submitter = keyed_submitter(&node, &principal, named, given_key(&headers)?).await?;
+    let key = key(&headers, &job.tenant, &job.name, body.trim_end().as_bytes())?;
+    let submit = async |again: Result<Again, Refusal>| {
+        let (info, groups, flow) = again?;
+        let mut submission = Submit {
+            tenant: info.tenant,
+            submitter: submitter.name.clone(),
+            name: job.name.clone(),
+            labels: inherited_labels(&info.labels).collect(),
+            key: key.clone(),
+            groups,
+            flow,
+            wall_ms: wall_ms(),
+            within_quota: false,
+        };
+        run_as::stamp_rerun(&submitter, &mut submission)?;
+        propose(&node, submitter.scope, submission, &[], Some(id)).await.map_err(Refusal)
+    };
+    let proposed = match &selected {
+        None => submit(whole(&node, id).await).await,
+        Some(selected) if selected.keeps_arrays => submit(selected.again(&node, Form::Parts).await).await,
+        Some(selected) => match submit(selected.again(&node, Form::Alone).await).await {
+            Err(Refusal(problem))
+                if is_too_long(&problem) && node.control.feature_level().await? >= ARRAY_PART_LEVEL =>
+            {
+                submit(selected.again(&node, Form::Parts).await).await
+            }
+            other => other,
+        },
+    };
+    let advised = |Refusal(problem)| {
+        match problem.code {
+        ErrorCode::TooLarge => Refusal(problem.hint(FEWER_TASKS)),
+        ErrorCode::OutOfBounds if problem.limit == Some(limits::STAGE_LINKS as u64) && problem.field.as_deref() == Some("after") => {
+            Refusal(problem.hint(format!(
+                "the tasks that succeeded are too scattered to gather their files; `grey job rerun {id} --all` runs all"
+            )))
+        }
+        _ => Refusal(problem),
+    }
+    };
+    let (mut new, level) = proposed.map_err(advised)?;
+    new.notes = selected.map(|selected| selected.notes).unwrap_or_default();
+    new.notes.extend(run_as::change_note(
+        &job.id,
+        job.user.clone(),
+        submitter.run_as.as_ref().map(views::mapped_user),
+    ));
+    created(&node, &headers, (new, level))
+}
+
+type Again = (Arc<JobInfo>, Vec<GroupSubmission>, FlowSubmission);
+
+/// The whole job as it was submitted: arrays stay arrays.
+async fn whole(node: &Node, id: JobId) -> Result<Again, Refusal> {
+    let (info, groups) = views::groups(node, id).await?;
+    let flow = views::flow(node, id).await?;
+    let ranges: Vec<TaskRange> = groups.iter().map(|(tasks, _)| *tasks).collect();
+    let grows = |task| {
+        let stage = flow.as_ref().and_then(|flow| flow.stage_of(task));
+        stage.is_some_and(|(_, stage)| matches!(stage.items, Some(Items::Outputs(_))))
+    };
+    let group = |(tasks, spec): &(TaskRange, TaskSpec)| GroupSubmission {
+        spec: spec.for_rerun(&spec.job_settings().for_rerun()),
+        count: if grows(tasks.first) { 1 } else { tasks.count },
+    };
+    let omitted = Earlier { id, groups: &groups, record: None, selected: &ranges }.omitted(false);
+    let mut groups: Vec<_> = groups.iter().map(group).collect();
+    omitted.mark(&mut groups);
+    Ok((info, groups, flow.map_or_else(FlowSubmission::default, |flow| flow::as_submitted(&flow, &ranges))))
+}
+
+/// Whether a refusal is about the size of a submission, or its number of groups.
+fn is_too_long(problem: &Problem) -> bool {
+    problem.code == ErrorCode::TooLarge
+        || (problem.code == ErrorCode::OutOfBounds && problem.limit == Some(limits::BATCH_TASKS as u64))
+}
+
+/// Some tasks of a job.
+struct Selected {
+    id: JobId,
+    flow: Option<Flow>,
+    /// Ascending.
+    tasks: Vec<TaskRange>,
+    /// Whether the tasks stay parts of their arrays, because links between stages need their positions.
+    keeps_arrays: bool,
+    notes: Vec<String>,
+    omitted: Omitted,
+}
+
+impl Selected {
+    async fn of(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<Selected, Refusal> {
+        let mut flow = views::flow(node, id).await?;
+        // `flow::again` takes the stages that do not run again for finished.
+        let has_dependencies = flow.iter().flat_map(|flow| &flow.stages).any(|stage| !stage.after.is_empty());
+        if has_dependencies && !job.ended {
+            let problem = Problem::new(
+                ErrorCode::NotEnded,
+                format!(
+                    "{id} has not finished, and a job with dependencies can be rerun only after it finishes"
+                ),
+            );
+            return Err(Refusal(problem.hint(format!("`grey job wait {id}` waits for it"))));
+        }
+        let (_, groups) = views::groups(node, id).await?;
+        let keeps_arrays = groups.iter().any(|(_, spec)| spec.options.links.is_some());
+        let selected = select(node, id, job, which).await?;
+        let record = node.records.flow(id).map_err(|error| unreadable(&error))?;
+        let earlier = Earlier { id, groups: &groups, record: record.as_ref(), selected: &selected };
+        let takes_partial = matches!(which, Which::Failed);
+        if !takes_partial {
+            earlier.check_named()?;
+        }
+        let (notes, omitted) = (earlier.notes(takes_partial), earlier.omitted(takes_partial));
+        let tasks = flow.as_mut().map(|flow| earlier.reopen(flow, takes_partial));
+        Ok(Selected { id, flow, keeps_arrays, notes, omitted, tasks: tasks.unwrap_or(selected) })
+    }
+
+    async fn again(&self, node: &Node, form: Form) -> Result<Again, Refusal> {
+        let mut groups = Groups { id: self.id, submitted: Vec::new(), firsts: Vec::new(), size_bytes: 0 };
+        match form {
+            Form::Alone => self.add_alone(node, &mut groups).await?,
+            Form::Parts => self.add_parts(node, &mut groups).await?,
+        }
+        let head = views::facts(node, views::tasks_of_job(node, self.id).await?.0.first).await?;
+        if let Some(first) = groups.submitted.first_mut() {
+            first.spec = first.spec.for_rerun(&head.spec.job_settings().for_rerun());
+        }
+        let flow = self
+            .flow
+            .as_ref()
+            .map(|flow| flow::again(flow, &self.tasks, (&groups.firsts, &mut groups.submitted), form));
+        if node.control.feature_level().await? >= ITEM_LEVEL {
+            self.omitted.mark(&mut groups.submitted);
+        }
+        Ok((head.info, groups.submitted, flow.unwrap_or_default()))
+    }
+
+    async fn add_alone(&self, node: &Node, groups: &mut Groups) -> Result<(), Refusal> {
+        let limit = limits::BATCH_TASKS as u64;
+        if count(&self.tasks) > limit {
+            let detail = format!("the request selects more than {limit} tasks of {}", self.id);
+            let hint =
+                format!("{FEWER_TASKS}; `grey cluster upgrade` to level {ARRAY_PART_LEVEL} allows more");
+            return Err(Refusal(Problem::new(ErrorCode::OutOfBounds, detail).limit(limit).hint(hint)));
+        }
+        let tasks: Vec<_> = self.tasks.iter().flat_map(|range| range.tasks()).collect();
+        for page in tasks.chunks(PAGE_TASKS as usize) {
+            for facts in &views::facts_of_tasks(node, self.id, page.to_vec()).await? {
+                let spec = for_single_rerun(node, facts, self.flow.as_ref()).await?;
+                groups.add(facts.task, GroupSubmission { spec, count: 1 })?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_parts(&self, node: &Node, groups: &mut Groups) -> Result<(), Refusal> {
+        for (array, spec) in views::groups(node, self.id).await?.1 {
+            let later =
+                self.tasks.iter().skip(self.tasks.partition_point(|range| range.end() <= array.first));
+            let within = later.take_while(|range| range.first < array.end());
+            let tasks =
+                within.flat_map(|range| range.first.max(array.first).0..range.end().min(array.end()).0);
+            let mut tasks = tasks.map(TaskId).peekable();
+            while let Some(first) = tasks.peek().copied() {
+                let (mut part, mut count) = (ArrayPart::default(), 0);
+                while tasks.next_if(|task| part.push(count, spec.index_of(array.first, *task))).is_some() {
+                    count += 1;
+                }
+                let mut spec = spec.for_rerun(&JobSettings::default());
+                let stage = self.flow.as_ref().and_then(|flow| flow.stage_of(first));
+                if array.count > 1 && stage.is_none_or(|(_, stage)| stage.items != Some(Items::Outputs(None)))
+                {
+                    spec.options.array_part = Some(part);
+                }
+                groups.add(first, GroupSubmission { spec, count })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The groups of a new job, within the limits of a submission.
+struct Groups {
+    /// The job that runs again.
+    id: JobId,
+    submitted: Vec<GroupSubmission>,
+    /// The first task that each group repeats.
+    firsts: Vec<TaskId>,
+    size_bytes: usize,
+}
+
+impl Groups {
+    fn add(&mut self, first: TaskId, group: GroupSubmission) -> Result<(), Refusal> {
+        self.size_bytes += least_bytes(&group.spec);
+        if self.size_bytes > limits::SUBMISSION_BYTES {
+            let limit = limits::SUBMISSION_BYTES;
+            let detail = format!("the selected tasks of {} take more than {limit} bytes", self.id);
+            return Err(Refusal(Problem::new(ErrorCode::TooLarge, detail).limit(limit as u64)));
+        }
+        self.submitted.push(group);
+        self.firsts.push(first);
+        Ok(())
+    }
+}
+
+/// A lower bound for the size of a spec in a submission. It stops the copying of specs that no submission can hold.
+fn least_bytes(spec: &TaskSpec) -> usize {
+    let environment = spec.environment.iter().map(|(name, value)| name.len() + value.len());
+    let inputs = spec.inputs.iter().map(|input| input.path.len() + size_of::<Digest>());
+    spec.command.iter().map(String::len).chain(environment).chain(inputs).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_refuse_more_copies_than_a_submission_can_hold() {
+        let spec = TaskSpec {
+            command: vec!["x".repeat(limits::SUBMISSION_BYTES / 4)],
+            ..grey_fixtures::task_spec()
+        };
+        let mut groups = Groups { id: JobId(1), submitted: Vec::new(), firsts: Vec::new(), size_bytes: 0 };
+        let mut add = |task| groups.add(TaskId(task), GroupSubmission { spec: spec.clone(), count: 1 });
+        assert!((1..=4).all(|task| add(task).is_ok()));
+        let Err(Refusal(problem)) = add(5) else { panic!("it took a fifth copy") };
+        assert!(problem.code == ErrorCode::TooLarge && is_too_long(&problem));
+    }
+}

@@ -1,0 +1,132 @@
+//! Selects the tasks of a job that run again.
+
+use std::collections::HashMap;
+
+use grey_api::{ErrorCode, JobStatus, Problem};
+use grey_core::{JobId, TaskId, TaskRange};
+use grey_request::ranges;
+use grey_server::history::reports::LastReport;
+use grey_server::node::Node;
+use grey_server::views::task_filter;
+use grey_server::{task_ranges, views};
+
+use super::submit::refuse;
+use crate::reply::Refusal;
+
+/// Tasks that are read at once.
+pub(crate) const PAGE_TASKS: u32 = 1_000;
+
+/// The tasks of a job that are run again.
+pub(crate) enum Which {
+    /// Tasks that failed or were cancelled.
+    Failed,
+    /// All tasks, as they were submitted.
+    All,
+    /// Tasks in these ranges, which ascend and do not overlap.
+    Only(Vec<TaskRange>),
+}
+
+impl Which {
+    pub(crate) fn of(query: &HashMap<String, String>) -> Result<Which, Refusal> {
+        match (query.get("which").map(String::as_str), query.get("tasks")) {
+            (None | Some("failed"), None) => Ok(Which::Failed),
+            (Some("all"), None) => Ok(Which::All),
+            (None, Some(tasks)) => Ok(Which::Only(task_ranges::disjoint(ranges(tasks)?))),
+            (Some(_), Some(_)) => Err(refuse("which", "`which` and `tasks` exclude one another")),
+            (Some(_), None) => Err(refuse("which", "`which` must be `failed` or `all`")),
+        }
+    }
+
+    /// The tasks of a job that may run again, from `from` on, and the task at which the next page begins.
+    async fn page(
+        &self,
+        node: &Node,
+        job: TaskRange,
+        from: TaskId,
+    ) -> Result<(Vec<TaskId>, TaskId), Problem> {
+        if let Which::Only(ranges) = self {
+            let rest = ranges.iter().skip(ranges.partition_point(|range| range.end() <= from));
+            let tasks = rest.flat_map(|range| range.first.max(from).0..range.end().min(job.end()).0);
+            let tasks: Vec<TaskId> = tasks.take(PAGE_TASKS as usize).map(TaskId).collect();
+            let next = tasks.last().map_or(job.end(), |last| TaskId(last.0.saturating_add(1)));
+            return Ok((tasks, next));
+        }
+        let left = u32::try_from(job.end().0.saturating_sub(from.0)).unwrap_or(u32::MAX);
+        let part = TaskRange { first: from, count: left.min(PAGE_TASKS) };
+        Ok((task_filter::candidates(node, part, "failed").await?, part.end()))
+    }
+
+    /// Whether a task of a page runs again. Named tasks must have ended, with any result.
+    fn takes(&self, task: TaskId, state: &str) -> Result<bool, Refusal> {
+        let Which::Only(_) = self else { return Ok(matches!(state, "failed" | "cancelled")) };
+        if !matches!(state, "completed" | "failed" | "cancelled") {
+            let problem = Problem::new(ErrorCode::NotEnded, format!("task {task} is {state}"));
+            return Err(Refusal(problem.hint(format!("`grey task wait {task}` waits for it"))));
+        }
+        Ok(true)
+    }
+}
+
+/// The ascending ranges of the tasks that run again. There is at least 1.
+pub(crate) async fn select(
+    node: &Node,
+    id: JobId,
+    job: &JobStatus,
+    which: &Which,
+) -> Result<Vec<TaskRange>, Refusal> {
+    // In an ended job, each task that has not succeeded has failed or was cancelled. The search for successes can miss
+    // some of tasks with very many attempts, which the counts reveal.
+    let mut selected = scan(node, id, which, !job.ended).await?;
+    if job.ended
+        && matches!(which, Which::Failed)
+        && count(&selected) != job.counts.failed + job.counts.cancelled
+    {
+        selected = scan(node, id, which, true).await?;
+    }
+    if let Which::Only(ranges) = which {
+        let (named, found) = (count(ranges), count(&selected));
+        if named != found {
+            return Err(refuse(
+                "tasks",
+                format!("`tasks` names {named} task(s), but only {found} of them belong to {id}"),
+            ));
+        }
+    }
+    if selected.is_empty() {
+        let problem =
+            Problem::new(ErrorCode::NotFound, format!("no task of {id} has failed or was cancelled"));
+        return Err(Refusal(
+            problem.hint(format!("`grey job rerun {id} --all` runs all of its tasks again")),
+        ));
+    }
+    Ok(selected)
+}
+
+/// Joins the selected tasks to ranges. `reads_states` checks each candidate, which costs a read of its record.
+async fn scan(node: &Node, id: JobId, which: &Which, reads_states: bool) -> Result<Vec<TaskRange>, Refusal> {
+    let (ids, _) = views::TaskIds::of(node, id).await?;
+    let (mut selected, mut reports, mut from) = (Vec::<TaskRange>::new(), LastReport::default(), TaskId(0));
+    while let Some(tasks) = ids.starting_at(from).next() {
+        let mut page;
+        (page, from) = which.page(node, tasks, tasks.first).await?;
+        if reads_states && !page.is_empty() {
+            for facts in &views::facts_of_tasks(node, id, std::mem::take(&mut page)).await? {
+                if which.takes(facts.task, &views::task_status(node, facts, &mut reports)?.state)? {
+                    page.push(facts.task);
+                }
+            }
+        }
+        for task in page {
+            match selected.last_mut() {
+                Some(last) if last.end() == task => last.count += 1,
+                _ => selected.push(TaskRange::single(task)),
+            }
+        }
+    }
+    Ok(selected)
+}
+
+/// The number of tasks in ranges that do not overlap.
+pub(crate) fn count(ranges: &[TaskRange]) -> u64 {
+    ranges.iter().map(|range| u64::from(range.count)).sum()
+}

@@ -1,8 +1,0 @@
-//! Figures that a server keeps in memory and outside of the log: samples of running attempts, the progress of jobs, and
-//! the load of the cluster.
-
-mod attempts;
-mod over_time;
-
-pub(crate) use attempts::{RunningSeries, shown};
-pub(crate) use over_time::{OverTime, load_of, watched_jobs};

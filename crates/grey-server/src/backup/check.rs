@@ -1,0 +1,254 @@
+//! Reads and checks backups, the files of `grey cluster snapshot`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::BufReader;
+use std::path::Path;
+
+use grey_core::{StateLoader, WorkRow};
+use grey_node::blobs::item_lists;
+use grey_node::clock::wall_ms;
+use grey_node::credentials::Signing;
+use grey_node::error::NodeError;
+use grey_proof::{Digest, Envelope, RootClass, StreamDigest};
+use grey_store::{SnapshotFacts, SnapshotPart, SnapshotReader, StoreError};
+use serde::{Deserialize, Serialize};
+
+use crate::history::applied_retention::RetentionView;
+use crate::retention::{Gathered, Needed, required_blobs};
+
+/// The only supported version of the header.
+const VERSION: u8 = 1;
+/// The size of the read buffer, in bytes.
+const READ_BYTES: usize = 1024 * 1024;
+
+/// The header of a backup.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Header {
+    version: u8,
+    grey: String,
+    pub cluster: Digest,
+    server: u64,
+    taken_wall_ms: u64,
+    /// The certificates of issuing keys that the proofs of its reports need.
+    pub issuers: Vec<Envelope>,
+    /// Whether the cluster has a lab root. Other backups lack the field, so that earlier versions read them.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub lab: bool,
+}
+
+impl Header {
+    pub fn new(signing: &Signing, server: u64, issuers: Vec<Envelope>) -> Header {
+        let (cluster, lab) = (signing.cluster, signing.root.class == RootClass::Lab);
+        let grey = env!("CARGO_PKG_VERSION").to_owned();
+        Header { version: VERSION, grey, cluster, server, taken_wall_ms: wall_ms(), issuers, lab }
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        // Serialising to memory fails only for types without a known length, of which there are none here.
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+}
+
+/// The contents of a backup.
+#[derive(Debug, Clone)]
+pub struct SnapshotSummary {
+    pub cluster: Digest,
+    /// Index of the last entry in it.
+    pub index: u64,
+    /// When it was taken, milliseconds since 1970.
+    pub taken_wall_ms: u64,
+    /// Number of history records.
+    pub records: u64,
+    /// Number of blobs: inputs, logs and files of tasks.
+    pub contents: u64,
+    /// Number of blobs that had not expired, and are not in it.
+    pub missing_contents: u64,
+    /// Whether its server had not received all records of ended jobs.
+    pub lacks_history: bool,
+    /// Length of the file, in bytes.
+    pub bytes: u64,
+}
+
+/// Receives the parts of a backup.
+pub trait Visitor {
+    fn part(&mut self, part: &SnapshotPart) -> Result<(), NodeError>;
+    /// The current blob is complete, and matches its digest.
+    fn content(&mut self, digest: &Digest, size_bytes: u64) -> Result<(), NodeError>;
+    /// The number of blobs that the backup lacks, after its last part. Only an [`Inventory`] counts them.
+    fn missing_contents(&self, _taken_ms: u64) -> u64 {
+        0
+    }
+}
+
+/// Compares the blobs of a backup with those that its records refer to.
+#[derive(Default)]
+pub struct Inventory {
+    rows: StateLoader,
+    live: Needed,
+    records: Gathered,
+    blobs: BTreeSet<Digest>,
+    /// The files of each list of items; `None` until the first content, which follows all rows and records.
+    listed: Option<BTreeMap<Digest, Vec<Digest>>>,
+    /// The list that is being read, and its unfinished line.
+    open_list: Option<(Digest, Vec<u8>)>,
+    /// A row or a record does not decode. A backup of a later version is intact nevertheless.
+    is_incomplete: bool,
+}
+
+impl Inventory {
+    fn begin_content(&mut self, digest: Digest) {
+        let listed = self.listed.get_or_insert_with(|| {
+            let recorded = self.records.blobs().filter(|named| named.role.is_list());
+            let lists = recorded.map(|named| named.blob.digest).chain(self.live.lists.iter().copied());
+            lists.map(|list| (list, Vec::new())).collect()
+        });
+        self.open_list = listed.contains_key(&digest).then(|| (digest, Vec::new()));
+    }
+
+    /// Notes the files in the complete lines of an open list.
+    fn read_list(&mut self, piece: &[u8]) {
+        let Some((list, line)) = &mut self.open_list else { return };
+        let Some(files) = self.listed.as_mut().and_then(|listed| listed.get_mut(list)) else { return };
+        for part in piece.split_inclusive(|byte| *byte == b'\n') {
+            line.extend(part);
+            if let Some(text) = line.strip_suffix(b"\n") {
+                files.extend(item_lists::file_of(text).map(|file| file.digest));
+                line.clear();
+            }
+        }
+    }
+}
+
+impl Visitor for Inventory {
+    fn part(&mut self, part: &SnapshotPart) -> Result<(), NodeError> {
+        match part {
+            SnapshotPart::Content(digest) => self.begin_content(*digest),
+            SnapshotPart::Piece(piece) => self.read_list(piece),
+            _ => {}
+        }
+        self.is_incomplete |= match part {
+            SnapshotPart::Row(key, value) => {
+                let work = WorkRow::decode(key, value);
+                self.rows.retention_row(key, value).is_err()
+                    || work.is_some_and(|row| self.live.add(&row).is_err())
+            }
+            SnapshotPart::Record(key, value) => self.records.add(*key, value).is_err(),
+            _ => false,
+        };
+        Ok(())
+    }
+
+    fn content(&mut self, digest: &Digest, _: u64) -> Result<(), NodeError> {
+        // The last line of a list needs no line end.
+        self.read_list(b"\n");
+        self.blobs.insert(*digest);
+        Ok(())
+    }
+
+    fn missing_contents(&self, taken_ms: u64) -> u64 {
+        if self.is_incomplete {
+            return 0;
+        }
+        let mut required = required_blobs(&self.records, &RetentionView::of(self.rows.rows()), taken_ms);
+        required.extend(&self.live.blobs);
+        let lists = self.listed.iter().flatten().filter(|(list, _)| required.contains(list));
+        let files: Vec<Digest> = lists.flat_map(|(_, files)| files).copied().collect();
+        required.extend(files);
+        required.difference(&self.blobs).count() as u64
+    }
+}
+
+/// Calls a function for every part.
+struct Progress<F>(F);
+
+impl<F: FnMut()> Visitor for Progress<F> {
+    fn part(&mut self, _: &SnapshotPart) -> Result<(), NodeError> {
+        (self.0)();
+        Ok(())
+    }
+
+    fn content(&mut self, _: &Digest, _: u64) -> Result<(), NodeError> {
+        Ok(())
+    }
+}
+
+pub fn damaged(path: &Path, reason: &str) -> NodeError {
+    NodeError::Damaged { file: path.display().to_string(), reason: reason.to_owned() }
+}
+
+/// Reads a whole backup, and checks all of it.
+pub fn walk(path: &Path, visitor: &mut impl Visitor) -> Result<(Header, SnapshotSummary), NodeError> {
+    let file = File::open(path).map_err(NodeError::io("open", path.display()))?;
+    let bytes = file.metadata().map_err(NodeError::io("read", path.display()))?.len();
+    let mut reader = SnapshotReader::begin(BufReader::with_capacity(READ_BYTES, file))?;
+    let (mut header, mut facts): (Option<Header>, Option<SnapshotFacts>) = (None, None);
+    let (mut records, mut contents) = (0, 0);
+    let mut open: Option<(Digest, StreamDigest)> = None;
+    let close = |open: &mut Option<(Digest, StreamDigest)>, visitor: &mut _| -> Result<(), NodeError> {
+        let Some((digest, hash)) = open.take() else { return Ok(()) };
+        let (size_bytes, found) = hash.finish();
+        if found != digest {
+            return Err(damaged(path, &format!("the content of blob {digest} has digest {found}")));
+        }
+        Visitor::content(visitor, &digest, size_bytes)
+    };
+    while let Some(part) = reader.next_part()? {
+        match &part {
+            SnapshotPart::Header(bytes) => {
+                let read: Header = serde_json::from_slice(bytes)
+                    .map_err(|error| damaged(path, &format!("its header cannot be read: {error}")))?;
+                if read.version != VERSION {
+                    let (found, supported) = (u64::from(read.version), u64::from(VERSION));
+                    let file = path.display().to_string();
+                    return Err(StoreError::Version { file, found, supported }.into());
+                }
+                header = Some(read);
+            }
+            SnapshotPart::Facts(found) => facts = Some(found.clone()),
+            SnapshotPart::Record(..) => records += 1,
+            SnapshotPart::Content(digest) => {
+                close(&mut open, visitor)?;
+                open = Some((*digest, StreamDigest::new()));
+                contents += 1;
+            }
+            SnapshotPart::Piece(piece) => match &mut open {
+                Some((_, hash)) => hash.update(piece),
+                None => return Err(damaged(path, "a part of a file has no header")),
+            },
+            SnapshotPart::Row(..) | SnapshotPart::Hashes(_) => {}
+        }
+        visitor.part(&part)?;
+    }
+    close(&mut open, visitor)?;
+    let (Some(header), Some(facts)) = (header, facts) else {
+        return Err(damaged(path, "the header is missing"));
+    };
+    let (cluster, taken_wall_ms) = (header.cluster, header.taken_wall_ms);
+    let (index, missing_contents) = (facts.index, visitor.missing_contents(taken_wall_ms));
+    let summary = SnapshotSummary {
+        cluster,
+        index,
+        taken_wall_ms,
+        records,
+        contents,
+        missing_contents,
+        lacks_history: !facts.tree_absent.is_empty(),
+        bytes,
+    };
+    Ok((header, summary))
+}
+
+/// Checks a whole backup.
+///
+/// # Errors
+/// When it cannot be read, is damaged, or is of another version.
+pub fn check_snapshot(path: &Path) -> Result<SnapshotSummary, NodeError> {
+    walk(path, &mut Inventory::default()).map(|(_, summary)| summary)
+}
+
+/// As [`check_snapshot`], without a count of missing blobs. `goes_on` is called for every part.
+pub(crate) fn check_snapshot_while(path: &Path, goes_on: impl FnMut()) -> Result<SnapshotSummary, NodeError> {
+    walk(path, &mut Progress(goes_on)).map(|(_, summary)| summary)
+}

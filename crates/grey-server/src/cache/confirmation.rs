@@ -1,0 +1,118 @@
+//! Has workers confirm that the paths which a stored result has read are unchanged.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use grey_core::{Ability, AttemptResult, Content, ReadCheck, Reads, TaskSpec};
+use grey_node::attempts::read_check::first_change;
+use tokio::runtime::Handle;
+
+use crate::confirmations::{Answer, Asker, Question, Questions};
+use crate::node::Node;
+
+/// The time in which a worker hashes all that it may have to. After it, the task runs.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
+/// The same for a search for programs. After it, the task is a hit.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that one turn of lookups waits for all its searches. Slower ones are repeated in the background.
+pub(super) const SEARCH_WAIT: Duration = Duration::from_millis(20);
+
+/// The reads that a worker has to confirm before a task takes a result, or the reason why the task cannot take it.
+pub(super) fn reads_to_confirm<'a>(
+    spec: &TaskSpec,
+    result: &'a AttemptResult,
+) -> Result<Option<&'a Reads>, String> {
+    match (spec.options.read_check, result.added.reads.as_deref()) {
+        (Some(ReadCheck::Off), _) | (None, None) => Ok(None),
+        (_, Some(Reads { not_cached: Some(reason), .. })) => {
+            Err(format!("that run was not cached: {reason}"))
+        }
+        (_, Some(reads)) => Ok((reads.list != Content::EMPTY).then_some(reads)),
+        (_, None) if result.added.architecture.is_some() => match spec.is_watched() {
+            true => Err("that run had `cache = \"always\"`, so its reads were not watched".to_owned()),
+            false => Ok(None),
+        },
+        (Some(ReadCheck::Strict), None) => Err("Grey 0.3.0 did not watch what that run read".to_owned()),
+        (Some(ReadCheck::On), None) => Ok(None),
+    }
+}
+
+impl Question {
+    pub(super) async fn ask(&self, node: &Node) -> Answer {
+        // Nearly every task searches `/usr/local/bin`. Waiting for a worker would start machines for cached work.
+        let is_search = !self.reads.are_undeclared;
+        let timeout = if is_search { SEARCH_TIMEOUT } else { CHECK_TIMEOUT };
+        match tokio::time::timeout(timeout, self.ask_a_worker(node)).await {
+            Ok(Answer::NoWorker) | Err(_) if is_search => Answer::Unchanged,
+            Ok(answer) => answer,
+            Err(_) => Answer::Miss(format!("no worker has checked its reads within {} s", timeout.as_secs())),
+        }
+    }
+
+    async fn ask_a_worker(&self, node: &Node) -> Answer {
+        let (tenant, spec, origin) = (self.tenant, self.spec.clone(), self.origin);
+        let best = node.control.read_local(move |replica| {
+            let workers = replica.state().workers_for(tenant, &spec);
+            workers
+                .map(|worker| (worker.abilities.has(Ability::ReadCheck), worker.node == origin, worker.node))
+                .max()
+        });
+        let user = self.spec.options.run_as.as_ref();
+        let change = match (best.await.ok().flatten(), &node.programs, &node.remote_logs) {
+            (Some((false, ..)), ..) if self.reads.are_undeclared => {
+                Some(Some("its workers are too old to check what that run read".to_owned()))
+            }
+            (Some((true, ..)), Some(executor), _) => {
+                Some(first_change(executor.clone(), &node.blobs, &self.reads.list, user.cloned()).await)
+            }
+            (Some((true, _, worker)), None, Some(workers)) => {
+                workers.check(&worker, &self.reads.list, user).await
+            }
+            _ => None,
+        };
+        change.map_or(Answer::NoWorker, |change| change.map_or(Answer::Unchanged, Answer::Miss))
+    }
+}
+
+impl Questions {
+    /// Asks a new question about a search for programs at once, if `time_left` allows it, and says whether the task is a
+    /// hit. The answer serves a whole array, whose tasks would otherwise be looked up twice. Blocks the thread.
+    pub(super) fn search_now(
+        &mut self,
+        node: &Node,
+        asker: &Asker,
+        time_left: &mut Duration,
+    ) -> Option<bool> {
+        let (question, _) = self.0.get(&asker.subject())?;
+        if question.reads.are_undeclared || time_left.is_zero() {
+            return None;
+        }
+        let begun = Instant::now();
+        let answer =
+            Handle::current().block_on(async { tokio::time::timeout(*time_left, question.ask(node)).await });
+        *time_left = time_left.saturating_sub(begun.elapsed());
+        let answer = answer.ok()?;
+        let (_, askers) = self.0.remove(&asker.subject())?;
+        node.confirmations.note_answer(askers, &answer);
+        Some(answer == Answer::Unchanged)
+    }
+
+    /// Asks in the background, so that a slow file system delays no lookup without reads.
+    pub(crate) fn ask(self, node: &Arc<Node>) {
+        for (question, askers) in self.0.into_values() {
+            node.confirmations.note_asked(&askers);
+            let node = node.clone();
+            tokio::spawn(async move {
+                let _permit = match question.reads.are_undeclared {
+                    true => node.confirmations.checks.acquire().await.ok(),
+                    false => None,
+                };
+                let answer = question.ask(&node).await;
+                node.confirmations.note_answer(askers, &answer);
+                if answer != Answer::NoWorker {
+                    node.new_gates.notify_one();
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The health of the other servers, as they last reported it.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use grey_api::health::Condition;
+use grey_api::{Address, Client, ErrorCode, Trust};
+use grey_node::membership::ServerPlace;
+use grey_node::node_client::Servers;
+use grey_node::troubles::{Trouble, wire};
+use grey_wire::HealthRequest;
+
+use super::fitness::{Defects, defects};
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The last answer of a server.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Peer {
+    pub(crate) troubles: Vec<Trouble>,
+    /// Whether it has answered the latest question, and leads or keeps up with a leader.
+    pub(super) is_in_step: bool,
+    pub(super) recent_defects: Defects,
+}
+
+/// Asks the other servers.
+pub struct Peers {
+    own: u64,
+    pub(super) servers: Servers,
+    /// Verifies the API of servers of an earlier version.
+    trust: Trust,
+    known: Mutex<BTreeMap<u64, Peer>>,
+}
+
+/// Replaces `known` with a round of answers. A silent server is no healthier than before.
+fn merge(known: &mut BTreeMap<u64, Peer>, answers: Vec<(u64, Option<Peer>)>) {
+    let mut before = core::mem::take(known);
+    for (number, answer) in answers {
+        let silent = || Peer { is_in_step: false, ..before.remove(&number).unwrap_or_default() };
+        known.insert(number, answer.unwrap_or_else(silent));
+    }
+}
+
+impl Peers {
+    pub fn new(own: u64, servers: Servers, trust: Trust) -> Peers {
+        Peers { own, servers, trust, known: Mutex::default() }
+    }
+
+    pub(super) fn known(&self) -> MutexGuard<'_, BTreeMap<u64, Peer>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn others(&self) -> Vec<ServerPlace> {
+        self.servers.places().into_iter().filter(|place| place.number != self.own).collect()
+    }
+
+    pub(super) async fn ask_all(&self) {
+        let asked = self.others().into_iter().map(|place| async move {
+            (place.number, tokio::time::timeout(ANSWER_TIMEOUT, self.ask(&place)).await.ok().flatten())
+        });
+        let answers = futures_util::future::join_all(asked).await;
+        merge(&mut self.known(), answers);
+    }
+
+    async fn ask(&self, place: &ServerPlace) -> Option<Peer> {
+        let mut client = self.servers.to(place).await.ok()?;
+        match client.health(HealthRequest {}).await.map(tonic::Response::into_inner) {
+            Ok(reply) => Some(Peer {
+                troubles: wire::decode(&reply.troubles),
+                is_in_step: reply.in_step,
+                recent_defects: reply
+                    .recently_unfit
+                    .iter()
+                    .filter_map(|name| Condition::named(name))
+                    .collect(),
+            }),
+            Err(status) if status.code() == tonic::Code::Unimplemented => {
+                self.ask_earlier_version(place).await
+            }
+            Err(_) => {
+                self.servers.failed(place.number);
+                None
+            }
+        }
+    }
+
+    /// Such a server tells only whether it is ready, and whether its disk is full.
+    async fn ask_earlier_version(&self, place: &ServerPlace) -> Option<Peer> {
+        let address = format!("https://{}", place.address).parse::<Address>().ok()?;
+        let client = Client::new(address, None).with_trust(self.trust.clone()).with_retries(None);
+        let mut troubles = Vec::new();
+        if let Err(error) = client.get_bytes("/health/ready").await {
+            let problem = error.problem().filter(|problem| problem.code == ErrorCode::DiskFull)?;
+            troubles.push(Trouble::new(Condition::DiskFull, None, &problem.detail));
+        }
+        Some(Peer { is_in_step: true, recent_defects: defects(&troubles), troubles })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_server_keeps_its_troubles_and_a_removed_one_is_forgotten() {
+        let troubles = vec![Trouble::new(Condition::DiskFull, None, "")];
+        let full = Peer { troubles, is_in_step: true, ..Peer::default() };
+        let mut known = BTreeMap::from([2, 3, 4].map(|number| (number, full.clone())));
+        merge(&mut known, vec![(2, None), (3, Some(Peer::default()))]);
+        assert_eq!(known, BTreeMap::from([(2, Peer { is_in_step: false, ..full }), (3, Peer::default())]));
+    }
+}

@@ -1,0 +1,15 @@
+//! The background loops of the leader, and the transfer of leadership. The loops take their work from the state, so
+//! that the next leader continues it.
+
+pub mod abandoned;
+pub mod billing;
+pub mod date;
+mod expansion;
+pub mod gates;
+pub mod handover;
+pub mod over_time;
+pub mod schedules;
+pub mod transfer;
+pub mod uploads;
+pub mod verification;
+pub mod webhooks;

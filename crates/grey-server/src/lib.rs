@@ -1,0 +1,34 @@
+//! A server: the threads around its replica, stored work, access rules, the leader's loops, and the calls of other nodes.
+
+pub mod accounting;
+pub mod audit;
+pub mod auth;
+pub mod backup;
+pub mod cache;
+pub mod catch_up;
+pub mod concurrency_limit;
+mod confirmations;
+pub mod control_client;
+pub mod followers;
+pub mod gather;
+mod health;
+pub mod history;
+pub mod leader;
+pub mod messages;
+pub mod metrics;
+pub mod node;
+pub mod node_rpc;
+pub mod oidc;
+pub mod problems;
+pub mod proofs;
+pub mod provenance;
+pub mod remote_logs;
+pub mod retention;
+pub mod samples;
+pub mod schedules;
+pub mod secrets;
+pub mod submission;
+pub mod task_ranges;
+pub mod threads;
+pub mod views;
+mod webhooks;

@@ -1,0 +1,270 @@
+//! Checks of a submission before it is proposed: its limits, its content, and the workers that it needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use grey_api::{ErrorCode, Problem};
+use grey_core::{
+    BlobReference, INPUTS_LEVEL, Items, JobId, LISTED_FILES_LEVEL, Resources, Submit, TaskSpec, amount,
+    limits, validate,
+};
+use grey_directory::MAX_INDEX_BYTES;
+use grey_node::blobs::item_lists;
+use grey_node::blobs::item_lists::{ListProblem, UsedLines};
+use grey_proof::Digest;
+use grey_request::{placed, rejected};
+
+use super::{claims, outputs, webhook};
+use crate::auth::Scope;
+use crate::node::Node;
+use crate::problems::content_refused;
+use crate::retention::Class;
+
+/// Checks that workers of enough owners could run a task, besides the node and the owner in `except`.
+pub async fn must_have_workers(
+    node: &Node,
+    field: &str,
+    (tenant, spec): (grey_core::TenantId, &TaskSpec),
+    except: Option<(Digest, Option<String>)>,
+    needed: usize,
+) -> Result<(), Problem> {
+    if node.is_local {
+        let detail = "a local cluster has a single worker, and a re-execution needs another one";
+        return Err(Problem::new(ErrorCode::Conflict, detail)
+            .field(field)
+            .hint("use a cluster with 2 or more workers; docs/operate/cluster.md shows how to set one up"));
+    }
+    let named = if spec.name.is_empty() { String::new() } else { format!(" `{}`", spec.name) };
+    let mut spec = spec.clone();
+    spec.options.avoided_nodes = None;
+    let has_result = except.is_some();
+    let count = move |replica: &grey_replica::Replica| {
+        let first = except.as_ref().map(|(node, owner)| grey_core::Party::of(*node, owner.as_deref()));
+        let parties = replica.state().checkers(tenant, &spec).map(grey_core::Worker::party);
+        parties.filter(|party| Some(*party) != first).collect::<std::collections::BTreeSet<_>>().len()
+    };
+    let found = node.control.read_linearizable(count).await?;
+    if found >= needed {
+        return Ok(());
+    }
+    let detail = match has_result {
+        true => format!(
+            "{needed} other worker(s) are needed for the re-execution(s), and {found} could run the task"
+        ),
+        false => format!(
+            "`{field}` needs {needed} workers that could run the task{named}, because another one runs it again; there are {found}"
+        ),
+    };
+    let problem = Problem::new(ErrorCode::Conflict, detail).field(field).limit(found as u64);
+    Err(problem
+        .hint("`grey node list` shows the workers, and those of one owner count once; add one, loosen the task's constraints or `grey tenant owners`, or verify less"))
+}
+
+/// Blobs that are looked up at the same time, which can take a request to another server or to the bucket.
+const CONCURRENT_CHECKS: usize = 16;
+
+/// Checks the limits of a submission, and the content that it refers to, and notes the size of the files in its lists
+/// of items. The arguments are those of [`super::propose`]. Returns the files that the job notes only by their size.
+pub async fn validate_and_measure(
+    node: &Node,
+    scope: Scope,
+    submission: &mut Submit,
+    positions: &[usize],
+    again: Option<JobId>,
+) -> Result<Vec<BlobReference>, Problem> {
+    let at = |group: usize| positions.get(group).copied().unwrap_or(group);
+    validate::submission(submission).map_err(|rejection| rejected(&placed(rejection, at)))?;
+    for (number, group) in submission.groups.iter().enumerate() {
+        if let Some(capacity) = &node.capacity {
+            fits(at(number), &group.spec.resources, capacity)?;
+        }
+        super::local_worker::must_suit(node, at(number), &group.spec).await?;
+    }
+    // The state checks the timeouts of a rerun, and exempts re-executions.
+    if again.is_none() {
+        super::placement::check(node, submission, at).await?;
+    }
+    let (mut known, mut blobs) = (BTreeSet::new(), Vec::new());
+    for (number, group) in submission.groups.iter().enumerate() {
+        let inputs = group.spec.inputs.iter().map(|input| ("inputs", input.blob));
+        let trees = group.spec.options.trees.iter().flatten().map(|tree| ("trees", tree.blob));
+        let layers = group.spec.options.image_layers.iter().flatten().map(|layer| ("image_layers", *layer));
+        let environment =
+            group.spec.work().environment_layers.iter().map(|layer| ("environment_layers", *layer));
+        let stdin = group.spec.stdin.map(|stdin| ("stdin", stdin));
+        for (field, blob) in stdin.into_iter().chain(inputs).chain(trees).chain(layers).chain(environment) {
+            if known.insert((blob.digest, blob.size_bytes)) {
+                blobs.push((format!("tasks[{}].{field}", at(number)), blob));
+            }
+        }
+    }
+    let check = |(field, blob): (String, BlobReference)| async move {
+        check_blob(node, scope, &field, &blob.digest, blob.size_bytes, again).await
+    };
+    stream::iter(blobs).map(check).buffered(CONCURRENT_CHECKS).try_collect::<()>().await?;
+    let mut listed = check_item_lists(node, scope, submission, at, again).await?;
+    let level = if listed.is_empty() { 0 } else { node.control.feature_level().await? };
+    let mut others = Vec::new();
+    if let Some(first) = submission.groups.first_mut().filter(|_| level >= LISTED_FILES_LEVEL) {
+        listed.sort_by_key(|blob| core::cmp::Reverse(blob.size_bytes));
+        others =
+            listed.split_off(if level >= INPUTS_LEVEL { listed.len().min(limits::LISTED_BLOBS) } else { 0 });
+        let other_bytes = others.iter().map(|blob| blob.size_bytes).fold(0, u64::saturating_add);
+        first.spec.options.listed_bytes = Some(other_bytes).filter(|bytes| *bytes > 0);
+        first.spec.options.listed_blobs = Some(listed).filter(|blobs| !blobs.is_empty()).map(Into::into);
+    }
+    webhook::check(node, submission).await.map(|()| others)
+}
+
+/// Checks the lists of items of a submission's arrays, and the indexes of its directories. Returns the blobs that
+/// only they name.
+async fn check_item_lists(
+    node: &Node,
+    scope: Scope,
+    submission: &Submit,
+    at: impl Fn(usize) -> usize,
+    again: Option<JobId>,
+) -> Result<Vec<BlobReference>, Problem> {
+    let (mut group, mut lists, mut indexes, mut listed) = (0, Vec::new(), BTreeSet::new(), BTreeMap::new());
+    for stage in &submission.flow.stages {
+        let first = group;
+        group += stage.groups as usize;
+        let Some(Items::Listed(list)) = stage.items else { continue };
+        let used = UsedLines::of(submission.groups.get(first..group).unwrap_or_default());
+        lists.push((format!("tasks[{}].items", at(first)), list, used));
+    }
+    for (number, group) in submission.groups.iter().enumerate() {
+        for index in group.spec.indexes().filter(|index| indexes.insert((index.digest, index.size_bytes))) {
+            let field = format!("tasks[{}].directories", at(number));
+            if index.size_bytes > MAX_INDEX_BYTES {
+                let problem =
+                    Problem::new(ErrorCode::OutOfBounds, format!("`{field}` has an index that is too large"));
+                return Err(problem.field(field).limit(MAX_INDEX_BYTES));
+            }
+            lists.push((field, index, UsedLines::Parts(core::iter::once(0..u32::MAX).collect())));
+        }
+    }
+    for (field, list, used) in lists {
+        check_blob(node, scope, &field, &list.digest, list.size_bytes, again).await?;
+        node.blobs.ensure(&list.digest).await.map_err(content_refused)?;
+        let problem = match item_lists::check(&node.blobs.local, list, used).await {
+            Ok(files) => match first_unsent(node, scope, &files, again).await? {
+                None => {
+                    let new = files.iter().filter(|(_, file)| !listed.contains_key(&file.digest));
+                    grey_node::memory::take(new.count() * item_lists::FILE_BYTES)?;
+                    listed.extend(files.iter().map(|(_, file)| (file.digest, file.size_bytes)));
+                    continue;
+                }
+                Some((line, digest)) => {
+                    let detail = format!("line {line} of the list names blob {digest}, which was not sent");
+                    let expired =
+                        |job| node.retention.not_retained(format!("an input of job {job}"), Class::Inputs);
+                    again.map_or_else(|| Problem::new(ErrorCode::InvalidRequest, detail), expired)
+                }
+            },
+            Err(ListProblem::Line(line, what)) => {
+                Problem::new(ErrorCode::InvalidRequest, format!("line {line} of the list {what}"))
+            }
+            Err(ListProblem::Count { tasks, lines }) => {
+                let detail = format!("`count` is {tasks}, but the list has {lines} line(s)");
+                Problem::new(ErrorCode::InvalidRequest, detail).limit(u64::from(lines))
+            }
+            Err(ListProblem::Memory(problem)) => problem,
+            Err(ListProblem::Unreadable(error)) => Problem::new(ErrorCode::Internal, error),
+        };
+        return Err(problem.field(field));
+    }
+    let direct = submission.groups.iter().flat_map(|group| group.spec.blobs());
+    for blob in direct {
+        listed.remove(&blob.digest);
+    }
+    let listed = listed.into_iter().map(|(digest, size_bytes)| BlobReference { digest, size_bytes });
+    Ok(listed.filter(|blob| blob.size_bytes > 0).collect())
+}
+
+/// The length of a blob that the sender may name. It stays until the submission is applied, and far longer. `guard` has
+/// checked that the sender may access a job that is run `again`, so its blobs need no claim until it is deleted.
+pub async fn usable(
+    node: &Node,
+    scope: Scope,
+    digest: &Digest,
+    again: Option<JobId>,
+) -> Result<Option<u64>, Problem> {
+    if !node.claims.may_name(scope, digest) {
+        let Some(job) = again else { return Ok(None) };
+        node.retention.must_not_be_deleted(job, "an input")?;
+    }
+    node.blobs.retain_or_fetch(digest, node.retention.promised_until()).await.map_err(content_refused)
+}
+
+/// The line and the digest of the first file of a list that the sender cannot name.
+async fn first_unsent(
+    node: &Node,
+    scope: Scope,
+    files: &[(u32, BlobReference)],
+    again: Option<JobId>,
+) -> Result<Option<(u32, Digest)>, Problem> {
+    // The files, and their copies below.
+    let _memory = grey_node::memory::hold(2 * files.len() * item_lists::FILE_BYTES)?;
+    claims::learn(node, scope, files.iter().map(|(_, file)| file.digest).collect()).await?;
+    let unsent = |(line, file): (u32, BlobReference)| async move {
+        let found = usable(node, scope, &file.digest, again).await?;
+        Ok((found != Some(file.size_bytes)).then_some((line, file.digest)))
+    };
+    let checked = stream::iter(files.to_vec()).map(unsent).buffered(CONCURRENT_CHECKS);
+    checked.try_filter_map(|unsent| core::future::ready(Ok(unsent))).try_next().await
+}
+
+/// Refuses a task that needs more than the largest worker has.
+fn fits(number: usize, needs: &Resources, capacity: &Resources) -> Result<(), Problem> {
+    for (field, what, need, has) in [
+        ("cpu_millicores", "", needs.cpu_millicores, capacity.cpu_millicores),
+        ("memory_bytes", " of memory", needs.memory_bytes, capacity.memory_bytes),
+        ("disk_bytes", " of disk", needs.disk_bytes, capacity.disk_bytes),
+    ] {
+        if need > has {
+            let shown = |value| amount::of_field(field, value);
+            let detail = format!(
+                "`tasks[{number}]` asks for {}{what}; the largest worker has {}",
+                shown(need),
+                shown(has)
+            );
+            let problem =
+                Problem::new(ErrorCode::OutOfBounds, detail).field(format!("tasks[{number}].{field}"));
+            return Err(problem.limit(has).hint("ask for less, or split the task"));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a submission that refers to a missing blob, or to one of another size. `again` is the job that is run again,
+/// if any: its blobs were present.
+pub(crate) async fn check_blob(
+    node: &Node,
+    scope: Scope,
+    field: &str,
+    digest: &Digest,
+    size_bytes: u64,
+    again: Option<JobId>,
+) -> Result<(), Problem> {
+    claims::learn(node, scope, vec![*digest]).await?;
+    let mut found = usable(node, scope, digest, again).await?;
+    if found.is_none() && again.is_none() && outputs::provide(node, scope, digest).await? {
+        found = usable(node, scope, digest, again).await?;
+    }
+    if found == Some(size_bytes) {
+        return Ok(());
+    }
+    if let (Some(job), None) = (again, found) {
+        return Err(node.retention.not_retained(format!("an input of job {job}"), Class::Inputs));
+    }
+    let detail = match found {
+        None => format!("`{field}` names blob {digest}, which was not sent"),
+        Some(found) => format!("`{field}` says that {digest} has {size_bytes} bytes; it has {found}"),
+    };
+    let hint = match found {
+        None => "send it with POST /v1/blobs first; for an output file, ask for its task's result first",
+        Some(_) => "use the size that the upload returned",
+    };
+    Err(Problem::new(ErrorCode::InvalidRequest, detail).field(field).hint(hint))
+}

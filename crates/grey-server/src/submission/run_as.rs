@@ -1,0 +1,80 @@
+//! The gate at which tasks get the Unix user of the person who asks for them, and the rights that this user keeps from
+//! the rest of its tenant.
+
+use grey_api::{ErrorCode, Problem, Right};
+use grey_core::{RunAs, Submit};
+use grey_proof::DigestBuilder;
+
+use crate::auth::{Principal, Submitter};
+use crate::node::Node;
+
+/// The Unix user of a request's sender.
+pub fn of(node: &Node, principal: &Principal) -> Option<RunAs> {
+    node.membership().run_as_of(&principal.token()?)
+}
+
+/// Makes a submission that of its sender. No request can name a user.
+pub(crate) fn stamp(submitter: &Submitter, submission: &mut Submit) {
+    submission.set_run_as(submitter.run_as.as_ref());
+    submitter.grant(submission);
+    // A tenant shares its idempotency keys, and the job of a colleague is no answer to the same request.
+    if let Some((key, user)) = submission.key.as_mut().zip(submitter.run_as.as_ref()) {
+        let mut body = DigestBuilder::domain("grey/submission-of-user/v1");
+        body.field(&key.body.0);
+        body.field(user.as_variable().as_bytes());
+        key.body = body.finish();
+    }
+}
+
+/// [`stamp`] for tasks that somebody has submitted before.
+pub fn stamp_rerun(submitter: &Submitter, submission: &mut Submit) -> Result<(), Problem> {
+    let before = submission.run_as().cloned();
+    stamp(submitter, submission);
+    // The new user could read them, and could not see what they make the program do.
+    let has_secret_env = submission.groups.iter().any(|group| group.spec.options.secret_env.is_some());
+    if has_secret_env && submission.run_as() != before.as_ref() {
+        let detail =
+            format!("the job has secret variables and ran {}, so you cannot run it again", in_words(before));
+        return Err(Problem::new(ErrorCode::Forbidden, detail).hint("submit it yourself"));
+    }
+    Ok(())
+}
+
+fn in_words(user: Option<impl core::fmt::Display>) -> String {
+    user.map_or_else(|| "without a mapped user".to_owned(), |user| format!("as {user}"))
+}
+
+/// Tells the sender of a request that its job has another user than `earlier`, from which it is made.
+pub fn change_note<User: core::fmt::Display + PartialEq>(
+    earlier: &str,
+    before: Option<User>,
+    now: Option<User>,
+) -> Option<String> {
+    (before != now).then(|| {
+        format!("{earlier} was submitted {}, and the new job runs {}", in_words(before), in_words(now))
+    })
+}
+
+/// Refuses everybody but the person behind `user`, if there is one. `what` runs as that user.
+pub fn must_be(
+    caller: Option<&RunAs>,
+    user: Option<&RunAs>,
+    what: &str,
+    action: &str,
+) -> Result<(), Problem> {
+    let Some(user) = user.filter(|user| caller != Some(*user)) else { return Ok(()) };
+    let problem =
+        Problem::new(ErrorCode::Forbidden, format!("{what} runs as {user}, so you may not {action}"));
+    Err(problem.hint(format!("ask {}, or use a token or login that is mapped to this user", user.name)))
+}
+
+/// Like [`must_be`], but accepts operators. They need to move and check everybody's work.
+pub fn must_be_or_operate(
+    node: &Node,
+    principal: &Principal,
+    user: Option<&RunAs>,
+    what: &str,
+    action: &str,
+) -> Result<(), Problem> {
+    must_be(of(node, principal).as_ref(), user.filter(|_| !principal.may(Right::ChangeTenants)), what, action)
+}

@@ -1,0 +1,83 @@
+//! Finds the tasks of a job that are in one state. One failure among 100,000 tasks is found without an answer for each.
+
+use std::time::{Duration, Instant};
+
+use grey_api::Problem;
+use grey_core::{JobId, TaskId, TaskRange};
+
+use super::task_facts::{self, TaskFacts};
+use super::{jobs, results};
+use crate::history::reports::LastReport;
+use crate::node::Node;
+use crate::problems::unreadable;
+
+/// The most tasks that are checked at once. The control thread does nothing else meanwhile.
+const MAX_TASKS_READ: u32 = 2_500;
+/// How long one request searches. The next page continues.
+pub const SEARCH_TIME: Duration = Duration::from_millis(500);
+
+/// Tasks of a job from `from` on that are in a state, at most `limit`, and where the next page begins.
+pub async fn page(
+    node: &Node,
+    job: JobId,
+    from: TaskId,
+    limit: usize,
+    state: &'static str,
+) -> Result<(Vec<TaskFacts>, Option<TaskId>), Problem> {
+    let (ids, counts) = jobs::TaskIds::of(node, job).await?;
+    if ["pending", "assigned", "running"].contains(&state) {
+        return task_facts::unfinished_of_job(node, job, from, limit, state).await;
+    }
+    let (begun, mut found) = (Instant::now(), Vec::new());
+    let is_empty = match state {
+        "failed" => counts.failed == 0,
+        "completed" => counts.completed == 0,
+        _ => counts.cancelled == 0,
+    };
+    // While tasks run, the counts may be behind their states.
+    if counts.live() == 0 && is_empty {
+        return Ok((found, None));
+    }
+    // In an ended job whose other tasks have all succeeded, each candidate has the state.
+    let others = match state {
+        "failed" => counts.cancelled,
+        "cancelled" => counts.failed,
+        _ => counts.failed + counts.cancelled,
+    };
+    let (is_sure, mut reports) = (counts.live() == 0 && others == 0, LastReport::default());
+    let mut next = from;
+    while let Some(left) = ids.starting_at(next).next() {
+        let part = TaskRange { count: left.count.min(MAX_TASKS_READ), ..left };
+        let wanted = candidates(node, part, state).await?;
+        for facts in task_facts::facts_of_tasks(node, job, wanted).await? {
+            let is_wanted = match facts.live_state() {
+                Some(live) => live == state,
+                None if facts.spec.job_facts().was_empty => state == "completed",
+                None => is_sure || results::task_status(node, &facts, &mut reports)?.state == state,
+            };
+            if !is_wanted {
+                continue;
+            }
+            if found.len() >= limit {
+                return Ok((found, Some(facts.task)));
+            }
+            found.push(facts);
+        }
+        next = part.end();
+        if begun.elapsed() >= SEARCH_TIME && ids.starting_at(next).next().is_some() {
+            return Ok((found, Some(next)));
+        }
+    }
+    Ok((found, None))
+}
+
+/// Leaves out the tasks that have succeeded, if the state is that of others.
+pub async fn candidates(node: &Node, part: TaskRange, state: &str) -> Result<Vec<TaskId>, Problem> {
+    if !["failed", "cancelled"].contains(&state) {
+        return Ok(part.tasks().collect());
+    }
+    let records = node.records.clone();
+    let successes = grey_node::memory::read_history(move || records.successes(part)).await?;
+    let successes = successes.map_err(|error| unreadable(&error))?;
+    Ok(part.tasks().zip(successes).filter(|(_, succeeded)| !succeeded).map(|(task, _)| task).collect())
+}

@@ -1,0 +1,318 @@
+//! Archives, images and environments that tasks see as directories.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Instant;
+
+use grey_agent::{Execution, ShownLayer, ShownTree, Surroundings};
+use grey_core::{BlobReference, SandboxLevel, TaskSpec, TaskTree};
+use grey_image::{ImageSettings, LayerPlace, Tree, TreeCache, TreeError};
+use grey_node::attempts::room_wait::{RoomWait, waits_for_room};
+use grey_node::error::{GatherError, NodeError};
+use grey_proof::{Digest, DigestBuilder};
+
+use super::Inputs;
+
+/// The directory of unpacked trees, in the data directory.
+const DIRECTORY: &str = "trees";
+/// The default limit of all trees is this part of the disk.
+const DISK_PART: u64 = 4;
+/// The place of a container image.
+const IMAGE: &str = "/";
+/// The directory with the layers of an environment at the level `full`.
+const ENVIRONMENT: &str = "/run/grey/environment";
+/// The most copies of an environment. A task gets a further one while others still run in one that has changed.
+const MAX_COPIES: u8 = 64;
+
+/// An archive that a task sees.
+struct Wanted {
+    /// The name of its tree in the cache.
+    key: Digest,
+    /// Its name in messages.
+    subject: String,
+    place: PathBuf,
+    archive: BlobReference,
+    layers: Vec<BlobReference>,
+    /// Set for a layer of an environment.
+    environment: Option<LayerPlace>,
+}
+
+fn asks_for_entrypoint(spec: &TaskSpec) -> bool {
+    spec.command.first().is_some_and(|word| word == Surroundings::ENTRYPOINT_WORD)
+}
+
+fn wanted(spec: &TaskSpec) -> Vec<Wanted> {
+    let one = |tree: &TaskTree| {
+        let layers = spec.options.image_layers.clone().filter(|_| tree.place == IMAGE).unwrap_or_default();
+        // A tenant that has only the manifest of an image must not get the layers that another one has brought.
+        let mut hash = DigestBuilder::domain("grey/image/v1");
+        [tree.blob].iter().chain(&layers).for_each(|blob| hash.field(&blob.digest.0));
+        // Trees that earlier versions have unpacked are named by their archive, and do not record an entry point.
+        let is_plain = layers.is_empty() && !(tree.place == IMAGE && asks_for_entrypoint(spec));
+        let key = if is_plain { tree.blob.digest } else { hash.finish() };
+        let subject =
+            if tree.place == IMAGE { "the image".to_owned() } else { format!("the tree at {}", tree.place) };
+        Wanted {
+            key,
+            subject,
+            place: PathBuf::from(&tree.place),
+            archive: tree.blob,
+            layers,
+            environment: None,
+        }
+    };
+    spec.options.trees.iter().flatten().map(one).collect()
+}
+
+/// The unpacked trees of this worker.
+pub(crate) struct Trees {
+    cache: TreeCache,
+    /// Archives that are being unpacked. Other attempts with the same one wait.
+    unpacking: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
+    /// Only 1 task at a time waits for room while it holds trees. 2 such tasks could wait for each other.
+    turn: tokio::sync::Mutex<()>,
+    /// Whether each attempt has a mount namespace, in which its environment is read-only.
+    has_mounts: bool,
+}
+
+impl Trees {
+    /// Opens the trees in a data directory. `limit_bytes` is their largest size together.
+    pub(crate) fn open(
+        data_dir: &Path,
+        limit_bytes: Option<u64>,
+        sandbox: SandboxLevel,
+    ) -> Result<Trees, NodeError> {
+        let directory = data_dir.join(DIRECTORY);
+        let limit_bytes = match limit_bytes {
+            Some(limit_bytes) => limit_bytes,
+            None => grey_store::total_bytes(data_dir)? / DISK_PART,
+        };
+        let cache = TreeCache::open(&directory, limit_bytes)
+            .map_err(|error| NodeError::io("open", directory.display())(std::io::Error::other(error)))?;
+        let has_mounts = sandbox >= SandboxLevel::PidNamespace;
+        Ok(Trees { cache, unpacking: Mutex::default(), turn: tokio::sync::Mutex::default(), has_mounts })
+    }
+
+    /// The layers of one copy of an attempt's environment.
+    fn environment(&self, execution: &Execution, copy: u8) -> Vec<Wanted> {
+        let is_full = execution.spec.options.full_isolation.is_some();
+        let mut layers: Vec<Wanted> = Vec::new();
+        for (number, archive) in (1..).zip(execution.spec.work().environment_layers) {
+            // The key has all that decides the paths in the files, and so the place of the data directory.
+            let mut hash = DigestBuilder::domain("grey/environment/v1");
+            hash.field(self.cache.root_of(&archive.digest).as_os_str().as_encoded_bytes());
+            hash.field(&[number, copy, is_full.into(), self.has_mounts.into()]);
+            // A task that changes its environment must not make those of other tenants fail.
+            hash.field(execution.tenant.as_bytes());
+            layers.first().into_iter().for_each(|first| hash.field(&first.key.0));
+            let key = hash.finish();
+            let path = if is_full {
+                Path::new(ENVIRONMENT).join(number.to_string())
+            } else {
+                self.cache.root_of(&key)
+            };
+            let base = layers.first().map_or(&path, |first| &first.place).clone();
+            layers.push(Wanted {
+                key,
+                subject: format!("layer {number} of the environment"),
+                place: path.clone(),
+                archive: *archive,
+                layers: Vec::new(),
+                environment: Some(LayerPlace { path, base, is_exposed: !self.has_mounts }),
+            });
+        }
+        layers
+    }
+
+    /// The lock of an archive.
+    fn only(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
+        let mut unpacking = self.unpacking.lock().unwrap_or_else(PoisonError::into_inner);
+        unpacking.retain(|_, lock| lock.strong_count() > 0);
+        let lock = unpacking.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
+        unpacking.insert(digest, Arc::downgrade(&lock));
+        lock
+    }
+
+    /// Unpacks one of a task's archives, after it was fetched and verified. The task holds the trees `earlier` of its
+    /// list meanwhile. Later ones may be evicted, so that the result does not depend on the cache.
+    ///
+    /// Returns false if there is no room and the task may not wait for it.
+    async fn unpack(
+        self: &Arc<Trees>,
+        inputs: &Inputs,
+        Wanted { key, subject, archive, layers, environment, .. }: &Wanted,
+        earlier: &BTreeSet<Digest>,
+        may_wait: bool,
+    ) -> Result<bool, GatherError> {
+        let only = Arc::new(self.only(*key).lock_owned().await);
+        let others: Arc<[Tree]> = earlier.iter().filter_map(|digest| self.cache.get(digest)).collect();
+        let (mut room, mut is_logged) = (RoomWait::default(), false);
+        while self.cache.get(key).is_none() {
+            let mut hold = inputs.blobs.local.hold();
+            let (blob, archive) = (archive.digest, inputs.path(archive, &mut hold).await?);
+            let layers = inputs
+                .paths_by_digest(layers.iter().map(|layer| (layer.digest, *layer)).collect(), &mut hold)
+                .await?;
+            let (trees, digest, others, only) = (self.clone(), *key, others.clone(), only.clone());
+            let turn = grey_node::memory::decoder_turn().await;
+            let (place, started) = (environment.clone(), Instant::now());
+            let unpacking = move || {
+                // The thread goes on after a cancel of this task, and the next task must wait for it.
+                let _held = (only, hold, turn);
+                trees.cache.unpack_as(&digest, (&archive, &layers), place.as_ref(), &others)
+            };
+            let unpacked = tokio::task::spawn_blocking(unpacking).await;
+            match unpacked.map_err(|error| GatherError::Failed(error.to_string()))? {
+                Ok(_) => {
+                    tracing::info!(%blob, took = ?started.elapsed(), "unpacked {}", subject.escape_debug());
+                    break;
+                }
+                Err(TreeError::Refused(reason)) => {
+                    return Err(GatherError::Refused(format!("{subject}: {reason}")));
+                }
+                Err(error) if error.may_pass() => {
+                    if !matches!(error, TreeError::NoRoom) {
+                        waits_for_room(&error);
+                    } else if !core::mem::replace(&mut is_logged, true) {
+                        tracing::warn!(%digest, "a task waits, because trees in use take all of `trees_size`");
+                    }
+                    if !may_wait {
+                        return Ok(false);
+                    }
+                    room.wait().await;
+                }
+                Err(error) => return Err(GatherError::Failed(error.to_string())),
+            }
+        }
+        Ok(true)
+    }
+
+    /// The trees of a list, which are unpacked if they are missing.
+    async fn obtain(self: &Arc<Trees>, inputs: &Inputs, wanted: &[Wanted]) -> Result<Vec<Tree>, GatherError> {
+        let mut turn = None;
+        loop {
+            match wanted.iter().map(|wanted| self.cache.get(&wanted.key).ok_or(wanted)).collect() {
+                Ok(trees) => return Ok(trees),
+                Err(missing) => {
+                    let digests = wanted.iter().map(|wanted| wanted.key);
+                    let earlier: BTreeSet<Digest> =
+                        digests.take_while(|digest| *digest != missing.key).collect();
+                    let may_wait = earlier.is_empty() || turn.is_some();
+                    if !self.unpack(inputs, missing, &earlier, may_wait).await? {
+                        turn = Some(self.turn.lock().await);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the trees that are intact, and discards the others. Also tells whether one of those is still in use.
+    async fn intact(self: &Arc<Trees>, trees: Vec<Tree>) -> Result<(Vec<Tree>, bool), GatherError> {
+        if trees.iter().all(|tree| tree.layer.as_ref().is_none_or(|layer| layer.stamp.is_none())) {
+            return Ok((trees, false));
+        }
+        let own = self.clone();
+        let check = move || {
+            let (intact, changed): (Vec<_>, Vec<_>) = trees.into_iter().partition(Tree::is_intact);
+            let mut is_in_use = false;
+            for tree in changed {
+                let path = tree.root.display();
+                tracing::info!(%path, "a task has changed its environment, so later tasks get a new copy");
+                is_in_use |=
+                    !own.cache.discard(tree).map_err(|error| GatherError::Failed(error.to_string()))?;
+            }
+            Ok((intact, is_in_use))
+        };
+        tokio::task::spawn_blocking(check).await.map_err(|error| GatherError::Failed(error.to_string()))?
+    }
+
+    /// Adds the trees and the environment of an attempt, and the settings of its image that it leaves out.
+    pub(crate) async fn show(
+        self: &Arc<Trees>,
+        inputs: &Inputs,
+        execution: &mut Execution,
+    ) -> Result<(), GatherError> {
+        let mut copy = 0;
+        for _ in 0..MAX_COPIES {
+            // The environment comes first, because its variables yield to the task's own, but not to the image's.
+            let mut all = self.environment(execution, copy);
+            all.extend(wanted(&execution.spec));
+            let (trees, is_in_use) = self.intact(self.obtain(inputs, &all).await?).await?;
+            if trees.len() < all.len() {
+                copy += u8::from(is_in_use);
+                continue;
+            }
+            for (wanted, tree) in all.into_iter().zip(trees) {
+                if wanted.place == Path::new(IMAGE) {
+                    complete(execution, tree.image.as_ref())?;
+                }
+                add(execution, tree, wanted.place);
+            }
+            return Ok(());
+        }
+        Err(GatherError::Refused(format!(
+            "other tasks have changed {MAX_COPIES} copies of the environment; add their packages to the lock file"
+        )))
+    }
+
+    /// Keeps the trees of an attempt that runs already. It may use any copy of its environment.
+    pub(crate) fn hold(&self, execution: &mut Execution) {
+        let mut all = wanted(&execution.spec);
+        all.extend((0..MAX_COPIES).flat_map(|copy| self.environment(execution, copy)));
+        for wanted in all {
+            if let Some(tree) = self.cache.get(&wanted.key) {
+                add(execution, tree, wanted.place);
+            }
+        }
+    }
+}
+
+fn add(execution: &mut Execution, tree: Tree, place: PathBuf) {
+    let shown = ShownTree { files: tree.root.clone(), place };
+    if let Some(layer) = &tree.layer {
+        let (mut variables, paths) = (layer.variables.clone(), layer.paths.clone());
+        for (own, _) in &execution.spec.environment {
+            variables.remove(own);
+        }
+        execution.surroundings.layers.push(ShownLayer {
+            tree: shown.clone(),
+            variables,
+            paths,
+            stamp: layer.stamp,
+        });
+    }
+    execution.surroundings.trees.extend(execution.spec.options.full_isolation.map(|()| shown));
+    execution.held.push(Arc::new(tree));
+}
+
+/// Fills in what a task leaves to its image.
+fn complete(execution: &mut Execution, image: Option<&ImageSettings>) -> Result<(), GatherError> {
+    let spec = Arc::make_mut(&mut execution.spec);
+    if let Some(image) = image {
+        let is_free = |name: &str| spec.environment.iter().all(|(own, _)| own != name);
+        let further: Vec<_> = image.environment.iter().filter(|(name, _)| is_free(name)).cloned().collect();
+        spec.environment.extend(further);
+        let is_own_command = spec.command.is_empty() || asks_for_entrypoint(spec);
+        if spec.command.is_empty() {
+            spec.command.clone_from(&image.command);
+        } else if !asks_for_entrypoint(spec) {
+            execution.surroundings.replaced_entrypoint.clone_from(&image.entrypoint);
+        }
+        // A task with files expects them where it starts.
+        if spec.inputs.is_empty() && spec.options.directories.is_none() {
+            execution.surroundings.start = image.directory.as_ref().map(PathBuf::from);
+        } else if is_own_command && spec.options.workdir.is_none() {
+            execution.surroundings.skipped_start = image.directory.as_ref().map(PathBuf::from);
+        }
+    }
+    if asks_for_entrypoint(spec) {
+        spec.command.splice(..1, image.map(|image| image.entrypoint.clone()).unwrap_or_default());
+    }
+    if spec.command.first().is_none_or(String::is_empty) {
+        return Err(GatherError::Refused(
+            "the image names no command, so the task has to name one".to_owned(),
+        ));
+    }
+    Ok(())
+}
