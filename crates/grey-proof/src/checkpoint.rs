@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::digest::Digest;
 use crate::error::ProofError;
 use crate::keys::{SigningKey, VerifyingKey};
-use crate::sha256::Sha256;
+use grey_sha256::Sha256;
 
 /// The algorithm's number in a signed note: Ed25519.
 const ALGORITHM_ED25519: u8 = 1;

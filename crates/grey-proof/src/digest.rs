@@ -7,7 +7,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::error::ProofError;
-use crate::sha256::Sha256;
+use grey_sha256::Sha256;
 
 /// A SHA-256 digest (FIPS 180-4). Written as 64 lowercase hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

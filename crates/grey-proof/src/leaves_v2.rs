@@ -1,11 +1,11 @@
 //! The leaves of a report whose statements have version 2, hashed many at once.
 
-use crate::batch_hash::Batch;
 use crate::digest::Digest;
 use crate::error::ProofError;
 use crate::salts::{LeafSalts, SEAL_BYTES, SEED_BYTES, Salt, seal_exec_key, sealed, seed};
-use crate::sha256::MAX_LANES;
 use crate::statement_v2::{AttemptStatement, LEAF_BYTES, seal_leaf};
+use grey_sha256::Batch;
+use grey_sha256::MAX_LANES;
 
 /// The leaves of a report. The worker that signs and the leader that checks compute them from the same values.
 pub struct AttemptLeaves {

@@ -1,12 +1,11 @@
 //! Proofs of execution: digests, Merkle trees, canonical statements, keys and signatures.
 //!
-//! This crate depends on no other crate of Grey. Its encodings are published: golden tests fix their bytes, and a
+//! This crate depends on no other crate of Grey than its hashing. Its encodings are published: golden tests fix their bytes, and a
 //! change becomes a new version beside the old one.
 #![warn(missing_docs)]
 
 mod audit;
 mod audit_export;
-mod batch_hash;
 mod bill;
 mod blob_reference;
 mod bundle;
@@ -19,7 +18,6 @@ mod error;
 mod flags;
 mod json;
 mod keys;
-mod lanes;
 mod leaves_v2;
 mod log_tree;
 mod merkle;
@@ -30,9 +28,6 @@ mod report;
 mod result;
 mod root;
 mod salts;
-mod sha256;
-#[cfg(target_arch = "x86_64")]
-mod sha_pairs;
 mod shared_parts;
 mod signed_claims;
 mod statement;

@@ -1,9 +1,11 @@
 //! Merkle trees as in RFC 6962, section 2.1: leaves and nodes are hashed with different prefixes, so that neither can
 //! stand for the other.
 
-use crate::batch_hash::Batch;
 use crate::digest::{Digest, Hmac};
-use crate::sha256::{MAX_LANES, digest_of, digests};
+use grey_sha256::Batch;
+use grey_sha256::MAX_LANES;
+use grey_sha256::digest_of;
+use grey_sha256::digests;
 
 /// The first byte that is hashed for a leaf.
 const LEAF: u8 = 0;

@@ -1,15 +1,15 @@
 //! Hashes messages of one length together. A report has thousands of them, each of a few blocks.
 
 use crate::lanes::{self, BLOCK_BYTES, END_BYTES, INITIAL};
-use crate::sha256::{MAX_LANES, MIN_LANES, Sha256, has_lanes};
+use crate::{MAX_LANES, MIN_LANES, Sha256, has_lanes};
 
 /// [`MAX_LANES`] messages of `BYTES` bytes. Their padding stays, so that the next messages only write the bytes that
 /// differ. `BLOCKS` is the number of blocks of a padded message.
-pub(crate) struct Batch<const BYTES: usize, const BLOCKS: usize>([[[u8; BLOCK_BYTES]; BLOCKS]; MAX_LANES]);
+pub struct Batch<const BYTES: usize, const BLOCKS: usize>([[[u8; BLOCK_BYTES]; BLOCKS]; MAX_LANES]);
 
 impl<const BYTES: usize, const BLOCKS: usize> Batch<BYTES, BLOCKS> {
     /// Equal messages.
-    pub(crate) fn new(message: &[u8; BYTES]) -> Batch<BYTES, BLOCKS> {
+    pub fn new(message: &[u8; BYTES]) -> Batch<BYTES, BLOCKS> {
         const { assert!((BYTES + END_BYTES).div_ceil(BLOCK_BYTES) == BLOCKS) };
         let mut padded = [[0; BLOCK_BYTES]; BLOCKS];
         let bytes = padded.as_flattened_mut();
@@ -20,12 +20,12 @@ impl<const BYTES: usize, const BLOCKS: usize> Batch<BYTES, BLOCKS> {
     }
 
     /// The messages, for writing.
-    pub(crate) fn messages(&mut self) -> impl Iterator<Item = &mut [u8; BYTES]> {
+    pub fn messages(&mut self) -> impl Iterator<Item = &mut [u8; BYTES]> {
         self.0.iter_mut().filter_map(|padded| padded.as_flattened_mut().first_chunk_mut())
     }
 
     /// The digests of the first `count` messages. The others have no meaning.
-    pub(crate) fn digests(&self, count: usize) -> [[u8; 32]; MAX_LANES] {
+    pub fn digests(&self, count: usize) -> [[u8; 32]; MAX_LANES] {
         if prefers_pairs() {
             return self.in_pairs(count);
         }
@@ -57,7 +57,7 @@ fn digests_of_pair(messages: [&[[u8; BLOCK_BYTES]]; 2]) -> [[u8; 32]; 2] {
     if std::arch::is_x86_feature_detected!("sha") && std::arch::is_x86_feature_detected!("sse4.1") {
         #[expect(unsafe_code, reason = "the compiler does not see the check of the processor's features")]
         // SAFETY: the CPU has the instructions that the function uses. SSE4.1 includes SSSE3.
-        return unsafe { crate::sha_pairs::digests_of_pair(messages) };
+        return unsafe { crate::pairs::digests_of_pair(messages) };
     }
     messages.map(|blocks| {
         let mut state = INITIAL;

@@ -3,28 +3,35 @@
 //! On CPUs with SHA instructions the `sha2` crate is as fast as any, and has the least overhead for short inputs.
 //! Without them it takes twice as long as `ring`, which is assembly. Hashing several messages side by side in the
 //! vector unit is faster still.
+//!
+//! This is a crate of its own so that debug builds can optimise it fully, without the rest of `grey-proof`.
+
+mod batch;
+mod lanes;
+#[cfg(target_arch = "x86_64")]
+mod pairs;
 
 #[cfg(target_arch = "x86_64")]
 use ring::digest::{Context, SHA256};
 use sha2::Digest as _;
 
-use crate::lanes;
+pub use self::batch::Batch;
 
 /// The most messages that are hashed at once.
-pub(crate) const MAX_LANES: usize = lanes::LANES;
+pub const MAX_LANES: usize = lanes::LANES;
 /// The fewest messages that are hashed at once. Below that, hashing them one by one is faster.
-pub(crate) const MIN_LANES: usize = 4;
+const MIN_LANES: usize = 4;
 
 /// A running hash.
 #[derive(Clone)]
-pub(crate) enum Sha256 {
+pub enum Sha256 {
     Plain(sha2::Sha256),
     #[cfg(target_arch = "x86_64")]
     Assembly(Context),
 }
 
 impl Sha256 {
-    pub(crate) fn new() -> Sha256 {
+    pub fn new() -> Sha256 {
         #[cfg(target_arch = "x86_64")]
         if !std::arch::is_x86_feature_detected!("sha") {
             return Sha256::Assembly(Context::new(&SHA256));
@@ -33,7 +40,7 @@ impl Sha256 {
     }
 
     /// Adds the next piece.
-    pub(crate) fn update(&mut self, piece: &[u8]) {
+    pub fn update(&mut self, piece: &[u8]) {
         match self {
             Sha256::Plain(hash) => hash.update(piece),
             #[cfg(target_arch = "x86_64")]
@@ -42,7 +49,7 @@ impl Sha256 {
     }
 
     /// The digest of all pieces.
-    pub(crate) fn finish(self) -> [u8; 32] {
+    pub fn finish(self) -> [u8; 32] {
         match self {
             Sha256::Plain(hash) => hash.finalize().into(),
             #[cfg(target_arch = "x86_64")]
@@ -57,7 +64,7 @@ impl Sha256 {
 }
 
 /// Whether the CPU hashes faster side by side.
-pub(crate) fn has_lanes() -> bool {
+fn has_lanes() -> bool {
     #[cfg(target_arch = "x86_64")]
     return !std::arch::is_x86_feature_detected!("sha") && std::arch::is_x86_feature_detected!("avx2");
     #[cfg(not(target_arch = "x86_64"))]
@@ -65,7 +72,7 @@ pub(crate) fn has_lanes() -> bool {
 }
 
 /// The digests of at most [`MAX_LANES`] messages in order. Each message is `prefix`, then its two parts.
-pub(crate) fn digests(prefix: u8, messages: &[[&[u8]; 2]]) -> Vec<[u8; 32]> {
+pub fn digests(prefix: u8, messages: &[[&[u8]; 2]]) -> Vec<[u8; 32]> {
     if messages.len() < MIN_LANES || !has_lanes() {
         return messages.iter().map(|parts| digest_of(prefix, parts)).collect();
     }
@@ -76,7 +83,7 @@ pub(crate) fn digests(prefix: u8, messages: &[[&[u8]; 2]]) -> Vec<[u8; 32]> {
 }
 
 /// The digest of one message: `prefix`, then its parts.
-pub(crate) fn digest_of(prefix: u8, parts: &[&[u8]]) -> [u8; 32] {
+pub fn digest_of(prefix: u8, parts: &[&[u8]]) -> [u8; 32] {
     let mut hash = Sha256::new();
     hash.update(&[prefix]);
     parts.iter().for_each(|part| hash.update(part));
