@@ -40,6 +40,9 @@ struct Release {
     has_bundles_and_bills: bool,
     /// Whether it has the archives of `tests/record_release.rs`.
     has_work: bool,
+    /// Whether it watched the reads of cached tasks. Its archive then also has version 2 of task files, an environment,
+    /// and their bundles.
+    has_watched_work: bool,
     /// Whether its OpenAPI description differed from what it sent and accepted.
     has_loose_description: bool,
 }

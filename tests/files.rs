@@ -6,9 +6,8 @@ mod projects;
 mod results;
 mod verification;
 
+use grey_testkit::user::User;
 use grey_testkit::{Home, require};
-
-use crate::pipelines::User;
 
 /// A home whose directory `p` is a repository, in which this script has run.
 fn with_repository(script: &str) -> Option<Home> {

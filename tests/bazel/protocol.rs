@@ -375,7 +375,7 @@ async fn action_runs_in_an_uploaded_image() {
     // The tag moves, and the cache follows it.
     for version in 1..=2 {
         let config = serde_json::json!({ "WorkingDir": "/app", "Env": [format!("VERSION={version}")] });
-        std::fs::write(cluster.path("app.tar"), crate::isolation::images::image(&config)).unwrap();
+        std::fs::write(cluster.path("app.tar"), grey_testkit::image::image(&config)).unwrap();
         let upload = cluster
             .command(&["image", "upload", "app.tar", "--name", "team/app:1"])
             .env("GREY_TOKEN", &client.token)

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::metrics::scrape;
+use grey_testkit::user::User;
 use grey_testkit::{Home, wait_until};
 use serde_json::{Value, json};
 
 use super::verification::verification;
-use crate::pipelines::User;
 
 /// Workers with their owners.
 const HONEST: [(&str, &str); 3] = [("w1", "ada"), ("w2", "bob"), ("w3", "cy")];

@@ -1,10 +1,9 @@
 //! Verification of tasks by re-execution on other workers.
 
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::user::User;
 use grey_testkit::{Home, wait_until};
 use serde_json::Value;
-
-use crate::pipelines::User;
 
 /// A server and 3 workers.
 fn cluster() -> TestCluster {

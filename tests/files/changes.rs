@@ -3,9 +3,8 @@
 use std::fs::File;
 use std::os::fd::AsRawFd;
 
+use grey_testkit::user::User;
 use grey_testkit::{Home, wait_until};
-
-use crate::pipelines::User;
 
 const LARGE_BYTES: usize = 1 << 20;
 

@@ -2,10 +2,10 @@
 
 use std::process::Stdio;
 
+use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, kill, wait_until};
 
 use super::{said, with_repository};
-use crate::pipelines::{User, assert_has};
 
 #[test]
 fn file_that_both_sides_have_changed_is_kept_twice_with_status_125() {

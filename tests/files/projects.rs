@@ -1,9 +1,9 @@
 //! The files of a project. `clients/python/tests/test_git_oracle.py` compares generated ones with Git.
 
 use grey_testkit::Home;
+use grey_testkit::user::{User, assert_has};
 
 use super::{said, with_repository};
-use crate::pipelines::{User, assert_has};
 
 const LIST: &str = "sh -c 'find . -mindepth 1 | sort | xargs'";
 

@@ -1,10 +1,10 @@
 //! The files that a result has.
 
 use grey_testkit::Home;
+use grey_testkit::user::{User, assert_has};
 
 use super::said;
 use crate::isolation::machine::as_each_user;
-use crate::pipelines::{User, assert_has};
 
 #[test]
 fn copy_with_the_same_size_and_time_and_a_new_executable_bit_are_changes() {

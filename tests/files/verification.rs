@@ -1,9 +1,9 @@
 //! `grey verify --task-file` for a project, whose submitter and reader have their own ignore rules.
 
 use grey_testkit::Home;
+use grey_testkit::user::{User, assert_has};
 
 use super::with_repository;
-use crate::pipelines::{User, assert_has};
 
 const JOB: &str = "printf 'version = 1\\n[[task]]\\nproject = \".\"\\ncommand = [\"true\"]' > job.toml";
 const EXPORT: &str = "grey cluster root > root.json; grey job proof j1 --bundle job.bundle";

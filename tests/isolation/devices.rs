@@ -39,7 +39,7 @@ fn task_gets_the_nodes_and_files_of_its_own_devices() {
         assert_eq!(ran.text, "card0\ncard1\n0,1\n", "{}", ran.errors);
         // Then: the loader of an image searches the driver's directory last.
         let config = serde_json::json!({ "Env": ["PATH=/bin", "LD_LIBRARY_PATH=/app"] });
-        let image = machine.file("app.tar", &super::images::image(&config)).display().to_string();
+        let image = machine.file("app.tar", &grey_testkit::image::image(&config)).display().to_string();
         let ran = machine.run(&["--device", "gpu=1", "--image", &image], "echo $LD_LIBRARY_PATH");
         assert_eq!(ran.text, "/app:/opt/driver\n", "{}", ran.errors);
         // Then: the place of the driver is not created through a link in an archive.

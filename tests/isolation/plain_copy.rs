@@ -9,10 +9,10 @@ use std::process::Command;
 
 use grey_proof::{Digest, DigestBuilder};
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::user::User;
 use grey_testkit::{Home, Ran, finish, require, wait_until};
 
 use super::machine::as_each_user;
-use crate::pipelines::User;
 
 /// Few names, so that operations meet. Each can become a file, a directory or a symlink.
 const NAMES: [&str; 12] =

@@ -1,10 +1,9 @@
 //! The result cache.
 
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, wait_until};
 use serde_json::Value;
-
-use super::{User, assert_has};
 
 /// Prints another text in each run.
 const RANDOM: &str = "cat /proc/sys/kernel/random/uuid";

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use grey_testkit::Home;
+use grey_testkit::user::User;
 
-use super::User;
 use crate::isolation::plain_copy::{Random, seeds};
 
 const JOB: &str = r#"

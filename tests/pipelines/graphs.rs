@@ -1,8 +1,7 @@
 //! Arrays over output files, arrays that follow by item, and inputs from failed and from earlier work.
 
+use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, wait_until};
-
-use super::{User, assert_has};
 
 #[test]
 fn array_has_a_task_for_each_output_file_also_after_kill() {

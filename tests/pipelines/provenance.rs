@@ -1,8 +1,7 @@
 //! Bundles, and `grey verify --task-file`.
 
 use grey_testkit::Home;
-
-use super::{User, assert_has};
+use grey_testkit::user::{User, assert_has};
 
 const VERIFY: &str = "grey verify --root root.json job.bundle --task-file job.toml --results results";
 

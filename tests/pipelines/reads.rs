@@ -1,9 +1,9 @@
 //! A result is reused only while everything that its task has read is unchanged.
 
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, Ran, finish, require, wait_until};
 
-use super::{User, assert_has};
 use crate::isolation::machine::as_each_user;
 
 /// Runs a script with the cache. `$D` is the user's directory.

@@ -1,8 +1,7 @@
 //! Tables, grids, placeholders and `grey map`.
 
 use grey_testkit::Home;
-
-use super::{User, assert_has};
+use grey_testkit::user::{User, assert_has};
 
 #[test]
 fn csv_gives_values_as_typed_to_words_and_variables() {

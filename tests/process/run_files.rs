@@ -3,9 +3,8 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use grey_testkit::terminal::Terminal;
 use grey_testkit::{Home, Ran, kill};
-
-use super::terminal::Terminal;
 
 fn script(home: &Home, name: &str, text: &str, mode: u32) {
     std::fs::write(home.path(name), text).unwrap();

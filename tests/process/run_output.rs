@@ -4,9 +4,8 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
 
+use grey_testkit::terminal::Terminal;
 use grey_testkit::{Home, Ran, finish, kill, wait_until};
-
-use super::terminal::Terminal;
 
 /// A script that waits until a file exists.
 fn until(path: &std::path::Path) -> String {

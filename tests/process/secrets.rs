@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::process::Stdio;
 
+use grey_testkit::terminal::Terminal;
 use grey_testkit::{Home, Ran, finish, kill, wait_until};
 
 use super::tenants::Site;
-use super::terminal::Terminal;
 
 /// Sets a secret to a value from standard input.
 fn set(home: &Home, name: &str, value: &[u8]) -> Ran {

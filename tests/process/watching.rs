@@ -9,10 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use grey_api::{JobCreated, JobStatus, TaskList};
+use grey_testkit::terminal::Terminal;
 use grey_testkit::{Home, Ran, finish, kill, wait_until};
 use serde_json::json;
-
-use super::terminal::Terminal;
 
 fn submit(home: &Home, job: serde_json::Value) -> JobCreated {
     home.post("/v1/jobs", "application/json", job.to_string(), None).unwrap()

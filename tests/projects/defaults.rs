@@ -1,53 +1,7 @@
 //! `grey init`, and the defaults of a project.
 
-use std::path::Path;
-use std::process::Command;
-
-use grey_testkit::{Home, Ran, grey_binary, require};
-
-/// A user at a shell, in the directory `app`.
-pub(super) struct Author {
-    pub(super) home: Home,
-    pub(super) variables: Vec<(String, String)>,
-}
-
-impl Author {
-    pub(super) fn new() -> Author {
-        let home = Home::new();
-        std::fs::create_dir_all(home.path("app/sub")).unwrap();
-        Author { home, variables: Vec::new() }
-    }
-
-    pub(super) fn command(&self, script: &str) -> Command {
-        let script = format!("grey() {{ \"$0\" \"$@\"; }}; cd app; {script}");
-        let mut command = self.home.command_of(Path::new("sh"), &["-ec", &script, grey_binary()]);
-        command.envs(self.variables.clone());
-        command
-    }
-
-    #[track_caller]
-    pub(super) fn exits(&self, status: i32, script: &str) -> Ran {
-        let ran = Ran::of(self.command(script).output().unwrap());
-        assert_eq!(ran.status, status, "{script}\n{}{}", ran.text, ran.errors);
-        ran
-    }
-
-    #[track_caller]
-    pub(super) fn prints(&self, script: &str, expected: &str) {
-        let ran = self.exits(0, script);
-        assert_eq!(ran.text, expected, "{script}\n{}", ran.errors);
-    }
-
-    #[track_caller]
-    pub(super) fn says(&self, status: i32, script: &str, expected: &str) {
-        let Ran { text, errors, .. } = self.exits(status, script);
-        assert!(errors.contains(expected) || text.contains(expected), "{script}\n{text}{errors}");
-    }
-
-    pub(super) fn write(&self, name: &str, text: &str) {
-        std::fs::write(self.home.path("app").join(name), text).unwrap();
-    }
-}
+use grey_testkit::author::Author;
+use grey_testkit::require;
 
 #[test]
 fn run_works_as_a_shell_does_in_any_directory_of_the_project() {

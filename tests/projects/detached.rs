@@ -5,13 +5,13 @@ use std::io::Read;
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 
+use grey_testkit::image::image;
+use grey_testkit::terminal::Terminal;
+use grey_testkit::user::User;
 use grey_testkit::{Home, finish, kill, require, wait_until};
 use serde_json::{Value, json};
 
-use crate::isolation::images::image;
 use crate::isolation::machine::as_each_user;
-use crate::pipelines::User;
-use crate::process::terminal::Terminal;
 
 #[test]
 fn attach_fetches_once_into_the_directory_of_the_run_and_spares_edits() {

@@ -3,10 +3,10 @@
 use std::fs::{create_dir, read_to_string, write};
 
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::terminal::Terminal;
 use grey_testkit::{Home, wait_until};
 
 use crate::isolation::machine::as_each_user;
-use crate::process::terminal::Terminal;
 
 /// Types keys, and waits for an answer that their echo does not contain.
 fn ask(terminal: &mut Terminal, keys: &str, answer: &str) -> String {

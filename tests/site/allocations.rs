@@ -5,9 +5,9 @@ use std::process::Command;
 
 use grey_testkit::Home;
 use grey_testkit::shell::with_slurm_commands;
+use grey_testkit::terminal::Terminal;
 
 use super::steps::two_workers;
-use crate::process::terminal::Terminal;
 
 /// Has `setsid` run a command line with a controlling terminal, so that Ctrl-C and a hang-up are signals.
 fn at_terminal(mut setsid: Command, line: &str) -> Terminal {

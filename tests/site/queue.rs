@@ -4,9 +4,8 @@ use std::path::Path;
 
 use grey_testkit::accounts::{ADA, BOB, LAB, Site};
 use grey_testkit::shell::with_slurm_commands;
+use grey_testkit::user::assert_has;
 use grey_testkit::{Home, wait_until};
-
-use crate::pipelines::assert_has;
 
 fn locally(script: &str) -> String {
     let home = Home::new();

@@ -1,8 +1,7 @@
 //! The commit of a job: its labels, the warning at the export, and the check against a clone.
 
+use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, require};
-
-use crate::pipelines::{User, assert_has};
 
 const JOB: &str = r#"version = 1
 [[task]]

@@ -1,10 +1,9 @@
 //! Attempts that somebody has entered, and the settings that keep everybody out.
 
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, wait_until};
 use serde_json::json;
-
-use crate::pipelines::{User, assert_has};
 
 /// Submits a task that runs `first`, and prints its file `input` once the user has a file `go`.
 fn submit(user: &impl User, keys: &str, first: &str) {

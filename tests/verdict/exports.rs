@@ -2,10 +2,9 @@
 
 use grey_proof::Envelope;
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, conda_program, wait_until};
 use serde_json::{Value, json};
-
-use crate::pipelines::{User, assert_has};
 
 #[test]
 fn cosign_accepts_both_formats_only_for_the_unchanged_files_of_the_keys_tenant() {

@@ -1,11 +1,11 @@
 //! Real jobs that differ from a task file in one respect, and that their author passes off as runs of it.
 
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, wait_until};
 use serde_json::{Value, json};
 
 use super::EXPORT;
-use crate::pipelines::{User, assert_has};
 
 const VERIFY: &str = "grey verify --root root.json job.bundle --task-file job.toml";
 

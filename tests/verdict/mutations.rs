@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use grey_proof::Digest;
 use grey_testkit::Home;
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::image::image;
+use grey_testkit::user::{User, assert_has};
 use serde_json::{Value, json};
 
 use super::EXPORT;
-use crate::isolation::images::image;
-use crate::pipelines::{User, assert_has};
 use crate::proofs::alterations::{Altered, alterations};
 
 const VERIFY: &str =

@@ -1,9 +1,9 @@
 //! Honest bundles that show less than everything, and files that are no bundles of any job.
 
 use grey_testkit::Home;
+use grey_testkit::user::{User, assert_has};
 
 use super::EXPORT;
-use crate::pipelines::{User, assert_has};
 
 const VERIFY: &str = "grey verify --root root.json job.bundle --task-file job.toml --results results";
 

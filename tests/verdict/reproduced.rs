@@ -1,9 +1,8 @@
 //! Verdicts of re-executions in the proofs and bundles of a cluster. The shared cases change their lines.
 
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::user::{User, assert_has};
 use grey_testkit::wait_until;
-
-use crate::pipelines::{User, assert_has};
 
 const VERIFY: &str = "grey verify --root own-root.json";
 

@@ -30,6 +30,7 @@ fn clippy() -> Result<(), String> {
     run(cargo()
         .args(["clippy", "--locked", "--workspace"])
         .args(["--test=upgrade", "--test=large", "--test=hosts", "--test=interop", "--test=record_release"])
+        .arg("--test=system")
         .args(lints))
 }
 

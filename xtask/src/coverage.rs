@@ -148,6 +148,7 @@ fn report(binaries: &[PathBuf]) -> Result<String, String> {
 /// run without them.
 pub fn coverage(selection: &[&str]) -> Result<(), String> {
     let workflows = parse(&read_text(&root().join(TABLE))?)?;
+    let selection = if selection.is_empty() { &["--tests", "--test", "system"] } else { selection };
     llvm_tool("llvm-profdata")?;
     let mut pipeline = Pipeline::new("coverage");
     let mut built = Vec::new();

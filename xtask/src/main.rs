@@ -269,7 +269,7 @@ fn chaos(mut settings: Vec<(String, String)>, is_large: bool, from: Option<&str>
     }
     let environment: Vec<(&str, &str)> = settings.iter().map(|(name, value)| (&**name, &**value)).collect();
     // Unoptimised servers are too slow to keep leadership with a large state.
-    run_tests("e2e", "chaos::", if is_large { "release" } else { "test" }, &environment)
+    run_tests("system", "chaos::", if is_large { "release" } else { "test" }, &environment)
 }
 
 fn main() -> ExitCode {

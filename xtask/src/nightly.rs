@@ -41,7 +41,7 @@ pub const PARTS: [Part; 25] = [
                 words: &[
                     "test",
                     "--test",
-                    "e2e",
+                    "system",
                     "--test",
                     "sim",
                     "--",
@@ -60,7 +60,7 @@ pub const PARTS: [Part; 25] = [
             step(&["xtask", "chaos", "--minutes", "1", "--faults", "OutrunFollower", "--state-mib", "1024"]),
             Step {
                 environment: &[("GREY_TEST_STATE_MIB", "256")],
-                words: &["test", "--test", "e2e", "cluster::lag::"],
+                words: &["test", "--test", "system", "cluster::lag::"],
             },
         ],
     },
@@ -130,7 +130,7 @@ pub const PARTS: [Part; 25] = [
         name: "verdict",
         steps: &[Step {
             environment: &[("GREY_TEST_EXHAUSTIVE", "1")],
-            words: &["test", "--test", "e2e", "verdict::mutations::"],
+            words: &["test", "--test", "system", "verdict::mutations::"],
         }],
     },
     Part {

@@ -21,6 +21,7 @@ const fn suite(name: &'static str, selections: &'static [Selection], limit_minut
 }
 
 const E2E: &[&str] = &["--test", "e2e"];
+const SYSTEM: &[&str] = &["--test", "system"];
 
 /// The integration suites, one for each workflow of a cluster.
 const INTEGRATION: [Suite; 6] = [
@@ -36,22 +37,37 @@ const INTEGRATION: [Suite; 6] = [
 const OTHERS: [Suite; 9] = [
     suite("unit", &[(&["--lib"], &[])], 10),
     suite("pipelines", &[(&["--package", "xtask"], &[])], 5),
-    suite("cluster", &[(E2E, &["cluster::"])], 15),
-    suite("process", &[(E2E, &["process::"]), (&["--test", "process"], &[])], 15),
+    suite("cluster", &[(E2E, &["cluster_basics::"]), (SYSTEM, &["cluster::"])], 15),
+    suite(
+        "process",
+        &[
+            (E2E, &["process::"]),
+            (SYSTEM, &["completions::", "object_storage::", "package::", "wrong_clock::"]),
+            (&["--test", "process"], &[]),
+        ],
+        15,
+    ),
     suite("properties", &[(&["--test", "core", "--test", "stable"], &[])], 15),
     suite("attestation", &[(&["--test", "attest", "--test", "trust"], &[])], 10),
     suite(
         "tenant_isolation",
-        &[(&["--test", "multi_tenant", "--test", "core"], &[]), (E2E, &["isolation::"])],
+        &[
+            (&["--test", "multi_tenant", "--test", "core"], &[]),
+            (E2E, &["isolation::"]),
+            (SYSTEM, &["capabilities::", "registries::"]),
+        ],
         10,
     ),
     suite("state_authorization", &[(&["--lib", "--test", "core"], AUTHORIZATION)], 10),
     suite(
         "injection",
-        &[(
-            &["--lib", "--test", "stable", "--test", "e2e", "--test", "process", "--test", "repository"],
-            INJECTION,
-        )],
+        &[
+            (
+                &["--lib", "--test", "stable", "--test", "e2e", "--test", "process", "--test", "repository"],
+                INJECTION,
+            ),
+            (SYSTEM, INJECTION),
+        ],
         10,
     ),
 ];

@@ -7,6 +7,8 @@ pub mod accounts;
 #[cfg(feature = "attest")]
 pub mod attest;
 #[cfg(feature = "nodes")]
+pub mod author;
+#[cfg(feature = "nodes")]
 pub mod bazel;
 #[cfg(feature = "nodes")]
 pub mod bucket;
@@ -14,6 +16,8 @@ pub mod bucket;
 pub mod channel;
 #[cfg(feature = "nodes")]
 pub mod cluster;
+#[cfg(feature = "nodes")]
+pub mod cluster_steps;
 #[cfg(feature = "nodes")]
 pub mod collector;
 #[cfg(feature = "nodes")]
@@ -25,6 +29,8 @@ pub mod forwarding;
 mod home;
 #[cfg(feature = "nodes")]
 pub mod hosts;
+#[cfg(feature = "nodes")]
+pub mod image;
 #[cfg(feature = "nodes")]
 pub mod machine;
 pub mod manual;
@@ -55,6 +61,10 @@ pub mod slurm;
 pub mod switch;
 #[cfg(feature = "nodes")]
 pub mod tenant;
+#[cfg(feature = "nodes")]
+pub mod terminal;
+#[cfg(feature = "nodes")]
+pub mod user;
 
 use std::path::Path;
 

@@ -2,10 +2,9 @@
 
 use std::process::Stdio;
 
+use grey_testkit::author::Author;
 use grey_testkit::package_index::{PackageIndex, Wheel, uv};
 use grey_testkit::{finish, kill, wait_until};
-
-use super::defaults::Author;
 
 /// The states of the jobs that have built environments.
 fn builds(user: &Author) -> Vec<String> {

@@ -7,13 +7,12 @@ use std::os::unix::fs::PermissionsExt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use grey_testkit::cluster::TestCluster;
+use grey_testkit::image::{add, programs};
 use grey_testkit::registry::{LOGIN, TestRegistry};
+use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, Ran};
 use serde_json::{Value, json};
 use tar::Builder;
-
-use super::images::{add, programs};
-use crate::pipelines::{User, assert_has};
 
 fn layer(files: impl IntoIterator<Item = (String, Vec<u8>)>) -> Vec<u8> {
     let mut layer = Builder::new(Vec::new());

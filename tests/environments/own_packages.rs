@@ -1,8 +1,7 @@
 //! The packages of the project itself. `tests/interop/backends.rs` has the build backends of PyPI.
 
+use grey_testkit::author::Author;
 use grey_testkit::package_index::{PackageIndex, uv};
-
-use super::defaults::Author;
 
 const PROJECT: &str = r#"
 [project]

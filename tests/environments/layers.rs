@@ -119,8 +119,7 @@ fn environment_is_read_only_at_each_level_and_in_an_image() {
         return;
     }
     let layers = [&packages(&cluster, "word"), &project(&cluster, "1")];
-    let image =
-        upload(&cluster, crate::isolation::images::image(&json!({ "Env": ["A=image", "PATH=/bin"] })));
+    let image = upload(&cluster, grey_testkit::image::image(&json!({ "Env": ["A=image", "PATH=/bin"] })));
     let levels =
         ["pid-namespace", "limits", "full"].map(|level| json!({ "constraints": { "sandbox": level } }));
     for task in levels.into_iter().chain([json!({ "image": image })]) {

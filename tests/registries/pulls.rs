@@ -2,12 +2,12 @@
 
 use grey_proof::Digest;
 use grey_testkit::registry::TestRegistry;
+use grey_testkit::user::assert_has;
 use grey_testkit::{Home, Ran};
 use serde_json::json;
 
-use super::registry_proxy::Fault::{Close, Cut, CutAndExpire, Damage, Range, Status, WithoutDigest};
-use super::registry_proxy::{Fault, Proxy};
-use crate::pipelines::assert_has;
+use super::proxy::Fault::{Close, Cut, CutAndExpire, Damage, Range, Status, WithoutDigest};
+use super::proxy::{Fault, Proxy};
 
 const BUSY: Fault = Status("503 Busy\r\nretry-after: 0");
 const LIMITED: Fault = Status("429 Limited\r\nretry-after: 0");

@@ -6,10 +6,11 @@ use std::os::fd::OwnedFd;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use grey_testkit::{Ran, finish};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
+
+use crate::{Ran, finish};
 
 /// The person's side of a terminal: the keyboard and the screen.
 pub struct Terminal {
@@ -76,7 +77,6 @@ impl Terminal {
     }
 
     /// Waits for the command's end with a status. Returns whether the terminal shows typed keys then.
-    #[allow(dead_code, reason = "not every command changes that")]
     pub fn echoes_after_end(self, status: i32) -> bool {
         assert_eq!(finish(self.command).status, status);
         tcgetattr(&self._terminal).unwrap().local_modes.contains(LocalModes::ECHO)

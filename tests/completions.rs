@@ -3,9 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use grey_testkit::terminal::Terminal;
 use grey_testkit::{Home, Ran, grey_binary, require};
-
-use super::terminal::Terminal;
 
 /// A local cluster with a task, a job and a context.
 fn at_work() -> Home {

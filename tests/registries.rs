@@ -1,0 +1,5 @@
+//! Images from a real registry.
+
+mod names;
+mod proxy;
+mod pulls;
