@@ -14,8 +14,8 @@ use grey_core::{
     TaskDefaults, TaskId, TaskRange, TaskSpec, TenantId,
 };
 use grey_proof::Digest;
-use grey_testkit::metrics::{free_port, scrape};
-use grey_testkit::{Home, kill};
+use grey_testkit::metrics::scrape;
+use grey_testkit::{Home, free_port, kill};
 use simulation::{Simulation, WALL_MS, task};
 
 /// The duration of every attempt, in milliseconds.

@@ -1,12 +1,11 @@
 //! Runs the commands of the pages in docs/operate, on machines that are directories of this one.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use grey_testkit::manual::{Block, blocks, needs_machines, pages, read};
-use grey_testkit::{Home, Ran, missing, wait_until};
+use grey_testkit::{Home, Ran, free_port, missing, wait_until};
 
 /// Pages that lead one cluster from its setup through every loss. Each continues the one before it.
 const LIFE_OF_A_CLUSTER: [&str; 11] = [
@@ -97,13 +96,7 @@ scp() { for last; do :; done; to=$(place "$last"); while [ $# -gt 1 ]; do cp "$(
 impl Machines {
     fn new(names: impl Iterator<Item = String>) -> Machines {
         let home = Home::new();
-        // Reserve all ports at once, so that no two machines get the same.
-        let held: BTreeMap<String, TcpListener> =
-            names.map(|name| (name, TcpListener::bind("127.0.0.1:0").unwrap())).collect();
-        let ports: BTreeMap<String, u16> = held
-            .iter()
-            .map(|(name, listener)| (name.clone(), listener.local_addr().unwrap().port()))
-            .collect();
+        let ports = names.map(|name| (name, free_port())).collect();
         let machines = Machines { home, ports, running: BTreeMap::new() };
         for name in machines.ports.keys() {
             std::fs::create_dir_all(machines.place(name).join("var/lib")).unwrap();

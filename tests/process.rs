@@ -48,12 +48,11 @@ mod web_page;
 mod webhooks;
 
 use std::io::{Read, Write};
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use grey_api::{ErrorCode, JobCreated, JobStatus};
-use grey_testkit::{Home, Ran, code, finish, is_alive, kill, processes_with, wait_until};
+use grey_testkit::{Home, Ran, code, finish, free_port, is_alive, kill, processes_with, wait_until};
 use serde_json::Value;
 
 #[test]
@@ -360,12 +359,12 @@ fn long_paths_and_paths_with_spaces_work() {
 #[test]
 fn unreachable_address_is_never_replaced_by_local_cluster() {
     let home = Home::new();
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = format!("127.0.0.1:{}", free_port());
     for (arguments, status) in [(&["run", "--", "true"][..], 125), (&["job", "list"], 4)] {
-        let output = home.command(arguments).env("GREY_ADDR", free.to_string()).output().unwrap();
+        let output = home.command(arguments).env("GREY_ADDR", &free).output().unwrap();
         let ran = Ran::of(output);
         assert_eq!(ran.status, status, "{}", ran.errors);
-        assert!(ran.errors.contains(&free.to_string()), "{}", ran.errors);
+        assert!(ran.errors.contains(&free), "{}", ran.errors);
     }
     assert!(!home.data().exists(), "nothing local was begun");
 }

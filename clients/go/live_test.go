@@ -9,7 +9,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -89,14 +91,21 @@ func directory(t *testing.T) string {
 	return path
 }
 
+// chosenPorts counts the ports that freeAddress has tried.
+var chosenPorts atomic.Int32
+
+// freeAddress returns an address without a listener. Its port is below those that the system chooses, so no other
+// process gets it by chance before the node listens.
 func freeAddress(t *testing.T) string {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	for {
+		address := "127.0.0.1:" + strconv.Itoa(10000+(os.Getpid()*97+int(chosenPorts.Add(1)))%20000)
+		connection, err := net.Dial("tcp", address)
+		if err != nil {
+			return address
+		}
+		connection.Close()
 	}
-	defer listener.Close()
-	return listener.Addr().String()
 }
 
 // until waits for a condition of a cluster that starts.

@@ -3,8 +3,7 @@
 use std::time::Instant;
 
 use grey_testkit::cluster::TestCluster;
-use grey_testkit::metrics::free_port;
-use grey_testkit::{Ran, wait_until};
+use grey_testkit::{Ran, free_port, wait_until};
 
 /// Name and data directory of the restored server.
 const NAME: &str = "restored";

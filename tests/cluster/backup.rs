@@ -7,8 +7,8 @@ use std::process::Command;
 
 use grey_testkit::cluster::{ON_SMALL_DISK, TestCluster};
 use grey_testkit::machine::SmallDisk;
-use grey_testkit::metrics::{free_port, scrape};
-use grey_testkit::{Ran, wait_until};
+use grey_testkit::metrics::scrape;
+use grey_testkit::{Ran, free_port, wait_until};
 use serde_json::Value;
 
 use super::{check_large, leader, run_large};

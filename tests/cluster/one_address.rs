@@ -8,8 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::forwarding::ECHO_SERVER;
-use grey_testkit::metrics::free_port;
-use grey_testkit::{Ran, finish, patience, require, wait_until};
+use grey_testkit::{Ran, finish, free_port, patience, require, wait_until};
 
 use super::leader;
 

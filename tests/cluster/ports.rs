@@ -2,8 +2,7 @@
 
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::forwarding::{ECHO_SERVER, forwarded};
-use grey_testkit::metrics::free_port;
-use grey_testkit::{finish, require, wait_until};
+use grey_testkit::{finish, free_port, require, wait_until};
 use serde_json::json;
 
 #[test]

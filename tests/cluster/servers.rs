@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::falsify::falsify;
-use grey_testkit::metrics::{free_port, scrape};
-use grey_testkit::{Ran, wait_until};
+use grey_testkit::metrics::scrape;
+use grey_testkit::{Ran, free_port, wait_until};
 use serde_json::{Value, json};
 
 use super::leader;

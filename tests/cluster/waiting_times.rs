@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use grey_testkit::cluster::TestCluster;
-use grey_testkit::metrics::{free_port, scrape};
-use grey_testkit::wait_until;
+use grey_testkit::metrics::scrape;
+use grey_testkit::{free_port, wait_until};
 use serde_json::json;
 
 #[test]

@@ -1,9 +1,8 @@
 //! Webhooks of a cluster: another leader sends what the killed one could not.
 
 use grey_testkit::cluster::TestCluster;
-use grey_testkit::metrics::free_port;
 use grey_testkit::receiver::{Receiver, SECRET};
-use grey_testkit::wait_until;
+use grey_testkit::{free_port, wait_until};
 
 use super::leader;
 

@@ -4,8 +4,7 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use grey_api::{Capacity, Client, ClusterStatus, ErrorCode, Trust};
-use grey_testkit::metrics::free_port;
-use grey_testkit::{Home, runtime, wait_until};
+use grey_testkit::{Home, free_port, runtime, wait_until};
 
 /// A server that ends with the test.
 struct Server(Child);

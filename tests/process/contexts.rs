@@ -1,12 +1,10 @@
 //! Contexts: named clusters of a user.
 
-use std::net::TcpListener;
-
-use grey_testkit::{Home, Ran};
+use grey_testkit::{Home, Ran, free_port};
 
 /// An address of this machine without a listener.
 fn nobody() -> String {
-    format!("http://{}", TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap())
+    format!("http://127.0.0.1:{}", free_port())
 }
 
 /// Runs the binary so that only contexts and these variables select the cluster.

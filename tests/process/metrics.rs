@@ -5,8 +5,8 @@ use std::os::unix::net::UnixStream;
 use std::process::{Child, Stdio};
 
 use grey_testkit::manual::assert_generated;
-use grey_testkit::metrics::{ask, exposed, free_port, scrape};
-use grey_testkit::{Home, Ran, kill, wait_until};
+use grey_testkit::metrics::{ask, exposed, scrape};
+use grey_testkit::{Home, Ran, free_port, kill, wait_until};
 
 /// `grey dev` with metrics.
 struct Watched {

@@ -6,8 +6,8 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use grey_testkit::collector::Collector;
-use grey_testkit::metrics::{ask, free_port, scrape};
-use grey_testkit::{Home, finish, kill, wait_until};
+use grey_testkit::metrics::{ask, scrape};
+use grey_testkit::{Home, finish, free_port, kill, wait_until};
 
 /// A trace that another program started.
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";

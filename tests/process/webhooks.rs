@@ -136,13 +136,11 @@ fn name_that_leads_to_this_machine_needs_the_address_in_the_list() {
 fn silent_receiver_delays_no_other_and_a_killed_cluster_sends_the_rest() {
     let receiver = Receiver::new(0, &[]);
     // It accepts connections, and never answers.
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent = TcpListener::bind("127.0.0.2:0").unwrap();
     let (live, dead) = (receiver.port(), silent.local_addr().unwrap().port());
     // Both have the same address, and hosts are told apart by their name.
     let hosts = format!("http://127.0.0.1:{live},http://127.0.0.2:{dead}");
     let home = allowing(&hosts);
-    drop(silent);
-    let silent = TcpListener::bind(("127.0.0.2", dead)).unwrap();
     for _ in 0..20 {
         let dead = format!("http://127.0.0.2:{dead}/");
         assert_eq!(home.grey(&["run", "-q", "--notify", &dead, "--", "true"]).status, 0);

@@ -8,7 +8,7 @@ use std::path::Path;
 use grey_testkit::image::image;
 use grey_testkit::terminal::Terminal;
 use grey_testkit::user::User;
-use grey_testkit::{Home, finish, kill, require, wait_until};
+use grey_testkit::{Home, Ran, finish, free_port, kill, require, wait_until};
 use serde_json::{Value, json};
 
 use crate::isolation::machine::as_each_user;
@@ -82,14 +82,27 @@ fn port_leads_to_the_task_in_its_own_network_and_in_that_of_the_client() {
                   peer = server.accept()[0]\npeer.sendall(b'hello')\npeer.recv(1)";
     as_each_user(|machine| {
         for sandbox in ["none", "full"] {
+            let command = |port: u16| {
+                let port = port.to_string();
+                machine.command(&[
+                    "run",
+                    "-q",
+                    "--sandbox",
+                    sandbox,
+                    "--port",
+                    &port,
+                    "python3",
+                    "-c",
+                    script,
+                    &port,
+                ])
+            };
             let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-            let address = taken.local_addr().unwrap();
-            let port = address.port().to_string();
-            let words = ["run", "-q", "--sandbox", sandbox, "--port", &port, "python3", "-c", script, &port];
-            let ran = machine.grey(&words);
+            let ran = Ran::of(command(taken.local_addr().unwrap().port()).output().unwrap());
             assert!(ran.status == 125 && ran.errors.contains("chooses a free local port"), "{ran:?}");
-            drop(taken);
-            let run = machine.command(&words).spawn().unwrap();
+            // Closing `taken` would not free its port for sure: a child that another thread has forked may still have it.
+            let address = ("127.0.0.1", free_port());
+            let run = command(address.1).spawn().unwrap();
             let mut answer = [0; 5];
             wait_until("the task answers", || {
                 TcpStream::connect(address).and_then(|mut stream| stream.read_exact(&mut answer)).is_ok()

@@ -1,5 +1,6 @@
 """Clusters of real processes for the tests of the web page."""
 
+import atexit
 import json
 import os
 import socket
@@ -72,11 +73,13 @@ def local(folder: Path) -> Iterator[Cluster]:
         cluster.grey("down")
 
 
-def free_port() -> int:
-    """Return a port of the loopback interface that nobody uses."""
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        return int(found.getsockname()[1])
+def reserved_port() -> int:
+    """A port for a node. Its socket stays open and never listens, so the system gives the port to nobody else."""
+    holder = socket.socket()
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    holder.bind(("127.0.0.1", 0))
+    atexit.register(holder.close)
+    return int(holder.getsockname()[1])
 
 
 @contextmanager
@@ -84,7 +87,7 @@ def founded(folder: Path) -> Iterator[Cluster]:
     """Run a server and a worker as processes of their own."""
     cluster = Cluster(folder)
     server, worker = str(folder / "s1"), str(folder / "w1")
-    place = f"127.0.0.1:{free_port()}"
+    place = f"127.0.0.1:{reserved_port()}"
     at = ["--data-dir", server, "--name", "s1", "--listen", place]
     cluster.grey("cluster", "init", *at, "--advertise", place)
     cluster.variables = {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import os
 import socket
@@ -51,12 +52,19 @@ def require(capability: str, subject: str) -> None:
         pytest.skip(f"this machine lacks {capability}")
 
 
+def reserved_port() -> int:
+    """A port for a node. Its socket stays open and never listens, so the system gives the port to nobody else."""
+    holder = socket.socket()
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    holder.bind(("127.0.0.1", 0))
+    atexit.register(holder.close)
+    return int(holder.getsockname()[1])
+
+
 @contextlib.contextmanager
 def founded(directory: Path) -> Iterator[dict[str, str]]:
     """A cluster of a server and a worker. Yields the variables of its operator."""
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+    address = f"127.0.0.1:{reserved_port()}"
     server = ["--data-dir", str(directory / "server"), "--name", "server", "--listen", address, "--advertise", address]
     assert (created := run("cluster", "init", *server)).returncode == 0, created.stderr
     token = (directory / "server/operator.token").read_text().strip()

@@ -12,7 +12,7 @@ import subprocess
 import time
 
 import pytest
-from conftest import run
+from conftest import reserved_port, run
 
 import grey
 from grey import aio, types
@@ -178,7 +178,7 @@ def test_loopback_address_needs_its_token(tmp_path):
 
 
 def test_executor_of_a_tenant_uploads_again_after_each_loss_of_its_content(tmp_path, monkeypatch):
-    listen = f"127.0.0.1:{free_port()}"
+    listen = f"127.0.0.1:{reserved_port()}"
     with contextlib.ExitStack() as node:
 
         def restart():
@@ -206,7 +206,7 @@ def test_executor_of_a_tenant_uploads_again_after_each_loss_of_its_content(tmp_p
 
 
 def test_https_address_is_verified_by_the_root_certificate(tmp_path):
-    data, port = str(tmp_path / "server"), str(free_port())
+    data, port = str(tmp_path / "server"), str(reserved_port())
     node = ["--data-dir", data, "--name", "a", "--listen", f"127.0.0.1:{port}", "--advertise", f"localhost:{port}"]
     founded = run("cluster", "init", *node)
     assert founded.returncode == 0, founded.stderr
@@ -227,13 +227,6 @@ def test_https_address_is_verified_by_the_root_certificate(tmp_path):
             pytest.raises(grey.UnreachableError, match="certificate"),
         ):
             client.cluster()
-
-
-def free_port():
-    import socket
-
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
 
 
 def wait_for(client):

@@ -7,9 +7,8 @@ use std::process::{Child, Command, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::metrics::free_port;
 use crate::switch::{Switch, Weather};
-use crate::{conda_program, require, wait_until};
+use crate::{conda_program, free_port, require, wait_until};
 
 const VERSION: &str = "4.18";
 const KEY_ID: &str = "grey-test";

@@ -10,12 +10,11 @@ use grey_api::{Client, ClientError, Trust};
 use serde_json::Value;
 
 use crate::machine::{Clock, SmallDisk};
-use crate::metrics::free_port;
 use crate::network::Network;
 use crate::switch::Switch;
 use crate::{
-    EARLIER_VERSION, Home, Ran, STATE_MIB, WAITING, grey_binary, kill, missing, owner_of_socket, poll,
-    wait_until,
+    EARLIER_VERSION, Home, Ran, STATE_MIB, WAITING, free_port, grey_binary, kill, missing, owner_of_socket,
+    poll, wait_until,
 };
 
 pub struct TestCluster {

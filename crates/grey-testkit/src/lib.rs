@@ -42,6 +42,7 @@ pub mod network;
 pub mod package_index;
 #[cfg(feature = "nodes")]
 mod poll;
+mod ports;
 #[cfg(feature = "nodes")]
 pub mod prometheus;
 #[cfg(feature = "nodes")]
@@ -72,6 +73,7 @@ use std::path::Path;
 pub use home::*;
 #[cfg(feature = "nodes")]
 pub use poll::wait_until;
+pub use ports::free_port;
 pub use require::{conda_program, missing, require};
 
 #[cfg(any(feature = "attest", feature = "nodes"))]

@@ -2,25 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::sync::atomic::{AtomicU32, Ordering};
-
-/// Systems choose the ports of outgoing connections above this range.
-const PORTS: core::ops::Range<u32> = 10_000..30_000;
-
-/// A port that is free at this time. No outgoing connection takes it before a node does.
-pub fn free_port() -> u16 {
-    static CHOSEN: AtomicU32 = AtomicU32::new(0);
-    // Each process begins at another port.
-    let begin = std::process::id().wrapping_mul(97) % PORTS.len() as u32;
-    loop {
-        let offset = begin + CHOSEN.fetch_add(1, Ordering::Relaxed);
-        let port = u16::try_from(PORTS.start + offset % PORTS.len() as u32).unwrap();
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-}
+use std::net::TcpStream;
 
 /// Sends a request to a port. Returns the status line with the headers, and the body.
 pub fn ask(port: u16, request: &str) -> (String, String) {

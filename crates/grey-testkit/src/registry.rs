@@ -7,8 +7,7 @@ use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::metrics::free_port;
-use crate::{require, wait_until};
+use crate::{free_port, require, wait_until};
 
 /// The only login, as `USER:PASSWORD`.
 pub const LOGIN: &str = "puller:pass:word";

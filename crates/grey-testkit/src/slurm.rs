@@ -1,10 +1,9 @@
 //! A real Slurm of 1 node on the loopback interface.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use crate::{Home, Ran, require, wait_until};
+use crate::{Home, Ran, free_port, require, wait_until};
 
 pub struct Slurm {
     home: Home,
@@ -16,8 +15,7 @@ impl Slurm {
     pub fn start() -> Option<Slurm> {
         require("slurmctld").then_some(())?;
         let mut slurm = Slurm { home: Home::new(), daemons: Vec::new() };
-        let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [controller, node] = listeners.map(|listener| listener.local_addr().unwrap().port());
+        let [controller, node] = [free_port(), free_port()];
         let said = |program: &str, option: &str| {
             Ran::of(Command::new(program).arg(option).output().unwrap()).text.trim().to_owned()
         };

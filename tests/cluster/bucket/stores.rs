@@ -3,8 +3,8 @@
 use grey_api::{BlobRequest, calls};
 use grey_proof::Digest;
 use grey_testkit::cluster::TestCluster;
-use grey_testkit::metrics::{free_port, scrape};
-use grey_testkit::{Ran, runtime, wait_until};
+use grey_testkit::metrics::scrape;
+use grey_testkit::{Ran, free_port, runtime, wait_until};
 
 use super::mock::{DENIED, MockStore, State};
 use super::{python_path, start_worker};

@@ -276,7 +276,7 @@ For a test.
         ] {
             run(Command::new("git").current_dir(directory.join("db")).args(arguments)).unwrap();
         }
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = grey_testkit::free_port();
         let mut daemon = Command::new("git");
         daemon.args([
             "daemon",

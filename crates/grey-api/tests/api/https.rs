@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use grey_api::{Address, Client, ClientError, RetryOptions, Trust, TrustError};
+use grey_testkit::free_port;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, PKCS_ED25519};
 use rustls::ServerConfig;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -135,9 +136,7 @@ async fn client_sends_no_request_or_token_to_untrusted_server() {
 async fn client_fails_over_from_unreachable_server_and_stays_there() {
     let root = root();
     let server = Server::start(&root, "127.0.0.1", YES).await;
-    // No server listens on a port that was just released.
-    let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
-    let dead: Address = format!("https://127.0.0.1:{free}").parse().unwrap();
+    let dead: Address = format!("https://127.0.0.1:{}", free_port()).parse().unwrap();
     let client = client(dead.clone()).with_trust(trust(&root)).with_others(vec![server.at("127.0.0.1")]);
     assert_eq!(client.address(), &dead);
     assert_eq!(client.get::<Value>("/v1/cluster").await.unwrap(), Value::Bool(true));
@@ -160,8 +159,7 @@ async fn client_tries_next_server_while_first_one_is_silent() {
 
 #[tokio::test]
 async fn client_error_names_every_unreachable_server_with_reason() {
-    let free = || async { TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string() };
-    let (first, second) = (free().await, free().await);
+    let [first, second] = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
     let at = |address: &str| format!("https://{address}").parse::<Address>().unwrap();
     let client = client(at(&first)).with_trust(trust(&root())).with_others(vec![at(&second)]);
     let error = client.get::<Value>("/v1/cluster").await.unwrap_err().to_string();

@@ -504,9 +504,7 @@ mod tests {
 
     #[tokio::test]
     async fn unreachable_leader_counts_as_request_not_sent() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address: Address = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
-        drop(listener);
+        let address: Address = format!("http://127.0.0.1:{}", grey_testkit::free_port()).parse().unwrap();
         assert!(matches!(forwarder().send(&address, post()).await, Err(Failure::NotSent(_))));
     }
 }

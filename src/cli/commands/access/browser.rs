@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn browser_with_the_code_gets_the_link_once() {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, grey_testkit::free_port())).unwrap();
         let own = listener.local_addr().unwrap();
         let leading = std::thread::spawn(move || lead(&listener, own, "c0de", "http://x/#t", START_TIMEOUT));
         let refused = request(own, "/favicon.ico");
