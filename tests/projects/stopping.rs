@@ -4,9 +4,11 @@ use std::fs::{read_to_string, write};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use grey_api::{TaskResult, TaskStatus};
+use grey_api::{ErrorCode, JobCreated, TaskResult, TaskStatus};
 use grey_testkit::cluster::TestCluster;
-use grey_testkit::{Home, Ran, finish, kill, require, wait_until};
+use grey_testkit::user::{User, assert_has};
+use grey_testkit::{Home, Ran, code, finish, kill, require, wait_until};
+use serde_json::{Value, json};
 
 /// Writes a file that is too large for a report. When it is stopped, it writes another one and exits with 0.
 const TRAIN: &str =
@@ -131,12 +133,53 @@ fn local_cluster_refuses_what_its_present_worker_cannot_run() {
         let ran = run(flags, "zone=a");
         assert!(ran.status == 125 && ran.errors.contains(says), "{flags}: {ran:?}");
     }
-    write(home.path("job.yaml"), "version: 1\ntask: [{ command: [a] }, { command: [b], gpu: 1 }]").unwrap();
-    let ran = home.grey(&["submit", "job.yaml"]);
-    assert!(ran.status != 0 && ran.errors.contains("cannot run on the local cluster"), "{ran:?}");
     // The first submission after a restart does not go by the worker of the previous start.
     for (labels, status) in [("zone=b", 0), ("zone=a", 125)] {
         assert_eq!(home.grey(&["down"]).status, 0);
         assert_eq!(run("--constraint zone=b", labels).status, status);
     }
+}
+
+#[test]
+fn local_cluster_queues_what_it_cannot_run_unless_the_command_would_wait() {
+    let home = Home::new();
+    let task = json!({ "command": ["echo", "late"], "constraints": { "labels": { "zone": "moon" } } });
+    let job = json!({ "version": 1, "task": [{ "command": ["true"] }, task] });
+    write(home.path("job.json"), job.to_string()).unwrap();
+    write(home.path("tasks.jsonl"), format!("{task}\n")).unwrap();
+    let grey = |line: &str| home.grey(&line.split(' ').collect::<Vec<_>>());
+    for line in [
+        "submit -q job.json",
+        "submit -q tasks.jsonl",
+        "run -q --detach --constraint zone=moon true",
+        "job rerun -q j1 --all",
+        "schedule create -q yearly job.json --cron @yearly",
+        "schedule run -q yearly",
+    ] {
+        let ran = grey(line);
+        assert_eq!(ran.status, 0, "{line}: {ran:?}");
+        assert_has(&ran.errors, &["so it waits", "GREY_WORKER_LABELS=zone=moon"]);
+    }
+    for line in ["submit --wait job.json", "submit --wait tasks.jsonl", "job rerun j1 --all --wait"] {
+        let ran = grey(line);
+        assert!(
+            ran.status != 0 && ran.errors.contains("cannot run on the local cluster: "),
+            "{line}: {ran:?}"
+        );
+    }
+    assert_has(&home.fails("echo a | grey map --constraint zone=moon echo"), &["on the local cluster: "]);
+
+    let post =
+        |path: &str, task: &Value| home.post::<JobCreated>(path, "application/json", task.to_string(), None);
+    assert_has(&post("/v1/tasks", &task).unwrap().notes[0], &["no worker has the label zone=moon"]);
+    let mut call_of_released_python = task.clone();
+    call_of_released_python["command"] = json!(["python3", ".grey/calls.py", "abs"]);
+    assert_eq!(code(&post("/v1/tasks", &call_of_released_python).unwrap_err()), ErrorCode::OutOfBounds);
+
+    // The advice of the warning works.
+    assert_eq!(grey("down").status, 0);
+    let waited =
+        home.command(&["job", "wait", "j1"]).env("GREY_WORKER_LABELS", "zone=moon").output().unwrap();
+    assert!(waited.status.success(), "{waited:?}");
+    assert_eq!(grey("logs t2").text, "late\n");
 }

@@ -33,5 +33,10 @@ def test_local_cluster_refuses_a_call_that_it_cannot_run(tmp_path, monkeypatch):
             call = executor.submit(abs, 1)
             with pytest.raises(grey.GreyError, match="no worker has the label zone=moon"):
                 call.result(60)
+        task = {"command": ["true"], "constraints": {"labels": {"zone": "moon"}}}
+        with grey.Client() as client:
+            assert "no worker has the label zone=moon" in client.submit(task)["notes"][0]
+            with pytest.raises(grey.RefusedError, match="no worker has the label zone=moon"):
+                client.submit(task, refuse_unplaceable=True)
     finally:
         run("down")

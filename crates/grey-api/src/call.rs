@@ -14,6 +14,9 @@ pub(crate) const JSON: &str = "application/json";
 pub(crate) const JSON_LINES: &str = "application/x-ndjson";
 pub(crate) const OCTETS: &str = "application/octet-stream";
 
+/// The header of [`Call::refuse_unplaceable`]. Released servers ignore it, and would refuse an unknown query parameter.
+pub const UNPLACEABLE_HEADER: &str = "grey-unplaceable";
+
 /// The failures after which a client may repeat a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repeat {
@@ -71,6 +74,10 @@ impl Request {
 
     pub(crate) fn after_event(self, id: Option<&str>) -> Request {
         self.with_header("last-event-id", id)
+    }
+
+    pub(crate) fn refuse_unplaceable(self, refuses: bool) -> Request {
+        self.with_header(UNPLACEABLE_HEADER, refuses.then_some("refuse"))
     }
 
     fn with_header(mut self, name: &'static str, value: Option<&str>) -> Request {
@@ -149,6 +156,13 @@ impl<T, Q> Call<T, Q> {
     #[must_use]
     pub fn after_event(self, id: Option<&str>) -> Self {
         Call::new(self.request.after_event(id), self.decoder)
+    }
+
+    /// For a submission whose sender will wait for the job. A local cluster then refuses a task that its worker cannot
+    /// run, instead of accepting it with a note.
+    #[must_use]
+    pub fn refuse_unplaceable(self, refuses: bool) -> Self {
+        Call::new(self.request.refuse_unplaceable(refuses), self.decoder)
     }
 
     /// Fails once the outcome is unknown, for a caller that has to know whether a write took effect twice.

@@ -140,7 +140,7 @@ pub struct Node {
     /// The capacity of a local cluster's only worker: larger tasks would wait forever. `None` in other clusters, where
     /// a larger worker may join.
     pub capacity: Option<Resources>,
-    /// Set if a local cluster refuses the tasks that its worker cannot run. It holds a copy of the worker's row, so
+    /// Set if a local cluster looks for tasks that its worker cannot run. It holds a copy of the worker's row, so
     /// that a task which suits the worker is accepted without waiting for the control thread.
     pub local_worker: Option<std::sync::OnceLock<Box<grey_core::Worker>>>,
     /// Opens the loopback listener of a local cluster; `None` in other clusters, whose servers always listen.

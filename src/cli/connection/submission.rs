@@ -10,7 +10,7 @@ use super::names::{Names, Purpose, kind_of_id};
 use super::retry::{again, has_ended};
 use super::session::Target;
 use crate::cli::error::CliError;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, harmless};
 use crate::cli::random::fresh_key;
 
 /// How long a submission is refused, such as by a cluster without a majority, until the command gives up.
@@ -62,20 +62,25 @@ pub fn without_keep_on_cancel(
 }
 
 /// Submits a job under a key, a random one unless one is given. Retries until the cluster accepts or refuses
-/// it. Restarts a local cluster that has ended meanwhile.
+/// it. Restarts a local cluster that has ended meanwhile. A caller that `waits` for the job gets a refusal of a task that
+/// the local cluster cannot run, and any other one a warning.
 pub async fn submit_job(
     target: &Target,
     client: &Client,
     request: &JobRequest,
     key: Option<&str>,
+    waits: bool,
     output: &Output,
 ) -> Result<JobCreated, CliError> {
     let key = key.map_or_else(fresh_key, |key| Ok(key.to_owned()))?;
     let mut request = with_ids(request, Names { client, target, output }).await?;
     let (mut tries, begun) = (0, Instant::now());
     loop {
-        match client.call(calls::submit_job(&request, Some(&key))).await {
-            Ok(created) => return Ok(created),
+        match client.call(calls::submit_job(&request, Some(&key)).refuse_unplaceable(waits)).await {
+            Ok(created) => {
+                warn_of(&created.notes, output);
+                return Ok(created);
+            }
             Err(error) => {
                 let repeated = with_earlier_commit(client, &request, &error).await;
                 if let Some(repeated) = repeated.or_else(|| without_keep_on_cancel(&request, &error, output))
@@ -94,6 +99,11 @@ pub async fn submit_job(
             }
         }
     }
+}
+
+/// Shows the notes of an accepted submission, also with `--quiet`.
+pub fn warn_of(notes: &[String], output: &Output) {
+    notes.iter().for_each(|note| output.line_on_stderr(&harmless(note)));
 }
 
 /// Notes that an earlier submission with the same key created the job.

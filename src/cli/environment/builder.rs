@@ -271,7 +271,7 @@ impl<'a> Builder<'a> {
             sent = upload::send(inputs, client, output) => sent?,
             () = stops.recv() => return Err(interrupted(stops)),
         }
-        let submit = async || submit_job(target, client, &request, None, output).await;
+        let submit = async || submit_job(target, client, &request, None, true, output).await;
         let created = stops.during(upload::resending(inputs, client, output, submit), output).await;
         let task = created.ok_or_else(|| interrupted(stops))?.map_err(refused)?.first_task;
         output.note(&format!("{action} the {} ({task})", request.name));

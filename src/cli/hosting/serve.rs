@@ -107,7 +107,7 @@ pub struct WorkerArguments {
         help_heading = "Resources for tasks"
     )]
     cdi_dirs: Vec<PathBuf>,
-    /// Queue tasks that the worker cannot run, until you restart it with other labels, devices or mounts
+    /// Queue tasks that the worker cannot run without a warning, also for commands that wait for them
     #[arg(long, env = "GREY_QUEUE_UNPLACEABLE", value_parser = clap::builder::FalseyValueParser::new(), help_heading = "Resources for tasks")]
     pub queue_unplaceable: bool,
 }

@@ -244,6 +244,7 @@ class AsyncClient:
         notify: str | None = None,
         notify_secret: str | None = None,
         key: str | None = None,
+        refuse_unplaceable: bool = False,
     ) -> JobCreated:
         """Submit tasks as one job. The cluster accepts it as a whole or refuses it.
 
@@ -251,6 +252,9 @@ class AsyncClient:
         key of your own you can repeat the call. The job starts once the jobs in `after` have succeeded, those in
         `after_any` have finished, and those in `after_failure` have failed. `notify` is the URL of a webhook, and
         `notify_secret` names the secret that signs it.
+
+        A local cluster accepts a task that it cannot run, and says so in `notes`. If you will wait for the job, pass
+        `refuse_unplaceable` to get an error instead.
         """
         return await self._run(
             self.client.submit,
@@ -267,6 +271,7 @@ class AsyncClient:
             notify=notify,
             notify_secret=notify_secret,
             key=key,
+            refuse_unplaceable=refuse_unplaceable,
         )
 
     async def build_environment(self, options: Options) -> TaskRequest:

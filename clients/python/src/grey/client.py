@@ -181,6 +181,7 @@ class Client(Operations):
         notify: str | None = None,
         notify_secret: str | None = None,
         key: str | None = None,
+        refuse_unplaceable: bool = False,
     ) -> JobCreated:
         """Submit tasks as one job. The cluster accepts it as a whole or refuses it.
 
@@ -188,6 +189,9 @@ class Client(Operations):
         key of your own you can repeat the call. The job starts once the jobs in `after` have succeeded, those in
         `after_any` have finished, and those in `after_failure` have failed. `notify` is the URL of a webhook, and
         `notify_secret` names the secret that signs it.
+
+        A local cluster accepts a task that it cannot run, and says so in `notes`. If you will wait for the job, pass
+        `refuse_unplaceable` to get an error instead.
         """
         listed = [tasks] if isinstance(tasks, dict) else list(tasks)
         job: dict[str, object] = {"tasks": listed, "name": name, "labels": dict(labels or {})}
@@ -198,7 +202,10 @@ class Client(Operations):
         job |= {name: value for name, value in options.items() if value is not None}
         if within_quota:
             job["within_quota"] = True
-        return cast("JobCreated", self.request("POST", "/v1/jobs", json=job, key=key or uuid.uuid4().hex))
+        headers = idempotency(key or uuid.uuid4().hex)
+        if refuse_unplaceable:
+            headers["Grey-Unplaceable"] = "refuse"
+        return cast("JobCreated", self._transport.json("POST", "/v1/jobs", json_body=job, headers=headers))
 
     def build_environment(self, options: Options) -> TaskRequest:
         """Build the `environment` of these options. Returns the fields to add to a task for `submit`."""

@@ -1036,7 +1036,7 @@ class _JobCreated(TypedDict):
 class JobCreated(_JobCreated, total=False):
     """An accepted job. It is on the disks of a quorum."""
 
-    # For a rerun or the run of a schedule: the ways in which it may differ from what its user expects.
+    # The ways in which it may differ from what its user expects, such as a task that cannot run yet.
     notes: list[str]
 
 
@@ -2052,6 +2052,8 @@ class ScheduleStatus(_ScheduleStatus, total=False):
     command: list[str]
     # The reason why the run that is due has not been submitted yet.
     delayed_by: str | None
+    # In the answer to a change: warnings, such as of a task that cannot run yet.
+    notes: list[str]
     user: MappedUser | None
 
 

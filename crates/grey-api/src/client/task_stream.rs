@@ -183,6 +183,12 @@ impl<'c> TaskStream<'c> {
         }
     }
 
+    /// Like [`Call::refuse_unplaceable`](crate::Call::refuse_unplaceable).
+    #[must_use]
+    pub fn refuse_unplaceable(self, refuses: bool) -> TaskStream<'c> {
+        TaskStream { first: self.first.refuse_unplaceable(refuses), ..self }
+    }
+
     /// The lines answered so far, and their jobs and tasks.
     pub fn so_far(&self) -> &StreamEnd {
         &self.so_far
@@ -376,11 +382,13 @@ impl<'c> TaskStream<'c> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
-    use super::*;
-    use crate::client::address::Address;
     use std::path::Path;
+
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{UnixListener, UnixStream};
+
+    use super::*;
+    use crate::client::address::Address;
 
     const HEAD: &str = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
 
@@ -396,6 +404,7 @@ mod tests {
             duplicate: false,
             first_line,
             last_line,
+            notes: Vec::new(),
         };
         chunk(&serde_json::to_string(&job).unwrap())
     }

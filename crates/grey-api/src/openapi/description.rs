@@ -155,6 +155,11 @@ fn operation(endpoint: &Endpoint) -> Value {
             "description": "1 to 128 printable ASCII characters; the same key and body give the same job",
             "schema": { "type": "string", "minLength": 1, "maxLength": 128 },
         }));
+        parameters.push(json!({
+            "name": "Grey-Unplaceable", "in": "header",
+            "description": "whether a local cluster queues a task that its worker cannot run, or refuses it",
+            "schema": { "type": "string", "enum": ["queue", "refuse"], "default": "queue" },
+        }));
     }
     let (is_log, is_stream) = (endpoint.path.ends_with("/logs"), endpoint.response == "text/event-stream");
     if is_stream {

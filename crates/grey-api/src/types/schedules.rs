@@ -104,6 +104,9 @@ pub struct ScheduleStatus {
     pub delayed_by: Option<String>,
     /// The latest runs, newest first; only the newest one in lists.
     pub runs: Vec<ScheduledRun>,
+    /// In the answer to a change: warnings, such as of a task that cannot run yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// Schedules of a tenant, by name.

@@ -23,7 +23,7 @@ use grey_server::views;
 
 use super::rerun_selection::{PAGE_TASKS, Which, count, select};
 use super::rerun_stages::{Earlier, Omitted};
-use super::submit::{created, given_key, key, keyed_submitter};
+use super::submit::{created, given_key, key, keyed_submitter, unplaceable};
 use crate::reply::{Refusal, value};
 
 /// The advice for a selection that is too large: each group has a copy of the spec.
@@ -40,6 +40,7 @@ pub(crate) async fn rerun(
 ) -> Result<Response, Refusal> {
     let id: JobId = value("id", &id)?;
     let which = Which::of(&query)?;
+    let unplaceable = unplaceable(&headers)?;
     let job = views::job(&node, id).await?;
     let selected = match &which {
         Which::All => None,
@@ -65,7 +66,7 @@ pub(crate) async fn rerun(
             within_quota: false,
         };
         run_as::stamp_rerun(&submitter, &mut submission)?;
-        propose(&node, submitter.scope, submission, &[], Some(id)).await.map_err(Refusal)
+        propose(&node, submitter.scope, submission, &[], Some(id), unplaceable).await.map_err(Refusal)
     };
     let proposed = match &selected {
         None => submit(whole(&node, id).await).await,
@@ -91,7 +92,7 @@ pub(crate) async fn rerun(
     }
     };
     let (mut new, level) = proposed.map_err(advised)?;
-    new.notes = selected.map(|selected| selected.notes).unwrap_or_default();
+    new.notes.extend(selected.into_iter().flat_map(|selected| selected.notes));
     new.notes.extend(run_as::change_note(
         &job.id,
         job.user.clone(),

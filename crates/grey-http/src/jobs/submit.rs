@@ -19,7 +19,7 @@ use grey_request::{JobFields, TaskGroup, TenantSettings, listed, push, submissio
 use grey_server::auth;
 use grey_server::auth::{Principal, Submitter};
 use grey_server::node::Node;
-use grey_server::submission::{submit, trace_job};
+use grey_server::submission::{Unplaceable, submit, trace_job};
 
 use crate::reply::{Refusal, json, parse, whole, with_level};
 
@@ -39,11 +39,22 @@ pub(crate) async fn job(
     let submitter =
         keyed_submitter(&node, &principal, fields.tenant.as_deref(), given_key(&headers)?).await?;
     let key = key(&headers, &submitter.tenant, &fields.name, &body)?;
-    created(&node, &headers, submit(&node, &submitter, key, fields, groups).await?)
+    created(&node, &headers, submit(&node, &submitter, key, fields, groups, unplaceable(&headers)?).await?)
 }
 
 fn job_request(body: &[u8]) -> Result<(JobFields, Vec<TaskGroup>), Refusal> {
     Ok(listed(parse(body, "the job")?)?)
+}
+
+/// The treatment that a request wants for a task that the local cluster cannot run.
+pub(crate) fn unplaceable(headers: &HeaderMap) -> Result<Unplaceable, Refusal> {
+    match headers.get(grey_api::UNPLACEABLE_HEADER).map(|value| value.as_bytes()) {
+        None | Some(b"queue") => Ok(Unplaceable::Queue),
+        Some(b"refuse") => Ok(Unplaceable::Refuse),
+        Some(_) => {
+            Err(refuse("Grey-Unplaceable", "the header `Grey-Unplaceable` must be `queue` or `refuse`"))
+        }
+    }
 }
 
 /// The response to a submission, with the level of admission control near a limit.
@@ -77,7 +88,7 @@ pub(crate) async fn tasks(
     let name = query.remove("name").unwrap_or_default();
     let fields = JobFields { name, listed, ..JobFields::default() };
     let key = key(&headers, &submitter.tenant, &fields.name, &body)?;
-    created(&node, &headers, submit(&node, &submitter, key, fields, groups).await?)
+    created(&node, &headers, submit(&node, &submitter, key, fields, groups, unplaceable(&headers)?).await?)
 }
 
 /// Parses one task a line. Consecutive equal lines are parsed once.

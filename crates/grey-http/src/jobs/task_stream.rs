@@ -25,12 +25,12 @@ use grey_replica::Replica;
 use grey_request::{JobFields, TaskGroup};
 use grey_server::auth::{Principal, Submitter};
 use grey_server::node::Node;
-use grey_server::submission::{submit, trace_job};
+use grey_server::submission::{Unplaceable, submit, trace_job};
 use serde::de::IgnoredAny;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::submit::{body_digest, given_key, keyed_submitter, lines};
+use super::submit::{body_digest, given_key, keyed_submitter, lines, unplaceable};
 use crate::body_timeout::paced;
 use crate::objects;
 use crate::open_stream::Session;
@@ -250,6 +250,7 @@ pub(crate) fn batches(text: &[u8], piece_bytes: usize) -> Result<Vec<Vec<u8>>, S
 
 /// Submits the jobs of one stream, one after another.
 struct StreamedJobs {
+    unplaceable: Unplaceable,
     node: Arc<Node>,
     session: Session,
     submitter: Submitter,
@@ -371,8 +372,9 @@ impl StreamedJobs {
             body: body_digest(&self.submitter.tenant, &fields.name, batch.core()),
         });
         let begun = Instant::now();
-        let (created, level) =
-            submit(&self.node, &self.submitter, key, fields, groups).await.map_err(|mut problem| {
+        let (created, level) = submit(&self.node, &self.submitter, key, fields, groups, self.unplaceable)
+            .await
+            .map_err(|mut problem| {
                 let field = problem.field.as_deref().and_then(|field| field.strip_prefix("tasks["));
                 let position = field.and_then(|rest| rest.split_once(']')?.0.parse::<usize>().ok());
                 problem.detail = match position {
@@ -396,6 +398,7 @@ impl StreamedJobs {
             duplicate: created.duplicate,
             first_line: before + 1,
             last_line: self.end.lines,
+            notes: created.notes,
         })
     }
 }
@@ -473,8 +476,18 @@ pub(crate) async fn stream(
     let session = Session::open(&node, principal).await?;
     let end = StreamEnd { lines, jobs, tasks: 0, problem: None };
     let headers = request.headers().clone();
-    let mut streamed =
-        StreamedJobs { node, session, submitter, name, key, end, headers, pause: Duration::ZERO };
+    let unplaceable = unplaceable(&headers)?;
+    let mut streamed = StreamedJobs {
+        unplaceable,
+        node,
+        session,
+        submitter,
+        name,
+        key,
+        end,
+        headers,
+        pause: Duration::ZERO,
+    };
     let mut batches = Batches::new(paced(request.into_body(), MAX_SENDERS_PAUSE));
     // If the first job is refused, the whole request is: nothing was accepted before it.
     let Some(created) = streamed.next_job(&mut batches).await? else {

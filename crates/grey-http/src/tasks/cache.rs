@@ -19,7 +19,7 @@ use grey_server::auth::{Principal, Submitter};
 use grey_server::cache::{Lookup, Selections};
 use grey_server::node::Node;
 use grey_server::provenance::on_thread;
-use grey_server::submission::{prepared, propose};
+use grey_server::submission::{Unplaceable, prepared, propose};
 use grey_server::{auth, views};
 
 use crate::query::Parameters;
@@ -229,7 +229,7 @@ async fn hold(
     for group in &mut submission.groups {
         (group.spec.options.cache, group.spec.options.unproved_key) = (Some(()), Some(key));
     }
-    let (created, _) = propose(node, user.scope, submission, &[], None).await?;
+    let (created, _) = propose(node, user.scope, submission, &[], None, Unplaceable::Refuse).await?;
     node.control.wait_ended(value("job", &created.job)?, None, HOLDER_TIMEOUT).await;
     json(&UnprovedResult { value: request.value, job: created.job, submitter: user.name })
 }

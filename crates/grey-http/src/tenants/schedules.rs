@@ -23,7 +23,7 @@ use grey_server::auth::{DEFAULT_TENANT, Principal, Scope};
 use grey_server::node::Node;
 use grey_server::schedules::next_run_ms;
 use grey_server::submission::checks::validate_and_measure;
-use grey_server::submission::{prepared, run_as, trace_job};
+use grey_server::submission::{Unplaceable, prepared, run_as, trace_job, unplaceable_notes};
 use grey_server::views::mapped_user;
 
 use crate::query::Parameters;
@@ -90,6 +90,7 @@ fn status(
         next,
         delayed_by: Some(progress.delayed_by.clone()).filter(|reason| !reason.is_empty() && !progress.paused),
         runs: progress.runs.iter().rev().take(if shown == 1 { 1 } else { usize::MAX }).map(run).collect(),
+        notes: Vec::new(),
     }
 }
 
@@ -199,7 +200,9 @@ pub(crate) async fn set(
     if !submission.after_jobs().is_empty() {
         return Err(Refusal(refuse("after", "the job of a schedule cannot wait for other jobs")));
     }
-    validate_and_measure(&node, submitter.scope, &mut submission, &positions, None).await?;
+    let validated =
+        validate_and_measure(&node, submitter.scope, &mut submission, &positions, None, Unplaceable::Queue)
+            .await?;
     let now_ms = wall_ms();
     let job = Entry { time_ms: 0, command: Command::Submit(submission) }.encode();
     let definition = ScheduleDefinition {
@@ -229,7 +232,7 @@ pub(crate) async fn set(
             return Err(Refusal(problem));
         }
     }
-    json(&shown(&node, tenant, &name).await?)
+    json(&ScheduleStatus { notes: validated.notes, ..shown(&node, tenant, &name).await? })
 }
 
 /// `DELETE /v1/schedules/{schedule}`.
@@ -282,8 +285,16 @@ pub(crate) async fn submit(
     let fire = StartScheduledRun { tenant, name, due: None, submitter, wall_ms: wall_ms(), added };
     match node.control.propose(Command::StartScheduledRun(fire)).await? {
         Answer::Submitted { job, tasks, duplicate } => {
+            let mut notes = Vec::from_iter(note);
+            // The job exists, so a failure here must not look like a refusal.
+            if node.is_local
+                && let Ok((_, groups)) = grey_server::views::groups(&node, job).await
+            {
+                let specs = groups.iter().map(|(_, spec)| spec).enumerate().collect();
+                notes.extend(unplaceable_notes(&node, specs, Unplaceable::Queue).await.unwrap_or_default());
+            }
             let (job, first_task, tasks) = (job.to_string(), tasks.first.to_string(), tasks.count);
-            let created = JobCreated { job, first_task, tasks, duplicate, notes: Vec::from_iter(note) };
+            let created = JobCreated { job, first_task, tasks, duplicate, notes };
             trace_job(&node, Some(&headers), &created);
             json(&created)
         }

@@ -1,4 +1,4 @@
-//! The health conditions that a node sees of itself. The code that notices one records it here, and `health` takes it
+//! The health conditions that a node sees of itself. The code that notices one records it here, and the leader takes it
 //! to the operator.
 
 pub mod observations;

@@ -112,7 +112,7 @@ async fn run_with_more_room(caller: &Caller, action: &Action, ended: &TaskStatus
     let job = JobRequest { name, tenant: Some(tenant), labels, tasks: vec![task], ..JobRequest::default() };
     // The operation keeps its name, so a client that connects again comes here again, and finds the job by its key.
     let key = format!("output-limit-{}-{limit}", ended.id);
-    Ok(Some(caller.call(calls::submit_job(&job, Some(&key))).await?.first_task))
+    Ok(Some(caller.call(calls::submit_job(&job, Some(&key)).refuse_unplaceable(true)).await?.first_task))
 }
 
 fn unknown_operation() -> Status {
@@ -232,7 +232,9 @@ async fn start(
     if task.output_limit_bytes.is_none() {
         task.output_limit_bytes = Some(FreeStorage::of(&caller, tenant).await?.first_limit());
     }
-    let created = caller.call(calls::submit_job(&job(tenant, task, about), Some(&fresh_key()?))).await?;
+    let created = caller
+        .call(calls::submit_job(&job(tenant, task, about), Some(&fresh_key()?)).refuse_unplaceable(true))
+        .await?;
     let queued = operation((&caller, blob, &created.first_task), Stage::Queued, None);
     Ok(stream::iter([Ok(queued)]).chain(follow(caller, action, created.first_task, Stage::Queued)).boxed())
 }

@@ -15,7 +15,7 @@ use grey_replica::Replica;
 use crate::auth::Scope;
 use crate::history::reports::Results;
 use crate::node::Node;
-use crate::submission::{flow, inherited_labels, propose_as, rerun_spec, trace_job};
+use crate::submission::{Unplaceable, flow, inherited_labels, propose_as, rerun_spec, trace_job};
 use crate::views::{self, TASKS_READ, TaskFacts};
 
 /// Time between two searches for requested verifications.
@@ -122,7 +122,8 @@ async fn start(node: &Node, batch: &CheckBatch) -> Result<(), Problem> {
             let taken = tasks.get(..submission.groups.len()).unwrap_or(tasks);
             let command = |submission| CheckBatch::command(taken, submission);
             let (created, _) =
-                propose_as(node, Scope::All, submission, &[], Some(facts.job), command).await?;
+                propose_as(node, Scope::All, submission, &[], Some(facts.job), Unplaceable::Queue, command)
+                    .await?;
             trace_job(node, None, &created);
             Ok::<_, Problem>(taken.len())
         };

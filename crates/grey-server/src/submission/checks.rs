@@ -14,6 +14,7 @@ use grey_node::blobs::item_lists::{ListProblem, UsedLines};
 use grey_proof::Digest;
 use grey_request::{placed, rejected};
 
+use super::local_worker::{Unplaceable, unplaceable_notes};
 use super::{claims, outputs, webhook};
 use crate::auth::Scope;
 use crate::node::Node;
@@ -63,23 +64,33 @@ pub async fn must_have_workers(
 /// Blobs that are looked up at the same time, which can take a request to another server or to the bucket.
 const CONCURRENT_CHECKS: usize = 16;
 
+/// The findings about a valid submission.
+pub struct Validated {
+    /// The files that the job notes only by their size.
+    pub(super) unnamed: Vec<BlobReference>,
+    /// Warnings for its sender.
+    pub notes: Vec<String>,
+}
+
 /// Checks the limits of a submission, and the content that it refers to, and notes the size of the files in its lists
-/// of items. The arguments are those of [`super::propose`]. Returns the files that the job notes only by their size.
+/// of items. The arguments are those of [`super::propose`].
 pub async fn validate_and_measure(
     node: &Node,
     scope: Scope,
     submission: &mut Submit,
     positions: &[usize],
     again: Option<JobId>,
-) -> Result<Vec<BlobReference>, Problem> {
+    unplaceable: Unplaceable,
+) -> Result<Validated, Problem> {
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
     validate::submission(submission).map_err(|rejection| rejected(&placed(rejection, at)))?;
     for (number, group) in submission.groups.iter().enumerate() {
         if let Some(capacity) = &node.capacity {
             fits(at(number), &group.spec.resources, capacity)?;
         }
-        super::local_worker::must_suit(node, at(number), &group.spec).await?;
     }
+    let specs = submission.groups.iter().enumerate().map(|(number, group)| (at(number), &group.spec));
+    let notes = unplaceable_notes(node, specs.collect(), unplaceable).await?;
     // The state checks the timeouts of a rerun, and exempts re-executions.
     if again.is_none() {
         super::placement::check(node, submission, at).await?;
@@ -113,7 +124,7 @@ pub async fn validate_and_measure(
         first.spec.options.listed_bytes = Some(other_bytes).filter(|bytes| *bytes > 0);
         first.spec.options.listed_blobs = Some(listed).filter(|blobs| !blobs.is_empty()).map(Into::into);
     }
-    webhook::check(node, submission).await.map(|()| others)
+    webhook::check(node, submission).await.map(|()| Validated { unnamed: others, notes })
 }
 
 /// Checks the lists of items of a submission's arrays, and the indexes of its directories. Returns the blobs that

@@ -1,4 +1,5 @@
-//! Refuses tasks that the only worker of a local cluster cannot run. No other one can join, so they would wait for ever.
+//! Finds tasks that the only worker of a local cluster cannot run. No other one can join, so they wait until the cluster
+//! restarts with other settings.
 
 use grey_api::{ErrorCode, Problem};
 use grey_core::{SandboxLevel, State, TaskSpec, Worker};
@@ -6,19 +7,63 @@ use grey_core::{SandboxLevel, State, TaskSpec, Worker};
 use crate::node::Node;
 use crate::views::unmet_need;
 
-/// Checks the task at this position of a request by the planner's own rule.
-pub(super) async fn must_suit(node: &Node, position: usize, spec: &TaskSpec) -> Result<(), Problem> {
-    let Some(local) = &node.local_worker else { return Ok(()) };
+/// The script that the executors of the Python packages 0.3.0 and 0.4.0 run.
+const RELEASED_PYTHON_LAUNCHER: &str = ".grey/calls.py";
+
+/// Each task that cannot run costs a read of the state, so these stand for any further ones.
+const MAX_NOTES: usize = 5;
+
+/// The treatment of a task that the local cluster cannot run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unplaceable {
+    /// The task waits, and the answer has a note.
+    Queue,
+    /// The sender would wait for ever.
+    Refuse,
+}
+
+/// The notes about the tasks that have to wait, of those with these positions in a request.
+pub async fn unplaceable_notes(
+    node: &Node,
+    specs: Vec<(usize, &TaskSpec)>,
+    unplaceable: Unplaceable,
+) -> Result<Vec<String>, Problem> {
+    let mut notes = Vec::new();
+    for (position, spec) in specs {
+        notes.extend(check(node, position, spec, unplaceable).await?);
+        if notes.len() == MAX_NOTES {
+            break;
+        }
+    }
+    notes.dedup();
+    Ok(notes)
+}
+
+/// Checks one task by the planner's own rule.
+async fn check(
+    node: &Node,
+    position: usize,
+    spec: &TaskSpec,
+    unplaceable: Unplaceable,
+) -> Result<Option<String>, Problem> {
+    let Some(local) = &node.local_worker else { return Ok(None) };
     if local.get().is_some_and(|worker| can_run(worker, spec) && spec.partition().is_none()) {
-        return Ok(());
+        return Ok(None);
     }
     // The state has the last word, because mounts and partitions appear and vanish.
-    let spec = spec.clone();
+    let copy = spec.clone();
     let Some((reason, hint)) =
-        node.control.read_local(move |replica| obstacle(replica.state(), &spec)).await?
+        node.control.read_local(move |replica| obstacle(replica.state(), &copy)).await?
     else {
-        return Ok(());
+        return Ok(None);
     };
+    // Released executors wait for their calls, and cannot ask for the refusal.
+    let is_python_call = spec.command.get(1).is_some_and(|script| script == RELEASED_PYTHON_LAUNCHER);
+    if unplaceable == Unplaceable::Queue && !is_python_call {
+        let task =
+            if spec.name.is_empty() { "a task".to_owned() } else { format!("the task `{}`", spec.name) };
+        return Ok(Some(format!("{task} cannot run on the local cluster, so it waits: {reason}; {hint}")));
+    }
     let field = format!("tasks[{position}]");
     let detail = format!("`{field}` cannot run on the local cluster: {reason}");
     Err(Problem::new(ErrorCode::OutOfBounds, detail).field(field).hint(hint))

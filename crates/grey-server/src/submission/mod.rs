@@ -14,13 +14,14 @@ pub mod uploads;
 pub(crate) mod webhook;
 
 use axum::http::HeaderMap;
-use checks::validate_and_measure;
+use checks::{Validated, validate_and_measure};
 use grey_api::{ErrorCode, JobCreated, Problem};
 use grey_core::{Answer, Command, IdempotencyKey, JobId, ReadCheck, Submit, TaskRange, limits};
 use grey_health::Level;
 use grey_node::clock::wall_ms;
 use grey_replica::Replica;
 use grey_request::{JobFields, TaskGroup, TenantSettings, placed, rejected, submission};
+pub use local_worker::{Unplaceable, unplaceable_notes};
 use source_tasks::{check_outputs_retained, check_source_tasks, earlier, name_tasks_of_earlier_jobs};
 
 use crate::auth::{Scope, Submitter};
@@ -58,16 +59,17 @@ pub async fn submit(
     key: Option<IdempotencyKey>,
     fields: JobFields,
     groups: Vec<TaskGroup>,
+    unplaceable: Unplaceable,
 ) -> Result<(JobCreated, Level), Problem> {
     let (mut submission, positions) = prepared(node, submitter, key, fields, groups).await?;
     if submission.after_jobs().is_empty() {
-        return propose(node, submitter.scope, submission, &positions, None).await;
+        return propose(node, submitter.scope, submission, &positions, None, unplaceable).await;
     }
     let mut tries = 0;
     loop {
         tries += 1;
         after_jobs::add_results(node, submitter.id, &mut submission).await?;
-        match propose(node, submitter.scope, submission.clone(), &positions, None).await {
+        match propose(node, submitter.scope, submission.clone(), &positions, None, unplaceable).await {
             Err(problem) if after_jobs::has_just_ended(&problem) && tries < after_jobs::MAX_TRIES => {}
             other => return other,
         }
@@ -141,8 +143,9 @@ pub async fn propose(
     submission: Submit,
     positions: &[usize],
     again: Option<JobId>,
+    unplaceable: Unplaceable,
 ) -> Result<(JobCreated, Level), Problem> {
-    propose_as(node, scope, submission, positions, again, Command::Submit).await
+    propose_as(node, scope, submission, positions, again, unplaceable, Command::Submit).await
 }
 
 /// Like [`propose`], for a command that contains the submission.
@@ -152,10 +155,12 @@ pub(crate) async fn propose_as(
     mut submission: Submit,
     positions: &[usize],
     again: Option<JobId>,
+    unplaceable: Unplaceable,
     command: impl FnOnce(Submit) -> Command,
 ) -> Result<(JobCreated, Level), Problem> {
-    let unnamed = match validate_and_measure(node, scope, &mut submission, positions, again).await {
-        Ok(unnamed) => unnamed,
+    let validated = validate_and_measure(node, scope, &mut submission, positions, again, unplaceable).await;
+    let Validated { unnamed, notes } = match validated {
+        Ok(validated) => validated,
         // The content of a submission that was accepted before may be gone.
         Err(problem) => {
             return repeated(node, &submission).await?.map(|created| (created, Level::Normal)).ok_or(problem);
@@ -183,7 +188,7 @@ pub(crate) async fn propose_as(
             if !duplicate {
                 claims::move_to_job(node, (tenant, job, tasks.first), named, unnamed).await;
             }
-            Ok((job_created(job, (tasks, spare_ids), duplicate), level))
+            Ok((JobCreated { notes, ..job_created(job, (tasks, spare_ids), duplicate) }, level))
         }
         other => Err(Problem::new(ErrorCode::Internal, format!("unexpected answer {other:?}"))),
     }

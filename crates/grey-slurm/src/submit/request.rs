@@ -278,7 +278,9 @@ impl Submission {
     pub(crate) fn submit(&self, cluster: &Cluster) -> Result<JobCreated> {
         let created = match self.is_singleton {
             true => singleton::submit(cluster, &self.request),
-            false => cluster.call(calls::submit_job(&self.request, Some(&random_key()?))),
+            false => {
+                cluster.call(calls::submit_job(&self.request, Some(&random_key()?)).refuse_unplaceable(true))
+            }
         };
         created.or_else(|error| refuse(format!("Batch job submission failed: {error}")))
     }

@@ -39,9 +39,10 @@ pub(super) fn submit(cluster: &Cluster, request: &JobRequest) -> Result<JobCreat
         request.after_any.extend(earlier.iter().take(room).map(|job| job.status.id.clone()));
         // An equal body would count as a repetition of the other submission.
         request.labels.insert("slurm.singleton".to_owned(), random_key()?);
-        match cluster
-            .call(calls::submit_job(&request, Some(&format!("singleton-{chain:x}-{newest}-{round}"))))
-        {
+        match cluster.call(
+            calls::submit_job(&request, Some(&format!("singleton-{chain:x}-{newest}-{round}")))
+                .refuse_unplaceable(true),
+        ) {
             Err(SlurmError::Cluster(error))
                 if error.problem().is_some_and(|problem| problem.code == ErrorCode::IdempotencyConflict) => {}
             created => {

@@ -166,7 +166,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         client.act_for(request.tenant.as_deref());
         upload::send(&inputs, &client, output).await?;
         environments.provide(&mut request, &arguments.setting, (target, &client), output).await?;
-        let submit = async || submit_job(target, &client, &request, None, output).await;
+        let submit = async || submit_job(target, &client, &request, None, true, output).await;
         let created = upload::resending(&inputs, &client, output, submit).await.map_err(with_options)?;
         let (job, mut stops) = (&created.job, StopSignals::watch()?);
         output.note(&format!("{job}: {} task(s) from {} on", created.tasks, created.first_task));

@@ -13,7 +13,7 @@ use super::run_advice::unsent_program;
 use crate::cli::clock::{time_ms, wall_ms};
 use crate::cli::connection::routes::{checked_name, tenant_name};
 use crate::cli::connection::session::{Target, connect};
-use crate::cli::connection::submission::without_keep_on_cancel;
+use crate::cli::connection::submission::{warn_of, without_keep_on_cancel};
 use crate::cli::environment::{Environments, ProjectArguments, directory_of};
 use crate::cli::error::CliError;
 use crate::cli::files::commit::record_commit;
@@ -273,6 +273,7 @@ async fn create(
         }
     };
     let created = upload::resending(&prepared.inputs, client, output, submit).await?;
+    warn_of(&created.notes, output);
     if let Some(since_ms) = since_ms {
         note_unused_since(since_ms, &created, output);
     }
@@ -379,7 +380,7 @@ pub fn schedule(command: &ScheduleCommand, target: &Target, output: &Output) -> 
             ScheduleCommand::Run(named) => {
                 let created = client.call(request(named, target, calls::run_schedule)?).await?;
                 output.result(&created, || format!("{}\n", created.job))?;
-                created.notes.iter().for_each(|note| output.note(&harmless(note)));
+                warn_of(&created.notes, output);
                 output.note(&format!("next: grey job wait {}", created.job));
             }
             ScheduleCommand::Remove(named) => {

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 
 use super::submit::SubmitArguments;
 use crate::cli::connection::routes::tenant_name;
+use crate::cli::connection::submission::warn_of;
 use crate::cli::error::CliError;
 use crate::cli::files::reading::{as_utf8, invalid};
 use crate::cli::output::Output;
@@ -181,7 +182,8 @@ pub async fn send(
     let pieces = pieces(lines, wrong.clone());
     tenant.as_deref().map(tenant_name).transpose()?;
     let key = arguments.key.clone().map_or_else(fresh_key, Ok)?;
-    let mut stream = TaskStream::for_tenant(client, tenant.as_deref(), &key, pieces);
+    let mut stream =
+        TaskStream::for_tenant(client, tenant.as_deref(), &key, pieces).refuse_unplaceable(arguments.wait);
     let (mut jobs, mut duplicates) = (Vec::new(), 0u64);
     let mut interrupts = interrupts()?;
     loop {
@@ -206,6 +208,7 @@ pub async fn send(
         if !arguments.wait {
             output.item(&job, || format!("{}\n", job.job))?;
         }
+        warn_of(&job.notes, output);
         duplicates += u64::from(job.duplicate);
         output.progress(&format!("{} line(s) accepted", job.last_line));
         jobs.push(job.job);

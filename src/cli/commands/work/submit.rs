@@ -8,10 +8,9 @@ use grey_taskfile::inputs::Inputs;
 use grey_taskfile::{DEFAULTS_FILE, FILES_SUBJECT, PipedFile, Prepared, ProjectDefaults};
 use serde::Serialize;
 
-use super::dry_run;
 use super::job::{wait, wait_for_one_of_many};
 use super::standard_input::StandardInput;
-use super::stream;
+use super::{dry_run, stream};
 use crate::cli::connection::names::Selection;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::submission::{note_duplicate, submit_job};
@@ -319,8 +318,9 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         environments.provide(&mut prepared.request, &arguments.setting, (target, &client), output).await?;
         // Retries would wait for room in the quota.
         let client = if prepared.request.within_quota { client.with_retries(None) } else { client };
+        let key = arguments.key.as_deref();
         let submit =
-            async || submit_job(target, &client, &prepared.request, arguments.key.as_deref(), output).await;
+            async || submit_job(target, &client, &prepared.request, key, arguments.wait, output).await;
         let created = upload::resending(&prepared.inputs, &client, output, submit).await?;
         note_duplicate(&created, output);
         let grows = prepared.request.tasks.iter().any(|task| task.items_from.is_some());

@@ -77,7 +77,9 @@ class Submitter:
         key, resends_left = uuid.uuid4().hex, MAX_RESENDS
         while True:
             tasks = self.patiently(requests)
-            submit = functools.partial(self._client.submit, tasks, name=name, labels=labels, key=key)
+            submit = functools.partial(
+                self._client.submit, tasks, name=name, labels=labels, key=key, refuse_unplaceable=True
+            )
             try:
                 with retried_by_caller(QUOTA_CODES):
                     return self.patiently(submit, is_wanted)

@@ -442,7 +442,7 @@ pub struct JobCreated {
     pub tasks: u32,
     /// Whether an earlier submission under the same idempotency key made it.
     pub duplicate: bool,
-    /// For a rerun or the run of a schedule: the ways in which it may differ from what its user expects.
+    /// The ways in which it may differ from what its user expects, such as a task that cannot run yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
@@ -464,6 +464,9 @@ pub struct StreamedJob {
     pub first_line: u64,
     /// Number of its last line in the stream.
     pub last_line: u64,
+    /// Warnings, such as of a task that cannot run yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// The result of a stream: the last line of the answer. An answer without it is incomplete.

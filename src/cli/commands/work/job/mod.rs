@@ -16,7 +16,7 @@ use crate::cli::connection::names::{Names, Purpose, Selection, kind_of_id};
 use crate::cli::connection::routes::segment;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::StopSignals;
-use crate::cli::connection::submission::note_duplicate;
+use crate::cli::connection::submission::{note_duplicate, warn_of};
 use crate::cli::error::{ANSWER_IS_NO, CliError};
 use crate::cli::files::commit::commit_line;
 use crate::cli::files::local_inputs::ReadingArguments;
@@ -326,9 +326,9 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 };
                 let key = key.clone().map_or_else(fresh_key, Ok)?;
                 let rerun = calls::rerun_job(job, Some(&key)).which(all.then_some("all"));
-                let created = client.call(rerun.tasks(tasks.as_deref())).await?;
+                let created = client.call(rerun.tasks(tasks.as_deref()).refuse_unplaceable(*waits)).await?;
                 note_duplicate(&created, output);
-                created.notes.iter().for_each(|note| output.note(&harmless(note)));
+                warn_of(&created.notes, output);
                 if *waits {
                     output.note(&format!("job {} with {} task(s)", created.job, created.tasks));
                     return wait_without_results(&client, &created.job, output).await;

@@ -89,7 +89,8 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             .for_each(|task| interactive::wrap(&mut task.command));
         // Before this, a signal ends the command, and there is no task to cancel.
         let mut stops = StopSignals::watch()?;
-        let submit = async || submit_job(target, client, &request, arguments.key.as_deref(), output).await;
+        let key = arguments.key.as_deref();
+        let submit = async || submit_job(target, client, &request, key, !arguments.detach, output).await;
         let Some(created) = stops.during(upload::resending(&inputs, client, output, submit), output).await
         else {
             return Ok(INTERRUPTED);
