@@ -20,6 +20,7 @@ use grey_api::{
 use grey_blob::{BlobError, BlobStore, Received, UploadKey, hashed_batch};
 use grey_core::{BlobReference, limits};
 use grey_node::blobs::{BlobsError, Search, Sender, Upload};
+use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
 use grey_server::auth;
 use grey_server::auth::{Principal, Scope};
@@ -122,7 +123,7 @@ pub(crate) async fn create(
                 .as_ref()
                 .map_or_else(charged::is_of_quota, |arrived| matches!(arrived, Arrived::Bytes(_)))
             {
-                tokio::spawn(tokio::time::timeout(DRAIN_TIME, async move {
+                spawn_future(tokio::time::timeout(DRAIN_TIME, async move {
                     while let Some(Ok(_)) = pieces.next().await {}
                     drop(place);
                 }));
@@ -191,7 +192,7 @@ pub(crate) async fn create_batch(
 async fn detached<T: Send + 'static>(
     upload: impl Future<Output = Result<T, Problem>> + Send + 'static,
 ) -> Result<T, Problem> {
-    tokio::spawn(upload).await.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?
+    spawn_future(upload).await.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?
 }
 
 /// Stores the body of a principal that belongs to no tenant, and so has no quota.

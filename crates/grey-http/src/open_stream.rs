@@ -7,6 +7,7 @@ use std::time::Duration;
 use grey_api::{ErrorCode, Problem};
 use grey_node::clock::wall_ms;
 use grey_node::membership::MembershipView;
+use grey_node::spawn::spawn_future;
 use grey_server::auth::task_token::TaskClaim;
 use grey_server::auth::{Principal, may_use};
 use grey_server::concurrency_limit::Permit;
@@ -34,7 +35,7 @@ pub(crate) async fn principal_of_task(
 fn watch_task(node: &Node, claim: TaskClaim) -> watch::Receiver<Option<Problem>> {
     let (control, membership) = (node.control.clone(), node.membership.clone());
     let (end, ended) = watch::channel(None);
-    tokio::spawn(async move {
+    spawn_future(async move {
         while tokio::time::timeout(TASK_CHECK_INTERVAL, end.closed()).await.is_err() {
             if let Err(problem) = principal_of_task(&control, &membership, claim).await {
                 end.send_replace(Some(problem));

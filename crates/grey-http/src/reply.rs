@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use grey_api::{ErrorCode, MAX_REQUEST_BYTES, Problem};
 use grey_health::Level;
 use grey_node::memory;
+use grey_node::spawn::spawn_blocking;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -72,7 +73,7 @@ pub(crate) fn with_level(mut response: Response, level: Level) -> Response {
 pub(crate) async fn blocking<T: Send + 'static>(
     compute: impl FnOnce() -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
-    let computed = tokio::task::spawn_blocking(memory::carried(compute)).await;
+    let computed = spawn_blocking(memory::carried(compute)).await;
     computed.unwrap_or_else(|error| Err(Problem::new(ErrorCode::Internal, error.to_string())))
 }
 

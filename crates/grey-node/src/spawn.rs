@@ -1,6 +1,16 @@
-//! Threads and tasks that last as long as the node.
+//! Starts threads and tasks.
+//!
+//! Tokio compiles hundreds of functions for each type of future or closure that it spawns. The functions here erase
+//! these types, so use them instead of Tokio's.
 
+use std::any::Any;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::thread::JoinHandle;
+
+use futures_util::FutureExt;
+use tokio::task::JoinError;
 
 use crate::error::NodeError;
 
@@ -38,10 +48,44 @@ pub fn spawn_task<T: Send + 'static>(
     name: &'static str,
     body: impl Future<Output = T> + Send + 'static,
 ) -> tokio::task::JoinHandle<T> {
-    tokio::spawn(async move {
+    spawn_future(async move {
         let _indispensable = Indispensable(name);
         body.await
     })
+}
+
+/// Like [`tokio::spawn`].
+pub fn spawn_future<T: Send + 'static>(
+    body: impl Future<Output = T> + Send + 'static,
+) -> tokio::task::JoinHandle<T> {
+    tokio::spawn(body.boxed())
+}
+
+/// A value whose type only its producer and its consumer know, so that the code between them is compiled once.
+pub type Erased = Box<dyn Any + Send>;
+
+/// The value that was erased. `T` must be its type.
+pub fn unerase<T: 'static>(value: Erased) -> T {
+    *value.downcast().unwrap_or_else(|other| std::panic::resume_unwind(other))
+}
+
+/// Like [`tokio::task::spawn_blocking`]. The work starts at once, and continues if its result is dropped.
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
+    fn start(work: Box<dyn FnOnce() -> Erased + Send>) -> tokio::task::JoinHandle<Erased> {
+        tokio::task::spawn_blocking(work)
+    }
+    Blocking(start(Box::new(move || Box::new(work()))), PhantomData)
+}
+
+/// The result of [`spawn_blocking`].
+pub struct Blocking<T>(tokio::task::JoinHandle<Erased>, PhantomData<fn() -> T>);
+
+impl<T: 'static> Future for Blocking<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.poll_unpin(context).map_ok(unerase)
+    }
 }
 
 #[cfg(test)]

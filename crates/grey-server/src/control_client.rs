@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use grey_api::{ErrorCode, Problem};
 use grey_core::{Answer, Command, JobId, Rejection, State, TaskId};
 use grey_health::Level;
+use grey_node::spawn::{Erased, unerase};
 use grey_replica::{Replica, ReplicaError};
 use grey_request::rejected;
 use tokio::sync::{oneshot, watch};
@@ -27,6 +28,13 @@ tokio::task_local! {
 /// client would get `unavailable`, which says that nothing has changed, and repeat the change.
 pub async fn reading_own_change<F: Future>(handler: F) -> F::Output {
     HAS_CHANGED.scope(Cell::new(false), handler).await
+}
+
+/// A read of the state. With one type for all of them, the code that waits for the answer is compiled once.
+type Read = Box<dyn FnOnce(&Replica) -> Erased + Send>;
+
+fn erased<T: Send + 'static>(read: impl FnOnce(&Replica) -> T + Send + 'static) -> Read {
+    Box::new(move |replica| Box::new(read(replica)))
 }
 
 /// Sends requests to the control thread, and waits for the answers.
@@ -80,6 +88,10 @@ impl ControlClient {
         &self,
         read: impl FnOnce(&Replica) -> T + Send + 'static,
     ) -> Result<T, Problem> {
+        self.read_erased(erased(read)).await.map(unerase)
+    }
+
+    async fn read_erased(&self, read: Read) -> Result<Erased, Problem> {
         let (reply, answer) = oneshot::channel();
         let read = Box::new(move |replica: Result<&Replica, ReplicaError>| {
             drop(reply.send(match replica {
@@ -92,7 +104,7 @@ impl ControlClient {
             Ok(Ok(answer)) => Ok(answer),
             // The change was committed after the request began, so the state with it has every earlier entry.
             Ok(Err((_, read))) if HAS_CHANGED.try_with(Cell::get).unwrap_or(false) => {
-                self.read_local(read).await
+                self.read_local_erased(read).await
             }
             Ok(Err((error, _))) => Err(not_leading(&error)),
             Err(_) => Err(gone()),
@@ -155,6 +167,10 @@ impl ControlClient {
         &self,
         read: impl FnOnce(&Replica) -> T + Send + 'static,
     ) -> Result<T, Problem> {
+        self.read_local_erased(erased(read)).await.map(unerase)
+    }
+
+    async fn read_local_erased(&self, read: Read) -> Result<Erased, Problem> {
         let (reply, answer) = oneshot::channel();
         // A requester that has disconnected needs no answer.
         let read = Box::new(move |replica: &Replica| drop(reply.send(read(replica))));

@@ -13,6 +13,7 @@ use grey_core::{
 use grey_directory::{Builder, Kind, Summary, gathered_directories};
 use grey_node::error::GatherError;
 use grey_node::node_client::Gathered;
+use grey_node::spawn::spawn_blocking;
 use grey_proof::Digest;
 use tokio::sync::watch;
 
@@ -108,7 +109,7 @@ impl Gatherer {
         let gather = move || {
             find(Results::new(records), &wanted, OutputWalk::new(&taken, skips_failures)).and_then(convert)
         };
-        let found = tokio::task::spawn_blocking(gather).await;
+        let found = spawn_blocking(gather).await;
         found.map_err(|error| GatherError::Failed(error.to_string()))?
     }
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use grey_agent::OutputStream;
 use grey_core::{AttemptId, Content, RunAs, limits};
 use grey_node::attempts::StreamId;
+use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
 use grey_wire::{ExecRequest, StreamPiece, StreamRequest};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -181,7 +182,7 @@ impl RemoteLogs {
         let request = ExecRequest { number, task: attempt.task.0, epoch: attempt.epoch.0 };
         let sent = tokio::time::timeout(ANSWER_TIMEOUT, questions.send(Asked::Exec(request))).await;
         let streams = self.clone();
-        tokio::spawn(async move {
+        spawn_future(async move {
             tokio::time::sleep(ANSWER_TIMEOUT).await;
             streams.programs().remove(&key);
         });

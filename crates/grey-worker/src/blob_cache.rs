@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 use grey_blob::{BlobError, BlobStore, Swept};
 use grey_node::attempts::messages::WorkerMessage;
 use grey_node::attempts::room_wait::take_lack_of_room;
+use grey_node::spawn::spawn_blocking;
 use grey_proof::Digest;
 use tokio::sync::oneshot;
 
@@ -43,7 +44,7 @@ impl BlobCache {
                 let lacks_room = take_lack_of_room();
                 cache.shrink(|| if lacks_room { 0 } else { free_bytes() })
             };
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(shrink).await {
+            if let Ok(Err(error)) = spawn_blocking(shrink).await {
                 tracing::warn!(%error, "removing unused inputs and outputs failed; they keep their disk space");
             }
             pause = SWEEP_INTERVAL.max(begun.elapsed() * MIN_PAUSE_FACTOR);

@@ -17,6 +17,7 @@ use grey_node::attempts::read_check;
 use grey_node::blobs::Blobs;
 use grey_node::membership::{RenewalCall, ServerPlace};
 use grey_node::node_client::{Dialled, NotTaken, RemovalCheck, Servers, say};
+use grey_node::spawn::{spawn_blocking, spawn_future};
 use grey_proof::Digest;
 use grey_wire::{
     CheckRequest, ExecPiece, ExecRequest, StreamRequest, WorkReply, WorkRequest, decode_to_worker,
@@ -283,7 +284,7 @@ async fn converse(
                         continue;
                     }
                     Ok(Some(WorkReply { exec_request: Some(ask), .. })) => {
-                        tokio::spawn(run_program(servers.clone(), place.clone(), here.programs.clone(), ask));
+                        spawn_future(run_program(servers.clone(), place.clone(), here.programs.clone(), ask));
                         continue;
                     }
                     Ok(Some(reply)) => decode_to_worker(&reply),
@@ -332,7 +333,7 @@ fn answer_about_stream(
     answers: tokio::sync::mpsc::Sender<WorkRequest>,
     ask: StreamRequest,
 ) {
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking(move || {
         let answer = request(work_request::Message::StreamPiece(tails.answer(&ask)));
         // A connection that has ended needs no answer.
         drop(answers.blocking_send(answer));
@@ -341,7 +342,7 @@ fn answer_about_stream(
 
 fn answer_about_reads(here: &Here, answers: tokio::sync::mpsc::Sender<WorkRequest>, ask: CheckRequest) {
     let (executor, blobs) = (here.programs.clone(), here.blobs.clone());
-    tokio::spawn(async move {
+    spawn_future(async move {
         let answer = read_check::answer(executor, &blobs, ask).await;
         // The leader asks again after a new connection.
         drop(answers.send(request(work_request::Message::StreamPiece(answer))).await);

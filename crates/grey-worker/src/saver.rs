@@ -12,6 +12,7 @@ use grey_agent::{CompleteState, Executed, Executor, StateError, StopReason};
 use grey_core::{AttemptId, Outcome, TaskSpec, limits};
 use grey_node::attempts::messages::WorkerMessage;
 use grey_node::blobs::Blobs;
+use grey_node::spawn::spawn_blocking;
 use grey_proof::Digest;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -119,20 +120,16 @@ impl Saving {
         answered: &mut watch::Receiver<Option<Digest>>,
     ) -> Result<(), StateError> {
         let executor = self.executor.clone();
-        let taken = tokio::task::spawn_blocking(move || executor.take_state(attempt, &spec)).await;
+        let taken = spawn_blocking(move || executor.take_state(attempt, &spec)).await;
         if let Some(state) = taken.map_err(io::Error::other)?? {
             let executor = self.executor.clone();
             let mut storing = pin!(self.store(attempt, state, answered));
             // The task completes further states meanwhile, of which only the newest will be stored.
             while tokio::time::timeout(INTERVAL, &mut storing).await.ok().transpose()?.is_none() {
                 let executor = executor.clone();
-                tokio::task::spawn_blocking(move || executor.prune_states(attempt))
-                    .await
-                    .map_err(io::Error::other)?;
+                spawn_blocking(move || executor.prune_states(attempt)).await.map_err(io::Error::other)?;
             }
-            tokio::task::spawn_blocking(move || executor.drop_state(attempt))
-                .await
-                .map_err(io::Error::other)?;
+            spawn_blocking(move || executor.drop_state(attempt)).await.map_err(io::Error::other)?;
         }
         self.progress.reset();
         Ok(())
@@ -146,7 +143,7 @@ impl Saving {
         if self.blobs.servers().is_some() {
             // A blob that cannot be removed now expires later.
             let discard = move || replaced.iter().for_each(|digest| drop(local.discard(digest)));
-            drop(tokio::task::spawn_blocking(discard).await);
+            drop(spawn_blocking(discard).await);
         }
     }
 

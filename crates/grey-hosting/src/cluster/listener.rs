@@ -12,6 +12,7 @@ use axum::http::{Request, Response, header};
 use grey_node::clock::wall_ms;
 use grey_node::memory::{ConnectionMemory, MeteredStream};
 use grey_node::node_client::{KEEP_ALIVE, exporter, prepare};
+use grey_node::spawn::spawn_future;
 use grey_server::node_rpc::Connection;
 use grey_trust::{TrustError, has_expired, is_node, tls_key};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -88,7 +89,7 @@ pub(crate) async fn listen(
         };
         let (tls, node_plane, client_plane) = (tls.clone(), node_plane.clone(), client_plane.clone());
         let mut stopping = stopping.clone();
-        tokio::spawn(async move {
+        spawn_future(async move {
             let _place = place;
             let Some((tls, connection)) = handshake(&tls, stream, remote).await else { return };
             drop(turn);

@@ -26,7 +26,7 @@ use grey_node::format::{check_node_directory, is_node_directory, until_directory
 use grey_node::membership::RenewalCall;
 use grey_node::metrics::Meters;
 use grey_node::node_client::{Asker, ClusterLink, Joining, RemovalCheck};
-use grey_node::spawn::spawn_task;
+use grey_node::spawn::{spawn_blocking, spawn_task};
 use grey_node::traces::{SpanSource, Traces};
 use grey_proof::{Digest, Envelope};
 use grey_store::DirectoryDisk;
@@ -336,7 +336,7 @@ async fn work(
         }
     };
     drop(worker.send(WorkerMessage::End));
-    let outcome = tokio::task::spawn_blocking(move || thread.join()).await;
+    let outcome = spawn_blocking(move || thread.join()).await;
     if let Some(traces) = traces {
         traces.flush().await;
     }

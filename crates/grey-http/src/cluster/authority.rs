@@ -14,6 +14,7 @@ use grey_node::clock::wall_ms;
 use grey_node::credentials::{Issuing, kept};
 use grey_node::error::NodeError;
 use grey_node::random::random;
+use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
 use grey_request::rejected;
 use grey_server::audit::on_same_behalf;
@@ -96,7 +97,7 @@ pub(crate) async fn follow(
         .map_err(|error| Problem::new(ErrorCode::InvalidRequest, error.to_string()).field("certificate"))?;
     let certified = CertifiedIssuer { issuing: issuing_der, issuer: certified.issuer };
     // A separate task completes the change if the client disconnects, and the next request waits for it.
-    let task = tokio::spawn(on_same_behalf(async move { set(&node, certified).await }));
+    let task = spawn_future(on_same_behalf(async move { set(&node, certified).await }));
     let set = task.await.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?;
     json(&set?)
 }

@@ -20,6 +20,7 @@ use grey_api::{ErrorCode, Problem, StreamEnd, StreamedJob};
 use grey_core::{IdempotencyKey, RateLimit, TenantId, limits};
 use grey_health::{Advice, Backpressure};
 use grey_node::memory;
+use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
 use grey_replica::Replica;
 use grey_request::{JobFields, TaskGroup};
@@ -498,7 +499,7 @@ pub(crate) async fn stream(
         return Err(Refusal(problem.hint("send one task per line")));
     };
     let (answers, body) = mpsc::channel::<Result<Bytes, core::convert::Infallible>>(ANSWERS_WAITING);
-    tokio::spawn(async move {
+    spawn_future(async move {
         let mut answer = line(&created);
         loop {
             // The client has disconnected. Durable jobs stay, and the client may send the stream again.

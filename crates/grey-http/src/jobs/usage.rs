@@ -7,6 +7,7 @@ use axum::response::Response;
 use grey_api::{ErrorCode, Problem};
 use grey_core::JobId;
 use grey_node::clock::wall_ms;
+use grey_node::spawn::spawn_blocking;
 use grey_server::accounting::request_use::job_usage;
 use grey_server::auth::Principal;
 use grey_server::node::Node;
@@ -23,7 +24,7 @@ pub(crate) async fn usage(
     let job: JobId = value("id", &id)?;
     let (info, groups) = views::groups(&node, job).await?;
     let (place, records) = (node.reports.take(principal.scope()).await?, node.records.clone());
-    let usage = tokio::task::spawn_blocking(move || {
+    let usage = spawn_blocking(move || {
         let _place = place;
         job_usage(&records, job, info.tasks, &groups)
     });

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use axum::body::{Body, Bytes, HttpBody};
 use grey_api::{Address, Trust};
+use grey_node::spawn::spawn_future;
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::Mutex;
 
@@ -35,7 +36,7 @@ impl Prober {
         loop {
             // A body is polled only while its client reads, so a probe within it could hold the lock for long.
             let (prober, server) = (self.clone(), server.clone());
-            if tokio::spawn(async move { prober.answers(&server).await })
+            if spawn_future(async move { prober.answers(&server).await })
                 .await
                 .is_ok_and(|answered| !answered)
             {

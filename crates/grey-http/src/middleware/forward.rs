@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use grey_api::tcp::MAX_IDLE_TIME;
 use grey_api::{Address, ErrorCode, Problem, Trust};
 use grey_node::membership::{MembershipView, Role};
+use grey_node::spawn::spawn_future;
 use grey_server::node::Node;
 use grey_server::node_rpc::Connection;
 use http_body_util::BodyExt;
@@ -174,7 +175,7 @@ impl Forwarder {
             let opened = hyper::client::conn::http1::handshake(stream).await;
             let (sender, connection) = opened.map_err(|error| error.to_string())?;
             // The task ends when `sender` is dropped. `sender` reports its errors.
-            tokio::spawn(async move { drop(connection.await) });
+            spawn_future(async move { drop(connection.await) });
             Ok(sender)
         };
         let late = || format!("no connection within {} s", CONNECT_TIMEOUT.as_secs());

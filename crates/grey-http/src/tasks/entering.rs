@@ -10,6 +10,7 @@ use grey_core::{
     TaskId, TenantId,
 };
 use grey_node::attempts::programs::{MARK_PORT, NOT_MARKED, attend};
+use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
 use grey_server::node::Node;
 use grey_server::submission::run_as::must_be;
@@ -102,7 +103,7 @@ async fn link(node: &Node, Held { attempt, worker, .. }: &Held) -> Result<Link, 
     let ((input, ours), (theirs, output)) = (channel(PIECES_WAITING), channel(PIECES_WAITING));
     match (&node.programs, &node.remote_logs) {
         (Some(executor), _) => {
-            tokio::spawn(attend(executor.clone(), *attempt, ours, theirs, core::future::pending()));
+            spawn_future(attend(executor.clone(), *attempt, ours, theirs, core::future::pending()));
         }
         (None, Some(streams)) if streams.exec(worker, *attempt, ours, theirs).await => {}
         (None, Some(_)) => {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use grey_api::{ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, Problem};
 use grey_core::{Ability, Command, ExecEvent, RecordExec, TaskId, limits};
+use grey_node::spawn::spawn_future;
 use grey_server::audit::on_same_behalf;
 use grey_server::auth::Principal;
 use grey_server::node::Node;
@@ -100,7 +101,7 @@ pub(crate) async fn exec(
     }
     let (answers, response) = channel::<Result<Bytes, core::convert::Infallible>>(PIECES_WAITING);
     let open = node.activity.enter();
-    tokio::spawn(on_same_behalf(async move {
+    spawn_future(on_same_behalf(async move {
         let exit_code = carry(body, link, &answers, session).await;
         let event =
             if ability == Ability::Channel { ExecEvent::ChannelClosed } else { ExecEvent::Ended(exit_code) };

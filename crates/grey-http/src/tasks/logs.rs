@@ -13,6 +13,7 @@ use grey_agent::{OutputStream, Tail};
 use grey_api::{ErrorCode, Problem};
 use grey_core::{AttemptId, TaskId};
 use grey_node::attempts::StreamId;
+use grey_node::spawn::spawn_blocking;
 use grey_proof::Digest;
 use grey_server::auth::Principal;
 use grey_server::history::reports::LastReport;
@@ -159,7 +160,7 @@ impl Source {
         match self {
             Source::Here(tail) => {
                 let source = tail.clone();
-                let read = tokio::task::spawn_blocking(move || source.read(offset, PIECE_BYTES)).await;
+                let read = spawn_blocking(move || source.read(offset, PIECE_BYTES)).await;
                 let read = read.unwrap_or_else(|error| Err(std::io::Error::other(error)));
                 read.map(|(piece, is_end)| Some((Bytes::from(piece), is_end)))
             }

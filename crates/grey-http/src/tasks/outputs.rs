@@ -12,6 +12,7 @@ use grey_api::batch::{self, BatchError};
 use grey_api::{BlobParts, ErrorCode, Problem};
 use grey_core::{Content, TaskId};
 use grey_node::blobs::directories;
+use grey_node::spawn::spawn_blocking;
 use grey_server::node::Node;
 use grey_server::problems::{batch_refused, content_refused};
 use grey_server::retention::Class;
@@ -67,7 +68,7 @@ pub(crate) async fn archive(
     grey_node::memory::take(2 * (pack_bytes + PIECES_WAITING * PIECE_BYTES))?;
     let ((pieces, body), runtime) = (channel(PIECES_WAITING), tokio::runtime::Handle::current());
     let (blobs, open) = (node.blobs.clone(), node.activity.enter());
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking(move || {
         // An open response keeps the node from being idle.
         let _open = open;
         let to = BufWriter::with_capacity(PIECE_BYTES, Pieces(pieces.clone()));

@@ -12,6 +12,7 @@ use grey_request::{ListedItem, MAX_ITEM_LINE_BYTES, parse_item};
 
 use crate::blobs::item_lists::{WalkError, walk};
 use crate::error::GatherError;
+use crate::spawn::spawn_blocking;
 
 /// How many lists stay in memory. The index of 1,000,000 lines takes 8 MB.
 const LISTS_KEPT: usize = 4;
@@ -40,7 +41,7 @@ impl ItemLists {
         index: u32,
     ) -> Result<ListedItem, GatherError> {
         let list = self.list(blobs, list).await?;
-        tokio::task::spawn_blocking(move || list.item(index)).await.map_err(failed)?
+        spawn_blocking(move || list.item(index)).await.map_err(failed)?
     }
 
     /// A list that this node has as a blob.
@@ -81,7 +82,7 @@ async fn read(blobs: &Arc<BlobStore>, list: BlobReference) -> Result<List, Gathe
         return Err(GatherError::Refused("its list of items is too long".to_owned()));
     }
     let path = blobs.verified_path(&list.digest).await.map_err(failed)?;
-    let read = tokio::task::spawn_blocking(move || {
+    let read = spawn_blocking(move || {
         let file = File::open(path).map_err(failed)?;
         let (mut lines, mut place) = (Vec::new(), 0usize);
         let walked = walk(&file, |number, line| {

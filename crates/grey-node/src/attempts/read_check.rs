@@ -8,6 +8,7 @@ use grey_wire::{CheckRequest, StreamPiece};
 
 use crate::blobs::{Blobs, directories};
 use crate::memory;
+use crate::spawn::spawn_blocking;
 
 /// The memory of a path of a list beside its text, also as JSON.
 const PATH_BYTES: usize = 384;
@@ -32,7 +33,7 @@ pub async fn with_read_list<T: Send + 'static>(
     };
     let has_room = |path_bytes: usize| memory::take(PATH_BYTES + 3 * path_bytes).is_ok();
     let decode = memory::carried(move || ReadList::decode_within(&bytes, &has_room).map(work));
-    let done = tokio::task::spawn_blocking(decode).await;
+    let done = spawn_blocking(decode).await;
     done.ok().flatten().ok_or(ReadListError::Damaged)
 }
 

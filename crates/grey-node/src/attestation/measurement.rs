@@ -7,6 +7,7 @@ use grey_proof::{Digest, StreamDigest};
 use tokio::sync::OnceCell;
 
 use crate::error::NodeError;
+use crate::spawn::spawn_blocking;
 
 /// Only evidence needs the digest, so the binary is not read at every start of a node.
 #[derive(Default)]
@@ -16,7 +17,7 @@ impl Measurement {
     /// The digest; the binary is read the first time.
     pub async fn get(&self) -> Result<Digest, NodeError> {
         let measure = async || {
-            let measured = tokio::task::spawn_blocking(measure).await;
+            let measured = spawn_blocking(measure).await;
             measured.unwrap_or(Err(NodeError::ThreadEnded("measurement")))
         };
         self.0.get_or_try_init(measure).await.copied()

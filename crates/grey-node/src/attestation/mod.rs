@@ -14,6 +14,7 @@ use grey_attest::{
 };
 
 use crate::config::AttestationConfig;
+use crate::spawn::spawn_blocking;
 
 /// The sources of evidence that the operator configured.
 #[derive(Debug, Clone, Default)]
@@ -56,7 +57,7 @@ impl PlatformSources {
 
 /// Runs an operation of the hardware, which can take seconds, on a blocking thread. `None` if it fails.
 async fn collect<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Option<T> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = spawn_blocking(work).await;
     match done.unwrap_or_else(|_| Err("the thread ended".to_owned())) {
         Ok(value) => Some(value),
         Err(reason) => {

@@ -16,6 +16,7 @@ use tonic::Status;
 
 use super::cluster_blobs::{Blobs, BlobsError};
 use crate::node_client::{Download, PerBlob, Servers};
+use crate::spawn::spawn_future;
 
 /// A cancelled download loses at most this many pieces, which is 256 MiB.
 const PIECES_IN_A_STEP: usize = 1_024;
@@ -33,7 +34,7 @@ impl SharedWork {
     async fn join(self: Arc<Self>, work: BoxFuture<'static, Result<(), BlobsError>>) -> Result<(), Status> {
         let mut outcome = self.outcome.subscribe();
         if !self.is_begun.swap(true, Ordering::Relaxed) {
-            tokio::spawn(work.map(move |done| drop(self.outcome.send_replace(Some(done.map_err(refusal))))));
+            spawn_future(work.map(move |done| drop(self.outcome.send_replace(Some(done.map_err(refusal))))));
         }
         let outcome = outcome.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
         outcome.unwrap_or_else(|| Err(Status::unavailable("the server is stopping")))

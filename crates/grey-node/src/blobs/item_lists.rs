@@ -12,6 +12,7 @@ use grey_directory::MAX_ENTRIES;
 use grey_request::{MAX_ITEM_LINE_BYTES, parse_item};
 
 use crate::memory;
+use crate::spawn::spawn_blocking;
 
 /// The memory for a file of a list, in a collection that grows by doubling.
 pub const FILE_BYTES: usize = 2 * size_of::<(u32, BlobReference)>();
@@ -115,7 +116,7 @@ pub async fn check(
     let account =
         memory::hold(4 * MAX_ITEM_LINE_BYTES.min(list.size_bytes as usize)).map_err(ListProblem::Memory)?;
     let most_lines = if matches!(used, UsedLines::All(_)) { limits::ARRAY_TASKS.into() } else { MAX_ENTRIES };
-    let checked = tokio::task::spawn_blocking(move || {
+    let checked = spawn_blocking(move || {
         let file = File::open(path).map_err(|error| ListProblem::Unreadable(error.to_string()))?;
         let mut files = Vec::new();
         let lines = walk(&file, |number, line| {

@@ -12,6 +12,7 @@ use tokio::sync::mpsc::{Receiver, channel};
 
 use super::cluster_blobs::{Blobs, BlobsError};
 use crate::node_client::{Progress, Servers, Source, Upload};
+use crate::spawn::spawn_future;
 
 /// The pause after a missing copy has failed again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -130,7 +131,7 @@ pub async fn copy(blobs: Arc<Blobs>, mut named: Receiver<BlobReference>) {
     }
     let forward = async {
         while let Some(growing) = arriving.recv().await {
-            tokio::spawn(blobs.clone().forward(growing));
+            spawn_future(blobs.clone().forward(growing));
         }
     };
     let fetch = async {

@@ -11,7 +11,7 @@ use super::issuing::Issuing;
 use super::node_credentials::keep_roots;
 use crate::clock::wall_ms;
 use crate::error::NodeError;
-use crate::spawn::spawn_task;
+use crate::spawn::{spawn_blocking, spawn_task};
 
 /// How often the server checks whether it has to issue another certificate.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -58,7 +58,7 @@ impl ClientRoots {
     /// Ed25519, so an error does not end it.
     async fn refresh(self: &Arc<Self>) {
         let roots = self.clone();
-        match tokio::task::spawn_blocking(move || roots.issue()).await {
+        match spawn_blocking(move || roots.issue()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 tracing::error!(%error, "no certificate for browsers could be issued");

@@ -21,6 +21,7 @@ use crate::clock::wall_ms;
 use crate::error::NodeError;
 use crate::membership::{MembershipView, Role, ServerPlace};
 use crate::node_client::Servers;
+use crate::spawn::spawn_blocking;
 
 /// How often a server without the current key asks the others for it.
 const KEY_FETCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -138,7 +139,7 @@ impl Issuing {
         act: impl FnOnce(&Issuing) -> Result<T, NodeError> + Send + 'static,
     ) -> Result<T, NodeError> {
         let issuing = self.clone();
-        let done = tokio::task::spawn_blocking(move || act(&issuing)).await;
+        let done = spawn_blocking(move || act(&issuing)).await;
         done.unwrap_or_else(|error| {
             Err(NodeError::io("write", "an issuing key")(std::io::Error::other(error)))
         })

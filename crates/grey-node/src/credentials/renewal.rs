@@ -13,6 +13,7 @@ use super::node_credentials::NodeCredentials;
 use crate::clock::wall_ms;
 use crate::membership::{RenewalCall, ServerPlace};
 use crate::node_client::{Answered, ClusterLink, Joining};
+use crate::spawn::spawn_blocking;
 
 /// How often a node checks whether its certificate needs renewal.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -209,9 +210,7 @@ async fn on_disk<Kept: Send + 'static, T: Send + 'static>(
     act: impl FnOnce(&mut Kept) -> T + Send + 'static,
 ) -> Option<T> {
     let credentials = credentials.clone();
-    let acting = tokio::task::spawn_blocking(move || {
-        act(&mut credentials.lock().unwrap_or_else(PoisonError::into_inner))
-    });
+    let acting = spawn_blocking(move || act(&mut credentials.lock().unwrap_or_else(PoisonError::into_inner)));
     acting.await.ok()
 }
 

@@ -8,6 +8,7 @@ use grey_api::{ErrorCode, Problem};
 use tokio::sync::Semaphore;
 
 use super::accounts::{carried, current_sender};
+use crate::spawn::spawn_blocking;
 
 /// The threads that read for one sender at once.
 const MAX_READS: usize = 4;
@@ -35,7 +36,7 @@ pub async fn read_history<T: Send + 'static>(
         Some(sender) => turns_of(sender).acquire_owned().await.ok(),
         None => None,
     };
-    let done = tokio::task::spawn_blocking(carried(move || {
+    let done = spawn_blocking(carried(move || {
         let _turn = turn;
         HAS_TURN.sync_scope((), work)
     }));

@@ -10,6 +10,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream
 use tonic::Streaming;
 use tonic::transport::Channel;
 
+use crate::spawn::spawn_future;
+
 const BUFFER_BYTES: usize = 32 << 10;
 
 /// Asks a server for a connection to the one with `key`.
@@ -19,7 +21,7 @@ pub(super) async fn open(mut relay: NodePlaneClient<Channel>, key: Digest) -> io
     let first = RelayPiece { tls_key: Bytes::copy_from_slice(&key.0), data: Bytes::new() };
     let answer = relay.relay(stream::iter([first]).chain(read_pieces(reader))).boxed().await;
     let pieces = answer.map_err(|status| io::Error::other(status.message().to_owned()))?.into_inner();
-    tokio::spawn(async move {
+    spawn_future(async move {
         write_pieces(pieces, writer).await;
         drop(relay);
     });

@@ -16,6 +16,7 @@ use super::http::HttpExporter;
 use crate::config::TracesConfig;
 use crate::error::NodeError;
 use crate::metrics::{Meters, SpanFate};
+use crate::spawn::spawn_future;
 
 /// Capacity of the queue. Further spans are dropped. Each takes about 1 KB.
 const QUEUE_SPANS: usize = 4_096;
@@ -139,7 +140,7 @@ pub(super) fn start(exporter: impl SpanExporter + 'static, meters: Arc<Meters>) 
     let (spans, queued) = mpsc::channel(QUEUE_SPANS);
     let (flush, flushes) = mpsc::channel(1);
     let telling = Telling { exporter, meters: meters.clone(), said: None, lost_unsaid: 0 };
-    tokio::spawn(telling.run(queued, flushes));
+    spawn_future(telling.run(queued, flushes));
     (Queue { spans, meters }, Exporting(flush))
 }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use grey_core::{Ability, AttemptResult, Content, ReadCheck, Reads, TaskSpec};
 use grey_node::attempts::read_check::first_change;
+use grey_node::spawn::spawn_future;
 use tokio::runtime::Handle;
 
 use crate::confirmations::{Answer, Asker, Question, Questions};
@@ -102,7 +103,7 @@ impl Questions {
         for (question, askers) in self.0.into_values() {
             node.confirmations.note_asked(&askers);
             let node = node.clone();
-            tokio::spawn(async move {
+            spawn_future(async move {
                 let _permit = match question.reads.are_undeclared {
                     true => node.confirmations.checks.acquire().await.ok(),
                     false => None,

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use grey_node::error::NodeError;
 use grey_node::membership::{Role, ServerPlace};
 use grey_node::node_client::Servers;
+use grey_node::spawn::spawn_blocking;
 use grey_store::{SnapshotPart, SnapshotReader};
 use grey_wire::SnapshotRequest;
 use tokio::sync::{oneshot, watch};
@@ -115,7 +116,7 @@ impl Backfiller {
             return false;
         }
         let (side, control) = (self.side.clone(), self.control.clone());
-        let accepted = tokio::task::spawn_blocking(move || finish(&side, &control, FillStep::Accept));
+        let accepted = spawn_blocking(move || finish(&side, &control, FillStep::Accept));
         matches!(accepted.await, Ok(Ok(())))
     }
 }

@@ -12,6 +12,7 @@ use grey_node::error::NodeError;
 use grey_node::files::write_new;
 use grey_node::membership::ServerPlace;
 use grey_node::node_client::Servers;
+use grey_node::spawn::spawn_blocking;
 use grey_store::{Disk, Restoring, SnapshotPart, SnapshotReader, StorageOptions};
 use grey_wire::SnapshotRequest;
 use tokio::sync::mpsc::Receiver;
@@ -100,9 +101,7 @@ pub(super) async fn read_from<T: Send + 'static>(
 ) -> Result<T, String> {
     let mut content = servers.snapshot(place, request).await.map_err(|error| error.to_string())?;
     let (sender, pieces) = tokio::sync::mpsc::channel(PIECES_WAITING);
-    let reading = tokio::task::spawn_blocking(move || {
-        read(SnapshotReader::begin(Pieces { pieces, left: Bytes::new() })?)
-    });
+    let reading = spawn_blocking(move || read(SnapshotReader::begin(Pieces { pieces, left: Bytes::new() })?));
     while let Some(piece) = content.next().await {
         // The reader has failed. Its error is returned below.
         if sender.send(piece).await.is_err() {

@@ -6,6 +6,7 @@ use std::sync::mpsc::Sender;
 use grey_node::error::NodeError;
 use grey_node::membership::ServerPlace;
 use grey_node::node_client::Servers;
+use grey_node::spawn::spawn_blocking;
 use grey_replica::FetchedSnapshot;
 use grey_store::{Disk, Incoming};
 use grey_wire::SnapshotRequest;
@@ -44,7 +45,7 @@ async fn fetch(
     place: &ServerPlace,
 ) -> Result<FetchedSnapshot, String> {
     let disk = disk.clone();
-    let opened = tokio::task::spawn_blocking(move || {
+    let opened = spawn_blocking(move || {
         let incoming = Incoming::open(&disk)?;
         Ok::<_, NodeError>((incoming.position(), incoming))
     });

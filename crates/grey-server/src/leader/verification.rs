@@ -10,6 +10,7 @@ use grey_core::{
     TaskRange, TenantId, limits,
 };
 use grey_node::clock::wall_ms;
+use grey_node::spawn::spawn_blocking;
 use grey_replica::Replica;
 
 use crate::auth::Scope;
@@ -80,7 +81,7 @@ async fn open(node: &Node, job: JobId, tasks: Vec<TaskId>) -> Result<(), Problem
     let read = move || -> Result<Vec<_>, Problem> {
         tasks.into_iter().take_while(|task| group.contains(*task)).map(attempt_of).collect()
     };
-    let attempts = tokio::task::spawn_blocking(read).await;
+    let attempts = spawn_blocking(read).await;
     let attempts = attempts.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))??;
     let results = views::verdicts::compared(node, &facts, attempts).await?;
     let reexecutions = facts.spec.options.reexecutions.unwrap_or(1);

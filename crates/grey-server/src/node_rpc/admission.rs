@@ -15,6 +15,7 @@ use grey_node::credentials::{Issuing, RenewalLimit, kept};
 use grey_node::membership::{MembershipView, Role};
 use grey_node::node_client::{CHALLENGE_TIMEOUT, JOIN_VERSION, encode_message};
 use grey_node::random::random;
+use grey_node::spawn::spawn_future;
 use grey_proof::{Digest, Envelope, RootClass, VerifyingKey};
 use grey_replica::{Replica, ReplicaError};
 use grey_trust::join::{
@@ -195,7 +196,7 @@ impl Admission {
         renews: bool,
     ) -> ReceiverStream<Result<JoinMessage, Status>> {
         let (sender, receiver) = mpsc::channel(2);
-        tokio::spawn(async move {
+        spawn_future(async move {
             let answer = match self.decide(&connection, &mut stream, &sender, renews).await {
                 Ok(accept) => Said::Accept(accept),
                 Err(reject) => {

@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use grey_node::membership::MembershipView;
 use grey_node::node_client::{open_socket, read_pieces, write_pieces};
+use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
 use grey_wire::{RelayPiece, decode_digest};
 use tonic::{Status, Streaming};
@@ -60,7 +61,7 @@ impl Relays {
         })?;
         let ((reader, writer), held) = (socket.into_split(), permit.clone());
         // A task of its own, so that one direction moves while the other one is full.
-        let writing = tokio::spawn(async move {
+        let writing = spawn_future(async move {
             let _held = (held, from);
             tokio::select! {
                 () = write_pieces(pieces, writer) => {}

@@ -8,6 +8,7 @@ use std::time::Duration;
 use grey_core::NodeVersion;
 use grey_node::membership::ServerPlace;
 use grey_node::node_client::{Dialler, RemovalCheck};
+use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
 use grey_replica::{OutgoingMessage, Peer, PeerMessage};
 use grey_wire::{ReplicateRequest, ServersRequest, hello, replicate_request};
@@ -49,7 +50,7 @@ pub async fn dial_servers(
 ) {
     while let Some(place) = asked.recv().await {
         let (dialler, own, control, doubt) = (dialler.clone(), own.clone(), control.clone(), doubt.clone());
-        tokio::spawn(async move {
+        spawn_future(async move {
             if let Err(reason) = send_to(&dialler, &own, &place, &control, &doubt).await {
                 // This server may have been removed.
                 doubt.raise();

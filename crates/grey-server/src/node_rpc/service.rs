@@ -14,6 +14,7 @@ use grey_node::credentials::Issuing;
 use grey_node::error::GatherError;
 use grey_node::membership::{MembershipView, RenewalCall, Role};
 use grey_node::node_client::{SENT, Servers, say};
+use grey_node::spawn::{spawn_blocking, spawn_future};
 use grey_proof::{Digest, VerifyingKey};
 use grey_replica::Peer;
 use grey_wire::{
@@ -220,7 +221,7 @@ impl NodePlane for Served {
         let (out, outgoing) = channel(WORKER_QUEUE_LENGTH);
         let connected = plane.worker_addresses.connected(remote.ip());
         plane.worker_versions.connected(row.node, connection, runs);
-        tokio::spawn(async move {
+        spawn_future(async move {
             let _connected = connected;
             // A worker with an earlier version does not support requests for its streams.
             let asked =
@@ -253,7 +254,7 @@ impl NodePlane for Served {
             .remote_logs
             .called(worker, number)
             .ok_or_else(|| Status::not_found("nobody waits for this program"))?;
-        tokio::spawn(async move {
+        spawn_future(async move {
             let mut stream = stream.take_until(ends_output);
             while let Some(Ok(piece)) = stream.next().await {
                 if output.send(piece.data).await.is_err() {
@@ -328,7 +329,7 @@ impl NodePlane for Served {
 
     async fn keep_authority(&self, request: Request<KeepAuthorityRequest>) -> Answer<KeepAuthorityReply> {
         let issuing = self.0.issuing.clone();
-        let kept = tokio::task::spawn_blocking(move || issuing.keep(&request.into_inner().authority)).await;
+        let kept = spawn_blocking(move || issuing.keep(&request.into_inner().authority)).await;
         match kept {
             Ok(Ok(())) => Ok(Response::new(KeepAuthorityReply {})),
             Ok(Err(error)) => Err(invalid(error)),
@@ -456,7 +457,7 @@ impl NodePlane for Served {
         let mut stream = request.into_inner();
         let opening = first(&mut stream).await?;
         // A caller that cancels at the right moment must not leave a blob that does not count.
-        let stored = tokio::spawn(async move {
+        let stored = spawn_future(async move {
             let receiver =
                 transfers::Receiver { blobs: &plane.blobs, rights: &plane.gate.rights, sender, allowance };
             tokio::select! {

@@ -11,6 +11,7 @@ use grey_api::Problem;
 use grey_core::NodeRow;
 use grey_node::membership::ServerPlace;
 use grey_node::node_client::Servers;
+use grey_node::spawn::spawn_future;
 use grey_proof::{Certificate, Digest, Envelope, LogTree, ProofError, Role, SignedCheckpoint, VerifyingKey};
 use grey_wire::CosignReply;
 use tokio::sync::Mutex;
@@ -237,7 +238,7 @@ impl Cosigners {
         root: Digest,
     ) -> impl Future<Output = (NodeRow, io::Result<CosignReply>)> + use<> {
         let (servers, silent) = (self.servers.clone(), self.silent.clone());
-        let asked = tokio::spawn(async move {
+        let asked = spawn_future(async move {
             let answer = async {
                 let place = place.ok_or_else(|| io::Error::other("its address is unknown"))?;
                 servers.cosign(&place, size, root).await

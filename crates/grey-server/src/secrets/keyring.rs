@@ -15,6 +15,7 @@ use grey_node::files::{sync_directory, write_new};
 use grey_node::membership::{MembershipView, Role};
 use grey_node::node_client::Servers;
 use grey_node::random::random;
+use grey_node::spawn::spawn_blocking;
 use grey_proof::Digest;
 use tokio::sync::watch;
 
@@ -143,7 +144,7 @@ impl Keyring {
     /// Reads the operator's file, then the one in the data directory.
     async fn read_files(&self, wanted: Option<Digest>) -> Option<Found> {
         let (key_file, stored) = (self.key_file.clone(), self.data_dir.join(KEY_FILE));
-        let read = tokio::task::spawn_blocking(move || {
+        let read = spawn_blocking(move || {
             let is_wanted = |key: &SecretsKey| wanted.is_none_or(|id| key.id == id);
             let problem = match key_file.as_deref().map(SecretsKey::read) {
                 None => None,
@@ -258,7 +259,7 @@ impl Keyring {
             }
             write_key(&data_dir, &name, &key)
         };
-        match tokio::task::spawn_blocking(write).await {
+        match spawn_blocking(write).await {
             Ok(Ok(())) => true,
             Ok(Err(error)) => {
                 tracing::warn!(%error, "the secrets key is not in the data directory");
@@ -352,7 +353,7 @@ impl Keyring {
     pub(super) async fn settle(&self, present: Digest) {
         let (next, file) = (self.data_dir.join(format!("{KEY_FILE}{NEXT}")), self.data_dir.join(KEY_FILE));
         let data_dir = self.data_dir.clone();
-        let moved = tokio::task::spawn_blocking(move || {
+        let moved = spawn_blocking(move || {
             if !is_stored(&next, Some(present)) {
                 return Ok(false);
             }

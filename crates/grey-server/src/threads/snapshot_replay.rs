@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use grey_node::node_client::MAX_PATIENCE;
+use grey_node::spawn::spawn_future;
 use tokio::sync::mpsc::Receiver;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -69,7 +70,7 @@ impl Replays {
             (SharedReplay::new(Replay { writer, kept: VecDeque::new(), end: 0 }.into()), self.all());
         all.retain(|(server, _), _| *server != key.0);
         all.insert(key, (replay.clone(), Instant::now()));
-        tokio::spawn(expire(Arc::downgrade(self), key));
+        spawn_future(expire(Arc::downgrade(self), key));
         content(replay, 0)
     }
 

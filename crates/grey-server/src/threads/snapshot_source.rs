@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use grey_api::{ErrorCode, Problem};
+use grey_node::spawn::spawn_blocking;
 use grey_store::{Frozen, SnapshotWriter};
 use tokio::sync::mpsc::{Receiver, Sender as Channel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -68,7 +69,7 @@ impl SnapshotSource {
         let (reply, answer) = oneshot::channel();
         let side = self.side.clone();
         // This blocks while the queue of the side thread is full.
-        let sent = tokio::task::spawn_blocking(move || side.send(HistoryRequest::Freeze(reply))).await;
+        let sent = spawn_blocking(move || side.send(HistoryRequest::Freeze(reply))).await;
         sent.map_err(|_| ending())?.map_err(|_| ending())?;
         let frozen = answer.await.map_err(|_| ending())?;
         frozen.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))
@@ -152,7 +153,7 @@ pub(crate) fn stream(
     write: impl FnOnce(&Arc<Frozen>, SnapshotWriter<Pieces>) -> Result<(), String> + Send + 'static,
 ) -> Receiver<std::io::Result<Bytes>> {
     let (sender, pieces) = tokio::sync::mpsc::channel(PIECES_WAITING);
-    tokio::task::spawn_blocking(move || {
+    spawn_blocking(move || {
         // A closure that used only the field `frozen` would not capture the permit.
         let taken = taken;
         let out = Pieces { sender: sender.clone(), buffer: Vec::with_capacity(PIECE_BYTES) };

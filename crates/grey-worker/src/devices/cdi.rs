@@ -12,6 +12,7 @@ use std::sync::{Arc, Once};
 use grey_agent::{Execution, ShownDevice, ShownFile};
 use grey_core::GPU;
 use grey_node::error::GatherError;
+use grey_node::spawn::spawn_blocking;
 use serde::Deserialize;
 
 use super::gpus::Gpus;
@@ -239,7 +240,7 @@ pub(crate) async fn add_devices(
         return Ok(());
     }
     let (directories, gpus) = (directories.clone(), gpus.clone());
-    let found = tokio::task::spawn_blocking(move || find(&directories, &gpus, &devices)).await;
+    let found = spawn_blocking(move || find(&directories, &gpus, &devices)).await;
     let found = found.map_err(|error| GatherError::Failed(error.to_string()))??;
     let has_image = execution.surroundings.trees.iter().any(|tree| tree.place == Path::new("/"));
     let libraries = Vec::from_iter(found.library_directories()).join(":");

@@ -10,6 +10,7 @@ use grey_core::{BlobReference, SandboxLevel, TaskSpec, TaskTree};
 use grey_image::{ImageSettings, LayerPlace, Tree, TreeCache, TreeError};
 use grey_node::attempts::room_wait::{RoomWait, waits_for_room};
 use grey_node::error::{GatherError, NodeError};
+use grey_node::spawn::spawn_blocking;
 use grey_proof::{Digest, DigestBuilder};
 
 use super::Inputs;
@@ -162,7 +163,7 @@ impl Trees {
                 let _held = (only, hold, turn);
                 trees.cache.unpack_as(&digest, (&archive, &layers), place.as_ref(), &others)
             };
-            let unpacked = tokio::task::spawn_blocking(unpacking).await;
+            let unpacked = spawn_blocking(unpacking).await;
             match unpacked.map_err(|error| GatherError::Failed(error.to_string()))? {
                 Ok(_) => {
                     tracing::info!(%blob, took = ?started.elapsed(), "unpacked {}", subject.escape_debug());
@@ -224,7 +225,7 @@ impl Trees {
             }
             Ok((intact, is_in_use))
         };
-        tokio::task::spawn_blocking(check).await.map_err(|error| GatherError::Failed(error.to_string()))?
+        spawn_blocking(check).await.map_err(|error| GatherError::Failed(error.to_string()))?
     }
 
     /// Adds the trees and the environment of an attempt, and the settings of its image that it leaves out.

@@ -7,6 +7,7 @@ use grey_core::{
     AttemptResult, BlobReference, Content, DeletedFiles, JobId, JobInputs, RemovalTimes, TenantId,
 };
 use grey_node::blobs::item_lists;
+use grey_node::spawn::spawn_blocking;
 use grey_proof::Digest;
 use grey_server::auth::blob_access::{Basis, OPERATORS};
 use grey_server::node::Node;
@@ -61,7 +62,7 @@ impl Files {
             }
             paths.push(node.blobs.local.path_of(&list));
         }
-        let read = tokio::task::spawn_blocking(move || {
+        let read = spawn_blocking(move || {
             paths.iter().for_each(|path| drop(item_lists::files(path, |file| self.add(file))));
             self
         });

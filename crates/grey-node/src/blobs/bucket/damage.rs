@@ -9,6 +9,7 @@ use futures_util::{TryStreamExt, future};
 use grey_api::health::Condition;
 
 use super::{BlobCopy, Bucket};
+use crate::spawn::spawn_future;
 use crate::troubles::{Raised, Troubles};
 
 /// The most copies that are remembered. A later read finds the others again.
@@ -56,7 +57,7 @@ impl Bucket {
                 .map(|troubles| troubles.raise(Condition::FilesDamaged, None, detail));
         } else if copies.len() < MAX_DAMAGED {
             copies.insert(copy, None);
-            tokio::spawn(self.clone().read_again(copy));
+            spawn_future(self.clone().read_again(copy));
         }
     }
 

@@ -17,6 +17,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{BucketError, PART_BYTES, part_bytes, part_count};
 use crate::node_client::Servers;
+use crate::spawn::{spawn_blocking, spawn_future};
 
 /// Parts of one blob that are transferred at the same time, and those of all. Each is in memory.
 const PARTS_OF_ONE: u32 = 4;
@@ -89,7 +90,7 @@ impl DirectTransfers {
             let interval =
                 PROBE_INTERVAL * (1 << self.cuts.fetch_add(1, Ordering::Relaxed).min(MAX_DOUBLINGS));
             let is_cut_off = self.is_cut_off.clone();
-            tokio::spawn(async move {
+            spawn_future(async move {
                 tokio::time::sleep(interval).await;
                 while !client.reaches(&url).await {
                     tokio::time::sleep(interval).await;
@@ -266,9 +267,8 @@ impl DirectTransfers {
         let _place = self.place(size_bytes).await;
         let send = |part: u64| async move {
             let (file, mut bytes) = (file.clone(), vec![0; part_bytes(size_bytes, part) as usize]);
-            let read = tokio::task::spawn_blocking(move || {
-                file.read_exact_at(&mut bytes, part * PART_BYTES).map(|()| bytes)
-            });
+            let read =
+                spawn_blocking(move || file.read_exact_at(&mut bytes, part * PART_BYTES).map(|()| bytes));
             let bytes = read.await.map_err(std::io::Error::other).flatten().map_err(unreadable)?;
             self.part(|probe| address(part, probe), Some(bytes.into()), 0)
                 .await

@@ -10,6 +10,7 @@ use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 
 use super::refusal::{BucketError, store_error};
+use crate::spawn::{spawn_blocking, spawn_future};
 
 /// How long keys of an unknown lifetime are used. An instance role has new keys 5 minutes before the old ones expire.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(4 * 60);
@@ -34,9 +35,7 @@ pub struct KeySource(
 impl KeySource {
     /// A source that reads files or runs a program.
     pub fn blocking(read: fn() -> Result<BucketKeys, String>) -> KeySource {
-        let fetch = move || async move {
-            tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())?
-        };
+        let fetch = move || async move { spawn_blocking(read).await.map_err(|error| error.to_string())? };
         KeySource(Arc::new(move || fetch().boxed()))
     }
 }
@@ -137,7 +136,7 @@ impl Keys {
         {
             // A task of its own outlasts the time limit of the request.
             let keys = self.clone();
-            tokio::spawn(async move {
+            spawn_future(async move {
                 keys.renew().await;
                 drop(only);
             });

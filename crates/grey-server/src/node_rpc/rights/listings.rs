@@ -10,6 +10,7 @@ use grey_directory::Index;
 use grey_node::blobs::directories::ReadError;
 use grey_node::blobs::item_lists::{WalkError, file_of, walk};
 use grey_node::blobs::{Blobs, directories};
+use grey_node::spawn::{spawn_blocking, spawn_future};
 use grey_proof::Digest;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
@@ -96,7 +97,7 @@ impl Listings {
         let key = source.key();
         let begin = || {
             let ((done, listing), listings) = (watch::channel(None), self.clone());
-            tokio::spawn(async move {
+            spawn_future(async move {
                 let read = listings.read(source).await.map(Listing::from);
                 listings.note(key, read.as_ref().ok());
                 done.send_replace(Some(read));
@@ -175,7 +176,7 @@ impl Listings {
             Err(_) if self.blobs.local.damage(&list.digest).is_some() => checked().await?,
             path => path?,
         };
-        let read = tokio::task::spawn_blocking(move || {
+        let read = spawn_blocking(move || {
             let mut digests = Vec::new();
             let walked = walk(&File::open(path)?, |number, line| {
                 if let Some(file) = file_of(line) {

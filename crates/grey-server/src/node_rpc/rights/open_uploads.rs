@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use grey_blob::{BlobStore, Incoming};
 use grey_core::BlobReference;
+use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
 use tokio::sync::{OnceCell, watch};
 
@@ -85,7 +86,7 @@ impl OpenUploads {
         }
         let mut table = self.table();
         if table.is_empty() {
-            tokio::spawn(expire_until_empty(Arc::downgrade(self), disk.clone()));
+            spawn_future(expire_until_empty(Arc::downgrade(self), disk.clone()));
         }
         let own = table.entry(sender).or_default();
         let upload = own.remove(&number).map(|entry| entry.upload).unwrap_or_default();

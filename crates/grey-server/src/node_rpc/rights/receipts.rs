@@ -12,10 +12,10 @@ use futures_util::stream::FuturesUnordered;
 use grey_core::BlobReference;
 use grey_node::membership::{MembershipView, Role, ServerPlace};
 use grey_node::node_client::Servers;
+use grey_node::spawn::spawn_blocking;
 use grey_proof::{Digest, DigestBuilder};
 use grey_wire::{ReceiptsReply, ReceiptsRequest, decode_digest};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 
 use super::receipt_files::ReceiptFiles;
 use super::refusal::Refusal;
