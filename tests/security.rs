@@ -204,6 +204,17 @@ fn test_software_attestation() {
     });
 }
 
+#[test]
+fn node_shows_the_digest_of_its_own_binary() {
+    let cluster = TestCluster::founded(1);
+    let own = Digest::of(&std::fs::read(grey_testkit::grey_binary()).unwrap());
+    set_policy(&cluster, &format!("[software]\nmeasurements = [\"{own}\"]\n"));
+    let mut worker = cluster.worker_command("w1", Some(&cluster.token("worker")));
+    worker.env_remove(grey_testkit::node_starts::BINARY_DIGEST);
+    cluster.spawn("w1", worker);
+    wait_until("the worker is there", || is_present(&cluster, "w1"));
+}
+
 /// Files as a failed export or redirection leaves them.
 const BLANK_FILES: [&[u8]; 6] = [b"", b"\n", b" \r\n\t\n", b"\xef\xbb\xbf", b"\xff\xfe", b"\xff\xfe\r\0\n\0"];
 

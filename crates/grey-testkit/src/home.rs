@@ -110,6 +110,7 @@ impl Home {
             .env_remove("GREY_LOG")
             .env_remove("XDG_DATA_HOME")
             .stdin(Stdio::null());
+        crate::node_starts::prepare(&mut command, self.directory.path(), arguments);
         command
     }
 

@@ -39,6 +39,8 @@ pub mod metrics;
 #[cfg(feature = "nodes")]
 pub mod network;
 #[cfg(feature = "nodes")]
+pub mod node_starts;
+#[cfg(feature = "nodes")]
 pub mod package_index;
 #[cfg(feature = "nodes")]
 mod poll;

@@ -26,6 +26,11 @@ impl Measurement {
 
 /// This path leads to the running binary, even if another file has taken its place.
 fn measure() -> Result<Digest, NodeError> {
+    // Tests start hundreds of nodes of one large binary, and hash it once for all of them.
+    #[cfg(debug_profile)]
+    if let Some(digest) = std::env::var("GREY_TEST_BINARY_DIGEST").ok().and_then(|text| text.parse().ok()) {
+        return Ok(digest);
+    }
     let path = "/proc/self/exe";
     let mut file = File::open(path).map_err(NodeError::io("open", path))?;
     let (mut hash, mut piece) = (StreamDigest::new(), vec![0; 1024 * 1024]);
