@@ -2,6 +2,7 @@
 
 mod bench;
 mod build;
+mod counts;
 mod coverage;
 mod deploy;
 mod fuzz;
@@ -10,10 +11,12 @@ mod load;
 mod models;
 mod nightly;
 mod pipeline;
+mod product;
 mod release;
 mod sbom;
 mod security;
 mod suites;
+mod test_times;
 mod tlc;
 mod tools;
 mod trace_check;
@@ -36,6 +39,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
        cargo xtask chaos [--minutes M] [--faults NAME,NAME…] [--state-mib N] [--waiting N] [--tenants N] [--from REVISION]
        cargo xtask chaos --target compose [--minutes M] [--faults NAME,NAME…]
        cargo xtask costs [DIR]
+       cargo xtask counts
        cargo xtask coverage [CARGO TEST ARGUMENTS]
        cargo xtask deploy dev|staging|production|edge VERSION [--approve] [--urgent]
        cargo xtask deploy staging|production|edge --rollback
@@ -52,6 +56,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
        cargo xtask security [--deep] [--only SCAN] [--database URL]
        cargo xtask static [--client] [--trial] [--to DIR]
        cargo xtask test [--suite NAME | --client go|python|web]
+       cargo xtask times FILE
        cargo xtask upgrade [--from REVISION]
        cargo xtask verify [--extended [models|simulation] | --traces DIR]
 
@@ -63,6 +68,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
             asked for. The cluster is first upgraded from the revision's version. With the target `compose` the nodes are
             the containers of the development cluster, and each fault comes once, or for so many minutes
   costs     minutes and cost of each pipeline, from the spans in DIR (target/ci/spans)
+  counts    lines of the product, test programs and servers of tests; fails above their limits in .ci/counts.toml
   coverage  lines that tests cover, for each workflow in .ci/coverage; fails below its target
   deploy    a version into an environment on Kubernetes, step by step; it goes back by itself if it does not work;
             gate waits until the other pipelines of a commit have passed; rehearse does all of it on a test cluster
@@ -78,6 +84,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
   static    a binary that needs no other file, in DIR (target/static/grey); --client leaves out what runs nodes,
             and --trial the optimisation
   test      the 6 integration suites, one suite, or the tests of a client, each within its time limit
+  times     passes the output of `cargo test` through, and writes the time of each test to FILE
   upgrade   a cluster of the revision's binary becomes this one's while it works, one process after another; a
             version such as 0.2.0 names a release, and without --from each release takes its turn
   verify    the specifications in specs/ are checked by TLC, and traces of the simulator against them; with --extended
@@ -162,6 +169,21 @@ fn parse_chaos(words: &[&str]) -> Option<Work> {
     Some(Box::new(move || chaos(settings, is_large, from.as_deref())))
 }
 
+fn parse_verify(words: &[&str]) -> Option<Work> {
+    let scope = match *words {
+        [] => verify::Scope::Small,
+        ["--extended"] => verify::Scope::Extended,
+        ["--extended", "models"] => verify::Scope::Large,
+        ["--extended", "simulation"] => verify::Scope::Simulation,
+        ["--traces", directory] => {
+            let directory = PathBuf::from(directory);
+            return Some(Box::new(move || trace_check::check_directory(&directory)));
+        }
+        _ => return None,
+    };
+    Some(Box::new(move || verify::verify(scope)))
+}
+
 fn parse(words: &[&str]) -> Option<Work> {
     let (command, rest) = words.split_first()?;
     let owned = |text: Option<&str>| text.map(str::to_owned);
@@ -181,6 +203,7 @@ fn parse(words: &[&str]) -> Option<Work> {
             let directory = directory.map(PathBuf::from);
             Box::new(move || pipeline::print_costs(directory.as_deref()))
         }
+        "counts" if rest.is_empty() => Box::new(counts::check),
         "coverage" => {
             let selection: Vec<String> = rest.iter().map(|word| (*word).to_owned()).collect();
             Box::new(move || coverage::coverage(&selection.iter().map(String::as_str).collect::<Vec<_>>()))
@@ -238,25 +261,17 @@ fn parse(words: &[&str]) -> Option<Work> {
             };
             Box::new(move || suites::test(suite))
         }
+        "times" => {
+            let (Some(file), []) = split_word(rest) else { return None };
+            let file = PathBuf::from(file);
+            Box::new(move || test_times::record(&file))
+        }
         "upgrade" => {
             let [from] = options(rest, ["--from"])?;
             let from = from.map(str::to_owned);
             Box::new(move || from.as_deref().map_or_else(upgrade::run_from_releases, upgrade::run_from))
         }
-        "verify" => {
-            let scope = match *rest {
-                [] => verify::Scope::Small,
-                ["--extended"] => verify::Scope::Extended,
-                ["--extended", "models"] => verify::Scope::Large,
-                ["--extended", "simulation"] => verify::Scope::Simulation,
-                ["--traces", directory] => {
-                    let directory = PathBuf::from(directory);
-                    return Some(Box::new(move || trace_check::check_directory(&directory)));
-                }
-                _ => return None,
-            };
-            Box::new(move || verify::verify(scope))
-        }
+        "verify" => parse_verify(rest)?,
         _ => return None,
     })
 }

@@ -75,13 +75,16 @@ fn main() {
     let run = |(name, test): &Test| {
         // `require` takes the name of a test from its thread.
         let thread = std::thread::Builder::new().name((*name).to_owned());
+        let begun = std::time::Instant::now();
         let passed = thread.spawn(*test).unwrap().join().is_ok();
-        println!("test {name} ... {}", if passed { "ok" } else { "FAILED" });
+        let seconds = begun.elapsed().as_secs_f64();
+        println!("test {name} ... {} <{seconds:.1}s>", if passed { "ok" } else { "FAILED" });
         if !passed {
             failed.lock().unwrap().push(*name);
         }
     };
     let count = tests.len();
+    println!("\nrunning {count} tests");
     let (alone, tests): (Vec<Test>, Vec<Test>) =
         tests.into_iter().partition(|(name, _)| ALONE.contains(name));
     let next = AtomicUsize::new(0);
