@@ -1,9 +1,12 @@
 //! Replacement of the issuing key: new certificates for all nodes, old proofs that stay valid, and failures of servers.
 
+use std::fs::File;
+use std::io::Write;
 use std::path::Path;
+use std::process::{Command, Stdio};
 
 use grey_testkit::cluster::TestCluster;
-use grey_testkit::wait_until;
+use grey_testkit::{finish, wait_until};
 use serde_json::Value;
 
 use super::leader;
@@ -287,4 +290,21 @@ fn rekey_that_another_one_has_overtaken_says_so() {
     let late =
         runtime.block_on(client.post::<_, Value>("/v1/cluster/authority", &certified, None)).unwrap_err();
     assert!(late.to_string().contains("another `grey cluster rekey` came first"), "{late}");
+}
+
+#[test]
+fn rekey_asks_again_if_the_leader_changes_before_the_key_is_certified() {
+    let cluster = TestCluster::of_three();
+    // The command reads the root key between its 2 requests, so a pipe holds it there.
+    let root_key = cluster.path("held.key");
+    assert!(Command::new("mkfifo").arg(&root_key).status().unwrap().success());
+    let mut command = cluster.command(&["cluster", "rekey", "--root-key", "held.key"]);
+    let running = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut pipe = File::options().write(true).open(&root_key).unwrap();
+    std::fs::rename(cluster.path("root.key"), &root_key).unwrap();
+    assert_eq!(cluster.grey(&["cluster", "transfer"]).status, 0);
+    pipe.write_all(&std::fs::read(&root_key).unwrap()).unwrap();
+    drop(pipe);
+    let ran = finish(running);
+    assert_eq!(ran.status, 0, "{}", ran.errors);
 }
