@@ -168,6 +168,7 @@ fn busy_neighbours_leave_a_task_its_processor() {
             (executed.usage.duration_us, executed.usage.cpu_time_us)
         };
         let (mut alone, mut beside) = ((0, 0), (0, 0));
+        let mut of_neighbours = (0, 0);
         for _ in 0..3 {
             let (duration_us, cpu_time_us) = count();
             alone = (alone.0 + duration_us, alone.1 + cpu_time_us);
@@ -183,7 +184,10 @@ fn busy_neighbours_leave_a_task_its_processor() {
             beside = (beside.0 + duration_us, beside.1 + cpu_time_us);
             neighbours.iter().for_each(|neighbour| rig.executor.stop(*neighbour, StopReason::Cancelled));
             for _ in &neighbours {
-                rig.executor.release(rig.next_end().attempt);
+                let ended = rig.next_end();
+                of_neighbours =
+                    (of_neighbours.0 + ended.usage.duration_us, of_neighbours.1 + ended.usage.cpu_time_us);
+                rig.executor.release(ended.attempt);
             }
         }
         let speed = alone.0 as f64 / beside.0 as f64;
@@ -192,8 +196,12 @@ fn busy_neighbours_leave_a_task_its_processor() {
              {:.0} % of the speed",
             100.0 * speed
         );
-        // Without weights, it has 2 of 11 parts of both CPUs. Other programs of the machine slow it down, too.
-        assert!(speed > 0.5, "{speed}");
+        // Other programs of the machine change that speed, but they take as much from the neighbours. Without weights,
+        // all have the same share. With half of its speed on 2 CPUs, the task has 3.3 times the share of a neighbour.
+        let share = |times: (u64, u64)| times.1 as f64 / times.0 as f64;
+        let lead = share(beside) / share(of_neighbours);
+        println!("{lead:.1} times the share of a neighbour");
+        assert!(lead > 3.4, "{lead}");
     }
 }
 
