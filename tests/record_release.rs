@@ -107,6 +107,9 @@ fn record_cached_results_and_waiting_jobs() {
     wait_until("both workers are there", || cluster.workers() == 2);
     shell(&cluster, "run_cached");
     let gpu_output = shell(&cluster, "grey run --cache --gpu 1 -- cat /proc/sys/kernel/random/uuid");
+    shell(&cluster, "run_watched; grey cluster root --json >root.json");
+    let reader_output = shell(&cluster, "run_reader");
+    let environment_job = shell(&cluster, "run_with_environment");
     let cached_operation = runtime().block_on(execute(&cluster, "cached", true));
     cluster.terminate("w1");
     cluster.terminate("w2");
@@ -115,10 +118,13 @@ fn record_cached_results_and_waiting_jobs() {
     let facts = json!({
         "server": cluster.join(),
         "gpu_output": gpu_output,
+        "reader_output": reader_output,
+        "environment_job": environment_job.trim(),
         "cached_operation": cached_operation,
         "waiting_operation": runtime().block_on(execute(&cluster, "waiting", false)),
     });
-    pack(&cluster, "work", "w1 expected cached.yaml project lines.txt table.csv tree.tar image.tar", facts);
+    let inputs = "cached.yaml watched.yaml project lines.txt table.csv tree.tar image.tar";
+    pack(&cluster, "work", &format!("w1 expected root.json *.bundle watched {inputs}"), facts);
 }
 
 #[test]

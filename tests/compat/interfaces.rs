@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use grey_testkit::metrics::{ask, free_port, scrape};
-use grey_testkit::{Home, kill};
+use grey_testkit::metrics::{ask, scrape};
+use grey_testkit::{Home, free_port, kill};
 use serde_json::Value;
 
 use super::schema::{Document, Use};

@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use grey_core::{NEWEST_FEATURE_LEVEL, RELEASED_LEVEL};
-use grey_testkit::metrics::free_port;
-use grey_testkit::{Ran, require, wait_until};
+use grey_testkit::{Ran, free_port, require, wait_until};
 use serde_json::Value;
 
 use super::machine::Machine;
@@ -199,7 +198,8 @@ fn kept_bundles_and_bills_verify_offline_under_their_roots() {
             let (root, bundle, bill) = (path("root.json"), path("cached.bundle"), path("bill.json"));
             let verified = machine.text(&["verify", "--root", &root, &bundle, "--task-file", "cached.toml"]);
             assert!(verified.contains("The compared parts hold"), "{verified}");
-            assert!(verified.contains("it is unknown whether somebody entered"), "{verified}");
+            let is_unknown = verified.contains("it is unknown whether somebody entered");
+            assert_eq!(is_unknown, release.version == "0.3.0", "{verified}");
             let verified = machine.text(&["verify", "--root", &root, &bill]);
             assert!(verified.contains("All proofs hold"), "{verified}");
         }

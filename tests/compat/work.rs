@@ -1,6 +1,6 @@
 //! Cached results, directories, waiting jobs and a bucket of the releases. `tests/record_release.rs` records them.
 
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use bazel_remote_apis::build::bazel::remote::execution::v2::action_cache_client::ActionCacheClient;
@@ -10,8 +10,8 @@ use bazel_remote_apis::build::bazel::remote::execution::v2::{
 };
 use bazel_remote_apis::google::longrunning::operation;
 use grey_testkit::bucket::TestBucket;
-use grey_testkit::metrics::free_port;
-use grey_testkit::{finish, runtime, wait_until};
+use grey_testkit::machine::Namespaces;
+use grey_testkit::{finish, free_port, require, runtime, wait_until};
 use prost::Message;
 use serde_json::Value;
 use tonic::Request;
@@ -26,10 +26,16 @@ struct Work {
     address: String,
     /// The content of `recorded.json`.
     facts: Value,
+    /// Whether its cached results have a list of their reads.
+    is_watched: bool,
 }
 
 fn releases_with_work() -> impl Iterator<Item = Release> {
     releases().filter(|release| release.has_work)
+}
+
+fn releases_with_watched_work() -> impl Iterator<Item = Release> {
+    releases().filter(|release| release.has_watched_work)
 }
 
 impl Work {
@@ -38,7 +44,7 @@ impl Work {
         let facts: Value =
             serde_json::from_slice(&std::fs::read(machine.home.path("recorded.json")).unwrap()).unwrap();
         machine.set_clock(facts["now_s"].as_i64().unwrap());
-        Work { machine, address: String::new(), facts }
+        Work { machine, address: String::new(), facts, is_watched: release.has_watched_work }
     }
 
     fn fact(&self, name: &str) -> &str {
@@ -57,10 +63,14 @@ impl Work {
         self.machine.operate("s1", address);
     }
 
-    /// Starts the worker, and checks the output of the tasks that have waited for it.
-    fn run_waiting_tasks(&mut self) {
+    fn start_worker(&mut self) {
         let worker = ["worker", "--name", "w1", "--join", &self.address, "--cpus", "2", "--device", "gpu=1"];
         self.machine.start("w1", &worker);
+    }
+
+    /// Starts the worker, and checks the output of the tasks that have waited for it.
+    fn run_waiting_tasks(&mut self) {
+        self.start_worker();
         let files: Vec<_> =
             std::fs::read_dir(self.machine.home.path("expected")).unwrap().map(Result::unwrap).collect();
         assert!(!files.is_empty());
@@ -70,6 +80,23 @@ impl Work {
         }
     }
 
+    /// Makes a job that repeats a recorded one. No worker runs, so it only finishes if all of its tasks hit the cache.
+    fn assert_all_hit(&self, command: &[&str], recorded_job: &str) {
+        let job = self.machine.json(command)["job"].as_str().unwrap().to_owned();
+        let mut waiting = String::new();
+        wait_until("every task has hit", || {
+            let now =
+                self.machine.text(&["task", "list", "--job", &job, "--state", "pending", "-o", "jsonl"]);
+            if now != waiting {
+                println!("waiting:\n{now}");
+                waiting = now;
+            }
+            waiting.is_empty()
+        });
+        let [recorded, again] = [recorded_job, &job].map(|job| self.machine.json(&["job", "status", job]));
+        assert_eq!((&again["state"], &again["counts"]), (&recorded["state"], &recorded["counts"]));
+    }
+
     /// Whether a command with a GPU, whose output differs at every run, has the recorded output.
     fn gpu_task_hits(&self, cache: &str) -> bool {
         let mut run =
@@ -77,7 +104,7 @@ impl Work {
         let ran = finish(run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
         assert_eq!(ran.status, 0, "{}", ran.errors);
         let is_hit = ran.text == self.fact("gpu_output");
-        assert_eq!(ran.errors.contains("did not watch"), is_hit, "{}", ran.errors);
+        assert_eq!(ran.errors.contains("did not watch"), is_hit && !self.is_watched, "{}", ran.errors);
         is_hit
     }
 
@@ -129,21 +156,54 @@ fn cached_results_of_a_release_hit() {
         // Given: no worker runs.
         let mut work = Work::unpack(&release, "work");
         work.start_server();
-        let job = work.machine.json(&["submit", "cached.yaml"])["job"].as_str().unwrap().to_owned();
-        let mut waiting = String::new();
-        wait_until("every task has hit", || {
-            let now =
-                work.machine.text(&["task", "list", "--job", &job, "--state", "pending", "-o", "jsonl"]);
-            if now != waiting {
-                println!("waiting:\n{now}");
-                waiting = now;
-            }
-            waiting.is_empty()
-        });
-        let [recorded, again] = ["j1", &job].map(|job| work.machine.json(&["job", "status", job]));
-        assert_eq!((&again["state"], &again["counts"]), (&recorded["state"], &recorded["counts"]));
+        work.assert_all_hit(&["submit", "cached.yaml"], "j1");
         assert!(work.gpu_task_hits("--cache"));
         assert_output(&runtime().block_on(work.cached_action()), "cached\ninput\n");
+    }
+}
+
+#[test]
+fn watched_results_of_a_release_hit_also_with_an_environment() {
+    for release in releases_with_watched_work() {
+        let mut work = Work::unpack(&release, "work");
+        work.start_server();
+        work.assert_all_hit(&["submit", "watched.yaml"], "watched");
+        let job = work.fact("environment_job");
+        work.assert_all_hit(&["job", "rerun", job, "--all"], job);
+    }
+}
+
+#[test]
+fn result_of_a_release_hits_until_a_file_that_it_has_read_changes() {
+    for release in releases_with_watched_work() {
+        let mut work = Work::unpack(&release, "work");
+        // The file has the same path as in the recording, so the test needs a `/var/tmp` of its own.
+        let setup = "ip link set lo up && mount -t tmpfs none /var/tmp";
+        work.machine.network =
+            require("ip").then(|| Namespaces::open(&["--net", "--mount"], setup)).flatten();
+        let Some(namespaces) = &work.machine.network else { return };
+        let file = "/var/tmp/grey-recorded";
+        let [mut first, mut second] = ["first", "second"].map(|word| {
+            namespaces.enter(Command::new("sh").args(["-c", &format!("umask 022; echo {word} >{file}")]))
+        });
+        work.start_server_at(work.fact("server").to_owned());
+        work.start_worker();
+        let run = ["run", "--cache=strict", "--", "/bin/cat", file, "/proc/sys/kernel/random/uuid"];
+        assert!(first.status().unwrap().success());
+        assert_eq!(work.machine.text(&run), work.fact("reader_output"));
+        assert!(second.status().unwrap().success());
+        assert!(work.machine.text(&run).starts_with("second\n"));
+    }
+}
+
+#[test]
+fn bundles_of_a_release_verify_with_watched_reads_and_with_an_environment() {
+    for release in releases_with_watched_work() {
+        let machine = Work::unpack(&release, "work").machine;
+        let verify = |words: &[&str]| machine.text(&[&["verify", "--root", "root.json"], words].concat());
+        verify(&["watched.bundle", "--strict", "--task-file", "watched.yaml", "--results", "watched"]);
+        let verified = verify(&["environment.bundle"]);
+        assert!(verified.contains("inputs    the environment"), "{verified}");
     }
 }
 
@@ -154,11 +214,12 @@ fn waiting_jobs_of_a_release_run_with_their_directories_also_those_of_slurm_and_
         work.machine.take_own_network();
         work.start_server_at(work.fact("server").to_owned());
         work.run_waiting_tasks();
-        // Then: neither a worker of this version nor the upgrade changes a key, but the result was never watched.
+        // Then: neither a worker of this version nor the upgrade changes a key. `strict` needs a watched result.
         wait_until("the cluster is upgraded", || {
             work.machine.command(&["cluster", "upgrade"]).output().unwrap().status.success()
         });
-        assert!(work.gpu_task_hits("--cache") && !work.gpu_task_hits("--cache=strict"));
+        assert!(work.gpu_task_hits("--cache"));
+        assert_eq!(work.gpu_task_hits("--cache=strict"), work.is_watched);
         // Then: Bazel gets its result under the operation's name.
         let task = work.fact("waiting_operation").split('/').nth(1).unwrap();
         work.machine.assert_completes(task, "");

@@ -13,6 +13,12 @@ make_project() {
 # The first task of the job that a task file describes.
 submit() { grey submit "$1" --json | sed -n 's/.*"first_task": *"\(t[0-9]*\)".*/\1/p'; }
 
+# The job that a task file describes, once it has succeeded.
+run_job() {
+  job=$(grey submit "$1" --json | sed -n 's/.*"job": *"\(j[0-9]*\)".*/\1/p')
+  grey job wait "$job" >&2 && echo "$job"
+}
+
 # Fills the cache with a task for each option that is a part of its key.
 run_cached() {
   make_project
@@ -86,6 +92,50 @@ END
   grey submit --wait cached.yaml
 }
 
+# The same for version 2 of task files, whose results come with a list of what they have read.
+run_watched() {
+  cat >watched.yaml <<'END'
+version: 2
+name: watched
+cache: true
+task:
+  - { name: plain, command: [echo, plain] }
+  - { name: project, command: [./run.sh], project: project }
+  - { name: full, command: [echo, full], constraints: { sandbox: full } }
+  - { name: architecture, command: [echo, architecture], architecture: x86_64 }
+  - { name: workers, command: [echo, workers], constraints: { workers: w1, avoid_workers: w2 } }
+  - { name: any-labels, command: [echo, any-labels], constraints: { any_labels: [{ zone: a }, { zone: b }] } }
+  - { name: whole-worker, command: [echo, whole-worker], cpu: 2, constraints: { whole_worker: true } }
+  - { name: warning, command: [echo, warning], timeout: 5m, warn_before: 1m }
+  - { name: policy, command: [echo, policy], enter: false, reproducible: true, keep_on_cancel: false }
+  - { name: items, command: [sh, -c, "echo $WORD >$WORD"], each: [a, b], env: { WORD: "{}" }, outputs: "{}" }
+  - { name: index, command: [printenv, GREY_INDEX], each: [a, b] }
+  - { name: each-from, command: [wc, -c, "{}"], each: { from: items } }
+END
+  job=$(run_job watched.yaml)
+  grey job proof "$job" --bundle watched.bundle --commands
+  grey job result "$job" --results watched
+}
+
+# Prints a text that differs at every run, after the data of a file that Grey did not send.
+run_reader() {
+  echo first >/var/tmp/grey-recorded
+  grey run --cache=strict -- /bin/cat /var/tmp/grey-recorded /proc/sys/kernel/random/uuid
+  rm /var/tmp/grey-recorded
+}
+
+# Packs a conda environment whose program names its own prefix. Prints the job that uses it.
+run_with_environment() {
+  mkdir -p prefix/bin prefix/conda-meta
+  echo packed >prefix/word
+  printf '#!/bin/sh\ncat %s/prefix/word\n' "$PWD" >prefix/bin/tool
+  chmod +x prefix/bin/tool
+  echo '{ version: 2, task: [{ environment: local, cache: true, command: [tool] }] }' >environment.yaml
+  job=$(CONDA_PREFIX=$PWD/prefix run_job environment.yaml)
+  grey job proof "$job" --bundle environment.bundle --commands >&2
+  echo "$job"
+}
+
 # These tasks wait, because the worker has stopped.
 submit_waiting() {
   cat >waiting.yaml <<'END'
@@ -96,6 +146,9 @@ task:
     command: [sh, -c, "./run.sh; cat link; wc -c <large; ls -A src/empty; ls src | wc -l; cat $(find . -path '*/d/*') | wc -l"]
 END
   printf 'script\n7\n600000\n41\n1100\n' >"expected/$(submit waiting.yaml)"
+
+  echo '{ version: 2, task: [{ environment: local, command: [sh, -c, "tool; tool"] }] }' >waiting.yaml
+  printf 'packed\npacked\n' >"expected/$(CONDA_PREFIX=$PWD/prefix submit waiting.yaml)"
 
   cat >job.sh <<'END'
 #!/bin/sh
