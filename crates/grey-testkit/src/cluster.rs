@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use grey_api::{Client, ClientError, Trust};
+use grey_api::{Client, ClientError, ErrorCode, Trust};
 use serde_json::Value;
 
 use crate::machine::{Clock, SmallDisk};
@@ -406,9 +406,16 @@ impl TestCluster {
     }
 
     pub fn token(&self, role: &str) -> String {
-        let ran = self.grey(&["cluster", "token", "--role", role]);
-        assert_eq!(ran.status, 0, "{}", ran.errors);
-        ran.text.trim().to_owned()
+        let mut token = String::new();
+        // A slow disk can cause an election at any time. The command then tells its user to create another token.
+        wait_until("a join token exists", || {
+            let ran = self.grey(&["cluster", "token", "--role", role]);
+            let is_lost = ran.errors.contains(&format!("[{}]", ErrorCode::OutcomeUnknown.name()));
+            assert!(ran.status == 0 || is_lost, "{}", ran.errors);
+            ran.text.trim().clone_into(&mut token);
+            ran.status == 0
+        });
+        token
     }
 
     pub fn server_command(&self, number: usize, token: Option<&str>) -> Command {
