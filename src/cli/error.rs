@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use grey_api::{AddressError, ClientError, ErrorCode};
-use grey_taskfile::Fault;
+use grey_inputs::Fault;
 
 /// The exit status for "the answer is no".
 pub const ANSWER_IS_NO: u8 = 1;
@@ -134,18 +134,18 @@ fn certificate_hint(message: &str) -> Option<&'static str> {
     }
 }
 
-impl From<grey_taskfile::Error> for CliError {
-    fn from(grey_taskfile::Error { fault, message, hint }: grey_taskfile::Error) -> CliError {
+impl From<grey_inputs::Error> for CliError {
+    fn from(grey_inputs::Error { fault, message, hint }: grey_inputs::Error) -> CliError {
         let exit_status = if fault == Fault::Usage { USAGE } else { ANSWER_IS_NO };
         CliError { code: None, message, hint, exit_status }
     }
 }
 
 /// For the errors of object storage, which reach the user through the inputs of a task.
-impl From<CliError> for grey_taskfile::Error {
-    fn from(CliError { message, hint, exit_status, .. }: CliError) -> grey_taskfile::Error {
+impl From<CliError> for grey_inputs::Error {
+    fn from(CliError { message, hint, exit_status, .. }: CliError) -> grey_inputs::Error {
         let fault = if exit_status == USAGE { Fault::Usage } else { Fault::System };
-        grey_taskfile::Error { fault, message, hint }
+        grey_inputs::Error { fault, message, hint }
     }
 }
 

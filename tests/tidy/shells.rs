@@ -32,7 +32,7 @@ const START_PROCESSES: [&str; 22] = [
     // The script and the steps of a job, inside of its task.
     "crates/grey-slurm/src/limits.rs",
     // `git cat-file`, with fixed arguments.
-    "crates/grey-taskfile/src/inputs/commit/objects.rs",
+    "crates/grey-inputs/src/commit/objects.rs",
     // The tools that list GPUs.
     "crates/grey-worker/src/devices/vendor_tools.rs",
     // `id`, for the id of a Unix user.

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
-use grey_files::layer::{LayerManifest, MANIFEST};
-use grey_taskfile::inputs::is_executable;
+use grey_image_manifest::layer::{LayerManifest, MANIFEST};
+use grey_inputs::is_executable;
 use memchr::memmem;
 use tar::{EntryType, Header};
 

@@ -6,7 +6,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use grey_agent::{Execution, ShownLayer};
-use grey_files::layer::{ENVIRONMENT_VARIABLE, PROJECT_VARIABLE, stamp_of_layer};
+use grey_files::stamp_of_layer;
+use grey_image_manifest::layer::{ENVIRONMENT_VARIABLE, PROJECT_VARIABLE};
 use rustix::fs::StatVfsMountFlags;
 use rustix::mount::MountFlags;
 

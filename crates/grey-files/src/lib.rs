@@ -2,16 +2,13 @@
 //!
 //! [`Walk`] answers the first, and [`Stamp`] the second. The Python package has the same rules, and
 //! `clients/python/tests/test_git_oracle.py` compares both with Git.
-//!
-//! [`layer`] and [`oci`] have the manifests that both the command line and workers read.
 
 mod error;
 mod exclusions;
 mod git;
 mod ignore;
-pub mod layer;
+mod layer_stamp;
 mod links;
-pub mod oci;
 mod paths;
 mod remark;
 mod selection;
@@ -22,6 +19,7 @@ pub use error::FilesError;
 pub use exclusions::Exclusions;
 pub use git::is_work_tree;
 pub use ignore::{MAX_RULES_BYTES, Rule, text_of_rules};
+pub use layer_stamp::stamp_of_layer;
 pub use paths::{local as local_path, portable};
 pub use remark::Remark;
 pub use selection::{GIT_IGNORE, GREY_IGNORE, REBUILDABLE_MARKS, is_ignored};

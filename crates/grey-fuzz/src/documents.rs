@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use grey_api::{Address, JobRequest, TaskRequest};
 use grey_document::words;
-use grey_taskfile::inputs::Inputs;
+use grey_inputs::Inputs;
 
 use crate::bytes::Bytes;
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
-use grey_files::layer::stamp_of_layer;
+use grey_files::stamp_of_layer;
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 

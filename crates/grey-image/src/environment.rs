@@ -6,8 +6,8 @@ use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use grey_files::Stamp;
-use grey_files::layer::{LayerManifest, MANIFEST, stamp_of_layer};
+use grey_files::{Stamp, stamp_of_layer};
+use grey_image_manifest::layer::{LayerManifest, MANIFEST};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};

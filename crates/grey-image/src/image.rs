@@ -1,6 +1,6 @@
 //! Container images: OCI archives, and those of `docker save`.
 
-use grey_files::oci::{Fit, MAX_MANIFESTS, Manifest, Platform};
+use grey_image_manifest::oci::{Fit, MAX_MANIFESTS, Manifest, Platform};
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 

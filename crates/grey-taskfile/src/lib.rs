@@ -4,13 +4,10 @@
 //! them. Every step collects all problems.
 
 mod drafts;
-mod error;
-pub mod inputs;
 mod job;
 mod keys;
 mod project;
 
-pub use error::{Error, Fault};
 pub use grey_document::Format;
 pub use job::{
     FlaggedTask, MAX_FILE_BYTES, PipedFile, Prepared, ScheduleSettings, check_line, map_by_item, map_lines,

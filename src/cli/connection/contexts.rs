@@ -6,8 +6,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use grey_api::{Address, Trust, closest_match};
+use grey_inputs::read_bounded;
 use grey_request::text;
-use grey_taskfile::inputs::read_bounded;
 use serde::{Deserialize, Serialize};
 
 use super::provided::{self, Provided};

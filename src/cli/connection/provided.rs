@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use grey_taskfile::inputs::read_bounded;
+use grey_inputs::read_bounded;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::error::CliError;

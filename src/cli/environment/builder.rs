@@ -8,8 +8,8 @@ use grey_api::{
     BlobRequest, Client, ErrorCode, FileStatus, InputRequest, JobRequest, TaskRequest, TaskResult, calls,
 };
 use grey_environment::{Content, LAYER_FILE, RESOLUTION_FILE, Step};
+use grey_inputs::Inputs;
 use grey_proof::Digest;
-use grey_taskfile::inputs::Inputs;
 
 use super::progress;
 use crate::cli::clock::wall_ms;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use grey_api::{BlobQuery, BlobRequest, Capacity, TaskRequest, calls};
 use grey_environment::local::{self, Layer, Local};
+use grey_inputs::Inputs;
 use grey_taskfile::WantedEnvironment;
-use grey_taskfile::inputs::Inputs;
 
 use super::builder::{Mode, Site, not_built};
 use super::placement::suitable;

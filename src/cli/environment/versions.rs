@@ -5,8 +5,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use grey_inputs::{read_bounded, remove_old_records};
 use grey_proof::{Digest, DigestBuilder};
-use grey_taskfile::inputs::{read_bounded, remove_old_records};
 
 use super::builder::MAX_READ_BYTES;
 use crate::cli::clock::wall_ms;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
 use grey_api::{BlobPart, BlobParts, BlobRequest, Client, FileStatus, PartClient, TaskResult, calls};
+use grey_inputs::Upload;
 use grey_proof::{Digest, StreamDigest};
-use grey_taskfile::inputs::Upload;
 use tokio::sync::OnceCell;
 
 use crate::cli::error::CliError;

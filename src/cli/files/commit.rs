@@ -5,9 +5,9 @@ use std::fmt;
 use std::path::PathBuf;
 
 use grey_api::JobRequest;
+use grey_inputs::{CommitError, Difference, Inputs};
 use grey_request::COMMIT_LABELS;
 use grey_request::limits::{LABELS, NAME_BYTES};
-use grey_taskfile::inputs::{CommitError, Difference, Inputs};
 
 use crate::cli::output::{Output, harmless};
 

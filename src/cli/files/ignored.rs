@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use grey_api::TaskRequest;
+use grey_inputs::Inputs;
 use grey_taskfile::FlaggedTask;
-use grey_taskfile::inputs::Inputs;
 
 use crate::cli::output::{Output, harmless};
 

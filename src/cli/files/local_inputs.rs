@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use grey_files::Walk;
-use grey_taskfile::inputs::{Inputs, LocalSettings};
+use grey_inputs::{Inputs, LocalSettings};
 
 use super::object_storage::remote_inputs;
 use crate::cli::system::cache_directory;
@@ -47,7 +47,7 @@ impl ReadingArguments {
     pub fn inputs(&self, results: Option<&Path>) -> Inputs {
         remote_inputs().reading(LocalSettings {
             walk: self.walk(results),
-            memory: cache_directory().map(|cache| cache.join("digests")),
+            digest_cache: cache_directory().map(|cache| cache.join("digests")),
             rehashes: self.rehashes(),
         })
     }

@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::{Cursor, Read};
 use std::path::Path;
 
+use grey_inputs::{read_all, read_bounded};
 use grey_proof::{Digest, StreamDigest};
 use grey_request::text;
-use grey_taskfile::inputs::{read_all, read_bounded};
 
 use super::object_storage::must_be_local;
 use crate::cli::error::{CliError, USAGE};

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use grey_api::{BlobCreated, BlobQuery, BlobRequest, Call, Client, ClientError, batch, calls, queries};
 use grey_files::Remark;
-use grey_taskfile::inputs::{Inputs, Upload};
+use grey_inputs::{Inputs, Upload};
 
 use super::cluster_bucket;
 use crate::cli::error::CliError;

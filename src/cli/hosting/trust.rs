@@ -8,8 +8,8 @@ use grey_attest::{
     DcapEvidence, HexDigest, RootClass, TcbLevel, TrustPolicy, Verified, kind_of, verify_dcap,
 };
 use grey_document::typed_toml;
+use grey_inputs::read_bounded;
 use grey_request::text;
-use grey_taskfile::inputs::read_bounded;
 use serde::Serialize;
 
 use crate::cli::clock::{time_ms, wall_ms};

@@ -1,8 +1,8 @@
 //! Notes about the result cache.
 
 use grey_api::{Client, JobStatus, TaskRequest, calls};
+use grey_inputs::Inputs;
 use grey_request::uncovered_input;
-use grey_taskfile::inputs::Inputs;
 
 use crate::cli::output::{Output, harmless};
 

@@ -13,8 +13,8 @@ use grey_api::{
     Body, Call, Client, ClientError, FileStatus, OutputDirectory, TaskResult, batch, calls, queries,
 };
 use grey_document::Location;
+use grey_inputs::Inputs;
 use grey_proof::{Digest, StreamDigest};
-use grey_taskfile::inputs::Inputs;
 
 use super::landing::{CONFLICT, Landing};
 use super::output_directory::unpack;
@@ -76,7 +76,7 @@ pub fn with_way_to_results(error: CliError, job: &str) -> CliError {
 impl Destination {
     /// The destination that an option names. Writes nothing.
     pub fn of(path: &Path) -> Result<Destination, CliError> {
-        Ok(match Location::of(path).map_err(grey_taskfile::Error::from)? {
+        Ok(match Location::of(path).map_err(grey_inputs::Error::from)? {
             Some(prefix) => Destination::Objects(Bucket::open(&prefix)?, prefix),
             None => Destination::Directory(Arc::new(Landing::new(path)), PathBuf::new()),
         })

@@ -16,7 +16,7 @@ const MAX_FILES: usize = 100_000;
 /// Every file below a directory, by its path from there. A directory also yields its mark, if the result has one.
 pub fn files_below(directory: &Path, signed: &BTreeSet<&[u8]>) -> Result<Vec<EvidenceFile>, CliError> {
     if signed.contains(WHOLE_RESULT) {
-        let Summary { digest, size_bytes, .. } = grey_taskfile::inputs::summary_of_results(directory)?;
+        let Summary { digest, size_bytes, .. } = grey_inputs::summary_of_results(directory)?;
         return Ok(vec![EvidenceFile { path: WHOLE_RESULT.to_vec(), executable: false, size_bytes, digest }]);
     }
     let mut files = Vec::new();

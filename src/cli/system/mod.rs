@@ -8,7 +8,7 @@ mod windows;
 use std::path::PathBuf;
 
 use futures_util::FutureExt;
-pub use grey_taskfile::inputs::{identity, is_executable, is_pipe, private};
+pub use grey_inputs::{identity, is_executable, is_pipe, private};
 #[cfg(unix)]
 pub use unix::*;
 #[cfg(windows)]

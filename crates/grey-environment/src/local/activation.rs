@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use grey_files::layer::LayerManifest;
+use grey_image_manifest::layer::LayerManifest;
 
 use super::error::LocalError;
 use super::listing::{children, name_of, read_text};

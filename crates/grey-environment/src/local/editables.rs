@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use grey_files::layer::{PROJECT_DIRECTORY, PROJECT_VARIABLE};
 use grey_files::{LeftOut, Purpose, REBUILDABLE_MARKS, Walk};
+use grey_image_manifest::layer::{PROJECT_DIRECTORY, PROJECT_VARIABLE};
 
 use super::error::{LocalError, failed};
 use super::layer::Contents;

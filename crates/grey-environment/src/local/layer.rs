@@ -7,10 +7,10 @@ use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use grey_files::layer::{LayerManifest, MANIFEST};
 use grey_files::{Stamp, portable, read_stamped};
+use grey_image_manifest::layer::{LayerManifest, MANIFEST};
+use grey_inputs::{DigestCache, is_executable};
 use grey_proof::{Digest, DigestBuilder, StreamDigest};
-use grey_taskfile::inputs::{Memory, is_executable};
 use tar::{Builder, EntryType, Header};
 
 use super::activation;
@@ -79,8 +79,8 @@ impl Layer {
 
     /// The size and the digest of an earlier archive of the same files.
     pub fn remembered(&self) -> Option<(u64, Digest)> {
-        let memory = Memory::open(self.records.clone(), self.rehashes);
-        let record = memory.recall(self.key(&memory).0, || Err(())).ok()?;
+        let digest_cache = DigestCache::open(self.records.clone(), self.rehashes);
+        let record = digest_cache.recall(self.key(&digest_cache).0, || Err(())).ok()?;
         let (size, digest) = record.split_first_chunk()?;
         Some((u64::from_le_bytes(*size), Digest(digest.try_into().ok()?)))
     }
@@ -91,8 +91,8 @@ impl Layer {
     /// # Errors
     /// A file cannot be read or has changed since it was listed, or the archive cannot be written.
     pub fn pack(&self, to: &mut File, progress: &mut dyn FnMut(u64)) -> Result<(u64, Digest), LocalError> {
-        let (contents, memory) = (&self.contents, Memory::open(self.records.clone(), true));
-        let (key, stamps) = self.key(&memory);
+        let (contents, digest_cache) = (&self.contents, DigestCache::open(self.records.clone(), true));
+        let (key, stamps) = self.key(&digest_cache);
         let archive = Builder::new(BufWriter::with_capacity(BUFFER_BYTES, Hashing(to, StreamDigest::new())));
         let mut writer = Writer { archive, contents, manifest: contents.manifest.clone(), is_reliable: true };
         let mut done_bytes = 0;
@@ -109,13 +109,13 @@ impl Layer {
         let is_reliable = writer.is_reliable;
         let (size_bytes, digest) = writer.finish().map_err(failed(Path::new(MANIFEST)))?;
         let record = [&size_bytes.to_le_bytes()[..], &digest.0].concat();
-        memory.recall(key, || Ok::<_, LocalError>((record, is_reliable)))?;
+        digest_cache.recall(key, || Ok::<_, LocalError>((record, is_reliable)))?;
         Ok((size_bytes, digest))
     }
 
     /// The key of its record, and the stamp that each entry has there. Bytecode is left out: it changes no result, and
     /// each new import on this machine would send the whole environment again.
-    fn key(&self, memory: &Memory) -> (DigestBuilder, Vec<Option<Stamp>>) {
+    fn key(&self, digest_cache: &DigestCache) -> (DigestBuilder, Vec<Option<Stamp>>) {
         let Contents { listing, manifest, relocation, has_padded_binaries, activated } = &self.contents;
         let mut key = DigestBuilder::domain(concat!("grey/local-environment/", env!("CARGO_PKG_VERSION")));
         key.field(format!("{:?}", (manifest, relocation, has_padded_binaries, activated)).as_bytes());
@@ -127,7 +127,7 @@ impl Layer {
                     Entry::Directory => (0, Vec::new()),
                     Entry::Symlink(target) => (1, portable(target)),
                     Entry::Text(text) => (2, text.clone().into_bytes()),
-                    Entry::File(path, facts) => (3, stamp.insert(memory.stamp(path, facts)).to_bytes()),
+                    Entry::File(path, facts) => (3, stamp.insert(digest_cache.stamp(path, facts)).to_bytes()),
                 };
                 key.field(&portable(place));
                 key.number(kind);

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use grey_files::layer::{MANIFEST, PROJECT_DIRECTORY};
+use grey_image_manifest::layer::{MANIFEST, PROJECT_DIRECTORY};
 
 use super::activation::STATE;
 use super::error::{LocalError, failed};

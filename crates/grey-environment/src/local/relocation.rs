@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use grey_files::layer::PREFIX_BYTES;
+use grey_image_manifest::layer::PREFIX_BYTES;
 use memchr::memmem;
 
 /// The directory of a layer with the Python of a virtual environment.

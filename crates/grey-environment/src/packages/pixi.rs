@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use grey_files::layer::{LayerManifest, PROJECT_VARIABLE};
+use grey_image_manifest::layer::{LayerManifest, PROJECT_VARIABLE};
 use serde::Deserialize;
 
 use super::{files, prefix, resolution, stubs};

@@ -5,7 +5,7 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use grey_files::layer::LayerManifest;
+use grey_image_manifest::layer::LayerManifest;
 
 use super::files;
 use super::stubs::STUB_MARK;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use grey_files::layer::LayerManifest;
+use grey_image_manifest::layer::LayerManifest;
 use toml::Value;
 
 use super::{prefix, python, resolution, stubs};

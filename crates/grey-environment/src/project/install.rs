@@ -5,7 +5,7 @@ use std::io::{BufWriter, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use grey_files::layer::{ENVIRONMENT_VARIABLE, LayerManifest, PROJECT_DIRECTORY};
+use grey_image_manifest::layer::{ENVIRONMENT_VARIABLE, LayerManifest, PROJECT_DIRECTORY};
 
 use super::order::{NEEDS, ORDER_FILE, Order};
 use super::relocate::{applies_to, relocated};

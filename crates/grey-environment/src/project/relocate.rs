@@ -1,6 +1,6 @@
 //! Rewrites the paths by which an editable package finds its sources, because each attempt has them elsewhere.
 
-use grey_files::layer::PROJECT_VARIABLE;
+use grey_image_manifest::layer::PROJECT_VARIABLE;
 
 use super::sources::suffix;
 

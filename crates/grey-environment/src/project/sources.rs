@@ -7,7 +7,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use grey_files::{Found, Purpose, Walk};
-use grey_taskfile::inputs::is_executable;
+use grey_inputs::is_executable;
 
 use super::order::{Item, PACK_FILE};
 use crate::error::EnvironmentError;

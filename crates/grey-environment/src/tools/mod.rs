@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-use grey_files::layer::PREFIX_BYTES;
+use grey_image_manifest::layer::PREFIX_BYTES;
 use serde::de::DeserializeOwned;
 
 use crate::error::EnvironmentError;

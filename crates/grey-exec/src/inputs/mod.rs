@@ -15,7 +15,7 @@ use grey_core::{DirectoryReference, InputDirectory, TaskSpec, UnixUser};
 use grey_directory::{
     Blob, DirectoryError, Entry, Index, LARGE_FILE_BYTES, Merkle, Order, Summary, entries_of,
 };
-use grey_files::layer::PROJECT_DIRECTORY;
+use grey_image_manifest::layer::PROJECT_DIRECTORY;
 use overlay::Layers;
 use placer::Placer;
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};

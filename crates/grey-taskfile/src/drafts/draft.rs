@@ -5,9 +5,8 @@ use std::path::Path;
 
 use grey_document::spelling::{scalar, written};
 use grey_document::syntax::{Format, Key, Node, Value};
+use grey_inputs::Error;
 use serde_json::{Value as Json, json};
-
-use crate::error::Error;
 
 /// The most tasks of a shown file.
 const MAX_SHOWN_TASKS: usize = 50;

@@ -12,9 +12,9 @@ mod slurm;
 use std::path::Path;
 
 use grey_document::syntax::Node;
+use grey_inputs::Error;
 
 use self::draft::{at, entries};
-use crate::error::Error;
 
 /// The error for a document of another tool; `None` if it is none.
 pub fn of_document(path: &Path, document: &Node) -> Option<Error> {
@@ -51,7 +51,8 @@ pub fn of_text(path: &Path, text: &str) -> Option<Error> {
 
 #[cfg(test)]
 mod tests {
-    use crate::inputs::Inputs;
+    use grey_inputs::Inputs;
+
     use crate::job::{Prepared, read};
 
     /// The refusal of a file, and the job of the task file that it shows.

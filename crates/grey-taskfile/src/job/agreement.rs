@@ -5,11 +5,11 @@ use std::path::Path;
 use boon::{Compiler, SchemaIndex, Schemas};
 use grey_api::JobRequest;
 use grey_document::words;
+use grey_inputs::Inputs;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::file::read;
-use crate::inputs::Inputs;
 use crate::keys::schema::schema;
 
 /// Tasks that are accepted. Each is the only one of its job.

@@ -1,7 +1,8 @@
 //! A check finds the problems of a job that would otherwise show at its submission, or on a worker.
 
+use grey_inputs::Inputs;
+
 use super::file::read;
-use crate::inputs::Inputs;
 
 /// The problems of a task file, or else its warnings, beside some files. A check and a submission find the same.
 fn problems(text: &str) -> Option<String> {

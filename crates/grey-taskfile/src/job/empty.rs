@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::{InputRequest, TaskRequest};
+use grey_inputs::Inputs;
 use grey_proof::DIRECTORY_MARK;
 
 use super::items::roots;
-use crate::inputs::Inputs;
 
 /// The most dependencies that are followed for one file. It is far above the number that a job may have.
 const MAX_FOLLOWED: usize = 1_000_000;

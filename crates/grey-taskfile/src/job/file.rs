@@ -4,12 +4,11 @@ use std::path::Path;
 
 use grey_document::syntax::Format;
 use grey_document::{problems, syntax};
+use grey_inputs::{Error, Inputs, read_bounded};
 use grey_request::text;
 
 use super::builder::{Job, Prepared, build};
 use crate::drafts;
-use crate::error::Error;
-use crate::inputs::{Inputs, read_bounded};
 use crate::keys::reader::Reader;
 use crate::keys::tables::JOB;
 use crate::project::ProjectDefaults;

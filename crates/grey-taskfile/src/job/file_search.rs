@@ -5,9 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use glob::Pattern;
 use grey_document::problems::shown;
-
-use crate::inputs::is_hidden_from;
-use crate::inputs::platform::{FileIdentity, identity};
+use grey_inputs::{FileIdentity, identity, is_hidden_from};
 
 /// The most directories that a search reads. Links among directories can make very many paths to a few files.
 const MAX_DIRECTORIES: usize = 1_000_000;

@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use grey_api::{BlobRequest, JobRequest, TaskRequest, TreeRequest};
 use grey_document::Location;
 use grey_document::problems::shown;
+use grey_inputs::{Error, Inputs};
 use serde_json::{Value as Json, json};
 
-use crate::error::Error;
-use crate::inputs::Inputs;
 use crate::keys::flags::TaskFlag;
 use crate::keys::options::{self, OPTIONS, Options};
 use crate::keys::shape::Shape;

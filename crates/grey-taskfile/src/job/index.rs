@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 
 use grey_api::{InputRequest, TaskRequest};
 use grey_document::problems::shown;
+use grey_inputs::{Inputs, SentFile, Upload, read_bounded};
 use grey_request::{INDEX_VARIABLE, names_index};
-
-use crate::inputs::{Inputs, SentFile, Upload, read_bounded};
 
 /// Larger files are not searched.
 const MAX_SCRIPT_BYTES: u64 = 16 << 20;

@@ -5,13 +5,12 @@ use std::path::Path;
 
 use grey_api::TaskRequest;
 use grey_document::problems::shown;
+use grey_inputs::{Error, Inputs};
 use grey_request::{has_placeholder, limits, text};
 
 use super::braces::Array;
 use super::flagged::FlaggedTask;
 use super::index::IndexSearch;
-use crate::error::Error;
-use crate::inputs::Inputs;
 use crate::keys::tables::MAX_ITEMS;
 
 /// The place of a file in the working directory. One from outside of the current directory loses `/` and `..`.

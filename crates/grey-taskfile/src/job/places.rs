@@ -5,8 +5,7 @@ use std::ops::Bound::{Included, Unbounded};
 
 use grey_api::InputRequest;
 use grey_document::problems::shown;
-
-use crate::inputs::Inputs;
+use grey_inputs::Inputs;
 
 /// Input files by their path in the working directory.
 pub struct Places<'a>(BTreeMap<&'a str, &'a InputRequest>);

@@ -3,11 +3,10 @@
 use std::path::Path;
 
 use grey_api::TaskRequest;
+use grey_inputs::{Error, Fault, Inputs, Upload};
 
 use super::builder::Prepared;
 use super::file::read;
-use crate::error::{Error, Fault};
-use crate::inputs::Inputs;
 use crate::keys::schema::schema;
 
 fn prepared(directory: &Path, name: &str, text: &str) -> Result<Prepared, Error> {
@@ -16,13 +15,20 @@ fn prepared(directory: &Path, name: &str, text: &str) -> Result<Prepared, Error>
     read(&path, Inputs::default())
 }
 
+/// A blob that the reader has generated.
+fn text_of(inputs: &Inputs, digest: &str) -> String {
+    let Some(Upload::Bytes(bytes)) = inputs.open(digest).unwrap() else {
+        panic!("{digest} is not generated")
+    };
+    String::from_utf8(bytes).unwrap()
+}
+
 /// The items of the first task, as the task gets them.
 fn items_of(name: &str, text: &str) -> Vec<String> {
     let directory = tempfile::tempdir().unwrap();
     let prepared = prepared(directory.path(), name, text).unwrap();
     let list = prepared.request.tasks[0].items.as_ref().unwrap();
-    let lines = prepared.inputs.bytes(&list.digest).unwrap().lines();
-    lines.map(|line| serde_json::from_str(line).unwrap()).collect()
+    text_of(&prepared.inputs, &list.digest).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 #[test]
@@ -57,7 +63,7 @@ fn task_file_becomes_job_and_each_expands_in_order() {
         command = ["true"]
     "#;
     let prepared = prepared(directory.path(), "job.toml", text).unwrap();
-    let list_of = |task: &TaskRequest| prepared.inputs.bytes(&task.items.as_ref().unwrap().digest).unwrap();
+    let list_of = |task: &TaskRequest| text_of(&prepared.inputs, &task.items.as_ref().unwrap().digest);
     let request = &prepared.request;
     assert_eq!((request.name.as_str(), request.tasks.len()), ("compress", 4));
     let files: Vec<grey_api::InputRequest> =
@@ -361,7 +367,7 @@ fn task_file_is_read_as_editors_save_it() {
         let prepared = read(&path, Inputs::default()).unwrap();
         let task = &prepared.request.tasks[0];
         assert_eq!((task.cpu_millicores, task.count), (Some(500), Some(2)));
-        let list = prepared.inputs.bytes(&task.items.as_ref().unwrap().digest).unwrap();
+        let list = text_of(&prepared.inputs, &task.items.as_ref().unwrap().digest);
         assert_eq!(list, "\"a b\"\n\" c\"\n");
         assert_eq!(prepared.notes, ["list.txt: skipped 2 blank line(s)"]);
     }

@@ -1,8 +1,9 @@
 //! Tests of the defaults of version 2, and of the notes about braces.
 
+use grey_inputs::Inputs;
+
 use super::builder::Prepared;
 use super::file::read;
-use crate::inputs::Inputs;
 use crate::project::EnvironmentChoice;
 
 /// Reads a task file beside a project `p` whose script names the index.

@@ -32,7 +32,7 @@ pub static CORES: Amount = Amount {
     except: None,
 };
 
-pub static CARDS: Amount = Amount {
+pub static GPUS: Amount = Amount {
     kind: "number of GPUs",
     parse: |text| match words::cpu_millicores(text) {
         Ok(milli) if !text.contains('m') => Ok(milli),

@@ -9,7 +9,7 @@ use grey_document::words;
 use grey_request::limits;
 use serde_json::{Map, Value as Json, json};
 
-use super::amounts::{CARDS, CORES, DISCONNECT, GRACE, OUTPUT, SIZE, TIMEOUT};
+use super::amounts::{CORES, DISCONNECT, GPUS, GRACE, OUTPUT, SIZE, TIMEOUT};
 use super::rules::{ANY, DEVICE, LABEL, MOUNT_NAME, NAME, SECRET, SECRET_VARIABLE, TASK_PATH, VARIABLE};
 use super::shape::{Field, Form, Merge, Shape, Table, field, flag};
 
@@ -192,7 +192,7 @@ pub static OPTIONS: &[Field] = &[
             .form(Form::Own(|text| words::devices(text).map(entry)))
             .help("Devices for exclusive use, such as gpu=1"),
     ),
-    field("gpu", "Number of GPUs, such as `2`, or a fraction of one, such as `0.25`.", Shape::Amount(&CARDS))
+    field("gpu", "Number of GPUs, such as `2`, or a fraction of one, such as `0.25`.", Shape::Amount(&GPUS))
         .api("gpu_milli")
         .flag(flag("gpu", "GPUS", RESOURCES)),
     field("gpu_model", "Words that the GPU's name must contain, such as `a100`.", Shape::Text(&LABEL))

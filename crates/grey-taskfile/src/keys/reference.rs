@@ -130,7 +130,7 @@ fn example_of_the_reference_is_a_valid_task_file() {
     std::fs::write(path("photos/a.jpg"), "").unwrap();
     std::fs::write(path("job.toml"), INTRODUCTION.split("```").nth(1).unwrap().trim_start_matches("toml"))
         .unwrap();
-    let prepared = crate::read(&path("job.toml"), crate::inputs::Inputs::default()).unwrap();
+    let prepared = crate::read(&path("job.toml"), grey_inputs::Inputs::default()).unwrap();
     assert_eq!(prepared.request.tasks[0].cpu_millicores, Some(500));
 }
 

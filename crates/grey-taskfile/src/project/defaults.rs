@@ -6,13 +6,12 @@ use std::path::{Path, PathBuf};
 use grey_document::problems::shown;
 use grey_document::syntax::{Format, Problem, Value};
 use grey_document::{problems, syntax};
+use grey_inputs::{Error, Inputs, read_bounded};
 use grey_request::image::ImageName;
 use grey_request::text;
 use serde_json::Value as Json;
 
 use super::environment::ENVIRONMENT_KEYS;
-use crate::error::Error;
-use crate::inputs::{Inputs, read_bounded};
 use crate::keys::options::{self, OPTIONS, Options};
 use crate::keys::reader::Reader;
 use crate::keys::shape::Shape;

@@ -1,8 +1,8 @@
 //! `--dry-run`: the files that a command would send, those that it leaves out, and the stages that would run.
 
 use grey_api::{DryRunRequest, DryRunStage, JobRequest, MAX_REQUEST_BYTES, TaskRequest, calls};
+use grey_inputs::{Inputs, Previewed, Upload};
 use grey_taskfile::Prepared;
-use grey_taskfile::inputs::{Inputs, Previewed, Upload};
 use serde::Serialize;
 
 use crate::cli::connection::session::{Target, connect};

@@ -5,9 +5,8 @@ use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
 
 use grey_document::Location;
+use grey_inputs::{Error, Inputs, ObjectCopy, Objects};
 use grey_proof::StreamDigest;
-use grey_taskfile::Error;
-use grey_taskfile::inputs::{Inputs, ObjectCopy, Objects};
 
 use super::bucket::Bucket;
 use crate::cli::error::CliError;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use grey_taskfile::inputs::read_bounded;
+use grey_inputs::read_bounded;
 use object_store::aws::AwsCredential;
 
 use crate::cli::error::CliError;

@@ -6,8 +6,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use grey_inputs::read_bounded;
 use grey_proof::Digest;
-use grey_taskfile::inputs::read_bounded;
 
 use super::repository::MAX_DOCUMENT_BYTES;
 use crate::cli::system::cache_directory;

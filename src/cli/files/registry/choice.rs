@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use grey_api::BlobRequest;
-use grey_files::oci::{Descriptor, Fit, MAX_MANIFESTS, Manifest, Platform};
+use grey_image_manifest::oci::{Descriptor, Fit, MAX_MANIFESTS, Manifest, Platform};
 use grey_proof::Digest;
 use grey_request::image::ResolvedImage;
 

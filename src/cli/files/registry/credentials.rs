@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use grey_inputs::read_bounded;
 use grey_request::image::DEFAULT_REGISTRY;
-use grey_taskfile::inputs::read_bounded;
 use serde::Deserialize;
 
 use crate::cli::error::CliError;

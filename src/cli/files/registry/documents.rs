@@ -6,9 +6,9 @@ use std::fs::DirEntry;
 use std::io::Read;
 use std::path::PathBuf;
 
+use grey_inputs::read_bounded;
 use grey_proof::Digest;
 use grey_request::image::ResolvedImage;
-use grey_taskfile::inputs::read_bounded;
 
 use super::cache;
 pub use super::choice::digest_in;

@@ -15,9 +15,8 @@ use std::fs::File;
 
 use choice::Wanted;
 use grey_api::BlobRequest;
+use grey_inputs::{Error, Registries};
 use grey_request::image::{ImageName, ResolvedImage};
-use grey_taskfile::Error;
-use grey_taskfile::inputs::Registries;
 use source::{Hosts, Source};
 
 use super::blocking::Blocking;

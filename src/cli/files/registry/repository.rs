@@ -1,6 +1,6 @@
 //! Requests to one repository of a registry, as the OCI Distribution Specification has them.
 
-use grey_files::oci::MANIFEST_TYPES;
+use grey_image_manifest::oci::MANIFEST_TYPES;
 use grey_request::image::DEFAULT_REGISTRY;
 use reqwest::header::{ACCEPT, CACHE_CONTROL, RANGE, WWW_AUTHENTICATE};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url};

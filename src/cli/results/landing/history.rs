@@ -8,8 +8,8 @@ use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
+use grey_inputs::{PathContent, read_bounded, remove_old_records};
 use grey_proof::{Digest, DigestBuilder};
-use grey_taskfile::inputs::{PathContent, read_bounded, remove_old_records};
 
 use crate::cli::system::cache_directory;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use grey_inputs::{Originals, PathContent};
 use grey_proof::Digest;
-use grey_taskfile::inputs::{Originals, PathContent};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::system::{bytes_of, path_of};

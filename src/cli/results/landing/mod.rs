@@ -17,8 +17,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use grey_files::{GIT_IGNORE, REBUILDABLE_MARKS, Stamp, portable};
+use grey_inputs::{Originals, PathContent};
 use grey_proof::Digest;
-use grey_taskfile::inputs::{Originals, PathContent};
 use history::History;
 pub use memory::{Memory, StoredContent};
 pub use report::{CONFLICT, listed};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use grey_taskfile::inputs::{Originals, PathContent};
+use grey_inputs::{Originals, PathContent};
 
 use super::history::History;
 use super::{FROM_TASK, KEPT, Landing, REPLACED};

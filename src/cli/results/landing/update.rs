@@ -6,8 +6,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use grey_files::{Stamp, read_stamped};
+use grey_inputs::PathContent;
 use grey_proof::{Digest, StreamDigest};
-use grey_taskfile::inputs::PathContent;
 
 use super::verdict::content_of;
 use super::{Landing, State, failed};

@@ -4,7 +4,7 @@ use std::fs::Metadata;
 use std::path::Path;
 
 use grey_files::{Stamp, portable};
-use grey_taskfile::inputs::PathContent;
+use grey_inputs::PathContent;
 
 use crate::cli::files::reading::digest_of;
 use crate::cli::system::is_executable;

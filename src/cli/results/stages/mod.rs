@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{Client, TaskStatus};
-use grey_taskfile::inputs::PathContent;
+use grey_inputs::PathContent;
 use layout::stage_directory;
 use plan::{Download, Plan, Task};
 use record::{Entry, Record};

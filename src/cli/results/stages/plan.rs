@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
 use grey_api::{FileStatus, TaskResult};
+use grey_inputs::PathContent;
 use grey_proof::DIRECTORY_MARK;
-use grey_taskfile::inputs::PathContent;
 
 use super::layout::{first_clash, item_directories, task_keys};
 use super::record::{Entry, StageRecord};

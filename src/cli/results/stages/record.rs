@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use grey_inputs::{PathContent, read_bounded, remove_old_records};
 use grey_proof::Digest;
-use grey_taskfile::inputs::{PathContent, read_bounded, remove_old_records};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::results::landing::StoredContent;

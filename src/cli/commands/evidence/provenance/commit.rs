@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use grey_taskfile::inputs::{CommitComparison, CommitError, Inputs};
+use grey_inputs::{CommitComparison, CommitError, Inputs};
 
 use super::super::verdict::{Findings, Gap};
 use crate::cli::files::commit::{ATTACHMENT, Claim, Files, listed};

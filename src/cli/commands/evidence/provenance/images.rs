@@ -6,10 +6,9 @@ use std::fs::File;
 use std::rc::Rc;
 
 use grey_api::BlobRequest;
+use grey_inputs::{Error, Inputs, Registries};
 use grey_proof::Digest;
 use grey_request::image::{ImageName, ResolvedImage};
-use grey_taskfile::Error;
-use grey_taskfile::inputs::{Inputs, Registries};
 
 use super::super::verdict::{Findings, Gap};
 use crate::cli::error::CliError;

@@ -15,8 +15,8 @@ pub use arguments::{COMMON_FLAGS, RunArguments, SHELL_EXAMPLES, TaskArguments, f
 pub use attach::{AttachArguments, attach};
 use following::{Following, block_on_run};
 use grey_api::{Client, JobCreated, JobRequest, TaskRequest};
+use grey_inputs::Inputs;
 use grey_taskfile::FlaggedTask;
-use grey_taskfile::inputs::Inputs;
 use record::{Record, View, Wishes};
 
 use super::dry_run;

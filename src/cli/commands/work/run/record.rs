@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use grey_api::{Client, calls};
+use grey_inputs::{read_bounded, remove_old_records};
 use grey_proof::Digest;
-use grey_taskfile::inputs::{read_bounded, remove_old_records};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::commands::work::inside::port::Mapping;

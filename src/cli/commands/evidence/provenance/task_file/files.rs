@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::PathBuf;
 
+use grey_inputs::{Comparison, Inputs, Upload};
 use grey_proof::Digest;
 use grey_proof::provenance::{GivenInputs, Input, InputKind};
 use grey_request::{Change, InputDifference, TaskSpec, input_differences, input_role, is_environment_layer};
-use grey_taskfile::inputs::{Comparison, Inputs, Upload};
 
 use super::super::chain::{Chain, without_checkpoint};
 use super::super::images::Images;

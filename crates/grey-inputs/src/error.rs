@@ -42,20 +42,20 @@ impl From<InvalidLocation> for Error {
 }
 
 impl Error {
-    pub(crate) fn usage(message: impl Into<String>) -> Error {
+    pub fn usage(message: impl Into<String>) -> Error {
         Error { fault: Fault::Usage, message: message.into(), hint: None }
     }
 
-    pub(crate) fn failed(message: impl Into<String>) -> Error {
+    pub fn failed(message: impl Into<String>) -> Error {
         Error { fault: Fault::System, ..Error::usage(message) }
     }
 
     /// A file or directory that could not be used.
-    pub(crate) fn io(action: &str, what: impl core::fmt::Display, error: &std::io::Error) -> Error {
+    pub fn io(action: &str, what: impl core::fmt::Display, error: &std::io::Error) -> Error {
         Error::failed(format!("cannot {action} {what}: {error}"))
     }
 
-    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Error {
+    pub fn hint(mut self, hint: impl Into<String>) -> Error {
         self.hint = Some(hint.into());
         self
     }

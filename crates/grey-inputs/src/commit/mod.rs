@@ -18,7 +18,7 @@ use grey_files::{Exclusions, MAX_RULES_BYTES, Purpose, is_work_tree, local_path,
 use objects::{Mode, Objects};
 use trees::Trees;
 
-use super::memory::Memory;
+use super::digest_cache::DigestCache;
 use super::platform::is_executable;
 use super::reading::read_bounded;
 use super::used::{Used, UsedEntry};
@@ -277,8 +277,8 @@ impl Comparer {
     }
 
     /// Takes the differences so far.
-    fn finish(&mut self, memory: &Memory) -> BTreeMap<PathBuf, Difference> {
-        for path in contents::changed(&core::mem::take(&mut self.pairs), memory) {
+    fn finish(&mut self, digest_cache: &DigestCache) -> BTreeMap<PathBuf, Difference> {
+        for path in contents::changed(&core::mem::take(&mut self.pairs), digest_cache) {
             self.note(&path, Difference::Changed);
         }
         let shown = |(path, difference): (PathBuf, _)| match path.strip_prefix(&self.top) {
@@ -292,7 +292,7 @@ impl Comparer {
 /// The work tree is that of the task file, or else that of a project.
 pub(super) fn compare(
     used: &Used,
-    memory: &Memory,
+    digest_cache: &DigestCache,
     commit: Option<&str>,
 ) -> Result<CommitComparison, CommitError> {
     let projects =
@@ -314,11 +314,11 @@ pub(super) fn compare(
     let (trees, (resolved, pairs, differences)) = (Trees::new(&top, objects, &root)?, Default::default());
     let mut comparer = Comparer { top, trees, resolved, pairs, tracked: 0, differences };
     comparer.inputs(used)?;
-    let (inputs, mut task_file) = (comparer.finish(memory), None);
+    let (inputs, mut task_file) = (comparer.finish(digest_cache), None);
     let has_inputs = comparer.tracked > 0 || !inputs.is_empty();
     if let Some((path, blob)) = &used.task_file {
         comparer.file(&absolute(path), *blob, None)?;
-        task_file = Some(comparer.finish(&Memory::default()));
+        task_file = Some(comparer.finish(&DigestCache::default()));
     }
     Ok(CommitComparison { commit, head, tracked: comparer.tracked, has_inputs, inputs, task_file })
 }

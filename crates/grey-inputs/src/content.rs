@@ -16,16 +16,16 @@ use grey_proof::provenance::ListedEntry;
 use grey_proof::{DIRECTORY_MARK, Digest};
 use grey_request::image::ImageName;
 
-use super::archives;
-use super::commit::{self, CommitComparison, CommitError};
-use super::comparison::{Comparison, compare};
-use super::directories::{PackPlan, Part, Scanned, blob_of, scan};
-use super::images::Registries;
-use super::local::{Local, LocalSettings, Originals, PathContent, Previewed};
-use super::objects::Objects;
-use super::platform::{is_executable, is_pipe, private};
-use super::reading::{changed, digest_of, unreadable};
+use crate::archives;
+use crate::commit::{self, CommitComparison, CommitError};
+use crate::comparison::{Comparison, compare};
+use crate::directories::{PackPlan, Part, Scanned, blob_of, scan};
 use crate::error::Error;
+use crate::images::Registries;
+use crate::local::{Local, LocalSettings, Originals, PathContent, Previewed};
+use crate::objects::Objects;
+use crate::platform::{is_executable, is_pipe, private};
+use crate::reading::{changed, digest_of, unreadable};
 
 /// Maximum number of files that a command passes to a task.
 const MAX_FILES: usize = 1_024;
@@ -34,11 +34,11 @@ const MAX_FILES: usize = 1_024;
 #[derive(Default)]
 pub struct Inputs {
     /// Files for the request.
-    pub(crate) files: Vec<InputRequest>,
+    pub files: Vec<InputRequest>,
     /// Directories for the request.
-    pub(crate) directories: Vec<DirectoryRequest>,
+    pub directories: Vec<DirectoryRequest>,
     /// Standard input for the request.
-    pub(crate) stdin: Option<BlobRequest>,
+    pub stdin: Option<BlobRequest>,
     sources: BTreeMap<String, (Source, u64)>,
     /// Whether files are only opened, and get the digest of their path.
     is_without_content: bool,
@@ -63,16 +63,16 @@ struct Directory {
 
 /// The content of an image.
 #[derive(Clone)]
-pub(crate) struct Image {
-    pub(crate) archive: BlobRequest,
+pub struct Image {
+    pub archive: BlobRequest,
     /// The layers that the archive lacks.
-    pub(crate) layers: Vec<BlobRequest>,
+    pub layers: Vec<BlobRequest>,
 }
 
 /// A file of this machine that a task gets.
-pub(crate) struct SentFile<'a> {
-    pub(crate) path: &'a Path,
-    pub(crate) executable: bool,
+pub struct SentFile<'a> {
+    pub path: &'a Path,
+    pub executable: bool,
 }
 
 enum Source {
@@ -161,7 +161,7 @@ impl Inputs {
     }
 
     /// The real path of the directory to which the command fetches its results, if it exists.
-    pub(crate) fn results_directory(&self) -> Option<&Path> {
+    pub fn results_directory(&self) -> Option<&Path> {
         self.local.walk.results.as_deref()
     }
 
@@ -210,12 +210,12 @@ impl Inputs {
     }
 
     /// A file of this machine that has this digest.
-    pub(crate) fn local_path(&self, digest: &str) -> Option<&Path> {
+    pub fn local_path(&self, digest: &str) -> Option<&Path> {
         if let (Source::Path(path), _) = self.sources.get(digest)? { Some(path) } else { None }
     }
 
     /// The input files of a task, and those of its directories.
-    pub(crate) fn sent_files(&self, task: &TaskRequest) -> Vec<SentFile<'_>> {
+    pub fn sent_files(&self, task: &TaskRequest) -> Vec<SentFile<'_>> {
         let single = |file: &InputRequest| {
             Some(SentFile { path: self.local_path(&file.digest)?, executable: file.executable })
         };
@@ -253,20 +253,20 @@ impl Inputs {
     /// # Errors
     /// There is no such commit, or it cannot be read.
     pub fn compare_with_commit(&self, commit: Option<&str>) -> Result<CommitComparison, CommitError> {
-        commit::compare(&self.local.used.borrow(), &self.local.memory, commit)
+        commit::compare(&self.local.used.borrow(), &self.local.digest_cache, commit)
     }
 
-    pub(crate) fn note_task_file(&self, path: &Path, bytes: &[u8]) {
+    pub fn note_task_file(&self, path: &Path, bytes: &[u8]) {
         self.local.used.borrow_mut().task_file = Some((path.to_owned(), Blob::of(bytes)));
     }
 
     /// Notes a file that has the items of an array.
-    pub(crate) fn note_list(&self, path: PathBuf, bytes: &[u8]) {
+    pub fn note_list(&self, path: PathBuf, bytes: &[u8]) {
         self.local.used.borrow_mut().files.insert(path, Blob::of(bytes));
     }
 
     /// Notes a pattern whose matches below a directory are the items of an array.
-    pub(crate) fn note_pattern(&self, directory: PathBuf, pattern: &str, hidden: bool) {
+    pub fn note_pattern(&self, directory: PathBuf, pattern: &str, hidden: bool) {
         let pattern = pattern.trim_start_matches('/').to_owned();
         self.local.used.borrow_mut().patterns.insert((directory, pattern, hidden));
     }
@@ -282,7 +282,7 @@ impl Inputs {
     }
 
     /// Keeps the symlinks of a project from bringing files from elsewhere.
-    pub(crate) fn confine(&self, project: &Path) {
+    pub fn confine(&self, project: &Path) {
         self.local.confined.replace(Some(project.to_owned()));
     }
 
@@ -292,14 +292,14 @@ impl Inputs {
     }
 
     /// The paths of a project's entries, if it was read.
-    pub(crate) fn paths_of(&self, project: &Path) -> Option<BTreeSet<Vec<u8>>> {
+    pub fn paths_of(&self, project: &Path) -> Option<BTreeSet<Vec<u8>>> {
         let used = self.local.used.borrow();
         let entries = used.directories.get(&(project.to_owned(), Purpose::Project))?;
         Some(entries.iter().map(|(path, _)| path.clone()).collect())
     }
 
     /// Adds a directory as the working directory.
-    pub(crate) fn add_project(&mut self, path: &Path) -> Result<(), Error> {
+    pub fn add_project(&mut self, path: &Path) -> Result<(), Error> {
         if !path.metadata().map_err(|error| unreadable(path, &error))?.is_dir() {
             return Err(Error::usage(format!("the project {} is not a directory", path.display()))
                 .hint("name the directory that contains it, or send the file as an input"));
@@ -342,7 +342,7 @@ impl Inputs {
 
     /// Gathers files and directories, each under its own name after the prefix `below`, and standard input, `-` for this
     /// process's.
-    pub(crate) fn gather<'p>(
+    pub fn gather<'p>(
         &mut self,
         paths: impl Iterator<Item = &'p Path>,
         (below, stdin): (&str, Option<&Path>),
@@ -385,7 +385,7 @@ impl Inputs {
     }
 
     /// The last name of a path. A link keeps its own name, and `.` and `..` have that of their directory.
-    pub(crate) fn last_name(path: &Path) -> Result<PathBuf, Error> {
+    pub fn last_name(path: &Path) -> Result<PathBuf, Error> {
         let name = match path.file_name() {
             Some(name) => Some(name.into()),
             None => {
@@ -402,14 +402,14 @@ impl Inputs {
     }
 
     /// Empty inputs of the same kind.
-    pub(crate) fn another(&self) -> Inputs {
+    pub fn another(&self) -> Inputs {
         let (is_without_content, objects) = (self.is_without_content, self.objects.clone());
         let (digests, scanned, local) = (self.digests.clone(), self.scanned.clone(), self.local.clone());
         Inputs { is_without_content, objects, digests, scanned, local, ..Inputs::default() }
     }
 
     /// Takes a file as standard input.
-    pub(crate) fn read_stdin(&mut self, path: &Path) -> Result<(), Error> {
+    pub fn read_stdin(&mut self, path: &Path) -> Result<(), Error> {
         self.local.note_preview(|| Previewed::new(path, "stdin", size_of_file(path)));
         self.stdin = Some(match Location::of(path)? {
             Some(location) => self.add_object(&location)?,
@@ -455,13 +455,13 @@ impl Inputs {
     }
 
     /// Takes over the sources of `other`, but not its parts of the request.
-    pub(crate) fn absorb(&mut self, other: &mut Inputs) {
+    pub fn absorb(&mut self, other: &mut Inputs) {
         // `append` would build the whole map again for each task.
         self.sources.extend(std::mem::take(&mut other.sources));
     }
 
     /// Adds a file, a directory or objects at a place in the working directory.
-    pub(crate) fn add(&mut self, path: &Path, place: &Path) -> Result<(), Error> {
+    pub fn add(&mut self, path: &Path, place: &Path) -> Result<(), Error> {
         if let Some(location) = Location::of(path)? {
             return self.add_objects(&location, place);
         }
@@ -571,7 +571,7 @@ impl Inputs {
             }
             Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => {
-                let blob = blob_of(path, &facts, &self.local.memory)?;
+                let blob = blob_of(path, &facts, &self.local.digest_cache)?;
                 self.local.used.borrow_mut().files.insert(path.to_owned(), blob);
                 *new.insert(blob)
             }
@@ -581,7 +581,7 @@ impl Inputs {
     }
 
     /// Whether 2 files of these inputs surely have different content. It reads those that were only opened.
-    pub(crate) fn differ(&self, left: &InputRequest, right: &InputRequest) -> bool {
+    pub fn differ(&self, left: &InputRequest, right: &InputRequest) -> bool {
         let content = |file: &InputRequest| match self.sources.get(&file.digest) {
             _ if !self.is_without_content => Some(file.digest.clone()),
             Some((Source::Path(path), _)) => {
@@ -594,7 +594,7 @@ impl Inputs {
     }
 
     /// Adds an archive that a task sees unpacked. A directory becomes one.
-    pub(crate) fn add_archive(&mut self, path: &Path) -> Result<BlobRequest, Error> {
+    pub fn add_archive(&mut self, path: &Path) -> Result<BlobRequest, Error> {
         self.local.note_preview(|| Previewed::new(path, "archive", size_of_file(path)));
         if let Some(location) = Location::of(path)? {
             return self.add_object(&location);
@@ -618,7 +618,7 @@ impl Inputs {
     }
 
     /// Adds a container image: the file at `path`, or else the one with the `name` that the user wrote.
-    pub(crate) fn add_image(&mut self, path: &Path, name: &str) -> Result<Image, Error> {
+    pub fn add_image(&mut self, path: &Path, name: &str) -> Result<Image, Error> {
         let is_file = path.symlink_metadata().is_ok();
         let named = ImageName::parse(name).filter(|_| !is_file);
         let Some((name, registries)) = named.zip(self.registries.clone()) else {

@@ -4,19 +4,20 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use crate::error::{Error, Fault};
 use grey_proof::{Digest, StreamDigest};
+
+use crate::error::{Error, Fault};
 
 pub fn unreadable(path: &Path, error: &io::Error) -> Error {
     Error { fault: Fault::Usage, ..Error::io("read", path.display(), error) }
 }
 
 /// Whether a shell hides a name from this part of a pattern: only a written dot matches the one at its start.
-pub(crate) fn is_hidden_from(part: &str, name: &[u8]) -> bool {
+pub fn is_hidden_from(part: &str, name: &[u8]) -> bool {
     name.starts_with(b".") && !part.starts_with('.')
 }
 
-pub(super) fn changed(file: &Path) -> Error {
+pub(crate) fn changed(file: &Path) -> Error {
     Error::failed(format!("{} changed while it was sent", file.display()))
         .hint("run the command again when the file is complete, or do not send it")
 }
@@ -40,7 +41,7 @@ pub fn read_all(path: &Path, opened: io::Result<impl Read>, limit_bytes: u64) ->
 const PIECE_BYTES: usize = 256 << 10;
 
 /// Length and digest of a reader's content. Calls `pass_on` with each piece.
-pub(super) fn digest_of(
+pub(crate) fn digest_of(
     reader: &mut impl Read,
     mut pass_on: impl FnMut(&[u8]) -> std::io::Result<()>,
 ) -> std::io::Result<(u64, Digest)> {

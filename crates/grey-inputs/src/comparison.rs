@@ -12,11 +12,11 @@ use grey_proof::provenance::{ListedEntry, ListedKind};
 use grey_request::Change;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
-use super::directories::blob_of;
-use super::local::Local;
-use super::platform::is_executable;
-use super::reading::read_bounded;
+use crate::directories::blob_of;
 use crate::error::Error;
+use crate::local::Local;
+use crate::platform::is_executable;
+use crate::reading::read_bounded;
 
 /// The result of a comparison, by paths from the top of the directory.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub struct Comparison {
     pub not_own: Vec<String>,
 }
 
-pub(super) fn compare(
+pub(crate) fn compare(
     top: &Path,
     purpose: Purpose,
     local: &Local,
@@ -65,7 +65,7 @@ pub(super) fn compare(
                     if facts.is_file()
                         && (is_executable(&facts), facts.len()) == (*executable, *size_bytes) =>
                 {
-                    blob_of(&file, &facts, &local.memory)?.digest == *digest
+                    blob_of(&file, &facts, &local.digest_cache)?.digest == *digest
                 }
                 _ => false,
             },

@@ -8,12 +8,12 @@ use grey_directory::{Blob, Cutter, Entry, Index, Kind, LARGE_FILE_BYTES, Merkle,
 use grey_files::{Found, Purpose, Stamp, local_path, read_stamped};
 use grey_proof::{Digest, DigestBuilder};
 
-use super::local::{Local, PathContent};
-use super::memory::{Memory, new_key};
-use super::platform::is_executable;
-use super::reading::{changed, digest_of, unreadable};
-use super::used::UsedEntry;
+use crate::digest_cache::{DigestCache, new_key};
 use crate::error::Error;
+use crate::local::{Local, PathContent};
+use crate::platform::is_executable;
+use crate::reading::{changed, digest_of, unreadable};
+use crate::used::UsedEntry;
 
 /// An entry whose small content is still on the disk.
 #[derive(Debug)]
@@ -66,14 +66,14 @@ impl Planned {
 
 /// The entries of a pack, each with its path from the top and its path on this machine.
 #[derive(Debug, Default)]
-pub(super) struct PackPlan(Vec<(Vec<u8>, PathBuf, Planned)>);
+pub(crate) struct PackPlan(Vec<(Vec<u8>, PathBuf, Planned)>);
 
 /// Reads a small file into an empty buffer.
 type ReadSmall<'a> = &'a mut dyn FnMut(&Path, Blob, &mut Vec<u8>) -> Result<(), Error>;
 
 impl PackPlan {
     /// The local path of each file, and whether it is executable.
-    pub(super) fn files(&self) -> impl Iterator<Item = (&Path, bool)> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = (&Path, bool)> {
         self.0.iter().filter_map(|(_, path, planned)| match planned {
             Planned::Small { executable, .. } | Planned::Large { executable, .. } => {
                 Some((path.as_path(), *executable))
@@ -100,12 +100,12 @@ impl PackPlan {
 
     /// Reads the pack again for its upload. The cluster compares it with its digest, so a file arrives only if 2 readings
     /// agree. A log that has grown meanwhile arrives as it was.
-    pub(super) fn read(&self) -> Result<Vec<u8>, Error> {
+    pub(crate) fn read(&self) -> Result<Vec<u8>, Error> {
         self.pack(&mut read_start)
     }
 
     /// Fails with the name of the first file that differs from its first reading.
-    pub(super) fn check(&self) -> Result<(), Error> {
+    pub(crate) fn check(&self) -> Result<(), Error> {
         let mut compare = |file: &Path, blob: Blob, bytes: &mut Vec<u8>| {
             read_start(file, blob, bytes)?;
             if Blob::of(bytes) == blob { Ok(()) } else { Err(changed(file)) }
@@ -143,7 +143,7 @@ fn lost(file: &Path, error: &std::io::Error) -> Error {
 }
 
 /// A blob of a directory, and where its content is.
-pub(super) enum Part {
+pub(crate) enum Part {
     Pack(PackPlan),
     File(PathBuf),
 }
@@ -163,7 +163,7 @@ fn damaged() -> Error {
 }
 
 /// The digest of a whole file. Small ones are not worth a record.
-pub(super) fn blob_of(path: &Path, facts: &Metadata, memory: &Memory) -> Result<Blob, Error> {
+pub(crate) fn blob_of(path: &Path, facts: &Metadata, digest_cache: &DigestCache) -> Result<Blob, Error> {
     let read = || {
         let read = read_stamped(path, |file, _| digest_of(file, |_| Ok(())));
         let ((size_bytes, digest), stamp) = read.map_err(|error| lost(path, &error))?;
@@ -172,9 +172,10 @@ pub(super) fn blob_of(path: &Path, facts: &Metadata, memory: &Memory) -> Result<
     if facts.len() < LARGE_FILE_BYTES {
         return Ok(read()?.0);
     }
-    let (mut key, stamp) = (new_key(), memory.stamp(path, facts));
+    let (mut key, stamp) = (new_key(), digest_cache.stamp(path, facts));
     key.field(&stamp.to_bytes());
-    let record = memory.recall(key, || read().map(|(blob, found)| (encoded(blob), found == Some(stamp))))?;
+    let record =
+        digest_cache.recall(key, || read().map(|(blob, found)| (encoded(blob), found == Some(stamp))))?;
     decoded(&mut &record[..]).ok_or_else(damaged)
 }
 
@@ -212,7 +213,7 @@ impl Scan<'_> {
                 let (executable, size_bytes) = (is_executable(&facts), facts.len());
                 self.key.field(if executable { b"program" } else { b"file" });
                 if size_bytes < LARGE_FILE_BYTES {
-                    let stamp = self.local.memory.stamp(&local, &facts);
+                    let stamp = self.local.digest_cache.stamp(&local, &facts);
                     self.key.field(&stamp.to_bytes());
                     self.stamps.push(stamp);
                     (
@@ -220,7 +221,7 @@ impl Scan<'_> {
                         size_bytes,
                     )
                 } else {
-                    let blob = blob_of(&local, &facts, &self.local.memory)?;
+                    let blob = blob_of(&local, &facts, &self.local.digest_cache)?;
                     self.key.field(&encoded(blob));
                     self.index.files.insert(blob);
                     (self.each_part)(blob, Part::File(local.clone()));
@@ -239,7 +240,7 @@ impl Scan<'_> {
             return Ok(());
         }
         let key = core::mem::replace(&mut self.key, new_key());
-        let record = self.local.memory.recall(key, || plan.first_reading(&stamps))?;
+        let record = self.local.digest_cache.recall(key, || plan.first_reading(&stamps))?;
         let mut record = &record[..];
         let pack = decoded(&mut record).ok_or_else(damaged)?;
         for (path, file, planned) in &mut plan.0 {
@@ -264,14 +265,14 @@ impl Scan<'_> {
 
 /// A directory that was read.
 #[derive(Default)]
-pub(super) struct Scanned {
-    pub(super) merkle: Merkle,
-    pub(super) index: Index,
+pub(crate) struct Scanned {
+    pub(crate) merkle: Merkle,
+    pub(crate) index: Index,
     /// Whether a task can reach other files through a symlink in it.
-    pub(super) leads_outside: bool,
+    pub(crate) leads_outside: bool,
 }
 
-pub(super) fn scan(
+pub(crate) fn scan(
     (top, place): (&Path, &Path),
     purpose: Purpose,
     local: &Local,

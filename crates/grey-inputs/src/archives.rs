@@ -9,8 +9,8 @@ use std::time::SystemTime;
 use grey_files::Stamp;
 use tar::{Builder, EntryType, Header};
 
-use super::platform::{hard_link_key, is_executable};
 use crate::error::Error;
+use crate::platform::{hard_link_key, is_executable};
 
 /// The deepest nesting of directories.
 const MAX_DEPTH: usize = 128;

@@ -10,16 +10,16 @@ use grey_proof::Digest;
 use grey_proof::provenance::{ListedEntry, ListedKind};
 use serde::Serialize;
 
-use super::memory::Memory;
-use super::used::{Used, UsedEntry};
+use crate::digest_cache::DigestCache;
 use crate::error::Error;
+use crate::used::{Used, UsedEntry};
 
 /// The settings for local files. The default remembers nothing.
 #[derive(Debug, Clone, Default)]
 pub struct LocalSettings {
     pub walk: Walk,
     /// The directory in which digests are remembered between commands.
-    pub memory: Option<PathBuf>,
+    pub digest_cache: Option<PathBuf>,
     /// Whether every file is read, also if its digest is remembered.
     pub rehashes: bool,
 }
@@ -63,37 +63,37 @@ pub struct Previewed {
 }
 
 impl Previewed {
-    pub(super) fn new(path: &Path, kind: &'static str, size_bytes: Option<u64>) -> Previewed {
+    pub(crate) fn new(path: &Path, kind: &'static str, size_bytes: Option<u64>) -> Previewed {
         let path = String::from_utf8_lossy(&grey_files::portable(path)).into_owned();
         Previewed { path, kind, size_bytes, target: None, left_out: None }
     }
 }
 
 #[derive(Default)]
-pub(super) struct Local {
-    pub(super) walk: Walk,
+pub(crate) struct Local {
+    pub(crate) walk: Walk,
     /// The project that only a file of defaults has named.
-    pub(super) confined: RefCell<Option<PathBuf>>,
-    pub(super) memory: Memory,
-    pub(super) remarks: RefCell<Vec<Remark>>,
-    pub(super) used: RefCell<Used>,
+    pub(crate) confined: RefCell<Option<PathBuf>>,
+    pub(crate) digest_cache: DigestCache,
+    pub(crate) remarks: RefCell<Vec<Remark>>,
+    pub(crate) used: RefCell<Used>,
     originals: RefCell<Originals>,
     /// The paths in the working directory of the inputs that come from elsewhere, and whether each is a directory.
     foreign: RefCell<BTreeMap<PathBuf, bool>>,
     /// The files `.greyignore` that are not sent.
-    pub(super) unsent_rules: RefCell<Vec<PathBuf>>,
+    pub(crate) unsent_rules: RefCell<Vec<PathBuf>>,
     /// The real paths that ignore files leave out, each with its rule.
-    pub(super) ignored: RefCell<BTreeMap<PathBuf, String>>,
+    pub(crate) ignored: RefCell<BTreeMap<PathBuf, String>>,
     /// Only a command that sends nothing has this.
-    pub(super) preview: RefCell<Option<BTreeSet<Previewed>>>,
+    pub(crate) preview: RefCell<Option<BTreeSet<Previewed>>>,
 }
 
 impl Local {
-    pub(super) fn new(LocalSettings { walk, memory, rehashes }: LocalSettings) -> Local {
-        Local { walk, memory: Memory::open(memory, rehashes), ..Local::default() }
+    pub(crate) fn new(LocalSettings { walk, digest_cache, rehashes }: LocalSettings) -> Local {
+        Local { walk, digest_cache: DigestCache::open(digest_cache, rehashes), ..Local::default() }
     }
 
-    pub(super) fn walk_of(&self, top: &Path) -> Walk {
+    pub(crate) fn walk_of(&self, top: &Path) -> Walk {
         Walk { is_confined: self.confined.borrow().as_deref() == Some(top), ..self.walk.clone() }
     }
 
@@ -102,7 +102,7 @@ impl Local {
     }
 
     /// Notes the entries that a task got in place of a reader's directory.
-    pub(super) fn note_got(&self, top: &Path, purpose: Purpose, got: &[ListedEntry]) {
+    pub(crate) fn note_got(&self, top: &Path, purpose: Purpose, got: &[ListedEntry]) {
         let used = |kind: &ListedKind| match *kind {
             ListedKind::Directory => UsedEntry::Directory,
             ListedKind::Link(_) => UsedEntry::Link,
@@ -114,13 +114,13 @@ impl Local {
         self.used.borrow_mut().got.entry((top.to_owned(), purpose)).or_default().push(entries.collect());
     }
 
-    pub(super) fn note_project(&self, top: &Path) {
+    pub(crate) fn note_project(&self, top: &Path) {
         let is_among = |results: &PathBuf| top.canonicalize().is_ok_and(|top| top.starts_with(results));
         self.originals.borrow_mut().has_project |= self.walk.results.as_ref().is_some_and(is_among);
     }
 
     /// Notes an entry that a task gets at `place`. No directory in its local path is a symlink, and an object has none.
-    pub(super) fn note_sent(
+    pub(crate) fn note_sent(
         &self,
         local: Option<&Path>,
         place: &Path,
@@ -140,7 +140,7 @@ impl Local {
     }
 
     /// Notes an input by any of its paths.
-    pub(super) fn note_named(&self, path: Option<&Path>, place: &Path, content: PathContent) {
+    pub(crate) fn note_named(&self, path: Option<&Path>, place: &Path, content: PathContent) {
         let real = |path: &Path| {
             Some(std::path::absolute(path).ok()?.parent()?.canonicalize().ok()?.join(path.file_name()?))
         };
@@ -149,7 +149,7 @@ impl Local {
         }
     }
 
-    pub(super) fn take_originals(&self) -> Originals {
+    pub(crate) fn take_originals(&self) -> Originals {
         let (mut originals, foreign) = (self.originals.take(), self.foreign.take());
         // Directories merge, and anything else replaces the entry of a project with all below it.
         let is_replaced = |path: &PathBuf, content: &mut PathContent| {
@@ -164,7 +164,7 @@ impl Local {
     }
 
     /// Returns whether a task can reach other files through the directory.
-    pub(super) fn note_report(&self, Report { left_out, remarks, .. }: Report) -> bool {
+    pub(crate) fn note_report(&self, Report { left_out, remarks, .. }: Report) -> bool {
         let ignored = left_out.iter().filter(|one| one.is_directory && one.is_ignored());
         let ignored = ignored.filter_map(|one| self.among_results(&one.local));
         self.originals.borrow_mut().ignored.extend(ignored.map(Path::to_owned));
@@ -177,14 +177,14 @@ impl Local {
         leads_outside
     }
 
-    pub(super) fn note_preview(&self, row: impl FnOnce() -> Previewed) {
+    pub(crate) fn note_preview(&self, row: impl FnOnce() -> Previewed) {
         if let Some(rows) = &mut *self.preview.borrow_mut() {
             rows.insert(row());
         }
     }
 
     /// Lists a directory that a task would get at `place`, if this is a preview.
-    pub(super) fn preview_directory(&self, top: &Path, place: &Path, purpose: Purpose) -> Result<(), Error> {
+    pub(crate) fn preview_directory(&self, top: &Path, place: &Path, purpose: Purpose) -> Result<(), Error> {
         if self.preview.borrow().is_none() {
             return Ok(());
         }

@@ -4,13 +4,8 @@
 //! on. The worker keeps modification times in whole seconds, and does not rewrite symlinks, so these should be relative.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::path::{Path, PathBuf};
 
-use grey_directory::Blob;
 use serde::{Deserialize, Serialize};
-
-use crate::stamp::Stamp;
 
 /// The name of the manifest in the root of a layer. It may have any position in the archive.
 pub const MANIFEST: &str = "grey-layer.json";
@@ -43,35 +38,4 @@ pub struct LayerManifest {
     /// Directories that go in front of a list such as `PATH`, those of later layers first. They may have
     /// `$GREY_PROJECT`, too.
     pub paths: BTreeMap<String, Vec<String>>,
-}
-
-/// A value that changes with each name in an unpacked layer, and with the [`Stamp`] of each file.
-///
-/// It leaves out `__pycache__` and the times of directories, because permissions do not keep root's Python from writing
-/// bytecode.
-///
-/// # Errors
-/// An entry cannot be read.
-pub fn stamp_of_layer(root: &Path) -> io::Result<[u8; 32]> {
-    let (mut sum, mut open) = ([0; 32], vec![PathBuf::new()]);
-    while let Some(directory) = open.pop() {
-        for entry in root.join(&directory).read_dir()? {
-            let entry = entry?;
-            let name = entry.file_name();
-            if name == "__pycache__" {
-                continue;
-            }
-            let (path, facts) = (directory.join(name), entry.metadata()?);
-            let state = if facts.is_dir() {
-                vec![facts.permissions().readonly().into()]
-            } else {
-                Stamp::of(&facts).to_bytes()
-            };
-            let digest = Blob::of(&[path.as_os_str().as_encoded_bytes(), &[0], &state].concat()).digest;
-            // The order of a directory's entries does not count.
-            sum.iter_mut().zip(digest.0).for_each(|(sum, byte)| *sum ^= byte);
-            open.extend(facts.is_dir().then_some(path));
-        }
-    }
-    Ok(sum)
 }

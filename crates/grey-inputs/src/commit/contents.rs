@@ -10,7 +10,7 @@ use grey_directory::{Blob, LARGE_FILE_BYTES};
 use grey_proof::{Digest, StreamDigest};
 
 use super::objects::Id;
-use crate::inputs::memory::{Memory, new_key};
+use crate::digest_cache::{DigestCache, new_key};
 
 const PIECE_BYTES: usize = 256 << 10;
 
@@ -42,7 +42,7 @@ impl Pair {
 }
 
 /// The files that differ from their blobs.
-pub(super) fn changed(pairs: &[Pair], memory: &Memory) -> Vec<PathBuf> {
+pub(super) fn changed(pairs: &[Pair], digest_cache: &DigestCache) -> Vec<PathBuf> {
     let (mut changed, mut piece) = (Vec::new(), vec![0; PIECE_BYTES]);
     // About 256 small files share a record. Their paths decide where it ends, so a new file changes only one record.
     let share_record = |one: &Pair, next: &Pair| {
@@ -57,7 +57,7 @@ pub(super) fn changed(pairs: &[Pair], memory: &Memory) -> Vec<PathBuf> {
             key.field(&pair.blob.digest.0);
             key.field(&pair.id.0);
         }
-        let Ok(record) = memory.recall(key, || {
+        let Ok(record) = digest_cache.recall(key, || {
             let answers: Vec<Option<bool>> = pairs.iter().map(|pair| pair.is_same(&mut piece)).collect();
             let record = answers.iter().map(|answer| u8::from(*answer == Some(true))).collect();
             Ok::<_, Infallible>((record, !answers.contains(&None)))

@@ -8,30 +8,30 @@ use grey_files::Purpose;
 
 /// An entry of a directory that a task gets.
 #[derive(Clone, Copy)]
-pub(super) enum UsedEntry {
+pub(crate) enum UsedEntry {
     Directory,
     Link,
     File { blob: Blob, executable: bool },
 }
 
 /// The entries of a directory, by paths from its top.
-pub(super) type UsedEntries = Vec<(Vec<u8>, UsedEntry)>;
+pub(crate) type UsedEntries = Vec<(Vec<u8>, UsedEntry)>;
 
 /// Paths are as the user has written them.
 #[derive(Default)]
-pub(super) struct Used {
-    pub(super) task_file: Option<(PathBuf, Blob)>,
+pub(crate) struct Used {
+    pub(crate) task_file: Option<(PathBuf, Blob)>,
     /// Single inputs, and lists of items.
-    pub(super) files: BTreeMap<PathBuf, Blob>,
+    pub(crate) files: BTreeMap<PathBuf, Blob>,
     /// Directories that are sent as a whole.
-    pub(super) directories: BTreeMap<(PathBuf, Purpose), UsedEntries>,
+    pub(crate) directories: BTreeMap<(PathBuf, Purpose), UsedEntries>,
     /// For a reader: the entries that tasks got in place of those, and the directories that a task got as they are.
-    pub(super) got: BTreeMap<(PathBuf, Purpose), Vec<UsedEntries>>,
-    pub(super) got_unchanged: BTreeSet<(PathBuf, Purpose)>,
+    pub(crate) got: BTreeMap<(PathBuf, Purpose), Vec<UsedEntries>>,
+    pub(crate) got_unchanged: BTreeSet<(PathBuf, Purpose)>,
     /// Directories whose entries are single inputs.
-    pub(super) listed: BTreeSet<PathBuf>,
+    pub(crate) listed: BTreeSet<PathBuf>,
     /// Directories that have become archives.
-    pub(super) packed: BTreeSet<PathBuf>,
+    pub(crate) packed: BTreeSet<PathBuf>,
     /// The patterns of `each`, with the directories to which they are relative, and the value of `hidden`.
-    pub(super) patterns: BTreeSet<(PathBuf, String, bool)>,
+    pub(crate) patterns: BTreeSet<(PathBuf, String, bool)>,
 }

@@ -18,13 +18,13 @@ const KEPT_FOR: Duration = DAY.saturating_mul(30);
 const SWEPT: &str = "swept";
 
 /// The start of the key of a record.
-pub(super) fn new_key() -> DigestBuilder {
+pub(crate) fn new_key() -> DigestBuilder {
     DigestBuilder::domain("grey/remembered/v2")
 }
 
 /// The records in a directory; the default has none.
 #[derive(Debug, Default)]
-pub struct Memory {
+pub struct DigestCache {
     directory: Option<PathBuf>,
     /// Whether records are only written.
     rehashes: bool,
@@ -32,10 +32,10 @@ pub struct Memory {
     devices: RefCell<BTreeMap<u64, FileSystem>>,
 }
 
-impl Memory {
-    pub fn open(directory: Option<PathBuf>, rehashes: bool) -> Memory {
+impl DigestCache {
+    pub fn open(directory: Option<PathBuf>, rehashes: bool) -> DigestCache {
         directory.iter().for_each(|directory| remove_old_records(directory));
-        Memory { directory, rehashes, devices: RefCell::default() }
+        DigestCache { directory, rehashes, devices: RefCell::default() }
     }
 
     /// The present stamp of a file for which a directory has listed these facts.
@@ -101,9 +101,9 @@ mod tests {
     fn record_is_recalled_only_if_its_stamps_were_reliable_and_rehashing_replaces_it() {
         let folder = tempfile::tempdir().unwrap();
         let recalled = |rehashes, computed: &str, is_reliable| {
-            let memory = Memory::open(Some(folder.path().join("memory")), rehashes);
+            let digest_cache = DigestCache::open(Some(folder.path().join("memory")), rehashes);
             String::from_utf8(
-                memory.recall(new_key(), || Ok::<_, ()>((computed.into(), is_reliable))).unwrap(),
+                digest_cache.recall(new_key(), || Ok::<_, ()>((computed.into(), is_reliable))).unwrap(),
             )
             .unwrap()
         };

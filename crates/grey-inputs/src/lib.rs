@@ -1,0 +1,28 @@
+//! The files, directories, objects and images that tasks get: packed, named by their digests, and compared with a commit
+//! or with a bundle.
+
+mod archives;
+mod commit;
+mod comparison;
+mod content;
+mod digest_cache;
+mod directories;
+mod error;
+mod images;
+mod local;
+mod objects;
+mod platform;
+mod reading;
+mod used;
+
+pub use commit::{CommitComparison, CommitError, Difference};
+pub use comparison::Comparison;
+pub use content::{Image, Inputs, SentFile, Upload};
+pub use digest_cache::{DigestCache, remove_old_records};
+pub use directories::summary_of_results;
+pub use error::{Error, Fault};
+pub use images::Registries;
+pub use local::{LocalSettings, Originals, PathContent, Previewed};
+pub use objects::{ObjectCopy, Objects};
+pub use platform::{FileIdentity, identity, is_executable, is_pipe, private};
+pub use reading::{is_hidden_from, read_all, read_bounded};
