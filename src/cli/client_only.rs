@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use super::connection::session::Target;
-use super::error::CliError;
+use grey_client::connection::session::Target;
+use grey_client::error::Error;
+
 use super::output::Output;
 use super::output::finding::{Finding, finding};
 
@@ -44,10 +45,10 @@ pub type SimArguments = Anything;
 pub type SnapshotArguments = Anything;
 pub type WorkerArguments = Anything;
 
-type Refused = Result<u8, CliError>;
+type Refused = Result<u8, Error>;
 
-fn refuse(command: &str) -> CliError {
-    CliError::usage(format!("`grey {command}` is not part of this client-only build")).hint(FULL_BUILD)
+fn refuse(command: &str) -> Error {
+    Error::usage(format!("`grey {command}` is not part of this client-only build")).hint(FULL_BUILD)
 }
 
 pub fn dev(_: &DevArguments, _: &Target, _: &Output) -> Refused {
@@ -67,7 +68,7 @@ pub fn worker(_: &WorkerArguments, _: Option<&Path>) -> Refused {
 }
 
 pub fn local(_: &LocalArguments, _: PathBuf) -> u8 {
-    super::error::USAGE
+    grey_client::error::USAGE
 }
 
 pub fn config(_: &ConfigCommand, _: &Output) -> Refused {

@@ -1,9 +1,8 @@
 //! Keys and identities of a cluster, for people.
 
 use grey_api::IssuingKeyStatus;
-
-use super::clock::until;
-use super::output::harmless;
+use grey_client::clock::until;
+use grey_client::harmless;
 
 /// Number of digits of a node's identity in a table, enough to name it.
 pub const SHOWN_DIGITS: usize = 12;

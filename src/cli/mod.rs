@@ -3,22 +3,19 @@
 #[cfg(any(test, not(feature = "hosting")))]
 #[cfg_attr(feature = "hosting", allow(dead_code, reason = "only its tests use it"))]
 mod client_only;
-mod clock;
 mod commands;
-mod connection;
-mod environment;
-mod error;
-mod files;
+mod flags;
+mod global;
 #[cfg(feature = "hosting")]
 mod hosting;
 mod keys;
+#[cfg(any(test, not(feature = "hosting")))]
+#[cfg_attr(feature = "hosting", allow(dead_code, reason = "only its tests use it"))]
+mod no_start;
 mod output;
-mod outside;
-mod random;
-mod results;
-mod system;
+#[cfg(feature = "hosting")]
+mod start;
 mod terminal_task;
-mod units;
 mod usage;
 
 use std::ffi::OsString;
@@ -34,9 +31,10 @@ use commands::operate::{
     autoscale, bench, cluster, doctor, node, partition, simulation, tenant, token, top, trust,
 };
 use commands::work::{build_environment, events, job, run, schedule, secret, submit, task};
-use connection::global::node_directory;
-use connection::session::{self, Target};
-use error::CliError;
+use global::node_directory;
+use grey_client::error::Error;
+#[cfg(not(feature = "hosting"))]
+use no_start as start;
 use output::{Format, Output};
 use usage::arguments::{Arguments, Command};
 use usage::{command_line, completions, field_options, help, short_forms};
@@ -137,18 +135,18 @@ fn with_argument_advice(mut error: clap::Error) -> clap::Error {
     error
 }
 
-fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, CliError> {
+fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, Error> {
     let Arguments { global, command } = arguments;
-    let target = || Target::of(&global);
-    let local = || Target::local(&global);
+    let target = || global.target();
+    let local = || global.local();
     match command {
         Command::Run(run) | Command::Shell(run) => {
-            run::run(&run, &target().map_err(CliError::in_run)?, output).map_err(CliError::in_run)
+            run::run(&run, &target().map_err(Error::in_run)?, output).map_err(Error::in_run)
         }
         Command::Attach(attach) => {
-            target().and_then(|target| run::attach(&attach, &target, output)).map_err(CliError::in_run)
+            target().and_then(|target| run::attach(&attach, &target, output)).map_err(Error::in_run)
         }
-        Command::Init(arguments) => environment::init(&arguments, output),
+        Command::Init(arguments) => commands::work::init::init(&arguments, output),
         Command::Environment(command) => build_environment::environment(&command, &target()?, output),
         Command::Submit(submit) => submit::submit(&submit, &target()?, output),
         Command::Map(arguments) => commands::work::map::map(&arguments, &target()?, output),
@@ -196,9 +194,9 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, CliError> {
         Command::Trust(command) => trust::trust(&command, target, output),
         Command::Config(command) => hosting::config(&command, output),
         Command::Context(command) => context::context(&command, output),
-        Command::Login(arguments) => login::login(&arguments, &session::said(&global)?, output),
+        Command::Login(arguments) => login::login(&arguments, &global.said()?, output),
         Command::Doctor => doctor::doctor(target().as_ref(), output),
-        Command::Bench(bench) => bench::bench(&bench, Target::elsewhere(&global)?, output),
+        Command::Bench(bench) => bench::bench(&bench, global.elsewhere()?, output),
         Command::Sim(arguments) => hosting::sim(&arguments, output),
         Command::Schema => {
             let text = serde_json::to_string_pretty(&grey_taskfile::schema()).unwrap_or_default();
@@ -214,7 +212,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, CliError> {
             let Some(what) = next.names else { return Ok(0) };
             let options = std::iter::once("grey".into()).chain(next.cluster).chain(["schema".into()]);
             let Ok(Arguments { global, .. }) = Arguments::try_parse_from(options) else { return Ok(0) };
-            completions::live(what, Target::of(&global), output)
+            completions::live(what, global.target(), output)
         }
         Command::Complete { what, .. } => completions::live(what, target(), output),
         Command::Local(arguments) => Ok(hosting::local(&arguments, local()?.directory()?.to_path_buf())),

@@ -40,14 +40,14 @@ const START_PROCESSES: [&str; 22] = [
     // The operator's commands for machines.
     "src/cli/commands/operate/autoscale/provider.rs",
     // This binary.
-    "src/cli/connection/start.rs",
+    "src/cli/start.rs",
     // The credential helper of the user's Docker.
-    "src/cli/files/registry/credentials.rs",
+    "crates/grey-client/src/files/registry/credentials.rs",
     // The `credential_process` of the operator's profile, as it stands there.
     "src/cli/hosting/content/credential_process.rs",
     // The user's browser, and `getent` with a number.
-    "src/cli/system/unix.rs",
-    "src/cli/system/windows.rs",
+    "crates/grey-client/src/system/unix.rs",
+    "crates/grey-client/src/system/windows.rs",
     // The program of an interactive task, inside of that task.
     "src/cli/terminal_task/program.rs",
 ];

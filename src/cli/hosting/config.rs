@@ -3,12 +3,13 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use grey_client::Reporter;
+use grey_client::connection::contexts::read_trust;
+use grey_client::error::{ANSWER_IS_NO, Error};
 use grey_node::config::{Configuration, NodeKind};
 use serde::Serialize;
 
 use super::node_config::wrong;
-use crate::cli::connection::contexts::read_trust;
-use crate::cli::error::{ANSWER_IS_NO, CliError};
 use crate::cli::output::Output;
 
 /// Subcommands of `grey config`.
@@ -31,17 +32,17 @@ struct Checked<'a> {
 }
 
 /// Runs a subcommand of `grey config`.
-pub fn config(command: &ConfigCommand, output: &Output) -> Result<u8, CliError> {
+pub fn config(command: &ConfigCommand, output: &Output) -> Result<u8, Error> {
     let ConfigCommand::Check { file } = command;
     let checked = Configuration::read(file).and_then(|read| Ok((read.check()?, read.traces()?)));
     let (kinds, traces) =
-        checked.map_err(|error| CliError { exit_status: ANSWER_IS_NO, ..wrong(file.display(), &error) })?;
+        checked.map_err(|error| Error { exit_status: ANSWER_IS_NO, ..wrong(file.display(), &error) })?;
     let ca_file = traces.and_then(|traces| traces.ca_file.filter(|_| traces.endpoint.starts_with("https:")));
     // The configuration can be that of another machine, which alone has the file.
     if let Some(ca_file) = ca_file.filter(|path| path.is_file() && File::open(path).is_ok()) {
         read_trust(&ca_file).map_err(|error| {
             let message = format!("{}: `traces.ca_file`: {}", file.display(), error.message);
-            CliError { exit_status: ANSWER_IS_NO, ..CliError::failed(message) }
+            Error { exit_status: ANSWER_IS_NO, ..Error::failed(message) }
         })?;
     }
     let names: Vec<&str> = kinds.iter().copied().map(NodeKind::name).collect();

@@ -5,6 +5,10 @@ mod credential_process;
 use std::path::Path;
 use std::sync::Arc;
 
+use grey_client::error::Error;
+use grey_client::files::object_storage::Bucket;
+use grey_client::files::object_storage::settings::{KeysFrom, Settings};
+use grey_client::{NoticeKind, Reporter, outside, units};
 use grey_hosting::BucketAccess;
 use grey_node::blobs::{BucketKeys, KeySource};
 use grey_node::config::ServerConfig;
@@ -12,11 +16,7 @@ use object_store::aws::AwsCredential;
 use serde::Serialize;
 
 use super::node_config::ServerArguments;
-use crate::cli::error::CliError;
-use crate::cli::files::object_storage::Bucket;
-use crate::cli::files::object_storage::settings::{KeysFrom, Settings};
 use crate::cli::output::Output;
-use crate::cli::{outside, units};
 
 /// Result of `grey cluster move-content`.
 #[derive(Serialize)]
@@ -39,7 +39,7 @@ fn current_keys() -> Result<BucketKeys, String> {
 }
 
 /// The way to the bucket of a server, if it has one.
-pub(super) fn access(config: &ServerConfig) -> Result<Option<BucketAccess>, CliError> {
+pub(super) fn access(config: &ServerConfig) -> Result<Option<BucketAccess>, Error> {
     let Some(location) = &config.content_store else { return Ok(None) };
     let (settings, keys) = match config.content_credentials {
         None => (Settings::read(KeysFrom::ProfileOrProcess)?, KeySource::blocking(current_keys)),
@@ -50,7 +50,7 @@ pub(super) fn access(config: &ServerConfig) -> Result<Option<BucketAccess>, CliE
             };
             let keys =
                 KeySource::of_provider(provider, settings.region.as_deref().unwrap_or("us-east-1"), variable);
-            (settings, keys.map_err(CliError::usage)?)
+            (settings, keys.map_err(Error::usage)?)
         }
     };
     let options = outside::object_storage().with_allow_http(settings.allow_http);
@@ -62,15 +62,15 @@ pub fn move_content(
     arguments: &ServerArguments,
     data_dir: Option<&Path>,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let config = arguments.config(data_dir)?;
     let moved = grey_hosting::move_content(&config, access(&config)?)
-        .map_err(|error| CliError::failed(error.to_string()))?;
+        .map_err(|error| Error::failed(error.to_string()))?;
     if moved.damaged > 0 {
-        output.line_on_stderr(&format!(
-            "warning: {} damaged blob(s) were dropped; another server may have them",
-            moved.damaged
-        ));
+        output.notify(
+            NoticeKind::DataLost,
+            &format!("warning: {} damaged blob(s) were dropped; another server may have them", moved.damaged),
+        );
     }
     output.note("repeat this on every server before you start one");
     let result = Moved {

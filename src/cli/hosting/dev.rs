@@ -5,6 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, ClientError, calls};
+use grey_client::Reporter;
+use grey_client::connection::session::Target;
+use grey_client::error::Error;
+use grey_client::system::{block_on, is_locked};
 use grey_hosting::{LocalOptions, Ready, run_local};
 use grey_node::config::metrics_listen;
 
@@ -12,10 +16,7 @@ use super::node_config::TracesArguments;
 use super::serve::{
     IntakeArguments, LAUNCHER, RetentionArguments, WebhookArguments, WorkerArguments, log_to_stderr,
 };
-use crate::cli::connection::session::Target;
-use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::system::{block_on, is_locked};
 
 /// How long `grey down` waits for the process to end.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
@@ -53,7 +54,7 @@ pub struct DevArguments {
 }
 
 /// Runs the local cluster in the foreground.
-pub fn dev(arguments: &DevArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn dev(arguments: &DevArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     let data_dir = target.directory()?.to_path_buf();
     log_to_stderr("warn");
     let options = LocalOptions {
@@ -82,7 +83,7 @@ pub fn dev(arguments: &DevArguments, target: &Target, output: &Output) -> Result
         }),
     );
     outcome.map(|()| 0).map_err(|error| {
-        let error = CliError::failed(error.to_string());
+        let error = Error::failed(error.to_string());
         match target.directory() {
             Ok(_) if error.message.contains("is in use by process") => {
                 error.hint("`grey down` stops the background process of this data directory")
@@ -128,7 +129,7 @@ fn silent(client: &Client) -> ClientError {
 }
 
 /// Ends the local cluster's background process.
-pub fn down(target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn down(target: &Target, output: &Output) -> Result<u8, Error> {
     let directory = target.directory()?.to_path_buf();
     block_on(async {
         let client = target.client(output);
@@ -138,7 +139,7 @@ pub fn down(target: &Target, output: &Output) -> Result<u8, CliError> {
             Err(ClientError::Broken { .. }) if !is_locked(&directory) => return Ok(0),
             Err(ClientError::Unreachable { .. }) => {
                 if is_locked(&directory) && grey_node::format::check_local_directory(&directory).is_ok() {
-                    crate::cli::connection::start::check_directory(&directory)?;
+                    crate::cli::start::check_directory(&directory)?;
                 }
                 output.note(&format!("no local cluster runs in {}", directory.display()));
                 return Ok(0);
@@ -154,7 +155,7 @@ pub fn down(target: &Target, output: &Output) -> Result<u8, CliError> {
         // The process releases the directory last, so wait for that.
         while Path::new(&format!("/proc/{}/fd", status.process_id)).exists() && is_locked(&directory) {
             if begun.elapsed() > END_TIMEOUT {
-                return Err(CliError::failed(format!("process {} does not stop", status.process_id)));
+                return Err(Error::failed(format!("process {} does not stop", status.process_id)));
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -2,13 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
+use grey_client::error::{Error, REFUSED};
+use grey_client::system::create_private_directory;
+use grey_client::{Reporter, harmless};
 use grey_proof::RootClass;
 use serde::Serialize;
 
 use super::node_config::ServerArguments;
-use crate::cli::error::{CliError, REFUSED};
-use crate::cli::output::{Output, harmless};
-use crate::cli::system::create_private_directory;
+use crate::cli::output::Output;
 
 /// Arguments of `grey cluster init`.
 #[derive(Debug, clap::Args)]
@@ -32,19 +33,19 @@ struct Founded {
 }
 
 /// Creates a cluster, or reports the one that the data directory already has.
-pub fn init(arguments: &InitArguments, data_dir: Option<&Path>, output: &Output) -> Result<u8, CliError> {
+pub fn init(arguments: &InitArguments, data_dir: Option<&Path>, output: &Output) -> Result<u8, Error> {
     let config = arguments.server.config(data_dir)?;
     let class = if arguments.lab { RootClass::Lab } else { RootClass::Production };
     create_private_directory(&config.data_dir)
-        .map_err(|error| CliError::io("make", config.data_dir.display(), &error))?;
+        .map_err(|error| Error::io("make", config.data_dir.display(), &error))?;
     let founded = grey_node::found::found(&config, class).map_err(|error| match error {
         grey_node::error::NodeError::FoundedOtherwise { .. } => {
-            CliError { exit_status: REFUSED, ..CliError::failed(error.to_string()) }.hint(
+            Error { exit_status: REFUSED, ..Error::failed(error.to_string()) }.hint(
                 "the first server keeps its name and address; for another cluster, choose another directory \
                  with --data-dir",
             )
         }
-        error => CliError::failed(error.to_string()),
+        error => Error::failed(error.to_string()),
     })?;
     let result = Founded {
         cluster: founded.cluster.to_string(),

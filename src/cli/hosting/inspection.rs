@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, FromArgMatches};
+use grey_client::system::is_locked;
+use grey_client::units;
 use grey_node::config::WorkerConfig;
 use grey_node::format::is_node_directory;
 use grey_server::threads::disk_floor_bytes;
@@ -12,10 +14,8 @@ use grey_worker::inspection::Inspection;
 
 use super::node_config::WorkerArguments;
 use super::serve::LAUNCHER;
-use crate::cli::connection::start::check_directory;
 use crate::cli::output::finding::{Finding, finding};
-use crate::cli::system::is_locked;
-use crate::cli::units;
+use crate::cli::start::check_directory;
 
 /// The state of a local cluster that does not answer.
 pub const OFF: &str = "the local cluster does not run; the first command starts it";

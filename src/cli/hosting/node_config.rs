@@ -3,12 +3,11 @@
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
+use grey_client::error::Error;
+use grey_client::units;
 use grey_node::config::{
     ConfigError, Configuration, HTTP_PATH, NodeKind, ServerConfig, TracesConfig, WorkerConfig,
 };
-
-use crate::cli::error::CliError;
-use crate::cli::units;
 
 /// Arguments common to servers and workers.
 #[derive(Debug, Default, clap::Args)]
@@ -108,7 +107,7 @@ impl TracesArguments {
         &self,
         configuration: &mut Configuration,
         environment: impl Fn(&str) -> Option<String>,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), Error> {
         const ENDPOINT: [&str; 2] = ["traces", "endpoint"];
         const CA_FILE: [&str; 2] = ["traces", "ca_file"];
         if let Some(endpoint) = &self.traces_endpoint {
@@ -137,18 +136,18 @@ impl TracesArguments {
     ///
     /// # Errors
     /// All problems of the settings.
-    pub fn config(&self) -> Result<Option<TracesConfig>, CliError> {
+    pub fn config(&self) -> Result<Option<TracesConfig>, Error> {
         let mut configuration = Configuration::default();
         self.put(&mut configuration, |name| std::env::var(name).ok())?;
         configuration.traces().map_err(|error| wrong("invalid tracing settings", &error))
     }
 }
 
-fn absolute(path: &Path) -> Result<String, CliError> {
-    let path = std::path::absolute(path).map_err(|error| CliError::io("use", path.display(), &error))?;
+fn absolute(path: &Path) -> Result<String, Error> {
+    let path = std::path::absolute(path).map_err(|error| Error::io("use", path.display(), &error))?;
     path.into_os_string()
         .into_string()
-        .map_err(|path| CliError::usage(format!("{} is not UTF-8 text", Path::new(&path).display())))
+        .map_err(|path| Error::usage(format!("{} is not UTF-8 text", Path::new(&path).display())))
 }
 
 /// An empty variable counts as unset. Compose and templates make them from `${NAME:-}`.
@@ -366,8 +365,8 @@ pub struct WorkerArguments {
 }
 
 /// The error for an invalid configuration.
-pub fn wrong(what: impl core::fmt::Display, error: &ConfigError) -> CliError {
-    CliError::usage(format!("{what}:\n  {}", error.to_string().replace('\n', "\n  ")))
+pub fn wrong(what: impl core::fmt::Display, error: &ConfigError) -> Error {
+    Error::usage(format!("{what}:\n  {}", error.to_string().replace('\n', "\n  ")))
         .hint("docs/grey.toml describes all settings")
 }
 
@@ -376,7 +375,7 @@ impl NodeArguments {
     fn token_source(
         &self,
         environment: impl Fn(&str) -> Option<OsString>,
-    ) -> Result<(Option<&str>, Option<&Path>), CliError> {
+    ) -> Result<(Option<&str>, Option<&Path>), Error> {
         let given = (self.join_token.as_deref(), self.join_token_file.as_deref());
         let (Some(token), Some(file)) = given else { return Ok(given) };
         let is_variable = |name: &str, value: &OsStr| environment(name).is_some_and(|set| set == value);
@@ -386,17 +385,17 @@ impl NodeArguments {
         ) {
             (true, false) => Ok((None, Some(file))),
             (false, true) => Ok((Some(token), None)),
-            (true, true) => Err(CliError::usage(
+            (true, true) => Err(Error::usage(
                 "GREY_JOIN_TOKEN and GREY_JOIN_TOKEN_FILE both give a join token; unset one",
             )),
-            (false, false) => Err(CliError::usage(
-                "--join-token and --join-token-file both give a join token; leave out one",
-            )),
+            (false, false) => {
+                Err(Error::usage("--join-token and --join-token-file both give a join token; leave out one"))
+            }
         }
     }
 
     /// Reads the file, and overrides it with the arguments common to servers and workers.
-    fn configuration(&self, kind: NodeKind, data_dir: Option<&Path>) -> Result<Configuration, CliError> {
+    fn configuration(&self, kind: NodeKind, data_dir: Option<&Path>) -> Result<Configuration, Error> {
         let mut configuration = match &self.config {
             Some(path) => Configuration::read(path).map_err(|error| wrong(path.display(), &error))?,
             None => Configuration::default(),
@@ -453,7 +452,7 @@ impl ServerArguments {
     ///
     /// # Errors
     /// All problems of the configuration.
-    pub fn config(&self, data_dir: Option<&Path>) -> Result<ServerConfig, CliError> {
+    pub fn config(&self, data_dir: Option<&Path>) -> Result<ServerConfig, Error> {
         let mut configuration = self.node.configuration(NodeKind::Server, data_dir)?;
         for (path, value) in [
             (&["server", "listen"][..], &self.listen),
@@ -527,7 +526,7 @@ impl WorkerArguments {
     ///
     /// # Errors
     /// All problems of the configuration.
-    pub fn config(&self, data_dir: Option<&Path>) -> Result<WorkerConfig, CliError> {
+    pub fn config(&self, data_dir: Option<&Path>) -> Result<WorkerConfig, Error> {
         let mut configuration = self.node.configuration(NodeKind::Worker, data_dir)?;
         for (key, value) in &self.labels {
             configuration.set(&["worker", "labels", key], value.as_str());
@@ -587,14 +586,14 @@ mod tests {
         Worker(Box<WorkerArguments>),
     }
 
-    fn server(arguments: &[&str], data_dir: Option<&str>) -> Result<ServerConfig, CliError> {
+    fn server(arguments: &[&str], data_dir: Option<&str>) -> Result<ServerConfig, Error> {
         match Command::parse_from([&["grey", "server"], arguments].concat()) {
             Command::Server(arguments) => arguments.config(data_dir.map(Path::new)),
             Command::Worker(_) => panic!("a server was asked for"),
         }
     }
 
-    fn worker(arguments: &[&str], data_dir: Option<&str>) -> Result<WorkerConfig, CliError> {
+    fn worker(arguments: &[&str], data_dir: Option<&str>) -> Result<WorkerConfig, Error> {
         match Command::parse_from([&["grey", "worker"], arguments].concat()) {
             Command::Worker(arguments) => arguments.config(data_dir.map(Path::new)),
             Command::Server(_) => panic!("a worker was asked for"),

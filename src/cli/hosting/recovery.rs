@@ -6,16 +6,16 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use grey_api::calls;
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::Error;
+use grey_client::files::atomic_file::is_replaceable;
+use grey_client::system::block_on;
+use grey_client::{NoticeKind, Reporter, harmless, units};
 use grey_server::backup::SnapshotSummary;
 use serde::Serialize;
 
 use super::node_config::ServerArguments;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::CliError;
-use crate::cli::files::atomic_file::is_replaceable;
-use crate::cli::output::{Output, harmless};
-use crate::cli::system::block_on;
-use crate::cli::units;
+use crate::cli::output::Output;
 
 /// Suffix of an incomplete backup's name.
 const UNFINISHED: &str = "part";
@@ -111,27 +111,31 @@ impl Summary {
 
 fn warn_of_missing_parts(summary: &SnapshotSummary, output: &Output) {
     if summary.lacks_history {
-        output.line_on_stderr(
+        output.notify(
+            NoticeKind::DataLost,
             "warning: the backup lacks records of finished jobs, which its server had not received",
         );
     }
     if summary.missing_contents > 0 {
-        output.line_on_stderr(&format!(
-            "warning: the backup lacks {} log(s), input(s) or output file(s): no reachable server had an \
+        output.notify(
+            NoticeKind::DataLost,
+            &format!(
+                "warning: the backup lacks {} log(s), input(s) or output file(s): no reachable server had an \
              intact copy",
-            summary.missing_contents
-        ));
+                summary.missing_contents
+            ),
+        );
     }
 }
 
-fn check(file: &Path) -> Result<SnapshotSummary, CliError> {
-    grey_server::backup::check_snapshot(file).map_err(|error| CliError::failed(error.to_string()))
+fn check(file: &Path) -> Result<SnapshotSummary, Error> {
+    grey_server::backup::check_snapshot(file).map_err(|error| Error::failed(error.to_string()))
 }
 
 /// Writes a checked backup of the cluster to a file, atomically.
-async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<SnapshotSummary, CliError> {
+async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<SnapshotSummary, Error> {
     if !is_replaceable(file) {
-        let error = CliError::failed(format!("{} is not a regular file", file.display()));
+        let error = Error::failed(format!("{} is not a regular file", file.display()));
         return Err(error.hint("name a file for the backup, such as backups/grey.snapshot"));
     }
     let client = connect(target, output).await?;
@@ -139,7 +143,7 @@ async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<Snapshot
     let mut name = file.as_os_str().to_owned();
     name.push(format!(".{UNFINISHED}"));
     let unfinished = PathBuf::from(name);
-    let failed = |error: std::io::Error| CliError::io("write", unfinished.display(), &error);
+    let failed = |error: std::io::Error| Error::io("write", unfinished.display(), &error);
     // A backup is as confidential as a server's data directory. A leftover unfinished file may have wider permissions.
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(false).mode(0o600);
@@ -150,7 +154,7 @@ async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<Snapshot
         || unfinished.metadata().map(|facts| facts.ino()).ok()
             != Some(written.metadata().map_err(failed)?.ino())
     {
-        return Err(CliError::failed(format!("another command writes {}", file.display())));
+        return Err(Error::failed(format!("another command writes {}", file.display())));
     }
     written.set_len(0).map_err(failed)?;
     written.set_permissions(Permissions::from_mode(0o600)).map_err(failed)?;
@@ -173,7 +177,7 @@ async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<Snapshot
 }
 
 /// Writes a backup, or checks an existing one.
-pub fn snapshot(arguments: &SnapshotArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn snapshot(arguments: &SnapshotArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     let file = &arguments.file;
     let replaces = !arguments.check && file.is_file();
     let summary = if arguments.check { check(file)? } else { block_on(fetch(target, output, file))? };
@@ -197,11 +201,7 @@ struct Restored {
 }
 
 /// Creates the first server of a cluster from a backup, in the data directory.
-pub fn restore(
-    arguments: &RestoreArguments,
-    data_dir: Option<&Path>,
-    output: &Output,
-) -> Result<u8, CliError> {
+pub fn restore(arguments: &RestoreArguments, data_dir: Option<&Path>, output: &Output) -> Result<u8, Error> {
     let config = arguments.server.config(data_dir)?;
     let restored = grey_hosting::restore(
         &config,
@@ -210,10 +210,11 @@ pub fn restore(
         &arguments.root_key,
         arguments.extend_retention,
     )
-    .map_err(|error| CliError::failed(error.to_string()))?;
+    .map_err(|error| Error::failed(error.to_string()))?;
     warn_of_missing_parts(&restored.summary, output);
     if restored.is_expiring {
-        output.line_on_stderr(
+        output.notify(
+            NoticeKind::DataLost,
             "warning: the backup is old, and the server removes what has expired since; to keep that, restore into an \
              empty directory with --extend-retention",
         );
@@ -252,22 +253,18 @@ struct Recovered {
 }
 
 /// Continues the cluster with only the server in the data directory.
-pub fn recover(
-    arguments: &RecoverArguments,
-    data_dir: Option<&Path>,
-    output: &Output,
-) -> Result<u8, CliError> {
+pub fn recover(arguments: &RecoverArguments, data_dir: Option<&Path>, output: &Output) -> Result<u8, Error> {
     let directory = data_dir.ok_or_else(|| {
-        CliError::usage("give the data directory of the server that continues with --data-dir")
+        Error::usage("give the data directory of the server that continues with --data-dir")
     })?;
     if !arguments.yes {
-        return Err(CliError::failed(
+        return Err(Error::failed(
             "recovery permanently drops data that only the lost servers had; confirm with --yes if none of \
              them can return",
         ));
     }
     let recovery = grey_hosting::recover(directory, arguments.without_history)
-        .map_err(|error| CliError::failed(error.to_string()))?;
+        .map_err(|error| Error::failed(error.to_string()))?;
     let result = Recovered {
         cluster: recovery.cluster.to_string(),
         server: recovery.server,

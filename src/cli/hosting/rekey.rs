@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 
 use grey_api::{ClientError, ErrorCode, calls};
+use grey_client::Reporter;
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::Error;
+use grey_client::system::block_on;
 
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::CliError;
 use crate::cli::keys::issuing_key;
 use crate::cli::output::Output;
-use crate::cli::system::block_on;
 
 /// How often the command asks for a key, if the leader changes each time before the key is certified.
 const MAX_ROUNDS: u32 = 3;
@@ -22,7 +23,7 @@ pub struct RekeyArguments {
 }
 
 /// Replaces the issuing key.
-pub fn rekey(arguments: &RekeyArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn rekey(arguments: &RekeyArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     block_on(async {
         let client = connect(target, output).await?;
         let term = async || client.call(calls::get_cluster()).await.ok().map(|status| status.term);
@@ -32,7 +33,7 @@ pub fn rekey(arguments: &RekeyArguments, target: &Target, output: &Output) -> Re
             let asked_in = term().await;
             let asked = client.call(calls::request_issuing_key()).await?;
             let certified = grey_node::credentials::certify(&arguments.root_key, &asked);
-            let certified = certified.map_err(|error| CliError::failed(error.to_string()))?;
+            let certified = certified.map_err(|error| Error::failed(error.to_string()))?;
             let answer = client.call(calls::certify_issuing_key(&certified)).await;
             // Only the leader that made the key has it. Its successor refuses, and nothing has changed.
             let problem = answer.as_ref().err().and_then(ClientError::problem);

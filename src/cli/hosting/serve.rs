@@ -5,6 +5,9 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use grey_client::error::{ANSWER_IS_NO, Error, REFUSED};
+use grey_client::system::create_private_directory;
+use grey_client::units;
 use grey_exec::AddressRange;
 use grey_hosting::{LocalOptions, Ready, run_local, run_server, run_worker};
 use grey_node::config::{
@@ -16,10 +19,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 use super::node_config::{self, ServerArguments, wrong};
 use super::shell_limits;
-use crate::cli::connection::start::StartReport;
-use crate::cli::error::{ANSWER_IS_NO, CliError, REFUSED};
-use crate::cli::system::create_private_directory;
-use crate::cli::units;
+use crate::cli::start::StartReport;
 
 /// Time without requests and tasks after which the background process ends.
 const IDLE_EXIT: Duration = Duration::from_secs(15 * 60);
@@ -137,7 +137,7 @@ impl WorkerArguments {
     ///
     /// # Errors
     /// All problems with them.
-    pub fn mounts(&self, data_dir: &Path) -> Result<Vec<MountConfig>, CliError> {
+    pub fn mounts(&self, data_dir: &Path) -> Result<Vec<MountConfig>, Error> {
         let mut configuration = Configuration::default();
         for mount in &self.mounts {
             let table = |key| ["worker", "mounts", &mount.name, key];
@@ -257,11 +257,11 @@ fn start_log(level: &str, default_level: &str, format: LogFormat) {
     }
 }
 
-fn make_directory(directory: &Path) -> Result<(), CliError> {
-    create_private_directory(directory).map_err(|error| CliError::io("make", directory.display(), &error))
+fn make_directory(directory: &Path) -> Result<(), Error> {
+    create_private_directory(directory).map_err(|error| Error::io("make", directory.display(), &error))
 }
 
-fn ended(outcome: Result<(), NodeError>) -> Result<u8, CliError> {
+fn ended(outcome: Result<(), NodeError>) -> Result<u8, Error> {
     match outcome {
         Ok(()) => {
             tracing::info!("ended");
@@ -275,13 +275,13 @@ fn ended(outcome: Result<(), NodeError>) -> Result<u8, CliError> {
                 | NodeError::Diverged { .. } => REFUSED,
                 _ => ANSWER_IS_NO,
             };
-            Err(CliError { exit_status, ..CliError::failed(error.to_string()) })
+            Err(Error { exit_status, ..Error::failed(error.to_string()) })
         }
     }
 }
 
 /// Like `ended`, but a node with a JSON log writes the error to its log, unless the filter would drop it.
-fn ended_as_logged(outcome: Result<(), NodeError>, log: &LogConfig) -> Result<u8, CliError> {
+fn ended_as_logged(outcome: Result<(), NodeError>, log: &LogConfig) -> Result<u8, Error> {
     match (ended(outcome), log.format) {
         (Err(error), LogFormat::Json) if tracing::enabled!(tracing::Level::ERROR) => {
             tracing::error!(error = %error.message, "ended");
@@ -292,7 +292,7 @@ fn ended_as_logged(outcome: Result<(), NodeError>, log: &LogConfig) -> Result<u8
 }
 
 /// Runs a server of a cluster until it ends.
-pub fn server(arguments: &ServerArguments, data_dir: Option<&Path>) -> Result<u8, CliError> {
+pub fn server(arguments: &ServerArguments, data_dir: Option<&Path>) -> Result<u8, Error> {
     let config = arguments.config(data_dir)?;
     log_as(&config.log);
     make_directory(&config.data_dir)?;
@@ -307,7 +307,7 @@ pub fn server(arguments: &ServerArguments, data_dir: Option<&Path>) -> Result<u8
 }
 
 /// Runs a worker of a cluster until it ends.
-pub fn worker(arguments: &node_config::WorkerArguments, data_dir: Option<&Path>) -> Result<u8, CliError> {
+pub fn worker(arguments: &node_config::WorkerArguments, data_dir: Option<&Path>) -> Result<u8, Error> {
     let config = arguments.config(data_dir)?;
     log_as(&config.log);
     make_directory(&config.data_dir)?;

@@ -6,10 +6,10 @@ use std::io::{BufWriter, IsTerminal, Write};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use grey_client::error::{ANSWER_IS_NO, Error};
 use grey_sim::{Broken, Counters, Fault, Options, RunOutcome, STORM_SECONDS, run, shrink};
 use serde::Serialize;
 
-use crate::cli::error::{ANSWER_IS_NO, CliError};
 use crate::cli::output::Output;
 
 /// Maximum number of runs to reduce a failure.
@@ -225,7 +225,7 @@ fn range(arguments: &SimArguments) -> (u64, u64, Option<Duration>) {
     }
 }
 
-pub fn sim(arguments: &SimArguments, output: &Output) -> Result<u8, CliError> {
+pub fn sim(arguments: &SimArguments, output: &Output) -> Result<u8, Error> {
     // Damaged files make the database panic inside the store, which catches it. Silence these messages; other
     // panics are reported with their seed.
     std::panic::set_hook(Box::new(|_| {}));
@@ -272,15 +272,15 @@ fn broken(options: &Options, outcome: &RunOutcome) -> Option<Broken> {
     })
 }
 
-fn trace(arguments: &SimArguments) -> Result<Option<Box<dyn Write>>, CliError> {
+fn trace(arguments: &SimArguments) -> Result<Option<Box<dyn Write>>, Error> {
     let Some(path) = &arguments.trace else { return Ok(None) };
     let file = File::create(path).map_err(|error| cannot_trace(arguments, &error))?;
     Ok(Some(Box::new(BufWriter::new(file))))
 }
 
-fn cannot_trace(arguments: &SimArguments, error: &std::io::Error) -> CliError {
+fn cannot_trace(arguments: &SimArguments, error: &std::io::Error) -> Error {
     let path = arguments.trace.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
-    CliError::io("write", path, error)
+    Error::io("write", path, error)
 }
 
 fn failure(
@@ -289,13 +289,13 @@ fn failure(
     outcome: &RunOutcome,
     broken: Broken,
     tally: &mut Tally,
-) -> Result<Failure, CliError> {
+) -> Result<Failure, Error> {
     let mut smaller = None;
     if arguments.shrink && outcome.broken.is_some() {
         let found = shrink(options, SHRINK_RUNS, &mut |runs, _| {
             tally.progress(|_| format!("making it smaller, run {runs} of {SHRINK_RUNS}"));
         });
-        let found = found.map_err(|error| CliError::failed(format!("a run failed: {error}")))?;
+        let found = found.map_err(|error| Error::failed(format!("a run failed: {error}")))?;
         smaller = found.map(|found| format!("grey sim {}", found.options.arguments()));
     }
     Ok(Failure {

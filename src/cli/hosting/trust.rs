@@ -7,15 +7,16 @@ use grey_attest::tpm::{RecordedQuote, is_quote, verify_recorded};
 use grey_attest::{
     DcapEvidence, HexDigest, RootClass, TcbLevel, TrustPolicy, Verified, kind_of, verify_dcap,
 };
+use grey_client::clock::{time_ms, wall_ms};
+use grey_client::error::{ANSWER_IS_NO, Error};
+use grey_client::files::reading::read_policy_text;
+use grey_client::harmless;
 use grey_document::typed_toml;
 use grey_inputs::read_bounded;
 use grey_request::text;
 use serde::Serialize;
 
-use crate::cli::clock::{time_ms, wall_ms};
-use crate::cli::error::{ANSWER_IS_NO, CliError};
-use crate::cli::files::reading::read_policy_text;
-use crate::cli::output::{Output, harmless};
+use crate::cli::output::Output;
 
 /// The most bytes of a file with evidence. Hexadecimal digits take twice the space.
 const EVIDENCE_BYTES: u64 = 2 * grey_attest::EVIDENCE_BYTES as u64;
@@ -59,7 +60,7 @@ pub struct AppraiseArguments {
 
 impl AppraiseArguments {
     /// The files of a TPM's quote.
-    fn recorded(&self, attest: Vec<u8>) -> Result<RecordedQuote, CliError> {
+    fn recorded(&self, attest: Vec<u8>) -> Result<RecordedQuote, Error> {
         let read = |file: Option<&PathBuf>, option| needed(file, option, "tpm");
         read(self.endorsement.first(), "--endorsement")?;
         let chain = self.endorsement.iter().map(|file| read_bounded(file, EVIDENCE_BYTES).map(plain_pem));
@@ -74,22 +75,22 @@ impl AppraiseArguments {
 }
 
 /// Reads a file that the verification of this kind of quote needs.
-fn needed(file: Option<&PathBuf>, option: &str, kind: &str) -> Result<Vec<u8>, CliError> {
+fn needed(file: Option<&PathBuf>, option: &str, kind: &str) -> Result<Vec<u8>, Error> {
     let needs = match kind {
         "tpm" => "--signature, --registers, --key and --endorsement",
         _ => "--collateral",
     };
     let file = file.ok_or_else(|| {
-        CliError::usage(format!("{option} is missing: the appraisal of a {kind} quote needs {needs}"))
+        Error::usage(format!("{option} is missing: the appraisal of a {kind} quote needs {needs}"))
     })?;
     Ok(read_bounded(file, EVIDENCE_BYTES)?)
 }
 
-fn read_policy(file: &Path) -> Result<TrustPolicy, CliError> {
+fn read_policy(file: &Path) -> Result<TrustPolicy, Error> {
     let text = read_policy_text(file)?;
-    let refused = |error: String| CliError {
+    let refused = |error: String| Error {
         exit_status: ANSWER_IS_NO,
-        ..CliError::failed(format!("{}: {error}", file.display()))
+        ..Error::failed(format!("{}: {error}", file.display()))
     };
     typed_toml::<TrustPolicy>(&text).map_err(|error| refused(error.to_string()))?;
     TrustPolicy::parse_new(text.as_bytes()).map_err(|error| refused(error.to_string()))
@@ -161,7 +162,7 @@ struct Checked {
 }
 
 /// Runs `grey trust policy check`.
-pub fn check_policy(file: &PolicyFile, output: &Output) -> Result<u8, CliError> {
+pub fn check_policy(file: &PolicyFile, output: &Output) -> Result<u8, Error> {
     let facts = explained(&read_policy(&file.file)?);
     let checked = Checked { valid: true, facts };
     output.result(&checked, || checked.facts.iter().map(|fact| format!("{fact}\n")).collect())?;
@@ -203,19 +204,19 @@ fn plain_pem(bytes: Vec<u8>) -> Vec<u8> {
 }
 
 /// Runs `grey trust appraise`.
-pub fn appraise(arguments: &AppraiseArguments, output: &Output) -> Result<u8, CliError> {
+pub fn appraise(arguments: &AppraiseArguments, output: &Output) -> Result<u8, Error> {
     let policy = read_policy(&arguments.policy)?;
     let quote = binary(read_bounded(&arguments.quote, EVIDENCE_BYTES)?);
     let kind = if is_quote(&quote) { Some("tpm") } else { kind_of(&quote) };
     let kind = kind.ok_or_else(|| {
-        CliError::failed(format!(
+        Error::failed(format!(
             "{} is not a quote of a TPM, an SGX enclave or a TDX trust domain",
             arguments.quote.display()
         ))
     })?;
     if !policy.verifies(kind) {
         let file = arguments.policy.display();
-        return Err(CliError::failed(format!("{file} has no section [{kind}], so this quote gives no tier"))
+        return Err(Error::failed(format!("{file} has no section [{kind}], so this quote gives no tier"))
             .hint(format!("add [{kind}] with the allowed measurements")));
     }
     let now_s = arguments.at.unwrap_or_else(wall_ms) / 1_000;

@@ -1,20 +1,13 @@
 //! Progress bars as lines of text that fit a terminal.
 
+use grey_client::Bar;
+
 /// The most bars at once, also in a high terminal.
 const MAX_BARS: usize = 12;
 const MAX_LABEL_WIDTH: usize = 24;
 /// A bar shrinks to this width before its text is cut.
 const MIN_BAR_WIDTH: usize = 6;
 const MAX_BAR_WIDTH: usize = 24;
-
-/// The progress of one part of the work.
-pub struct Bar {
-    pub label: String,
-    pub done: u64,
-    pub total: u64,
-    /// The figures behind the bar.
-    pub text: String,
-}
 
 /// A text of at most `width` characters, with a mark if it goes on.
 pub fn shortened(text: &str, width: usize) -> String {

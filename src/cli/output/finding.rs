@@ -1,8 +1,7 @@
 //! A finding of `grey doctor`.
 
 use grey_api::HealthStatus;
-
-use super::harmless;
+use grey_client::harmless;
 
 /// Result of one check.
 #[derive(serde::Serialize)]

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, JobStatus, StageStatus, calls};
+use grey_client::{Bar, Reporter};
 
-use super::bars::Bar;
 use super::streams::Output;
 
 /// The time between 2 updates beside a job's output.

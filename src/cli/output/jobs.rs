@@ -1,10 +1,10 @@
 //! The state of jobs, in words and as a table.
 
 use grey_api::JobStatus;
+use grey_client::{Reporter, harmless, units};
 
 use super::bars::shortened;
-use super::streams::{Output, harmless, table};
-use crate::cli::units;
+use super::streams::{Output, table};
 
 /// The most characters of a command in a table that is not wide.
 const COMMAND_WIDTH: usize = 40;

@@ -2,12 +2,13 @@
 
 mod bars;
 pub mod finding;
-pub mod items;
 pub mod job_progress;
 pub mod jobs;
-pub mod outcome;
+pub mod live_output;
+pub mod logs;
 pub mod paging;
+pub mod result_table;
 mod streams;
+mod transcript;
 
-pub use bars::Bar;
 pub use streams::*;

@@ -1,10 +1,10 @@
 //! Prints a listing that the API answers in pages.
 
 use grey_api::{Call, Client};
+use grey_client::error::Error;
 use serde::Serialize;
 
 use super::streams::{Output, table_part};
-use crate::cli::error::CliError;
 
 /// The most items of a page.
 const MAX_PAGE: u64 = 1_000;
@@ -33,7 +33,7 @@ pub async fn print<P: Page>(
     list: Call<P, P::Query>,
     limit: u64,
     output: &Output,
-) -> Result<Option<String>, CliError> {
+) -> Result<Option<String>, Error> {
     let (mut whole, mut printed, mut from): (Option<P>, u64, Option<String>) = (None, 0, None);
     let (mut has_header, mut widths) = (false, Vec::new());
     loop {

@@ -1,22 +1,18 @@
 //! Results on stdout, everything else on stderr; colour on a terminal only.
 
 use std::io::{self, IsTerminal, Write};
-use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::RecvTimeoutError;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use erased_serde::Serialize as Document;
 use grey_api::{Observer, SlowResponse};
+use grey_client::connection::stop_signals::is_stopping;
+use grey_client::error::Error;
+use grey_client::system::{is_in_foreground, takes_escape_codes, window_size};
+use grey_client::{Bar, Listener, Notice, Reporter, Severity, harmless};
 use serde::Serialize;
 
-use super::bars::{Bar, bar_lines};
-use crate::cli::error::CliError;
-use crate::cli::system::{is_in_foreground, takes_escape_codes, window_size};
-
-/// Time until progress is shown, and between two updates.
-const PROGRESS_AFTER: Duration = Duration::from_secs(2);
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+use super::bars::bar_lines;
 
 /// Time after which a failing request is reported to programs and log files.
 const REMARK_AFTER: Duration = Duration::from_secs(5);
@@ -32,19 +28,8 @@ const FULL_PIPE_PAUSE: Duration = Duration::from_millis(1);
 /// The time for a line to stderr after a signal.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether a signal has asked this process to stop.
-static IS_STOPPING: AtomicBool = AtomicBool::new(false);
-
 /// Whether progress has further lines below the cursor.
 static HAS_LINES_BELOW: AtomicBool = AtomicBool::new(false);
-
-pub fn note_stop_signal() {
-    IS_STOPPING.store(true, Ordering::Relaxed);
-}
-
-pub fn is_stopping() -> bool {
-    IS_STOPPING.load(Ordering::Relaxed)
-}
 
 /// How results are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -110,20 +95,19 @@ pub fn write_fully(mut stream: impl Write, mut bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-fn unwritable(error: &dyn core::fmt::Display) -> CliError {
-    CliError::failed(format!("the result cannot be written: {error}"))
+fn unwritable(error: &dyn core::fmt::Display) -> Error {
+    Error::failed(format!("the result cannot be written: {error}"))
 }
 
 /// The value of the first field that identifies a result.
-fn name_of(value: &dyn Document) -> Result<String, CliError> {
+fn name_of(value: &dyn Document) -> Result<String, Error> {
     let value = serde_json::to_value(value).map_err(|error| unwritable(&error))?;
     let name = ["id", "task", "job", "cluster", "name"].iter().find_map(|key| value.get(key)?.as_str());
     name.map(str::to_owned).ok_or_else(no_name)
 }
 
-fn no_name() -> CliError {
-    CliError::usage("`-o name` prints identifiers, and this result has none")
-        .hint("`-o json` prints all of it")
+fn no_name() -> Error {
+    Error::usage("`-o name` prints identifiers, and this result has none").hint("`-o json` prints all of it")
 }
 
 impl Output {
@@ -160,12 +144,12 @@ impl Output {
     }
 
     /// Refuses `-o name` for results without a name, before the work begins.
-    pub fn must_not_be_names(&self) -> Result<(), CliError> {
+    pub fn must_not_be_names(&self) -> Result<(), Error> {
         if self.format == Format::Name { Err(no_name()) } else { Ok(()) }
     }
 
     /// Bytes on stdout, as they are.
-    pub fn bytes(&self, bytes: &[u8]) -> Result<(), CliError> {
+    pub fn bytes(&self, bytes: &[u8]) -> Result<(), Error> {
         self.before_bytes(bytes, io::stdout().is_terminal());
         self.after_stdout(write_fully(io::stdout().lock(), bytes))
     }
@@ -180,14 +164,14 @@ impl Output {
     }
 
     /// Judges a write to stdout.
-    pub fn after_stdout(&self, written: io::Result<()>) -> Result<(), CliError> {
+    pub fn after_stdout(&self, written: io::Result<()>) -> Result<(), Error> {
         match written {
             // A reader that closes the pipe has read enough.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
                 self.closed.store(true, Ordering::Relaxed);
                 Ok(())
             }
-            Err(error) => Err(CliError::io("write to", "standard output", &error)),
+            Err(error) => Err(Error::io("write to", "standard output", &error)),
             Ok(()) => Ok(()),
         }
     }
@@ -200,13 +184,6 @@ impl Output {
     fn note_line(&self, bytes: &[u8]) {
         if let Some(last) = bytes.last() {
             self.is_mid_line.store(*last != b'\n', Ordering::Relaxed);
-        }
-    }
-
-    /// Clears the progress, because output follows.
-    pub(super) fn clear_progress(&self) {
-        if self.has_progress.swap(false, Ordering::Relaxed) {
-            show_progress(&[], self.colour);
         }
     }
 
@@ -223,17 +200,17 @@ impl Output {
     }
 
     /// A line on stdout.
-    pub fn line(&self, text: &str) -> Result<(), CliError> {
+    pub fn line(&self, text: &str) -> Result<(), Error> {
         self.bytes(format!("{text}\n").as_bytes())
     }
 
     /// A result: as a document, or as `text` writes it.
-    pub fn result(&self, value: &dyn Document, text: impl FnOnce() -> String) -> Result<(), CliError> {
+    pub fn result(&self, value: &dyn Document, text: impl FnOnce() -> String) -> Result<(), Error> {
         if self.is_for_programs() { self.document(value, self.format) } else { self.bytes(text().as_bytes()) }
     }
 
     /// Several results: as one document, one after another, or as `text` writes them together.
-    pub fn results<T: Serialize>(&self, values: &[T], text: impl FnOnce() -> String) -> Result<(), CliError> {
+    pub fn results<T: Serialize>(&self, values: &[T], text: impl FnOnce() -> String) -> Result<(), Error> {
         match self.format {
             Format::Jsonl | Format::Name => {
                 values.iter().try_for_each(|value| self.document(value, self.format))
@@ -243,7 +220,7 @@ impl Output {
     }
 
     /// One of several results, as it comes: a line or a document of its own, or as `text` writes it.
-    pub fn item(&self, value: &dyn Document, text: impl FnOnce() -> String) -> Result<(), CliError> {
+    pub fn item(&self, value: &dyn Document, text: impl FnOnce() -> String) -> Result<(), Error> {
         match self.format {
             Format::Json => self.document(value, Format::Jsonl),
             Format::Yaml => self.line("---").and_then(|()| self.document(value, Format::Yaml)),
@@ -252,7 +229,7 @@ impl Output {
     }
 
     /// Writes a result for programs. Its type is erased, so that no type is compiled once for each format.
-    fn document(&self, value: &dyn Document, format: Format) -> Result<(), CliError> {
+    fn document(&self, value: &dyn Document, format: Format) -> Result<(), Error> {
         match format {
             Format::Name => self.line(&name_of(value)?),
             Format::Yaml => {
@@ -265,15 +242,7 @@ impl Output {
         }
     }
 
-    /// A remark on stderr. Ignores a closed stderr.
-    pub fn note(&self, text: &str) {
-        if !self.quiet {
-            self.line_on_stderr(text);
-        }
-    }
-
-    /// A line on stderr that belongs to the result, so that `--quiet` keeps it.
-    pub fn line_on_stderr(&self, text: &str) {
+    fn write_notice(&self, text: &str) {
         self.clear_progress();
         let is_mid_line = self.is_mid_line.swap(false, Ordering::Relaxed) && io::stderr().is_terminal();
         let begin = if is_mid_line { "\n" } else { "" };
@@ -296,24 +265,6 @@ impl Output {
         }
     }
 
-    /// Whether progress is shown: to a person at a terminal only.
-    pub fn shows_progress(&self) -> bool {
-        !self.quiet && io::stderr().is_terminal()
-    }
-
-    /// Replaces the progress line on stderr. An empty text clears it.
-    pub fn progress(&self, text: &str) {
-        self.progress_lines((!text.is_empty()).then(|| text.to_owned()).as_slice());
-    }
-
-    /// Replaces the progress with bars, and a line below them unless `footer` is empty.
-    pub fn bars(&self, bars: &[Bar], footer: &str) {
-        let size = window_size(io::stderr()).filter(|(columns, rows)| *columns > 0 && *rows > 0);
-        let (columns, rows) = size.unwrap_or((80, 24));
-        let moves_cursor = takes_escape_codes() && std::env::var_os("TERM").is_none_or(|name| name != "dumb");
-        self.progress_lines(&bar_lines(bars, footer, (columns, if moves_cursor { rows } else { 1 })));
-    }
-
     fn progress_lines(&self, lines: &[String]) {
         if self.shows_progress() && is_in_foreground() {
             self.has_progress.store(!lines.is_empty(), Ordering::Relaxed);
@@ -325,79 +276,6 @@ impl Output {
         }
     }
 
-    /// Shows what takes long, with its time, from `PROGRESS_AFTER` until it is done.
-    pub async fn during<T>(&self, what: &str, work: impl Future<Output = T>) -> T {
-        self.during_changing(|| what.to_owned(), work).await
-    }
-
-    /// The same with a text that changes meanwhile.
-    pub async fn during_changing<T>(&self, what: impl Fn() -> String, work: impl Future<Output = T>) -> T {
-        self.drawing(|passed| self.progress(&format!("{}, {} s", what(), passed.as_secs())), work).await
-    }
-
-    /// Calls `draw` with the time so far, from `PROGRESS_AFTER` until the work is done, and then clears the progress.
-    pub async fn drawing<T>(&self, draw: impl Fn(Duration), work: impl Future<Output = T>) -> T {
-        if !self.shows_progress() {
-            return work.await;
-        }
-        let (begun, mut work) = (Instant::now(), pin!(work));
-        let mut wait = PROGRESS_AFTER;
-        loop {
-            if let Ok(done) = tokio::time::timeout(wait, &mut work).await {
-                self.clear_progress();
-                return done;
-            }
-            draw(begun.elapsed());
-            wait = PROGRESS_INTERVAL;
-        }
-    }
-
-    /// The same for work that blocks this thread, such as reading large files.
-    pub fn during_blocking<T>(&self, what: &str, work: impl FnOnce() -> T) -> T {
-        if !self.shows_progress() {
-            return work();
-        }
-        std::thread::scope(|scope| {
-            // Dropped when the work is done, also by a panic.
-            let (done, is_done) = std::sync::mpsc::channel::<()>();
-            let shown = scope.spawn(move || {
-                let (begun, mut wait) = (Instant::now(), PROGRESS_AFTER);
-                while is_done.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
-                    self.progress(&format!("{what}, {} s", begun.elapsed().as_secs()));
-                    wait = PROGRESS_INTERVAL;
-                }
-                self.clear_progress();
-            });
-            let result = work();
-            drop(done);
-            // The thread cannot fail: it only writes to stderr, and ignores errors.
-            drop(shown.join());
-            result
-        })
-    }
-
-    /// Shows delayed requests as progress. Without a terminal, one line reports the first request that fails for
-    /// `REMARK_AFTER`, or has no answer for `SILENCE_REMARK_AFTER`.
-    pub fn observer(&self) -> Option<Observer> {
-        if self.quiet {
-            return None;
-        }
-        if self.shows_progress() {
-            let colour = self.colour;
-            return Some(Observer::new(move |delay: Option<&SlowResponse>| {
-                show_progress(delay.map(|delay| waits(delay, columns())).as_slice(), colour);
-            }));
-        }
-        let has_remark = AtomicBool::new(false);
-        Some(Observer::new(move |delay: Option<&SlowResponse>| {
-            if let Some(delay) = delay.filter(|delay| is_remarkable(delay))
-                && !has_remark.swap(true, Ordering::Relaxed)
-            {
-                drop(writeln!(io::stderr().lock(), "grey: {}", waits(delay, 0)));
-            }
-        }))
-    }
-
     /// Bytes on stderr, as they are.
     pub fn error_bytes(&self, bytes: &[u8]) {
         self.before_bytes(bytes, io::stderr().is_terminal());
@@ -405,7 +283,7 @@ impl Output {
     }
 
     /// An error on stderr.
-    pub fn complain(&self, error: &CliError) {
+    pub fn complain(&self, error: &Error) {
         if matches!(self.format, Format::Json | Format::Jsonl) {
             let body = serde_json::json!({
                 "error": { "code": error.code, "message": error.message, "hint": error.hint }
@@ -428,16 +306,80 @@ impl Output {
     }
 }
 
-fn dim(text: &str, colour: bool) -> String {
-    if colour { format!("\u{1b}[2m{text}\u{1b}[0m") } else { text.to_owned() }
+fn is_shown(notice: Notice<'_>, quiet: bool) -> bool {
+    !quiet || notice.kind.severity() == Severity::Warning
 }
 
-/// A line on stderr from blocking work that has no [`Output`]. It replaces the progress line.
-pub fn interject(text: &str) {
-    if io::stderr().is_terminal() {
-        show_progress(&[], false);
+impl Reporter for Output {
+    /// Writes a line on stderr. Ignores a closed stderr.
+    fn report(&self, notice: Notice<'_>) {
+        if is_shown(notice, self.quiet) {
+            self.write_notice(notice.text);
+        }
     }
-    drop(writeln!(io::stderr().lock(), "grey: {}", harmless(text)));
+
+    fn listener(&self) -> Listener {
+        let quiet = self.quiet;
+        Box::new(move |notice| {
+            if is_shown(notice, quiet) {
+                if io::stderr().is_terminal() {
+                    show_progress(&[], false);
+                }
+                drop(writeln!(io::stderr().lock(), "grey: {}", harmless(notice.text)));
+            }
+        })
+    }
+
+    /// Shows delayed requests as progress. Without a terminal, one line reports the first request that fails for
+    /// `REMARK_AFTER`, or has no answer for `SILENCE_REMARK_AFTER`.
+    fn observer(&self) -> Option<Observer> {
+        if self.quiet {
+            return None;
+        }
+        if self.shows_progress() {
+            let colour = self.colour;
+            return Some(Observer::new(move |delay: Option<&SlowResponse>| {
+                show_progress(delay.map(|delay| waits(delay, columns())).as_slice(), colour);
+            }));
+        }
+        let has_remark = AtomicBool::new(false);
+        Some(Observer::new(move |delay: Option<&SlowResponse>| {
+            if let Some(delay) = delay.filter(|delay| is_remarkable(delay))
+                && !has_remark.swap(true, Ordering::Relaxed)
+            {
+                drop(writeln!(io::stderr().lock(), "grey: {}", waits(delay, 0)));
+            }
+        }))
+    }
+
+    fn build_log(&self, text: &str) {
+        self.error_bytes(text.as_bytes());
+    }
+
+    fn shows_progress(&self) -> bool {
+        !self.quiet && io::stderr().is_terminal()
+    }
+
+    fn progress(&self, text: &str) {
+        self.progress_lines((!text.is_empty()).then(|| text.to_owned()).as_slice());
+    }
+
+    fn bars(&self, bars: &[Bar], footer: &str) {
+        let size = window_size(io::stderr()).filter(|(columns, rows)| *columns > 0 && *rows > 0);
+        let (columns, rows) = size.unwrap_or((80, 24));
+        let moves_cursor = takes_escape_codes() && std::env::var_os("TERM").is_none_or(|name| name != "dumb");
+        self.progress_lines(&bar_lines(bars, footer, (columns, if moves_cursor { rows } else { 1 })));
+    }
+
+    fn clear_progress(&self) {
+        if self.has_progress.swap(false, Ordering::Relaxed) {
+            show_progress(&[], self.colour);
+        }
+    }
+}
+
+fn dim(text: &str, colour: bool) -> String {
+    if colour { format!("\u{1b}[2m{text}\u{1b}[0m") } else { text.to_owned() }
 }
 
 /// The cursor stays in the first line, so that clearing never moves up into other output, even after a resize.
@@ -522,11 +464,6 @@ pub fn table_part(widths: &mut Vec<usize>, header: &[&str], rows: &[Vec<String>]
         text.push('\n');
     }
     text
-}
-
-/// Replaces control characters, so that foreign text cannot steer the terminal.
-pub fn harmless(text: &str) -> String {
-    text.chars().map(|character| if character.is_control() { '\u{fffd}' } else { character }).collect()
 }
 
 /// Whether a text is only a number, with a decimal point or comma, separators of thousands, or a percent sign.

@@ -8,6 +8,9 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{self, StreamExt};
 use grey_api::{ExecEnd, ExecFrame};
+use grey_client::error::{Error, RUN_FAILED};
+use grey_client::system::block_on;
+use grey_client::units;
 use grey_slurm::{JOB_TERMINAL_ARGUMENT, STEP_TERMINAL_ARGUMENT};
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
@@ -16,9 +19,6 @@ use tokio::time::{Instant, sleep_until};
 use super::connection::{Connection, Stream};
 use super::program::{Program, SESSION_ARGUMENT, begin_session};
 use super::{ARGUMENT, HEARTBEAT_INTERVAL, LINGER_VARIABLE};
-use crate::cli::error::{CliError, RUN_FAILED};
-use crate::cli::system::block_on;
-use crate::cli::units;
 
 const DEFAULT_LINGER_MS: u64 = 10 * 60 * 1_000;
 /// The silence after which a client counts as gone. The first client has at least this time to connect.
@@ -45,7 +45,7 @@ pub fn run_if_requested(words: &[OsString]) -> Option<u8> {
     owners.into_iter().find(|(name, _)| argument == name).map(|(_, owner)| {
         let mut holder = Holder::new(owner, binary, command);
         let held = block_on(async move {
-            holder.hold().await.map_err(|error| CliError::io("provide", "a terminal", &error))
+            holder.hold().await.map_err(|error| Error::io("provide", "a terminal", &error))
         });
         held.unwrap_or_else(|error| {
             eprintln!("grey: {}", error.message);

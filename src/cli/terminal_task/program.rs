@@ -8,13 +8,13 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use grey_api::ExecTerminal;
+use grey_client::error::RUN_FAILED;
 use rustix::process::{Signal, kill_process_group};
 use rustix::pty::OpenptFlags;
 use rustix::termios::{InputModes, OptionalActions, Winsize, tcgetattr, tcgetpgrp, tcsetattr, tcsetwinsize};
 
 use super::LINGER_VARIABLE;
 use super::connection::Stream;
-use crate::cli::error::RUN_FAILED;
 
 /// The argument with which this binary takes over a terminal and becomes the program. Between `fork` and `exec`, the
 /// same steps would need unsafe code.

@@ -11,10 +11,10 @@ use crate::cli::commands::operate::{
     autoscale, bench, cluster, node, partition, simulation, tenant, token, top, trust,
 };
 use crate::cli::commands::work::{
-    build_environment, events, image, job, map, run, schedule, secret, slurm, submit, task,
+    build_environment, events, image, init, job, map, run, schedule, secret, slurm, submit, task,
 };
-use crate::cli::connection::global::Global;
-use crate::cli::{environment, hosting};
+use crate::cli::global::Global;
+use crate::cli::hosting;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -56,7 +56,7 @@ pub enum Command {
     /// Follow a task again, and fetch its files
     Attach(run::AttachArguments),
     /// Set up this directory as a project, so that tasks get its files and packages
-    Init(environment::InitArguments),
+    Init(init::InitArguments),
     /// Build environments from lock files
     #[command(subcommand)]
     Environment(build_environment::EnvironmentCommand),

@@ -5,12 +5,13 @@ use std::time::Duration;
 use clap::Command;
 use clap_complete::Shell;
 use grey_api::{TaskState, calls};
+use grey_client::connection::contexts::Contexts;
+use grey_client::connection::session::Target;
+use grey_client::error::Error;
+use grey_client::harmless;
+use grey_client::system::block_on;
 
-use crate::cli::connection::contexts::Contexts;
-use crate::cli::connection::session::Target;
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless};
-use crate::cli::system::block_on;
+use crate::cli::output::Output;
 
 /// How long a shell waits for a cluster. Completion offers nothing of one that is slower.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -109,7 +110,7 @@ fn with_states(command: Command) -> Command {
 }
 
 /// Prints what exists, one per line. Starts no cluster, and fails silently: a shell has no use for an error.
-pub fn live(what: Live, target: Result<Target, CliError>, output: &Output) -> Result<u8, CliError> {
+pub fn live(what: Live, target: Result<Target, Error>, output: &Output) -> Result<u8, Error> {
     if what == Live::Contexts {
         let contexts = Contexts::read()?;
         return contexts.all().try_for_each(|(name, _)| output.line(name)).map(|()| 0);

@@ -3,8 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Command;
-
-use crate::cli::error::CliError;
+use grey_client::error::Error;
 
 /// The ends of fields' names, and their units.
 const UNITS: [(&str, &str); 4] = [
@@ -40,7 +39,7 @@ fn is_of_earlier_version(message: &str) -> bool {
 }
 
 /// Explains a server's refusal in the terms of the command line.
-pub fn explain(mut error: CliError, command: &Command, arguments: &[OsString]) -> CliError {
+pub fn explain(mut error: Error, command: &Command, arguments: &[OsString]) -> Error {
     if error.code.is_some() && is_of_earlier_version(&error.message) {
         return error.hint(
             "the cluster runs an earlier version than this command: upgrade its servers, or stop a local cluster with \

@@ -3,9 +3,9 @@
 use std::ffi::{OsStr, OsString};
 
 use clap::Command;
+use grey_client::connection::names::kind_of_id;
 
 use super::command_line::{option_before_value, subcommand_place};
-use crate::cli::connection::names::kind_of_id;
 
 /// Short forms that a task or a job follows.
 pub const VERBS: [&str; 11] =

@@ -7,8 +7,8 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use crate::cli::random::fresh_key;
-use crate::cli::system::{is_own_connection, open_in_browser};
+use grey_client::random::fresh_key;
+use grey_client::system::{is_own_connection, open_in_browser};
 
 /// The time for the browser to start and to ask for the link.
 const START_TIMEOUT: Duration = Duration::from_secs(20);

@@ -4,16 +4,18 @@ use std::io::{BufRead, IsTerminal, Read};
 use std::path::PathBuf;
 
 use grey_api::Address;
-use serde::Serialize;
-
-use crate::cli::connection::contexts::{
+use grey_client::connection::contexts::{
     Context, Contexts, LOCAL, check_name, read_token, read_trust, well_formed,
 };
-use crate::cli::connection::provided::{self, Provided};
-use crate::cli::error::CliError;
-use crate::cli::files::atomic_file::write_whole;
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::{is_closed_to_others, open_to_all};
+use grey_client::connection::provided;
+use grey_client::connection::provided::Provided;
+use grey_client::error::Error;
+use grey_client::files::atomic_file::write_whole;
+use grey_client::system::{is_closed_to_others, open_to_all};
+use grey_client::{Reporter, harmless};
+use serde::Serialize;
+
+use crate::cli::output::{Output, table};
 
 /// Maximum size of a token on standard input.
 const MAX_TOKEN_BYTES: u64 = 4 * 1024;
@@ -145,7 +147,7 @@ fn described(context: &Shown<'_>) -> String {
 }
 
 /// Runs a subcommand of `grey context`.
-pub fn context(command: &ContextCommand, output: &Output) -> Result<u8, CliError> {
+pub fn context(command: &ContextCommand, output: &Output) -> Result<u8, Error> {
     if let ContextCommand::Add(arguments @ AddArguments { machine: true, .. }) = command {
         return add_for_machine(arguments, output).map(|()| 0);
     }
@@ -156,7 +158,7 @@ pub fn context(command: &ContextCommand, output: &Output) -> Result<u8, CliError
         ContextCommand::Show { name } => {
             let Some(name) = name.as_ref().or(contexts.default_name()) else {
                 output.note("there is no default context; commands use the local cluster");
-                return Ok(crate::cli::error::ANSWER_IS_NO);
+                return Ok(grey_client::error::ANSWER_IS_NO);
             };
             let one = shown(name, contexts.get(name)?, &contexts);
             output.result(&one, || described(&one))?;
@@ -168,7 +170,7 @@ pub fn context(command: &ContextCommand, output: &Output) -> Result<u8, CliError
         ContextCommand::Add(arguments) => add(arguments, contexts, output)?,
         ContextCommand::Token { name } => {
             let name = name.as_ref().or(contexts.default_name()).cloned();
-            let name = name.ok_or_else(|| CliError::usage("there is no default context; name one"))?;
+            let name = name.ok_or_else(|| Error::usage("there is no default context; name one"))?;
             let context = contexts.get(&name)?.clone();
             contexts.set_token(&name, context, given_token("-")?)?;
             contexts.write()?;
@@ -189,7 +191,7 @@ pub fn context(command: &ContextCommand, output: &Output) -> Result<u8, CliError
             if contexts.named.remove(name).is_none() {
                 contexts.get(name)?;
                 let file = provided::machine_path().unwrap_or_default();
-                let error = CliError::usage(format!("`{name}` is the context of this machine"));
+                let error = Error::usage(format!("`{name}` is the context of this machine"));
                 return Err(error.hint(format!("its operator can delete {}", file.display())));
             }
             let was_current = contexts.current.as_deref() == Some(name);
@@ -207,20 +209,19 @@ pub fn context(command: &ContextCommand, output: &Output) -> Result<u8, CliError
     Ok(0)
 }
 
-fn of_arguments(arguments: &AddArguments) -> Result<Context, CliError> {
+fn of_arguments(arguments: &AddArguments) -> Result<Context, Error> {
     let addresses = grey_api::addresses(&arguments.addresses.join(","))?;
     let ca = arguments.ca.as_deref().map(|path| read_trust(path).map(|(pem, _)| pem)).transpose()?;
     if let (Some(https), None) = (addresses.iter().find(|address| address.is_https()), &ca) {
-        let error = CliError::usage(format!(
-            "{https} needs a root certificate to verify the cluster, and none is set"
-        ));
+        let error =
+            Error::usage(format!("{https} needs a root certificate to verify the cluster, and none is set"));
         return Err(error.hint("give the cluster's root certificate: --ca FILE"));
     }
     let token_file = arguments.token_file.as_deref().map(std::path::absolute).transpose();
-    let token_file = token_file.map_err(|error| CliError::io("use", "--token-file", &error))?;
+    let token_file = token_file.map_err(|error| Error::io("use", "--token-file", &error))?;
     if let Some(path) = &token_file {
-        if crate::cli::system::is_pipe(path) {
-            let error = CliError::usage("--token-file names a pipe, and each command reads that file again");
+        if grey_client::system::is_pipe(path) {
+            let error = Error::usage("--token-file names a pipe, and each command reads that file again");
             return Err(error.hint("`--token -` stores a token from standard input"));
         }
         read_token(path)?;
@@ -236,31 +237,27 @@ fn of_arguments(arguments: &AddArguments) -> Result<Context, CliError> {
     })
 }
 
-fn add_for_machine(arguments: &AddArguments, output: &Output) -> Result<(), CliError> {
+fn add_for_machine(arguments: &AddArguments, output: &Output) -> Result<(), Error> {
     check_name(&arguments.name)?;
     let Context { addresses, ca, .. } = of_arguments(arguments)?;
     let path = provided::machine_path().and_then(|path| std::path::absolute(path).ok());
     let path = path.ok_or_else(|| {
-        CliError::usage("there is no path for the machine's context; set GREY_MACHINE_CONTEXT to a file")
+        Error::usage("there is no path for the machine's context; set GREY_MACHINE_CONTEXT to a file")
     })?;
     if path.exists() && !arguments.replace {
-        return Err(
-            CliError::usage(format!("{} already exists", path.display())).hint("--replace replaces it")
-        );
+        return Err(Error::usage(format!("{} already exists", path.display())).hint("--replace replaces it"));
     }
-    let failed = |error| CliError::io("write", path.display(), &error);
+    let failed = |error| Error::io("write", path.display(), &error);
     if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
         std::fs::create_dir(directory).and_then(|()| open_to_all(directory)).map_err(failed)?;
     }
     if let Some(closed) = path.ancestors().skip(1).find(|directory| is_closed_to_others(directory)) {
-        let error = CliError::usage(format!(
-            "users could not read {}, and would start local clusters",
-            path.display()
-        ));
+        let error =
+            Error::usage(format!("users could not read {}, and would start local clusters", path.display()));
         return Err(error.hint(format!("chmod o+x {}", closed.display())));
     }
     let context = Provided { name: arguments.name.clone(), addresses, ca, token: None };
-    let text = serde_json::to_string_pretty(&context).map_err(|error| CliError::failed(error.to_string()))?;
+    let text = serde_json::to_string_pretty(&context).map_err(|error| Error::failed(error.to_string()))?;
     write_whole(&path, format!("{text}\n").as_bytes())?;
     open_to_all(&path).map_err(failed)?;
     output
@@ -268,11 +265,11 @@ fn add_for_machine(arguments: &AddArguments, output: &Output) -> Result<(), CliE
     Ok(())
 }
 
-fn add(arguments: &AddArguments, mut contexts: Contexts, output: &Output) -> Result<(), CliError> {
+fn add(arguments: &AddArguments, mut contexts: Contexts, output: &Output) -> Result<(), Error> {
     let name = &arguments.name;
     check_name(name)?;
     if contexts.named.contains_key(name) && !arguments.replace {
-        return Err(CliError::usage(format!("context `{name}` already exists")).hint("--replace replaces it"));
+        return Err(Error::usage(format!("context `{name}` already exists")).hint("--replace replaces it"));
     }
     let context = of_arguments(arguments)?;
     contexts.named.insert(name.clone(), context);
@@ -299,7 +296,7 @@ pub fn note_override(name: &str, output: &Output) {
     }
 }
 
-fn given_token(given: &str) -> Result<String, CliError> {
+fn given_token(given: &str) -> Result<String, Error> {
     let mut text = given.to_owned();
     if given == "-" {
         text.clear();
@@ -310,8 +307,8 @@ fn given_token(given: &str) -> Result<String, CliError> {
         } else {
             input.read_to_string(&mut text)
         };
-        read.map_err(|error| CliError::io("read", "standard input", &error))?;
+        read.map_err(|error| Error::io("read", "standard input", &error))?;
     }
     well_formed(text.trim())
-        .ok_or_else(|| CliError::usage("the token is invalid; it must be one line of visible characters"))
+        .ok_or_else(|| Error::usage("the token is invalid; it must be one line of visible characters"))
 }

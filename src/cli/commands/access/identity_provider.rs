@@ -1,12 +1,10 @@
 //! Requests of the command line to an identity provider (OpenID Connect).
 
 use grey_api::{LoginProvider, LoginRequest, client_authorization, form_encoded};
+use grey_client::error::Error;
+use grey_client::{harmless, outside};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-
-use crate::cli::error::CliError;
-use crate::cli::output::harmless;
-use crate::cli::outside;
 
 /// The most bytes of a provider's answer.
 const ANSWER_BYTES: usize = 512 * 1024;
@@ -32,7 +30,7 @@ pub struct Tokens {
 
 impl Tokens {
     /// The error for an answer without an ID token.
-    pub fn refusal(&self) -> CliError {
+    pub fn refusal(&self) -> Error {
         let mut error = refused(self.error.as_deref());
         if let Some(description) = &self.error_description {
             let shown: String = harmless(description).chars().take(DESCRIPTION_CHARACTERS).collect();
@@ -46,13 +44,13 @@ impl Tokens {
 }
 
 /// The error of a request, with its first cause.
-fn no_answer(error: reqwest::Error) -> CliError {
+fn no_answer(error: reqwest::Error) -> Error {
     // The path and the query of a request can have a secret.
     let at = error.url().map(|url| format!(" at {}", url.origin().ascii_serialization())).unwrap_or_default();
     let error = error.without_url();
     let causes = core::iter::successors(Some(&error as &dyn core::error::Error), |cause| cause.source());
     let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-    let failed = CliError::failed(format!("the identity provider{at} does not answer: {}", harmless(&cause)));
+    let failed = Error::failed(format!("the identity provider{at} does not answer: {}", harmless(&cause)));
     match cause.contains("UnknownIssuer") {
         true => failed.hint("SSL_CERT_FILE must name a PEM file with the root certificate of the provider"),
         false => failed,
@@ -60,49 +58,47 @@ fn no_answer(error: reqwest::Error) -> CliError {
 }
 
 /// Sends a request and reads a JSON document. Answers with an error are documents, too.
-pub async fn answer<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Result<T, CliError> {
+pub async fn answer<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Result<T, Error> {
     document(sent(request).await?)
 }
 
 /// The status and the body of the answer to a request.
-async fn sent(request: reqwest::RequestBuilder) -> Result<(reqwest::StatusCode, Vec<u8>), CliError> {
+async fn sent(request: reqwest::RequestBuilder) -> Result<(reqwest::StatusCode, Vec<u8>), Error> {
     let mut response = request.header("accept", "application/json").send().await.map_err(no_answer)?;
     let (status, mut body) = (response.status(), Vec::new());
     while let Some(part) = response.chunk().await.map_err(no_answer)? {
         body.extend_from_slice(&part);
         if body.len() > ANSWER_BYTES {
-            return Err(CliError::failed("the identity provider's answer is too long"));
+            return Err(Error::failed("the identity provider's answer is too long"));
         }
     }
     Ok((status, body))
 }
 
-fn document<T: DeserializeOwned>((status, body): (reqwest::StatusCode, Vec<u8>)) -> Result<T, CliError> {
+fn document<T: DeserializeOwned>((status, body): (reqwest::StatusCode, Vec<u8>)) -> Result<T, Error> {
     // Every endpoint describes its errors as the one for tokens does (RFC 6749, section 5.2).
     serde_json::from_slice(&body).map_err(|error| match serde_json::from_slice::<Tokens>(&body) {
         Ok(answer) if answer.error.is_some() => answer.refusal(),
-        _ if [401, 403].contains(&status.as_u16()) => CliError::failed(format!(
-            "the identity provider refused the credentials of the request: {status}"
-        )),
+        _ if [401, 403].contains(&status.as_u16()) => {
+            Error::failed(format!("the identity provider refused the credentials of the request: {status}"))
+        }
         _ if error.is_data() => {
             let shown: String = harmless(&error.to_string()).chars().take(DESCRIPTION_CHARACTERS).collect();
-            CliError::failed(format!(
+            Error::failed(format!(
                 "the identity provider answered {status}, in another form than expected: {shown}"
             ))
         }
-        _ => {
-            CliError::failed(format!("the identity provider answered {status}, and nothing that can be read"))
-        }
+        _ => Error::failed(format!("the identity provider answered {status}, and nothing that can be read")),
     })
 }
 
 /// An error with the reason of a provider.
-pub fn refused(reason: Option<&str>) -> CliError {
+pub fn refused(reason: Option<&str>) -> Error {
     match reason {
-        Some("access_denied") => CliError::failed("the login was refused in the browser"),
+        Some("access_denied") => Error::failed("the login was refused in the browser"),
         reason => {
             let reason = reason.unwrap_or("nothing that can be used");
-            CliError::failed(format!("the identity provider answered {}", harmless(reason)))
+            Error::failed(format!("the identity provider answered {}", harmless(reason)))
         }
     }
 }
@@ -120,9 +116,9 @@ pub struct ProviderClient {
 
 impl ProviderClient {
     /// Reads the provider's endpoints.
-    pub async fn new(provider: &LoginProvider) -> Result<ProviderClient, CliError> {
+    pub async fn new(provider: &LoginProvider) -> Result<ProviderClient, Error> {
         let client_id = provider.client_id.clone().ok_or_else(|| {
-            CliError::usage(format!("the provider {} is for programs only", harmless(&provider.name)))
+            Error::usage(format!("the provider {} is for programs only", harmless(&provider.name)))
                 .hint("CI jobs use --id-token-env or --github-actions")
         })?;
         let client = outside::identity_provider()?;
@@ -140,7 +136,7 @@ impl ProviderClient {
     }
 
     /// Sends a form to an endpoint, with the client's secret if it has one.
-    pub async fn post<T: DeserializeOwned>(&self, url: &str, form: &str) -> Result<T, CliError> {
+    pub async fn post<T: DeserializeOwned>(&self, url: &str, form: &str) -> Result<T, Error> {
         let request = || self.client.post(url).header("content-type", "application/x-www-form-urlencoded");
         let Some(secret) = &self.client_secret else { return answer(request().body(form.to_owned())).await };
         let first =
@@ -155,16 +151,16 @@ impl ProviderClient {
     }
 
     /// The request for a token of the cluster, from the provider's tokens.
-    pub fn login(&self, tokens: Tokens, nonce: Option<String>) -> Result<LoginRequest, CliError> {
+    pub fn login(&self, tokens: Tokens, nonce: Option<String>) -> Result<LoginRequest, Error> {
         let Some(id_token) = tokens.id_token.clone() else { return Err(tokens.refusal()) };
         Ok(LoginRequest { id_token, nonce, access_token: tokens.access_token.filter(|_| self.userinfo) })
     }
 
     /// Asks for tokens.
-    pub async fn tokens(&self, form: &str) -> Result<Tokens, CliError> {
+    pub async fn tokens(&self, form: &str) -> Result<Tokens, Error> {
         match &self.endpoints.token_endpoint {
             Some(url) => self.post(url, form).await,
-            None => Err(CliError::failed("the identity provider has no endpoint for tokens")),
+            None => Err(Error::failed("the identity provider has no endpoint for tokens")),
         }
     }
 }

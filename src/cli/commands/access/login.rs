@@ -7,18 +7,18 @@ use grey_api::{
     Client, LoginProvider, LoginProviders, LoginRequest, Trust, calls, code_challenge, form_encoded,
     login_scope,
 };
+use grey_client::connection::choice::{Choice, Said};
+use grey_client::connection::contexts::{Context, Contexts, LOCAL, check_name, read_trust};
+use grey_client::error::Error;
+use grey_client::random::fresh_key;
+use grey_client::system::block_on;
+use grey_client::{NoticeKind, Reporter, harmless, outside};
 use serde::Deserialize;
 
 use super::context::note_override;
 use super::identity_provider::{ProviderClient, answer};
 use super::login_by_browser::by_browser;
-use crate::cli::connection::choice::{Choice, Said};
-use crate::cli::connection::contexts::{Context, Contexts, LOCAL, check_name, read_trust};
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless};
-use crate::cli::outside;
-use crate::cli::random::fresh_key;
-use crate::cli::system::block_on;
+use crate::cli::output::Output;
 
 /// The interval between two questions for the result of a login, in seconds, if the provider names none (RFC 8628).
 const POLL_S: u64 = 5;
@@ -107,33 +107,30 @@ struct GithubToken {
 }
 
 /// The context to log in to, with its name.
-fn context(
-    arguments: &LoginArguments,
-    said: &Said,
-    contexts: &Contexts,
-) -> Result<(String, Context), CliError> {
+fn context(arguments: &LoginArguments, said: &Said, contexts: &Contexts) -> Result<(String, Context), Error> {
     let name = match (&arguments.name, &said.flag_context) {
         (Some(name), Some(other)) if name != other => {
-            return Err(CliError::usage(format!("`{name}` and --context name different contexts"))
-                .hint("leave one out"));
+            return Err(
+                Error::usage(format!("`{name}` and --context name different contexts")).hint("leave one out")
+            );
         }
         (Some(name), _) => Some(name.clone()),
         (None, _) => match said.choice(|| Ok(None))? {
             Choice::Context { name, .. } => Some(name),
             Choice::Local if said.flag_context.is_some() || said.context.as_deref() == Some(LOCAL) => {
-                return Err(CliError::usage("the local cluster needs no login")
+                return Err(Error::usage("the local cluster needs no login")
                     .hint("name the context of another cluster: grey login NAME"));
             }
             Choice::Local => contexts.default_name().cloned(),
             Choice::Addresses(addresses) => {
                 let error =
-                    CliError::usage("--addr or GREY_ADDR selects a cluster, and a login needs a context");
+                    Error::usage("--addr or GREY_ADDR selects a cluster, and a login needs a context");
                 return Err(error.hint(format!("grey login NAME {addresses} --ca ca.pem")));
             }
         },
     };
     let name = name.ok_or_else(|| {
-        CliError::usage("there is no default context to log in to")
+        Error::usage("there is no default context to log in to")
             .hint("grey login NAME https://grey.example.com:7654 --ca ca.pem")
     })?;
     check_name(&name)?;
@@ -160,26 +157,22 @@ fn context(
 }
 
 /// A client of the cluster without a token.
-fn client(context: &Context, output: &Output) -> Result<Client, CliError> {
+fn client(context: &Context, output: &Output) -> Result<Client, Error> {
     let mut addresses = context.addresses()?.into_iter();
-    let first = addresses.next().ok_or_else(|| CliError::usage("the context has no address"))?;
+    let first = addresses.next().ok_or_else(|| Error::usage("the context has no address"))?;
     let client = Client::new(first, None).with_others(addresses.collect()).with_observer(output.observer());
     match &context.ca {
         None => Ok(client),
         Some(pem) => {
             let trust = Trust::from_pem(pem.as_bytes());
-            let trust = trust.map_err(|error| CliError::usage(format!("the root certificate: {error}")))?;
+            let trust = trust.map_err(|error| Error::usage(format!("the root certificate: {error}")))?;
             Ok(client.with_trust(trust))
         }
     }
 }
 
 /// The provider for a person: the named one, that of the last login while it exists, or the only one.
-fn chosen(
-    providers: LoginProviders,
-    name: Option<&str>,
-    last: Option<&str>,
-) -> Result<LoginProvider, CliError> {
+fn chosen(providers: LoginProviders, name: Option<&str>, last: Option<&str>) -> Result<LoginProvider, Error> {
     let for_people = providers.providers.iter().filter(|provider| provider.client_id.is_some());
     let names: Vec<String> = for_people.map(|provider| provider.name.clone()).collect();
     let name = name.or(last.filter(|last| names.iter().any(|name| name == last)));
@@ -189,23 +182,20 @@ fn chosen(
     });
     match (fitting.next(), fitting.next()) {
         (Some(provider), None) => Ok(provider),
-        (Some(_), Some(_)) => Err(CliError::usage("the cluster has several identity providers")
+        (Some(_), Some(_)) => Err(Error::usage("the cluster has several identity providers")
             .hint(format!("choose one with --provider: {}", harmless(&names.join(", "))))),
         (None, _) if names.is_empty() => {
-            Err(CliError::failed("the cluster has no identity provider for people")
+            Err(Error::failed("the cluster has no identity provider for people")
                 .hint("an operator can create a token: `grey token create NAME`"))
         }
-        (None, _) => Err(CliError::usage("the cluster has no such identity provider for people")
+        (None, _) => Err(Error::usage("the cluster has no such identity provider for people")
             .hint(format!("its providers are {}", harmless(&names.join(", "))))),
     }
 }
 
 /// Begins a login by a device. Returns it with its verifier, if the provider demands PKCE: the device flow does not
 /// define it, so other providers get none.
-async fn begin_device(
-    provider: &ProviderClient,
-    endpoint: &str,
-) -> Result<(Device, Option<String>), CliError> {
+async fn begin_device(provider: &ProviderClient, endpoint: &str) -> Result<(Device, Option<String>), Error> {
     let form = form_encoded(&[("client_id", &provider.client_id), ("scope", &login_scope(&provider.scopes))]);
     match provider.post(endpoint, &form).await {
         Err(error) if error.message.contains("code_challenge") => {
@@ -223,19 +213,18 @@ async fn by_device(
     provider: &ProviderClient,
     endpoint: &str,
     output: &Output,
-) -> Result<LoginRequest, CliError> {
+) -> Result<LoginRequest, Error> {
     let (login, verifier) = begin_device(provider, endpoint).await.map_err(|error| match error.hint {
         None => error.hint("if the client may not use the device flow, log in with --browser"),
         Some(_) => error,
     })?;
     let address = login.verification_uri_complete.or(login.verification_uri).or(login.verification_url);
     let (Some(address), Some(valid_s)) = (address, login.expires_in.get()) else {
-        let error =
-            CliError::failed("the identity provider's answer lacks `verification_uri` or `expires_in`");
+        let error = Error::failed("the identity provider's answer lacks `verification_uri` or `expires_in`");
         return Err(error.hint("log in with --browser"));
     };
-    output.line_on_stderr(&format!("open {}", harmless(&address)));
-    output.line_on_stderr(&format!("and confirm the code {}", harmless(&login.user_code)));
+    output.notify(NoticeKind::Prompt, &format!("open {}", harmless(&address)));
+    output.notify(NoticeKind::Prompt, &format!("and confirm the code {}", harmless(&login.user_code)));
     let begun = Instant::now();
     let mut interval_s = login.interval.and_then(|interval| interval.get()).unwrap_or(POLL_S).clamp(1, 60);
     let mut fields = vec![
@@ -264,7 +253,7 @@ async fn by_device(
             _ => return provider.login(tokens, None),
         }
     }
-    Err(CliError::failed("nobody confirmed the login in time").hint("run `grey login` again"))
+    Err(Error::failed("nobody confirmed the login in time").hint("run `grey login` again"))
 }
 
 /// Lets a person log in. Without a device flow, a browser of this machine does.
@@ -272,7 +261,7 @@ async fn of_person(
     provider: &LoginProvider,
     browser_port: Option<u16>,
     output: &Output,
-) -> Result<LoginRequest, CliError> {
+) -> Result<LoginRequest, Error> {
     let provider = ProviderClient::new(provider).await?;
     if let (None, Some(endpoint)) = (browser_port, &provider.endpoints.device_authorization_endpoint) {
         return by_device(&provider, endpoint, output).await;
@@ -281,10 +270,10 @@ async fn of_person(
 }
 
 /// The ID token of a GitHub Actions job.
-async fn of_github(providers: LoginProviders, name: Option<&str>) -> Result<String, CliError> {
+async fn of_github(providers: LoginProviders, name: Option<&str>) -> Result<String, Error> {
     let variable = |name: &str| {
         std::env::var(name).map_err(|_| {
-            CliError::usage(format!("{name} is not set, so this is not a GitHub Actions job with ID tokens"))
+            Error::usage(format!("{name} is not set, so this is not a GitHub Actions job with ID tokens"))
                 .hint("give the job the permission `id-token: write`")
         })
     };
@@ -296,7 +285,7 @@ async fn of_github(providers: LoginProviders, name: Option<&str>) -> Result<Stri
         None => provider.issuer == ISSUER,
     });
     let provider = fitting.next().ok_or_else(|| {
-        CliError::usage("the cluster has no identity provider for GitHub Actions")
+        Error::usage("the cluster has no identity provider for GitHub Actions")
             .hint("an operator can add one to [oidc]; --provider names one with another issuer")
     })?;
     let audience = form_encoded(&[("audience", &provider.audience)]);
@@ -311,11 +300,11 @@ async fn request(
     context: &Context,
     client: &Client,
     output: &Output,
-) -> Result<LoginRequest, CliError> {
+) -> Result<LoginRequest, Error> {
     if let Some(name) = &arguments.id_token_env {
         let token = std::env::var(name).unwrap_or_default();
         if token.trim().is_empty() {
-            return Err(CliError::usage(format!("the variable {} has no ID token", harmless(name)))
+            return Err(Error::usage(format!("the variable {} has no ID token", harmless(name)))
                 .hint("a job of GitLab CI gets one by `id_tokens`"));
         }
         return Ok(LoginRequest { id_token: token.trim().to_owned(), nonce: None, access_token: None });
@@ -337,12 +326,12 @@ async fn request(
 }
 
 /// Logs in and stores the token in a context.
-pub fn login(arguments: &LoginArguments, said: &Said, output: &Output) -> Result<u8, CliError> {
+pub fn login(arguments: &LoginArguments, said: &Said, output: &Output) -> Result<u8, Error> {
     let (name, context) = context(arguments, said, &Contexts::read()?)?;
     let client = client(&context, output)?;
     let created = block_on(async {
         let request = request(arguments, &context, &client, output).await?;
-        client.call(calls::log_in(&request)).await.map_err(CliError::from)
+        client.call(calls::log_in(&request)).await.map_err(Error::from)
     })?;
     // Another command can have changed the contexts while a person logged in.
     let _lock = Contexts::lock()?;

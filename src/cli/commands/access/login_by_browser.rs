@@ -6,16 +6,17 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use grey_api::{CodeLogin, LoginRequest};
+use grey_client::error::Error;
+use grey_client::random::fresh_key;
+use grey_client::system::{is_own_connection, open_in_browser};
+use grey_client::{NoticeKind, Reporter, harmless};
 use reqwest::Url;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use super::identity_provider::{ProviderClient, refused};
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless};
-use crate::cli::random::fresh_key;
-use crate::cli::system::{is_own_connection, open_in_browser};
+use crate::cli::output::Output;
 
 /// The time for a person to log in.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(600);
@@ -89,11 +90,11 @@ async fn wait_for_redirect(listener: &TcpListener, own: SocketAddr, state: &str)
 }
 
 /// The address of a login page. Others could start another program than a browser.
-fn web_address(endpoint: &str) -> Result<Url, CliError> {
+fn web_address(endpoint: &str) -> Result<Url, Error> {
     let address = Url::parse(endpoint).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
     address.ok_or_else(|| {
         let shown = harmless(endpoint);
-        CliError::failed(format!("the identity provider's login page has no web address: `{shown}`"))
+        Error::failed(format!("the identity provider's login page has no web address: `{shown}`"))
     })
 }
 
@@ -102,17 +103,17 @@ pub async fn by_browser(
     provider: &ProviderClient,
     port: u16,
     output: &Output,
-) -> Result<LoginRequest, CliError> {
+) -> Result<LoginRequest, Error> {
     let Some(endpoint) = &provider.endpoints.authorization_endpoint else {
-        return Err(CliError::failed("the identity provider has no login for browsers"));
+        return Err(Error::failed("the identity provider has no login for browsers"));
     };
     let endpoint = web_address(endpoint)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
     let listener = listener.map_err(|error| {
-        CliError::failed(format!("cannot listen on port {port} of 127.0.0.1: {error}"))
+        Error::failed(format!("cannot listen on port {port} of 127.0.0.1: {error}"))
             .hint("choose another with --browser=PORT, or log in without --browser")
     })?;
-    let own = listener.local_addr().map_err(|error| CliError::failed(error.to_string()))?;
+    let own = listener.local_addr().map_err(|error| Error::failed(error.to_string()))?;
     let redirect = format!("http://{own}/callback");
     let (state, nonce) = (fresh_key()?, fresh_key()?);
     let verifier = format!("{}{}", fresh_key()?, fresh_key()?);
@@ -125,7 +126,7 @@ pub async fn by_browser(
         scopes: &provider.scopes,
     };
     let page = login.page(endpoint.as_str());
-    output.line_on_stderr(&format!("open {}", harmless(&page)));
+    output.notify(NoticeKind::Prompt, &format!("open {}", harmless(&page)));
     if !output.is_for_programs() && std::io::stderr().is_terminal() {
         open_in_browser(&page);
     }
@@ -133,7 +134,7 @@ pub async fn by_browser(
         Ok(Redirected::Code(code)) => code,
         Ok(Redirected::Refused(reason)) => return Err(refused(Some(&reason))),
         Err(_) => {
-            return Err(CliError::failed("nobody logged in within 10 minutes").hint("run `grey login` again"));
+            return Err(Error::failed("nobody logged in within 10 minutes").hint("run `grey login` again"));
         }
     };
     provider.login(provider.tokens(&login.redemption(&code, None)).await?, Some(nonce))

@@ -3,13 +3,14 @@
 use std::io::IsTerminal;
 
 use grey_api::{Address, Client, calls};
+use grey_client::Reporter;
+use grey_client::connection::names::{Names, Purpose, kind_of_id};
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::Error;
+use grey_client::system::block_on;
 
 use super::browser;
-use crate::cli::connection::names::{Names, Purpose, kind_of_id};
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::system::block_on;
 
 /// Arguments of `grey ui`.
 #[derive(clap::Args)]
@@ -30,9 +31,8 @@ pub struct UiArguments {
 }
 
 /// The page of a job or a task.
-fn page(id: &str) -> Result<String, CliError> {
-    let kind =
-        kind_of_id(id).ok_or_else(|| CliError::failed(format!("`{id}` is neither a job nor a task")))?;
+fn page(id: &str) -> Result<String, Error> {
+    let kind = kind_of_id(id).ok_or_else(|| Error::failed(format!("`{id}` is neither a job nor a task")))?;
     Ok(format!("/ui/{kind}s/{id}"))
 }
 
@@ -44,7 +44,7 @@ fn link(address: &str, page: Option<&str>, token: Option<&str>) -> String {
 }
 
 /// The address of the cluster for browsers, and the token.
-async fn place(client: &Client, target: &Target) -> Result<(String, Option<String>), CliError> {
+async fn place(client: &Client, target: &Target) -> Result<(String, Option<String>), Error> {
     if let Address::Unix(_) = client.address() {
         // A browser cannot open the socket, so the cluster also listens on the loopback interface.
         let page = client.call(calls::open_web_page()).await?;
@@ -56,10 +56,10 @@ async fn place(client: &Client, target: &Target) -> Result<(String, Option<Strin
 }
 
 /// Prints the link to the web page, and opens it if a person is there to see it.
-pub fn ui(arguments: &UiArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn ui(arguments: &UiArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     let (id, (address, token)) = block_on(async {
         let client = connect(target, output).await?;
-        let names = Names { client: &client, target, output };
+        let names = Names { client: &client, target, reporter: output };
         let id = match arguments.id.as_deref() {
             Some(name) if name.contains('/') => Some(names.task(Some(name), Purpose::Read).await?),
             Some(name) => Some(names.job(Some(name), Purpose::Read).await?),

@@ -1,11 +1,12 @@
 //! `grey user`: maps people to Unix users.
 
 use grey_api::{Client, UserMapping, UserMappingRequest, UserRequirement, UserUnmapRequest, calls};
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::Error;
+use grey_client::system::block_on;
+use grey_client::{Reporter, harmless};
 
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::block_on;
+use crate::cli::output::{Output, table};
 
 /// The most unmapped logins that a list names.
 const MAX_SHOWN_LOGINS: usize = 20;
@@ -62,11 +63,11 @@ pub struct Mapping {
 }
 
 /// The id of a user of this machine. A static binary cannot ask a directory service itself.
-fn local_uid(name: &str) -> Result<u32, CliError> {
+fn local_uid(name: &str) -> Result<u32, Error> {
     let answer = std::process::Command::new("id").args(["-u", "--", name]).output().ok();
     let uid = answer.and_then(|answer| String::from_utf8(answer.stdout).ok()?.trim().parse().ok());
     uid.ok_or_else(|| {
-        CliError::usage(format!("this machine has no user `{}`", harmless(name)))
+        Error::usage(format!("this machine has no user `{}`", harmless(name)))
             .hint("add --uid with the id that the user has on the workers")
     })
 }
@@ -88,7 +89,7 @@ fn listed(users: &[UserMapping]) -> String {
     table(&["USER", "UID", "FOR"], &rows)
 }
 
-async fn map(client: &Client, mapping: &Mapping, uid: Option<u32>, output: &Output) -> Result<(), CliError> {
+async fn map(client: &Client, mapping: &Mapping, uid: Option<u32>, output: &Output) -> Result<(), Error> {
     let before = client.call(calls::list_users()).await?;
     let known = before.users.iter().find(|one| one.user.name == mapping.user).map(|one| one.user.uid);
     let request = UserMappingRequest {
@@ -109,7 +110,7 @@ async fn map(client: &Client, mapping: &Mapping, uid: Option<u32>, output: &Outp
     Ok(())
 }
 
-async fn list(client: &Client, output: &Output) -> Result<(), CliError> {
+async fn list(client: &Client, output: &Output) -> Result<(), Error> {
     let list = client.call(calls::list_users()).await?;
     output.results(&list.users, || listed(&list.users))?;
     if let Some(first) = list.unmapped_logins.chunks(MAX_SHOWN_LOGINS).next() {
@@ -128,7 +129,7 @@ async fn list(client: &Client, output: &Output) -> Result<(), CliError> {
 }
 
 /// Runs a subcommand of `grey user`.
-pub fn user(command: &UserCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn user(command: &UserCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     block_on(async {
         // No answer has a name of its own.
         output.must_not_be_names()?;

@@ -5,16 +5,17 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use grey_api::{AuditEntry, AuditList, Call, Client, calls, queries};
+use grey_client::clock::time_ms;
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::{ANSWER_IS_NO, Error, USAGE};
+use grey_client::files::atomic_file::AtomicFile;
+use grey_client::system::{block_on, identity};
+use grey_client::{Reporter, harmless};
 use grey_proof::{AuditLine, AuditRecord, AuditVerifier};
 
 use super::verify::trusted_root;
-use crate::cli::clock::time_ms;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::{ANSWER_IS_NO, CliError, USAGE};
-use crate::cli::files::atomic_file::AtomicFile;
+use crate::cli::output::Output;
 use crate::cli::output::paging::{Page, print};
-use crate::cli::output::{Output, harmless};
-use crate::cli::system::{block_on, identity};
 
 /// Records in a request of an export.
 const EXPORT_PART: u64 = 1_000;
@@ -156,26 +157,26 @@ impl ListArguments {
 }
 
 /// The last record in a part of an export.
-fn last_record(part: &[u8]) -> Result<Option<AuditRecord>, CliError> {
+fn last_record(part: &[u8]) -> Result<Option<AuditRecord>, Error> {
     let Some(line) = part.trim_ascii_end().rsplit(|byte| *byte == b'\n').next() else { return Ok(None) };
     if line.is_empty() {
         return Ok(None);
     }
     let line: AuditLine = serde_json::from_slice(line)
-        .map_err(|error| CliError::failed(format!("the cluster sent an invalid audit record: {error}")))?;
+        .map_err(|error| Error::failed(format!("the cluster sent an invalid audit record: {error}")))?;
     Ok(Some(line.record))
 }
 
 /// The number of the record that follows an export. A restored cluster uses the numbers after its backup again, so the
 /// numbers alone would hide its first records.
-async fn number_after(client: &Client, path: &Path) -> Result<u64, CliError> {
+async fn number_after(client: &Client, path: &Path) -> Result<u64, Error> {
     let mut line = String::new();
     first_refusal(path, |found| {
         found.clone_into(&mut line);
         Ok(())
     })?;
     let Ok(AuditLine { record: last, .. }) = serde_json::from_str(&line) else {
-        let error = CliError::usage(format!("{} does not end with an audit record", path.display()));
+        let error = Error::usage(format!("{} does not end with an audit record", path.display()));
         return Err(error.hint("name the latest export that is not empty"));
     };
     let record_from =
@@ -193,18 +194,12 @@ async fn number_after(client: &Client, path: &Path) -> Result<u64, CliError> {
         last.number,
         path.display()
     );
-    Err(CliError::failed(message)
-        .hint("keep the file, and begin a new one with `grey audit export --out FILE`"))
+    Err(Error::failed(message).hint("keep the file, and begin a new one with `grey audit export --out FILE`"))
 }
 
 /// Exports to standard output, or into a file that takes its name when it is complete: a failed export must not replace
 /// an earlier one, whose records may have expired.
-async fn export(
-    client: &Client,
-    mut from: u64,
-    path: Option<&Path>,
-    output: &Output,
-) -> Result<u64, CliError> {
+async fn export(client: &Client, mut from: u64, path: Option<&Path>, output: &Output) -> Result<u64, Error> {
     let mut file = path.map(AtomicFile::named).transpose()?;
     let mut records = 0;
     loop {
@@ -227,13 +222,11 @@ async fn export(
 fn first_refusal(
     path: &Path,
     mut check: impl FnMut(&str) -> Result<(), String>,
-) -> Result<Option<String>, CliError> {
-    let unreadable = |error: std::io::Error| CliError {
-        exit_status: USAGE,
-        ..CliError::io("read", path.display(), &error)
-    };
+) -> Result<Option<String>, Error> {
+    let unreadable =
+        |error: std::io::Error| Error { exit_status: USAGE, ..Error::io("read", path.display(), &error) };
     let mut file =
-        BufReader::new(File::open(path).and_then(crate::cli::files::reading::as_utf8).map_err(unreadable)?);
+        BufReader::new(File::open(path).and_then(grey_client::files::reading::as_utf8).map_err(unreadable)?);
     for number in 1_u64.. {
         let mut line = Vec::new();
         if (&mut file).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).map_err(unreadable)? == 0 {
@@ -251,7 +244,7 @@ fn first_refusal(
     Ok(None)
 }
 
-fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) -> Result<u8, CliError> {
+fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) -> Result<u8, Error> {
     let mut root = trusted_root(arguments.root.as_deref(), target, output)?;
     if let Some(quorum) = arguments.quorum {
         root.checkpoint_signatures = root.checkpoint_signatures.max(quorum);
@@ -284,9 +277,9 @@ fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Output)
 /// Runs a subcommand of `grey audit`.
 pub fn audit(
     command: &AuditCommand,
-    target: impl Fn() -> Result<Target, CliError>,
+    target: impl Fn() -> Result<Target, Error>,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     match command {
         AuditCommand::Verify(arguments) => verify(arguments, target().ok().as_ref(), output),
         AuditCommand::List(arguments) => block_on(async {
@@ -300,7 +293,7 @@ pub fn audit(
             if let Some((out, after)) = arguments.out.as_deref().zip(arguments.after.as_deref())
                 && identity(out).is_ok_and(|out| identity(after).is_ok_and(|after| after == out))
             {
-                let error = CliError::usage("--out would replace the export that --after continues");
+                let error = Error::usage("--out would replace the export that --after continues");
                 return Err(error.hint("name a new file, or leave out --out and append with `>>`"));
             }
             let client = connect(&target()?, output).await?;

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use grey_client::error::ANSWER_IS_NO;
+use grey_client::harmless;
 use grey_proof::Check;
 use serde::Serialize;
-
-use crate::cli::error::ANSWER_IS_NO;
-use crate::cli::output::harmless;
 
 /// The most refusals of one check that are listed, and the most characters of each.
 const MAX_REFUSALS: usize = 1_000;

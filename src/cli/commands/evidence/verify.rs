@@ -4,6 +4,14 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use grey_client::connection::session::Target;
+use grey_client::error::Error;
+use grey_client::files::reading::{digest_of, read_text, unreadable};
+use grey_client::files::root;
+use grey_client::random::fresh_key;
+use grey_client::results::saved_files::files_below;
+use grey_client::system::{bytes_of, path_of_descriptor, private};
+use grey_client::{Reporter, harmless, units};
 use grey_proof::{
     Digest, Evidence, ExecutionEvidence, Flag, MAX_BUNDLE_BYTES, Proof, RootFile, Salt, Verification,
 };
@@ -12,15 +20,7 @@ use super::provenance::{self, Comparisons};
 use super::statements::{Circumstances, REQUIRED, Requirements, TRUST_SUBJECT, shown_user};
 use super::verdict::{Findings, Gap, Verdict};
 use super::verify_usage;
-use crate::cli::connection::session::Target;
-use crate::cli::error::CliError;
-use crate::cli::files::reading::{digest_of, read_text, unreadable};
-use crate::cli::files::root;
-use crate::cli::output::{Output, harmless};
-use crate::cli::random::fresh_key;
-use crate::cli::results::saved_files::files_below;
-use crate::cli::system::{bytes_of, path_of_descriptor, private};
-use crate::cli::units;
+use crate::cli::output::Output;
 
 /// The most bytes that are read from a pipe: about a million proofs.
 const MAX_PIPE_BYTES: u64 = 4 << 30;
@@ -93,17 +93,17 @@ pub fn trusted_root(
     path: Option<&Path>,
     target: Option<&Target>,
     output: &Output,
-) -> Result<RootFile, CliError> {
+) -> Result<RootFile, Error> {
     if let Some(path) = path {
         return root::read(path);
     }
     match target {
-        Some(Target::Local(directory)) if directory.join("root.json").exists() => {
+        Some(Target::Local(directory, _)) if directory.join("root.json").exists() => {
             let path = directory.join("root.json");
             output.note(&format!("trusting the local cluster's root, {}", path.display()));
             root::read(&path)
         }
-        _ => Err(CliError::usage("there is no root to trust")
+        _ => Err(Error::usage("there is no root to trust")
             .hint("give --root FILE; `grey cluster root > root.json` writes one, on the cluster")),
     }
 }
@@ -117,14 +117,14 @@ struct PipeCopy {
 
 impl PipeCopy {
     /// `None` for a regular file.
-    fn of(path: &Path) -> Result<Option<PipeCopy>, CliError> {
+    fn of(path: &Path) -> Result<Option<PipeCopy>, Error> {
         let facts = std::fs::metadata(path).map_err(|error| unreadable(path, &error))?;
         if facts.is_file() || facts.is_dir() {
             return Ok(None);
         }
         let pipe = std::fs::File::open(path).map_err(|error| unreadable(path, &error))?;
         let path_of_copy = std::env::temp_dir().join(format!("grey-proofs-{}", fresh_key()?));
-        let failed = |error: std::io::Error| CliError::io("write", path_of_copy.display(), &error);
+        let failed = |error: std::io::Error| Error::io("write", path_of_copy.display(), &error);
         let mut options = std::fs::OpenOptions::new();
         let file = private(options.write(true).create_new(true)).open(&path_of_copy).map_err(failed)?;
         // Without a name, the file also disappears when a signal ends the process.
@@ -139,7 +139,7 @@ impl PipeCopy {
             let size = units::shown_size(MAX_PIPE_BYTES);
             let message =
                 format!("{} has more than {size}; write the proofs to a file, and name it", path.display());
-            return Err(CliError::usage(message));
+            return Err(Error::usage(message));
         }
         Ok(Some(copy))
     }
@@ -154,10 +154,10 @@ impl Drop for PipeCopy {
     }
 }
 
-pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) -> Result<u8, CliError> {
+pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) -> Result<u8, Error> {
     if arguments.proof.is_dir() {
         let directory = arguments.proof.display();
-        let error = CliError::usage(format!("{directory} is a directory, not a proof"));
+        let error = Error::usage(format!("{directory} is a directory, not a proof"));
         let find = format!("find {directory} -name proof.json -o -name 't[0-9]*.json'");
         return Err(
             error.hint(format!("for all tasks, with the same options: {find} | xargs -n1 grey verify"))
@@ -168,7 +168,7 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
     let path = copy.as_ref().map_or(arguments.proof.as_path(), |copy| &copy.path);
     if provenance::is_bundle(path)? {
         if arguments.stdout.is_some() || arguments.exec_key.is_some() {
-            return Err(CliError::usage("--stdout and --exec-key compare a single proof")
+            return Err(Error::usage("--stdout and --exec-key compare a single proof")
                 .hint("use --results and --task-file"));
         }
         let comparisons = Comparisons {
@@ -192,7 +192,7 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
     ];
     if let Some((flag, _)) = of_bundles.into_iter().find(|(_, is_given)| *is_given) {
         let error =
-            CliError::usage(format!("{flag} needs a bundle, and {} is not one", arguments.proof.display()));
+            Error::usage(format!("{flag} needs a bundle, and {} is not one", arguments.proof.display()));
         return Err(error.hint("`grey job proof JOB --bundle FILE --commands` writes one"));
     }
     let compares = arguments.stdout.is_some()
@@ -209,7 +209,7 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
                 "{} has several proofs; --stdout, --results and --exec-key compare one, and only --quorum applies to all",
                 arguments.proof.display()
             );
-            return Err(CliError::usage(message));
+            return Err(Error::usage(message));
         }
         return verify_usage::verify_all(path, &arguments.proof, &root, arguments.quorum, output);
     }
@@ -221,11 +221,11 @@ fn verify_proof(
     arguments: &VerifyArguments,
     root: &RootFile,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let bytes = read_text(path, MAX_BUNDLE_BYTES as u64)?;
     let proof = Proof::decode(&bytes).map_err(|error| {
         let message = format!("{}: {error}", arguments.proof.display());
-        CliError { code: Some("proof_unreadable"), ..CliError::failed(message) }
+        Error { code: Some("proof_unreadable"), ..Error::failed(message) }
     })?;
     let signed: BTreeSet<&[u8]> = proof.result().files.iter().map(|file| file.path.as_slice()).collect();
     let mut files = arguments.results.as_deref().map(|results| files_below(results, &signed)).transpose()?;

@@ -6,6 +6,9 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
 use grey_api::{UsageReport, UsageRow};
+use grey_client::error::{ANSWER_IS_NO, Error};
+use grey_client::files::reading::{as_utf8, unreadable};
+use grey_client::{Reporter, harmless};
 use grey_proof::{
     AttemptUsage, BILL_TYPE, BillEntry, BillHeader, BillReader, Evidence, MAX_BUNDLE_BYTES, PriceList, Proof,
     ProofError, Reservation, RootFile, StorageDay, UsageSum, utc,
@@ -13,9 +16,7 @@ use grey_proof::{
 
 use crate::cli::commands::operate::prices;
 use crate::cli::commands::operate::tenant_usage::shown;
-use crate::cli::error::{ANSWER_IS_NO, CliError};
-use crate::cli::files::reading::{as_utf8, unreadable};
-use crate::cli::output::{Output, harmless};
+use crate::cli::output::Output;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -38,13 +39,13 @@ struct Lines {
 }
 
 impl Lines {
-    fn open(path: &Path) -> Result<Lines, CliError> {
+    fn open(path: &Path) -> Result<Lines, Error> {
         let file = File::open(path).and_then(as_utf8).map_err(|error| unreadable(path, &error))?;
         Ok(Lines { file: BufReader::new(file), line: Vec::new() })
     }
 
     /// The next line without its end; `None` behind the last one.
-    fn next(&mut self, path: &Path) -> Result<Option<&[u8]>, CliError> {
+    fn next(&mut self, path: &Path) -> Result<Option<&[u8]>, Error> {
         self.line.clear();
         let limit = MAX_BUNDLE_BYTES as u64 + 2;
         let read = (&mut self.file).take(limit).read_until(b'\n', &mut self.line);
@@ -60,12 +61,12 @@ pub fn is_bill(path: &Path) -> bool {
 }
 
 /// Whether a file has 1 document on several lines, as `grey task proof` writes it.
-pub fn is_indented(path: &Path) -> Result<bool, CliError> {
+pub fn is_indented(path: &Path) -> Result<bool, Error> {
     Ok(Lines::open(path)?.next(path)? == Some(b"{"))
 }
 
 /// Whether the first 2 lines of a file that are not blank are a proof each.
-pub fn has_several_proofs(path: &Path) -> Result<bool, CliError> {
+pub fn has_several_proofs(path: &Path) -> Result<bool, Error> {
     let (mut lines, mut proofs) = (Lines::open(path)?, 0);
     while proofs < 2 {
         match lines.next(path)? {
@@ -78,7 +79,7 @@ pub fn has_several_proofs(path: &Path) -> Result<bool, CliError> {
 }
 
 /// Whether the first line of a file is that of a bill.
-pub fn has_bill_header(path: &Path) -> Result<bool, CliError> {
+pub fn has_bill_header(path: &Path) -> Result<bool, Error> {
     Ok(Lines::open(path)?.next(path)?.is_some_and(is_bill_header))
 }
 
@@ -212,7 +213,7 @@ pub fn verify_all(
     root: &RootFile,
     quorum: Option<u32>,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let mut tally = Tally {
         root,
         evidence: Evidence { quorum, ..Evidence::default() },

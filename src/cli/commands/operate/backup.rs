@@ -1,9 +1,7 @@
 //! Automatic backups, as `status` and `doctor` show them.
 
 use grey_api::BackupStatus;
-
-use crate::cli::output::harmless;
-use crate::cli::units;
+use grey_client::{harmless, units};
 
 /// The last backup and the schedule, in one sentence.
 pub fn shown(backup: &BackupStatus) -> String {

@@ -10,16 +10,17 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, JobCreated, JobRequest, JobStatus, TaskRequest, calls};
+use grey_client::Reporter;
+use grey_client::connection::session::{Remote, Target};
+use grey_client::connection::stop_signals::StopSignals;
+use grey_client::error::Error;
+use grey_client::random::fresh_key;
+use grey_client::system::block_on;
 use serde::Serialize;
 
 use crate::cli::commands::work::job::waiting_reason;
-use crate::cli::connection::session::{Remote, Target};
-use crate::cli::connection::start::start;
-use crate::cli::connection::stop_signals::StopSignals;
-use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::random::fresh_key;
-use crate::cli::system::block_on;
+use crate::cli::start::start;
 
 /// A job that waits for so long gets a note with its reason.
 const NOTE_AFTER: Duration = Duration::from_secs(3);
@@ -164,7 +165,7 @@ impl OpenJobs {
     }
 
     /// Waits until a job has ended.
-    async fn ended(&self, client: &Client, job: &str) -> Result<JobStatus, CliError> {
+    async fn ended(&self, client: &Client, job: &str) -> Result<JobStatus, Error> {
         loop {
             let status = client.call(calls::get_job(job).wait_ms(30_000)).await?;
             if status.ended {
@@ -197,7 +198,7 @@ impl Bench<'_> {
     }
 
     /// Cancels the open jobs, which would go on in a cluster that stays.
-    async fn cancel(&self) -> Result<(), CliError> {
+    async fn cancel(&self) -> Result<(), Error> {
         let client = self.client();
         for job in self.open.0.take() {
             client.call(calls::cancel_job(&job)).await?;
@@ -216,12 +217,12 @@ impl Bench<'_> {
 
 /// A remote cluster may refuse a submission for a moment because it is busy. The client retries only
 /// submissions with a key. A temporary cluster needs none.
-fn key(is_own: bool) -> Result<Option<String>, CliError> {
+fn key(is_own: bool) -> Result<Option<String>, Error> {
     (!is_own).then(fresh_key).transpose()
 }
 
 /// Measures the given cluster, or a temporary one.
-pub fn bench(arguments: &BenchArguments, named: Option<Remote>, output: &Output) -> Result<u8, CliError> {
+pub fn bench(arguments: &BenchArguments, named: Option<Remote>, output: &Output) -> Result<u8, Error> {
     output.must_not_be_names()?;
     let report = match named {
         Some(remote) => {
@@ -230,7 +231,7 @@ pub fn bench(arguments: &BenchArguments, named: Option<Remote>, output: &Output)
                     "--dir sets the directory of a temporary cluster, and cannot be used with the cluster at \
                      {remote}"
                 );
-                return Err(CliError::usage(message).hint(
+                return Err(Error::usage(message).hint(
                     "leave out --dir, or leave out --addr and --context and unset GREY_ADDR and GREY_CONTEXT",
                 ));
             }
@@ -245,7 +246,7 @@ pub fn bench(arguments: &BenchArguments, named: Option<Remote>, output: &Output)
                     cancelled = bench.cancel() => cancelled?,
                     () = signals.recv() => {}
                 }
-                Ok::<_, CliError>(report)
+                Ok::<_, Error>(report)
             })?;
             report.map(|report| Report { cluster: Some(shown), ..report })
         }
@@ -265,18 +266,18 @@ struct Stopped {
 }
 
 /// Measures a temporary cluster, then stops and removes it.
-fn measure_own(arguments: &BenchArguments, output: &Output) -> Result<Result<Report, Stopped>, CliError> {
+fn measure_own(arguments: &BenchArguments, output: &Output) -> Result<Result<Report, Stopped>, Error> {
     let parent = arguments.dir.clone().unwrap_or_else(std::env::temp_dir);
     // The background process has another working directory.
-    let parent = std::path::absolute(&parent).map_err(|error| CliError::io("use", "--dir", &error))?;
+    let parent = std::path::absolute(&parent).map_err(|error| Error::io("use", "--dir", &error))?;
     let directory = parent.join(format!("grey-bench-{}", fresh_key()?));
     output.note(&format!("measuring a temporary cluster in {}", directory.display()));
     block_on(async {
         let mut signals = StopSignals::watch()?;
-        if !start(&directory)? {
-            return Err(CliError::failed(format!("another process uses {}", directory.display())));
+        if !start(&directory, output)? {
+            return Err(Error::failed(format!("another process uses {}", directory.display())));
         }
-        let target = Target::Local(directory.clone());
+        let target = Target::Local(directory.clone(), start);
         let client = target.client(output);
         let status = client.call(calls::get_cluster()).await?;
         let (process_id, open) = (Some(status.process_id), OpenJobs::default());
@@ -300,7 +301,7 @@ async fn until_signal(
     bench: &Bench<'_>,
     arguments: &BenchArguments,
     signals: &mut StopSignals,
-) -> Result<Result<Report, Stopped>, CliError> {
+) -> Result<Result<Report, Stopped>, Error> {
     tokio::select! {
         report = measure(bench, arguments) => report.map(Ok),
         never = bench.note_waiting() => match never {},
@@ -308,7 +309,7 @@ async fn until_signal(
     }
 }
 
-async fn measure(bench: &Bench<'_>, arguments: &BenchArguments) -> Result<Report, CliError> {
+async fn measure(bench: &Bench<'_>, arguments: &BenchArguments) -> Result<Report, Error> {
     let output = bench.output;
     let wanted = |figure| arguments.only.is_none_or(|only| only == figure);
     let mut report = Report {
@@ -342,7 +343,7 @@ fn noop(bench: &Bench<'_>) -> JobRequest {
     JobRequest { tasks: vec![task], tenant: bench.tenant.clone(), ..JobRequest::default() }
 }
 
-async fn commit(bench: &Bench<'_>, samples: u32) -> Result<Latency, CliError> {
+async fn commit(bench: &Bench<'_>, samples: u32) -> Result<Latency, Error> {
     let client = bench.client();
     let mut taken = Vec::new();
     for _ in 0..samples {
@@ -357,7 +358,7 @@ async fn commit(bench: &Bench<'_>, samples: u32) -> Result<Latency, CliError> {
     Ok(latency(taken))
 }
 
-async fn one_at_a_time(bench: &Bench<'_>, samples: u32) -> Result<Latency, CliError> {
+async fn one_at_a_time(bench: &Bench<'_>, samples: u32) -> Result<Latency, Error> {
     let client = bench.client();
     let mut taken = Vec::new();
     for _ in 0..samples {
@@ -372,11 +373,11 @@ async fn one_at_a_time(bench: &Bench<'_>, samples: u32) -> Result<Latency, CliEr
 }
 
 /// Refuses a measurement with failed or cancelled tasks, which take another time.
-fn must_be_completed(job: &grey_api::JobStatus) -> Result<(), CliError> {
+fn must_be_completed(job: &grey_api::JobStatus) -> Result<(), Error> {
     if job.counts.completed == u64::from(job.tasks) {
         return Ok(());
     }
-    Err(CliError::failed(format!("job {} did not complete", job.id)))
+    Err(Error::failed(format!("job {} did not complete", job.id)))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -405,7 +406,7 @@ async fn throughput(
     arguments: &BenchArguments,
     tasks: u32,
     kind: Kind,
-) -> Result<Throughput, CliError> {
+) -> Result<Throughput, Error> {
     let next = Arc::new(AtomicU32::new(0));
     let (begun, cpu_before) = (Instant::now(), bench.cpu_us());
     let (mut connections, local) = (tokio::task::JoinSet::new(), tokio::task::LocalSet::new());
@@ -431,15 +432,15 @@ async fn throughput(
             for job in jobs.iter().rev() {
                 must_be_completed(&open.ended(&client, job).await?)?;
             }
-            Ok::<_, CliError>(())
+            Ok::<_, Error>(())
         };
         connections.spawn_local_on(connection, &local);
     }
     let all = local.run_until(async {
         while let Some(joined) = connections.join_next().await {
-            joined.map_err(|error| CliError::failed(error.to_string()))??;
+            joined.map_err(|error| Error::failed(error.to_string()))??;
         }
-        Ok::<_, CliError>(())
+        Ok::<_, Error>(())
     });
     all.await?;
     let elapsed_us = micros(begun).max(1);

@@ -3,10 +3,11 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use grey_api::{AcceptClockRequest, Client, ClockStatus, ServerClock, calls};
+use grey_client::error::Error;
+use grey_client::harmless;
 use grey_proof::utc;
 
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, table};
+use crate::cli::output::{Output, table};
 
 const CLOCK_EXAMPLES: &str = "\
 Examples:
@@ -55,7 +56,7 @@ fn text(status: &ClockStatus) -> String {
     )
 }
 
-pub async fn clock(client: &Client, arguments: &ClockArguments, output: &Output) -> Result<(), CliError> {
+pub async fn clock(client: &Client, arguments: &ClockArguments, output: &Output) -> Result<(), Error> {
     let status = if arguments.accept {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let request = AcceptClockRequest { time_ms: since.as_secs().saturating_mul(1_000) };

@@ -7,6 +7,12 @@ use grey_api::{
     Client, JoinTokenCreated, JoinTokenRequest, LeastIsolation, NodeList, QuotaCaps, RetentionTimes,
     SandboxName, ServiceHalfLife, TransferRequest, WidestNetwork, WorkerTokenRequest, calls,
 };
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::Error;
+use grey_client::files::root;
+use grey_client::results::slsa::export_key;
+use grey_client::system::block_on;
+use grey_client::{Reporter, harmless, units};
 use grey_request::NEWEST_FEATURE_LEVEL;
 
 use super::clock::{ClockArguments, clock};
@@ -17,17 +23,11 @@ use super::prices::{PRICES_HELP, PriceArguments, prices};
 use super::sampling::{SamplingArguments, sampling};
 use super::status::{faded, status};
 use super::tenant_quota::{LimitArguments, limits_text};
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::CliError;
-use crate::cli::files::root;
 use crate::cli::hosting::{
     IS_ABSENT, InitArguments, RecoverArguments, RekeyArguments, RestoreArguments, ServerArguments,
     SnapshotArguments,
 };
-use crate::cli::output::{Output, harmless};
-use crate::cli::results::slsa::print_key;
-use crate::cli::system::block_on;
-use crate::cli::units;
+use crate::cli::output::Output;
 
 const INIT_EXAMPLES: &str = "\
 Examples:
@@ -120,7 +120,7 @@ fn uses(text: &str) -> Result<Uses, String> {
 }
 
 impl JoinTokenArguments {
-    async fn create(&self, client: &Client) -> Result<JoinTokenCreated, CliError> {
+    async fn create(&self, client: &Client) -> Result<JoinTokenCreated, Error> {
         const HOUR_MS: u64 = 3_600_000;
         let valid_ms = self.valid.unwrap_or(if self.uses.is_some() { 90 * 24 * HOUR_MS } else { HOUR_MS });
         if self.uses.is_none() && self.labels.is_empty() && self.tenants.is_empty() && !self.exact_labels {
@@ -128,7 +128,7 @@ impl JoinTokenArguments {
             return Ok(client.call(calls::create_join_token(&request)).await?);
         }
         if self.role != "worker" {
-            let error = CliError::usage(
+            let error = Error::usage(
                 "`--uses`, `--label`, `--exact-labels` and `--only-tenant` are only for workers",
             );
             return Err(error.hint("create a token for each server"));
@@ -368,7 +368,7 @@ fn no_newer_level(level: u16, listed: &NodeList) -> String {
     format!("these servers run an earlier version: {}", names.join(", "))
 }
 
-async fn upgrade(client: &Client, output: &Output) -> Result<(), CliError> {
+async fn upgrade(client: &Client, output: &Output) -> Result<(), Error> {
     let now = client.call(calls::raise_feature_level()).await?;
     if now.feature_level == now.before {
         let why = no_newer_level(now.feature_level, &client.call(calls::list_nodes()).await?);
@@ -382,12 +382,12 @@ async fn retention(
     arguments: &RetentionArguments,
     target: &Target,
     output: &Output,
-) -> Result<(), CliError> {
+) -> Result<(), Error> {
     let request = arguments.request();
     let now = if request == RetentionTimes::default() {
         client.call(calls::get_retention()).await?
     } else {
-        if let Target::Local(_) = target {
+        if let Target::Local(_, _) = target {
             output.note(
                 "a local cluster keeps these times until it stops; to make them permanent, set variables such as \
                  GREY_RETAIN_LOGS",
@@ -425,7 +425,7 @@ impl ClusterCommand {
 }
 
 /// Runs a subcommand of `grey cluster`.
-pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     if command.prints_setting() {
         output.must_not_be_names()?;
     }
@@ -512,7 +512,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
             }
             ClusterCommand::Prices(arguments) => prices(&client, arguments, output).await?,
             ClusterCommand::ExportKey { tenant } => {
-                print_key(&client, tenant.as_deref(), target, output).await?
+                output.bytes(&export_key(&client, tenant.as_deref(), target, output).await?)?
             }
             ClusterCommand::Root { quorum } => {
                 let bytes = client.call(calls::get_cluster_root()).await?;

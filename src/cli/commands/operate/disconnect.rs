@@ -1,8 +1,7 @@
 //! `grey cluster disconnect` and `grey tenant disconnect`: the tolerance of attempts for lost contact.
 
 use grey_api::DisconnectSetting;
-
-use crate::cli::units;
+use grey_client::units;
 
 pub const DISCONNECT_EXAMPLES: &str = "\
 Examples:

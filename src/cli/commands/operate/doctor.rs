@@ -4,30 +4,30 @@ use std::time::Duration;
 
 use grey_api::health::Condition;
 use grey_api::{Capacity, Client, ClientError, ClusterStatus, EqualWorkers, HealthStatus, calls};
+use grey_client::clock::wall_ms;
+use grey_client::connection::session::Target;
+use grey_client::error::{ANSWER_IS_NO, Error};
+use grey_client::system::block_on;
 use grey_request::NEWEST_FEATURE_LEVEL;
 
 use super::cluster::EARLIER_LOCAL;
 use super::status::{RETRIES, best_known, clocks, kept, secrets_key};
 use super::{backup, sampling, servers};
-use crate::cli::clock::wall_ms;
-use crate::cli::connection::session::Target;
-use crate::cli::error::{ANSWER_IS_NO, CliError};
 use crate::cli::hosting::{OFF, look_at_directory, look_at_sandbox};
 use crate::cli::output::Output;
 use crate::cli::output::finding::{Finding, finding, in_lines, of_health};
-use crate::cli::system::block_on;
 
 /// The time for the checks of a member of a tenant.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Checks the machine, the data directory and the cluster. Starts nothing.
-pub fn doctor(target: Result<&Target, &CliError>, output: &Output) -> Result<u8, CliError> {
+pub fn doctor(target: Result<&Target, &Error>, output: &Output) -> Result<u8, Error> {
     output.must_not_be_names()?;
     let mut findings = vec![finding("version", true, env!("CARGO_PKG_VERSION"))];
     match target {
-        Ok(Target::Local(directory)) => {
+        Ok(local @ Target::Local(directory, _)) => {
             if look_at_directory(directory, &mut findings) {
-                look_at_cluster(&Target::Local(directory.clone()), output, &mut findings)?;
+                look_at_cluster(local, output, &mut findings)?;
             }
         }
         Ok(remote @ Target::Remote(_)) => look_at_cluster(remote, output, &mut findings)?,
@@ -116,19 +116,19 @@ async fn of_member(client: &Client) -> Result<Vec<Finding>, ClientError> {
     ])
 }
 
-fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>) -> Result<(), CliError> {
+fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>) -> Result<(), Error> {
     let client = target.client(output).with_retries(Some(RETRIES));
     let known = block_on(async { Ok(best_known(&client).await) })?;
     let instead = match (known, target) {
         (Ok((status, _)), _) => {
-            if matches!(target, Target::Local(_)) && status.understood_by_all < NEWEST_FEATURE_LEVEL {
+            if matches!(target, Target::Local(_, _)) && status.understood_by_all < NEWEST_FEATURE_LEVEL {
                 findings.push(finding("version", true, EARLIER_LOCAL));
             }
             let health = status.diagnosis(wall_ms());
             findings.extend(parts(&status, &health).into_iter().chain(of_health(&health)));
             return Ok(());
         }
-        (Err(ClientError::Unreachable { .. }), Target::Local(_)) => finding("cluster", true, OFF),
+        (Err(ClientError::Unreachable { .. }), Target::Local(_, _)) => finding("cluster", true, OFF),
         (Err(ClientError::Refused(problem)), _) if problem.code == grey_api::ErrorCode::Forbidden => {
             match block_on(async { Ok(tokio::time::timeout(MEMBER_TIMEOUT, of_member(&client)).await) })? {
                 Ok(Ok(found)) => {

@@ -8,18 +8,18 @@ use std::time::{Duration, Instant};
 use grey_api::{
     Call, Client, ClientError, ClusterStatus, ErrorCode, NodeAppraisalStatus, NodeStatus, WorkerShape, calls,
 };
+use grey_client::connection::routes::checked_name;
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::{ANSWER_IS_NO, Error, INTERRUPTED};
+use grey_client::system::{block_on, interrupts};
+use grey_client::{Reporter, harmless, units};
 use grey_proof::utc;
 
 use self::selection::{Selection, WorkerFilter};
 use super::sampling;
 use super::servers::{keeps_up, stalled_removal};
-use crate::cli::connection::routes::checked_name;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use crate::cli::keys::SHOWN_DIGITS;
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::{block_on, interrupts};
-use crate::cli::units;
+use crate::cli::output::{Output, table};
 
 /// Poll interval for a worker that drains.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -297,11 +297,11 @@ fn held(node: &NodeStatus) -> u32 {
 }
 
 /// Like [`cordon_and_wait`], and gives up shortly after `wait_ms` if the cluster does not answer.
-async fn drain(client: &Client, node: &str, wait_ms: Option<u64>, output: &Output) -> Result<u8, CliError> {
+async fn drain(client: &Client, node: &str, wait_ms: Option<u64>, output: &Output) -> Result<u8, Error> {
     let limit = wait_ms
         .map_or(Duration::MAX, |wait_ms| Duration::from_millis(wait_ms).saturating_add(LAST_ANSWER_TIMEOUT));
     let drained = tokio::time::timeout(limit, cordon_and_wait(client, node, wait_ms, output)).await;
-    drained.map_err(|_| CliError::unreachable("the cluster has not answered within the time of --wait"))?
+    drained.map_err(|_| Error::unreachable("the cluster has not answered within the time of --wait"))?
 }
 
 /// Cordons a worker and waits until it holds nothing, with its progress on a terminal.
@@ -310,7 +310,7 @@ async fn cordon_and_wait(
     node: &str,
     wait_ms: Option<u64>,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let mut interrupts = interrupts()?;
     let begun = Instant::now();
     let longest = wait_ms.map(Duration::from_millis);
@@ -381,7 +381,7 @@ async fn note_stalled_removal(client: &Client, removed: &NodeStatus, output: &Ou
     }
 }
 
-fn node_name(node: &str) -> Result<&str, CliError> {
+fn node_name(node: &str) -> Result<&str, Error> {
     checked_name(node, "a node's name or identity")
 }
 
@@ -394,7 +394,7 @@ enum Action {
     Change(fn(&str) -> Call<NodeStatus>),
 }
 
-async fn act(client: &Client, node: &str, action: Action, output: &Output) -> Result<NodeStatus, CliError> {
+async fn act(client: &Client, node: &str, action: Action, output: &Output) -> Result<NodeStatus, Error> {
     let node = node_name(node)?;
     Ok(match action {
         Action::Show => client.call(calls::get_node(node)).await?,
@@ -413,7 +413,7 @@ async fn act_on_all(
     nodes: &Selection,
     action: Action,
     output: &Output,
-) -> Result<(Vec<NodeStatus>, u8), CliError> {
+) -> Result<(Vec<NodeStatus>, u8), Error> {
     let (names, mut changed, mut exit_status) = (nodes.resolve(client).await?, Vec::new(), 0);
     if names.is_empty() {
         output.note("no worker meets the conditions");
@@ -423,10 +423,8 @@ async fn act_on_all(
             Ok(status) => changed.push(status),
             Err(error) if error.code.is_some() => {
                 exit_status = error.exit_status;
-                output.complain(&CliError {
-                    message: format!("{}: {}", harmless(&name), error.message),
-                    ..error
-                });
+                output
+                    .complain(&Error { message: format!("{}: {}", harmless(&name), error.message), ..error });
             }
             Err(error) => return Err(error),
         }
@@ -440,7 +438,7 @@ async fn drain_all(
     nodes: &Selection,
     wait_ms: Option<u64>,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let (mut workers, exit_status) =
         act_on_all(client, nodes, Action::Change(calls::cordon_node), output).await?;
     let (begun, ids) =
@@ -467,7 +465,7 @@ async fn drain_all(
 }
 
 /// Runs a subcommand of `grey node`.
-pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     block_on(async {
         let client = connect(target, output).await?;
         let (nodes, action) = match command {

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use grey_api::{Capacity, Client, ErrorCode, PartitionSettings, PartitionStatus, PartitionTerms, calls};
+use grey_client::connection::routes::checked_name;
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::Error;
+use grey_client::system::block_on;
+use grey_client::{Reporter, harmless, units};
 use grey_document::words;
 use grey_request::{amount, worker_set};
 
-use crate::cli::connection::routes::checked_name;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::block_on;
-use crate::cli::units;
+use crate::cli::output::{Output, table};
 
 /// The names of a partition's workers that the table shows.
 const SHOWN_NAMES: usize = 6;
@@ -107,7 +107,7 @@ fn for_tenant(terms: &PartitionTerms, capacity: &Capacity) -> PartitionStatus {
 }
 
 /// Only operators may read the definitions, which can name the workers of other tenants.
-async fn list(client: &Client, target: &Target) -> Result<Vec<PartitionStatus>, CliError> {
+async fn list(client: &Client, target: &Target) -> Result<Vec<PartitionStatus>, Error> {
     match client.call(calls::list_partitions()).await {
         Err(error) if error.problem().is_some_and(|problem| problem.code == ErrorCode::Forbidden) => {
             let capacity = client.call(calls::get_capacity().tenant(target.tenant().as_deref())).await?;
@@ -144,7 +144,7 @@ fn listed(partitions: &[PartitionStatus]) -> String {
     table(&heading, &Vec::from_iter(partitions.iter().map(row)))
 }
 
-pub fn partition(command: &PartitionCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn partition(command: &PartitionCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     const NAME: &str = "a partition's name, which has letters, digits, `_`, `.` and `-`";
     block_on(async {
         let client = connect(target, output).await?;

@@ -1,9 +1,8 @@
 //! `grey cluster preemption`.
 
 use grey_api::Preemption;
-
-use crate::cli::error::CliError;
-use crate::cli::units;
+use grey_client::error::Error;
+use grey_client::units;
 
 pub const PREEMPTION_EXAMPLES: &str = "\
 Examples:
@@ -37,13 +36,13 @@ pub struct PreemptionArguments {
 
 impl PreemptionArguments {
     /// The change; `None` without arguments.
-    pub fn request(&self) -> Result<Option<Preemption>, CliError> {
+    pub fn request(&self) -> Result<Option<Preemption>, Error> {
         let on = self.setting.as_deref() == Some("on");
         let (wait_ms, min_run_ms, max_age_ms, max_grace_ms) =
             (self.wait, self.min_run, self.max_age, self.max_grace);
         let request = Preemption { on, wait_ms, min_run_ms, max_age_ms, max_grace_ms };
         if !on && request != Preemption::default() {
-            return Err(CliError::usage(
+            return Err(Error::usage(
                 "the times need `on`, as in `grey cluster preemption on --wait 5m`".to_owned(),
             ));
         }

@@ -1,11 +1,12 @@
 //! `grey cluster prices`.
 
 use grey_api::{Client, PriceChange, PriceList, calls, price_micros};
+use grey_client::clock::{minute, time_ms};
+use grey_client::error::Error;
+use grey_client::harmless;
 use grey_proof::Priced;
 
-use crate::cli::clock::{minute, time_ms};
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, table};
+use crate::cli::output::{Output, table};
 
 pub const PRICES_HELP: &str = "\
 Examples:
@@ -61,7 +62,7 @@ pub fn shown(lists: &[PriceList]) -> String {
 }
 
 /// Runs `grey cluster prices`.
-pub async fn prices(client: &Client, arguments: &PriceArguments, output: &Output) -> Result<(), CliError> {
+pub async fn prices(client: &Client, arguments: &PriceArguments, output: &Output) -> Result<(), Error> {
     let mut change = PriceChange { from_ms: arguments.from, ..PriceChange::default() };
     for setting in &arguments.settings {
         match setting {

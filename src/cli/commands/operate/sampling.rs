@@ -1,11 +1,12 @@
 //! `grey cluster sampling`, `grey node checks` and `grey node clear`.
 
 use grey_api::{Client, SamplingRequest, SamplingStatus, WorkerReputation, calls};
+use grey_client::error::Error;
+use grey_client::{Reporter, harmless};
 
-use crate::cli::error::CliError;
 use crate::cli::keys::SHOWN_DIGITS;
 use crate::cli::output::finding::{in_lines, of_health};
-use crate::cli::output::{Output, harmless, table};
+use crate::cli::output::{Output, table};
 
 /// Millionths in 1 %.
 const PERCENT_PPM: f64 = 10_000.0;
@@ -60,14 +61,10 @@ fn lines(status: &SamplingStatus) -> String {
 }
 
 /// Runs `grey cluster sampling`.
-pub async fn sampling(
-    client: &Client,
-    arguments: &SamplingArguments,
-    output: &Output,
-) -> Result<(), CliError> {
+pub async fn sampling(client: &Client, arguments: &SamplingArguments, output: &Output) -> Result<(), Error> {
     let (on, floor_ppm) = (arguments.setting.as_deref() == Some("on"), arguments.floor);
     if floor_ppm.is_some() && !on {
-        return Err(CliError::usage("--floor needs `on`, as in `grey cluster sampling on --floor 5%`"));
+        return Err(Error::usage("--floor needs `on`, as in `grey cluster sampling on --floor 5%`"));
     }
     let now = match arguments.setting {
         Some(_) => client.call(calls::set_sampling(&SamplingRequest { on, floor_ppm })).await?,
@@ -125,7 +122,7 @@ fn advise(workers: &[WorkerReputation], output: &Output) {
 }
 
 /// Runs `grey node checks`.
-pub async fn checks(client: &Client, node: Option<&str>, output: &Output) -> Result<u8, CliError> {
+pub async fn checks(client: &Client, node: Option<&str>, output: &Output) -> Result<u8, Error> {
     let workers = match node {
         Some(node) => vec![client.call(calls::get_reputation(node)).await?],
         None => client.call(calls::list_reputations()).await?.workers,
@@ -141,7 +138,7 @@ pub async fn checks(client: &Client, node: Option<&str>, output: &Output) -> Res
 }
 
 /// Runs `grey node clear`.
-pub async fn clear(client: &Client, node: &str, output: &Output) -> Result<u8, CliError> {
+pub async fn clear(client: &Client, node: &str, output: &Output) -> Result<u8, Error> {
     let worker = client.call(calls::clear_node(node)).await?;
     output.result(&worker, || listed(core::slice::from_ref(&worker)))?;
     if worker.blocked {

@@ -1,9 +1,8 @@
 //! Replication state of servers in words, for `grey node list`, `grey cluster status` and `grey doctor`.
 
 use grey_api::{ClusterStatus, ReplicationStatus, ServerStatus, losses_in_words};
-
-use crate::cli::clock::wall_ms;
-use crate::cli::output::harmless;
+use grey_client::clock::wall_ms;
+use grey_client::harmless;
 
 /// Replication state of a server in words.
 pub fn keeps_up(replication: Option<&ReplicationStatus>) -> String {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use grey_api::{Outlook, Preemption, TenantWhatIf, WhatIf, WhatIfRequest, calls};
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::Error;
+use grey_client::system::block_on;
+use grey_client::{Reporter, harmless, units};
 
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::block_on;
-use crate::cli::units;
+use crate::cli::output::{Output, table};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -77,7 +77,7 @@ fn shown(result: &WhatIf) -> String {
 }
 
 /// Runs `grey whatif`.
-pub fn simulate(arguments: &SimulationArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn simulate(arguments: &SimulationArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     let mut more_workers = BTreeMap::<String, u32>::new();
     for (worker, count) in &arguments.more {
         let sum = more_workers.entry(worker.clone()).or_default();

@@ -8,17 +8,17 @@ use grey_api::{
     Client, ClientError, ClusterStatus, ErrorCode, HealthStatus, IssuingKeyStatus, RetentionStatus,
     RetryOptions, SecretsKeyStatus, StorageStatus, calls,
 };
+use grey_client::clock::wall_ms;
+use grey_client::error::{Error, UNREACHABLE};
+use grey_client::{Reporter, harmless, units};
 use serde::Serialize;
 
 use super::cluster::{isolated, networked};
 use super::preemption::preemption_text;
 use super::{backup, servers};
-use crate::cli::clock::wall_ms;
-use crate::cli::error::{CliError, UNREACHABLE};
 use crate::cli::keys::issuing_key;
 use crate::cli::output::finding::{in_lines, of_health};
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::units;
+use crate::cli::output::{Output, table};
 
 /// Timeout to find a leader. An election takes less.
 const ASKED_FOR: Duration = Duration::from_secs(4);
@@ -79,7 +79,7 @@ impl Shown {
 
 /// Prints the cluster's status. Without a leader in contact with a majority, prints one server's local status
 /// and returns exit status 4.
-pub async fn status(client: Client, here: bool, output: &Output) -> Result<u8, CliError> {
+pub async fn status(client: Client, here: bool, output: &Output) -> Result<u8, Error> {
     let client = client.with_retries(Some(RETRIES));
     if here {
         let shown = Shown { agreed: false, instead: None, status: of_server(&client).await? };

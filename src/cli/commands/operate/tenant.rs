@@ -6,6 +6,11 @@ use clap::builder::PossibleValuesParser;
 use grey_api::{
     CacheLookups, CacheSettings, SandboxName, TenantDefaults, TenantRequest, TenantStatus, calls,
 };
+use grey_client::connection::routes::tenant_name;
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::Error;
+use grey_client::system::block_on;
+use grey_client::{Reporter, harmless, units};
 
 use self::members::{ALIASES_EXAMPLES, AliasesArguments, MEMBERS_EXAMPLES, MembersArguments};
 use super::cluster::{NETWORKS, isolated, least_isolation, networked, widest_network};
@@ -16,12 +21,7 @@ use super::tenant_quota::{
 };
 use super::tenant_trust::{OWNERS_EXAMPLES, OwnersArguments, USER_EXAMPLES, UserArguments, trust_lines};
 use super::tenant_usage::{self, FairnessArguments, UsageArguments};
-use crate::cli::connection::routes::tenant_name;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::block_on;
-use crate::cli::units;
+use crate::cli::output::{Output, table};
 
 /// A weight below this, in thousandths, is probably meant as a factor.
 const SMALL_WEIGHT: u32 = 100;
@@ -144,7 +144,7 @@ pub struct CreateArguments {
 }
 
 impl CreateArguments {
-    fn request(&self) -> Result<TenantRequest, CliError> {
+    fn request(&self) -> Result<TenantRequest, Error> {
         let usual = TenantDefaults::default();
         Ok(TenantRequest {
             name: self.name.clone(),
@@ -236,7 +236,7 @@ async fn cache(
     name: &str,
     unproved: Option<bool>,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let call = match unproved {
         Some(unproved) => calls::set_cache_settings(&CacheSettings { unproved }),
         None => calls::get_cache_settings(),
@@ -268,7 +268,7 @@ fn pruned(deleted: &grey_api::UploadsDeleted) -> String {
 }
 
 /// Runs a subcommand of `grey tenant`.
-pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     block_on(async {
         let client = connect(target, output).await?;
         let one = match command {

@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 
 use grey_api::{Guarantee, GuaranteeRequest, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate};
-
-use crate::cli::error::CliError;
-use crate::cli::output::harmless;
-use crate::cli::units;
+use grey_client::error::Error;
+use grey_client::{harmless, units};
 
 pub const QUOTA_EXAMPLES: &str = "\
 Examples:
@@ -133,9 +131,9 @@ pub struct LimitArguments {
 }
 
 impl LimitArguments {
-    pub fn request(&self) -> Result<QuotaRequest, CliError> {
+    pub fn request(&self) -> Result<QuotaRequest, Error> {
         if self.burst.is_some() && self.rate == Some(Choice(None)) {
-            return Err(CliError::usage("--burst needs a rate, and --rate is `none`".to_owned()));
+            return Err(Error::usage("--burst needs a rate, and --rate is `none`".to_owned()));
         }
         let rate =
             |rate: u64| SubmissionRate { tasks_per_second: rate, burst_tasks: self.burst.unwrap_or(rate) };
@@ -171,11 +169,11 @@ pub struct QuotaArguments {
 }
 
 impl QuotaArguments {
-    pub fn request(&self) -> Result<QuotaRequest, CliError> {
+    pub fn request(&self) -> Result<QuotaRequest, Error> {
         let guarantee = self.guarantee.clone().map(|given| given.0);
         let request = QuotaRequest { weight_milli: self.weight, guarantee, ..self.limits.request()? };
         if request.is_empty() {
-            let error = CliError::usage("give at least one limit, or --weight".to_owned());
+            let error = Error::usage("give at least one limit, or --weight".to_owned());
             return Err(error.hint("`grey tenant show NAME` shows the limits in force"));
         }
         Ok(request)

@@ -1,10 +1,11 @@
 //! `grey tenant owners` and `grey tenant user`.
 
 use grey_api::{Client, PermittedOwners, TenantStatus, TenantUserRequest, calls};
+use grey_client::connection::routes::tenant_name;
+use grey_client::error::Error;
+use grey_client::{Reporter, harmless};
 
-use crate::cli::connection::routes::tenant_name;
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless};
+use crate::cli::output::Output;
 
 pub const OWNERS_EXAMPLES: &str = "\
 Examples:
@@ -29,7 +30,7 @@ pub struct OwnersArguments {
 }
 
 impl OwnersArguments {
-    pub async fn apply(&self, client: &Client, output: &Output) -> Result<TenantStatus, CliError> {
+    pub async fn apply(&self, client: &Client, output: &Output) -> Result<TenantStatus, Error> {
         let name = tenant_name(&self.name)?;
         let status = match self.owners.is_empty() && !self.any {
             true => client.call(calls::get_tenant(name)).await?,
@@ -74,7 +75,7 @@ pub struct UserArguments {
 }
 
 impl UserArguments {
-    pub async fn apply(&self, client: &Client, output: &Output) -> Result<TenantStatus, CliError> {
+    pub async fn apply(&self, client: &Client, output: &Output) -> Result<TenantStatus, Error> {
         let name = tenant_name(&self.name)?;
         let before = client.call(calls::get_tenant(name)).await?;
         if self.uid.or(self.gid).is_none() && !self.auto {

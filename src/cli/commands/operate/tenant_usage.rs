@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use grey_api::{Call, Client, FairnessReport, TenantFairness, UsageReport, UsageRow, calls, queries};
+use grey_client::clock::{minute, time_ms};
+use grey_client::error::Error;
+use grey_client::{NoticeKind, Reporter, harmless, units};
 use grey_proof::utc_ms;
 
 use super::usage_files::{UsageFile, save_bill, save_proofs};
-use crate::cli::clock::{minute, time_ms};
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, csv_cell, harmless, table};
-use crate::cli::units;
+use crate::cli::output::{Output, csv_cell, table};
 
 pub const USAGE_EXAMPLES: &str = "\
 Examples:
@@ -222,17 +222,18 @@ fn csv(report: &UsageReport) -> String {
 
 fn warn_if_incomplete(before_ms: Option<u64>, output: &Output) {
     if let Some(before) = before_ms.map(minute) {
-        output.line_on_stderr(&format!(
-            "usage before {before} UTC may be missing: its records have expired (--retain-history)"
-        ));
+        output.notify(
+            NoticeKind::DataLost,
+            &format!("usage before {before} UTC may be missing: its records have expired (--retain-history)"),
+        );
     }
 }
 
 /// Runs `grey tenant usage`.
-pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output) -> Result<u8, CliError> {
+pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output) -> Result<u8, Error> {
     let report = client.call(arguments.report()).await?;
     output.note(&match minute(report.from_ms) {
-        from if report.from_ms > crate::cli::clock::wall_ms() => {
+        from if report.from_ms > grey_client::clock::wall_ms() => {
             format!("the period begins in the future, at {from} UTC")
         }
         from => format!("from {from} to {} UTC", minute(report.until_ms)),
@@ -248,7 +249,7 @@ pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output)
         save_bill(client, arguments.about(calls::get_bill(), &report), file, output).await?;
     }
     if report.currency.is_none() && !report.prices.is_empty() {
-        output.line_on_stderr("the currency changes within the period, so there are no costs; `grey cluster prices` has the date");
+        output.notify(NoticeKind::ResultIncomplete, "the currency changes within the period, so there are no costs; `grey cluster prices` has the date");
     }
     if arguments.csv {
         output.bytes(csv(&report).as_bytes())?;
@@ -295,11 +296,7 @@ fn fair(report: &FairnessReport) -> String {
 }
 
 /// Runs `grey tenant fairness`.
-pub async fn fairness(
-    client: &Client,
-    arguments: &FairnessArguments,
-    output: &Output,
-) -> Result<u8, CliError> {
+pub async fn fairness(client: &Client, arguments: &FairnessArguments, output: &Output) -> Result<u8, Error> {
     let report = client.call(calls::get_fairness().over_ms(arguments.over)).await?;
     warn_if_incomplete(report.incomplete_before_ms, output);
     output.result(&report, || fair(&report))?;

@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 use grey_api::{
     Client, ErrorCode, JoinTokenStatus, Role, RootLoginRequest, TokenRequest, TokenStatus, calls,
 };
+use grey_client::clock::{until, wall_ms};
+use grey_client::connection::routes::checked_name;
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::Error;
+use grey_client::system::block_on;
+use grey_client::{Reporter, harmless, units};
 use grey_proof::{Digest, SigningKey};
 
 use super::node::pairs;
-use crate::cli::clock::{until, wall_ms};
-use crate::cli::connection::routes::checked_name;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::block_on;
-use crate::cli::units;
+use crate::cli::output::{Output, table};
 
 /// Number of digits of a token's identity in a table, enough to revoke it.
 const SHOWN_DIGITS: usize = 12;
@@ -78,18 +78,18 @@ pub struct CreateArguments {
 }
 
 /// The request for an operator's token, signed with the root key in a file.
-fn root_login(arguments: &CreateArguments, file: &Path) -> Result<RootLoginRequest, CliError> {
+fn root_login(arguments: &CreateArguments, file: &Path) -> Result<RootLoginRequest, Error> {
     if arguments.role != Role::Operator {
-        let error = CliError::usage("`--root-key` creates only a token of the role operator");
+        let error = Error::usage("`--root-key` creates only a token of the role operator");
         return Err(error.hint("write `--role operator`, and create other tokens with that one"));
     }
     let mut bytes = Vec::new();
     let read = File::open(file)
-        .and_then(|opened| crate::cli::files::reading::as_utf8(opened.take(MAX_KEY_BYTES)))
+        .and_then(|opened| grey_client::files::reading::as_utf8(opened.take(MAX_KEY_BYTES)))
         .and_then(|mut text| text.read_to_end(&mut bytes));
-    read.map_err(|error| CliError::io("read", file.display(), &error))?;
+    read.map_err(|error| Error::io("read", file.display(), &error))?;
     let seed: Digest = String::from_utf8_lossy(&bytes).trim().parse().map_err(|_| {
-        CliError::usage(format!("{} is not a root key: a key has 64 hexadecimal digits", file.display()))
+        Error::usage(format!("{} is not a root key: a key has 64 hexadecimal digits", file.display()))
             .hint("name the file `root.key` of `grey cluster init`")
     })?;
     Ok(RootLoginRequest::signed(
@@ -146,7 +146,7 @@ fn listed(tokens: &[TokenStatus], wide: bool) -> String {
 }
 
 /// Names the identities of the tokens with this name, if no token has it as its identity.
-async fn with_identities(client: &Client, name: &str, mut error: CliError) -> CliError {
+async fn with_identities(client: &Client, name: &str, mut error: Error) -> Error {
     if error.code != Some(ErrorCode::NotFound.name()) {
         return error;
     }
@@ -162,7 +162,7 @@ async fn with_identities(client: &Client, name: &str, mut error: CliError) -> Cl
 }
 
 /// Runs a subcommand of `grey token`.
-pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     block_on(async {
         let client = match (command, target) {
             // The root key serves an operator who has no token.

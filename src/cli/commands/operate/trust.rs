@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use grey_api::{TrustPolicyChange, TrustPolicyStatus, calls};
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::Error;
+use grey_client::files::reading::read_policy_text;
+use grey_client::harmless;
+use grey_client::system::block_on;
 
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::CliError;
-use crate::cli::files::reading::read_policy_text;
 use crate::cli::hosting::{AppraiseArguments, IS_ABSENT, PolicyFile, appraise, check_policy};
-use crate::cli::output::{Output, harmless};
-use crate::cli::system::block_on;
+use crate::cli::output::Output;
 
 /// The default policy as a file. A file that sets nothing is refused.
 const DEFAULT_POLICY: &str =
@@ -63,13 +64,13 @@ fn has_setting(value: &toml::Value) -> bool {
 }
 
 /// Reads the file of a new policy. Servers of earlier versions accept one that sets nothing, so this side refuses it.
-fn read_new_policy(file: &Path) -> Result<String, CliError> {
+fn read_new_policy(file: &Path) -> Result<String, Error> {
     let text = read_policy_text(file)?;
     if text.parse::<toml::Table>().is_ok_and(|table| !has_setting(&table.into())) {
         let message =
             format!("{} sets nothing, so it would allow any binary; the policy stays", file.display());
         return Err(
-            CliError::usage(message).hint("`grey trust policy set --default` asks for the default policy")
+            Error::usage(message).hint("`grey trust policy set --default` asks for the default policy")
         );
     }
     Ok(text)
@@ -88,9 +89,9 @@ fn change_text(status: &TrustPolicyStatus) -> String {
 /// Runs a subcommand of `grey trust`.
 pub fn trust(
     command: &TrustCommand,
-    target: impl FnOnce() -> Result<Target, CliError>,
+    target: impl FnOnce() -> Result<Target, Error>,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let change = match command {
         TrustCommand::Appraise(arguments) => return appraise(arguments, output),
         TrustCommand::Policy(PolicyCommand::Check(file)) => return check_policy(file, output),

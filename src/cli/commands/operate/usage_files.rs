@@ -4,23 +4,19 @@ use std::path::Path;
 
 use bytes::Bytes;
 use grey_api::{Call, Client, queries};
+use grey_client::Reporter;
+use grey_client::error::Error;
+use grey_client::files::atomic_file::AtomicFile;
 use grey_proof::{BillEntry, BillHeader, BillReader, BillWriter, Proof, ProofError};
 
-use crate::cli::error::CliError;
-use crate::cli::files::atomic_file::AtomicFile;
 use crate::cli::output::Output;
 
 /// The request for the first page of a file.
 pub type UsageFile = Call<Bytes, queries::UsageProofs>;
 
 /// Writes the bill of a report to a file. Each page has the certificates that it needs, and the file has them once.
-pub async fn save_bill(
-    client: &Client,
-    first: UsageFile,
-    name: &Path,
-    output: &Output,
-) -> Result<(), CliError> {
-    let invalid = |error: ProofError| CliError::failed(format!("the cluster sent an invalid bill: {error}"));
+pub async fn save_bill(client: &Client, first: UsageFile, name: &Path, output: &Output) -> Result<(), Error> {
+    let invalid = |error: ProofError| Error::failed(format!("the cluster sent an invalid bill: {error}"));
     let (mut file, mut writer) = (AtomicFile::named(name)?, BillWriter::default());
     let (mut after, mut attempts) = (None::<String>, 0_u64);
     loop {
@@ -53,7 +49,7 @@ pub async fn save_proofs(
     first: UsageFile,
     file: &Path,
     output: &Output,
-) -> Result<(), CliError> {
+) -> Result<(), Error> {
     let proofs = write_proofs(client, first, AtomicFile::named(file)?, output).await?;
     let sums = if proofs > 1 { "sums them up" } else { "checks it" };
     output.note(&format!("{} has {proofs} proof(s); `grey verify` {sums}", file.display()));
@@ -66,7 +62,7 @@ async fn write_proofs(
     first: UsageFile,
     mut file: AtomicFile,
     output: &Output,
-) -> Result<u64, CliError> {
+) -> Result<u64, Error> {
     let (mut after, mut proofs) = (None::<String>, 0_u64);
     loop {
         let page = client.call(first.clone().after(after.as_deref())).await?;
@@ -75,7 +71,7 @@ async fn write_proofs(
             break;
         };
         let last = Proof::decode(last)
-            .map_err(|error| CliError::failed(format!("the cluster sent an invalid proof: {error}")))?;
+            .map_err(|error| Error::failed(format!("the cluster sent an invalid proof: {error}")))?;
         let (report, leaf) = last.place();
         after = Some(format!("{report}.{leaf}"));
         proofs += lines.split(|byte| *byte == b'\n').count() as u64;

@@ -3,17 +3,19 @@
 use std::path::PathBuf;
 
 use grey_api::JobRequest;
+use grey_client::Progress;
+use grey_client::connection::session::{Target, connect};
+use grey_client::environment::Environments;
+use grey_client::error::Error;
+use grey_client::files::local_inputs::Reading;
+use grey_client::files::upload;
+use grey_client::system::block_on;
+use grey_client::units::shown_size;
 use grey_taskfile::{JOB_SUBJECT, task_flags};
 
 use super::run::TaskArguments;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::environment::{Environments, ProjectArguments};
-use crate::cli::error::CliError;
-use crate::cli::files::local_inputs::ReadingArguments;
-use crate::cli::files::upload;
+use crate::cli::flags::ProjectArguments;
 use crate::cli::output::{Output, table};
-use crate::cli::system::block_on;
-use crate::cli::units::shown_size;
 
 /// The flags of a task that the help lists. The others are accepted, so that those of `grey run` can be copied.
 const LISTED_FLAGS: [&str; 9] =
@@ -54,21 +56,21 @@ fn hide_unlisted(argument: clap::Arg) -> clap::Arg {
     argument.hide(!is_listed)
 }
 
-pub fn environment(command: &EnvironmentCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn environment(command: &EnvironmentCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     let EnvironmentCommand::Build(arguments) = command;
     output.must_not_be_names()?;
-    let (mut flags, reading) =
-        (arguments.setting.flags(&arguments.task.0, output)?, ReadingArguments::default());
+    let (mut flags, reading) = (arguments.setting.flags(&arguments.task.0, output)?, Reading::default());
     let source = arguments.source.clone().or(flags.environment()?.is_none().then(|| "auto".into()));
     if let Some((flag, source)) =
         task_flags().into_iter().find(|flag| flag.long() == "environment").zip(source)
     {
         flags.add_path(flag, source);
     }
-    let (environments, mut inputs) = (Environments::of_flags(&flags, &[], &reading)?, reading.inputs(None));
+    let (environments, mut inputs) =
+        (Environments::of_flags(&flags, &[], &reading)?, reading.inputs(None, output));
     if environments.is_empty() {
         return Err(
-            CliError::usage("there is no environment to build").hint("name a lock file, `auto` or `local`")
+            Error::usage("there is no environment to build").hint("name a lock file, `auto` or `local`")
         );
     }
     let tasks = vec![output.during_blocking("reading the inputs", || flags.without_files(&[], &mut inputs))?];
@@ -78,7 +80,8 @@ pub fn environment(command: &EnvironmentCommand, target: &Target, output: &Outpu
         let client = connect(target, output).await?;
         client.act_for(request.tenant.as_deref());
         upload::send(&inputs, &client, output).await?;
-        for built in environments.provide(&mut request, &arguments.setting, (target, &client), output).await?
+        for built in
+            environments.provide(&mut request, &arguments.setting.build(), target, &client, output).await?
         {
             let layers = built.environment_layers.iter();
             let rows =

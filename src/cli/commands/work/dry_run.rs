@@ -1,17 +1,19 @@
 //! `--dry-run`: the files that a command would send, those that it leaves out, and the stages that would run.
 
 use grey_api::{DryRunRequest, DryRunStage, JobRequest, MAX_REQUEST_BYTES, TaskRequest, calls};
+use grey_client::connection::session::{Target, connect};
+use grey_client::environment::Environments;
+use grey_client::error::Error;
+use grey_client::files::upload::print_remarks;
+use grey_client::system::block_on;
+use grey_client::units::shown_size;
+use grey_client::{NoticeKind, Progress, Reporter, harmless};
 use grey_inputs::{Inputs, Previewed, Upload};
 use grey_taskfile::Prepared;
 use serde::Serialize;
 
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::environment::{Environments, ProjectArguments};
-use crate::cli::error::CliError;
-use crate::cli::files::upload::print_remarks;
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::block_on;
-use crate::cli::units::shown_size;
+use crate::cli::flags::ProjectArguments;
+use crate::cli::output::{Output, table};
 
 /// A line of the output for programs.
 #[derive(Serialize)]
@@ -57,11 +59,11 @@ fn uses_cache(task: &TaskRequest) -> bool {
 /// The stages of a job that was previewed. `read` reads it again with its digests, if there is a cache to ask.
 pub fn stages(
     job: &JobRequest,
-    read: impl FnOnce() -> Result<Prepared, CliError>,
+    read: impl FnOnce() -> Result<Prepared, Error>,
     (environments, setting): (&Environments, &ProjectArguments),
     target: &Target,
     output: &Output,
-) -> Result<Vec<DryRunStage>, CliError> {
+) -> Result<Vec<DryRunStage>, Error> {
     if !job.tasks.iter().any(uses_cache) || target.directory().is_ok_and(|directory| !directory.exists()) {
         return Ok(without_lookup(job, true, "the cache is empty"));
     }
@@ -80,11 +82,11 @@ pub fn stages(
     let found = block_on(async {
         let client = connect(target, output).await?.with_retries(None);
         client.act_for(request.job.tenant.as_deref());
-        environments.look_up(&mut request.job, setting, (target, &client), output).await?;
+        environments.look_up(&mut request.job, &setting.build(), target, &client, output).await?;
         Ok(output.during("asking the cache", client.call(calls::dry_run_job(&request))).await?.stages)
     });
     Ok(found.unwrap_or_else(|error| {
-        output.line_on_stderr(&format!("the cache cannot be asked: {}", error.message));
+        output.notify(NoticeKind::Failure, &format!("the cache cannot be asked: {}", error.message));
         without_lookup(job, false, "the cache cannot be asked")
     }))
 }
@@ -116,12 +118,12 @@ fn row(entry: &Previewed) -> Vec<String> {
 }
 
 /// Prints the list of inputs that were read with [`Inputs::previewing`].
-pub fn print(inputs: &Inputs, output: &Output) -> Result<u8, CliError> {
+pub fn print(inputs: &Inputs, output: &Output) -> Result<u8, Error> {
     print_with_stages(inputs, &[], output)
 }
 
 /// Like [`print()`]. The stages come last, where a long list of files does not hide them.
-pub fn print_with_stages(inputs: &Inputs, stages: &[DryRunStage], output: &Output) -> Result<u8, CliError> {
+pub fn print_with_stages(inputs: &Inputs, stages: &[DryRunStage], output: &Output) -> Result<u8, Error> {
     output.must_not_be_names()?;
     let mut entries = inputs.take_preview();
     entries.sort_by_key(|entry| entry.left_out.is_some());

@@ -3,15 +3,16 @@
 use std::time::{Duration, Instant};
 
 use grey_api::{Body, Client, ClientError, EventMessage, JobStatus, Patience, calls};
+use grey_client::connection::retry::await_cluster;
+use grey_client::connection::session::{Target, connect};
+use grey_client::connection::stop_signals::interrupts_while_printing;
+use grey_client::error::Error;
+use grey_client::outcome::failure;
+use grey_client::system::block_on;
+use grey_client::{Reporter, harmless};
 
-use crate::cli::connection::retry::await_cluster;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::connection::stop_signals::interrupts_while_printing;
-use crate::cli::error::CliError;
+use crate::cli::output::Output;
 use crate::cli::output::jobs::jobs_table;
-use crate::cli::output::outcome::failure;
-use crate::cli::output::{Output, harmless};
-use crate::cli::system::block_on;
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -30,8 +31,8 @@ async fn each(
     last: &mut Option<String>,
     body: &mut Body,
     output: &Output,
-    mut show: impl FnMut(&str) -> Result<(), CliError>,
-) -> Result<Option<ClientError>, CliError> {
+    mut show: impl FnMut(&str) -> Result<(), Error>,
+) -> Result<Option<ClientError>, Error> {
     let mut id = None;
     let mut unread = Vec::new();
     while !output.is_closed() {
@@ -94,7 +95,7 @@ pub fn told(event: &EventMessage) -> String {
     harmless(&format!("{line}{retry}"))
 }
 
-fn show(data: &str, output: &Output) -> Result<(), CliError> {
+fn show(data: &str, output: &Output) -> Result<(), Error> {
     if let Ok(event) = serde_json::from_str::<EventMessage>(data) {
         return output.item(&event, || format!("{} {}\n", harmless(&event.job), told(&event)));
     }
@@ -118,7 +119,7 @@ fn pause_after(error: &ClientError, listened: bool) -> Option<Duration> {
 }
 
 /// Prints events until the reader of stdout closes the pipe. Reconnects to any server that answers.
-async fn listen(client: &Client, output: &Output) -> Result<(), CliError> {
+async fn listen(client: &Client, output: &Output) -> Result<(), Error> {
     let (mut listened, mut lost, mut last) = (false, false, None);
     while !output.is_closed() {
         let failed = match client.follow(calls::follow_events().after_event(last.as_deref())).await {
@@ -152,7 +153,7 @@ async fn listen(client: &Client, output: &Output) -> Result<(), CliError> {
 }
 
 /// Prints an event of one job, or its status. Returns whether the job has ended.
-fn show_of_job(data: &str, output: &Output) -> Result<bool, CliError> {
+fn show_of_job(data: &str, output: &Output) -> Result<bool, Error> {
     if let Ok(event) = serde_json::from_str::<EventMessage>(data) {
         output.item(&event, || format!("{}\n", told(&event)))?;
         return Ok(event.kind == "job_ended");
@@ -163,7 +164,7 @@ fn show_of_job(data: &str, output: &Output) -> Result<bool, CliError> {
 }
 
 /// Prints the status and the events of a job until it ends. Reconnects to any server that answers.
-pub async fn of_job(client: &Client, job: &str, output: &Output) -> Result<u8, CliError> {
+pub async fn of_job(client: &Client, job: &str, output: &Output) -> Result<u8, Error> {
     let (mut last, mut tries, mut has_ended) = (None, 0, false);
     loop {
         let (before, begun) = (last.clone(), Instant::now());
@@ -194,7 +195,7 @@ fn interrupted(client: &Client, reason: &str) -> ClientError {
 }
 
 /// Prints the events of all jobs that the token may see, until an interrupt.
-pub fn events(target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn events(target: &Target, output: &Output) -> Result<u8, Error> {
     output.must_not_be_names()?;
     block_on(async {
         let mut interrupts = interrupts_while_printing(0)?;

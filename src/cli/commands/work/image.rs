@@ -3,17 +3,18 @@
 use std::path::PathBuf;
 
 use grey_api::{BlobRequest, TaskRequest, UnprovedRequest, calls};
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::Error;
+use grey_client::files::local_inputs::Reading;
+use grey_client::files::registry::documents;
+use grey_client::files::upload;
+use grey_client::system::block_on;
+use grey_client::{Progress, Reporter};
 use grey_proof::Digest;
 use grey_request::image::ImageName;
 use grey_taskfile::{FlaggedTask, task_flags};
 
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::CliError;
-use crate::cli::files::local_inputs::ReadingArguments;
-use crate::cli::files::registry::documents;
-use crate::cli::files::upload;
 use crate::cli::output::Output;
-use crate::cli::system::block_on;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -49,10 +50,10 @@ pub fn image(
     ImageCommand::Upload { image, name, tenant }: &ImageCommand,
     target: &Target,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let name = name.clone().or_else(|| ImageName::parse(image.to_str().filter(|_| !image.exists())?));
     let tenant = tenant.clone().or_else(|| target.tenant());
-    let (mut flags, mut inputs) = (FlaggedTask::default(), ReadingArguments::default().inputs(None));
+    let (mut flags, mut inputs) = (FlaggedTask::default(), Reading::default().inputs(None, output));
     task_flags()
         .into_iter()
         .filter(|flag| flag.long() == "image")

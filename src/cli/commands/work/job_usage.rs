@@ -1,10 +1,11 @@
 //! `grey job usage`: the part of its request that a job has used, and the request to make next time.
 
 use grey_api::{Client, GroupUsage, UsedAmount, calls};
+use grey_client::error::Error;
+use grey_client::units::{shown_cores, shown_size, shown_time};
+use grey_client::{Reporter, harmless};
 
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::units::{shown_cores, shown_size, shown_time};
+use crate::cli::output::{Output, table};
 
 /// A resource: its request, its use, and the highest use as a part of the request.
 fn row(name: &str, requested: u64, used: UsedAmount, shown: fn(u64) -> String) -> Vec<String> {
@@ -45,7 +46,7 @@ fn described(group: &GroupUsage) -> String {
     text + &format!("next time, request: cpu = {}, memory = \"{memory}\"\n", shown_cores(cpu))
 }
 
-pub async fn usage(client: &Client, job: &str, output: &Output) -> Result<u8, CliError> {
+pub async fn usage(client: &Client, job: &str, output: &Output) -> Result<u8, Error> {
     let usage = client.call(calls::get_job_usage(job)).await?;
     output.result(&usage, || usage.groups.iter().map(described).collect::<Vec<_>>().join("\n"))?;
     if usage.is_partial {

@@ -1,10 +1,10 @@
 //! Listings of jobs and tasks.
 
 use grey_api::{Call, JobList, JobStatus, TaskList, TaskStatus, queries};
+use grey_client::clock::minute;
+use grey_client::error::Error;
 
 use super::task::{tasks_header, tasks_rows};
-use crate::cli::clock::minute;
-use crate::cli::error::CliError;
 use crate::cli::output::jobs::{jobs_header, jobs_rows, note_stopping};
 use crate::cli::output::paging::Page;
 use crate::cli::output::{Output, table_part};
@@ -59,7 +59,7 @@ pub struct TaskPrinter<'a> {
     /// The widths of the table's columns.
     widths: Vec<usize>,
     /// The outcome of the parts so far; `None` before the first.
-    printed: Option<Result<(), CliError>>,
+    printed: Option<Result<(), Error>>,
 }
 
 impl<'a> TaskPrinter<'a> {
@@ -78,11 +78,11 @@ impl<'a> TaskPrinter<'a> {
         self.waiting.is_empty() && self.printed.is_none()
     }
 
-    pub fn finish(mut self) -> Result<(), CliError> {
+    pub fn finish(mut self) -> Result<(), Error> {
         self.print()
     }
 
-    fn print(&mut self) -> Result<(), CliError> {
+    fn print(&mut self) -> Result<(), Error> {
         let (tasks, is_wide) = (std::mem::take(&mut self.waiting), self.output.is_wide());
         let header =
             if self.printed.take().transpose()?.is_some() { Vec::new() } else { tasks_header(is_wide) };

@@ -6,6 +6,23 @@ use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{Client, JobRequest, ONLY_INDEX_DIFFERS, TaskResult, calls};
+use grey_client::connection::session::{Target, connect};
+use grey_client::connection::stop_signals::StopSignals;
+use grey_client::connection::submission::submit_job;
+use grey_client::environment::{Environments, advise_job};
+use grey_client::error::{ANSWER_IS_NO, Error};
+use grey_client::files::commit::record_commit;
+use grey_client::files::file_times::warn_of_file_times;
+use grey_client::files::ignored::warn_of_ignored_path;
+use grey_client::files::upload;
+use grey_client::results::cache::{report_cache, restrict_cache};
+use grey_client::results::destination::{Destination, with_way_to_results};
+use grey_client::results::messages::Messages;
+use grey_client::results::task_results::{
+    count_of_files, every_task, keep_changes, keeps_changes, relative, save_outputs,
+};
+use grey_client::system::block_on;
+use grey_client::{NoticeKind, Progress, Reporter, harmless, units};
 use grey_directory::may_be_incomplete;
 use grey_proof::DIRECTORY_MARK;
 use grey_request::{check_job, limits, names_index};
@@ -13,28 +30,10 @@ use grey_taskfile::{JOB_SUBJECT, RESULTS_SUBJECT, map_by_item, map_lines, map_wa
 
 use super::job::causes;
 use super::run::{TaskArguments, with_options};
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::connection::stop_signals::StopSignals;
-use crate::cli::connection::submission::submit_job;
-use crate::cli::environment::{Environments, ProjectArguments, advise_job};
-use crate::cli::error::{ANSWER_IS_NO, CliError};
-use crate::cli::files::commit::record_commit;
-use crate::cli::files::file_times::warn_of_file_times;
-use crate::cli::files::ignored::warn_of_ignored_path;
-use crate::cli::files::local_inputs::ReadingArguments;
-use crate::cli::files::upload;
+use crate::cli::flags::{ProjectArguments, ReadingArguments};
 use crate::cli::output::job_progress::while_silent;
-use crate::cli::output::{Output, harmless};
-use crate::cli::results::cache::{report_cache, restrict_cache};
-use crate::cli::results::destination::{Destination, with_way_to_results};
-use crate::cli::results::logs;
-use crate::cli::results::logs::Route;
-use crate::cli::results::messages::Messages;
-use crate::cli::results::task_results::{
-    count_of_files, every_task, keep_changes, keeps_changes, relative, save_outputs,
-};
-use crate::cli::system::block_on;
-use crate::cli::units;
+use crate::cli::output::logs::Route;
+use crate::cli::output::{Output, logs};
 
 /// Tasks whose files are fetched at the same time.
 const CONCURRENT_TASKS: usize = 8;
@@ -82,19 +81,19 @@ pub struct MapArguments {
     command: Vec<String>,
 }
 
-fn lines(arguments: &MapArguments) -> Result<Vec<u8>, CliError> {
+fn lines(arguments: &MapArguments) -> Result<Vec<u8>, Error> {
     if arguments.task.0.reads_own_stdin() {
-        return Err(CliError::usage("standard input has the items, so --stdin needs a file"));
+        return Err(Error::usage("standard input has the items, so --stdin needs a file"));
     }
     if std::io::stdin().is_terminal() {
         return Err(
-            CliError::usage("`grey map` reads its items from a pipe").hint("ls *.txt | grey map -- wc -l {}")
+            Error::usage("`grey map` reads its items from a pipe").hint("ls *.txt | grey map -- wc -l {}")
         );
     }
     let mut bytes = Vec::new();
     let read = std::io::stdin().take(limits::ITEMS_BYTES + 1).read_to_end(&mut bytes);
-    if read.map_err(|error| CliError::io("read", "standard input", &error))? as u64 > limits::ITEMS_BYTES {
-        return Err(CliError::usage(format!(
+    if read.map_err(|error| Error::io("read", "standard input", &error))? as u64 > limits::ITEMS_BYTES {
+        return Err(Error::usage(format!(
             "the items have more than {}",
             units::shown_size(limits::ITEMS_BYTES)
         )));
@@ -105,12 +104,15 @@ fn lines(arguments: &MapArguments) -> Result<Vec<u8>, CliError> {
 /// Warns of habits from GNU parallel that have another effect here.
 fn warn_of_lines(arguments: &MapArguments, (bytes, separator): &(Vec<u8>, char), output: &Output) {
     if arguments.command.iter().any(|word| word == ":::") {
-        output.line_on_stderr("warning: `:::` has no special meaning here; pipe the items in, one per line");
+        output.notify(
+            NoticeKind::SettingIgnored,
+            "warning: `:::` has no special meaning here; pipe the items in, one per line",
+        );
     }
     let text = String::from_utf8_lossy(bytes);
     let absolute = text.split(*separator).find(|line| line.starts_with('/'));
     if let Some(line) = absolute.filter(|line| arguments.results.is_some() && Path::new(line).is_file()) {
-        output.line_on_stderr(&format!(
+        output.notify(NoticeKind::FilesMoved, &format!(
             "warning: `{}` is an absolute path, so files written beside it land under that whole path inside --results; \
              use relative paths to avoid that",
             harmless(line)
@@ -119,19 +121,19 @@ fn warn_of_lines(arguments: &MapArguments, (bytes, separator): &(Vec<u8>, char),
 }
 
 /// Adds to an error that the job is not lost, so that the user does not submit it again.
-fn with_way_back(error: CliError, job: &str) -> CliError {
+fn with_way_back(error: Error, job: &str) -> Error {
     let earlier = error.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
     error.hint(format!(
         "{earlier}`grey job wait {job}` waits for the job, and `grey job result {job} --results DIR` fetches its files"
     ))
 }
 
-pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
     let flags = arguments.setting.flags(&arguments.task.0, output)?;
     let items = (lines(arguments)?, if arguments.null { '\0' } else { '\n' });
     warn_of_lines(arguments, &items, output);
-    let mut inputs = arguments.reading.inputs(arguments.results.as_deref());
+    let mut inputs = arguments.reading.settings().inputs(arguments.results.as_deref(), output);
     let (mut task, notes) = output.during_blocking("reading the inputs", || {
         let mut task = flags.request(&arguments.command, &mut inputs)?;
         map_lines((&mut task, &flags), items, &mut inputs).map(|notes| (task, notes))
@@ -141,8 +143,8 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         output.note("there are no lines, so no job was submitted");
         return Ok(0);
     }
-    let environments = Environments::of_flags(&flags, &arguments.command, &arguments.reading)?;
-    map_warning(&task).inspect(|warning| output.line_on_stderr(warning));
+    let environments = Environments::of_flags(&flags, &arguments.command, &arguments.reading.settings())?;
+    map_warning(&task).inspect(|warning| output.notify(NoticeKind::InputsDiffer, warning));
     if arguments.by_item {
         map_by_item(&mut task, &inputs).inspect(|note| output.note(note));
     }
@@ -154,7 +156,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
     let tenant = arguments.tenant.clone().or_else(|| target.tenant());
     let mut request =
         JobRequest { name, tenant, parallel: arguments.parallel, tasks: vec![task], ..JobRequest::default() };
-    check_job(request.clone()).map_err(|problem| with_options(CliError::usage(problem.detail)))?;
+    check_job(request.clone()).map_err(|problem| with_options(Error::usage(problem.detail)))?;
     record_commit(&mut request, &inputs, output);
     warn_of_file_times(&request.tasks, output);
     restrict_cache(&mut request.tasks, &inputs, output);
@@ -165,7 +167,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         }
         client.act_for(request.tenant.as_deref());
         upload::send(&inputs, &client, output).await?;
-        environments.provide(&mut request, &arguments.setting, (target, &client), output).await?;
+        environments.provide(&mut request, &arguments.setting.build(), target, &client, output).await?;
         let submit = async || submit_job(target, &client, &request, None, true, output).await;
         let created = upload::resending(&inputs, &client, output, submit).await.map_err(with_options)?;
         let (job, mut stops) = (&created.job, StopSignals::watch()?);
@@ -175,7 +177,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
             loop {
                 let status = client.call(calls::get_job(job).wait_ms(30_000)).await?;
                 if status.ended {
-                    return Ok::<_, CliError>(status);
+                    return Ok::<_, Error>(status);
                 }
             }
         };
@@ -224,7 +226,7 @@ async fn save(
     job: &str,
     to: Option<&Destination>,
     output: &Output,
-) -> Result<Vec<String>, CliError> {
+) -> Result<Vec<String>, Error> {
     let (mut ran, mut first_equal) = (Vec::new(), None::<String>);
     let (mut taken, mut results) = (BTreeMap::<String, String>::new(), Vec::<(TaskResult, bool)>::new());
     let (mut files, mut first_apart, messages) = (0, None, Messages::default());
@@ -283,12 +285,13 @@ async fn save(
     }
     if let Some((task, why)) = first_apart {
         let apart = results.iter().filter(|(_, is_apart)| *is_apart).count();
-        output.line_on_stderr(&format!(
-            "{apart} task(s) have a directory of their own in {to}, such as {task}, because {why}"
-        ));
+        output.notify(
+            NoticeKind::FilesMoved,
+            &format!("{apart} task(s) have a directory of their own in {to}, such as {task}, because {why}"),
+        );
     }
     if let Some(path) = first_equal {
-        output.line_on_stderr(&format!(
+        output.notify(NoticeKind::FilesMoved, &format!(
             "several tasks wrote identical files, such as `{path}`, and {to} has only one copy; tasks cannot append to a \
              shared file"
         ));

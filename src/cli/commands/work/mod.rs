@@ -4,6 +4,7 @@ pub mod build_environment;
 mod dry_run;
 pub mod events;
 pub mod image;
+pub mod init;
 mod inside;
 pub mod job;
 mod job_usage;

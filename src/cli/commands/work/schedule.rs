@@ -5,24 +5,26 @@ use std::path::PathBuf;
 use grey_api::{
     Call, Client, JobRequest, ScheduleRequest, ScheduleStatus, ScheduledRun, TaskRequest, calls, queries,
 };
+use grey_client::clock::{time_ms, wall_ms};
+use grey_client::connection::routes::{checked_name, tenant_name};
+use grey_client::connection::session::{Target, connect};
+use grey_client::connection::submission::{warn_of, without_keep_on_cancel};
+use grey_client::environment::{Environments, directory_of};
+use grey_client::error::Error;
+use grey_client::files::commit::record_commit;
+use grey_client::files::file_times::warn_of_file_times;
+use grey_client::files::local_inputs::Reading;
+use grey_client::files::upload;
+use grey_client::results::cache::restrict_cache;
+use grey_client::system::block_on;
+use grey_client::{Progress, Reporter, harmless};
 use grey_proof::utc;
 use grey_request::Calendar;
 use grey_taskfile::Prepared;
 
 use super::run_advice::unsent_program;
-use crate::cli::clock::{time_ms, wall_ms};
-use crate::cli::connection::routes::{checked_name, tenant_name};
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::connection::submission::{warn_of, without_keep_on_cancel};
-use crate::cli::environment::{Environments, ProjectArguments, directory_of};
-use crate::cli::error::CliError;
-use crate::cli::files::commit::record_commit;
-use crate::cli::files::file_times::warn_of_file_times;
-use crate::cli::files::local_inputs::ReadingArguments;
-use crate::cli::files::upload;
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::results::cache::restrict_cache;
-use crate::cli::system::block_on;
+use crate::cli::flags::ProjectArguments;
+use crate::cli::output::{Output, table};
 
 /// Subcommands of `grey schedule`.
 #[derive(clap::Subcommand)]
@@ -162,25 +164,25 @@ fn request<T>(
     named: &NamedSchedule,
     target: &Target,
     call: fn(&str) -> Call<T, queries::Tenant>,
-) -> Result<Call<T, queries::Tenant>, CliError> {
+) -> Result<Call<T, queries::Tenant>, Error> {
     let name = checked_name(&named.schedule, "a schedule's name; use letters, digits, `_`, `.` and `-`")?;
     Ok(call(name).tenant(named.tenant.named(target).as_deref().map(tenant_name).transpose()?))
 }
 
 /// The job of a schedule and its inputs, with the settings of a task file.
-fn prepared(arguments: &CreateArguments, output: &Output) -> Result<Prepared, CliError> {
+fn prepared(arguments: &CreateArguments, output: &Output) -> Result<Prepared, Error> {
     if let Some(file) = &arguments.file {
         if file.extension().is_none() && !file.exists() && file.as_os_str() != "-" {
-            let error = CliError::usage(format!("there is no task file {}", file.display()));
+            let error = Error::usage(format!("there is no task file {}", file.display()));
             return Err(error.hint(format!("a command follows `--`, as in `-- {}`", file.display())));
         }
-        let defaults = arguments.setting.defaults.find(directory_of(file), output)?;
+        let defaults = arguments.setting.defaults(directory_of(file), output)?;
         let mut prepared = output.during_blocking("reading the inputs", || {
-            grey_taskfile::read_in_project(file, ReadingArguments::default().inputs(None), defaults.as_ref())
+            grey_taskfile::read_in_project(file, Reading::default().inputs(None, output), defaults.as_ref())
         })?;
         if prepared.request.tasks.is_empty() {
             let error =
-                CliError::usage(format!("{} has no tasks now, because `each` has no items", file.display()));
+                Error::usage(format!("{} has no tasks now, because `each` has no items", file.display()));
             return Err(error.hint("a schedule reads its items only once, when it is created"));
         }
         if prepared
@@ -232,17 +234,17 @@ async fn create(
     client: &Client,
     target: &Target,
     output: &Output,
-) -> Result<ScheduleStatus, CliError> {
+) -> Result<ScheduleStatus, Error> {
     let mut prepared = prepared(arguments, output)?;
     prepared.notes.iter().for_each(|note| output.note(note));
     let of_file = prepared.schedule.take().unwrap_or_default();
     let own = |own: &Option<String>, of_file: Option<String>| own.clone().or(of_file);
     let cron = own(&arguments.cron, of_file.cron).ok_or_else(|| {
         let hint = "add --cron, or a table to the file: [schedule] with cron = \"0 3 * * *\"";
-        CliError::usage("the schedule has no cron expression").hint(hint)
+        Error::usage("the schedule has no cron expression").hint(hint)
     })?;
     long_step(&cron).iter().chain(&either_day(&cron)).for_each(|note| output.note(note));
-    let environments = Environments::of_file(&prepared, &ReadingArguments::default())?;
+    let environments = Environments::of_file(&prepared, &Reading::default())?;
     let mut job = prepared.request;
     job.tenant = arguments.tenant.tenant.clone().or(job.tenant).or_else(|| target.tenant());
     record_commit(&mut job, &prepared.inputs, output);
@@ -250,7 +252,7 @@ async fn create(
     restrict_cache(&mut job.tasks, &prepared.inputs, output);
     client.act_for(job.tenant.as_deref());
     upload::send(&prepared.inputs, client, output).await?;
-    environments.provide(&mut job, &arguments.setting, (target, client), output).await?;
+    environments.provide(&mut job, &arguments.setting.build(), target, client, output).await?;
     let zone = own(&arguments.zone, of_file.zone);
     let since_ms = arguments.since.map(|since| since.time_ms(&cron, zone.as_deref()));
     let request = ScheduleRequest {
@@ -344,7 +346,7 @@ fn note_next(schedule: &ScheduleStatus, output: &Output) {
 }
 
 /// Runs a subcommand of `grey schedule`.
-pub fn schedule(command: &ScheduleCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn schedule(command: &ScheduleCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     block_on(async {
         let client = connect(target, output).await?;
         match command {
@@ -352,7 +354,7 @@ pub fn schedule(command: &ScheduleCommand, target: &Target, output: &Output) -> 
                 let created = create(arguments, &client, target, output).await?;
                 output.result(&created, || format!("{}\n", created.name))?;
                 note_next(&created, output);
-                if let Target::Local(_) = target {
+                if let Target::Local(_, _) = target {
                     output.note(
                         "the local cluster runs schedules until `grey down` or the end of this session",
                     );

@@ -7,13 +7,14 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use grey_api::{Call, Client, SecretRequest, SecretStatus, SecretsKeyStatus, calls};
+use grey_client::connection::routes::{checked_name, tenant_name};
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::{Error, INTERRUPTED};
+use grey_client::system::{InputMode, block_on, interrupts};
+use grey_client::{Reporter, harmless};
 use grey_request::{limits, text};
 
-use crate::cli::connection::routes::{checked_name, tenant_name};
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::{CliError, INTERRUPTED};
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::{InputMode, block_on, interrupts};
+use crate::cli::output::{Output, table};
 
 /// How often the command looks whether all secrets have the next key.
 const REKEY_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -84,11 +85,11 @@ pub struct SetArguments {
 const TYPED_LINE_BYTES: usize = 4_095;
 
 /// Reads a value with its line end, and one byte more than it may have.
-fn read(source: impl Read, what: impl core::fmt::Display) -> Result<Vec<u8>, CliError> {
+fn read(source: impl Read, what: impl core::fmt::Display) -> Result<Vec<u8>, Error> {
     let mut value = Vec::new();
     let limit = limits::SECRET_BYTES;
     let read = source.take(limit as u64 + 3).read_to_end(&mut value);
-    read.map_err(|error| CliError::io("read", what, &error))?;
+    read.map_err(|error| Error::io("read", what, &error))?;
     Ok(value)
 }
 
@@ -133,10 +134,10 @@ fn invisible_bytes(value: &[u8]) -> Option<String> {
 }
 
 /// Reads a line that a person types, without showing it. `None` after Ctrl-C.
-async fn typed(terminal: &InputMode, name: &str, output: &Output) -> Result<Option<Vec<u8>>, CliError> {
+async fn typed(terminal: &InputMode, name: &str, output: &Output) -> Result<Option<Vec<u8>>, Error> {
     let mut interrupts = interrupts()?;
     terminal.hide_lines().map_err(|_| {
-        CliError::usage("this terminal would show the value").hint("pipe the value, or use --from-file")
+        Error::usage("this terminal would show the value").hint("pipe the value, or use --from-file")
     })?;
     output.note(&format!("type the value of {}, then Enter; it is not shown", harmless(name)));
     let (sender, line) = tokio::sync::oneshot::channel();
@@ -151,28 +152,28 @@ async fn typed(terminal: &InputMode, name: &str, output: &Output) -> Result<Opti
         _ = interrupts.recv() => None,
     };
     let has_more = line.is_some() && terminal.has_further_input();
-    terminal.restore().map_err(|error| CliError::io("restore", "the terminal", &error))?;
+    terminal.restore().map_err(|error| Error::io("restore", "the terminal", &error))?;
     let Some(line) = line else { return Ok(None) };
-    let line = line.map_err(|_| CliError::failed("the value was not read"))?;
-    let line = line.map_err(|error| CliError::io("read", "the value", &error))?;
+    let line = line.map_err(|_| Error::failed("the value was not read"))?;
+    let line = line.map_err(|error| Error::io("read", "the value", &error))?;
     if has_more || line.strip_suffix(b"\n").unwrap_or(&line).len() >= TYPED_LINE_BYTES {
         let message =
             format!("a typed value is 1 line of fewer than {TYPED_LINE_BYTES} bytes; nothing was stored");
-        return Err(CliError::usage(message).hint("pipe the value, or use --from-file"));
+        return Err(Error::usage(message).hint("pipe the value, or use --from-file"));
     }
     Ok(Some(line))
 }
 
-async fn value(arguments: &SetArguments, output: &Output) -> Result<Option<Vec<u8>>, CliError> {
+async fn value(arguments: &SetArguments, output: &Output) -> Result<Option<Vec<u8>>, Error> {
     let given = match &arguments.from_file {
         Some(path) => {
             let opened = std::fs::File::open(path);
-            let file = opened.map_err(|error| CliError::io("read", path.display(), &error))?;
+            let file = opened.map_err(|error| Error::io("read", path.display(), &error))?;
             read(file, path.display())?
         }
         None if io::stdin().is_terminal() => {
-            let mode = InputMode::current().map_err(|error| CliError::io("use", "the terminal", &error))?;
-            let mode = mode.ok_or_else(|| CliError::failed("standard input has changed"))?;
+            let mode = InputMode::current().map_err(|error| Error::io("use", "the terminal", &error))?;
+            let mode = mode.ok_or_else(|| Error::failed("standard input has changed"))?;
             match typed(&mode, &arguments.name, output).await? {
                 Some(line) => without_line_end(line),
                 None => return Ok(None),
@@ -183,15 +184,14 @@ async fn value(arguments: &SetArguments, output: &Output) -> Result<Option<Vec<u
     let limit = limits::SECRET_BYTES;
     if given.len() > limit {
         let message = format!("the value has more than {limit} bytes, which is the limit");
-        return Err(CliError::usage(message).hint("give large files to the task as inputs"));
+        return Err(Error::usage(message).hint("give large files to the task as inputs"));
     }
     if is_blank(&given) {
         let hint = "pipe the value, type it, or use --from-file";
-        return Err(CliError::usage("the value is empty or blank; nothing was stored").hint(hint));
+        return Err(Error::usage("the value is empty or blank; nothing was stored").hint(hint));
     }
     if arguments.trim {
-        let not_text =
-            || CliError::usage("the value is not text; nothing was stored").hint("leave out --trim");
+        let not_text = || Error::usage("the value is not text; nothing was stored").hint("leave out --trim");
         return trimmed(&given).map(|text| Some(text.into_bytes())).ok_or_else(not_text);
     }
     invisible_bytes(&given).iter().for_each(|note| output.note(note));
@@ -199,18 +199,18 @@ async fn value(arguments: &SetArguments, output: &Output) -> Result<Option<Vec<u
 }
 
 /// The tenant whose secrets a command means.
-async fn tenant_of(client: &Client, argument: &TenantArgument, target: &Target) -> Result<String, CliError> {
+async fn tenant_of(client: &Client, argument: &TenantArgument, target: &Target) -> Result<String, Error> {
     if let Some(named) = argument.tenant.clone().or_else(|| target.tenant()) {
         return Ok(named);
     }
     Ok(client.call(calls::get_identity()).await?.tenant.unwrap_or_else(|| DEFAULT_TENANT.to_owned()))
 }
 
-fn secret_name(name: &str) -> Result<&str, CliError> {
+fn secret_name(name: &str) -> Result<&str, Error> {
     checked_name(name, "a secret's name; use letters, digits, `_`, `.` and `-`")
 }
 
-fn removal(tenant: &str, name: &str) -> Result<Call<SecretStatus>, CliError> {
+fn removal(tenant: &str, name: &str) -> Result<Call<SecretStatus>, Error> {
     Ok(calls::remove_secret(tenant_name(tenant)?, secret_name(name)?))
 }
 
@@ -222,11 +222,7 @@ fn request(value: Vec<u8>) -> SecretRequest {
 }
 
 /// Replaces the key of all secrets. Returns its status once they all have the next one, unless the user does not wait.
-async fn rekey(
-    client: &Client,
-    no_wait: bool,
-    output: &Output,
-) -> Result<Option<SecretsKeyStatus>, CliError> {
+async fn rekey(client: &Client, no_wait: bool, output: &Output) -> Result<Option<SecretsKeyStatus>, Error> {
     let begun = client.call(calls::replace_secrets_key()).await?;
     if no_wait || begun.remaining.is_none() {
         return Ok(Some(begun));
@@ -273,7 +269,7 @@ fn listed(secrets: &[SecretStatus]) -> String {
 }
 
 /// Runs a subcommand of `grey secret`.
-pub fn secret(command: &SecretCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn secret(command: &SecretCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     block_on(async {
         match command {
             SecretCommand::Set(arguments) => {

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use crate::cli::error::CliError;
+use grey_client::Reporter;
+use grey_client::error::Error;
+
 use crate::cli::output::Output;
 
 pub const EXAMPLES: &str = "\
@@ -25,16 +27,16 @@ pub enum SlurmCommand {
 }
 
 #[cfg(not(unix))]
-pub fn slurm(_: &SlurmCommand, _: &Output) -> Result<u8, CliError> {
-    Err(CliError::usage("Slurm's commands need Linux or macOS"))
+pub fn slurm(_: &SlurmCommand, _: &Output) -> Result<u8, Error> {
+    Err(Error::usage("Slurm's commands need Linux or macOS"))
 }
 
 #[cfg(unix)]
-pub fn slurm(SlurmCommand::Install { directory }: &SlurmCommand, output: &Output) -> Result<u8, CliError> {
-    let binary = std::env::current_exe().map_err(|error| CliError::io("find", "this program", &error))?;
+pub fn slurm(SlurmCommand::Install { directory }: &SlurmCommand, output: &Output) -> Result<u8, Error> {
+    let binary = std::env::current_exe().map_err(|error| Error::io("find", "this program", &error))?;
     let directory =
-        std::path::absolute(directory).map_err(|error| CliError::io("use", directory.display(), &error))?;
-    grey_slurm::install(&binary, &directory).map_err(|error| CliError::failed(error.to_string()))?;
+        std::path::absolute(directory).map_err(|error| Error::io("use", directory.display(), &error))?;
+    grey_slurm::install(&binary, &directory).map_err(|error| Error::failed(error.to_string()))?;
     output.note(&format!("created {} in {}", grey_slurm::COMMANDS.join(", "), directory.display()));
     let search = std::env::var_os("PATH").unwrap_or_default();
     if std::env::split_paths(&search).find(|entry| entry.join("sbatch").exists()).as_ref() != Some(&directory)
@@ -65,20 +67,19 @@ pub fn run_if_named(words: &[std::ffi::OsString]) -> Option<u8> {
 }
 
 #[cfg(unix)]
-fn cluster() -> Result<grey_slurm::Cluster, CliError> {
-    use crate::cli::connection::global::Global;
-    use crate::cli::connection::session::Target;
+fn cluster() -> Result<grey_slurm::Cluster, Error> {
+    use crate::cli::global::Global;
     use crate::cli::output::Format;
 
     let global =
         Global { data_dir: None, addr: None, context: None, output: Format::Table, json: false, quiet: true };
-    let (target, output) = (Target::of(&global)?, Output::new(global.output, global.quiet));
-    let runtime = crate::cli::system::runtime()?;
+    let (target, output) = (global.target()?, Output::new(global.output, global.quiet));
+    let runtime = grey_client::system::runtime()?;
     // A local cluster that a job starts would end with that job.
     let client = if grey_slurm::is_inside_job() {
         target.client(&output)
     } else {
-        runtime.block_on(crate::cli::connection::session::connect_for_slurm(&target, &output))?
+        runtime.block_on(grey_client::connection::session::connect_for_slurm(&target, &output))?
     };
     Ok(grey_slurm::Cluster {
         runtime,

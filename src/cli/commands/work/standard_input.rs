@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
+use grey_client::error::Error;
+use grey_client::files::reading::as_utf8;
 use grey_taskfile::{Format, MAX_FILE_BYTES, PipedFile, of_other_system};
 use serde::de::IgnoredAny;
-
-use crate::cli::error::CliError;
-use crate::cli::files::reading::as_utf8;
 
 /// The most bytes up to the end of the first line that is neither blank nor a comment. The longest task has as many.
 const MAX_HEAD_BYTES: usize = 1024 * 1024;
@@ -72,7 +71,7 @@ fn sign_of(line: &str) -> Sign {
 }
 
 /// Identifies the kind of a text. Reads a task file whole, and other texts only up to the line that shows their kind.
-fn identify(reader: impl Read + Send + 'static) -> io::Result<Result<StandardInput, CliError>> {
+fn identify(reader: impl Read + Send + 'static) -> io::Result<Result<StandardInput, Error>> {
     let mut reader = BufReader::new(as_utf8(reader)?);
     let mut text = Vec::new();
     let sign = loop {
@@ -109,11 +108,11 @@ fn identify(reader: impl Read + Send + 'static) -> io::Result<Result<StandardInp
     };
     if !is_whole {
         let message = format!("the task file on standard input is larger than {MAX_FILE_BYTES} bytes");
-        return Ok(Err(CliError::usage(message)));
+        return Ok(Err(Error::usage(message)));
     }
     Ok(match String::from_utf8(text) {
         Ok(text) => Ok(StandardInput::TaskFile(PipedFile { format, text })),
-        Err(_) => Err(CliError::usage("standard input is not UTF-8 text")),
+        Err(_) => Err(Error::usage("standard input is not UTF-8 text")),
     })
 }
 
@@ -122,8 +121,8 @@ impl StandardInput {
     ///
     /// # Errors
     /// It cannot be read, or is too large for a task file.
-    pub fn read() -> Result<StandardInput, CliError> {
-        identify(io::stdin()).map_err(|error| CliError::io("read", "standard input", &error))?
+    pub fn read() -> Result<StandardInput, Error> {
+        identify(io::stdin()).map_err(|error| Error::io("read", "standard input", &error))?
     }
 }
 

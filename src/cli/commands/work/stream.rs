@@ -7,16 +7,17 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use grey_api::{Client, StreamEnd, TaskStream, TaskStreamError};
+use grey_client::Reporter;
+use grey_client::connection::routes::tenant_name;
+use grey_client::connection::submission::warn_of;
+use grey_client::error::Error;
+use grey_client::files::reading::{as_utf8, invalid};
+use grey_client::random::fresh_key;
+use grey_client::system::interrupts;
 use tokio::sync::mpsc;
 
 use super::submit::SubmitArguments;
-use crate::cli::connection::routes::tenant_name;
-use crate::cli::connection::submission::warn_of;
-use crate::cli::error::CliError;
-use crate::cli::files::reading::{as_utf8, invalid};
 use crate::cli::output::Output;
-use crate::cli::random::fresh_key;
-use crate::cli::system::interrupts;
 
 const PIECE_BYTES: usize = 256 * 1024;
 /// The most bytes of a line that is checked before it is sent. The server refuses longer ones.
@@ -128,8 +129,8 @@ fn pieces(reader: impl Read + Send + 'static, wrong: WrongLine) -> mpsc::Receive
     receiver
 }
 
-pub fn open(file: &Path) -> Result<Box<dyn Read + Send>, CliError> {
-    let opened = File::open(file).map_err(|error| CliError::io("read", file.display(), &error))?;
+pub fn open(file: &Path) -> Result<Box<dyn Read + Send>, Error> {
+    let opened = File::open(file).map_err(|error| Error::io("read", file.display(), &error))?;
     Ok(Box::new(opened))
 }
 
@@ -137,8 +138,8 @@ pub fn open(file: &Path) -> Result<Box<dyn Read + Send>, CliError> {
 ///
 /// # Errors
 /// The problems of all lines.
-pub fn check(lines: Box<dyn Read + Send>, file: &Path) -> Result<u64, CliError> {
-    let unreadable = |error: std::io::Error| CliError::io("read", file.display(), &error);
+pub fn check(lines: Box<dyn Read + Send>, file: &Path) -> Result<u64, Error> {
+    let unreadable = |error: std::io::Error| Error::io("read", file.display(), &error);
     let mut lines = Lines::new(lines).map_err(unreadable)?;
     let (mut tasks, mut problems, mut more) = (0, Vec::new(), 0u64);
     loop {
@@ -163,9 +164,9 @@ pub fn check(lines: Box<dyn Read + Send>, file: &Path) -> Result<u64, CliError> 
         problems.push(format!("and {more} more problem(s)"));
     }
     match problems.as_slice() {
-        [] if tasks == 0 => Err(CliError::usage(format!("{} has no tasks", file.display()))),
+        [] if tasks == 0 => Err(Error::usage(format!("{} has no tasks", file.display()))),
         [] => Ok(tasks),
-        _ => Err(CliError::usage(format!("{}:\n  {}", file.display(), problems.join("\n  ")))),
+        _ => Err(Error::usage(format!("{}:\n  {}", file.display(), problems.join("\n  ")))),
     }
 }
 
@@ -176,7 +177,7 @@ pub async fn send(
     arguments: &SubmitArguments,
     usual_tenant: Option<String>,
     output: &Output,
-) -> Result<Option<Vec<String>>, CliError> {
+) -> Result<Option<Vec<String>>, Error> {
     let (file, tenant) = (arguments.file.as_path(), arguments.tenant.clone().or(usual_tenant));
     let wrong = WrongLine::default();
     let pieces = pieces(lines, wrong.clone());
@@ -236,9 +237,9 @@ fn cut_short(
     key: &str,
     so_far: &StreamEnd,
     wrong: Option<&(u64, String)>,
-) -> CliError {
+) -> Error {
     let mut told = match error {
-        TaskStreamError::Input(error) => CliError::io("read", file.display(), &error),
+        TaskStreamError::Input(error) => Error::io("read", file.display(), &error),
         TaskStreamError::Client(error) => error.into(),
     };
     if let Some((number, message)) = wrong

@@ -4,6 +4,26 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use grey_api::Client;
+use grey_client::connection::names::Selection;
+use grey_client::connection::session::{Target, connect};
+use grey_client::connection::submission::{note_duplicate, submit_job};
+use grey_client::environment::{Environments, advise_job, directory_of};
+use grey_client::error::{ANSWER_IS_NO, Error, INTERRUPTED};
+use grey_client::files::atomic_file::writable;
+use grey_client::files::commit::record_commit;
+use grey_client::files::file_times::warn_of_file_times;
+use grey_client::files::local_inputs::Reading;
+use grey_client::files::upload;
+use grey_client::results::cache::restrict_cache;
+use grey_client::results::destination::{Destination, with_way_to_results};
+use grey_client::results::failures::next_step;
+use grey_client::results::job_results::save_results;
+use grey_client::results::junit;
+use grey_client::results::messages::warn_of_results;
+use grey_client::results::stages::{Pipeline, save_stages};
+use grey_client::results::task_results::keep_changes_of_project;
+use grey_client::system::{block_on, interrupts};
+use grey_client::{NoticeKind, Progress, Reporter, units};
 use grey_inputs::Inputs;
 use grey_taskfile::{DEFAULTS_FILE, FILES_SUBJECT, PipedFile, Prepared, ProjectDefaults};
 use serde::Serialize;
@@ -11,27 +31,8 @@ use serde::Serialize;
 use super::job::{wait, wait_for_one_of_many};
 use super::standard_input::StandardInput;
 use super::{dry_run, stream};
-use crate::cli::connection::names::Selection;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::connection::submission::{note_duplicate, submit_job};
-use crate::cli::environment::{Environments, ProjectArguments, advise_job, directory_of};
-use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
-use crate::cli::files::atomic_file::writable;
-use crate::cli::files::commit::record_commit;
-use crate::cli::files::file_times::warn_of_file_times;
-use crate::cli::files::local_inputs::ReadingArguments;
-use crate::cli::files::upload;
+use crate::cli::flags::{ProjectArguments, ReadingArguments};
 use crate::cli::output::Output;
-use crate::cli::results::cache::restrict_cache;
-use crate::cli::results::destination::{Destination, with_way_to_results};
-use crate::cli::results::failures::next_step;
-use crate::cli::results::job_results::save_results;
-use crate::cli::results::junit;
-use crate::cli::results::messages::warn_of_results;
-use crate::cli::results::stages::{Pipeline, save_stages};
-use crate::cli::results::task_results::keep_changes_of_project;
-use crate::cli::system::{block_on, interrupts};
-use crate::cli::units;
 
 /// Arguments of `grey submit`.
 #[derive(clap::Args)]
@@ -133,7 +134,7 @@ enum Source {
 }
 
 impl Source {
-    fn of(file: &Path) -> Result<Source, CliError> {
+    fn of(file: &Path) -> Result<Source, Error> {
         if file == Path::new("-") {
             return Ok(match StandardInput::read()? {
                 StandardInput::TaskFile(piped) => Source::PipedFile(piped),
@@ -145,12 +146,12 @@ impl Source {
 }
 
 impl SubmitArguments {
-    fn defaults(&self, output: &Output) -> Result<Option<ProjectDefaults>, CliError> {
-        self.setting.defaults.find(directory_of(&self.file), output)
+    fn defaults(&self, output: &Output) -> Result<Option<ProjectDefaults>, Error> {
+        self.setting.defaults(directory_of(&self.file), output)
     }
 
     /// Reads the task file with the defaults of its project.
-    fn prepare(&self, source: &Source, inputs: Inputs, output: &Output) -> Result<Prepared, CliError> {
+    fn prepare(&self, source: &Source, inputs: Inputs, output: &Output) -> Result<Prepared, Error> {
         let defaults = self.defaults(output)?;
         Ok(output.during_blocking("reading the inputs", || match source {
             Source::PipedFile(piped) => grey_taskfile::read_piped(piped, inputs, defaults.as_ref()),
@@ -160,18 +161,19 @@ impl SubmitArguments {
 }
 
 /// Checks a file without submitting it.
-fn check(arguments: &SubmitArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
-    let (file, reading) = (&arguments.file, ReadingArguments::default());
+fn check(arguments: &SubmitArguments, target: &Target, output: &Output) -> Result<u8, Error> {
+    let (file, reading) = (&arguments.file, Reading::default());
     let checked = Source::of(file).and_then(|source| match source {
         Source::Lines(lines) => output.during_blocking("checking the tasks", || stream::check(lines, file)),
         source => {
-            let prepared = arguments.prepare(&source, reading.inputs(None).without_content(), output)?;
+            let prepared =
+                arguments.prepare(&source, reading.inputs(None, output).without_content(), output)?;
             prepared.notes.iter().for_each(|note| output.note(note));
             Environments::of_file(&prepared, &reading)?.describe(target, output)?;
             Ok(prepared.request.tasks.iter().map(|task| u64::from(task.tasks())).sum())
         }
     });
-    let tasks = checked.map_err(|error| CliError { exit_status: ANSWER_IS_NO, ..error })?;
+    let tasks = checked.map_err(|error| Error { exit_status: ANSWER_IS_NO, ..error })?;
     if output.is_for_programs() {
         output.must_not_be_names()?;
         output.result(&Checked { file, tasks }, String::new)?;
@@ -181,7 +183,7 @@ fn check(arguments: &SubmitArguments, target: &Target, output: &Output) -> Resul
     Ok(0)
 }
 
-async fn check_results(results: Option<&Destination>) -> Result<(), CliError> {
+async fn check_results(results: Option<&Destination>) -> Result<(), Error> {
     match results {
         Some(results) => results.check().await,
         None => Ok(()),
@@ -189,35 +191,36 @@ async fn check_results(results: Option<&Destination>) -> Result<(), CliError> {
 }
 
 /// Ends the fetch of all jobs.
-fn finish(results: Option<&Destination>, output: &Output) -> Result<(), CliError> {
+fn finish(results: Option<&Destination>, output: &Output) -> Result<(), Error> {
     results.map_or(Ok(()), |results| results.finish(Ok(()), output))
 }
 
 /// Refuses the options that only a single job can have.
-fn check_stream_options(arguments: &SubmitArguments) -> Result<(), CliError> {
+fn check_stream_options(arguments: &SubmitArguments) -> Result<(), Error> {
     if !arguments.after.is_empty() || !arguments.after_any.is_empty() || !arguments.after_failure.is_empty() {
-        let error = CliError::usage("a stream of tasks cannot wait for jobs");
+        let error = Error::usage("a stream of tasks cannot wait for jobs");
         return Err(error.hint("submit a task file"));
     }
     if arguments.dry_run {
-        return Err(CliError::usage("--dry-run needs a task file")
-            .hint("--check reads a stream without submitting it"));
+        return Err(
+            Error::usage("--dry-run needs a task file").hint("--check reads a stream without submitting it")
+        );
     }
     if arguments.by_stage {
         return Err(
-            CliError::usage("--by-stage needs a task file").hint("leave it out for a directory per task")
+            Error::usage("--by-stage needs a task file").hint("leave it out for a directory per task")
         );
     }
     if arguments.cache.is_some() {
-        return Err(CliError::usage("--cache needs a task file").hint("add \"cache\": true to each line"));
+        return Err(Error::usage("--cache needs a task file").hint("add \"cache\": true to each line"));
     }
     if arguments.junit.is_some() {
-        let error = CliError::usage("--junit needs a single job, and a stream of tasks can become several");
+        let error = Error::usage("--junit needs a single job, and a stream of tasks can become several");
         return Err(error.hint("`grey job result JOB --junit FILE` writes the report of one job"));
     }
     if arguments.within_quota {
         let error =
-            CliError::usage("--within-quota needs a single job, and a stream of tasks can become several");
+            Error::usage("--within-quota needs a single job, and a stream of tasks can become several");
         return Err(error.hint("submit a task file"));
     }
     Ok(())
@@ -230,8 +233,8 @@ fn read(
     (source, is_preview): (&Source, bool),
     target: &Target,
     output: &Output,
-) -> Result<Prepared, CliError> {
-    let inputs = arguments.reading.inputs(arguments.results.as_deref());
+) -> Result<Prepared, Error> {
+    let inputs = arguments.reading.settings().inputs(arguments.results.as_deref(), output);
     let inputs = if is_preview { inputs.previewing() } else { inputs };
     let mut prepared = arguments.prepare(source, inputs, output).map_err(|error| match source {
         Source::File if !arguments.file.exists() => no_file(error, arguments),
@@ -256,7 +259,7 @@ fn read(
 }
 
 /// Submits a task file.
-pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     if arguments.check {
         return check(arguments, target, output);
     }
@@ -269,13 +272,13 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
     let mut prepared = read(arguments, (&source, arguments.dry_run), target, output)?;
     // Without a job, the results of an earlier run stay, and could pass for new ones.
-    let say = if prepared.request.tasks.is_empty() && results.is_some() {
-        Output::line_on_stderr
+    let kind = if prepared.request.tasks.is_empty() && results.is_some() {
+        NoticeKind::ResultOutdated
     } else {
-        Output::note
+        NoticeKind::Status
     };
-    prepared.notes.iter().for_each(|note| say(output, note));
-    let environments = Environments::of_file(&prepared, &arguments.reading)?;
+    prepared.notes.iter().for_each(|note| output.notify(kind, note));
+    let environments = Environments::of_file(&prepared, &arguments.reading.settings())?;
     if arguments.dry_run {
         environments.describe(target, output)?;
         let with_digests = || read(arguments, (&source, false), target, output);
@@ -305,7 +308,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         name: &name,
         task_file: matches!(source, Source::File).then_some(&arguments.file),
         has_all_tasks: Some(true),
-        rehashes: arguments.reading.rehashes(),
+        rehashes: arguments.reading.settings().rehashes(),
     });
     if prepared.request.tasks.is_empty() {
         return nothing(arguments, output);
@@ -315,7 +318,9 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         let client = connect(target, output).await?;
         client.act_for(prepared.request.tenant.as_deref());
         upload::send(&prepared.inputs, &client, output).await?;
-        environments.provide(&mut prepared.request, &arguments.setting, (target, &client), output).await?;
+        environments
+            .provide(&mut prepared.request, &arguments.setting.build(), target, &client, output)
+            .await?;
         // Retries would wait for room in the quota.
         let client = if prepared.request.within_quota { client.with_retries(None) } else { client };
         let key = arguments.key.as_deref();
@@ -367,7 +372,7 @@ async fn save(
     report: Option<&Path>,
     results: Option<&Destination>,
     output: &Output,
-) -> Result<Option<()>, CliError> {
+) -> Result<Option<()>, Error> {
     let saving = async {
         // The report comes first, so that CI has it even if object storage fails.
         if let Some(path) = report {
@@ -399,7 +404,7 @@ async fn save(
 }
 
 /// Advice for a missing file whose name looks like a command.
-fn no_file(error: CliError, arguments: &SubmitArguments) -> CliError {
+fn no_file(error: Error, arguments: &SubmitArguments) -> Error {
     match arguments.file.to_str().filter(|text| text.contains(' ')) {
         Some(line) => error.hint(format!("for one command: grey run -- {line}")),
         None => error,
@@ -407,7 +412,7 @@ fn no_file(error: CliError, arguments: &SubmitArguments) -> CliError {
 }
 
 /// Ends a submission without tasks, as the file allows.
-fn nothing(arguments: &SubmitArguments, output: &Output) -> Result<u8, CliError> {
+fn nothing(arguments: &SubmitArguments, output: &Output) -> Result<u8, Error> {
     if let Some(path) = &arguments.junit {
         junit::write_empty(path)?;
     }
@@ -424,7 +429,7 @@ fn stream(
     arguments: &SubmitArguments,
     target: &Target,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     if arguments.defaults(output)?.is_some() {
         output.note(&format!("a stream of tasks sends no files, so {DEFAULTS_FILE} does not apply to it"));
     }

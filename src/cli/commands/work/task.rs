@@ -6,6 +6,23 @@ use grey_api::{
     Call, CancelResponse, Client, ExecutionKey, TaskExplanation, TaskResult, TaskStatus, TimeoutChanged,
     TimeoutRequest, calls,
 };
+use grey_client::clock::wall_ms;
+use grey_client::connection::names::{Names, Purpose};
+use grey_client::connection::retry::get_patiently;
+use grey_client::connection::routes::segment;
+use grey_client::connection::session::{Target, connect};
+use grey_client::connection::stop_signals::StopSignals;
+use grey_client::error::{ANSWER_IS_NO, Error, INTERRUPTED};
+use grey_client::files::atomic_file::write_whole;
+use grey_client::items::columns_of;
+use grey_client::outcome::{failure, summarise};
+use grey_client::results::bundle::{number_of, save_bundle};
+use grey_client::results::destination::Destination;
+use grey_client::results::producer::producer;
+use grey_client::results::slsa::Export;
+use grey_client::results::task_results::{proof, save_outputs, save_proof};
+use grey_client::system::{block_on, interrupts};
+use grey_client::{NoticeKind, Reporter, harmless, units};
 
 use super::inside::exec::{EXEC_EXAMPLES, ExecArguments, exec};
 use super::inside::files::{self, FILES_EXAMPLES, TaskPath};
@@ -15,26 +32,9 @@ use super::task_reads::{ReadsArguments, reads};
 use super::task_verify::{self, VerifyTaskArguments};
 use super::verification::recheck::{RecheckArguments, SignedArguments, recheck, signed};
 use super::verification::verdicts::warn_of_task;
-use crate::cli::clock::wall_ms;
-use crate::cli::connection::names::{Names, Purpose};
-use crate::cli::connection::retry::get_patiently;
-use crate::cli::connection::routes::segment;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::connection::stop_signals::StopSignals;
-use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
-use crate::cli::files::atomic_file::write_whole;
 use crate::cli::keys::SHOWN_DIGITS;
-use crate::cli::output::items::columns_of;
-use crate::cli::output::outcome::{failure, summarise};
-use crate::cli::output::{About, Output, harmless, paging};
-use crate::cli::results::bundle::{number_of, save_bundle};
-use crate::cli::results::destination::Destination;
-use crate::cli::results::logs::{self, Route};
-use crate::cli::results::producer::producer;
-use crate::cli::results::slsa::Export;
-use crate::cli::results::task_results::{proof, save_outputs, save_proof};
-use crate::cli::system::{block_on, interrupts};
-use crate::cli::units;
+use crate::cli::output::logs::Route;
+use crate::cli::output::{About, Output, logs, paging};
 
 /// Subcommands of `grey task`.
 #[derive(clap::Subcommand)]
@@ -249,7 +249,7 @@ pub fn result_text(result: &TaskResult) -> String {
         result.stdout.digest,
         units::shown_size(result.stderr.size_bytes),
     );
-    text.push_str(&crate::cli::output::outcome::influence_lines(result));
+    text.push_str(&grey_client::outcome::influence_lines(result));
     if !result.message.is_empty() {
         text.push_str(&format!("message   {}\n", harmless(&result.message)));
     }
@@ -367,13 +367,15 @@ fn explanation_text(explanation: &TaskExplanation) -> String {
 }
 
 /// The id of the task that a subcommand is about; empty if it is about several.
-async fn subject(command: &TaskCommand, names: Names<'_>) -> Result<String, CliError> {
+async fn subject(command: &TaskCommand, names: Names<'_>) -> Result<String, Error> {
     let (name, purpose) = match command {
         TaskCommand::List { .. }
         | TaskCommand::Cancel { .. }
         | TaskCommand::Signed(_)
         | TaskCommand::Recheck(_) => return Ok(String::new()),
-        TaskCommand::Proof { of: Some(file), .. } => return producer(names.client, file, names.output).await,
+        TaskCommand::Proof { of: Some(file), .. } => {
+            return producer(names.client, file, names.reporter).await;
+        }
         TaskCommand::Status { task }
         | TaskCommand::Explain { task }
         | TaskCommand::Logs { task, .. }
@@ -395,10 +397,10 @@ async fn subject(command: &TaskCommand, names: Names<'_>) -> Result<String, CliE
 }
 
 /// Runs a subcommand of `grey task`.
-pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     block_on(async {
         let client = connect(target, output).await?;
-        let names = Names { client: &client, target, output };
+        let names = Names { client: &client, target, reporter: output };
         let task = &*subject(command, names).await?;
         match command {
             TaskCommand::Status { .. } => show(&client, task, output).await,
@@ -419,7 +421,7 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
             }
             TaskCommand::Result { attempt, results, .. } => {
                 let status = client.call(calls::get_task(task)).await?;
-                crate::cli::results::task_results::with_kept_files(&client, status, output).await?;
+                grey_client::results::task_results::with_kept_files(&client, status, output).await?;
                 let result = client.call(calls::get_task_result(task).attempt(*attempt)).await?;
                 if let Some(directory) = results {
                     // The default action of a signal would leave a part of a file.
@@ -490,7 +492,7 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
     })
 }
 
-async fn show(client: &Client, task: &str, output: &Output) -> Result<u8, CliError> {
+async fn show(client: &Client, task: &str, output: &Output) -> Result<u8, Error> {
     let status = client.call(calls::get_task(task)).await?;
     output.result(&status, || status_text(&status))?;
     if status.result.is_some() {
@@ -505,7 +507,7 @@ async fn list(
     state: Option<&str>,
     limit: u64,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let state = state.map(segment).transpose()?;
     let tasks = match job {
         Some(job) => calls::list_job_tasks(&names.job(Some(job), Purpose::Read).await?),
@@ -532,7 +534,7 @@ pub async fn change_timeout(
     id: &str,
     timeout_ms: u64,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let changed = client.call(change(id, &TimeoutRequest { timeout_ms })).await?;
     output.result(&About::new(id, &changed), || {
         format!(
@@ -550,8 +552,8 @@ pub async fn cancel(
     request: fn(&str) -> Call<CancelResponse>,
     ids: &[String],
     output: &Output,
-) -> Result<u8, CliError> {
-    let (mut has_cancelled, mut failure) = (false, None::<CliError>);
+) -> Result<u8, Error> {
+    let (mut has_cancelled, mut failure) = (false, None::<Error>);
     for (place, id) in ids.iter().enumerate() {
         let mut others = ids.get(place..).filter(|_| ids.len() > 1);
         let printed = match cancel_one(client, request(id)).await {
@@ -574,7 +576,7 @@ pub async fn cancel(
             }
         };
         if let Some(earlier) = printed.err().and_then(|error| failure.replace(error)) {
-            output.line_on_stderr(&format!("error: {}", earlier.message));
+            output.notify(NoticeKind::Failure, &format!("error: {}", earlier.message));
         }
         if let Some(others) = others {
             output.note(&format!("these may not be cancelled: {}", others.join(" ")));
@@ -595,7 +597,7 @@ async fn cancel_one(
     }
 }
 
-async fn wait_for(client: &Client, task: &str, output: &Output) -> Result<u8, CliError> {
+async fn wait_for(client: &Client, task: &str, output: &Output) -> Result<u8, Error> {
     // Retries of the first request would hide a wrong address.
     let mut status = client.call(calls::get_task(task)).await?;
     let mut interrupts = interrupts()?;
@@ -609,7 +611,7 @@ async fn wait_for(client: &Client, task: &str, output: &Output) -> Result<u8, Cl
     output.result(&status, || format!("{} {}\n", status.id, status.state))?;
     match (status.last_result(), &status.reason) {
         (Some(result), _) => summarise(result, output),
-        (None, Some(reason)) => output.line_on_stderr(&harmless(reason)),
+        (None, Some(reason)) => output.notify(NoticeKind::TaskDisturbed, &harmless(reason)),
         (None, None) => {}
     }
     Ok(match (status.last_result(), status.state.as_str()) {

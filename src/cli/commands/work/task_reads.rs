@@ -1,10 +1,11 @@
 //! `grey task reads`: the files that a cached task has used on its worker.
 
 use grey_api::{Client, ReadPath, calls};
+use grey_client::error::Error;
+use grey_client::units::shown_size;
+use grey_client::{NoticeKind, Reporter, harmless};
 
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::units::shown_size;
+use crate::cli::output::{Output, table};
 
 #[derive(clap::Args)]
 pub struct ReadsArguments {
@@ -24,7 +25,7 @@ pub async fn reads(
     task: &str,
     arguments: &ReadsArguments,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     output.must_not_be_names()?;
     let mut reads = client.call(calls::get_task_reads(task)).await?;
     let others = reads.paths.extract_if(.., |read| !arguments.all && read.kind != "file").count();
@@ -36,7 +37,7 @@ pub async fn reads(
         ));
     }
     if let Some(reason) = &reads.not_cached {
-        output.line_on_stderr(&format!("not cached: {}", harmless(reason)));
+        output.notify(NoticeKind::NotCached, &format!("not cached: {}", harmless(reason)));
     }
     Ok(0)
 }

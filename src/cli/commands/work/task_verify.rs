@@ -3,12 +3,13 @@
 use std::io::{self, IsTerminal};
 
 use grey_api::{Client, TaskVerification, VerifyRequest, calls};
+use grey_client::connection::retry::get_patiently;
+use grey_client::error::{ANSWER_IS_NO, Error, INTERRUPTED, REFUSED};
+use grey_client::system::interrupts;
+use grey_client::{Reporter, harmless};
 
 use super::verification::verdicts::{as_refusal, warn_of_task};
-use crate::cli::connection::retry::get_patiently;
-use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED, REFUSED};
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::interrupts;
+use crate::cli::output::{Output, table};
 
 /// Arguments of `grey task verify`.
 #[derive(clap::Args)]
@@ -102,7 +103,7 @@ pub async fn verify(
     task: &str,
     arguments: &VerifyTaskArguments,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let request = VerifyRequest { workers: arguments.workers };
     let requested = client.call(calls::verify_task(task, &request)).await;
     let requested = requested.map_err(|error| as_refusal(error.into()))?;
@@ -135,7 +136,7 @@ pub async fn verify(
 }
 
 /// Waits for a verdict. `None` after an interrupt, which leaves the verification alone.
-async fn verdict(client: &Client, task: &str, output: &Output) -> Result<Option<TaskVerification>, CliError> {
+async fn verdict(client: &Client, task: &str, output: &Output) -> Result<Option<TaskVerification>, Error> {
     let mut interrupts = interrupts()?;
     loop {
         output.progress(&format!("{task}: waiting for its re-execution"));

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use grey_client::files::commit::{ATTACHMENT, Claim, Files, listed};
 use grey_inputs::{CommitComparison, CommitError, Inputs};
 
 use super::super::verdict::{Findings, Gap};
-use crate::cli::files::commit::{ATTACHMENT, Claim, Files, listed};
 
 const MAX_LIST_BYTES: usize = 500;
 

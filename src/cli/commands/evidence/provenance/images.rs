@@ -6,13 +6,13 @@ use std::fs::File;
 use std::rc::Rc;
 
 use grey_api::BlobRequest;
-use grey_inputs::{Error, Inputs, Registries};
+use grey_client::error::Error;
+use grey_client::files::registry::{Pulls, documents};
+use grey_inputs::{Inputs, Registries};
 use grey_proof::Digest;
 use grey_request::image::{ImageName, ResolvedImage};
 
 use super::super::verdict::{Findings, Gap};
-use crate::cli::error::CliError;
-use crate::cli::files::registry::{Pulls, documents};
 
 pub(super) fn is_attachment(name: &str) -> bool {
     documents::digest_in(name).is_some_and(|digest| documents::name_of(digest) == name)
@@ -32,8 +32,8 @@ struct Known {
 pub(super) struct Images(Rc<RefCell<Known>>);
 
 impl Images {
-    pub(super) fn new(attachments: &BTreeMap<String, String>, asks_registry: bool) -> Images {
-        let mut known = Known { registries: asks_registry.then(Pulls::default), ..Known::default() };
+    pub(super) fn new(attachments: &BTreeMap<String, String>, registries: Option<Pulls>) -> Images {
+        let mut known = Known { registries, ..Known::default() };
         for (name, text) in attachments.iter().filter(|(name, _)| is_attachment(name)) {
             let digest = Digest::of(text.as_bytes());
             if documents::name_of(digest) == *name {
@@ -78,7 +78,7 @@ impl Images {
 }
 
 impl Registries for Images {
-    fn resolve(&mut self, name: &ImageName) -> Result<ResolvedImage, Error> {
+    fn resolve(&mut self, name: &ImageName) -> Result<ResolvedImage, grey_inputs::Error> {
         let mut known = self.0.borrow_mut();
         let document = |digest| known.documents.get(&digest).map(Vec::as_slice);
         if let Some(image) = name.digest.and_then(|digest| documents::resolve(digest, document)) {
@@ -90,12 +90,17 @@ impl Registries for Images {
         let manifest = name.to_string().into_bytes();
         let stand_in =
             ResolvedImage { digest: Digest::ZERO, manifest, config: Vec::new(), layers: Vec::new() };
-        let archive = stand_in.archive().map_err(|error| CliError::io("pack", name, &error))?;
+        let archive = stand_in.archive().map_err(|error| Error::io("pack", name, &error))?;
         known.unknown.insert(Digest::of(&archive), name.clone());
         Ok(stand_in)
     }
 
-    fn copy_layer(&mut self, name: &ImageName, _: &BlobRequest, _: &mut File) -> Result<(), Error> {
-        Err(CliError::failed(format!("a verification fetches no layer of {name}")).into())
+    fn copy_layer(
+        &mut self,
+        name: &ImageName,
+        _: &BlobRequest,
+        _: &mut File,
+    ) -> Result<(), grey_inputs::Error> {
+        Err(Error::failed(format!("a verification fetches no layer of {name}")).into())
     }
 }

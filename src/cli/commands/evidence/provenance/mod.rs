@@ -15,14 +15,16 @@ mod task_file;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use grey_client::environment::{Environments, directory_of, find_defaults};
+use grey_client::error::Error;
+use grey_client::files::local_inputs::{Reading, for_verification};
+use grey_client::files::registry::Pulls;
+use grey_client::{Progress, Reporter};
 use grey_proof::RootFile;
 pub use reading::is_bundle;
 
 use super::statements::Requirements;
 use super::verdict::{Findings, Gap};
-use crate::cli::environment::{DefaultsArgument, Environments, directory_of};
-use crate::cli::error::CliError;
-use crate::cli::files::local_inputs::{ReadingArguments, for_verification};
 use crate::cli::output::Output;
 
 /// The reader's files and requirements.
@@ -45,32 +47,31 @@ pub(super) fn verify(
     root: &RootFile,
     given: &Comparisons<'_>,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let mut findings = Findings::default();
     let read = output
         .during_blocking("checking the proofs", || reading::read(path, root, given.quorum, &mut findings));
-    let mut chain = read.map_err(|problem| CliError {
+    let mut chain = read.map_err(|problem| Error {
         code: Some("proof_unreadable"),
-        ..CliError::failed(format!("{}: {problem}", name.display()))
+        ..Error::failed(format!("{}: {problem}", name.display()))
     })?;
     if chain.attachments.keys().any(|name| !commit::is_attachment(name) && !images::is_attachment(name)) {
         findings.gap(Gap::TaskFile, "The bundle has an attachment that this version of Grey does not know.");
     }
     let (mut expected, mut empty_arrays, mut is_strict) = (chain.own_tasks(), BTreeSet::new(), false);
-    let images = images::Images::new(&chain.attachments, given.resolves_images);
+    let images = images::Images::new(&chain.attachments, given.resolves_images.then(|| Pulls::new(output)));
     let mut inputs = None;
     if let Some(path) = given.task_file {
-        let defaults =
-            DefaultsArgument { no_defaults: given.no_defaults }.find(directory_of(path), output)?;
+        let defaults = find_defaults(directory_of(path), given.no_defaults, output)?;
         let read = || {
             grey_taskfile::read_in_project(
                 path,
-                images.serve(for_verification(given.results)),
+                images.serve(for_verification(given.results, output)),
                 defaults.as_ref(),
             )
         };
         let mut prepared = output.during_blocking("hashing the inputs", read)?;
-        Environments::of_file(&prepared, &ReadingArguments::default())?.stand_in(&mut prepared.request);
+        Environments::of_file(&prepared, &Reading::default())?.stand_in(&mut prepared.request);
         // The flag wins, as it does at a submission.
         prepared.request.tenant.take_if(|_| given.requirements.tenant.is_some());
         let files = task_file::Files::new(&chain, &prepared.inputs, &images, &given.evidence);

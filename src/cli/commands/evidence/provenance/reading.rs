@@ -6,6 +6,9 @@ use std::io::{BufRead, BufReader, Read, Seek};
 use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
+use grey_client::error::Error;
+use grey_client::files::reading::unreadable;
+use grey_client::units::shown_size;
 use grey_directory::digest_of_listing;
 use grey_proof::provenance::{
     BundleEntry, BundleHeader, BundleReader, BundledTask, GivenInputs, ListedEntry, ListedKind, Listing,
@@ -19,9 +22,6 @@ use grey_request::limits::NAME_BYTES;
 use super::super::statements::Circumstances;
 use super::super::verdict::{Findings, Gap};
 use super::chain::{Attempt, Chain, ForLast, Task};
-use crate::cli::error::CliError;
-use crate::cli::files::reading::unreadable;
-use crate::cli::units::shown_size;
 
 /// The most bytes of a bundle without its compression: those of some millions of tasks.
 const MAX_BYTES: u64 = 8 << 30;
@@ -45,7 +45,7 @@ fn open(path: &Path) -> std::io::Result<(Box<dyn BufRead>, bool)> {
 }
 
 /// Whether a file is a bundle. No other file of proofs is compressed.
-pub fn is_bundle(path: &Path) -> Result<bool, CliError> {
+pub fn is_bundle(path: &Path) -> Result<bool, Error> {
     let (lines, is_compressed) = open(path).map_err(|error| unreadable(path, &error))?;
     let mut first = Vec::new();
     Ok(is_compressed

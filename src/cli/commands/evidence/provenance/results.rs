@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use grey_client::error::Error;
+use grey_client::files::reading::{digest_of, unreadable};
+use grey_client::results::saved_files::files_below;
 use grey_directory::WHOLE_RESULT;
 use grey_proof::{DIRECTORY_MARK, EvidenceFile, ResultFile};
 
 use super::super::verdict::{Findings, Gap};
 use super::chain::{Chain, Task};
 use super::companions::is_companion;
-use crate::cli::error::CliError;
-use crate::cli::files::reading::{digest_of, unreadable};
-use crate::cli::results::saved_files::files_below;
 
 pub(super) const CHECK: &str = "results";
 pub(super) const WITHOUT_STDOUT: &str = "The results have no standard output, so it was not compared.";
@@ -38,7 +38,7 @@ pub(super) fn is_among(real: &[PathBuf], path: &Path) -> bool {
 pub(super) fn other_paths(
     directory: &Path,
     is_expected: impl Fn(&str, &Path) -> bool,
-) -> Result<BTreeSet<PathBuf>, CliError> {
+) -> Result<BTreeSet<PathBuf>, Error> {
     let mut paths = BTreeSet::new();
     for entry in std::fs::read_dir(directory).map_err(|error| unreadable(directory, &error))? {
         let entry = entry.map_err(|error| unreadable(directory, &error))?;
@@ -80,7 +80,7 @@ fn shown(directory: &Path, path: &[u8]) -> String {
 }
 
 /// The differences between a directory and all output files of a task.
-pub(super) fn differences(directory: &Path, signed: &[ResultFile]) -> Result<Vec<String>, CliError> {
+pub(super) fn differences(directory: &Path, signed: &[ResultFile]) -> Result<Vec<String>, Error> {
     let paths: BTreeSet<&[u8]> = signed.iter().map(|file| file.path.as_slice()).collect();
     let own = if directory.is_dir() { files_below(directory, &paths)? } else { Vec::new() };
     let mut own: BTreeMap<&[u8], &EvidenceFile> =
@@ -106,7 +106,7 @@ pub(super) fn differences_of_task(
     task: u64,
     directory: &Path,
     signed: &[ResultFile],
-) -> Result<Vec<String>, CliError> {
+) -> Result<Vec<String>, Error> {
     let found = differences(directory, signed)?;
     if found.is_empty() || signed.iter().all(|file| file.path != WHOLE_RESULT) {
         return Ok(found);
@@ -121,7 +121,7 @@ fn task_of(name: &str) -> Option<u64> {
 }
 
 /// A directory for each task, as `grey submit --results` writes them.
-fn compare_tasks(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Result<(), CliError> {
+fn compare_tasks(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Result<(), Error> {
     let (chain, mut compared, mut files, mut others) = (signed.chain, BTreeSet::new(), 0, BTreeSet::new());
     for (id, task) in &chain.tasks {
         let directory = top.join(format!("t{id}"));
@@ -172,7 +172,7 @@ fn compare_tasks(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Re
 }
 
 /// Output files without the directories of their tasks. Each must be one that the latest step with its path has written.
-fn compare_files(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Result<(), CliError> {
+fn compare_files(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Result<(), Error> {
     let mut own = files_below(top, &BTreeSet::new())?;
     own.retain(|file| !is_among(signed.evidence, Path::new(&shown(top, &file.path))));
     // For each file, the latest step with its path, and the least difference from the files of that step.
@@ -215,7 +215,7 @@ fn compare_files(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Re
     Ok(())
 }
 
-pub(super) fn compare(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Result<(), CliError> {
+pub(super) fn compare(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Result<(), Error> {
     let is_task = |name: &str, path: &Path| {
         task_of(name).is_some() && ["out", "stdout"].iter().any(|name| path.join(name).exists())
     };

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use grey_client::error::Error;
+use grey_client::results::stages::layout::{first_clash, item_directories, stage_directory, task_keys};
 use grey_directory::WHOLE_RESULT;
 use grey_proof::ResultFile;
 
 use super::super::verdict::{Findings, Gap};
 use super::chain::{Chain, Task};
 use super::results::{CHECK, Signed, WITHOUT_STDOUT, differences, differences_of_task, other_paths};
-use crate::cli::error::CliError;
-use crate::cli::results::stages::layout::{first_clash, item_directories, stage_directory, task_keys};
 
 /// The tasks with their numbers, by the directories of their stages.
 fn stages<'a>(signed: &Signed<'a>) -> BTreeMap<String, Vec<(u64, &'a Task)>> {
@@ -39,7 +39,7 @@ fn differences_of_stage(
     chain: &Chain,
     directory: &Path,
     tasks: &[(u64, &Task)],
-) -> Result<Vec<String>, CliError> {
+) -> Result<Vec<String>, Error> {
     let keys = task_keys(tasks.iter().map(|(_, task)| match task.inputs() {
         Some(inputs) => (inputs.item.as_ref().map(|item| item.text.as_str()), inputs.index),
         None => (None, 0),
@@ -55,7 +55,7 @@ fn differences_of_stage(
         for (name, (id, task)) in keyed().filter_map(|(key, task)| Some((names.get(key)?, task))) {
             found.extend(differences_of_task(chain, *id, &directory.join(name), signed_files(task))?);
         }
-        Ok::<_, CliError>(found)
+        Ok::<_, Error>(found)
     };
     let files =
         || keyed().flat_map(|(key, (_, task))| signed_files(task).iter().map(move |file| (key, file)));
@@ -82,7 +82,7 @@ fn differences_of_stage(
 }
 
 /// The directory of a stage must have exactly the files of its successful tasks.
-pub(super) fn compare(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Result<(), CliError> {
+pub(super) fn compare(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Result<(), Error> {
     let chain = signed.chain;
     let (stages, mut compared, mut files, mut absent) = (stages(signed), 0, 0, Vec::new());
     for (stage, tasks) in &stages {

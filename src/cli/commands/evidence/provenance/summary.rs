@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::shell_line;
+use grey_client::harmless;
 use grey_proof::Flag;
 use grey_proof::provenance::Input;
 use serde::Serialize;
 
 use super::super::statements::shown_user;
 use super::chain::{Chain, ForLast};
-use crate::cli::output::harmless;
 
 /// The most steps that are shown, and the most names of each of their lists.
 const MAX_STEPS: usize = 30;

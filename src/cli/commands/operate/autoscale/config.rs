@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use grey_api::WorkerShape;
+use grey_client::error::Error;
+use grey_client::files::reading::read_text;
+use grey_client::units;
 use grey_document::{Section, Settings};
-
-use crate::cli::error::CliError;
-use crate::cli::files::reading::read_text;
-use crate::cli::units;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_NAME_BYTES: usize = 32;
@@ -154,10 +153,10 @@ impl Pool {
 }
 
 impl Config {
-    pub fn read(path: &Path) -> Result<Config, CliError> {
+    pub fn read(path: &Path) -> Result<Config, Error> {
         let text = read_text(path, MAX_FILE_BYTES)?;
         let mut config = Config::parse(&String::from_utf8_lossy(&text)).map_err(|problem| {
-            CliError::usage(format!("{}: {}", path.display(), problem.trim_end()))
+            Error::usage(format!("{}: {}", path.display(), problem.trim_end()))
                 .hint("docs/operate/autoscale.md lists the keys")
         })?;
         config.state = match path.parent() {

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use grey_api::{JoinTokenStatus, NodeStatus};
+use grey_client::error::Error;
+use grey_client::files::atomic_file::write_whole;
+use grey_client::system::create_private_directory;
 use serde::{Deserialize, Serialize};
 
 use super::config::Pool;
-use crate::cli::error::CliError;
-use crate::cli::files::atomic_file::write_whole;
-use crate::cli::system::create_private_directory;
 
 /// The time for which a worker without tasks may be lost before its machine is given up.
 const LOST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -134,29 +134,28 @@ pub struct Machines {
 }
 
 impl Machines {
-    pub fn open(directory: &Path) -> Result<Machines, CliError> {
-        let failed = |error: std::io::Error| CliError::io("use", directory.display(), &error);
+    pub fn open(directory: &Path) -> Result<Machines, Error> {
+        let failed = |error: std::io::Error| Error::io("use", directory.display(), &error);
         create_private_directory(directory).map_err(failed)?;
         let lock = File::create(directory.join("lock")).map_err(failed)?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => {
-                CliError::failed(format!("another autoscaler uses {}", directory.display()))
+                Error::failed(format!("another autoscaler uses {}", directory.display()))
             }
             TryLockError::Error(error) => failed(error),
         })?;
         let file = directory.join("machines.json");
         let all = match std::fs::read(&file) {
             Ok(bytes) => serde_json::from_slice(&bytes)
-                .map_err(|error| CliError::failed(format!("{} is damaged: {error}", file.display())))?,
+                .map_err(|error| Error::failed(format!("{} is damaged: {error}", file.display())))?,
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(failed(error)),
         };
         Ok(Machines { all, file, _lock: lock })
     }
 
-    pub fn save(&self) -> Result<(), CliError> {
-        let bytes =
-            serde_json::to_vec_pretty(&self.all).map_err(|error| CliError::failed(error.to_string()))?;
+    pub fn save(&self) -> Result<(), Error> {
+        let bytes = serde_json::to_vec_pretty(&self.all).map_err(|error| Error::failed(error.to_string()))?;
         write_whole(&self.file, &bytes)
     }
 }

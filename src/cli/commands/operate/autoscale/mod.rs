@@ -12,17 +12,17 @@ use std::time::{Duration, Instant};
 use grey_api::{
     Client, JoinTokenList, MachinePool, MachinePools, NodeList, NodeStatus, WorkerTokenRequest, calls,
 };
+use grey_client::clock::wall_ms;
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::Error;
+use grey_client::random::fresh_key;
+use grey_client::system::block_on;
+use grey_client::{Reporter, harmless, units};
 
 use self::config::{Config, Pool};
 use self::machines::{Allocation, Machine, Machines, Phase, is_lost_with_tasks};
 use self::record::{Record, lack};
-use crate::cli::clock::wall_ms;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless};
-use crate::cli::random::fresh_key;
-use crate::cli::system::block_on;
-use crate::cli::units;
+use crate::cli::output::Output;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// Slurm asks its users not to poll it more often.
@@ -148,12 +148,12 @@ impl<'a> Autoscaler<'a> {
         }
     }
 
-    async fn round(&mut self) -> Result<(), CliError> {
+    async fn round(&mut self) -> Result<(), Error> {
         let (config, allocations) = (self.config, self.allocations());
         // A node replaces its token in 1 step. In this order, a machine that joins meanwhile is in at least 1 list.
         let listed = async {
             let tokens = self.client.call(calls::list_join_tokens()).await?;
-            Ok::<_, CliError>((tokens, self.client.call(calls::list_nodes()).await?))
+            Ok::<_, Error>((tokens, self.client.call(calls::list_nodes()).await?))
         };
         let listed = listed.await;
         if listed.is_err() {
@@ -210,7 +210,7 @@ impl<'a> Autoscaler<'a> {
     }
 
     /// Revokes the token of a machine that has not joined. The next round stops it, unless it has joined meanwhile.
-    async fn give_up(&mut self, machine: &Machine, reason: &str) -> Result<(), CliError> {
+    async fn give_up(&mut self, machine: &Machine, reason: &str) -> Result<(), Error> {
         let failure = format!("{} has not started: {reason}", machine.name);
         let pause = self.record(&machine.pool).has_not_started(failure.clone(), Instant::now());
         self.log(&format!("{failure}; the pool pauses for {}", units::shown_span(pause.as_secs() * 1_000)));
@@ -221,7 +221,7 @@ impl<'a> Autoscaler<'a> {
     }
 
     /// Stops machines by their names. One that still has a node stays in the list until that is gone.
-    async fn stop(&mut self, stops: &[(&Pool, String, Option<String>)]) -> Result<(), CliError> {
+    async fn stop(&mut self, stops: &[(&Pool, String, Option<String>)]) -> Result<(), Error> {
         let outcomes = at_once(stops, |(pool, name, _)| provider::stop(pool, name));
         for ((_, name, node), outcome) in stops.iter().zip(outcomes) {
             match outcome.map(|()| node) {
@@ -247,11 +247,7 @@ impl<'a> Autoscaler<'a> {
     }
 
     /// Asks the cluster how many machines the waiting tasks would fill, and starts the missing ones.
-    async fn grow(
-        &mut self,
-        censuses: &BTreeMap<String, Census>,
-        servers: &[String],
-    ) -> Result<(), CliError> {
+    async fn grow(&mut self, censuses: &BTreeMap<String, Census>, servers: &[String]) -> Result<(), Error> {
         let (config, now) = (self.config, Instant::now());
         let census_of = |pool: &Pool| censuses.get(&pool.name).copied().unwrap_or_default();
         let offer = |pool: &Pool| {
@@ -291,7 +287,7 @@ impl<'a> Autoscaler<'a> {
         count: u32,
         staying: u32,
         servers: &[String],
-    ) -> Result<(), CliError> {
+    ) -> Result<(), Error> {
         let (shape, mut new) = (pool.shape(), Vec::new());
         let request = WorkerTokenRequest {
             valid_ms: pool.start_timeout_ms(),
@@ -325,14 +321,14 @@ impl<'a> Autoscaler<'a> {
 }
 
 /// Runs `grey autoscale` until a signal ends it.
-pub fn autoscale(arguments: &AutoscaleArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn autoscale(arguments: &AutoscaleArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     let config = Config::read(&arguments.config)?;
     let machines = Machines::open(&config.state)?;
     if let Some(orphan) =
         machines.all.iter().find(|machine| config.pools.iter().all(|pool| pool.name != machine.pool))
     {
         let error =
-            CliError::usage(format!("the pool `{}` is not in the file, and still has machines", orphan.pool));
+            Error::usage(format!("the pool `{}` is not in the file, and still has machines", orphan.pool));
         return Err(error.hint("keep it with `max = 0` until they are stopped"));
     }
     block_on(async {

@@ -6,10 +6,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use grey_api::{shell_line, shell_word};
+use grey_client::error::REFUSED;
 
 use super::config::Pool;
 use super::machines::{Allocation, Machine};
-use crate::cli::error::REFUSED;
 
 /// The time after which a command is killed.
 const TIMEOUT: Duration = Duration::from_secs(5 * 60);

@@ -1,9 +1,8 @@
 //! The nodes that a command of `grey node` is for: by name, or by labels and state.
 
 use grey_api::{Client, NodeList, NodeStatus, calls};
-
-use crate::cli::error::CliError;
-use crate::cli::units;
+use grey_client::error::Error;
+use grey_client::units;
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum NodeState {
@@ -49,7 +48,7 @@ impl WorkerFilter {
     }
 
     /// The workers that meet the conditions. Without conditions, all nodes.
-    pub async fn nodes(&self, client: &Client) -> Result<Vec<NodeStatus>, CliError> {
+    pub async fn nodes(&self, client: &Client) -> Result<Vec<NodeStatus>, Error> {
         let NodeList { mut nodes } = client.call(calls::list_nodes()).await?;
         nodes.retain(|node| {
             let has = |(key, value): &(String, String)| {
@@ -83,7 +82,7 @@ impl Selection {
     }
 
     /// The names or identities of the nodes.
-    pub async fn resolve(&self, client: &Client) -> Result<Vec<String>, CliError> {
+    pub async fn resolve(&self, client: &Client) -> Result<Vec<String>, Error> {
         if self.filter.is_empty() {
             return Ok(self.nodes.clone());
         }

@@ -1,10 +1,11 @@
 //! `grey tenant aliases` and `grey tenant members`.
 
 use grey_api::{Client, MemberRequest, TenantAliases, TenantMember, TenantStatus, calls};
+use grey_client::connection::routes::tenant_name;
+use grey_client::error::Error;
+use grey_client::harmless;
 
-use crate::cli::connection::routes::tenant_name;
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, table};
+use crate::cli::output::{Output, table};
 
 pub const ALIASES_EXAMPLES: &str = "\
 Examples:
@@ -32,7 +33,7 @@ pub struct AliasesArguments {
 }
 
 impl AliasesArguments {
-    pub async fn apply(&self, client: &Client) -> Result<TenantStatus, CliError> {
+    pub async fn apply(&self, client: &Client) -> Result<TenantStatus, Error> {
         let name = tenant_name(&self.name)?;
         if self.aliases.is_empty() && !self.none {
             return Ok(client.call(calls::get_tenant(name)).await?);
@@ -60,7 +61,7 @@ pub struct MembersArguments {
 }
 
 impl MembersArguments {
-    pub async fn apply(&self, client: &Client, output: &Output) -> Result<u8, CliError> {
+    pub async fn apply(&self, client: &Client, output: &Output) -> Result<u8, Error> {
         let name = tenant_name(&self.name)?;
         let request =
             MemberRequest { token: self.token.clone(), login: self.login.clone(), remove: self.remove };

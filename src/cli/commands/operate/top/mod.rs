@@ -8,17 +8,17 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use grey_api::{Client, ClientError};
+use grey_client::connection::session::{Target, connect};
+use grey_client::error::Error;
+use grey_client::system::{Interrupts, Terminations, block_on, interrupts};
+use grey_client::units;
 use screen::screen;
 use snapshot::Snapshot;
 use terminal::{Keys, Terminal};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::status::RETRIES;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::system::{Interrupts, Terminations, block_on, interrupts};
-use crate::cli::units;
 
 /// Timeout of a refresh.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ fn every_ms(text: &str) -> Result<u64, String> {
     }
 }
 
-pub fn top(arguments: &TopArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn top(arguments: &TopArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     let is_live = io::stdout().is_terminal() && !output.is_for_programs();
     block_on(async {
         let client = connect(target, output).await?.with_retries(Some(RETRIES));
@@ -64,7 +64,7 @@ pub fn top(arguments: &TopArguments, target: &Target, output: &Output) -> Result
     })
 }
 
-async fn look(client: &Client) -> Result<Snapshot, CliError> {
+async fn look(client: &Client) -> Result<Snapshot, Error> {
     match tokio::time::timeout(REFRESH_TIMEOUT, Snapshot::of(client)).await {
         Ok(outcome) => Ok(outcome?),
         Err(_) => {
@@ -81,7 +81,7 @@ async fn plain(
     every: Duration,
     count: u64,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let mut snapshot = first;
     for number in 1..=count {
         output.item(&snapshot, || screen(&snapshot, None, None))?;
@@ -97,9 +97,9 @@ async fn plain(
 }
 
 /// Refreshes the view on the screen, until a key or a signal ends it.
-async fn live(client: &Client, first: Snapshot, every: Duration, count: Option<u64>) -> Result<u8, CliError> {
+async fn live(client: &Client, first: Snapshot, every: Duration, count: Option<u64>) -> Result<u8, Error> {
     let mut end = End::new()?;
-    let terminal = Terminal::enter().map_err(|error| CliError::io("use", "the terminal", &error))?;
+    let terminal = Terminal::enter().map_err(|error| Error::io("use", "the terminal", &error))?;
     let mut keys = terminal.keys();
     let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -139,9 +139,9 @@ struct End {
 }
 
 impl End {
-    fn new() -> Result<End, CliError> {
+    fn new() -> Result<End, Error> {
         let terminations = Terminations::watch();
-        let terminations = terminations.map_err(|error| CliError::io("watch", "for signals", &error))?;
+        let terminations = terminations.map_err(|error| Error::io("watch", "for signals", &error))?;
         Ok(End { interrupts: interrupts()?, terminations })
     }
 

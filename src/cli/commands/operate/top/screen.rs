@@ -1,14 +1,15 @@
 //! The view of a cluster as lines of text. It depends only on the arguments.
 
 use grey_api::EqualWorkers;
+use grey_client::clock::minute;
+use grey_client::harmless;
+use grey_client::units::{shown_cores, shown_size, shown_time};
 
 use super::snapshot::{
     ClusterView, JOBS_SHOWN, JobView, Load, MAX_JOBS_COUNTED, NodeView, Snapshot, TaskView, TenantView,
     permille,
 };
-use crate::cli::clock::minute;
-use crate::cli::output::{harmless, table};
-use crate::cli::units::{shown_cores, shown_size, shown_time};
+use crate::cli::output::table;
 
 /// Number of digits of the cluster's identity in the view, enough to identify it.
 const SHOWN_DIGITS: usize = 12;

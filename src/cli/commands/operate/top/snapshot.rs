@@ -318,7 +318,7 @@ impl Snapshot {
             workers: Vec::new(),
             jobs_live: cluster.jobs_live,
             whole: Some(ClusterView {
-                health: cluster.diagnosis(crate::cli::clock::wall_ms()),
+                health: cluster.diagnosis(grey_client::clock::wall_ms()),
                 cluster: cluster.cluster,
                 leader: cluster.leader,
                 term: cluster.term,

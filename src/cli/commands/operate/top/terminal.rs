@@ -4,10 +4,10 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use grey_client::system::{InputMode, window_size};
 use tokio::sync::mpsc;
 
 use super::screen::Size;
-use crate::cli::system::{InputMode, window_size};
 
 /// Switch to the alternate screen and hide the cursor; and back.
 const ENTER: &str = "\u{1b}[?1049h\u{1b}[?25l";

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grey_api::{Body, Client, ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal, calls};
+use grey_client::connection::retry::again;
+use grey_client::connection::stop_signals::StopSignals;
+use grey_client::error::Error;
+use grey_client::system::{InputMode, window_size};
+use grey_client::{NoticeKind, Reporter, harmless};
 use tokio::sync::mpsc::{Sender, channel};
 
-use crate::cli::connection::retry::again;
-use crate::cli::connection::stop_signals::StopSignals;
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, write_fully};
-use crate::cli::system::{InputMode, window_size};
+use crate::cli::output::{Output, write_fully};
 
 pub const EXEC_EXAMPLES: &str = "\
 Examples:
@@ -56,8 +57,8 @@ pub struct ExecArguments {
 pub(super) struct Raw(Option<InputMode>);
 
 impl Raw {
-    pub(super) fn new(is_raw: bool) -> Result<Raw, CliError> {
-        let failed = |error: io::Error| CliError::io("set up", "this terminal", &error);
+    pub(super) fn new(is_raw: bool) -> Result<Raw, Error> {
+        let failed = |error: io::Error| Error::io("set up", "this terminal", &error);
         let mode = if is_raw { InputMode::current().map_err(failed)? } else { None };
         mode.as_ref().map_or(Ok(()), InputMode::pass_all).map_err(failed)?;
         Ok(Raw(mode))
@@ -101,11 +102,11 @@ pub(super) fn send_input(pieces: &Sender<io::Result<Bytes>>) -> io::Result<()> {
 }
 
 /// Returns whether the stream still has a reader.
-pub(super) fn write(stream: impl Write, data: &[u8]) -> Result<bool, CliError> {
+pub(super) fn write(stream: impl Write, data: &[u8]) -> Result<bool, Error> {
     match write_fully(stream, data) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(CliError::io("write", "the program's output", &error).in_run()),
+        Err(error) => Err(Error::io("write", "the program's output", &error).in_run()),
     }
 }
 
@@ -116,8 +117,8 @@ async fn stopped(stops: Option<&mut StopSignals>) -> Option<u8> {
     Some(stops.exit_status)
 }
 
-pub(super) fn broken() -> CliError {
-    CliError::failed("the connection closed before the program exited")
+pub(super) fn broken() -> Error {
+    Error::failed("the connection closed before the program exited")
 }
 
 /// Opens the streams to and from a task, and sends the first frame.
@@ -126,7 +127,7 @@ pub async fn open(
     task: &str,
     first: &ExecFrame,
     output: &Output,
-) -> Result<(Sender<io::Result<Bytes>>, Body), CliError> {
+) -> Result<(Sender<io::Result<Bytes>>, Body), Error> {
     let mut tries = 0;
     loop {
         let (pieces, waiting) = channel(PIECES_WAITING);
@@ -147,9 +148,9 @@ pub async fn exec(
     task: &str,
     arguments: &ExecArguments,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     if arguments.tty && arguments.interactive && !io::stdin().is_terminal() {
-        let error = CliError::usage("`--tty` needs a terminal as standard input");
+        let error = Error::usage("`--tty` needs a terminal as standard input");
         return Err(error.hint("leave out `-t` to send a file or a pipe"));
     }
     let request = ExecRequest { command: arguments.command.clone(), terminal: arguments.tty.then(terminal) };
@@ -168,13 +169,13 @@ pub async fn exec(
     }
     let (mut frames, mut resize_polls) = (ExecFrames::default(), tokio::time::interval(RESIZE_POLL_INTERVAL));
     loop {
-        while let Some(frame) = frames.next_frame().map_err(|error| CliError::failed(error.to_string()))? {
+        while let Some(frame) = frames.next_frame().map_err(|error| Error::failed(error.to_string()))? {
             match frame {
                 ExecFrame::Stdout(data) if !write(io::stdout().lock(), &data)? => return Ok(BROKEN_PIPE),
                 ExecFrame::Stderr(data) if !write(io::stderr().lock(), &data)? => return Ok(BROKEN_PIPE),
                 ExecFrame::End(ExecEnd { exit_code, problem }) => {
                     drop(raw);
-                    problem.iter().for_each(|problem| output.line_on_stderr(&harmless(problem)));
+                    problem.iter().for_each(|problem| output.notify(NoticeKind::Failure, &harmless(problem)));
                     return Ok(exit_code);
                 }
                 _ => {}
@@ -184,9 +185,9 @@ pub async fn exec(
             piece = body.next() => match piece {
                 Ok(Some(piece)) => frames.push(&piece),
                 Ok(None) => return Err(broken().in_run()),
-                Err(error) => return Err(CliError::failed(format!("the program's exit status is unknown: {error}")).in_run()),
+                Err(error) => return Err(Error::failed(format!("the program's exit status is unknown: {error}")).in_run()),
             },
-            Some(error) = input_errors.recv() => return Err(CliError::io("read", "standard input", &error).in_run()),
+            Some(error) = input_errors.recv() => return Err(Error::io("read", "standard input", &error).in_run()),
             Some(exit_status) = stopped(stops.as_mut()) => return Ok(exit_status),
             _ = resize_polls.tick(), if size.is_some() => {
                 let now = terminal();

@@ -6,19 +6,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use grey_api::Client;
+use grey_client::clock::minute;
+use grey_client::error::Error;
+use grey_client::results::landing::Landing;
+use grey_client::results::output_directory::{BUFFER_BYTES, Pieces, land_member, plain_path};
+use grey_client::system::path_of;
+use grey_client::{NoticeKind, Progress, Reporter, harmless, units};
 use grey_directory::link_stays_inside;
 use serde::Serialize;
 use tar::EntryType;
 
 use super::exec::ENTERED_RESULT;
 use super::inspection::{START_LIMIT, inspect};
-use crate::cli::clock::minute;
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, table};
-use crate::cli::results::landing::Landing;
-use crate::cli::results::output_directory::{BUFFER_BYTES, Pieces, land_member, plain_path};
-use crate::cli::system::path_of;
-use crate::cli::units;
+use crate::cli::output::{Output, table};
 
 pub const FILES_EXAMPLES: &str = "\
 Examples:
@@ -84,23 +84,21 @@ impl Listed<'_> {
     }
 }
 
-async fn must_run(client: &Client, task: &str, output: &Output) -> Result<(), CliError> {
+async fn must_run(client: &Client, task: &str, output: &Output) -> Result<(), Error> {
     let status = client.task_after_start(task, START_LIMIT).await?;
     if status.state == "running" {
         output.note(&format!("entering {task}: {ENTERED_RESULT}"));
         return Ok(());
     }
-    Err(CliError::failed(format!("{task} is not running: it is {}", status.state)).hint(
-        match status.ended() {
-            true => format!(
-                "`grey task result {task}` lists the files that it has kept, and `--results DIR` fetches them"
-            ),
-            false => format!("`grey task explain {task}` says why it waits"),
-        },
-    ))
+    Err(Error::failed(format!("{task} is not running: it is {}", status.state)).hint(match status.ended() {
+        true => format!(
+            "`grey task result {task}` lists the files that it has kept, and `--results DIR` fetches them"
+        ),
+        false => format!("`grey task explain {task}` says why it waits"),
+    }))
 }
 
-pub async fn list(client: &Client, task: &str, place: &TaskPath, output: &Output) -> Result<u8, CliError> {
+pub async fn list(client: &Client, task: &str, place: &TaskPath, output: &Output) -> Result<u8, Error> {
     must_run(client, task, output).await?;
     let mut records = Vec::new();
     let take = async |piece: Bytes| {
@@ -117,8 +115,8 @@ pub async fn list(client: &Client, task: &str, place: &TaskPath, output: &Output
     Ok(0)
 }
 
-fn damaged(reason: impl core::fmt::Display) -> CliError {
-    CliError::failed(format!("the worker's answer is damaged: {}", harmless(&reason.to_string())))
+fn damaged(reason: impl core::fmt::Display) -> Error {
+    Error::failed(format!("the worker's answer is damaged: {}", harmless(&reason.to_string())))
 }
 
 /// The directory that gets a copy, and the name of the copy, as `cp -r` chooses them. Without a name, the entries of the
@@ -142,7 +140,7 @@ pub async fn copy(
     source: &TaskPath,
     destination: &Path,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     must_run(client, task, output).await?;
     let (directory, name) = target(&source.path, destination);
     let (landing, place) = (Arc::new(Landing::new(&directory)), directory.join(&name));
@@ -160,9 +158,10 @@ pub async fn copy(
     let copied = if has_writer { received.and(written) } else { written };
     let reported = copied.map(|Copied { files, left_out }| {
         if left_out > 0 {
-            output.line_on_stderr(&format!(
-                "{left_out} symlink(s) are left out, because they lead out of the copy"
-            ));
+            output.notify(
+                NoticeKind::ResultIncomplete,
+                &format!("{left_out} symlink(s) are left out, because they lead out of the copy"),
+            );
         }
         output.note(&format!("copied {files} file(s) to {}", place.display()));
     });
@@ -176,14 +175,14 @@ struct Copied {
 }
 
 /// Unpacks an archive of `@inspect`, whose top gets this name.
-fn unpack(archive: impl Read, landing: &Landing, top: &Path) -> Result<Copied, CliError> {
+fn unpack(archive: impl Read, landing: &Landing, top: &Path) -> Result<Copied, Error> {
     let (mut archive, mut copied, mut buffer) =
         (tar::Archive::new(archive), Copied::default(), vec![0; BUFFER_BYTES]);
     for member in archive.entries().map_err(damaged)? {
         let mut member = member.map_err(damaged)?;
         let (name, kind) = (member.path_bytes().into_owned(), member.header().entry_type());
         let unusable =
-            || CliError::failed(format!("the task's `{}` cannot be created here", name.escape_ascii()));
+            || Error::failed(format!("the task's `{}` cannot be created here", name.escape_ascii()));
         let (path, below) = match name.strip_prefix(TOP).ok_or_else(unusable)? {
             [] if kind.is_dir() || (kind.is_file() && top.file_name().is_some()) => (top.to_owned(), &[][..]),
             [b'/', below @ ..] => (top.join(plain_path(below).ok_or_else(unusable)?), below),

@@ -4,11 +4,12 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use bytes::Bytes;
 use grey_api::Client;
+use grey_client::error::Error;
+use grey_client::{NoticeKind, Reporter, harmless};
 
 use super::inspection::{inspect, once_running};
 use super::port::{Listener, Mapping, serve};
-use crate::cli::error::CliError;
-use crate::cli::output::{Format, Output, harmless};
+use crate::cli::output::{Format, Output};
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -21,7 +22,7 @@ pub struct Forwarding {
 }
 
 impl Forwarding {
-    pub async fn bind(ports: &[Mapping]) -> Result<Forwarding, CliError> {
+    pub async fn bind(ports: &[Mapping]) -> Result<Forwarding, Error> {
         let mut forwarding = Forwarding::default();
         for mapping in ports.iter().copied() {
             match mapping.local == mapping.port {
@@ -33,7 +34,7 @@ impl Forwarding {
     }
 
     /// Refuses ports that are in use, before a task exists that could have them.
-    pub async fn check(&self) -> Result<(), CliError> {
+    pub async fn check(&self) -> Result<(), Error> {
         for mapping in &self.deferred {
             Listener::bind(HOST, *mapping).await?;
         }
@@ -54,9 +55,9 @@ impl Forwarding {
     /// report single connections.
     pub async fn serve<T>(mut self, client: &Client, task: &str, has_terminal: bool, output: &Output) -> T {
         let silent = Output::new(Format::Table, true);
-        let say = |error: CliError| {
+        let say = |error: Error| {
             let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-            output.line_on_stderr(&harmless(&format!("--port: {}{hint}", error.message)));
+            output.notify(NoticeKind::Failure, &harmless(&format!("--port: {}{hint}", error.message)));
         };
         if !self.deferred.is_empty() && !shares_network(client, task, &silent).await {
             for mapping in self.deferred {

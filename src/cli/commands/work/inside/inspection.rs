@@ -6,10 +6,11 @@ use bytes::Bytes;
 use grey_api::{
     Client, ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal, TaskStatus, calls,
 };
+use grey_client::error::{Error, RUN_FAILED, UNREACHABLE};
+use grey_client::{NoticeKind, Reporter, harmless};
 
 use super::exec::{broken, open};
-use crate::cli::error::{CliError, RUN_FAILED, UNREACHABLE};
-use crate::cli::output::{Output, harmless};
+use crate::cli::output::Output;
 
 const PROGRAM: &str = "@inspect";
 /// The exit status on a worker that lacks the program.
@@ -27,15 +28,15 @@ pub async fn inspect(
     task: &str,
     arguments: &[&str],
     terminal: Option<ExecTerminal>,
-    mut take: impl AsyncFnMut(Bytes) -> Result<(), CliError>,
+    mut take: impl AsyncFnMut(Bytes) -> Result<(), Error>,
     output: &Output,
-) -> Result<(), CliError> {
+) -> Result<(), Error> {
     let command = [PROGRAM].iter().chain(arguments).map(|word| (*word).to_owned()).collect();
     let (_input, mut body) =
         open(client, task, &ExecFrame::Request(ExecRequest { command, terminal }), output).await?;
     let (mut frames, mut messages) = (ExecFrames::default(), Vec::new());
     let ExecEnd { exit_code, problem } = loop {
-        match frames.next_frame().map_err(|error| CliError::failed(error.to_string()))? {
+        match frames.next_frame().map_err(|error| Error::failed(error.to_string()))? {
             Some(ExecFrame::Stdout(piece)) => take(piece).await?,
             Some(ExecFrame::Stderr(piece)) => {
                 messages.extend_from_slice(&piece);
@@ -44,37 +45,33 @@ pub async fn inspect(
             Some(ExecFrame::End(end)) => break end,
             Some(_) => {}
             None => frames
-                .push(&body.next().await?.ok_or_else(|| CliError { exit_status: UNREACHABLE, ..broken() })?),
+                .push(&body.next().await?.ok_or_else(|| Error { exit_status: UNREACHABLE, ..broken() })?),
         }
     };
     let mut messages: Vec<String> = String::from_utf8_lossy(&messages).lines().map(harmless).collect();
     let reason = problem.as_deref().map(harmless).or_else(|| messages.pop_if(|_| exit_code != 0));
-    messages.iter().for_each(|warning| output.line_on_stderr(warning));
-    let failure = CliError::failed(format!(
-        "in {task}: {}",
-        reason.unwrap_or_else(|| format!("exit code {exit_code}"))
-    ));
+    messages.iter().for_each(|warning| output.notify(NoticeKind::Failure, warning));
+    let failure =
+        Error::failed(format!("in {task}: {}", reason.unwrap_or_else(|| format!("exit code {exit_code}"))));
     match exit_code {
         0 => Ok(()),
         NOT_FOUND => Err(earlier_worker(task)),
-        RUN_FAILED => Err(CliError { code: Some(ErrorCode::Conflict.name()), ..failure }),
+        RUN_FAILED => Err(Error { code: Some(ErrorCode::Conflict.name()), ..failure }),
         _ => Err(failure),
     }
 }
 
-fn earlier_worker(task: &str) -> CliError {
-    CliError::failed(format!(
-        "the worker of {task} has an earlier version of Grey, or the task began under one"
-    ))
-    .hint(format!("upgrade the worker, or use `grey task exec {task}`"))
+fn earlier_worker(task: &str) -> Error {
+    Error::failed(format!("the worker of {task} has an earlier version of Grey, or the task began under one"))
+        .hint(format!("upgrade the worker, or use `grey task exec {task}`"))
 }
 
 /// Enters a task as soon as its program runs, also after an outage. It never returns for a task that has finished.
 pub async fn once_running<T>(
     client: &Client,
     task: &str,
-    mut enter: impl AsyncFnMut(TaskStatus) -> Result<T, CliError>,
-) -> Result<T, CliError> {
+    mut enter: impl AsyncFnMut(TaskStatus) -> Result<T, Error>,
+) -> Result<T, Error> {
     let begun = Instant::now();
     loop {
         if let Ok(status) = client.call(calls::get_task(task)).await

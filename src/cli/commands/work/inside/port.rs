@@ -5,15 +5,16 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use bytes::Bytes;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use grey_api::{Client, ExecEnd, ExecFrame, ExecFrames, calls};
+use grey_client::connection::retry::get_patiently;
+use grey_client::error::{Error, INTERRUPTED};
+use grey_client::system::interrupts;
+use grey_client::{NoticeKind, Reporter, harmless};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::exec::{ENTERED_RESULT, PIECE_BYTES, open};
-use crate::cli::connection::retry::get_patiently;
-use crate::cli::error::{CliError, INTERRUPTED};
-use crate::cli::output::{Output, harmless};
-use crate::cli::system::interrupts;
+use crate::cli::output::Output;
 
 pub const PORT_EXAMPLES: &str = "\
 Examples:
@@ -68,10 +69,10 @@ pub async fn port(
     task: &str,
     arguments: &PortArguments,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let mut status = client.call(calls::get_task(task)).await?;
     if status.ended() {
-        return Err(CliError::failed(format!(
+        return Err(Error::failed(format!(
             "task {task} has finished, so it has no ports: it is {}",
             status.state
         )));
@@ -94,9 +95,9 @@ pub async fn port(
         while !status.ended() {
             status = get_patiently(client, calls::get_task(task).wait_ms(30_000), output).await?;
         }
-        Ok::<_, CliError>(status.state)
+        Ok::<_, Error>(status.state)
     };
-    let report = |problem: &str| output.line_on_stderr(problem);
+    let report = |problem: &str| output.notify(NoticeKind::Failure, problem);
     tokio::select! {
         error = serve(client, task, listeners, &report, output) => Err(error),
         state = ended => {
@@ -115,12 +116,12 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    pub(super) async fn bind(host: IpAddr, Mapping { local, port }: Mapping) -> Result<Listener, CliError> {
+    pub(super) async fn bind(host: IpAddr, Mapping { local, port }: Mapping) -> Result<Listener, Error> {
         let wanted = SocketAddr::new(host, local);
         let bound = TcpListener::bind(wanted).await;
         bound.and_then(|socket| Ok(Listener { address: socket.local_addr()?, socket, port })).map_err(
             |error| {
-                CliError::io("listen at", wanted.to_string(), &error)
+                Error::io("listen at", wanted.to_string(), &error)
                     .hint(format!("`0:{port}` chooses a free local port"))
             },
         )
@@ -134,7 +135,7 @@ pub(super) async fn serve(
     listeners: Vec<Listener>,
     report: &dyn Fn(&str),
     output: &Output,
-) -> CliError {
+) -> Error {
     let mut accepted = stream::select_all(listeners.into_iter().map(|Listener { socket, port, .. }| {
         stream::poll_fn(move |context| socket.poll_accept(context).map(|accepted| Some((accepted, port))))
     }));
@@ -144,10 +145,10 @@ pub(super) async fn serve(
         tokio::select! {
             Some((connection, port)) = accepted.next() => match connection {
                 Ok((connection, _)) => connections.push(carry(client, task, port, connection, output)),
-                Err(error) => return CliError::io("accept", "a connection", &error),
+                Err(error) => return Error::io("accept", "a connection", &error),
             },
             Some(carried) = connections.next() => {
-                let problem = carried.err().map(|error: CliError| harmless(&error.message)).unwrap_or_default();
+                let problem = carried.err().map(|error: Error| harmless(&error.message)).unwrap_or_default();
                 if said != problem && !problem.is_empty() {
                     report(&format!("a connection failed: {problem}"));
                 }
@@ -165,7 +166,7 @@ async fn carry(
     port: u16,
     mut local: TcpStream,
     output: &Output,
-) -> Result<(), CliError> {
+) -> Result<(), Error> {
     // Without this, small messages would only wait longer.
     drop(local.set_nodelay(true));
     let (pieces, mut body) = open(client, task, &ExecFrame::Connect(port), output).await?;
@@ -185,18 +186,16 @@ async fn carry(
     let received = async {
         let mut frames = ExecFrames::default();
         loop {
-            while let Some(frame) =
-                frames.next_frame().map_err(|error| CliError::failed(error.to_string()))?
-            {
+            while let Some(frame) = frames.next_frame().map_err(|error| Error::failed(error.to_string()))? {
                 match frame {
                     ExecFrame::Stdout(data) if writing.write_all(&data).await.is_err() => return Ok(()),
                     ExecFrame::End(ExecEnd { problem, .. }) => {
-                        return problem.map_or(Ok(()), |problem| Err(CliError::failed(problem)));
+                        return problem.map_or(Ok(()), |problem| Err(Error::failed(problem)));
                     }
                     _ => {}
                 }
             }
-            frames.push(&body.next().await?.ok_or_else(|| CliError::failed("the server closed it"))?);
+            frames.push(&body.next().await?.ok_or_else(|| Error::failed("the server closed it"))?);
         }
     };
     tokio::select! {

@@ -7,26 +7,27 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use grey_api::Client;
+use grey_client::error::Error;
+use grey_client::system::block_on;
+use grey_client::{NoticeKind, Reporter};
 use grey_slurm::SlurmError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::exec::{PIECE_BYTES, terminal};
 use super::inspection::{inspect, once_running};
 use super::terminal::{Keyboard, Parting, RemoteTerminal, converse};
-use crate::cli::error::CliError;
 use crate::cli::output::{Format, Output};
-use crate::cli::system::block_on;
 
 const CONCURRENT_REQUESTS: usize = 8;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
 pub struct SlurmTerminal;
 
-pub fn for_slurm(error: CliError) -> SlurmError {
+pub fn for_slurm(error: Error) -> SlurmError {
     SlurmError::Refused([error.message].into_iter().chain(error.hint).collect::<Vec<_>>().join("\n"))
 }
 
-async fn follow_job(client: &Client, tasks: &[String]) -> Result<(), CliError> {
+async fn follow_job(client: &Client, tasks: &[String]) -> Result<(), Error> {
     let Some((first, others)) = tasks.split_first() else { return Ok(()) };
     let (output, mut keyboard) = (&Output::new(Format::Table, true), Keyboard::default());
     // A step may want a terminal on any node, and a sandbox has none until it is entered with one.
@@ -40,21 +41,22 @@ async fn follow_job(client: &Client, tasks: &[String]) -> Result<(), CliError> {
     loop {
         let (remote, status) = RemoteTerminal::connect(client, first).await?;
         if *attempt.get_or_insert(status.attempt) != status.attempt {
-            return Err(CliError::failed("the job was preempted or requeued, which has ended its session"));
+            return Err(Error::failed("the job was preempted or requeued, which has ended its session"));
         }
         match remote.converse(&mut keyboard, output).await? {
             Parting::Exited => return Ok(()),
-            Parting::Left(reason) => return Err(CliError::failed(reason)),
-            Parting::Lost => output.line_on_stderr("the terminal is disconnected; Ctrl-C cancels the job"),
+            Parting::Left(reason) => return Err(Error::failed(reason)),
+            Parting::Lost => {
+                output.notify(NoticeKind::Failure, "the terminal is disconnected; Ctrl-C cancels the job")
+            }
         }
         tokio::time::sleep(RECONNECT_PAUSE).await;
     }
 }
 
-async fn follow_step(socket: UnixStream) -> Result<(), CliError> {
+async fn follow_step(socket: UnixStream) -> Result<(), Error> {
     let socket = socket.set_nonblocking(true).and_then(|()| tokio::net::UnixStream::from_std(socket));
-    let (mut screen, mut keys) =
-        socket.map_err(|error| CliError::io("use", "a socket", &error))?.into_split();
+    let (mut screen, mut keys) = socket.map_err(|error| Error::io("use", "a socket", &error))?.into_split();
     let receive = async || {
         let mut piece = BytesMut::with_capacity(PIECE_BYTES);
         (screen.read_buf(&mut piece).await.ok()? > 0).then(|| piece.freeze())

@@ -5,12 +5,13 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use grey_api::{Body, Client, ExecFrame, ExecFrames, TaskStatus};
+use grey_client::error::Error;
+use grey_client::harmless;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::exec::{PIECES_WAITING, RESIZE_POLL_INTERVAL, Raw, open, send_input, terminal, write};
 use super::inspection::{inspect, once_running};
-use crate::cli::error::CliError;
-use crate::cli::output::{Format, Output, harmless};
+use crate::cli::output::{Format, Output};
 use crate::cli::terminal_task::HEARTBEAT_INTERVAL;
 
 /// The reason for which a connection is over.
@@ -44,7 +45,7 @@ pub struct RemoteTerminal {
 
 impl RemoteTerminal {
     /// Waits until the task runs.
-    pub async fn connect(client: &Client, task: &str) -> Result<(RemoteTerminal, TaskStatus), CliError> {
+    pub async fn connect(client: &Client, task: &str) -> Result<(RemoteTerminal, TaskStatus), Error> {
         let silent = Output::new(Format::Table, true);
         let enter = async |status: TaskStatus| {
             // Unlike the channel, this needs the permission to enter, and marks the task. It also gives a sandbox its
@@ -57,7 +58,7 @@ impl RemoteTerminal {
     }
 
     /// Passes on keys and output. This terminal is raw until the future ends or is dropped.
-    pub async fn converse(mut self, keyboard: &mut Keyboard, output: &Output) -> Result<Parting, CliError> {
+    pub async fn converse(mut self, keyboard: &mut Keyboard, output: &Output) -> Result<Parting, Error> {
         let mut frames = ExecFrames::default();
         let receive = async || loop {
             match frames.next_frame().ok()? {
@@ -77,7 +78,7 @@ pub(super) async fn converse(
     send: impl AsyncFnMut(Bytes),
     keyboard: &mut Keyboard,
     output: &Output,
-) -> Result<Parting, CliError> {
+) -> Result<Parting, Error> {
     let _raw = Raw::new(true)?;
     tokio::select! {
         parting = show(receive, output) => Ok(parting.unwrap_or(Parting::Lost)),

@@ -5,6 +5,25 @@ mod waiting;
 use std::path::PathBuf;
 
 use grey_api::{Call, Client, ClientError, JobList, JobStatus, TaskStatus, calls, queries};
+use grey_client::connection::names::{Names, Purpose, Selection, kind_of_id};
+use grey_client::connection::routes::segment;
+use grey_client::connection::session::{Target, connect};
+use grey_client::connection::stop_signals::StopSignals;
+use grey_client::connection::submission::{note_duplicate, warn_of};
+use grey_client::error::{ANSWER_IS_NO, Error};
+use grey_client::files::commit::commit_line;
+use grey_client::files::local_inputs::Reading;
+use grey_client::random::fresh_key;
+use grey_client::results::bundle::{save_bundle, tasks_of_job};
+use grey_client::results::cache::hits;
+use grey_client::results::destination::Destination;
+use grey_client::results::expired::Expired;
+use grey_client::results::job_results::{save_proofs, save_results};
+use grey_client::results::junit;
+use grey_client::results::stages::{Pipeline, save_stages};
+use grey_client::results::task_results::every_task;
+use grey_client::system::block_on;
+use grey_client::{NoticeKind, Reporter, harmless, units};
 
 use self::waiting::wait_without_results;
 pub use self::waiting::{causes, wait, wait_for_one_of_many, waiting_reason};
@@ -12,29 +31,10 @@ use super::events;
 use super::listing::TaskPrinter;
 use super::task::{cancel, change_timeout};
 use super::verification::verdicts::{self, VerdictsArguments};
-use crate::cli::connection::names::{Names, Purpose, Selection, kind_of_id};
-use crate::cli::connection::routes::segment;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::connection::stop_signals::StopSignals;
-use crate::cli::connection::submission::{note_duplicate, warn_of};
-use crate::cli::error::{ANSWER_IS_NO, CliError};
-use crate::cli::files::commit::commit_line;
-use crate::cli::files::local_inputs::ReadingArguments;
 use crate::cli::output::jobs::{STOPPING, is_stopping, jobs_table, note_stopping};
-use crate::cli::output::{Output, harmless, paging};
-use crate::cli::random::fresh_key;
-use crate::cli::results::bundle::{save_bundle, tasks_of_job};
-use crate::cli::results::cache::hits;
-use crate::cli::results::destination::Destination;
-use crate::cli::results::expired::Expired;
-use crate::cli::results::job_results::{save_proofs, save_results};
-use crate::cli::results::junit;
-use crate::cli::results::logs::{self, Route};
-use crate::cli::results::stages::{Pipeline, save_stages};
-use crate::cli::results::table::print_csv;
-use crate::cli::results::task_results::every_task;
-use crate::cli::system::block_on;
-use crate::cli::units;
+use crate::cli::output::logs::Route;
+use crate::cli::output::result_table::print_csv;
+use crate::cli::output::{Output, logs, paging};
 
 /// Subcommands of `grey job`.
 #[derive(clap::Subcommand)]
@@ -241,7 +241,7 @@ fn webhook(status: &JobStatus) -> String {
 }
 
 /// The job that a subcommand is about; it has no id if the subcommand is about several.
-async fn subject(command: &JobCommand, names: Names<'_>) -> Result<Selection, CliError> {
+async fn subject(command: &JobCommand, names: Names<'_>) -> Result<Selection, Error> {
     let (name, purpose) = match command {
         JobCommand::List(_) | JobCommand::Delete { .. } | JobCommand::Cancel { .. } => {
             return Ok(Selection::whole(""));
@@ -263,10 +263,10 @@ async fn subject(command: &JobCommand, names: Names<'_>) -> Result<Selection, Cl
 }
 
 /// Runs a subcommand of `grey job`.
-pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     block_on(async {
         let client = connect(target, output).await?;
-        let names = Names { client: &client, target, output };
+        let names = Names { client: &client, target, reporter: output };
         let selection = &subject(command, names).await?;
         let job = selection.job.as_str();
         match command {
@@ -357,7 +357,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
     })
 }
 
-async fn show(client: &Client, job: &str, output: &Output) -> Result<u8, CliError> {
+async fn show(client: &Client, job: &str, output: &Output) -> Result<u8, Error> {
     let status = client.call(calls::get_job(job)).await?;
     output.result(&status, || {
         let table = jobs_table(core::slice::from_ref(&status), output);
@@ -389,7 +389,7 @@ async fn result(
     selection: &Selection,
     arguments: &ResultArguments,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let ResultArguments { job: _, state, junit, results, by_stage, csv } = arguments;
     let job = selection.job.as_str();
     let results = results.as_deref().map(Destination::of).transpose()?;
@@ -399,7 +399,7 @@ async fn result(
     // The request for the tasks gets the same error.
     let status = client.call(calls::get_job(job)).await.ok();
     if let Some(whole) = status.as_ref().and_then(|status| status.partial_rerun_of.as_ref()) {
-        output.line_on_stderr(&format!(
+        output.notify(NoticeKind::ResultIncomplete, &format!(
             "{job} repeats only some tasks of {whole}, so these are not all results; {whole} and its other reruns have the rest"
         ));
     }
@@ -411,7 +411,7 @@ async fn result(
         if let Some(directory) = &results.as_ref().and_then(Destination::directory) {
             client.call(calls::get_job(job)).await?;
             std::fs::create_dir_all(directory)
-                .map_err(|error| CliError::io("write", directory.display(), &error))?;
+                .map_err(|error| Error::io("write", directory.display(), &error))?;
         }
         junit::write(client, selection, path).await?;
     }
@@ -419,7 +419,10 @@ async fn result(
     if *csv {
         print_csv(client, selection, state, output).await?;
         if status.is_some_and(|status| status.content_deleted) {
-            output.line_on_stderr(&format!("the output of {job} is deleted, so the table lacks it"));
+            output.notify(
+                NoticeKind::ResultIncomplete,
+                &format!("the output of {job} is deleted, so the table lacks it"),
+            );
             return Ok(ANSWER_IS_NO);
         }
         return Ok(0);
@@ -435,7 +438,7 @@ async fn result(
                 return save_results(client, job, state, results, output, |page| tasks.add(page)).await;
             }
             let (name, rehashes) =
-                (&client.call(calls::get_job(job)).await?.name, ReadingArguments::default().rehashes());
+                (&client.call(calls::get_job(job)).await?.name, Reading::default().rehashes());
             let is_part = status.as_ref().is_some_and(|status| status.partial_rerun_of.is_some());
             let pipeline =
                 Pipeline { name, task_file: None, has_all_tasks: is_part.then_some(false), rehashes };
@@ -469,7 +472,7 @@ async fn result(
 }
 
 /// Replaces the stages and items among the tasks of a job by their ids.
-async fn with_ids(client: &Client, job: &str, tasks: &[String]) -> Result<Vec<String>, CliError> {
+async fn with_ids(client: &Client, job: &str, tasks: &[String]) -> Result<Vec<String>, Error> {
     let mut ids = Vec::new();
     for task in tasks {
         if task.is_empty()
@@ -491,7 +494,7 @@ async fn with_ids(client: &Client, job: &str, tasks: &[String]) -> Result<Vec<St
 }
 
 /// Checks tasks and ranges of tasks, and joins them to a query parameter. Neighbours become 1 range.
-fn ranges(tasks: &[String]) -> Result<String, CliError> {
+fn ranges(tasks: &[String]) -> Result<String, Error> {
     let number = |task: &str| task.strip_prefix('t')?.parse::<u64>().ok();
     let mut ranges: Vec<(&str, &str)> = Vec::new();
     for task in tasks {
@@ -523,7 +526,7 @@ async fn proofs(
     job: &str,
     directory: &std::path::Path,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let to = Destination::of(directory)?;
     to.check().await?;
     to.create(std::path::Path::new(""))?;

@@ -4,19 +4,20 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, ClientError, JobStatus, TaskStatus, calls};
+use grey_client::connection::retry::await_cluster;
+use grey_client::error::{ANSWER_IS_NO, Error, INTERRUPTED};
+use grey_client::outcome::outcome;
+use grey_client::results::cache::report_cache;
+use grey_client::results::failures::{MAX_ERRORS, print_error};
+use grey_client::results::messages::warn_of_results;
+use grey_client::results::task_results::task_page;
+use grey_client::system::interrupts;
+use grey_client::{Reporter, harmless};
 
 use super::super::verification::verdicts;
-use crate::cli::connection::retry::await_cluster;
-use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
+use crate::cli::output::Output;
 use crate::cli::output::job_progress::JobBars;
 use crate::cli::output::jobs::{STOPPING, is_stopping, jobs_table};
-use crate::cli::output::outcome::outcome;
-use crate::cli::output::{Output, harmless};
-use crate::cli::results::cache::report_cache;
-use crate::cli::results::failures::{MAX_ERRORS, print_error};
-use crate::cli::results::messages::warn_of_results;
-use crate::cli::results::task_results::task_page;
-use crate::cli::system::interrupts;
 
 /// Time until `job wait` says why nothing runs, in milliseconds.
 const SILENT_MS: u64 = 2_000;
@@ -40,13 +41,13 @@ pub async fn waiting_reason(client: &Client, job: &JobStatus) -> Result<Option<S
 
 /// Waits until a job has ended, with its progress on a terminal. Returns the exit status, or `None` after an interrupt,
 /// which leaves the job alone.
-pub async fn wait(client: &Client, job: &str, output: &Output) -> Result<Option<u8>, CliError> {
+pub async fn wait(client: &Client, job: &str, output: &Output) -> Result<Option<u8>, Error> {
     let table = |status: &JobStatus| jobs_table(core::slice::from_ref(status), output);
     wait_and_show(client, job, output, |status| output.result(status, || table(status))).await
 }
 
 /// Like [`wait`], for a command that fetches nothing afterwards.
-pub async fn wait_without_results(client: &Client, job: &str, output: &Output) -> Result<u8, CliError> {
+pub async fn wait_without_results(client: &Client, job: &str, output: &Output) -> Result<u8, Error> {
     let Some(status) = wait(client, job, output).await? else { return Ok(INTERRUPTED) };
     let mut interrupts = interrupts()?;
     tokio::select! {
@@ -56,11 +57,7 @@ pub async fn wait_without_results(client: &Client, job: &str, output: &Output) -
 }
 
 /// Like [`wait`], for one of the jobs of a stream.
-pub async fn wait_for_one_of_many(
-    client: &Client,
-    job: &str,
-    output: &Output,
-) -> Result<Option<u8>, CliError> {
+pub async fn wait_for_one_of_many(client: &Client, job: &str, output: &Output) -> Result<Option<u8>, Error> {
     let table = |status: &JobStatus| jobs_table(core::slice::from_ref(status), output);
     wait_and_show(client, job, output, |status| output.item(status, || table(status))).await
 }
@@ -69,8 +66,8 @@ async fn wait_and_show(
     client: &Client,
     job: &str,
     output: &Output,
-    show: impl FnOnce(&JobStatus) -> Result<(), CliError>,
-) -> Result<Option<u8>, CliError> {
+    show: impl FnOnce(&JobStatus) -> Result<(), Error>,
+) -> Result<Option<u8>, Error> {
     let mut interrupts = interrupts()?;
     // On a terminal, poll every 500 ms to update the progress.
     let (mut wait_ms, later_ms) = if output.shows_progress() { (500, 500) } else { (SILENT_MS, 30_000) };
@@ -158,7 +155,7 @@ pub async fn causes(
     job: &str,
     failed: u64,
     output: &Output,
-) -> Result<Vec<TaskStatus>, CliError> {
+) -> Result<Vec<TaskStatus>, Error> {
     let mut examples = Vec::new();
     let mut causes: BTreeMap<String, (u64, String)> = BTreeMap::new();
     let (mut from, mut read) = (None, 0);

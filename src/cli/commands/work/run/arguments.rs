@@ -5,14 +5,13 @@ use std::path::PathBuf;
 use clap::builder::Resettable;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use grey_api::JobRequest;
+use grey_client::error::Error;
+use grey_client::units;
 use grey_taskfile::{FILES_SUBJECT, FlaggedTask, JOB_SUBJECT, RESULTS_SUBJECT, task_flags};
 use serde_json::Value as Json;
 
 use crate::cli::commands::work::inside::port::{Mapping, mapping};
-use crate::cli::environment::ProjectArguments;
-use crate::cli::error::CliError;
-use crate::cli::files::local_inputs::ReadingArguments;
-use crate::cli::units;
+use crate::cli::flags::{ProjectArguments, ReadingArguments};
 
 const SESSION_SUBJECT: &str = "Terminal and ports";
 
@@ -147,7 +146,7 @@ pub struct RunArguments {
 
 impl RunArguments {
     /// Refuses options that do not go with a terminal, or need one. The parser cannot, because `grey shell` has no flag.
-    pub(super) fn check_terminal(&self) -> Result<(), CliError> {
+    pub(super) fn check_terminal(&self) -> Result<(), Error> {
         let obstacles = [
             (self.detach, "--detach"),
             (self.buffered, "--buffered"),
@@ -155,8 +154,8 @@ impl RunArguments {
             (self.task.0.reads_own_stdin(), "--stdin"),
         ];
         match obstacles.into_iter().find(|(is_there, _)| *is_there && self.interactive) {
-            Some((_, option)) => Err(CliError::usage(format!("an interactive task cannot have {option}"))),
-            None if self.linger.is_some() && !self.interactive => Err(CliError::usage("--linger needs -it")),
+            Some((_, option)) => Err(Error::usage(format!("an interactive task cannot have {option}"))),
+            None if self.linger.is_some() && !self.interactive => Err(Error::usage("--linger needs -it")),
             None => Ok(()),
         }
     }
@@ -222,7 +221,7 @@ impl clap::FromArgMatches for TaskArguments {
 }
 
 /// Names options instead of the fields of the API in the message of a refusal.
-pub fn with_options(mut error: CliError) -> CliError {
+pub fn with_options(mut error: Error) -> Error {
     const TASK: &str = "`tasks[0]";
     if let Some((before, (field, after))) =
         error.message.split_once(TASK).and_then(|(before, rest)| Some((before, rest.split_once('`')?)))

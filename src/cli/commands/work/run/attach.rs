@@ -3,18 +3,18 @@
 use std::path::PathBuf;
 
 use grey_api::calls;
+use grey_client::connection::names::{Names, Purpose};
+use grey_client::connection::session::{Target, connect};
+use grey_client::connection::stop_signals::StopSignals;
+use grey_client::error::Error;
+use grey_client::results::destination::Destination;
 
 use super::following::{Following, block_on_run};
 use super::interactive::{is_wrapped, must_have_terminal};
 use super::record::Record;
 use crate::cli::commands::work::inside::forwarding::Forwarding;
 use crate::cli::commands::work::inside::port::{Mapping, mapping};
-use crate::cli::connection::names::{Names, Purpose};
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::connection::stop_signals::StopSignals;
-use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::results::destination::Destination;
 
 /// Arguments of `grey attach`.
 #[derive(clap::Args)]
@@ -38,11 +38,12 @@ pub struct AttachArguments {
     results: Option<PathBuf>,
 }
 
-pub fn attach(arguments: &AttachArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn attach(arguments: &AttachArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     block_on_run(async {
         let client = &connect(target, output).await?;
-        let task =
-            Names { client, target, output }.task(arguments.task.as_deref(), Purpose::Continue).await?;
+        let task = Names { client, target, reporter: output }
+            .task(arguments.task.as_deref(), Purpose::Continue)
+            .await?;
         let status = client.call(calls::get_task(&task)).await?;
         let has_terminal = is_wrapped(&status.command) && !status.ended();
         if has_terminal {

@@ -1,17 +1,18 @@
 //! The end of a run: the task's files, its summary and its proof.
 
 use grey_api::{Address, Client, TaskRequest, TaskResult, TaskStatus, calls};
+use grey_client::connection::stop_signals::is_stopping;
+use grey_client::error::{Error, INTERRUPTED, RUN_FAILED};
+use grey_client::outcome::summarise;
+use grey_client::results::destination::with_way_to_results;
+use grey_client::results::task_results::{count_of_files, save_kept_files, save_outputs, save_proof};
+use grey_client::system::has_unread_input;
+use grey_client::{NoticeKind, Progress, Reporter, environment, harmless};
 
 use super::record::Wishes;
 use crate::cli::commands::work::run_advice::{advice, unsent_stdin};
-use crate::cli::environment;
-use crate::cli::error::{CliError, INTERRUPTED, RUN_FAILED};
-use crate::cli::output::outcome::summarise;
-use crate::cli::output::{Output, harmless, is_stopping};
-use crate::cli::results::destination::with_way_to_results;
-use crate::cli::results::live_output::LiveOutput;
-use crate::cli::results::task_results::{count_of_files, save_kept_files, save_outputs, save_proof};
-use crate::cli::system::has_unread_input;
+use crate::cli::output::Output;
+use crate::cli::output::live_output::LiveOutput;
 
 /// The most earlier attempts of a task with `resume` whose messages are printed.
 const MAX_EARLIER_ATTEMPTS: u32 = 5;
@@ -24,7 +25,7 @@ pub async fn end(
     asked: Option<&TaskRequest>,
     live: &mut LiveOutput<'_>,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let is_cancelled = status.state == "cancelled";
     // The first member of a gang may have succeeded although its gang has failed.
     let is_final = |result: &&TaskResult| status.state == "completed" || result.exit_code != 0;
@@ -34,10 +35,10 @@ pub async fn end(
         live.complete(result).await?;
     }
     if asked.is_none() && wishes.results.is_none() && (has_files || status.awaits_files) {
-        output.line_on_stderr(&format!(
-            "its files are not fetched; `grey attach {} --results DIR` does that",
-            status.id
-        ));
+        output.notify(
+            NoticeKind::ResultIncomplete,
+            &format!("its files are not fetched; `grey attach {} --results DIR` does that", status.id),
+        );
     }
     if let Some(result) = result {
         return finish(wishes, asked, client, result, output).await;
@@ -57,7 +58,7 @@ fn without_result(wishes: &Wishes, status: &TaskStatus, output: &Output) -> u8 {
     if is_stopping() {
         output.note(&end)
     } else {
-        output.line_on_stderr(&end)
+        output.notify(NoticeKind::TaskDisturbed, &end)
     }
     if wishes.view.is_buffered && status.attempt > 0 {
         output.note(&format!("`grey task logs {}` has its output so far", status.id));
@@ -89,7 +90,7 @@ async fn finish(
     client: &Client,
     result: &TaskResult,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     if output.is_for_programs() {
         output.result(result, String::new)?;
     }
@@ -139,7 +140,7 @@ async fn advise(client: &Client, asked: &TaskRequest, result: &TaskResult, outpu
     if asked.stdin.is_none()
         && let Some(advice) = unsent_stdin(&asked.command, &asked.inputs).filter(|_| has_unread_input())
     {
-        output.line_on_stderr(&format!("warning: {advice}"));
+        output.notify(NoticeKind::InputsDiffer, &format!("warning: {advice}"));
     }
     environment::advise(client, asked, result, output).await;
 }

@@ -4,22 +4,23 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use grey_api::{Client, TaskRequest};
+use grey_client::Reporter;
+use grey_client::connection::retry::has_ended;
+use grey_client::connection::stop_signals::StopSignals;
+use grey_client::error::{Error, INTERRUPTED};
+use grey_client::results::landing::CONFLICT;
+use grey_client::system::runtime;
 
 use super::ending::end;
 use super::interactive::{CANCELLED, follow_terminal};
 use super::record::{Record, Wishes};
 use super::waiting::{OnSignal, follow_until_end, wait};
 use crate::cli::commands::work::inside::forwarding::Forwarding;
-use crate::cli::connection::retry::has_ended;
-use crate::cli::connection::stop_signals::StopSignals;
-use crate::cli::error::{CliError, INTERRUPTED};
 use crate::cli::output::Output;
-use crate::cli::results::landing::CONFLICT;
-use crate::cli::results::live_output::LiveOutput;
-use crate::cli::system::runtime;
+use crate::cli::output::live_output::LiveOutput;
 
 /// Runs a command that follows a task.
-pub fn block_on_run(work: impl Future<Output = Result<u8, CliError>>) -> Result<u8, CliError> {
+pub fn block_on_run(work: impl Future<Output = Result<u8, Error>>) -> Result<u8, Error> {
     let runtime = runtime()?;
     let ran = runtime.block_on(work.boxed_local());
     // A write to a stalled reader may be left.
@@ -40,7 +41,7 @@ pub struct Following<'a> {
 
 impl Following<'_> {
     /// Returns the exit status of the command.
-    pub async fn until_end(self, ports: Forwarding, mut stops: StopSignals) -> Result<u8, CliError> {
+    pub async fn until_end(self, ports: Forwarding, mut stops: StopSignals) -> Result<u8, Error> {
         let Following { client, task, asked, has_terminal, wishes, record, output } = self;
         let on_signal = if asked.is_some() { OnSignal::Cancel } else { OnSignal::Detach };
         let mut live = LiveOutput::new(client, task, wishes.view.resumes, output);
@@ -83,21 +84,21 @@ impl Following<'_> {
     }
 }
 
-fn cluster_stopped(error: CliError, task: &str) -> CliError {
-    CliError { message: format!("the local cluster stopped: {}", error.message), ..error }.hint(format!(
+fn cluster_stopped(error: Error, task: &str) -> Error {
+    Error { message: format!("the local cluster stopped: {}", error.message), ..error }.hint(format!(
         "{task} is not lost; `grey attach {task}` starts the cluster again, follows the task and fetches its files"
     ))
 }
 
 /// Adds to an error that the task goes on, so that the user does not start it again.
-fn still_running(error: CliError, task: &str) -> CliError {
+fn still_running(error: Error, task: &str) -> Error {
     let continues = format!(
         "{task} continues: `grey task wait {task}` waits for it, and `grey attach {task}` also fetches its files"
     );
     match &error.hint {
         _ if error.message.ends_with(CANCELLED) => error,
         Some(hint) if hint.contains("grey task wait") => error,
-        Some(hint) => CliError { hint: Some(format!("{hint}; {continues}")), ..error },
+        Some(hint) => Error { hint: Some(format!("{hint}; {continues}")), ..error },
         None => error.hint(continues),
     }
 }

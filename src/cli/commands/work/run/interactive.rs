@@ -4,14 +4,14 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use grey_api::{Client, RetriesRequest, TaskRequest, TaskStatus, calls};
+use grey_client::connection::stop_signals::StopSignals;
+use grey_client::error::{Error, USAGE};
+use grey_client::{NoticeKind, Reporter, units};
 
 use super::waiting::{OnSignal, wait};
 use crate::cli::commands::work::inside::terminal::{Keyboard, Parting, RemoteTerminal};
-use crate::cli::connection::stop_signals::StopSignals;
-use crate::cli::error::{CliError, USAGE};
 use crate::cli::output::Output;
 use crate::cli::terminal_task::{ARGUMENT, LINGER_VARIABLE};
-use crate::cli::units;
 
 /// A working day. The default of a tenant is meant for tasks that nobody watches.
 const DEFAULT_TIMEOUT_MS: u64 = 8 * 60 * 60 * 1_000;
@@ -19,16 +19,16 @@ const DEFAULT_TIMEOUT_MS: u64 = 8 * 60 * 60 * 1_000;
 pub const CANCELLED: &str = "; the task is cancelled";
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
-pub fn must_have_terminal() -> Result<(), CliError> {
+pub fn must_have_terminal() -> Result<(), Error> {
     if io::stdin().is_terminal() {
         return Ok(());
     }
-    Err(CliError::usage("an interactive task needs a terminal as standard input")
+    Err(Error::usage("an interactive task needs a terminal as standard input")
         .hint("`grey run --stdin - -- COMMAND` sends a file or a pipe"))
 }
 
 /// Gives a task the settings of a session, and refuses those that rule one out.
-pub fn adapt(task: &mut TaskRequest, linger_ms: Option<u64>) -> Result<(), CliError> {
+pub fn adapt(task: &mut TaskRequest, linger_ms: Option<u64>) -> Result<(), Error> {
     let obstacles = [
         (task.stdin.is_some(), "--stdin"),
         (task.gang.is_some(), "--gang"),
@@ -43,7 +43,7 @@ pub fn adapt(task: &mut TaskRequest, linger_ms: Option<u64>) -> Result<(), CliEr
     let found: Vec<&str> =
         obstacles.into_iter().filter_map(|(is_there, name)| is_there.then_some(name)).collect();
     if !found.is_empty() {
-        return Err(CliError::usage(format!("an interactive task cannot have {}", found.join(" or "))));
+        return Err(Error::usage(format!("an interactive task cannot have {}", found.join(" or "))));
     }
     // A project's defaults may ask for these. Another attempt would only show a new prompt, without the files.
     (task.cache, task.retries) = (None, Some(RetriesRequest { failure: 0, infrastructure: 0 }));
@@ -72,7 +72,7 @@ pub async fn follow_terminal(
     stops: &mut StopSignals,
     mut on_signal: OnSignal,
     output: &Output,
-) -> Result<Option<TaskStatus>, CliError> {
+) -> Result<Option<TaskStatus>, Error> {
     let (mut keyboard, mut attempt) = (Keyboard::default(), None);
     loop {
         let connected = tokio::select! {
@@ -81,7 +81,7 @@ pub async fn follow_terminal(
                 let result = status.as_ref().and_then(TaskStatus::last_result);
                 // Its binary does not know the argument.
                 if result.is_some_and(|result| result.exit_code == USAGE && result.entered != Some(true)) {
-                    output.line_on_stderr("the worker has an earlier version of Grey, which has no terminals; upgrade it");
+                    output.notify(NoticeKind::Failure, "the worker has an earlier version of Grey, which has no terminals; upgrade it");
                 }
                 return Ok(status);
             }
@@ -91,7 +91,7 @@ pub async fn follow_terminal(
             // Nobody has worked in it yet, and it would hold its resources for nothing.
             Err(error) if on_signal == OnSignal::Cancel => {
                 client.call(calls::cancel_task(task)).await?;
-                return Err(CliError { message: format!("{}{CANCELLED}", error.message), ..error });
+                return Err(Error { message: format!("{}{CANCELLED}", error.message), ..error });
             }
             connected => connected?,
         };
@@ -104,9 +104,11 @@ pub async fn follow_terminal(
         };
         match parting {
             Parting::Exited => return wait(client, task, stops, on_signal, output).await,
-            Parting::Lost => output.line_on_stderr(&format!("the terminal of {task} is disconnected")),
+            Parting::Lost => {
+                output.notify(NoticeKind::Failure, &format!("the terminal of {task} is disconnected"))
+            }
             Parting::Left(reason) => {
-                output.line_on_stderr(&reason);
+                output.notify(NoticeKind::Failure, &reason);
                 return Ok(None);
             }
         }
@@ -117,10 +119,10 @@ pub async fn follow_terminal(
 fn greet(status: &TaskStatus, earlier_attempt: Option<u32>, output: &Output) {
     output.progress("");
     if earlier_attempt.unwrap_or(1) != status.attempt {
-        output.line_on_stderr(&format!(
-            "{} has started again, without the work of its earlier attempt",
-            status.id
-        ));
+        output.notify(
+            NoticeKind::TaskDisturbed,
+            &format!("{} has started again, without the work of its earlier attempt", status.id),
+        );
     }
     let timeout = status
         .resources

@@ -15,28 +15,29 @@ pub use arguments::{COMMON_FLAGS, RunArguments, SHELL_EXAMPLES, TaskArguments, f
 pub use attach::{AttachArguments, attach};
 use following::{Following, block_on_run};
 use grey_api::{Client, JobCreated, JobRequest, TaskRequest};
+use grey_client::connection::session::{Target, connect};
+use grey_client::connection::stop_signals::{StopSignals, is_stopping};
+use grey_client::connection::submission::{note_duplicate, submit_job};
+use grey_client::environment::Environments;
+use grey_client::error::{Error, INTERRUPTED};
+use grey_client::files::atomic_file::writable;
+use grey_client::files::commit::record_commit;
+use grey_client::files::file_times::warn_of_file_times;
+use grey_client::files::ignored::warn_of_ignored_path;
+use grey_client::files::upload;
+use grey_client::results::cache::restrict_cache;
+use grey_client::results::destination::Destination;
+use grey_client::results::task_results::{keep_changes_of_project, keeps_changes};
+use grey_client::{NoticeKind, Progress, Reporter};
 use grey_inputs::Inputs;
 use grey_taskfile::FlaggedTask;
 use record::{Record, View, Wishes};
 
 use super::dry_run;
 use super::inside::forwarding::Forwarding;
-use crate::cli::connection::session::{Target, connect};
-use crate::cli::connection::stop_signals::StopSignals;
-use crate::cli::connection::submission::{note_duplicate, submit_job};
-use crate::cli::environment::Environments;
-use crate::cli::error::{CliError, INTERRUPTED};
-use crate::cli::files::atomic_file::writable;
-use crate::cli::files::commit::record_commit;
-use crate::cli::files::file_times::warn_of_file_times;
-use crate::cli::files::ignored::warn_of_ignored_path;
-use crate::cli::files::upload;
-use crate::cli::output::{Output, is_stopping};
-use crate::cli::results::cache::restrict_cache;
-use crate::cli::results::destination::Destination;
-use crate::cli::results::task_results::{keep_changes_of_project, keeps_changes};
+use crate::cli::output::Output;
 
-pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     arguments.check_terminal()?;
     let flags = arguments.setting.flags(&arguments.task.0, output)?;
     let project = flags.project().filter(|_| arguments.interactive).map(Path::to_owned);
@@ -45,11 +46,12 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         output.bytes(flags.task_file(&arguments.command, &arguments.job())?.as_bytes())?;
         return Ok(0);
     }
-    let mut inputs = arguments.reading.inputs(results.as_deref());
+    let mut inputs = arguments.reading.settings().inputs(results.as_deref(), output);
     if arguments.dry_run {
         inputs = inputs.previewing();
         output.during_blocking("listing the inputs", || flags.request(&arguments.command, &mut inputs))?;
-        Environments::of_flags(&flags, &arguments.command, &arguments.reading)?.describe(target, output)?;
+        Environments::of_flags(&flags, &arguments.command, &arguments.reading.settings())?
+            .describe(target, output)?;
         return dry_run::print(&inputs, output);
     }
     if arguments.interactive {
@@ -58,7 +60,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     writable("--proof", arguments.proof.as_deref())?;
     let results = results.as_deref().map(Destination::of).transpose()?;
     let task = task(arguments, &flags, results.as_ref(), &mut inputs, output)?;
-    let environments = Environments::of_flags(&flags, &arguments.command, &arguments.reading)?;
+    let environments = Environments::of_flags(&flags, &arguments.command, &arguments.reading.settings())?;
     let view = View {
         ports: arguments.port.clone(),
         is_buffered: arguments.buffered,
@@ -80,7 +82,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         }
         client.act_for(request.tenant.as_deref());
         upload::send(&inputs, client, output).await?;
-        environments.provide(&mut request, &arguments.setting, (target, client), output).await?;
+        environments.provide(&mut request, &arguments.setting.build(), target, client, output).await?;
         let (asked, has_terminal) = (request.tasks.first().cloned(), arguments.interactive);
         request
             .tasks
@@ -128,7 +130,10 @@ async fn remember(
     let record = Record::of(client, &created.job, &created.first_task).await;
     let written = record.and_then(|record| record.write(wishes).map(|()| record));
     if is_needed && let Err(error) = &written {
-        output.line_on_stderr(&format!("{}; so give --results and --port to `grey attach`", error.message));
+        output.notify(
+            NoticeKind::Failure,
+            &format!("{}; so give --results and --port to `grey attach`", error.message),
+        );
     }
     written.ok()
 }
@@ -140,7 +145,7 @@ fn task(
     results: Option<&Destination>,
     inputs: &mut Inputs,
     output: &Output,
-) -> Result<TaskRequest, CliError> {
+) -> Result<TaskRequest, Error> {
     let mut gather = || flags.request(&arguments.command, inputs);
     // Progress would overwrite the text that a person types.
     let is_typed = flags.reads_own_stdin() && std::io::stdin().is_terminal();

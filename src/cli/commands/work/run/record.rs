@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use grey_api::{Client, calls};
+use grey_client::error::Error;
+use grey_client::results::destination::Destination;
+use grey_client::results::landing::{Handover, Landing};
+use grey_client::system::{cache_directory, create_private_directory};
 use grey_inputs::{read_bounded, remove_old_records};
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::commands::work::inside::port::Mapping;
-use crate::cli::error::CliError;
-use crate::cli::results::destination::Destination;
-use crate::cli::results::landing::{Landing, Memory};
-use crate::cli::system::{cache_directory, create_private_directory};
 
 /// Enough for a project of some million files.
 const MAX_BYTES: u64 = 1 << 30;
@@ -46,7 +46,7 @@ impl Wishes {
 struct Stored {
     /// An absolute path, or the URL of a prefix.
     results: Option<OsString>,
-    landing: Option<Memory>,
+    landing: Option<Handover>,
     proof: Option<OsString>,
     view: View,
 }
@@ -54,25 +54,25 @@ struct Stored {
 /// The file for one task.
 pub struct Record(PathBuf);
 
-fn absolute(path: &Path) -> Result<OsString, CliError> {
+fn absolute(path: &Path) -> Result<OsString, Error> {
     let found = path.canonicalize().or_else(|_| std::path::absolute(path));
-    found.map(PathBuf::into_os_string).map_err(|error| CliError::io("find", path.display(), &error))
+    found.map(PathBuf::into_os_string).map_err(|error| Error::io("find", path.display(), &error))
 }
 
 impl Record {
-    pub async fn of(client: &Client, job: &str, task: &str) -> Result<Record, CliError> {
+    pub async fn of(client: &Client, job: &str, task: &str) -> Result<Record, Error> {
         // Every cluster has a t1, and can have several addresses. The time of the submission tells their tasks apart.
         let created_at_ms = client.call(calls::get_job(job)).await?.created_at_ms;
         let name = Digest::of(format!("{task} {created_at_ms}").as_bytes()).to_string();
         let cache =
-            cache_directory().ok_or_else(|| CliError::failed("neither HOME nor XDG_CACHE_HOME is set"))?;
+            cache_directory().ok_or_else(|| Error::failed("neither HOME nor XDG_CACHE_HOME is set"))?;
         Ok(Record(cache.join("runs").join(name)))
     }
 
-    pub fn write(&self, Wishes { results, proof, view }: &Wishes) -> Result<(), CliError> {
+    pub fn write(&self, Wishes { results, proof, view }: &Wishes) -> Result<(), Error> {
         let (results, landing) = match results {
             Some(Destination::Directory(landing, _)) => {
-                (Some(absolute(landing.top())?), Some(landing.memory()))
+                (Some(absolute(landing.top())?), Some(landing.handover()))
             }
             other => (other.as_ref().map(|prefix| prefix.to_string().into()), None),
         };
@@ -84,22 +84,22 @@ impl Record {
         };
         if let Some(folder) = self.0.parent() {
             create_private_directory(folder)
-                .map_err(|error| CliError::io("create", folder.display(), &error))?;
+                .map_err(|error| Error::io("create", folder.display(), &error))?;
             remove_old_records(folder);
         }
-        let bytes = serde_json::to_vec(&stored).map_err(|error| CliError::failed(error.to_string()))?;
+        let bytes = serde_json::to_vec(&stored).map_err(|error| Error::failed(error.to_string()))?;
         // A part of a record counts as none, so no run has to wait for the disk.
-        std::fs::write(&self.0, bytes).map_err(|error| CliError::io("write", self.0.display(), &error))
+        std::fs::write(&self.0, bytes).map_err(|error| Error::io("write", self.0.display(), &error))
     }
 
     /// Without a usable record, there are no wishes, and nothing is written.
-    pub fn read(&self) -> Result<Wishes, CliError> {
+    pub fn read(&self) -> Result<Wishes, Error> {
         let stored =
             read_bounded(&self.0, MAX_BYTES).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let Some(Stored { results, landing, proof, view }) = stored else { return Ok(Wishes::default()) };
         let results = results.map(PathBuf::from).map(|place| match landing {
-            Some(memory) => {
-                Ok(Destination::Directory(Arc::new(Landing::continued(&place, memory)), PathBuf::new()))
+            Some(handover) => {
+                Ok(Destination::Directory(Arc::new(Landing::continued(&place, handover)), PathBuf::new()))
             }
             None => Destination::of(&place),
         });

@@ -4,12 +4,13 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, TaskStatus, calls};
+use grey_client::connection::retry::await_cluster;
+use grey_client::connection::stop_signals::{StopSignals, is_stopping};
+use grey_client::error::Error;
+use grey_client::{Reporter, harmless};
 
-use crate::cli::connection::retry::await_cluster;
-use crate::cli::connection::stop_signals::StopSignals;
-use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, is_stopping};
-use crate::cli::results::live_output::LiveOutput;
+use crate::cli::output::Output;
+use crate::cli::output::live_output::LiveOutput;
 
 /// How long one request waits for the task to end, in milliseconds.
 const REQUEST_WAIT_MS: u64 = 30_000;
@@ -36,7 +37,7 @@ pub async fn wait(
     stops: &mut StopSignals,
     on_signal: OnSignal,
     output: &Output,
-) -> Result<Option<TaskStatus>, CliError> {
+) -> Result<Option<TaskStatus>, Error> {
     let (mut tries, begun) = (0, Instant::now());
     let mut cancelling = false;
     let (mut wait_ms, mut said) = (SILENT_MS, None);
@@ -106,7 +107,7 @@ pub async fn follow_until_end(
     live: &mut LiveOutput<'_>,
     grace: Duration,
     output: &Output,
-) -> Result<Option<TaskStatus>, CliError> {
+) -> Result<Option<TaskStatus>, Error> {
     let mut following = pin!(live.follow());
     let (mut is_following, mut has_reader) = (true, true);
     let status = {

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use grey_api::{Call, Client, SignedResult, SignedResultList, VerifyTasksRequest, calls, queries};
+use grey_client::connection::retry::get_patiently;
+use grey_client::error::{ANSWER_IS_NO, Error, INTERRUPTED, REFUSED};
+use grey_client::system::interrupts;
+use grey_client::{NoticeKind, Reporter, harmless};
 use serde::Serialize;
 
-use crate::cli::connection::retry::get_patiently;
-use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED, REFUSED};
 use crate::cli::keys::SHOWN_DIGITS;
+use crate::cli::output::Output;
 use crate::cli::output::paging::{self, Page};
-use crate::cli::output::{Output, harmless};
-use crate::cli::system::interrupts;
 
 /// The pause while the tenant has no room for more verifications.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -76,7 +77,7 @@ impl Signer {
     }
 
     /// Names the blocked workers. It also fails at once for a wrong address, which later requests would wait for.
-    async fn announce(&self, client: &Client, output: &Output) -> Result<(), CliError> {
+    async fn announce(&self, client: &Client, output: &Output) -> Result<(), Error> {
         let names: Vec<String> = client.call(self.results().limit(1)).await?.workers.into_values().collect();
         match self.worker {
             Some(_) => {}
@@ -125,7 +126,7 @@ impl Page for SignedResultList {
 }
 
 /// Runs `grey task signed`.
-pub async fn signed(client: &Client, arguments: &SignedArguments, output: &Output) -> Result<u8, CliError> {
+pub async fn signed(client: &Client, arguments: &SignedArguments, output: &Output) -> Result<u8, Error> {
     arguments.signer.announce(client, output).await?;
     if paging::print(client, arguments.signer.results(), arguments.limit, output).await?.is_some() {
         output.note("there may be more: --limit 0 shows all");
@@ -185,7 +186,7 @@ async fn request_all(
     client: &Client,
     arguments: &RecheckArguments,
     output: &Output,
-) -> Result<Rechecked, CliError> {
+) -> Result<Rechecked, Error> {
     let is_due = |result: &SignedResult| match result.verdict.as_deref() {
         None => result.verified_task.is_none(),
         Some("reproduced") => arguments.again,
@@ -205,7 +206,10 @@ async fn request_all(
             for (task, reason) in &answer.refused {
                 done.refused += 1;
                 if done.refused <= REFUSALS_SHOWN {
-                    output.line_on_stderr(&harmless(&format!("{task} cannot be checked: {reason}")));
+                    output.notify(
+                        NoticeKind::WeakEvidence,
+                        &harmless(&format!("{task} cannot be checked: {reason}")),
+                    );
                 }
             }
             tasks = answer.deferred;
@@ -223,7 +227,7 @@ async fn request_all(
 }
 
 /// Counts the verdicts, and stays on each page until it has all of its own.
-async fn await_verdicts(client: &Client, signer: &Signer, output: &Output) -> Result<Verdicts, CliError> {
+async fn await_verdicts(client: &Client, signer: &Signer, output: &Output) -> Result<Verdicts, Error> {
     let (mut verdicts, mut counted, mut cursor) = (Verdicts::default(), 0, None::<String>);
     loop {
         let page = get_patiently(client, signer.page(cursor.as_deref()), output).await?;
@@ -252,7 +256,7 @@ async fn await_verdicts(client: &Client, signer: &Signer, output: &Output) -> Re
 }
 
 /// Runs `grey task recheck`.
-pub async fn recheck(client: &Client, arguments: &RecheckArguments, output: &Output) -> Result<u8, CliError> {
+pub async fn recheck(client: &Client, arguments: &RecheckArguments, output: &Output) -> Result<u8, Error> {
     output.must_not_be_names()?;
     let mut interrupts = interrupts()?;
     let checking = async {
@@ -261,7 +265,7 @@ pub async fn recheck(client: &Client, arguments: &RecheckArguments, output: &Out
         if !arguments.no_wait {
             done.verdicts = Some(await_verdicts(client, &arguments.signer, output).await?);
         }
-        Ok::<_, CliError>(done)
+        Ok::<_, Error>(done)
     };
     let done = tokio::select! {
         done = checking => done.map_err(super::verdicts::as_refusal)?,
@@ -272,7 +276,7 @@ pub async fn recheck(client: &Client, arguments: &RecheckArguments, output: &Out
     };
     output.result(&done, || done.text())?;
     if done.skipped > 0 {
-        output.line_on_stderr(&format!(
+        output.notify(NoticeKind::WeakEvidence, &format!(
             "{} task(s) have no `reproducible`, `verify` or `cache`; --all runs them again, with their side effects",
             done.skipped
         ));

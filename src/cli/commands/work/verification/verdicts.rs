@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use grey_api::{Call, Client, Contradiction, ContradictionList, JobStatus, VerdictCounts, calls, queries};
+use grey_client::connection::retry::get_patiently;
+use grey_client::error::{ANSWER_IS_NO, Error, REFUSED};
+use grey_client::{NoticeKind, Reporter, harmless};
 
-use crate::cli::connection::retry::get_patiently;
-use crate::cli::error::{ANSWER_IS_NO, CliError, REFUSED};
+use crate::cli::output::Output;
 use crate::cli::output::paging::{self, Page};
-use crate::cli::output::{Output, harmless};
 
 /// Contradicted results of a job that get a warning each.
 const WARNINGS_SHOWN: usize = 3;
@@ -60,7 +61,7 @@ pub fn line(status: &JobStatus) -> String {
 }
 
 /// The first contradicted results of a job.
-async fn first_of_job(client: &Client, job: &JobStatus, most: usize) -> Result<Vec<Contradiction>, CliError> {
+async fn first_of_job(client: &Client, job: &JobStatus, most: usize) -> Result<Vec<Contradiction>, Error> {
     let (mut found, mut next) = (Vec::new(), Some("t0".to_owned()));
     while let Some(from) = next.filter(|_| found.len() < most) {
         let list = calls::list_contradictions(&job.id).from(from.as_str()).limit((most - found.len()) as u64);
@@ -72,23 +73,25 @@ async fn first_of_job(client: &Client, job: &JobStatus, most: usize) -> Result<V
 }
 
 /// Prints warnings, also with `--quiet`. The command that has asked goes on without an answer.
-fn warn(job: &str, found: Result<Vec<Contradiction>, CliError>, output: &Output) {
+fn warn(job: &str, found: Result<Vec<Contradiction>, Error>, output: &Output) {
     let found = found.unwrap_or_else(|error| {
         // Earlier servers lack the request, and an expired job has an error of its own.
         if !matches!(error.code, Some("not_found" | "not_retained")) {
-            output.line_on_stderr(&format!(
-                "warning: contradictions were not looked up: {}",
-                harmless(&error.message)
-            ));
+            output.notify(
+                NoticeKind::WeakEvidence,
+                &format!("warning: contradictions were not looked up: {}", harmless(&error.message)),
+            );
         }
         Vec::new()
     });
     for one in found.iter().take(WARNINGS_SHOWN) {
-        output.line_on_stderr(&format!("warning: {}: {}", one.task, harmless(&one.detail)));
+        output.notify(NoticeKind::WeakEvidence, &format!("warning: {}: {}", one.task, harmless(&one.detail)));
     }
     if found.len() > WARNINGS_SHOWN {
-        output
-            .line_on_stderr(&format!("more results were contradicted; `grey job verdicts {job}` lists them"));
+        output.notify(
+            NoticeKind::WeakEvidence,
+            &format!("more results were contradicted; `grey job verdicts {job}` lists them"),
+        );
     }
 }
 
@@ -100,12 +103,12 @@ pub async fn warn_of_job(client: &Client, job: &JobStatus, output: &Output) {
 /// Warns if the result of a task was contradicted.
 pub async fn warn_of_task(client: &Client, job: &str, task: &str, output: &Output) {
     let page = client.call(calls::list_contradictions(job).from(task).last(task)).await;
-    warn(job, page.map(|page| page.contradictions).map_err(CliError::from), output);
+    warn(job, page.map(|page| page.contradictions).map_err(Error::from), output);
 }
 
 /// `ANSWER_IS_NO` means a contradiction for commands with verdicts, so no error may have that status.
-pub fn as_refusal(error: CliError) -> CliError {
-    if error.exit_status == ANSWER_IS_NO { CliError { exit_status: REFUSED, ..error } } else { error }
+pub fn as_refusal(error: Error) -> Error {
+    if error.exit_status == ANSWER_IS_NO { Error { exit_status: REFUSED, ..error } } else { error }
 }
 
 /// Runs `grey job verdicts`. It waits by the job's counts, so its requests do not grow with the job.
@@ -114,7 +117,7 @@ pub async fn of_job(
     job: &str,
     arguments: &VerdictsArguments,
     output: &Output,
-) -> Result<u8, CliError> {
+) -> Result<u8, Error> {
     let is_open =
         |status: &JobStatus| !status.ended || status.verification.is_some_and(|counts| counts.pending > 0);
     let summary = |status: &JobStatus| {

@@ -16,6 +16,7 @@ use candidates::Candidates;
 use dependencies::{Dependencies, Stage};
 pub(super) use files::Files;
 use grey_api::JobRequest;
+use grey_client::error::Error;
 use grey_proof::provenance::Item;
 use grey_request::{Definition, Items, ListedItem, StageSubmission, TaskSpec, checked, parse_item};
 use others::Others;
@@ -25,7 +26,6 @@ use super::reproduced;
 use super::summary::step_name;
 use crate::cli::commands::evidence::statements::{Circumstances, REQUIRED, Requirements};
 use crate::cli::commands::evidence::verdict::{Findings, Gap};
-use crate::cli::error::CliError;
 
 /// The tasks of a bundle that stand for those of the task file.
 #[derive(Default)]
@@ -75,11 +75,11 @@ pub(super) fn compare(
     request: JobRequest,
     files: Files<'_>,
     findings: &mut Findings,
-) -> Result<Matched, CliError> {
+) -> Result<Matched, Error> {
     let (chain, foreign) = (files.chain, foreign_inputs(&request));
     let tenant = request.tenant.clone().or_else(|| chain.tenants.get(&chain.job).cloned());
     let submission = checked(request)
-        .map_err(|problem| CliError::usage(format!("{}: {}", path.display(), problem.detail)))?;
+        .map_err(|problem| Error::usage(format!("{}: {}", path.display(), problem.detail)))?;
     for (name, _) in &foreign {
         findings.gap(
             Gap::TaskFile,

@@ -1,0 +1,115 @@
+//! Submits a job.
+
+use std::borrow::Cow;
+use std::time::{Duration, Instant};
+
+use grey_api::{Client, ClientError, ErrorCode, JobCreated, JobRequest, calls};
+use grey_request::COMMIT_LABELS;
+
+use super::names::{Names, Purpose, kind_of_id};
+use super::retry::{again, has_ended};
+use super::session::Target;
+use crate::error::Error;
+use crate::random::fresh_key;
+use crate::{NoticeKind, Reporter, harmless};
+
+/// How long a submission is refused, such as by a cluster without a majority, until the command gives up.
+const REFUSED_FOR: Duration = Duration::from_secs(45);
+
+/// A request with the ids of the jobs that it waits for, instead of their names.
+async fn with_ids<'a>(request: &'a JobRequest, names: Names<'_>) -> Result<Cow<'a, JobRequest>, Error> {
+    let awaited = [&request.after, &request.after_any, &request.after_failure];
+    if awaited.into_iter().flatten().all(|job| kind_of_id(job).is_some()) {
+        return Ok(Cow::Borrowed(request));
+    }
+    let mut request = request.clone();
+    for jobs in [&mut request.after, &mut request.after_any, &mut request.after_failure] {
+        *jobs = names.jobs(jobs, Purpose::Continue).await?;
+    }
+    Ok(Cow::Owned(request))
+}
+
+/// The request with the commit of the job that has its key, if that is another one. A new commit with the same files
+/// does not make another submission.
+async fn with_earlier_commit(
+    client: &Client,
+    request: &JobRequest,
+    error: &ClientError,
+) -> Option<JobRequest> {
+    let conflict = error.problem().filter(|problem| problem.code == ErrorCode::IdempotencyConflict)?;
+    let job = conflict.detail.split(' ').find(|word| kind_of_id(word).is_some())?;
+    let (mut earlier, mut labels) =
+        (client.call(calls::get_job(job)).await.ok()?.labels, request.labels.clone());
+    for label in COMMIT_LABELS {
+        labels.remove(label);
+        labels.extend(earlier.remove_entry(label));
+    }
+    (labels != request.labels).then(|| JobRequest { labels, ..request.clone() })
+}
+
+/// The request without `keep_on_cancel`, if the server has refused it as unknown. It is a default of task files, which
+/// must not keep them from running.
+pub fn without_keep_on_cancel(
+    request: &JobRequest,
+    error: &ClientError,
+    reporter: &dyn Reporter,
+) -> Option<JobRequest> {
+    error.problem().filter(|problem| problem.detail.contains("unknown field `keep_on_cancel`"))?;
+    let mut plain = request.clone();
+    plain.tasks.iter_mut().for_each(|task| task.keep_on_cancel = false);
+    reporter.note("this cluster needs an upgrade to keep the files of cancelled tasks");
+    (plain != *request).then_some(plain)
+}
+
+/// Submits a job under a key, a random one unless one is given. Retries until the cluster accepts or refuses
+/// it. Restarts a local cluster that has ended meanwhile. A caller that `waits` for the job gets a refusal of a task that
+/// the local cluster cannot run, and any other one a warning.
+pub async fn submit_job(
+    target: &Target,
+    client: &Client,
+    request: &JobRequest,
+    key: Option<&str>,
+    waits: bool,
+    reporter: &dyn Reporter,
+) -> Result<JobCreated, Error> {
+    let key = key.map_or_else(fresh_key, |key| Ok(key.to_owned()))?;
+    let mut request = with_ids(request, Names { client, target, reporter }).await?;
+    let (mut tries, begun) = (0, Instant::now());
+    loop {
+        match client.call(calls::submit_job(&request, Some(&key)).refuse_unplaceable(waits)).await {
+            Ok(created) => {
+                warn_of(&created.notes, reporter);
+                return Ok(created);
+            }
+            Err(error) => {
+                let repeated = with_earlier_commit(client, &request, &error).await;
+                if let Some(repeated) =
+                    repeated.or_else(|| without_keep_on_cancel(&request, &error, reporter))
+                {
+                    request = Cow::Owned(repeated);
+                    continue;
+                }
+                // The client has already retried a refused request for this long.
+                if error.problem().is_some() && begun.elapsed() >= REFUSED_FOR {
+                    return Err(error.into());
+                }
+                again(client, &mut tries, error, reporter).await?;
+                if has_ended(client) {
+                    target.connect(reporter).await?;
+                }
+            }
+        }
+    }
+}
+
+/// Shows the notes of an accepted submission, also with `--quiet`.
+pub fn warn_of(notes: &[String], reporter: &dyn Reporter) {
+    notes.iter().for_each(|note| reporter.notify(NoticeKind::TaskDisturbed, &harmless(note)));
+}
+
+/// Notes that an earlier submission with the same key created the job.
+pub fn note_duplicate(created: &JobCreated, reporter: &dyn Reporter) {
+    if created.duplicate {
+        reporter.note("the job was already submitted with this key");
+    }
+}

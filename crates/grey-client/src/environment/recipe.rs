@@ -1,0 +1,239 @@
+//! An environment from a file: finds the file, and builds its layers.
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use grey_api::{BlobRequest, TaskResult};
+use grey_environment::project::{NEEDS, ProjectBuild};
+use grey_environment::{Plan, REPORT_FILE, RESOLUTION_FILE, Report, Selection, Settings, Source};
+use grey_files::Walk;
+use grey_taskfile::{EnvironmentChoice, WantedEnvironment};
+use serde::Serialize;
+
+use super::builder::{Builder, Mode, Site};
+use super::progress::end_of_stderr;
+use super::versions::{Record, have_changed};
+use crate::error::Error;
+use crate::outcome::outcome;
+use crate::system::cache_directory;
+use crate::units::{shown_size, shown_time};
+use crate::{NoticeKind, Reporter, harmless};
+
+/// An environment that the cluster has.
+#[derive(Clone, Serialize)]
+pub struct Built {
+    pub environment_layers: Vec<BlobRequest>,
+    pub architecture: Option<String>,
+    /// The directory that tasks must get as their project, if a layer has its packages.
+    pub project: Option<PathBuf>,
+    pub python: Option<String>,
+    /// The lock file, or the directory of the local environment.
+    pub source: PathBuf,
+}
+
+/// A mistake in the user's files or settings.
+pub(super) fn wrong(error: impl std::fmt::Display) -> Error {
+    Error::usage(Vec::from_iter(error.to_string().lines().map(harmless)).join("\n"))
+}
+
+pub fn file_name(path: &Path) -> String {
+    harmless(&path.file_name().unwrap_or_default().to_string_lossy())
+}
+
+/// A manifest alone locks nothing, but that of a workspace's member has a lock file above it.
+fn is_locked(Source { file, root, .. }: &Source) -> bool {
+    let mut above = file.ancestors().take_while(|directory| directory.starts_with(root));
+    !(file.ends_with("pyproject.toml") || file.ends_with("pixi.toml"))
+        || above.any(|directory| directory.join("uv.lock").is_file())
+}
+
+/// The file of a task's environment; `None` if it needs none.
+pub(super) fn source(wanted: &WantedEnvironment, command: &[String]) -> Result<Option<Source>, Error> {
+    let project = wanted.project.as_deref();
+    let found = || Source::find(&wanted.directory, project, command).map_err(wrong);
+    match &wanted.choice {
+        EnvironmentChoice::Local => Ok(None),
+        EnvironmentChoice::IfLocked => {
+            let found =
+                found().map_err(|error| error.hint("`environment = \"none\"` runs tasks without one"))?;
+            Ok(found.filter(is_locked))
+        }
+        EnvironmentChoice::Auto => found()?.map(Some).ok_or_else(|| {
+            let directory = wanted.directory.canonicalize().unwrap_or_default();
+            wrong(format!("there is no uv.lock, pixi.lock or requirements.txt for {}", directory.display()))
+                .hint("`uv lock` writes one; --environment also takes the path of a file, `local` or `none`")
+        }),
+        EnvironmentChoice::File(file) => {
+            let real = file.canonicalize().map_err(|error| {
+                wrong(format!("cannot read the environment {}: {error}", file.display())).hint(
+                    "an environment is `auto`, `local`, `none` or the path of a file; --env sets a variable",
+                )
+            })?;
+            let around = project
+                .filter(|project| project.canonicalize().is_ok_and(|project| real.starts_with(project)));
+            Source::at(file, around).map(Some).map_err(wrong)
+        }
+    }
+}
+
+/// The steps that make an environment.
+pub(super) struct Recipe<'a> {
+    source: &'a Source,
+    plan: Plan,
+    /// Finds the dependencies that only the project's code can tell, as with `setup.py`.
+    metadata: Option<ProjectBuild>,
+    project: Option<ProjectBuild>,
+}
+
+impl<'a> Recipe<'a> {
+    /// Reads the files of an environment. `walk` finds those of its project.
+    pub(super) fn read(
+        source: &'a Source,
+        wanted: &WantedEnvironment,
+        walk: &Walk,
+        is_local_cluster: bool,
+    ) -> Result<Recipe<'a>, Error> {
+        let selection = Selection { extras: wanted.extras.clone(), groups: wanted.groups.clone() };
+        let settings = Settings::of_user(is_local_cluster).map_err(wrong)?;
+        let plan = grey_environment::plan(source, &selection, &settings).map_err(wrong)?;
+        let is_sent = wanted
+            .project
+            .as_ref()
+            .is_some_and(|project| project.canonicalize().is_ok_and(|real| real == source.root));
+        let notes = cache_directory().map(|cache| cache.join("builds"));
+        let walk = &Walk { is_confined: walk.is_confined || !is_sent, ..walk.clone() };
+        let with_code = |step| ProjectBuild::plan(source, step, walk, notes.as_deref()).map_err(wrong);
+        let metadata = plan.metadata.clone().map(with_code).transpose()?;
+        let project = plan.project.clone().filter(|_| is_sent).map(with_code).transpose()?;
+        Ok(Recipe { source, plan, metadata, project })
+    }
+
+    pub(super) async fn build(mut self, mut builder: Builder<'_>) -> Result<Built, Error> {
+        let (reporter, begun) = (builder.site.reporter, Instant::now());
+        self.plan
+            .warnings
+            .iter()
+            .for_each(|warning| reporter.notify(NoticeKind::InputsDiffer, &harmless(warning)));
+        if let Some(metadata) = self.metadata.take() {
+            self.build_project(metadata, &mut builder).await?;
+        }
+        let report = self.build_packages(&mut builder).await?;
+        let project = self.project.take();
+        let root = project.as_ref().map(|_| self.source.root.clone());
+        if let Some(project) = project {
+            self.build_project(project, &mut builder).await?;
+        }
+        if builder.builds > 0 {
+            let python = report.python.as_ref().map(|version| format!("Python {}, ", harmless(version)));
+            reporter.note(&format!(
+                "built the environment in {}: {}{} package(s), {}",
+                shown_time(u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX)),
+                python.unwrap_or_default(),
+                report.packages,
+                shown_size(builder.layers.iter().map(|layer| layer.size_bytes).fold(0, u64::saturating_add))
+            ));
+        }
+        Ok(Built {
+            environment_layers: builder.layers,
+            architecture: builder.placement.architecture,
+            project: root,
+            python: report.python,
+            source: self.source.file.clone(),
+        })
+    }
+
+    async fn build_packages(&self, builder: &mut Builder<'_>) -> Result<Report, Error> {
+        let (step, Site { mode, reporter, .. }) = (&self.plan.packages, builder.site);
+        let record = Record::of_resolution(&self.source.root, builder.digest_of(&self.plan.requirements)?);
+        let kept = record.read().filter(|_| mode != Mode::Refresh);
+        let result = match &kept {
+            Some(resolution) => builder.run_resolved(step, resolution.clone()).await?,
+            None => builder.run(step).await?,
+        };
+        if result.exit_code != 0 {
+            let error = self.failure(builder, &result).await;
+            if kept.is_some() {
+                reporter.notify(
+                    NoticeKind::InputsDiffer,
+                    "the build used your earlier versions; --refresh-environment resolves them again",
+                );
+            }
+            return Err(error);
+        }
+        builder.accept(&result).await?;
+        if kept.is_none() {
+            builder.read(&result, RESOLUTION_FILE).await?.inspect(|resolution| record.write(resolution));
+        }
+        let report: Report = serde_json::from_slice(
+            &builder.read(&result, REPORT_FILE).await?.unwrap_or_default(),
+        )
+        .map_err(|error| Error::failed(format!("the report of {} is damaged: {error}", result.task)))?;
+        print_report(&report, have_changed(&self.source.file, &report.resolved) || kept.is_none(), reporter);
+        Ok(report)
+    }
+
+    /// The build gets few of the project's files at first, so that edits do not repeat it. It bounds its own rounds.
+    async fn build_project(&self, mut project: ProjectBuild, builder: &mut Builder<'_>) -> Result<(), Error> {
+        project
+            .warnings()
+            .iter()
+            .for_each(|warning| builder.site.reporter.notify(NoticeKind::InputsDiffer, &harmless(warning)));
+        loop {
+            let result = builder.run(&project.step().map_err(wrong)?).await?;
+            if result.exit_code != 0 {
+                if result.outcome == "exited" && project.widen_after_failure() {
+                    continue;
+                }
+                return Err(self.failure(builder, &result).await);
+            }
+            match builder.read(&result, NEEDS).await? {
+                Some(needs) => project.add_needs(&needs).map_err(wrong)?,
+                None => {
+                    let report = builder.read(&result, REPORT_FILE).await?;
+                    if let Some(report) = report.and_then(|bytes| serde_json::from_slice(&bytes).ok()) {
+                        print_report(&report, false, builder.site.reporter);
+                    }
+                    return builder.accept(&result).await;
+                }
+            }
+        }
+    }
+
+    /// Prints the tool's own error, and returns Grey's.
+    async fn failure(&self, builder: &Builder<'_>, result: &TaskResult) -> Error {
+        let (said, reporter) = (end_of_stderr(builder.site.client, result).await, builder.site.reporter);
+        reporter.build_log(&said);
+        self.plan.hints.iter().for_each(|hint| reporter.notify(NoticeKind::Failure, &harmless(hint)));
+        let is_offline =
+            ["connect", "dns", "cannot download"].iter().any(|word| said.to_lowercase().contains(word));
+        let remedy = match (result.outcome.as_str(), builder.placement.network.as_deref()) {
+            ("out_of_memory", _) => "a larger --memory also counts for the build; ",
+            ("output_limit", _) => {
+                "it must fit on the worker's disk, and into half of your free storage quota; "
+            }
+            (_, Some("internet")) if is_offline => {
+                "--environment-network host reaches a private index, and --environment local needs no network; "
+            }
+            _ if is_offline => "for workers without a network, use --environment local; ",
+            _ => "",
+        };
+        let (file, task) = (file_name(&self.source.file), &result.task);
+        let message = Some(harmless(&result.message))
+            .filter(|message| !message.is_empty() && result.outcome != "exited");
+        let end = message.map_or_else(|| format!(" {}", outcome(result)), |message| format!(": {message}"));
+        Error::failed(format!("the environment of {file} was not built: {task}{end}"))
+            .hint(format!("{remedy}`grey logs {task}` has all output"))
+    }
+}
+
+/// New versions can change a result, so `--quiet` keeps them.
+fn print_report(report: &Report, is_new: bool, reporter: &dyn Reporter) {
+    if is_new && !report.resolved.is_empty() {
+        let versions = harmless(&report.resolved.join(" "));
+        reporter.notify(
+            NoticeKind::InputsDiffer,
+            &format!("resolved {versions}; these versions stay until --refresh-environment"),
+        );
+    }
+    report.warnings.iter().for_each(|warning| reporter.notify(NoticeKind::InputsDiffer, &harmless(warning)));
+}

@@ -1,0 +1,205 @@
+//! The environments of a job. Tasks that ask for the same one share its build.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use grey_api::{BlobRequest, Client, JobRequest, TaskRequest, calls};
+use grey_environment::Source;
+use grey_files::Walk;
+use grey_proof::Digest;
+use grey_taskfile::{EnvironmentChoice, FlaggedTask, Prepared, WantedEnvironment};
+
+use super::builder::{Builder, Mode, Site};
+use super::recipe::{self, Built, Recipe};
+use super::{local, placement};
+use crate::connection::session::Target;
+use crate::error::Error;
+use crate::files::local_inputs::Reading;
+use crate::{NoticeKind, Reporter, harmless};
+
+/// The user's choices for the builds of environments.
+pub struct BuildSettings {
+    /// Whether environments are built again, with new versions of unpinned requirements.
+    pub refresh: bool,
+    pub network: Option<String>,
+    pub variables: BTreeMap<String, String>,
+}
+
+/// An environment, and the tasks that get it.
+struct Shared {
+    /// `None` for the one on this machine.
+    source: Option<Source>,
+    walk: Walk,
+    /// Positions in the job.
+    tasks: Vec<usize>,
+}
+
+/// The environments that the tasks of a job ask for, and do not have yet.
+pub struct Environments {
+    /// By the wish and the file that it leads to, which depends on the command for a script with inline metadata.
+    all: BTreeMap<(WantedEnvironment, Option<PathBuf>), Shared>,
+    rehashes: bool,
+}
+
+impl Environments {
+    /// The environment of a job whose only task these flags describe.
+    pub fn of_flags(
+        flags: &FlaggedTask,
+        command: &[String],
+        reading: &Reading,
+    ) -> Result<Environments, Error> {
+        let mut found = Environments { all: BTreeMap::new(), rehashes: reading.rehashes() };
+        if let Some(wanted) = flags.environment()? {
+            found.add((0, command), &wanted, || Walk {
+                is_confined: flags.has_unnamed_project(),
+                ..reading.walk(None)
+            })?;
+        }
+        Ok(found)
+    }
+
+    pub fn of_file(prepared: &Prepared, reading: &Reading) -> Result<Environments, Error> {
+        let mut found = Environments { all: BTreeMap::new(), rehashes: reading.rehashes() };
+        for (position, wanted) in &prepared.environments {
+            let command = prepared.request.tasks.get(*position).map_or(&[][..], |task| &task.command);
+            let walk = || prepared.inputs.walk_of(wanted.project.as_deref().unwrap_or(Path::new("")));
+            found.add((*position, command), wanted, walk)?;
+        }
+        Ok(found)
+    }
+
+    fn add(
+        &mut self,
+        (position, command): (usize, &[String]),
+        wanted: &WantedEnvironment,
+        walk: impl FnOnce() -> Walk,
+    ) -> Result<(), Error> {
+        let source = recipe::source(wanted, command)?;
+        if source.is_some() || wanted.choice == EnvironmentChoice::Local {
+            let shared = self.all.entry((wanted.clone(), source.as_ref().map(|source| source.file.clone())));
+            shared.or_insert_with(|| Shared { source, walk: walk(), tasks: Vec::new() }).tasks.push(position);
+        }
+        Ok(())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Checks their files and names them, without a cluster.
+    pub fn describe(&self, target: &Target, reporter: &dyn Reporter) -> Result<(), Error> {
+        for ((wanted, _), Shared { source, walk, .. }) in &self.all {
+            let path = match source {
+                Some(source) => {
+                    Recipe::read(source, wanted, walk, is_local(target)).map(|_| source.file.clone())?
+                }
+                None => local::find(wanted, false)?.prefix,
+            };
+            reporter.note(&format!("the environment comes from {}", harmless(&path.display().to_string())));
+        }
+        Ok(())
+    }
+
+    /// Gives their tasks a layer that stands for any environment: a verifier cannot know the digests of a build.
+    pub fn stand_in(&self, request: &mut JobRequest) {
+        for position in self.all.values().flat_map(|shared| &shared.tasks) {
+            let layer = BlobRequest { digest: Digest::ZERO.to_string(), size_bytes: 1 };
+            request
+                .tasks
+                .get_mut(*position)
+                .into_iter()
+                .for_each(|task| task.environment_layers = vec![layer.clone()]);
+        }
+    }
+
+    /// Builds the environments that the cluster lacks, and gives the tasks their layers. Images must have been sent.
+    pub async fn provide(
+        &self,
+        request: &mut JobRequest,
+        settings: &BuildSettings,
+        target: &Target,
+        client: &Client,
+        reporter: &dyn Reporter,
+    ) -> Result<Vec<Built>, Error> {
+        if settings.refresh && self.is_empty() {
+            reporter.note("--refresh-environment has no effect, because no task has an environment");
+        }
+        let mode = if settings.refresh { Mode::Refresh } else { Mode::Build };
+        self.fill(request, settings, mode, target, client, reporter).await
+    }
+
+    /// Like [`Environments::provide`], but fails instead of building.
+    pub async fn look_up(
+        &self,
+        request: &mut JobRequest,
+        settings: &BuildSettings,
+        target: &Target,
+        client: &Client,
+        reporter: &dyn Reporter,
+    ) -> Result<(), Error> {
+        if settings.refresh && !self.is_empty() {
+            return Err(Error::failed("the environment would be built again"));
+        }
+        self.fill(request, settings, Mode::LookUp, target, client, reporter).await.map(drop)
+    }
+
+    async fn fill(
+        &self,
+        request: &mut JobRequest,
+        settings: &BuildSettings,
+        mode: Mode,
+        target: &Target,
+        client: &Client,
+        reporter: &dyn Reporter,
+    ) -> Result<Vec<Built>, Error> {
+        if self.is_empty() {
+            return Ok(Vec::new());
+        }
+        let capacity = client.call(calls::get_capacity().tenant(request.tenant.as_deref())).await?;
+        if capacity.sandbox.is_none() {
+            return Err(Error::failed("this cluster's version of Grey has no environments").hint(
+                "upgrade it, which `grey down` does for the local cluster; or use --environment none",
+            ));
+        }
+        let (tenant, allows_host_network, mut all) = (&capacity.tenant, capacity.host_network, Vec::new());
+        let site = Site { target, client, tenant, allows_host_network, mode, reporter };
+        for ((wanted, _), Shared { source, walk, tasks }) in &self.all {
+            if source.is_none() && !(wanted.extras.is_empty() && wanted.groups.is_empty()) {
+                reporter.notify(
+                    NoticeKind::SettingIgnored,
+                    "the local environment is sent as it is; extras and groups add nothing to it",
+                );
+            }
+            let mut by_placement: Vec<(TaskRequest, Built)> = Vec::new();
+            for position in tasks {
+                let Some(task) = request.tasks.get_mut(*position) else { continue };
+                let placement = match source {
+                    Some(_) => TaskRequest {
+                        env: settings.variables.clone(),
+                        ..placement::of(task, &capacity, settings.network.as_deref())
+                    },
+                    None => local::check_architecture(task, &capacity).map(|()| TaskRequest::default())?,
+                };
+                let known = by_placement.iter().position(|(known, _)| *known == placement);
+                let built = match (known, source) {
+                    (Some(known), _) => by_placement.swap_remove(known).1,
+                    (None, Some(source)) => {
+                        let recipe = Recipe::read(source, wanted, walk, is_local(target))?;
+                        Box::pin(recipe.build(Builder::new(site, placement.clone(), task.memory_bytes)))
+                            .await?
+                    }
+                    (None, None) => local::send(wanted, self.rehashes || mode == Mode::Refresh, site).await?,
+                };
+                task.environment_layers.clone_from(&built.environment_layers);
+                task.architecture.clone_from(&built.architecture);
+                by_placement.push((placement, built));
+            }
+            all.extend(by_placement.into_iter().map(|(_, built)| built));
+        }
+        Ok(all)
+    }
+}
+
+fn is_local(target: &Target) -> bool {
+    matches!(target, Target::Local(_, _))
+}

@@ -1,0 +1,82 @@
+//! The end of an attempt, in words.
+
+use grey_api::TaskResult;
+use grey_directory::may_be_incomplete;
+
+use crate::{NoticeKind, Reporter, harmless, units};
+
+/// Why an attempt failed, in a few words.
+pub fn failure(outcome: &str, exit_code: u8) -> String {
+    match outcome {
+        "exited" => format!("exit code {exit_code}"),
+        "signaled" => format!("signal {}", exit_code.saturating_sub(128)),
+        other => other.replace('_', " "),
+    }
+}
+
+/// How an attempt ended, in words.
+pub fn outcome(result: &TaskResult) -> String {
+    match result.outcome.as_str() {
+        "exited" => format!("exited with {}", result.exit_code),
+        "signaled" => format!("ended by signal {}", result.exit_code.saturating_sub(128)),
+        other => other.replace('_', " "),
+    }
+}
+
+/// Outcome, time, attempt, memory, sandbox. If Grey ended the program or could not start it, `--quiet` keeps the reason.
+pub fn summarise(result: &TaskResult, reporter: &dyn Reporter) {
+    let is_of_program = ["exited", "signaled"].contains(&result.outcome.as_str());
+    let say = |text: &str| {
+        if is_of_program { reporter.note(text) } else { reporter.notify(NoticeKind::TaskDisturbed, text) }
+    };
+    let outcome = outcome(result);
+    if let Some(task) = &result.cached_from {
+        let is_unwatched = result.undeclared_reads.is_none() && result.sandbox != "full";
+        let label = if is_unwatched { "; Grey did not watch what it read" } else { "" };
+        say(&format!("cache hit: {task} {outcome} in {}{label}", units::shown_time(result.duration_us)));
+        if may_be_incomplete(&result.message) {
+            print_message("", result, reporter);
+        }
+        return;
+    }
+    say(&format!(
+        "{outcome} in {}, attempt {}, peak memory {}, sandbox {}",
+        units::shown_time(result.duration_us),
+        result.attempt,
+        units::shown_size(result.peak_memory_bytes),
+        result.sandbox,
+    ));
+    if result.entered == Some(true) {
+        let start = if result.not_cached.is_some() { "not cached: " } else { "" };
+        reporter.notify(NoticeKind::WeakEvidence, &format!("{start}{}", TaskResult::ENTERED));
+    } else if let Some(reason) = &result.not_cached {
+        reporter.notify(
+            NoticeKind::NotCached,
+            &format!("not cached: {}; --cache=always caches without watching", harmless(reason)),
+        );
+    }
+    match is_of_program {
+        _ if result.message.is_empty() => {}
+        true => print_message("", result, reporter),
+        false => say(&harmless(&result.message)),
+    }
+}
+
+/// The lines of a result which say that it was entered, and why it is not cached.
+pub fn influence_lines(result: &TaskResult) -> String {
+    let entered = (result.entered == Some(true))
+        .then(|| "entered   yes, so it does not verify against a task file\n".to_owned());
+    let not_cached =
+        result.not_cached.as_ref().map(|reason| format!("cache     not cached: {}\n", harmless(reason)));
+    entered.into_iter().chain(not_cached).collect()
+}
+
+/// Prints the message of a result. If the result may be incomplete, `--quiet` keeps it.
+pub fn print_message(start: &str, result: &TaskResult, reporter: &dyn Reporter) {
+    let text = format!("{start}{}", harmless(&result.message));
+    if may_be_incomplete(&result.message) {
+        reporter.notify(NoticeKind::ResultIncomplete, &text)
+    } else {
+        reporter.note(&text)
+    }
+}

@@ -1,0 +1,38 @@
+//! HTTP clients for services outside of the cluster. Certificates must lead to a root of this machine.
+
+use std::time::Duration;
+
+use object_store::ClientOptions;
+use reqwest::redirect::Policy;
+use reqwest::{Client, ClientBuilder};
+
+use crate::error::Error;
+
+/// Time limit for a request to an identity provider.
+const PROVIDER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limits of a registry: for a connection, and for a pause within an answer.
+const REGISTRY_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const REGISTRY_READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for a request to object storage with its whole piece. The library's 30 s would need a link of 4.5 Mbit/s.
+pub const OBJECT_TIMEOUT: Duration = Duration::from_secs(300);
+
+fn builder() -> ClientBuilder {
+    Client::builder().user_agent(concat!("grey/", env!("CARGO_PKG_VERSION")))
+}
+
+/// A client for identity providers. It follows no redirect, because its requests have secrets.
+pub fn identity_provider() -> Result<Client, Error> {
+    let client = builder().timeout(PROVIDER_TIMEOUT).redirect(Policy::none()).build();
+    client.map_err(|error| Error::failed(format!("cannot connect to identity providers: {error}")))
+}
+
+/// A client for a registry. It follows redirects, because registries keep their layers on other hosts.
+pub fn registry(is_loopback: bool) -> reqwest::Result<Client> {
+    let builder = if is_loopback { builder().no_proxy() } else { builder() };
+    builder.connect_timeout(REGISTRY_CONNECT_TIMEOUT).read_timeout(REGISTRY_READ_TIMEOUT).build()
+}
+
+/// The options for object storage, whose library builds the client itself.
+pub fn object_storage() -> ClientOptions {
+    ClientOptions::new().with_timeout(OBJECT_TIMEOUT)
+}

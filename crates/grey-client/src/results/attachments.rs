@@ -1,0 +1,72 @@
+//! The attachments of a bundle: the commit of its job, and the documents of its images.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grey_api::{Client, calls};
+use grey_proof::Digest;
+use grey_proof::provenance::BundleWriter;
+
+use super::producer::if_known;
+use crate::error::Error;
+use crate::files::commit;
+use crate::files::commit::{Claim, Files};
+use crate::files::registry::documents;
+use crate::{NoticeKind, Reporter, harmless};
+
+/// The line with a job's commit, if it has one. Warns if a clean clone lacks files of the job.
+pub(super) async fn of_commit(client: &Client, job: u64, reporter: &dyn Reporter) -> Result<Vec<u8>, Error> {
+    let (labels, mut line) = (client.call(calls::get_job(&format!("j{job}"))).await?.labels, Vec::new());
+    let Some((claim, differences)) = Claim::of_labels(&labels) else { return Ok(line) };
+    let commit = &claim.commit;
+    match claim.files {
+        Files::Same => reporter.note(&format!("the job's files are those of commit {commit}")),
+        Files::SameInputs => reporter.notify(NoticeKind::WeakEvidence, &format!("warning: commit {commit} has the job's inputs, but a reader also needs a task file for it")),
+        Files::Differ => reporter.notify(NoticeKind::WeakEvidence, &format!(
+            "warning: a clean clone will not verify strictly, because the job's files differed from commit {commit}: {}. \
+             Commit or remove them and submit again, or give them to the reader",
+            harmless(differences)
+        )),
+    }
+    BundleWriter::attachment(commit::ATTACHMENT, &claim.to_string(), &mut line);
+    Ok(line)
+}
+
+/// The documents in the cluster's copy of an image's archive, if that stands for an image of a registry.
+async fn stored_documents(client: &Client, archive: Digest) -> Result<Option<Vec<String>>, Error> {
+    let Some(mut body) = if_known(client.open(calls::get_blob(&archive.to_string())).await)? else {
+        return Ok(Some(Vec::new()));
+    };
+    let mut bytes = Vec::new();
+    while let Some(piece) = body.next().await? {
+        bytes.extend_from_slice(&piece);
+        if bytes.len() > documents::MAX_ARCHIVE_BYTES {
+            return Ok(None);
+        }
+    }
+    Ok(documents::of_archive(&bytes))
+}
+
+/// The lines with the documents of the images that have these archives.
+pub(super) async fn of_images(
+    client: &Client,
+    archives: &BTreeSet<Digest>,
+    reporter: &dyn Reporter,
+) -> Result<Vec<u8>, Error> {
+    let (mut named, mut lines) = (BTreeMap::new(), Vec::new());
+    for archive in archives {
+        let mut texts = documents::recall(*archive);
+        if texts.is_empty()
+            && let Some(stored) = stored_documents(client, *archive).await?
+        {
+            reporter.notify(
+                NoticeKind::WeakEvidence,
+                "warning: this machine has not pulled an image of the job, so a reader may need its registry; \
+                 run `grey image upload NAME@sha256:DIGEST`, and export again",
+            );
+            texts = stored;
+        }
+        named.extend(texts.into_iter().map(|text| (documents::name_of(Digest::of(text.as_bytes())), text)));
+    }
+    named.iter().for_each(|(name, text)| BundleWriter::attachment(name, text, &mut lines));
+    Ok(lines)
+}

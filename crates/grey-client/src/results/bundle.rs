@@ -1,0 +1,195 @@
+//! Fetches the bundle of a job or a task, with the earlier tasks from which they got files, and those that
+//! have reproduced their results.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io::Write;
+use std::path::Path;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use grey_api::{Client, ErrorCode, calls};
+use grey_proof::provenance::{BundleEntry, BundleHeader, BundleReader, InputKind};
+use grey_proof::{Digest, Flag};
+
+use super::attachments;
+use super::reexecutions::Reexecutions;
+use crate::error::Error;
+use crate::files::atomic_file::AtomicFile;
+use crate::{NoticeKind, Progress, Reporter};
+
+/// The first number and the length of a run of tasks.
+pub type Tasks = (u64, u64);
+
+/// The number of a task.
+pub fn number_of(task: &str) -> Result<u64, Error> {
+    let number = task.strip_prefix('t').and_then(|number| number.parse().ok());
+    number.ok_or_else(|| Error::usage(format!("`{task}` is not a task; write one such as t42")))
+}
+
+/// The tasks of a job that has ended.
+pub async fn tasks_of_job(client: &Client, job: &str, reporter: &dyn Reporter) -> Result<Vec<Tasks>, Error> {
+    let status = client.call(calls::get_job(job)).await?;
+    if !status.ended {
+        return Err(Error::failed(format!("{job} has not finished"))
+            .hint(format!("`grey job wait {job}` waits for it")));
+    }
+    if let Some(whole) = &status.partial_rerun_of {
+        reporter.note(&format!(
+            "{job} repeats only some tasks of {whole}, so its bundle has only those and the ones whose files they got; if \
+             the task file has more, export a `grey job rerun {whole} --all`"
+        ));
+    }
+    let mut runs: Vec<Tasks> = Vec::new();
+    for stage in client.call(calls::list_job_stages(job)).await?.stages {
+        let first = number_of(&stage.first_task)?;
+        match runs.last_mut() {
+            Some((earlier, count)) if *earlier + *count == first => *count += stage.tasks,
+            _ => runs.push((first, stage.tasks)),
+        }
+    }
+    Ok(if runs.is_empty() { vec![(number_of(&status.first_task)?, status.tasks.into())] } else { runs })
+}
+
+fn invalid(error: impl core::fmt::Display) -> Error {
+    Error::failed(format!("the cluster sent an invalid bundle: {error}"))
+}
+
+/// The tasks of a bundle that is being written.
+#[derive(Default)]
+struct Contents {
+    /// The job of the first header.
+    job: Option<u64>,
+    /// The runs that were asked for, and those that are still missing.
+    named: BTreeSet<Tasks>,
+    open: VecDeque<Tasks>,
+    written: BTreeSet<u64>,
+    /// The number of proofs without their inputs.
+    sealed: u64,
+    first_entered: Option<u64>,
+    reexecutions: Reexecutions,
+    /// The archives of images.
+    images: BTreeSet<Digest>,
+}
+
+impl Contents {
+    fn ask_for(&mut self, run: Tasks) {
+        if !(run.1 == 1 && self.written.contains(&run.0)) && self.named.insert(run) {
+            self.open.push_back(run);
+        }
+    }
+
+    fn read(&mut self, page: &[u8]) -> Result<(), Error> {
+        let (mut reader, mut sources, mut given) = (BundleReader::default(), None, None);
+        for line in page.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+            self.job = self.job.or_else(|| Some(BundleHeader::decode(line)?.job_id));
+            let Some(BundleEntry::Task(task)) = reader.read(line).map_err(invalid)? else { continue };
+            self.written.insert(task.id);
+            if let Some(proof) = &task.proof {
+                self.reexecutions.note(task.id, proof);
+                self.sealed += u64::from(task.inputs.is_none());
+                self.first_entered = self.first_entered.or(proof.has(Flag::Entered).then_some(task.id));
+            }
+            let Some(inputs) = task.inputs else { continue };
+            if given.as_ref() != Some(&inputs.given) {
+                let images = inputs
+                    .given
+                    .files
+                    .iter()
+                    .filter(|file| file.kind == InputKind::Archive && file.path == "/");
+                self.images.extend(images.map(|image| image.digest));
+                given = Some(inputs.given);
+            }
+            if sources.as_ref() != Some(&inputs.sources) {
+                for (first, count) in inputs.sources.iter().flat_map(|source| &source.tasks) {
+                    self.ask_for((*first, u64::from(*count)));
+                }
+                sources = Some(inputs.sources);
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes on the pages with the missing tasks, and with all from which they got files.
+    async fn fetch(
+        &mut self,
+        client: &Client,
+        has_commands: bool,
+        write: &mut impl FnMut(&[u8]) -> Result<(), Error>,
+        reporter: &dyn Reporter,
+    ) -> Result<(), Error> {
+        while let Some((first, count)) = self.open.pop_front() {
+            let Some(next) = (first..first + count).find(|task| !self.written.contains(task)) else {
+                continue;
+            };
+            let last =
+                self.written.range(next..first + count).next().map_or(first + count, |known| *known) - 1;
+            let bundle = calls::get_bundle(&format!("t{next}")).last(format!("t{last}").as_str());
+            let page = match client.call(bundle.commands(has_commands)).await {
+                Err(error)
+                    if !self.written.is_empty()
+                        && error.problem().is_some_and(|problem| problem.code == ErrorCode::NotRetained) =>
+                {
+                    reporter.note(&format!("t{next} has expired, so the chain ends before it"));
+                    continue;
+                }
+                page => page?,
+            };
+            self.read(&page)?;
+            if !self.written.contains(&next) {
+                return Err(invalid(format!("it lacks t{next}")));
+            }
+            self.open.push_front((next, first + count - next));
+            write(&page)?;
+            reporter.progress(&format!("{} task(s)", self.written.len()));
+        }
+        Ok(())
+    }
+}
+
+/// Writes the bundle of some tasks.
+pub async fn save_bundle(
+    client: &Client,
+    tasks: Vec<Tasks>,
+    (path, has_commands): (&Path, bool),
+    reporter: &dyn Reporter,
+) -> Result<(), Error> {
+    let unwritable = |error: std::io::Error| Error::io("write", path.display(), &error);
+    let (mut file, mut packed) =
+        (AtomicFile::named(path)?, GzEncoder::new(Vec::new(), Compression::default()));
+    let mut write = |lines: &[u8]| {
+        packed.write_all(lines).map_err(unwritable)?;
+        file.write(&core::mem::take(packed.get_mut()))
+    };
+    let mut contents = Contents::default();
+    tasks.into_iter().for_each(|run| contents.ask_for(run));
+    contents.fetch(client, has_commands, &mut write, reporter).await?;
+    let noted = core::mem::take(&mut contents.reexecutions);
+    for run in reporter.during("finding re-executions", noted.find(client, reporter)).await? {
+        contents.ask_for(run);
+    }
+    contents.fetch(client, has_commands, &mut write, reporter).await?;
+    let Contents { job, written, sealed, first_entered, images, .. } = contents;
+    if let Some(job) = job {
+        write(&attachments::of_commit(client, job, reporter).await?)?;
+    }
+    // The configuration of an image has variables and commands, too.
+    if has_commands {
+        write(&attachments::of_images(client, &images, reporter).await?)?;
+    }
+    file.write(&packed.finish().map_err(unwritable)?)?;
+    file.finish()?;
+    reporter.progress("");
+    let commands = if has_commands {
+        "with their commands and variables"
+    } else {
+        "without their commands; --commands adds them"
+    };
+    reporter.note(&format!("{} has {} task(s), {commands}", path.display(), written.len()));
+    if let Some(task) = first_entered {
+        reporter.notify(NoticeKind::WeakEvidence, &format!("warning: somebody entered t{task} while it ran, so the bundle will not verify against a task file"));
+    }
+    if sealed > 0 {
+        reporter.note(&format!("it lacks the inputs of {sealed} task(s): they ran no program or before an upgrade, or are deleted"));
+    }
+    Ok(())
+}

@@ -1,0 +1,207 @@
+//! Saves everything that the tasks of a job left: output, files, results and proofs.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use grey_api::{Client, ErrorCode, StreamName, TaskResult, TaskStatus, calls};
+use serde::Serialize;
+
+use super::destination::{Destination, Expected};
+use super::expired::Expired;
+use super::messages::Messages;
+use super::task_results::{proof, relative, save_outputs, task_page, with_kept_files};
+use crate::Reporter;
+use crate::error::Error;
+use crate::files::reading::digest_of;
+
+/// Tasks whose results are fetched at the same time.
+const CONCURRENT_TASKS: usize = 8;
+
+/// Saves the results of a job's tasks. Only those in `state` count, if it is given. `listed` gets the tasks in the
+/// state in which they were saved. Content that has expired or was deleted is an error after all the rest is saved.
+pub async fn save_results(
+    client: &Client,
+    job: &str,
+    state: Option<&str>,
+    to: &Destination,
+    reporter: &dyn Reporter,
+    listed: impl FnMut(Vec<TaskStatus>),
+) -> Result<(), Error> {
+    let (expired, messages) = (Expired::default(), Messages::default());
+    let save = async |task: &TaskStatus| {
+        let task = with_kept_files(client, task.clone(), reporter).await?;
+        task.result.iter().for_each(|result| messages.add(result, reporter));
+        save(client, &task, to, &expired).await
+    };
+    let saved = with_results(client, job, state, reporter, save, listed).await?;
+    if let Err(error) = expired.finish() {
+        return Err(
+            error.hint(format!("{to} has everything of {} task(s) that is still kept", saved.with_result))
+        );
+    }
+    reporter.note(&match saved.with_result {
+        0 => format!("no task has a result, so nothing is written to {to}"),
+        tasks => format!("results of {tasks} task(s) in {to}"),
+    });
+    Ok(())
+}
+
+/// Saves the proofs of a job's tasks, each as a file. Returns the number of tasks with a result.
+pub async fn save_proofs(
+    client: &Client,
+    job: &str,
+    to: &Destination,
+    reporter: &dyn Reporter,
+) -> Result<u64, Error> {
+    let save = async |task: &TaskStatus| {
+        if task.result.is_some() {
+            to.write(&format!("{}.json", task.id), proof(client, &task.id, None).await?.into()).await?;
+        }
+        Ok(task.result.is_some())
+    };
+    let saved = with_results(client, job, None, reporter, save, drop).await?;
+    reporter
+        .note(&format!("{} proof(s) in {to}, {} task(s) without a result", saved.with_result, saved.without));
+    Ok(saved.with_result)
+}
+
+/// The content of `result.json`.
+#[derive(Serialize)]
+struct SavedResult<'a> {
+    name: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    item: Option<&'a str>,
+    #[serde(flatten)]
+    result: &'a TaskResult,
+}
+
+#[derive(Default)]
+struct Saved {
+    with_result: u64,
+    without: u64,
+}
+
+/// Saves the tasks of a job, several at the same time. `save` returns whether a task had a result.
+async fn with_results(
+    client: &Client,
+    job: &str,
+    state: Option<&str>,
+    reporter: &dyn Reporter,
+    save: impl AsyncFn(&TaskStatus) -> Result<bool, Error>,
+    mut listed: impl FnMut(Vec<TaskStatus>),
+) -> Result<Saved, Error> {
+    let (mut saved, mut from) = (Saved::default(), None);
+    loop {
+        let list = client.call(task_page(job, state, from.as_deref())).await?;
+        client.outlast_restarts();
+        let saving = stream::iter(&list.tasks).map(|task| Ok::<_, Error>(save(task)));
+        for has_result in saving.try_buffer_unordered(CONCURRENT_TASKS).try_collect::<Vec<bool>>().await? {
+            *(if has_result { &mut saved.with_result } else { &mut saved.without }) += 1;
+        }
+        reporter.progress(&format!("{} result(s) saved", saved.with_result));
+        listed(list.tasks);
+        match list.next {
+            Some(next) => from = Some(next),
+            None => break,
+        }
+    }
+    reporter.progress("");
+    Ok(saved)
+}
+
+/// Saves what a task left: the streams, files, result and proof of one attempt. Returns whether it left anything.
+async fn save(
+    client: &Client,
+    task: &TaskStatus,
+    to: &Destination,
+    expired: &Expired,
+) -> Result<bool, Error> {
+    let place = to.below(&task.id);
+    let Some(result) = task.kept.as_deref().or(task.result.as_ref()) else {
+        return save_cancelled(client, task, &place, expired).await;
+    };
+    place.create(Path::new(""))?;
+    if let Some(directory) = place.directory() {
+        remove_earlier_outputs(&directory, result)?;
+    }
+    for (stream, content) in [(StreamName::Stdout, &result.stdout), (StreamName::Stderr, &result.stderr)] {
+        if content.size_bytes == 0 {
+            place.write(stream.name(), Default::default()).await?;
+            continue;
+        }
+        if expired.is_deleted() {
+            continue;
+        }
+        let source = calls::get_task_logs(&task.id).stream(stream).attempt(result.attempt);
+        let expected = Expected { size_bytes: content.size_bytes, ..Expected::default() };
+        expired.tolerate(place.download(Path::new(stream.name()), expected, client, source).await)?;
+    }
+    if result.files.is_empty() && result.directory.is_none() {
+        // `grey verify --results` needs the directory.
+        place.create(Path::new("out"))?;
+    } else if !expired.is_deleted() {
+        expired.tolerate(save_outputs(client, result, &place.below("out")).await)?;
+    }
+    let saved = SavedResult { name: &task.name, index: task.index, item: task.item.as_deref(), result };
+    let text = serde_json::to_vec_pretty(&saved).unwrap_or_default();
+    place.write("result.json", text.into()).await?;
+    // A cancelled attempt has no proof.
+    if task.kept.is_none() {
+        place.write("proof.json", proof(client, &task.id, Some(result.attempt)).await?.into()).await?;
+    }
+    Ok(true)
+}
+
+/// Removes the output files of an earlier attempt from a task's directory, if `result` lacks them. Files that the user
+/// has added or changed stay.
+fn remove_earlier_outputs(directory: &Path, result: &TaskResult) -> Result<(), Error> {
+    let Ok(saved) = std::fs::read(directory.join("result.json")) else { return Ok(()) };
+    let Ok(earlier) = serde_json::from_slice::<TaskResult>(&saved) else { return Ok(()) };
+    // Another cluster has tasks with the same ids, and the directory may have the only copy of their files.
+    if earlier.job != result.job || earlier.attempt >= result.attempt {
+        return Ok(());
+    }
+    let present: BTreeSet<_> = result.files.iter().filter_map(relative).collect();
+    for file in &earlier.files {
+        let Some(name) = relative(file).filter(|name| !present.contains(name)) else { continue };
+        let path = directory.join("out").join(&name);
+        let is_file = path.symlink_metadata().is_ok_and(|facts| facts.is_file());
+        if is_file && digest_of(&path)?.1.to_string() == file.digest {
+            std::fs::remove_file(&path).map_err(|error| Error::io("remove", path.display(), &error))?;
+        }
+        for parent in path.ancestors().skip(1).take(name.components().count()) {
+            // It fails for a directory with other files, which has to stay.
+            drop(std::fs::remove_dir(parent));
+        }
+    }
+    Ok(())
+}
+
+/// Saves the streams of a task that was cancelled while it ran. Returns whether it has any.
+async fn save_cancelled(
+    client: &Client,
+    task: &TaskStatus,
+    place: &Destination,
+    expired: &Expired,
+) -> Result<bool, Error> {
+    if task.state != "cancelled" || task.attempt == 0 || expired.is_deleted() {
+        return Ok(false);
+    }
+    for stream in [StreamName::Stdout, StreamName::Stderr] {
+        match client.open(calls::get_task_logs(&task.id).stream(stream)).await {
+            Ok(body) => place.receive(Path::new(stream.name()), body).await?,
+            Err(error) => {
+                let code = error.problem().map(|problem| problem.code);
+                // The attempt did not start, or its worker is lost.
+                if matches!(code, Some(ErrorCode::NotFound | ErrorCode::NotEnded)) {
+                    return Ok(false);
+                }
+                expired.tolerate(Err(error.into()))?;
+            }
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,77 @@
+//! The facts with which a later command fetches results exactly as the submitting one would.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use grey_inputs::{Originals, PathContent};
+use grey_proof::Digest;
+use serde::{Deserialize, Serialize};
+
+use crate::system::{bytes_of, path_of};
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(into = "Stored", from = "Stored")]
+pub struct Handover {
+    pub(super) begun: SystemTime,
+    pub(super) originals: Originals,
+    pub(super) spares_rebuildable: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    begun: SystemTime,
+    sent: Vec<Entry>,
+    sent_elsewhere: Vec<Entry>,
+    ignored: Vec<String>,
+    has_project: bool,
+    spares_rebuildable: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Entry(String, #[serde(with = "StoredContent")] PathContent);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "PathContent")]
+pub enum StoredContent {
+    File { digest: Digest, executable: bool },
+    Link(Vec<u8>),
+    Directory,
+}
+
+/// A character for each byte, because a name need not be UTF-8 text.
+fn encode(path: &Path) -> String {
+    bytes_of(path).into_iter().map(char::from).collect()
+}
+
+fn decode(name: &str) -> Option<PathBuf> {
+    path_of(name.chars().map(|letter| u8::try_from(letter).ok()).collect::<Option<_>>()?)
+}
+
+impl From<Handover> for Stored {
+    fn from(Handover { begun, originals, spares_rebuildable }: Handover) -> Stored {
+        let Originals { sent, sent_elsewhere, ignored, has_project } = originals;
+        let [sent, sent_elsewhere] = [sent, sent_elsewhere]
+            .map(|all| Vec::from_iter(all.into_iter().map(|(path, content)| Entry(encode(&path), content))));
+        let ignored = ignored.iter().map(|path| encode(path)).collect();
+        Stored { begun, sent, sent_elsewhere, ignored, has_project, spares_rebuildable }
+    }
+}
+
+impl From<Stored> for Handover {
+    fn from(
+        Stored { begun, sent, sent_elsewhere, ignored, has_project, spares_rebuildable }: Stored,
+    ) -> Handover {
+        let [sent, sent_elsewhere] = [sent, sent_elsewhere].map(|all| {
+            BTreeMap::from_iter(
+                all.into_iter().filter_map(|Entry(name, content)| Some((decode(&name)?, content))),
+            )
+        });
+        let ignored = ignored.iter().filter_map(|name| decode(name)).collect();
+        Handover {
+            begun,
+            originals: Originals { sent, sent_elsewhere, ignored, has_project },
+            spares_rebuildable,
+        }
+    }
+}

@@ -1,0 +1,370 @@
+//! Puts fetched files into a local directory without destroying anything of the user's.
+//!
+//! A fetch replaces only what Grey has sent from there or has fetched itself. Of any other file both versions are kept.
+//! No path passes through a symlink.
+
+mod action;
+mod handover;
+mod history;
+mod report;
+mod update;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::Metadata;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use action::{Action, Versions, content_of};
+use grey_files::{GIT_IGNORE, REBUILDABLE_MARKS, Stamp, portable};
+use grey_inputs::{Originals, PathContent};
+use grey_proof::Digest;
+pub use handover::{Handover, StoredContent};
+use history::History;
+pub use report::{CONFLICT, listed};
+
+use super::local_files::{Part, directory_of, write_link};
+use crate::error::Error;
+
+/// The directory among the results for the versions that cannot have their own path. Each fetch has a number in it.
+pub const KEPT: &str = "grey-kept";
+/// Below that: the task's version of a conflict, and the user's version of a file that was replaced.
+const FROM_TASK: &str = "from-task";
+const REPLACED: &str = "replaced";
+
+/// The most open directories that are remembered. A job can have one for each of a million tasks.
+const MAX_OPEN_WAYS: usize = 1 << 16;
+
+/// The way of the files of a directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Open,
+    /// Something of the user's is in its place, so they go to [`FROM_TASK`].
+    Blocked,
+    /// It is the user's own environment or cache, so they are dropped.
+    Spared,
+}
+
+/// A directory for results. All paths are relative to it.
+pub struct Landing {
+    /// It may be a symlink, because the user has named it.
+    top: PathBuf,
+    /// The start of this command.
+    begun: SystemTime,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    originals: Originals,
+    /// The time of the submission, if an earlier command has made it.
+    submitted: Option<SystemTime>,
+    spares_rebuildable: bool,
+    is_temporary: bool,
+    history: Option<History>,
+    ways: BTreeMap<PathBuf, Way>,
+    /// This fetch's directory in [`KEPT`], once it has one.
+    kept: Option<PathBuf>,
+    conflicts: BTreeSet<PathBuf>,
+    displaced: BTreeSet<PathBuf>,
+    /// Whether the task has not seen an earlier result that it replaces.
+    has_missed_results: bool,
+    spared: BTreeSet<PathBuf>,
+    /// The entries that have arrived, if the fetch updates an earlier one.
+    arrived: Option<BTreeMap<PathBuf, PathContent>>,
+}
+
+fn failed<'a>(action: &'a str, path: &'a Path) -> impl Fn(io::Error) -> Error + 'a {
+    move |error| Error::io(action, path.display(), &error)
+}
+
+impl Landing {
+    /// Writes nothing.
+    pub fn new(top: &Path) -> Landing {
+        Landing { top: top.to_owned(), begun: SystemTime::now(), state: Mutex::default() }
+    }
+
+    /// The directory of an earlier command, as [`Landing::handover`] has described it.
+    pub fn continued(top: &Path, Handover { begun, originals, spares_rebuildable }: Handover) -> Landing {
+        let state = Mutex::new(State { originals, spares_rebuildable, ..State::default() });
+        Landing { top: top.to_owned(), begun, state }
+    }
+
+    pub fn handover(&self) -> Handover {
+        let state = self.state();
+        Handover {
+            begun: self.begun,
+            originals: state.originals.clone(),
+            spares_rebuildable: state.spares_rebuildable,
+        }
+    }
+
+    /// A directory that this command removes again.
+    pub fn temporary(top: &Path) -> Landing {
+        Landing { state: Mutex::new(State { is_temporary: true, ..State::default() }), ..Landing::new(top) }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The time of all fetched files. So none looks newer than another one, and `make` finds them newer than the inputs and
+    /// older than an edit during the run. It is a multiple of 10 ms, which most file systems store exactly.
+    fn file_time(&self) -> SystemTime {
+        let since_1970 = self.begun.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        SystemTime::UNIX_EPOCH + Duration::from_millis((since_1970.as_millis() as u64 / 10 + 1) * 10)
+    }
+
+    pub fn top(&self) -> &Path {
+        &self.top
+    }
+
+    /// Tells the files that this command has sent from here. With `spares_rebuildable`, the user has named no outputs.
+    pub fn set_originals(&self, originals: Originals, spares_rebuildable: bool) {
+        let mut state = self.state();
+        (state.originals, state.spares_rebuildable) = (originals, spares_rebuildable);
+    }
+
+    /// Tells when an earlier command has submitted the job.
+    pub fn set_submitted(&self, time: SystemTime) {
+        self.state().submitted = Some(time);
+    }
+
+    /// Whether a different file was sent from this path that is the user's own, and not the result of an earlier fetch.
+    pub fn is_other_original(&self, path: &Path, digest: &str) -> bool {
+        let State { originals, history, .. } = &mut *self.state();
+        let found = originals.sent.get(path).or(originals.sent_elsewhere.get(path));
+        let Some(sent @ PathContent::File { digest: sent_digest, .. }) = found else { return false };
+        if history.is_none() {
+            *history = self.open_history();
+        }
+        sent_digest.to_string() != digest && !history.as_mut().is_some_and(|history| history.has(path, sent))
+    }
+
+    fn open_history(&self) -> Option<History> {
+        self.top.canonicalize().ok().map(|real| History::open(&real))
+    }
+
+    /// Creates a directory with those above it.
+    pub fn create_directory(&self, path: &Path) -> Result<(), Error> {
+        let mut state = self.state();
+        state.note_arrival(path, &PathContent::Directory);
+        self.way(&mut state, path).map(drop)
+    }
+
+    /// Begins a file.
+    pub fn begin(&self, path: &Path) -> Result<Part, Error> {
+        let directory = match self.way(&mut self.state(), directory_of(path))? {
+            Way::Open => self.top.join(directory_of(path)),
+            Way::Blocked | Way::Spared => self.top.clone(),
+        };
+        Part::create(&directory, self.file_time()).map_err(failed("write", &self.top.join(path)))
+    }
+
+    /// Whether a path is a symlink straight to a file with this digest. A list of outputs has such a link as a copy.
+    pub fn is_link_to(&self, path: &Path, digest: &str, executable: bool) -> bool {
+        let place = self.top.join(path);
+        let behind = || {
+            let target = directory_of(&place).join(place.read_link().ok()?);
+            content_of(&target, &target.symlink_metadata().ok()?)
+        };
+        digest.parse().is_ok_and(|digest| behind() == Some(PathContent::File { digest, executable }))
+            && self.state().originals.sent.contains_key(path)
+    }
+
+    /// Ends a file of a task.
+    pub fn land(&self, path: &Path, part: Part, digest: Digest, executable: bool) -> Result<(), Error> {
+        // Windows has no executable bit, so its files are never found with one.
+        let content = PathContent::File { digest, executable: executable && cfg!(unix) };
+        self.put(path, &content, |place, replaced| part.finish(place, executable, replaced))
+    }
+
+    pub fn land_link(&self, path: &Path, target: &Path) -> Result<(), Error> {
+        self.put(path, &PathContent::Link(portable(target)), |place, _| write_link(place, target))
+    }
+
+    /// Writes a file that Grey makes itself, such as a proof. It replaces any other.
+    pub fn write_own(&self, path: &Path, bytes: &[u8]) -> Result<(), Error> {
+        let (mut part, mut state) = (self.begin(path)?, self.state());
+        let place = match self.way(&mut state, directory_of(path))? {
+            Way::Open => self.top.join(path),
+            Way::Blocked | Way::Spared => self.kept_path(&mut state, FROM_TASK, path)?,
+        };
+        part.write(bytes).and_then(|()| part.finish(&place, false, None)).map_err(failed("write", &place))
+    }
+
+    fn put(
+        &self,
+        path: &Path,
+        incoming: &PathContent,
+        write: impl FnOnce(&Path, Option<&Metadata>) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        let (state, local) = (&mut *self.state(), self.top.join(path));
+        state.note_arrival(path, incoming);
+        let (action, replaced) = match self.way(state, directory_of(path))? {
+            Way::Open => self.judge(state, path, incoming)?,
+            Way::Blocked => (Action::Conflict, None),
+            Way::Spared => (Action::Skip, None),
+        };
+        if action == Action::Conflict {
+            let place = self.kept_path(state, FROM_TASK, path)?;
+            return write(&place, None).map_err(failed("write", &place));
+        }
+        if action != Action::Skip {
+            write(&local, replaced.as_ref()).map_err(failed("write", &local))?;
+        }
+        Ok(())
+    }
+
+    /// Decides about a path whose directory is open, and moves an older version away if it has to. Also returns the facts
+    /// about the local version.
+    fn judge(
+        &self,
+        state: &mut State,
+        path: &Path,
+        incoming: &PathContent,
+    ) -> Result<(Action, Option<Metadata>), Error> {
+        let place = self.top.join(path);
+        let facts = match place.symlink_metadata() {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            found => Some(found.map_err(failed("read", &place))?),
+        };
+        let sent = state.originals.sent.get(path);
+        // A symlink that was sent as its file counts as that file.
+        let is_followed = matches!(sent, Some(PathContent::File { .. }))
+            && facts.as_ref().is_some_and(Metadata::is_symlink);
+        let local = match is_followed {
+            true => place.metadata().ok().and_then(|behind| content_of(&place, &behind)),
+            false => facts.as_ref().and_then(|facts| content_of(&place, facts)),
+        };
+        let mut action = match (&facts, &local) {
+            _ if is_followed && [local.as_ref(), sent].contains(&Some(incoming)) => Action::Skip,
+            _ if is_followed => Action::Conflict,
+            // A repository is never sent, so the task's has nothing to do with it.
+            (Some(_), _) if state.originals.has_project && path.ends_with(".git") => Action::Conflict,
+            (Some(_), None) => Action::Conflict,
+            (_, local) => {
+                let submitted = state.submitted.unwrap_or(self.begun);
+                let is_new =
+                    facts.as_ref().is_some_and(|facts| Stamp::of(facts).has_changed_since(submitted));
+                let history = state.history.as_mut().zip(local.as_ref());
+                let was_fetched = || history.is_some_and(|(history, local)| history.has(path, local));
+                Versions { local: local.as_ref(), sent, incoming }.action(was_fetched, is_new)
+            }
+        };
+        // A file that the user has written, or that the task has only continued, remains the user's work.
+        let is_own =
+            sent.is_none() && local.as_ref() != Some(incoming) && *incoming != PathContent::Directory;
+        // In a shell, the program would have seen the result of another run, and perhaps continued it or chosen a new name.
+        let is_like_shell = state.originals.has_project && state.spares_rebuildable;
+        if is_like_shell && is_own && local.is_some() && action == Action::Write {
+            (action, state.has_missed_results) = (Action::Displace, true);
+        }
+        if is_own && matches!(action, Action::Write | Action::Displace) {
+            state.history.iter_mut().for_each(|history| history.add(path, incoming));
+        }
+        match action {
+            Action::Conflict => drop(state.conflicts.insert(path.to_owned())),
+            Action::Displace => {
+                let kept = self.kept_path(state, REPLACED, path)?;
+                std::fs::rename(&place, kept).map_err(failed("move", &place))?;
+                state.displaced.insert(path.to_owned());
+            }
+            Action::Write | Action::Skip => {}
+        }
+        Ok((action, facts))
+    }
+
+    /// Creates a directory unless something is in its way.
+    fn way(&self, state: &mut State, path: &Path) -> Result<Way, Error> {
+        if let Some(known) = state.ways.get(path) {
+            return Ok(*known);
+        }
+        let place = self.top.join(path);
+        let way = match path.parent().map(|parent| self.way(state, parent)).transpose()? {
+            None => {
+                std::fs::create_dir_all(&self.top).map_err(failed("create", &self.top))?;
+                state.history = if state.is_temporary { None } else { self.open_history() };
+                Way::Open
+            }
+            Some(Way::Open) => match self.judge(state, path, &PathContent::Directory)? {
+                (Action::Conflict | Action::Skip, _) => Way::Blocked,
+                (_, Some(facts)) if facts.is_dir() && is_users_own(state, path, &place) => {
+                    state.spared.insert(path.to_owned());
+                    Way::Spared
+                }
+                (action, facts) => {
+                    let is_in_the_way = action == Action::Write && facts.is_some_and(|facts| !facts.is_dir());
+                    replace_by_directory(&place, is_in_the_way).map_err(failed("create", &place))?;
+                    Way::Open
+                }
+            },
+            Some(inherited) => inherited,
+        };
+        if way == Way::Blocked {
+            let kept = self.kept_path(state, FROM_TASK, path)?;
+            replace_by_directory(&kept, false).map_err(failed("create", &kept))?;
+        }
+        if state.ways.len().is_multiple_of(MAX_OPEN_WAYS) {
+            state.ways.retain(|path, way| *way != Way::Open || path.parent().is_none());
+        }
+        state.ways.insert(path.to_owned(), way);
+        Ok(way)
+    }
+
+    /// The place of a version that cannot have its own path. Its directory exists afterwards.
+    fn kept_path(&self, state: &mut State, side: &str, path: &Path) -> Result<PathBuf, Error> {
+        let all = self.top.join(KEPT);
+        let kept = match &state.kept {
+            Some(kept) => kept,
+            None => {
+                state.kept.insert(new_kept_directory(&all).map_err(failed("create a directory in", &all))?)
+            }
+        };
+        let mut place = kept.clone();
+        for name in Path::new(side).iter().chain(directory_of(path)) {
+            place.push(name);
+            replace_by_directory(&place, false).map_err(failed("create", &place))?;
+        }
+        Ok(kept.join(side).join(path))
+    }
+}
+
+/// Whether a directory is an environment or a cache that the project ignores. The worker leaves those behind, too, but
+/// it knows only the ignore files that it got.
+fn is_users_own(state: &State, path: &Path, place: &Path) -> bool {
+    state.spares_rebuildable
+        && path.ancestors().any(|above| state.originals.ignored.contains(above))
+        && REBUILDABLE_MARKS.iter().any(|mark| place.join(mark).exists())
+}
+
+/// Makes sure that a path is a directory, and no symlink to one.
+fn replace_by_directory(path: &Path, removes_file: bool) -> io::Result<()> {
+    if removes_file {
+        std::fs::remove_file(path)?;
+    }
+    match std::fs::create_dir(path) {
+        Err(_) if path.symlink_metadata().is_ok_and(|facts| facts.is_dir()) => Ok(()),
+        created => created,
+    }
+}
+
+fn new_kept_directory(all: &Path) -> io::Result<PathBuf> {
+    replace_by_directory(all, false)?;
+    // Under its new name, an ignored file would otherwise become a part of the project.
+    match std::fs::File::create_new(all.join(GIT_IGNORE)) {
+        Ok(mut rules) => io::Write::write_all(&mut rules, b"*\n")?,
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+        Err(error) => return Err(error),
+    }
+    let mut number = 0_u64;
+    loop {
+        number += 1;
+        let directory = all.join(number.to_string());
+        match std::fs::create_dir(&directory) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            created => return created.map(|()| directory),
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Tells the user where a fetch has differed from simply writing the results.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use grey_inputs::{Originals, PathContent};
+
+use super::history::History;
+use super::{FROM_TASK, KEPT, Landing, REPLACED};
+use crate::error::{Error, RUN_FAILED};
+use crate::{NoticeKind, Reporter, harmless};
+
+/// The code of the error for paths that both the user and a task have changed.
+pub const CONFLICT: &str = "results_conflict";
+/// The number of paths that a message names.
+const NAMED: usize = 3;
+/// The search for other files ends after this many of them.
+const MAX_OTHERS: usize = 1_000;
+
+pub fn listed<'a>(paths: impl IntoIterator<Item = &'a PathBuf, IntoIter: ExactSizeIterator>) -> String {
+    let paths = paths.into_iter();
+    let more =
+        paths.len().checked_sub(NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
+    let names: Vec<String> =
+        paths.take(NAMED).map(|path| format!("`{}`", harmless(&path.to_string_lossy()))).collect();
+    names.join(", ") + &more.unwrap_or_default()
+}
+
+impl Landing {
+    /// Warns if a project with a Makefile sends an earlier result that is older than another file. Any script may run `make`.
+    pub fn warn_of_old_targets(&self, reporter: &dyn Reporter) {
+        let state = self.state();
+        let sent = &state.originals.sent;
+        let has_makefile =
+            ["Makefile", "makefile", "GNUmakefile"].iter().any(|name| sent.contains_key(Path::new(name)));
+        let Some(top) = self.top.canonicalize().ok().filter(|_| has_makefile) else { return };
+        let time =
+            |path: &Path| top.join(path).metadata().ok().filter(|facts| facts.is_file())?.modified().ok();
+        let fetched = History::open(&top).among(sent);
+        let Some((built, target)) = fetched.iter().filter_map(|path| Some((time(path)?, *path))).min() else {
+            return;
+        };
+        let mut sources = sent.keys().filter(|path| fetched.binary_search(path).is_err());
+        if let Some(source) = sources.find(|path| time(path) > Some(built)) {
+            reporter.notify(NoticeKind::InputsDiffer, &format!(
+                "warning: {} is newer than the earlier result {}, but `make` cannot see that in a task; if the task runs \
+                 it, use `make -B`, or let Git ignore build outputs",
+                listed([source]),
+                listed([target])
+            ));
+        }
+    }
+
+    /// Ends a fetch, also one that has failed.
+    ///
+    /// # Errors
+    /// The fetch has failed, or there are conflicts.
+    pub fn finish(&self, fetched: Result<(), Error>, reporter: &dyn Reporter) -> Result<(), Error> {
+        let state = self.state();
+        let kept = state.kept.clone().unwrap_or_default();
+        if !state.displaced.is_empty() {
+            reporter.notify(
+                NoticeKind::FilesMoved,
+                &format!(
+                    "the results replace {}; your earlier version is in {}",
+                    listed(&state.displaced),
+                    kept.join(REPLACED).display()
+                ),
+            );
+        }
+        if state.has_missed_results {
+            reporter.notify(
+                NoticeKind::InputsDiffer,
+                "the task did not get the earlier version; if Git ignores it, `!PATH` in .greyignore sends it",
+            );
+        }
+        if !state.spared.is_empty() {
+            let names = listed(&state.spared);
+            reporter.note(&format!(
+                "your own caches and environments stay as they are unless you name them: {names}"
+            ));
+        }
+        if fetched.is_ok() && !state.originals.has_project && state.arrived.is_none() {
+            self.note_other_files(&state.originals, reporter);
+        }
+        if state.conflicts.is_empty() {
+            return fetched;
+        }
+        let mut by_reason: BTreeMap<&str, Vec<&PathBuf>> = BTreeMap::new();
+        for path in &state.conflicts {
+            let (local, sent) = (self.top.join(path), state.originals.sent.get(path));
+            let reason = match local.symlink_metadata() {
+                _ if path.ends_with(".git") => "is your repository, which results never change",
+                Ok(facts) if facts.is_symlink() && !matches!(sent, Some(PathContent::Link(_))) => {
+                    "is a symlink here, and results are never written through one"
+                }
+                Ok(facts) if facts.is_dir() => {
+                    "is a directory here, but the result has a file or symlink there"
+                }
+                _ => "changed both here and in the task",
+            };
+            by_reason.entry(reason).or_default().push(path);
+        }
+        let reasons = Vec::from_iter(
+            by_reason.into_iter().map(|(reason, paths)| format!("{} {reason}", listed(paths))),
+        );
+        let message = format!(
+            "{}; yours stays in {}, and the task's version is in {}",
+            reasons.join("; "),
+            self.top.display(),
+            kept.join(FROM_TASK).display()
+        );
+        if let Err(error) = fetched {
+            reporter.notify(NoticeKind::FilesMoved, &message);
+            return Err(error);
+        }
+        let error = Error { code: Some(CONFLICT), exit_status: RUN_FAILED, ..Error::failed(message) };
+        Err(error.hint(format!(
+            "all other results are in place; merge the 2 versions, and remove {}",
+            kept.display()
+        )))
+    }
+
+    /// Notes the files in these directories that are neither results nor inputs.
+    pub fn note_foreign_files(
+        &self,
+        directories: Vec<PathBuf>,
+        is_known: impl Fn(&Path) -> bool,
+        reporter: &dyn Reporter,
+    ) {
+        self.note_files(
+            &older_files((&self.top, directories), self.begun, &self.state().originals, is_known),
+            reporter,
+        );
+    }
+
+    /// In the directory in which the user works, other files are no surprise.
+    fn note_other_files(&self, originals: &Originals, reporter: &dyn Reporter) {
+        let real = self.top.canonicalize().unwrap_or_default();
+        if std::env::current_dir().and_then(|own| own.canonicalize()).is_ok_and(|own| own.starts_with(real)) {
+            return;
+        }
+        self.note_files(
+            &older_files((&self.top, vec![PathBuf::new()]), self.begun, originals, |_| false),
+            reporter,
+        );
+    }
+
+    fn note_files(&self, others: &BTreeSet<PathBuf>, reporter: &dyn Reporter) {
+        if !others.is_empty() {
+            let least = if others.len() < MAX_OTHERS { "" } else { "at least " };
+            reporter.note(&format!(
+                "{} also has {least}{} file(s) of an earlier run or from elsewhere: {}",
+                self.top.display(),
+                others.len(),
+                listed(others)
+            ));
+        }
+    }
+}
+
+/// The files below directories of `top` that were last written before a time, and are neither known nor inputs.
+fn older_files(
+    (top, mut waiting): (&Path, Vec<PathBuf>),
+    time: SystemTime,
+    originals: &Originals,
+    is_known: impl Fn(&Path) -> bool,
+) -> BTreeSet<PathBuf> {
+    let is_older = |written: SystemTime| {
+        // Some file systems round times down to 2 s.
+        let is_coarse =
+            written.duration_since(SystemTime::UNIX_EPOCH).is_ok_and(|time| time.subsec_nanos() == 0);
+        written + Duration::from_secs(if is_coarse { 2 } else { 0 }) < time
+    };
+    let mut found = BTreeSet::new();
+    while let Some(directory) = waiting.pop() {
+        for entry in std::fs::read_dir(top.join(&directory)).into_iter().flatten().flatten() {
+            let path = directory.join(entry.file_name());
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                waiting.extend(Some(path).filter(|path| path != Path::new(KEPT)));
+            } else if !is_known(&path)
+                && entry.metadata().and_then(|facts| facts.modified()).is_ok_and(is_older)
+                && !originals.sent.contains_key(&path)
+                && !originals.sent_elsewhere.contains_key(&path)
+            {
+                found.insert(path);
+            }
+            if found.len() == MAX_OTHERS {
+                return found;
+            }
+        }
+    }
+    found
+}

@@ -1,0 +1,95 @@
+//! Writes one fetched file. It gets its name only when it is complete.
+
+use std::fs::{File, Metadata};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
+
+use crate::system::{create_link, create_unnamed, give_name, set_permissions};
+
+/// A name that is removed unless it was renamed.
+struct Temporary(Option<PathBuf>);
+
+impl Temporary {
+    fn create<T>(
+        directory: &Path,
+        create: impl FnOnce(&Path) -> io::Result<T>,
+    ) -> io::Result<(Temporary, T)> {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let path = directory.join(format!(".grey-{}-{number}.part", std::process::id()));
+        create(&path).map(|created| (Temporary(Some(path)), created))
+    }
+
+    fn rename(mut self, path: &Path) -> io::Result<()> {
+        self.0.iter().try_for_each(|temporary| std::fs::rename(temporary, path))?;
+        self.0 = None;
+        Ok(())
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|temporary| drop(std::fs::remove_file(temporary)));
+    }
+}
+
+/// A file while it is written. Where the file system allows, it has no name, so even `kill -9` leaves nothing.
+pub struct Part {
+    file: File,
+    temporary: Option<Temporary>,
+    /// Its time of modification.
+    time: SystemTime,
+}
+
+impl Part {
+    pub fn create(directory: &Path, time: SystemTime) -> io::Result<Part> {
+        if let Some(file) = create_unnamed(directory) {
+            return Ok(Part { file, temporary: None, time });
+        }
+        let (temporary, file) = Temporary::create(directory, |path| File::create_new(path))?;
+        Ok(Part { file, temporary: Some(temporary), time })
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all(bytes)
+    }
+
+    /// Gives the file its name. It takes over the permissions of the file that it replaces.
+    pub fn finish(self, path: &Path, executable: bool, replaced: Option<&Metadata>) -> io::Result<()> {
+        let Part { file, temporary, time } = self;
+        // Some network file systems refuse to set times, and some have no permissions.
+        drop(file.set_modified(time));
+        match replaced.filter(|replaced| replaced.is_file()) {
+            Some(replaced) => {
+                set_permissions(&file, replaced, executable).or_else(|error| match executable {
+                    true => Err(error),
+                    false => Ok(()),
+                })?
+            }
+            None if executable => set_permissions(&file, &file.metadata()?, true)?,
+            None => {}
+        }
+        let temporary = match temporary {
+            Some(temporary) => temporary,
+            None => match give_name(&file, path) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                    Temporary::create(directory_of(path), |temporary| give_name(&file, temporary))?.0
+                }
+                named => return named,
+            },
+        };
+        drop(file);
+        temporary.rename(path)
+    }
+}
+
+pub fn directory_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(Path::new(""))
+}
+
+/// Creates or replaces a link.
+pub fn write_link(path: &Path, target: &Path) -> io::Result<()> {
+    Temporary::create(directory_of(path), |temporary| create_link(target, temporary))?.0.rename(path)
+}

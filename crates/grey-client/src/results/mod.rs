@@ -1,0 +1,20 @@
+//! The results of tasks: fetching and saving them, and the notices about them.
+
+mod attachments;
+pub mod bundle;
+pub mod cache;
+pub mod destination;
+pub mod expired;
+pub mod failures;
+pub mod job_results;
+pub mod junit;
+pub mod landing;
+mod local_files;
+pub mod messages;
+pub mod output_directory;
+pub mod producer;
+mod reexecutions;
+pub mod saved_files;
+pub mod slsa;
+pub mod stages;
+pub mod task_results;

@@ -1,0 +1,234 @@
+//! Saves the output files of a job under the names of its stages, and keeps them up to date from run to run.
+//!
+//! The lists of tasks have the digests of all files, so an unchanged task costs no request.
+
+pub mod layout;
+mod plan;
+mod record;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::path::{Path, PathBuf};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use grey_api::{Client, TaskStatus};
+use grey_inputs::PathContent;
+use layout::stage_directory;
+use plan::{Download, Plan, Task};
+use record::{Entry, Record};
+
+use super::destination::Destination;
+use super::expired::Expired;
+use super::landing::{Landing, listed};
+use super::messages::Messages;
+use super::task_results::{count_of_files, every_task, save_outputs};
+use crate::error::Error;
+use crate::{NoticeKind, Reporter, harmless};
+
+/// Tasks whose files are fetched at the same time.
+const CONCURRENT_TASKS: usize = 8;
+
+/// The origin of a job, as far as the command knows it.
+#[derive(Clone, Copy)]
+pub struct Pipeline<'a> {
+    pub name: &'a str,
+    pub task_file: Option<&'a Path>,
+    /// Whether the job is no rerun of only some tasks, if that is known. Earlier servers mark no rerun.
+    pub has_all_tasks: Option<bool>,
+    /// Whether local files are read although their stamps are known.
+    pub rehashes: bool,
+}
+
+/// Saves the files of the successful tasks of a job for which `is_wanted` holds.
+pub async fn save_stages(
+    client: &Client,
+    (job, pipeline): (&str, Pipeline<'_>),
+    to: &Destination,
+    reporter: &dyn Reporter,
+    mut is_wanted: impl FnMut(&TaskStatus) -> bool,
+) -> Result<(), Error> {
+    let (mut stages, mut wanted) = (BTreeMap::<String, Vec<Task>>::new(), BTreeSet::new());
+    let (messages, mut files, mut left_out) = (Messages::default(), 0, 0_u64);
+    let mut has_succeeded = true;
+    every_task(client, job, None, async |task| {
+        let (stage, is_wanted) = (stage_directory(&task.name), is_wanted(&task));
+        let is_fetched = is_wanted && task.state == "completed";
+        has_succeeded &= task.state == "completed";
+        wanted.extend(is_wanted.then(|| stage.clone()));
+        match task.kept.as_deref().or(task.result.as_ref()) {
+            Some(result) if is_fetched => {
+                messages.add(result, reporter);
+                files += count_of_files(result);
+            }
+            Some(result) if is_wanted && count_of_files(result) > 0 => left_out += 1,
+            _ if is_wanted && task.awaits_files => left_out += 1,
+            _ => {}
+        }
+        let (index, result) = (task.index.unwrap_or(0), task.result.filter(|_| is_fetched));
+        stages.entry(stage).or_default().push(Task {
+            id: task.id,
+            item: task.item,
+            index,
+            is_fetched,
+            result,
+        });
+        Ok(())
+    })
+    .await?;
+    client.outlast_restarts();
+    stages.retain(|stage, _| wanted.contains(stage));
+    let mut update = Update::plan(stages, pipeline, has_succeeded, to)?;
+    for (stage, plan) in &update.plans {
+        if let Some(why) = &plan.newly_apart {
+            reporter.notify(
+                NoticeKind::FilesMoved,
+                &harmless(&format!("each task of `{stage}` now has its own directory, because {why}")),
+            );
+        }
+    }
+    let fetched = update.download(client, to).await?;
+    reporter.note(&match (files, left_out) {
+        (0, 0) => format!("there are no output files for {to}; `grey logs {job}` has what the tasks printed"),
+        _ => format!("{files} output file(s) in {to}: {fetched} fetched, {} unchanged", files - fetched),
+    });
+    if left_out > 0 {
+        reporter.notify(NoticeKind::ResultIncomplete, &format!(
+            "the files of {left_out} failed or cancelled task(s) were not fetched; `grey job result {job} --results DIR` \
+             fetches those of every task"
+        ));
+    }
+    update.finish(reporter)
+}
+
+struct Update<'a> {
+    landing: Option<&'a Landing>,
+    record: Record,
+    plans: BTreeMap<String, Plan>,
+    removed: BTreeSet<PathBuf>,
+}
+
+impl<'a> Update<'a> {
+    fn plan(
+        mut stages: BTreeMap<String, Vec<Task>>,
+        pipeline: Pipeline<'_>,
+        has_succeeded: bool,
+        to: &'a Destination,
+    ) -> Result<Update<'a>, Error> {
+        let landing = if let Destination::Directory(landing, _) = to { Some(&**landing) } else { None };
+        landing.map(Landing::begin_update).transpose()?;
+        let mut record = Record::open(landing.map(Landing::top), pipeline.name, pipeline.task_file);
+        // A stage that is gone may have a new name, so its files stay until all stages have succeeded.
+        let has_all_tasks = pipeline.has_all_tasks == Some(true);
+        if has_all_tasks && has_succeeded {
+            for stage in record.stages().keys() {
+                stages.entry(stage.clone()).or_default();
+            }
+        }
+        let plans = stages.into_iter().map(|(stage, tasks)| {
+            let mut earlier = record.stages().remove(&stage).unwrap_or_default();
+            earlier.entries.iter_mut().filter(|_| pipeline.rehashes).for_each(|entry| entry.stamp = None);
+            // The files of the other items may be there without a record, and have the same names.
+            let is_unknown =
+                earlier.tasks == 0 && landing.is_some_and(|landing| landing.top().join(&stage).exists());
+            if is_unknown && pipeline.has_all_tasks == Some(false) {
+                (earlier.is_apart, earlier.tasks) = (true, tasks.len() + 1);
+            }
+            let plan = Plan::of((&stage, tasks), earlier, (has_all_tasks, has_succeeded), landing);
+            (stage, plan)
+        });
+        Ok(Update { landing, plans: plans.collect(), record, removed: BTreeSet::new() })
+    }
+
+    fn save_record(&mut self) {
+        self.record.stages().extend(self.plans.iter().map(|(stage, plan)| (stage.clone(), plan.on_disk())));
+        self.record.stages().retain(|_, stage| stage.tasks > 0 || !stage.entries.is_empty());
+        self.record.save();
+    }
+
+    /// Returns the number of fetched files.
+    async fn download(&mut self, client: &Client, to: &Destination) -> Result<u64, Error> {
+        if self.plans.values().all(|plan| plan.downloads.is_empty()) {
+            return Ok(0);
+        }
+        // After an interrupt, the next fetch has to know the files that have arrived.
+        self.save_record();
+        self.remove_outdated(true)?;
+        let (downloads, expired) = (self.plans.values().flat_map(|plan| &plan.downloads), Expired::default());
+        let saving = stream::iter(downloads.clone()).map(async |Download { directory, result, .. }| {
+            expired.tolerate(save_outputs(client, result, &to.below(directory)).await)
+        });
+        saving.buffer_unordered(CONCURRENT_TASKS).try_collect::<()>().await?;
+        expired.finish().map(|()| downloads.map(|download| count_of_files(&download.result)).sum())
+    }
+
+    /// Before the downloads, only the entries in the place of a new file go, so that a broken fetch loses no others.
+    fn remove_outdated(&mut self, only_in_the_way: bool) -> Result<(), Error> {
+        let (Some(landing), of_others) = (self.landing, self.record.paths_of_others()) else { return Ok(()) };
+        for Plan { record, outdated, .. } in self.plans.values_mut().filter(|plan| !plan.outdated.is_empty())
+        {
+            let (directories, files): (Vec<_>, Vec<_>) =
+                record.entries.iter().partition(|entry| entry.content == PathContent::Directory);
+            let [directories, files] = [directories, files]
+                .map(|entries| entries.into_iter().map(|entry| entry.path.as_path()).collect::<HashSet<_>>());
+            // Some file systems take a name in another letter case for the same file.
+            let folded = |path: &Path| path.to_string_lossy().to_lowercase();
+            let taken: HashSet<String> = files.iter().map(|path| folded(path)).collect();
+            for Entry { path, content, .. } in &*outdated {
+                let is_result =
+                    if *content == PathContent::Directory { &directories } else { &files }.contains(&**path);
+                let is_in_the_way = path.ancestors().any(|above| taken.contains(&folded(above)));
+                if !is_result
+                    && is_in_the_way == only_in_the_way
+                    && !of_others.contains(path)
+                    && landing.remove(path, content)?
+                {
+                    self.removed.insert(path.clone());
+                }
+            }
+            if !only_in_the_way {
+                outdated.clear();
+                // A directory of a result may have gone with its last file.
+                directories.into_iter().try_for_each(|directory| landing.create_directory(directory))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(mut self, reporter: &dyn Reporter) -> Result<(), Error> {
+        let Some(landing) = self.landing else { return Ok(()) };
+        for plan in self.plans.values_mut() {
+            plan.add_archives(landing);
+            plan.kept.retain(|entry| landing.top().join(&entry.path).symlink_metadata().is_ok());
+        }
+        self.remove_outdated(false)?;
+        self.save_record();
+        if !self.removed.is_empty() {
+            let (count, names) = (self.removed.len(), listed(&self.removed));
+            reporter.note(&format!("removed {count} file(s) that are no longer results: {names}"));
+        }
+        let kept = self.plans.values().flat_map(|plan| &plan.kept);
+        let earlier: BTreeSet<_> = kept
+            .clone()
+            .filter(|entry| entry.content != PathContent::Directory)
+            .map(|entry| &entry.path)
+            .collect();
+        if !earlier.is_empty() {
+            reporter.notify(
+                NoticeKind::ResultOutdated,
+                &format!(
+                    "{} keeps {} file(s) of an earlier run, whose tasks have no new result here: {}",
+                    landing.top().display(),
+                    earlier.len(),
+                    listed(earlier)
+                ),
+            );
+        }
+        let entries = self.plans.values().flat_map(|plan| &plan.record.entries).chain(kept);
+        let known: HashSet<&Path> = entries.map(|entry| entry.path.as_path()).collect();
+        landing.note_foreign_files(
+            self.plans.keys().map(PathBuf::from).collect(),
+            |path| known.contains(path),
+            reporter,
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,197 @@
+//! Fetches the tasks of a job, and a task's output files and proof.
+
+use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
+
+use grey_api::{Call, Client, FileStatus, TaskList, TaskRequest, TaskResult, TaskStatus, calls, queries};
+use grey_proof::{DIRECTORY_MARK, RootFile};
+
+use super::destination::Destination;
+use super::expired::Expired;
+use crate::error::Error;
+use crate::files::atomic_file::write_whole;
+use crate::files::object_storage::must_be_local;
+use crate::system::path_of;
+use crate::{NoticeKind, Progress, Reporter, harmless};
+
+/// The tasks of a request that lists a job.
+const PAGE_TASKS: u64 = 500;
+/// How often a cancelled task is asked for its files.
+const KEPT_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+pub fn count_of_files(result: &TaskResult) -> u64 {
+    result.directory.as_ref().map_or(result.files.len() as u64, |directory| directory.files)
+}
+
+/// The request for a page of a job's tasks, or of those in a state.
+pub fn task_page(job: &str, state: Option<&str>, from: Option<&str>) -> Call<TaskList, queries::Tasks> {
+    calls::list_job_tasks(job).limit(PAGE_TASKS).state(state).from(from)
+}
+
+/// Visits every task of a job, a page at a time.
+pub async fn every_task(
+    client: &Client,
+    job: &str,
+    state: Option<&str>,
+    mut visit: impl AsyncFnMut(TaskStatus) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let mut from = None;
+    loop {
+        let list = client.call(task_page(job, state, from.as_deref())).await?;
+        for task in list.tasks {
+            visit(task).await?;
+        }
+        match list.next {
+            Some(next) => from = Some(next),
+            None => return Ok(()),
+        }
+    }
+}
+
+/// The status of a task once the files that it keeps after a cancel have arrived, or are lost with its worker.
+pub async fn with_kept_files(
+    client: &Client,
+    mut task: TaskStatus,
+    reporter: &dyn Reporter,
+) -> Result<TaskStatus, Error> {
+    if !task.awaits_files {
+        return Ok(task);
+    }
+    let what = format!("waiting for the files of the cancelled task {}", task.id);
+    let waiting = async {
+        loop {
+            task = client.call(calls::get_task(&task.id)).await?;
+            if !task.awaits_files {
+                return Ok::<_, Error>(task);
+            }
+            tokio::time::sleep(KEPT_POLL_INTERVAL).await;
+        }
+    };
+    reporter.during(&what, waiting).await
+}
+
+/// Fetches the files that a cancelled task keeps, and says what has become of them.
+pub async fn save_kept_files(
+    client: &Client,
+    task: TaskStatus,
+    to: &Destination,
+    reporter: &dyn Reporter,
+) -> Result<(), Error> {
+    let task = with_kept_files(client, task, reporter).await?;
+    let Some(kept) = &task.kept else {
+        if task.attempt > 0 {
+            reporter.note(&format!(
+                "{} has kept no files; this needs --keep-on-cancel, and a worker that stays in contact",
+                task.id
+            ));
+        }
+        return Ok(());
+    };
+    if kept.message != "the task was cancelled" && !kept.message.is_empty() {
+        reporter.notify(NoticeKind::ResultIncomplete, &harmless(&kept.message));
+    }
+    let count = count_of_files(kept);
+    if count == 0 {
+        reporter.note(&format!(
+            "{} has kept no files; either it wrote none, or its worker is older than Grey 0.4.0",
+            task.id
+        ));
+        return Ok(());
+    }
+    let saved = reporter.during("fetching the output files", save_outputs(client, kept, to)).await;
+    to.finish(
+        saved.map(|()| {
+            reporter
+                .note(&format!("{count} output file(s) in {to}, as they were when the task was cancelled"))
+        }),
+        reporter,
+    )
+}
+
+/// Fetches a proof into a file. Returns the class of the root that signed it.
+pub async fn save_proof(
+    client: &Client,
+    task: &str,
+    attempt: Option<u32>,
+    path: &Path,
+) -> Result<&'static str, Error> {
+    must_be_local(path)?;
+    let bytes = proof(client, task, attempt).await?;
+    write_whole(path, &bytes)?;
+    let root = client.call(calls::get_cluster_root()).await?;
+    let root = RootFile::decode(&root).map_err(|error| Error::failed(error.to_string()))?;
+    Ok(root.class.name())
+}
+
+pub async fn proof(client: &Client, task: &str, attempt: Option<u32>) -> Result<Vec<u8>, Error> {
+    Ok(client.call(calls::get_task_proof(task).attempt(attempt)).await?.to_vec())
+}
+
+/// Relative path of an output file; `None` if it would lead out of its directory.
+pub fn relative(file: &FileStatus) -> Option<PathBuf> {
+    let raw = match &file.path_hex {
+        None => file.path.clone().into_bytes(),
+        Some(hex) => (0..hex.len() / 2)
+            .map(|at| hex.get(2 * at..2 * at + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok()))
+            .collect::<Option<Vec<u8>>>()?,
+    };
+    let relative = path_of(raw)?;
+    let inside = relative.components().all(|part| matches!(part, Component::Normal(_)));
+    (inside && relative.components().next().is_some()).then_some(relative)
+}
+
+/// The output limit for the changes of a project. They can be the whole result of a long run.
+const PROJECT_OUTPUT_BYTES: u64 = 4 << 30;
+
+/// Lets a task with a project keep all new and changed files, unless it names outputs.
+pub fn keep_changes_of_project(task: &mut TaskRequest) {
+    let has_project = task.directories.iter().any(|directory| directory.path.is_empty());
+    if has_project {
+        keep_changes(task);
+    }
+}
+
+/// Whether a task keeps all new and changed files, and names none.
+pub fn keeps_changes(task: &TaskRequest) -> bool {
+    task.outputs.is_empty() && task.optional_outputs == ["**"]
+}
+
+/// Lets a task keep all new and changed files, unless it names outputs.
+pub fn keep_changes(task: &mut TaskRequest) {
+    if task.outputs.is_empty() && task.optional_outputs.is_empty() && task.output_paths.is_empty() {
+        task.optional_outputs.push("**".to_owned());
+        task.output_limit_bytes.get_or_insert(PROJECT_OUTPUT_BYTES);
+    }
+}
+
+/// Fetches an attempt's output files.
+pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination) -> Result<(), Error> {
+    to.create(Path::new(""))?;
+    let expired = Expired::default();
+    if let Some(directory) = &result.directory {
+        let source = calls::get_task_outputs(&result.task).attempt(result.attempt);
+        expired.tolerate(to.download_all(directory, client, source).await)?;
+    }
+    let (directory, mut files, mut links) = (to.directory(), Vec::new(), Vec::new());
+    for file in &result.files {
+        let path = relative(file).ok_or_else(|| {
+            Error::failed(format!("the output file `{}` would lie outside of {to}", harmless(&file.path)))
+        })?;
+        let is_plain_and_empty = file.size_bytes == 0 && !file.executable;
+        if is_plain_and_empty && path.file_name().is_some_and(|name| name == DIRECTORY_MARK) {
+            to.create(path.parent().unwrap_or(Path::new("")))?;
+        } else if directory.as_ref().is_some_and(|directory| directory.join(&path).is_symlink()) {
+            links.push((path, file));
+        } else {
+            files.push((path, file));
+        }
+    }
+    let saved = to
+        .download_small(files.iter().map(|(path, file)| (path.as_path(), *file)).collect(), client, result)
+        .await?;
+    // A local symlink stays if the file behind it is the same in the end, so that one comes first.
+    for (path, file) in files.iter().chain(&links).filter(|(path, _)| !saved.contains(path.as_path())) {
+        expired.tolerate(to.download_output(path, client, result, file).await)?;
+    }
+    expired.finish()
+}
