@@ -98,6 +98,23 @@ fn run_warns_of_an_ignored_argument_and_of_an_outdated_target() {
 }
 
 #[test]
+fn all_commands_that_submit_give_the_same_warnings() {
+    let home = Home::new();
+    home.runs("mkdir -p p/data p/sub; cd p; touch Makefile data/a sub/b; echo data > .gitignore; grey init");
+    let script = "cat data/a; make -v >/dev/null; true";
+    home.writes("p/job.toml", &format!("version = 2\n[[task]]\ncommand = ['sh', '-c', '{script}']"));
+    for command in [
+        format!("grey run -q sh -c '{script}'"),
+        format!("echo one | grey map -q sh -c '{script}'"),
+        "grey submit -q job.toml".to_owned(),
+        "cd sub; grey submit -q ../job.toml --wait".to_owned(),
+        "grey schedule create -q nightly --cron @daily job.toml".to_owned(),
+    ] {
+        assert_has(&said(&home, &format!("cd p; {command}")), &["does not get `data/a`", "`make -B`"]);
+    }
+}
+
+#[test]
 fn run_explains_an_assignment_and_unfetched_files() {
     let home = Home::new();
     assert_has(&said(&home, "grey run --out o touch o"), &["`grey task result t1 --results DIR`"]);

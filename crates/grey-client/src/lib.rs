@@ -14,6 +14,7 @@ pub mod outside;
 pub mod random;
 mod reporter;
 pub mod results;
+pub mod submission;
 pub mod system;
 mod text;
 pub mod units;

@@ -209,6 +209,14 @@ impl Inputs {
         self.scanned.borrow().values().any(|one| one.leads_outside && is_got(one))
     }
 
+    /// The directory of this machine that a task gets as its project.
+    pub fn project_of(&self, task: &TaskRequest) -> Option<PathBuf> {
+        let got = task.directories.iter().find(|directory| directory.path.is_empty())?;
+        let scanned = self.scanned.borrow();
+        let mut projects = scanned.iter().filter(|((_, purpose), _)| *purpose == Purpose::Project);
+        projects.find(|(_, one)| one.request.digest == got.digest).map(|((top, _), _)| top.clone())
+    }
+
     /// A file of this machine that has this digest.
     pub fn local_path(&self, digest: &str) -> Option<&Path> {
         if let (Source::Path(path), _) = self.sources.get(digest)? { Some(path) } else { None }
@@ -658,15 +666,6 @@ impl Inputs {
         self.stdin = Some(BlobRequest { digest: digest.clone(), size_bytes: length });
         self.sources.insert(digest, (Source::Spooled(file), length));
         Ok(())
-    }
-
-    /// Generated content, as text.
-    #[cfg(test)]
-    pub fn bytes(&self, digest: &str) -> Option<&str> {
-        match self.sources.get(digest)? {
-            (Source::Bytes(bytes), _) => core::str::from_utf8(bytes).ok(),
-            _ => None,
-        }
     }
 
     /// Whether any task has a directory that is not a list of files.

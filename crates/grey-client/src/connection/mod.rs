@@ -8,4 +8,4 @@ pub mod retry;
 pub mod routes;
 pub mod session;
 pub mod stop_signals;
-pub mod submission;
+pub mod submit;

@@ -15,7 +15,7 @@ use super::progress;
 use crate::clock::wall_ms;
 use crate::connection::session::Target;
 use crate::connection::stop_signals::StopSignals;
-use crate::connection::submission::submit_job;
+use crate::connection::submit::submit_job;
 use crate::error::Error;
 use crate::files::local_inputs::Reading;
 use crate::files::upload;

@@ -4,8 +4,6 @@ pub mod atomic_file;
 mod blocking;
 pub mod cluster_bucket;
 pub mod commit;
-pub mod file_times;
-pub mod ignored;
 pub mod local_inputs;
 pub mod object_storage;
 pub mod reading;

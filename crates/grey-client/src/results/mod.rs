@@ -18,3 +18,4 @@ pub mod saved_files;
 pub mod slsa;
 pub mod stages;
 pub mod task_results;
+pub mod together;

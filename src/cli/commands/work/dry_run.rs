@@ -1,18 +1,13 @@
 //! `--dry-run`: the files that a command would send, those that it leaves out, and the stages that would run.
 
-use grey_api::{DryRunRequest, DryRunStage, JobRequest, MAX_REQUEST_BYTES, TaskRequest, calls};
-use grey_client::connection::session::{Target, connect};
-use grey_client::environment::Environments;
+use grey_api::DryRunStage;
 use grey_client::error::Error;
 use grey_client::files::upload::print_remarks;
-use grey_client::system::block_on;
 use grey_client::units::shown_size;
-use grey_client::{NoticeKind, Progress, Reporter, harmless};
-use grey_inputs::{Inputs, Previewed, Upload};
-use grey_taskfile::Prepared;
+use grey_client::{Reporter, harmless};
+use grey_inputs::{Inputs, Previewed};
 use serde::Serialize;
 
-use crate::cli::flags::ProjectArguments;
 use crate::cli::output::{Output, table};
 
 /// A line of the output for programs.
@@ -22,73 +17,6 @@ enum Line<'a> {
     Stage(&'a DryRunStage),
     #[serde(untagged)]
     Path(&'a Previewed),
-}
-
-/// The stages of a job without a lookup. Tasks with `cache` get `reason`, and run if the cache `is_empty`.
-fn without_lookup(job: &JobRequest, is_empty: bool, reason: &str) -> Vec<DryRunStage> {
-    let count = |task: &TaskRequest| {
-        let followed = |task: &&TaskRequest| {
-            let name = task.items_after.first()?;
-            job.tasks.iter().find(|other| other.name.as_ref() == Some(name))
-        };
-        core::iter::successors(Some(task), followed)
-            .take(job.tasks.len())
-            .last()
-            .map_or(1, |first| u64::from(first.tasks()))
-    };
-    let stages = job.tasks.chunk_by(|one, next| (&one.name, &one.cache) == (&next.name, &next.cache));
-    let stages = stages.filter_map(|tasks| {
-        let (first, all) = (tasks.first()?, tasks.iter().map(count).sum());
-        let run = if is_empty || !uses_cache(first) { all } else { 0 };
-        let reasons = vec![if uses_cache(first) { reason } else { "it does not use the cache" }.to_owned()];
-        Some(DryRunStage {
-            name: first.name.clone().unwrap_or_default(),
-            cached: 0,
-            run,
-            unknown: all - run,
-            reasons,
-        })
-    });
-    stages.collect()
-}
-
-fn uses_cache(task: &TaskRequest) -> bool {
-    task.cache.as_deref().is_some_and(|policy| policy != "off")
-}
-
-/// The stages of a job that was previewed. `read` reads it again with its digests, if there is a cache to ask.
-pub fn stages(
-    job: &JobRequest,
-    read: impl FnOnce() -> Result<Prepared, Error>,
-    (environments, setting): (&Environments, &ProjectArguments),
-    target: &Target,
-    output: &Output,
-) -> Result<Vec<DryRunStage>, Error> {
-    if !job.tasks.iter().any(uses_cache) || target.directory().is_ok_and(|directory| !directory.exists()) {
-        return Ok(without_lookup(job, true, "the cache is empty"));
-    }
-    let Prepared { request, inputs, .. } = read()?;
-    let lists = request.tasks.iter().filter_map(|task| {
-        let digest = &task.items.as_ref()?.digest;
-        let Upload::Bytes(list) = inputs.open(digest).ok()?? else { return None };
-        Some((digest.clone(), String::from_utf8(list).ok()?))
-    });
-    let mut request = DryRunRequest { lists: lists.collect(), job: request };
-    if serde_json::to_vec(&request).is_ok_and(|body| body.len() > MAX_REQUEST_BYTES) {
-        let reason =
-            format!("a dry run takes a job and items of up to {}", shown_size(MAX_REQUEST_BYTES as u64));
-        return Ok(without_lookup(job, false, &reason));
-    }
-    let found = block_on(async {
-        let client = connect(target, output).await?.with_retries(None);
-        client.act_for(request.job.tenant.as_deref());
-        environments.look_up(&mut request.job, &setting.build(), target, &client, output).await?;
-        Ok(output.during("asking the cache", client.call(calls::dry_run_job(&request))).await?.stages)
-    });
-    Ok(found.unwrap_or_else(|error| {
-        output.notify(NoticeKind::Failure, &format!("the cache cannot be asked: {}", error.message));
-        without_lookup(job, false, "the cache cannot be asked")
-    }))
 }
 
 fn stages_table(stages: &[DryRunStage]) -> String {

@@ -1,30 +1,21 @@
 //! `grey map`: a task for each line of standard input, as GNU parallel and `xargs` run commands.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
-use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::{Client, JobRequest, ONLY_INDEX_DIFFERS, TaskResult, calls};
-use grey_client::connection::session::{Target, connect};
+use grey_api::{Client, JobRequest, ONLY_INDEX_DIFFERS, calls};
+use grey_client::connection::session::Target;
 use grey_client::connection::stop_signals::StopSignals;
-use grey_client::connection::submission::submit_job;
 use grey_client::environment::{Environments, advise_job};
 use grey_client::error::{ANSWER_IS_NO, Error};
-use grey_client::files::commit::record_commit;
-use grey_client::files::file_times::warn_of_file_times;
-use grey_client::files::ignored::warn_of_ignored_path;
-use grey_client::files::upload;
-use grey_client::results::cache::{report_cache, restrict_cache};
+use grey_client::results::cache::report_cache;
 use grey_client::results::destination::{Destination, with_way_to_results};
-use grey_client::results::messages::Messages;
-use grey_client::results::task_results::{
-    count_of_files, every_task, keep_changes, keeps_changes, relative, save_outputs,
-};
+use grey_client::results::task_results::keep_changes;
+use grey_client::results::together::save_together;
+use grey_client::submission::{Sent, Submission};
 use grey_client::system::block_on;
 use grey_client::{NoticeKind, Progress, Reporter, harmless, units};
-use grey_directory::may_be_incomplete;
-use grey_proof::DIRECTORY_MARK;
 use grey_request::{check_job, limits, names_index};
 use grey_taskfile::{JOB_SUBJECT, RESULTS_SUBJECT, map_by_item, map_lines, map_warning};
 
@@ -34,9 +25,6 @@ use crate::cli::flags::{ProjectArguments, ReadingArguments};
 use crate::cli::output::job_progress::while_silent;
 use crate::cli::output::logs::Route;
 use crate::cli::output::{Output, logs};
-
-/// Tasks whose files are fetched at the same time.
-const CONCURRENT_TASKS: usize = 8;
 
 /// Arguments of `grey map`.
 #[derive(clap::Args)]
@@ -150,26 +138,20 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
     }
     let could_follow_items = !arguments.by_item && task.cache.is_some() && !names_index(&task);
     keep_changes(&mut task);
-    warn_of_ignored_path(&task, &flags, &inputs, output);
-    results.iter().for_each(|results| results.note_inputs(&inputs, keeps_changes(&task)));
-    let name = task.name.clone().unwrap_or_default();
-    let tenant = arguments.tenant.clone().or_else(|| target.tenant());
-    let mut request =
-        JobRequest { name, tenant, parallel: arguments.parallel, tasks: vec![task], ..JobRequest::default() };
+    let request = JobRequest {
+        name: task.name.clone().unwrap_or_default(),
+        tenant: arguments.tenant.clone(),
+        parallel: arguments.parallel,
+        tasks: vec![task],
+        ..JobRequest::default()
+    };
     check_job(request.clone()).map_err(|problem| with_options(Error::usage(problem.detail)))?;
-    record_commit(&mut request, &inputs, output);
-    warn_of_file_times(&request.tasks, output);
-    restrict_cache(&mut request.tasks, &inputs, output);
+    let submission =
+        Submission { request, inputs, environments, results: results.as_ref(), lands_in_place: true };
     block_on(async {
-        let client = connect(target, output).await?;
-        if let Some(results) = &results {
-            results.check().await?;
-        }
-        client.act_for(request.tenant.as_deref());
-        upload::send(&inputs, &client, output).await?;
-        environments.provide(&mut request, &arguments.setting.build(), target, &client, output).await?;
-        let submit = async || submit_job(target, &client, &request, None, true, output).await;
-        let created = upload::resending(&inputs, &client, output, submit).await.map_err(with_options)?;
+        let sent = submission.send(&arguments.setting.build(), target, output).await?;
+        let created = sent.submit(None, true).await.map_err(with_options)?;
+        let Sent { client, request, .. } = sent;
         let (job, mut stops) = (&created.job, StopSignals::watch()?);
         output.note(&format!("{job}: {} task(s) from {} on", created.tasks, created.first_task));
         let ending = async {
@@ -191,7 +173,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         };
         report_cache(&client, &status, output).await;
         let ran = tokio::select! {
-            saved = save(&client, job, results.as_ref(), output) => saved.map_err(|error| with_way_to_results(error, job))?,
+            saved = save_together(&client, job, results.as_ref(), output) => saved.map_err(|error| with_way_to_results(error, job))?,
             () = stops.recv() => return Ok(stops.exit_status),
         };
         if could_follow_items && has_only_moved(&client, &ran).await {
@@ -217,84 +199,4 @@ async fn has_only_moved(client: &Client, ran: &[String]) -> bool {
         }
     }
     false
-}
-
-/// Fetches the files of all tasks into one directory. A task gets a subdirectory if one of its files would replace that of
-/// another task, or an original. Returns the tasks that were no cache hits.
-async fn save(
-    client: &Client,
-    job: &str,
-    to: Option<&Destination>,
-    output: &Output,
-) -> Result<Vec<String>, Error> {
-    let (mut ran, mut first_equal) = (Vec::new(), None::<String>);
-    let (mut taken, mut results) = (BTreeMap::<String, String>::new(), Vec::<(TaskResult, bool)>::new());
-    let (mut files, mut first_apart, messages) = (0, None, Messages::default());
-    every_task(client, job, None, async |task| {
-        ran.extend(task.result.iter().filter(|result| result.cached_from.is_none()).map(|_| task.id.clone()));
-        if let Some(result) =
-            task.result.as_ref().filter(|result| to.is_some() || may_be_incomplete(&result.message))
-        {
-            messages.add(result, output);
-        }
-        let Some(result) =
-            task.result.filter(|result| !result.files.is_empty() || result.directory.is_some())
-        else {
-            return Ok(());
-        };
-        files += count_of_files(&result);
-        let mut shared = result.files.iter().filter(|file| taken.contains_key(&file.path));
-        let clash = shared.clone().find(|file| taken.get(&file.path) != Some(&file.digest));
-        let original = result.files.iter().find(|file| {
-            to.zip(relative(file)).is_some_and(|(to, path)| to.would_change_original(&path, &file.digest))
-        });
-        let why = match (clash, original) {
-            (Some(file), _) => Some(format!("another task also wrote `{}`", harmless(&file.path))),
-            (_, Some(file)) => {
-                Some(format!("`grey map` never changes your original `{}`", harmless(&file.path)))
-            }
-            _ => result.directory.as_ref().map(|_| "its result is stored as a whole directory".to_owned()),
-        };
-        let is_apart = why.is_some();
-        first_apart = first_apart.take().or(why.map(|why| (result.task.clone(), why)));
-        let equal = shared.find(|file| !is_apart && !file.path.ends_with(DIRECTORY_MARK));
-        first_equal = first_equal.take().or(equal.map(|file| harmless(&file.path)));
-        taken.extend(
-            result.files.iter().filter(|_| !is_apart).map(|file| (file.path.clone(), file.digest.clone())),
-        );
-        results.extend(to.map(|_| (result, is_apart)));
-        Ok(())
-    })
-    .await?;
-    let Some(to) = to else {
-        if files > 0 {
-            output.note(&format!(
-                "the tasks wrote {files} file(s); `grey job result {job} --results DIR` fetches them"
-            ));
-        }
-        return Ok(ran);
-    };
-    let saving = stream::iter(&results).map(async |(result, is_apart)| match is_apart {
-        true => save_outputs(client, result, &to.below(&result.task)).await,
-        false => save_outputs(client, result, to).await,
-    });
-    let saving = saving.buffer_unordered(CONCURRENT_TASKS).try_collect::<()>();
-    let saved = output.during("fetching the results", saving).await;
-    if saved.is_ok() {
-        output.note(&format!("{files} output file(s) in {to}"));
-    }
-    if let Some((task, why)) = first_apart {
-        let apart = results.iter().filter(|(_, is_apart)| *is_apart).count();
-        output.notify(
-            NoticeKind::FilesMoved,
-            &format!("{apart} task(s) have a directory of their own in {to}, such as {task}, because {why}"),
-        );
-    }
-    if let Some(path) = first_equal {
-        output.notify(NoticeKind::FilesMoved, &format!(
-            "several tasks wrote identical files, such as `{path}`, and {to} has only one copy; tasks cannot append to a \
-             shared file"
-        ));
-    }
-    to.finish(saved, output).map(|()| ran)
 }

@@ -3,26 +3,23 @@
 use std::path::PathBuf;
 
 use grey_api::{
-    Call, Client, JobRequest, ScheduleRequest, ScheduleStatus, ScheduledRun, TaskRequest, calls, queries,
+    Call, JobRequest, ScheduleRequest, ScheduleStatus, ScheduledRun, TaskRequest, calls, queries,
 };
 use grey_client::clock::{time_ms, wall_ms};
 use grey_client::connection::routes::{checked_name, tenant_name};
 use grey_client::connection::session::{Target, connect};
-use grey_client::connection::submission::{warn_of, without_keep_on_cancel};
-use grey_client::environment::{Environments, directory_of};
+use grey_client::connection::submit::warn_of;
+use grey_client::environment::directory_of;
 use grey_client::error::Error;
-use grey_client::files::commit::record_commit;
-use grey_client::files::file_times::warn_of_file_times;
 use grey_client::files::local_inputs::Reading;
-use grey_client::files::upload;
-use grey_client::results::cache::restrict_cache;
+use grey_client::submission::Submission;
+use grey_client::submission::advice::unsent_program;
 use grey_client::system::block_on;
 use grey_client::{Progress, Reporter, harmless};
 use grey_proof::utc;
 use grey_request::Calendar;
 use grey_taskfile::Prepared;
 
-use super::run_advice::unsent_program;
 use crate::cli::flags::ProjectArguments;
 use crate::cli::output::{Output, table};
 
@@ -231,7 +228,6 @@ fn either_day(cron: &str) -> Option<String> {
 
 async fn create(
     arguments: &CreateArguments,
-    client: &Client,
     target: &Target,
     output: &Output,
 ) -> Result<ScheduleStatus, Error> {
@@ -244,15 +240,9 @@ async fn create(
         Error::usage("the schedule has no cron expression").hint(hint)
     })?;
     long_step(&cron).iter().chain(&either_day(&cron)).for_each(|note| output.note(note));
-    let environments = Environments::of_file(&prepared, &Reading::default())?;
-    let mut job = prepared.request;
-    job.tenant = arguments.tenant.tenant.clone().or(job.tenant).or_else(|| target.tenant());
-    record_commit(&mut job, &prepared.inputs, output);
-    warn_of_file_times(&job.tasks, output);
-    restrict_cache(&mut job.tasks, &prepared.inputs, output);
-    client.act_for(job.tenant.as_deref());
-    upload::send(&prepared.inputs, client, output).await?;
-    environments.provide(&mut job, &arguments.setting.build(), target, client, output).await?;
+    prepared.request.tenant = arguments.tenant.tenant.clone().or(prepared.request.tenant);
+    let submission = Submission::of_file(prepared, &Reading::default(), None)?;
+    let sent = submission.send(&arguments.setting.build(), target, output).await?;
     let zone = own(&arguments.zone, of_file.zone);
     let since_ms = arguments.since.map(|since| since.time_ms(&cron, zone.as_deref()));
     let request = ScheduleRequest {
@@ -263,19 +253,9 @@ async fn create(
         missed: own(&arguments.missed, of_file.missed),
         since_ms,
         replace: arguments.replace,
-        job,
+        job: JobRequest::default(),
     };
-    let submit = async || {
-        let answer = client.call(calls::set_schedule(&request)).await;
-        match answer.as_ref().err().and_then(|error| without_keep_on_cancel(&request.job, error, output)) {
-            Some(job) => {
-                Ok(client.call(calls::set_schedule(&ScheduleRequest { job, ..request.clone() })).await?)
-            }
-            None => Ok(answer?),
-        }
-    };
-    let created = upload::resending(&prepared.inputs, client, output, submit).await?;
-    warn_of(&created.notes, output);
+    let created = sent.schedule(request).await?;
     if let Some(since_ms) = since_ms {
         note_unused_since(since_ms, &created, output);
     }
@@ -348,10 +328,10 @@ fn note_next(schedule: &ScheduleStatus, output: &Output) {
 /// Runs a subcommand of `grey schedule`.
 pub fn schedule(command: &ScheduleCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     block_on(async {
-        let client = connect(target, output).await?;
+        let client = async || connect(target, output).await;
         match command {
             ScheduleCommand::Create(arguments) => {
-                let created = create(arguments, &client, target, output).await?;
+                let created = create(arguments, target, output).await?;
                 output.result(&created, || format!("{}\n", created.name))?;
                 note_next(&created, output);
                 if let Target::Local(_, _) = target {
@@ -363,30 +343,30 @@ pub fn schedule(command: &ScheduleCommand, target: &Target, output: &Output) -> 
             ScheduleCommand::List { tenant } => {
                 let tenant = tenant.named(target);
                 let tenant = tenant.as_deref().map(tenant_name).transpose()?;
-                let list = client.call(calls::list_schedules().tenant(tenant)).await?;
+                let list = client().await?.call(calls::list_schedules().tenant(tenant)).await?;
                 output.results(&list.schedules, || listed(&list.schedules))?;
             }
             ScheduleCommand::Show(named) => {
-                let found = client.call(request(named, target, calls::get_schedule)?).await?;
+                let found = client().await?.call(request(named, target, calls::get_schedule)?).await?;
                 output.result(&found, || shown(&found))?;
             }
             ScheduleCommand::Pause(named) => {
-                let paused = client.call(request(named, target, calls::pause_schedule)?).await?;
+                let paused = client().await?.call(request(named, target, calls::pause_schedule)?).await?;
                 output.result(&paused, || format!("{}\n", paused.name))?;
             }
             ScheduleCommand::Resume(named) => {
-                let resumed = client.call(request(named, target, calls::resume_schedule)?).await?;
+                let resumed = client().await?.call(request(named, target, calls::resume_schedule)?).await?;
                 output.result(&resumed, || format!("{}\n", resumed.name))?;
                 note_next(&resumed, output);
             }
             ScheduleCommand::Run(named) => {
-                let created = client.call(request(named, target, calls::run_schedule)?).await?;
+                let created = client().await?.call(request(named, target, calls::run_schedule)?).await?;
                 output.result(&created, || format!("{}\n", created.job))?;
                 warn_of(&created.notes, output);
                 output.note(&format!("next: grey job wait {}", created.job));
             }
             ScheduleCommand::Remove(named) => {
-                let removed = client.call(request(named, target, calls::remove_schedule)?).await?;
+                let removed = client().await?.call(request(named, target, calls::remove_schedule)?).await?;
                 output.result(&removed, || format!("{}\n", removed.name))?;
             }
         }

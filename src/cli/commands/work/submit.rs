@@ -3,34 +3,31 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use grey_api::Client;
+use grey_api::{Client, StreamedJob};
 use grey_client::connection::names::Selection;
 use grey_client::connection::session::{Target, connect};
-use grey_client::connection::submission::{note_duplicate, submit_job};
 use grey_client::environment::{Environments, advise_job, directory_of};
 use grey_client::error::{ANSWER_IS_NO, Error, INTERRUPTED};
 use grey_client::files::atomic_file::writable;
-use grey_client::files::commit::record_commit;
-use grey_client::files::file_times::warn_of_file_times;
 use grey_client::files::local_inputs::Reading;
-use grey_client::files::upload;
-use grey_client::results::cache::restrict_cache;
 use grey_client::results::destination::{Destination, with_way_to_results};
 use grey_client::results::failures::next_step;
 use grey_client::results::job_results::save_results;
 use grey_client::results::junit;
 use grey_client::results::messages::warn_of_results;
 use grey_client::results::stages::{Pipeline, save_stages};
-use grey_client::results::task_results::keep_changes_of_project;
+use grey_client::submission::dry_run::stages;
+use grey_client::submission::stream::StreamSettings;
+use grey_client::submission::{Sent, Submission, stream};
 use grey_client::system::{block_on, interrupts};
 use grey_client::{NoticeKind, Progress, Reporter, units};
 use grey_inputs::Inputs;
 use grey_taskfile::{DEFAULTS_FILE, FILES_SUBJECT, PipedFile, Prepared, ProjectDefaults};
 use serde::Serialize;
 
+use super::dry_run;
 use super::job::{wait, wait_for_one_of_many};
 use super::standard_input::StandardInput;
-use super::{dry_run, stream};
 use crate::cli::flags::{ProjectArguments, ReadingArguments};
 use crate::cli::output::Output;
 
@@ -183,13 +180,6 @@ fn check(arguments: &SubmitArguments, target: &Target, output: &Output) -> Resul
     Ok(0)
 }
 
-async fn check_results(results: Option<&Destination>) -> Result<(), Error> {
-    match results {
-        Some(results) => results.check().await,
-        None => Ok(()),
-    }
-}
-
 /// Ends the fetch of all jobs.
 fn finish(results: Option<&Destination>, output: &Output) -> Result<(), Error> {
     results.map_or(Ok(()), |results| results.finish(Ok(()), output))
@@ -226,12 +216,11 @@ fn check_stream_options(arguments: &SubmitArguments) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads a task file and the files that it names, and applies the options on which cache keys depend. A preview has no
-/// digests.
+/// Reads a task file and the files that it names, and applies the flags. A preview has no digests.
 fn read(
     arguments: &SubmitArguments,
-    (source, is_preview): (&Source, bool),
-    target: &Target,
+    source: &Source,
+    is_preview: bool,
     output: &Output,
 ) -> Result<Prepared, Error> {
     let inputs = arguments.reading.settings().inputs(arguments.results.as_deref(), output);
@@ -247,14 +236,7 @@ fn read(
     for task in prepared.request.tasks.iter_mut().filter(|task| task.cache.is_none()) {
         task.cache = cache.map(str::to_owned);
     }
-    if !is_preview {
-        restrict_cache(&mut prepared.request.tasks, &prepared.inputs, output);
-    }
-    if arguments.results.is_some() {
-        prepared.request.tasks.iter_mut().for_each(keep_changes_of_project);
-    }
-    let tenant = &mut prepared.request.tenant;
-    *tenant = arguments.tenant.clone().or(tenant.take()).or_else(|| target.tenant());
+    prepared.request.tenant = arguments.tenant.clone().or(prepared.request.tenant);
     Ok(prepared)
 }
 
@@ -270,7 +252,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         return stream(lines, arguments, target, output);
     }
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
-    let mut prepared = read(arguments, (&source, arguments.dry_run), target, output)?;
+    let mut prepared = read(arguments, &source, arguments.dry_run, output)?;
     // Without a job, the results of an earlier run stay, and could pass for new ones.
     let kind = if prepared.request.tasks.is_empty() && results.is_some() {
         NoticeKind::ResultOutdated
@@ -278,17 +260,12 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         NoticeKind::Status
     };
     prepared.notes.iter().for_each(|note| output.notify(kind, note));
-    let environments = Environments::of_file(&prepared, &arguments.reading.settings())?;
+    let reading = arguments.reading.settings();
     if arguments.dry_run {
-        environments.describe(target, output)?;
-        let with_digests = || read(arguments, (&source, false), target, output);
-        let stages = dry_run::stages(
-            &prepared.request,
-            with_digests,
-            (&environments, &arguments.setting),
-            target,
-            output,
-        )?;
+        Environments::of_file(&prepared, &reading)?.describe(target, output)?;
+        let with_digests =
+            || Submission::of_file(read(arguments, &source, false, output)?, &reading, results.as_ref());
+        let stages = stages(&prepared.request, with_digests, &arguments.setting.build(), target, output)?;
         return dry_run::print_with_stages(&prepared.inputs, &stages, output);
     }
     prepared.request.within_quota |= arguments.within_quota;
@@ -300,35 +277,22 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
             "the job runs once; `grey schedule create NAME FILE` runs it as the file's `schedule` says",
         );
     }
-    record_commit(&mut prepared.request, &prepared.inputs, output);
-    warn_of_file_times(&prepared.request.tasks, output);
-    results.iter().for_each(|results| results.note_inputs(&prepared.inputs, false));
     let name = prepared.request.name.clone();
     let pipeline = (prepared.results_by_stage || arguments.by_stage).then(|| Pipeline {
         name: &name,
         task_file: matches!(source, Source::File).then_some(&arguments.file),
         has_all_tasks: Some(true),
-        rehashes: arguments.reading.settings().rehashes(),
+        rehashes: reading.rehashes(),
     });
-    if prepared.request.tasks.is_empty() {
+    let submission = Submission::of_file(prepared, &reading, results.as_ref())?;
+    if submission.request.tasks.is_empty() {
         return nothing(arguments, output);
     }
     block_on(async {
-        check_results(results.as_ref()).await?;
-        let client = connect(target, output).await?;
-        client.act_for(prepared.request.tenant.as_deref());
-        upload::send(&prepared.inputs, &client, output).await?;
-        environments
-            .provide(&mut prepared.request, &arguments.setting.build(), target, &client, output)
-            .await?;
-        // Retries would wait for room in the quota.
-        let client = if prepared.request.within_quota { client.with_retries(None) } else { client };
-        let key = arguments.key.as_deref();
-        let submit =
-            async || submit_job(target, &client, &prepared.request, key, arguments.wait, output).await;
-        let created = upload::resending(&prepared.inputs, &client, output, submit).await?;
-        note_duplicate(&created, output);
-        let grows = prepared.request.tasks.iter().any(|task| task.items_from.is_some());
+        let sent = submission.send(&arguments.setting.build(), target, output).await?;
+        let created = sent.submit(arguments.key.as_deref(), arguments.wait).await?;
+        let Sent { client, request, .. } = sent;
+        let grows = request.tasks.iter().any(|task| task.items_from.is_some());
         let least = if grows { "at least " } else { "" };
         let text =
             format!("{}: {least}{} task(s) from {} on", created.job, created.tasks, created.first_task);
@@ -357,8 +321,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         }
         finish(results.as_ref(), output)?;
         if status != 0 {
-            advise_job(&client, &created.job, &prepared.request.tasks, directory_of(&arguments.file), output)
-                .await;
+            advise_job(&client, &created.job, &request.tasks, directory_of(&arguments.file), output).await;
             output.note(&format!("next: {}", next_step(&client, &created.job).await?));
         }
         Ok(status)
@@ -435,9 +398,21 @@ fn stream(
     }
     block_on(async {
         let results = arguments.results.as_deref().map(Destination::of).transpose()?;
-        check_results(results.as_ref()).await?;
+        if let Some(results) = &results {
+            results.check().await?;
+        }
         let client = connect(target, output).await?;
-        let Some(jobs) = stream::send(lines, &client, arguments, target.tenant(), output).await? else {
+        let settings = StreamSettings {
+            file: &arguments.file,
+            tenant: arguments.tenant.clone().or_else(|| target.tenant()),
+            key: arguments.key.clone(),
+            waits: arguments.wait,
+        };
+        // With `--wait`, the jobs are printed after they have finished.
+        let print = |job: &StreamedJob| {
+            if arguments.wait { Ok(()) } else { output.item(job, || format!("{}\n", job.job)) }
+        };
+        let Some(jobs) = stream::send(lines, &client, settings, output, print).await? else {
             return Ok(INTERRUPTED);
         };
         if !arguments.wait {

@@ -9,7 +9,7 @@ use grey_client::connection::names::{Names, Purpose, Selection, kind_of_id};
 use grey_client::connection::routes::segment;
 use grey_client::connection::session::{Target, connect};
 use grey_client::connection::stop_signals::StopSignals;
-use grey_client::connection::submission::{note_duplicate, warn_of};
+use grey_client::connection::submit::{note_duplicate, warn_of};
 use grey_client::error::{ANSWER_IS_NO, Error};
 use grey_client::files::commit::commit_line;
 use grey_client::files::local_inputs::Reading;

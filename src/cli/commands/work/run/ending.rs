@@ -6,11 +6,11 @@ use grey_client::error::{Error, INTERRUPTED, RUN_FAILED};
 use grey_client::outcome::summarise;
 use grey_client::results::destination::with_way_to_results;
 use grey_client::results::task_results::{count_of_files, save_kept_files, save_outputs, save_proof};
+use grey_client::submission::advice::{advice, unsent_stdin};
 use grey_client::system::has_unread_input;
 use grey_client::{NoticeKind, Progress, Reporter, environment, harmless};
 
 use super::record::Wishes;
-use crate::cli::commands::work::run_advice::{advice, unsent_stdin};
 use crate::cli::output::Output;
 use crate::cli::output::live_output::LiveOutput;
 

@@ -15,19 +15,13 @@ pub use arguments::{COMMON_FLAGS, RunArguments, SHELL_EXAMPLES, TaskArguments, f
 pub use attach::{AttachArguments, attach};
 use following::{Following, block_on_run};
 use grey_api::{Client, JobCreated, JobRequest, TaskRequest};
-use grey_client::connection::session::{Target, connect};
+use grey_client::connection::session::Target;
 use grey_client::connection::stop_signals::{StopSignals, is_stopping};
-use grey_client::connection::submission::{note_duplicate, submit_job};
 use grey_client::environment::Environments;
 use grey_client::error::{Error, INTERRUPTED};
 use grey_client::files::atomic_file::writable;
-use grey_client::files::commit::record_commit;
-use grey_client::files::file_times::warn_of_file_times;
-use grey_client::files::ignored::warn_of_ignored_path;
-use grey_client::files::upload;
-use grey_client::results::cache::restrict_cache;
 use grey_client::results::destination::Destination;
-use grey_client::results::task_results::{keep_changes_of_project, keeps_changes};
+use grey_client::submission::Submission;
 use grey_client::{NoticeKind, Progress, Reporter};
 use grey_inputs::Inputs;
 use grey_taskfile::FlaggedTask;
@@ -68,37 +62,28 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         stop_grace_ms: task.stop_grace_ms.unwrap_or(0),
     };
     let wishes = &Wishes { results, proof: arguments.proof.clone(), view };
-    let mut job = arguments.job();
-    record_commit(&mut job, &inputs, output);
-    let (name, tenant) = (task.name.clone().unwrap_or_default(), job.tenant.or_else(|| target.tenant()));
-    let mut request = JobRequest { name, tenant, tasks: vec![task], ..job };
+    let request =
+        JobRequest { name: task.name.clone().unwrap_or_default(), tasks: vec![task], ..arguments.job() };
+    let submission =
+        Submission { request, inputs, environments, results: wishes.results.as_ref(), lands_in_place: true };
     block_on_run(async {
         let ports =
             if arguments.detach { Forwarding::default() } else { Forwarding::bind(&arguments.port).await? };
         ports.check().await?;
-        let client = &connect(target, output).await?;
-        if let Some(results) = &wishes.results {
-            results.check().await?;
-        }
-        client.act_for(request.tenant.as_deref());
-        upload::send(&inputs, client, output).await?;
-        environments.provide(&mut request, &arguments.setting.build(), target, client, output).await?;
-        let (asked, has_terminal) = (request.tasks.first().cloned(), arguments.interactive);
-        request
+        let mut sent = submission.send(&arguments.setting.build(), target, output).await?;
+        let asked = sent.request.tasks.first().cloned();
+        let has_terminal = arguments.interactive;
+        sent.request
             .tasks
             .iter_mut()
             .filter(|_| has_terminal)
             .for_each(|task| interactive::wrap(&mut task.command));
         // Before this, a signal ends the command, and there is no task to cancel.
         let mut stops = StopSignals::watch()?;
-        let key = arguments.key.as_deref();
-        let submit = async || submit_job(target, client, &request, key, !arguments.detach, output).await;
-        let Some(created) = stops.during(upload::resending(&inputs, client, output, submit), output).await
-        else {
-            return Ok(INTERRUPTED);
-        };
+        let submitting = sent.submit(arguments.key.as_deref(), !arguments.detach);
+        let Some(created) = stops.during(submitting, output).await else { return Ok(INTERRUPTED) };
         let created = created.map_err(with_options)?;
-        note_duplicate(&created, output);
+        let client = &sent.client;
         let task = &created.first_task;
         output.note(&format!("task {task} (job {})", created.job));
         let remembering = remember(client, &created, wishes, arguments.detach, output);
@@ -150,10 +135,6 @@ fn task(
     // Progress would overwrite the text that a person types.
     let is_typed = flags.reads_own_stdin() && std::io::stdin().is_terminal();
     let mut task = if is_typed { gather() } else { output.during_blocking("reading the inputs", gather) }?;
-    if let Some(results) = results {
-        keep_changes_of_project(&mut task);
-        results.note_inputs(inputs, keeps_changes(&task));
-    }
     if arguments.interactive {
         interactive::adapt(&mut task, arguments.linger)?;
         if results.is_none() {
@@ -162,11 +143,5 @@ fn task(
             );
         }
     }
-    if let Some(Destination::Directory(landing, _)) = results {
-        landing.warn_of_old_targets(output);
-    }
-    warn_of_ignored_path(&task, flags, inputs, output);
-    warn_of_file_times(core::slice::from_ref(&task), output);
-    restrict_cache(core::slice::from_mut(&mut task), inputs, output);
     Ok(task)
 }

@@ -21,7 +21,7 @@ fn trusting_times(command: &[String]) -> Option<(&'static str, char)> {
     })
 }
 
-pub fn warn_of_file_times(tasks: &[TaskRequest], reporter: &dyn Reporter) {
+pub(super) fn warn_of_file_times(tasks: &[TaskRequest], reporter: &dyn Reporter) {
     let mut with_files = tasks.iter().filter(|task| !task.directories.is_empty() || task.inputs.len() > 1);
     if let Some((name, option)) = with_files.find_map(|task| trusting_times(&task.command)) {
         reporter.notify(

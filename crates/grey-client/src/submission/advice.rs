@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn advice_names_the_cause_that_the_worker_cannot_know() {
-        let sent = ["tool.sh", "main/LICENSE", "main.rs"].map(|path| InputRequest {
+        let sent = ["tool.sh", "main/Cargo.toml", "lib.rs"].map(|path| InputRequest {
             path: path.to_owned(),
             digest: String::new(),
             size_bytes: 0,
@@ -158,18 +158,18 @@ mod tests {
         for (command, inputs, outcome, expected) in [
             (&["echo hi"][..], &[][..], "command_not_found", Some("grey run -- echo hi")),
             (&["ls | wc"], &[], "command_not_found", Some("grey run -- sh -c 'ls | wc'")),
-            (&["./LICENSE"], &[], "command_not_found", Some("grey run --in LICENSE -- ./LICENSE")),
+            (&["./src/lib.rs"], &[], "command_not_found", Some("grey run --in src/lib.rs -- ./lib.rs")),
             (&["Cargo.toml"], &[], "command_not_found", Some("grey submit Cargo.toml --wait")),
             (&["bin/tool.sh"], &sent, "command_not_found", Some("`./tool.sh`")),
-            (&["./LICENSE"], &below, "command_not_found", Some("`./main/LICENSE`")),
-            (&["sh", "LICENSE"], &below, "exited", Some("`LICENSE` is `main/LICENSE`")),
-            (&["sh", "src/main.rs"], &above, "exited", Some("`src/main.rs` is `main.rs`")),
-            (&["sh", "src/main.rs"], &[], "exited", Some("--in src sends it")),
+            (&["./Cargo.toml"], &below, "command_not_found", Some("`./main/Cargo.toml`")),
+            (&["sh", "Cargo.toml"], &below, "exited", Some("`Cargo.toml` is `main/Cargo.toml`")),
+            (&["sh", "src/lib.rs"], &above, "exited", Some("`src/lib.rs` is `lib.rs`")),
+            (&["sh", "src/lib.rs"], &[], "exited", Some("--in src sends it")),
             (&["nothing"], &[], "command_not_found", None),
             (&["\u{2013}memory"], &[], "command_not_found", Some("a long dash")),
-            (&["sh", "LICENSE"], &[], "exited", Some("--in LICENSE")),
+            (&["sh", "Cargo.toml"], &[], "exited", Some("--in Cargo.toml")),
             (&["sh", "/etc/passwd", "src", "-x"], &[], "exited", None),
-            (&["sh", "LICENSE"], &[], "signaled", None),
+            (&["sh", "Cargo.toml"], &[], "signaled", None),
         ] {
             let command: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
             let found = advice(&command, inputs, &result(outcome, 2));
@@ -177,13 +177,13 @@ mod tests {
             let text = found.unwrap_or_default();
             assert!(text.contains(expected.unwrap_or_default()), "{command:?}: {text}");
         }
-        assert_eq!(advice(&["sh".to_owned(), "LICENSE".to_owned()], &[], &result("exited", 0)), None);
+        assert_eq!(advice(&["sh".to_owned(), "Cargo.toml".to_owned()], &[], &result("exited", 0)), None);
     }
 
     #[test]
     fn program_of_schedule_must_be_on_workers() {
         let advice = |program: &str| unsent_program(&[program.to_owned()]);
-        assert!(advice("./LICENSE").unwrap().contains("by `inputs`"));
+        assert!(advice("./Cargo.toml").unwrap().contains("by `inputs`"));
         assert_eq!((advice("ls"), advice("/etc/passwd")), (None, None));
     }
 

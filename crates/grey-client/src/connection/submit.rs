@@ -106,10 +106,3 @@ pub async fn submit_job(
 pub fn warn_of(notes: &[String], reporter: &dyn Reporter) {
     notes.iter().for_each(|note| reporter.notify(NoticeKind::TaskDisturbed, &harmless(note)));
 }
-
-/// Notes that an earlier submission with the same key created the job.
-pub fn note_duplicate(created: &JobCreated, reporter: &dyn Reporter) {
-    if created.duplicate {
-        reporter.note("the job was already submitted with this key");
-    }
-}

@@ -6,18 +6,16 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use grey_api::{Client, StreamEnd, TaskStream, TaskStreamError};
-use grey_client::Reporter;
-use grey_client::connection::routes::tenant_name;
-use grey_client::connection::submission::warn_of;
-use grey_client::error::Error;
-use grey_client::files::reading::{as_utf8, invalid};
-use grey_client::random::fresh_key;
-use grey_client::system::interrupts;
+use grey_api::{Client, StreamEnd, StreamedJob, TaskStream, TaskStreamError};
 use tokio::sync::mpsc;
 
-use super::submit::SubmitArguments;
-use crate::cli::output::Output;
+use crate::Reporter;
+use crate::connection::routes::tenant_name;
+use crate::connection::submit::warn_of;
+use crate::error::Error;
+use crate::files::reading::{as_utf8, invalid};
+use crate::random::fresh_key;
+use crate::system::interrupts;
 
 const PIECE_BYTES: usize = 256 * 1024;
 /// The most bytes of a line that is checked before it is sent. The server refuses longer ones.
@@ -170,21 +168,31 @@ pub fn check(lines: Box<dyn Read + Send>, file: &Path) -> Result<u64, Error> {
     }
 }
 
-/// Submits every line, and prints each job once it is durable. Returns the jobs, or `None` after an interrupt.
+/// The settings that all jobs of a stream share.
+pub struct StreamSettings<'a> {
+    /// The name of the stream in errors.
+    pub file: &'a Path,
+    pub tenant: Option<String>,
+    pub key: Option<String>,
+    /// Whether the caller waits for the jobs, so that a task that can never start is refused.
+    pub waits: bool,
+}
+
+/// Submits every line, and passes each job on once it is durable. Returns the jobs, or `None` after an interrupt.
 pub async fn send(
     lines: Box<dyn Read + Send>,
     client: &Client,
-    arguments: &SubmitArguments,
-    usual_tenant: Option<String>,
-    output: &Output,
+    settings: StreamSettings<'_>,
+    reporter: &dyn Reporter,
+    mut pass_on: impl FnMut(&StreamedJob) -> Result<(), Error>,
 ) -> Result<Option<Vec<String>>, Error> {
-    let (file, tenant) = (arguments.file.as_path(), arguments.tenant.clone().or(usual_tenant));
+    let StreamSettings { file, tenant, key, waits } = settings;
     let wrong = WrongLine::default();
     let pieces = pieces(lines, wrong.clone());
     tenant.as_deref().map(tenant_name).transpose()?;
-    let key = arguments.key.clone().map_or_else(fresh_key, Ok)?;
+    let key = key.map_or_else(fresh_key, Ok)?;
     let mut stream =
-        TaskStream::for_tenant(client, tenant.as_deref(), &key, pieces).refuse_unplaceable(arguments.wait);
+        TaskStream::for_tenant(client, tenant.as_deref(), &key, pieces).refuse_unplaceable(waits);
     let (mut jobs, mut duplicates) = (Vec::new(), 0u64);
     let mut interrupts = interrupts()?;
     loop {
@@ -192,7 +200,7 @@ pub async fn send(
             next = stream.next() => next,
             _ = interrupts.recv() => {
                 if let Some(last) = jobs.last() {
-                    output.note(&format!("{last} and the jobs before it continue; {}", accepted(stream.so_far(), &key)));
+                    reporter.note(&format!("{last} and the jobs before it continue; {}", accepted(stream.so_far(), &key)));
                 }
                 return Ok(None);
             }
@@ -201,24 +209,21 @@ pub async fn send(
             Ok(Some(job)) => job,
             Ok(None) => break,
             Err(error) => {
-                output.progress("");
+                reporter.progress("");
                 return Err(cut_short(error, file, &key, stream.so_far(), wrong.get()));
             }
         };
-        // With `--wait`, the caller prints the jobs after they have ended.
-        if !arguments.wait {
-            output.item(&job, || format!("{}\n", job.job))?;
-        }
-        warn_of(&job.notes, output);
+        pass_on(&job)?;
+        warn_of(&job.notes, reporter);
         duplicates += u64::from(job.duplicate);
-        output.progress(&format!("{} line(s) accepted", job.last_line));
+        reporter.progress(&format!("{} line(s) accepted", job.last_line));
         jobs.push(job.job);
     }
-    output.progress("");
+    reporter.progress("");
     let StreamEnd { lines, tasks, .. } = stream.so_far();
-    output.note(&format!("{lines} line(s) became {} job(s) of {tasks} task(s)", jobs.len()));
+    reporter.note(&format!("{lines} line(s) became {} job(s) of {tasks} task(s)", jobs.len()));
     if duplicates > 0 {
-        output.note(&format!("{duplicates} of them were already submitted with this key"));
+        reporter.note(&format!("{duplicates} of them were already submitted with this key"));
     }
     Ok(Some(jobs))
 }
