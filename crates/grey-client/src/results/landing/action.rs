@@ -18,39 +18,63 @@ pub(super) enum Action {
     /// The path has something older, of which Grey has no copy. The result takes its place, as in a plain shell, and the
     /// older one is kept elsewhere.
     Displace,
+    /// The same for the result of an earlier run that the task did not get. In a shell, the program would have seen it, and
+    /// perhaps continued it or chosen a new name.
+    DisplaceUnseen,
     /// The user has changed the path, and so has the task. The user's version stays, and the result is kept elsewhere.
     Conflict,
 }
 
-/// The versions of one path.
+/// The local state of a path.
+#[derive(Clone, Copy)]
+pub(super) enum Local<'a> {
+    Missing,
+    /// It cannot be read, changes meanwhile, or is a pipe or the like.
+    Unreadable,
+    /// The project's `.git`.
+    Repository,
+    /// A symlink that was sent as its file, with the content behind it.
+    Followed(Option<&'a PathContent>),
+    Found(&'a PathContent),
+}
+
+/// Everything that decides about one path.
 pub(super) struct Versions<'a> {
-    /// `None` if the path is empty.
-    pub(super) local: Option<&'a PathContent>,
+    pub(super) local: Local<'a>,
     pub(super) sent: Option<&'a PathContent>,
     pub(super) incoming: &'a PathContent,
+    /// Whether the local version has changed since the submission.
+    pub(super) is_new: bool,
+    /// Whether the task stands for a command in a shell: it has run in this project, and returns all of its changes.
+    pub(super) is_like_shell: bool,
 }
 
 impl Versions<'_> {
-    /// `was_fetched` and `is_new` describe the local version: an earlier fetch has written it, or it has changed since
-    /// the submission.
-    pub(super) fn action(&self, was_fetched: impl FnOnce() -> bool, is_new: bool) -> Action {
-        let Versions { local, sent, incoming } = *self;
+    /// `was_fetched` tells whether an earlier fetch has written a version.
+    pub(super) fn action(&self, was_fetched: impl FnOnce(&PathContent) -> bool) -> Action {
+        let Versions { local, sent, incoming, is_new, is_like_shell } = *self;
+        let is_directory = *incoming == PathContent::Directory;
+        let is_as_sent = sent == Some(incoming);
         match local {
-            _ if sent == Some(incoming) && local != sent && *incoming != PathContent::Directory => {
-                Action::Skip
-            }
-            None => Action::Write,
-            Some(local) if local == incoming => Action::Write,
+            Local::Followed(behind) if is_as_sent || behind == Some(incoming) => Action::Skip,
+            // A repository is never sent, so the task's has nothing to do with it.
+            Local::Followed(_) | Local::Repository | Local::Unreadable => Action::Conflict,
+            Local::Found(local) if local == incoming => Action::Write,
+            _ if is_as_sent && !is_directory => Action::Skip,
+            Local::Missing => Action::Write,
             // A directory may have files that were not sent.
-            Some(PathContent::Directory) if local == sent => Action::Displace,
-            Some(PathContent::Directory) => Action::Conflict,
-            Some(_) if local == sent => Action::Write,
-            Some(_) if sent.is_some() => Action::Conflict,
-            Some(_) if was_fetched() => Action::Write,
-            // The user has pointed it somewhere on purpose, and results never pass through a link.
-            Some(PathContent::Link(_)) if *incoming == PathContent::Directory => Action::Conflict,
-            Some(_) if is_new => Action::Conflict,
-            Some(_) => Action::Displace,
+            Local::Found(local @ PathContent::Directory) if Some(local) == sent => Action::Displace,
+            Local::Found(PathContent::Directory) => Action::Conflict,
+            Local::Found(local) if Some(local) == sent => Action::Write,
+            Local::Found(_) if sent.is_some() => Action::Conflict,
+            Local::Found(local) => match (was_fetched(local), local) {
+                (true, _) if is_like_shell && !is_directory => Action::DisplaceUnseen,
+                (true, _) => Action::Write,
+                // The user has pointed it somewhere on purpose, and results never pass through a link.
+                (false, PathContent::Link(_)) if is_directory => Action::Conflict,
+                (false, _) if is_new => Action::Conflict,
+                (false, _) => Action::Displace,
+            },
         }
     }
 }
@@ -72,11 +96,11 @@ pub(super) fn content_of(path: &Path, facts: &Metadata) -> Option<PathContent> {
 mod tests {
     use grey_proof::Digest;
 
-    use super::Action::{Conflict, Displace, Skip, Write};
+    use super::Action::{Conflict, Displace, DisplaceUnseen, Skip, Write};
     use super::*;
 
     #[test]
-    fn verdict_replaces_only_what_was_sent_or_fetched() {
+    fn action_replaces_only_what_was_sent_or_fetched() {
         let content = |text: &str| match text {
             "" => None,
             "/" => Some(PathContent::Directory),
@@ -101,9 +125,34 @@ mod tests {
             (["@", "", "/"], false, false, Conflict),
         ] {
             let [local, sent, incoming] = versions.map(content);
-            let of_path =
-                Versions { local: local.as_ref(), sent: sent.as_ref(), incoming: &incoming.unwrap() };
-            assert_eq!(of_path.action(|| was_fetched, is_new), expected, "{versions:?}");
+            let local = local.as_ref().map_or(Local::Missing, Local::Found);
+            let of_path = Versions {
+                local,
+                sent: sent.as_ref(),
+                incoming: &incoming.unwrap(),
+                is_new,
+                is_like_shell: false,
+            };
+            assert_eq!(of_path.action(|_| was_fetched), expected, "{versions:?}");
+        }
+    }
+
+    #[test]
+    fn action_in_a_project_keeps_earlier_results_symlinks_and_the_repository() {
+        let [old, new] = ["old", "new"]
+            .map(|text| PathContent::File { digest: Digest::of(text.as_bytes()), executable: false });
+        for (local, sent, expected) in [
+            (Local::Found(&old), None, DisplaceUnseen),
+            (Local::Found(&new), None, Write),
+            (Local::Found(&old), Some(&old), Write),
+            (Local::Followed(Some(&old)), Some(&old), Conflict),
+            (Local::Followed(Some(&new)), Some(&old), Skip),
+            (Local::Followed(None), Some(&new), Skip),
+            (Local::Repository, None, Conflict),
+            (Local::Unreadable, Some(&new), Conflict),
+        ] {
+            let versions = Versions { local, sent, incoming: &new, is_new: false, is_like_shell: true };
+            assert_eq!(versions.action(|_| true), expected);
         }
     }
 }

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use action::{Action, Versions, content_of};
+use action::{Action, Local, Versions, content_of};
 use grey_files::{GIT_IGNORE, REBUILDABLE_MARKS, Stamp, portable};
 use grey_inputs::{Originals, PathContent};
 use grey_proof::Digest;
@@ -234,39 +234,32 @@ impl Landing {
         // A symlink that was sent as its file counts as that file.
         let is_followed = matches!(sent, Some(PathContent::File { .. }))
             && facts.as_ref().is_some_and(Metadata::is_symlink);
-        let local = match is_followed {
+        let content = match is_followed {
             true => place.metadata().ok().and_then(|behind| content_of(&place, &behind)),
             false => facts.as_ref().and_then(|facts| content_of(&place, facts)),
         };
-        let mut action = match (&facts, &local) {
-            _ if is_followed && [local.as_ref(), sent].contains(&Some(incoming)) => Action::Skip,
-            _ if is_followed => Action::Conflict,
-            // A repository is never sent, so the task's has nothing to do with it.
-            (Some(_), _) if state.originals.has_project && path.ends_with(".git") => Action::Conflict,
-            (Some(_), None) => Action::Conflict,
-            (_, local) => {
-                let submitted = state.submitted.unwrap_or(self.begun);
-                let is_new =
-                    facts.as_ref().is_some_and(|facts| Stamp::of(facts).has_changed_since(submitted));
-                let history = state.history.as_mut().zip(local.as_ref());
-                let was_fetched = || history.is_some_and(|(history, local)| history.has(path, local));
-                Versions { local: local.as_ref(), sent, incoming }.action(was_fetched, is_new)
-            }
+        let local = match (&facts, &content) {
+            (None, _) => Local::Missing,
+            _ if is_followed => Local::Followed(content.as_ref()),
+            _ if state.originals.has_project && path.ends_with(".git") => Local::Repository,
+            (_, None) => Local::Unreadable,
+            (_, Some(content)) => Local::Found(content),
         };
+        let submitted = state.submitted.unwrap_or(self.begun);
+        let is_new = facts.as_ref().is_some_and(|facts| Stamp::of(facts).has_changed_since(submitted));
+        let is_like_shell = state.originals.has_project && state.spares_rebuildable;
+        let action = Versions { local, sent, incoming, is_new, is_like_shell }
+            .action(|local| state.history.as_mut().is_some_and(|history| history.has(path, local)));
         // A file that the user has written, or that the task has only continued, remains the user's work.
         let is_own =
-            sent.is_none() && local.as_ref() != Some(incoming) && *incoming != PathContent::Directory;
-        // In a shell, the program would have seen the result of another run, and perhaps continued it or chosen a new name.
-        let is_like_shell = state.originals.has_project && state.spares_rebuildable;
-        if is_like_shell && is_own && local.is_some() && action == Action::Write {
-            (action, state.has_missed_results) = (Action::Displace, true);
-        }
-        if is_own && matches!(action, Action::Write | Action::Displace) {
+            sent.is_none() && content.as_ref() != Some(incoming) && *incoming != PathContent::Directory;
+        if is_own && !matches!(action, Action::Skip | Action::Conflict) {
             state.history.iter_mut().for_each(|history| history.add(path, incoming));
         }
         match action {
             Action::Conflict => drop(state.conflicts.insert(path.to_owned())),
-            Action::Displace => {
+            Action::Displace | Action::DisplaceUnseen => {
+                state.has_missed_results |= action == Action::DisplaceUnseen;
                 let kept = self.kept_path(state, REPLACED, path)?;
                 std::fs::rename(&place, kept).map_err(failed("move", &place))?;
                 state.displaced.insert(path.to_owned());
