@@ -55,6 +55,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "taskfile",
         ],
     ),
+    ("verify", &["api", "client", "directory", "inputs", "proof", "request", "taskfile"]),
     ("image", &["files", "image-manifest", "proof"]),
     ("attest", &["core", "proof"]),
     ("wire", &["proof", "core"]),

@@ -14,7 +14,6 @@ pub mod messages;
 pub mod output_directory;
 pub mod producer;
 mod reexecutions;
-pub mod saved_files;
 pub mod slsa;
 pub mod stages;
 pub mod task_results;

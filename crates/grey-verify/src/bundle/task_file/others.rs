@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grey_proof::Digest;
 
 use super::super::chain::{Attempt, Chain, ForLast};
-use crate::cli::commands::evidence::verdict::{Findings, Gap};
+use crate::verdict::{Findings, Gap};
 
 /// The digests of an attempt's inputs and of its program.
 type Work = (Digest, Option<Digest>);

@@ -8,9 +8,9 @@ use grey_client::results::stages::layout::{first_clash, item_directories, stage_
 use grey_directory::WHOLE_RESULT;
 use grey_proof::ResultFile;
 
-use super::super::verdict::{Findings, Gap};
 use super::chain::{Chain, Task};
 use super::results::{CHECK, Signed, WITHOUT_STDOUT, differences, differences_of_task, other_paths};
+use crate::verdict::{Findings, Gap};
 
 /// The tasks with their numbers, by the directories of their stages.
 fn stages<'a>(signed: &Signed<'a>) -> BTreeMap<String, Vec<(u64, &'a Task)>> {

@@ -19,9 +19,9 @@ use grey_proof::{
 };
 use grey_request::limits::NAME_BYTES;
 
-use super::super::statements::Circumstances;
-use super::super::verdict::{Findings, Gap};
 use super::chain::{Attempt, Chain, ForLast, Task};
+use crate::statements::Circumstances;
+use crate::verdict::{Findings, Gap};
 
 /// The most bytes of a bundle without its compression: those of some millions of tasks.
 const MAX_BYTES: u64 = 8 << 30;

@@ -12,8 +12,8 @@ use grey_proof::{
     CheckedResult, DIRECTORY_MARK, Digest, Reproductions, ResultFile, ResultManifest, seal_exec_key,
 };
 
-use super::super::statements::Circumstances;
-use super::super::verdict::Findings;
+use crate::statements::Circumstances;
+use crate::verdict::Findings;
 
 /// The most bytes that the paths of one task's gathered files, or of one array's items, have together.
 const MAX_PATHS_BYTES: usize = 256 << 20;

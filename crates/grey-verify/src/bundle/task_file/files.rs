@@ -13,7 +13,7 @@ use super::super::chain::{Chain, without_checkpoint};
 use super::super::images::Images;
 use super::super::results::is_among;
 use super::super::summary::step_name;
-use crate::cli::commands::evidence::verdict::{Findings, Gap};
+use crate::verdict::{Findings, Gap};
 
 /// The most paths that a sentence names.
 const MAX_NAMED: usize = 10;

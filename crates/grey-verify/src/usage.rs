@@ -1,4 +1,4 @@
-//! `grey verify` for a bill, or a file with many proofs: the check of each, and the usage that they prove.
+//! Checks a bill, or a file with many proofs, and sums up the usage that they prove.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
 use grey_api::{UsageReport, UsageRow};
-use grey_client::error::{ANSWER_IS_NO, Error};
+use grey_client::error::Error;
 use grey_client::files::reading::{as_utf8, unreadable};
 use grey_client::{Reporter, harmless};
 use grey_proof::{
@@ -14,9 +14,7 @@ use grey_proof::{
     ProofError, Reservation, RootFile, StorageDay, UsageSum, utc,
 };
 
-use crate::cli::commands::operate::prices;
-use crate::cli::commands::operate::tenant_usage::shown;
-use crate::cli::output::Output;
+use crate::verdict::Report;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -185,13 +183,12 @@ impl Tally<'_> {
     }
 
     /// The sums of a file that holds, for people.
-    fn shown(&self, report: &UsageReport) -> String {
+    fn shown(&self, report: &UsageReport, tables: fn(&UsageReport) -> String) -> String {
         if report.rows.is_empty() {
             return "There are no proofs, so the file proves no usage.\n".to_owned();
         }
-        let mut text = shown(report, None) + "\n";
+        let mut text = tables(report);
         if !report.prices.is_empty() {
-            text += &prices::shown(&report.prices);
             text += "\nWorkers sign usage. Prices, reservations and stored content are as the cluster states them.\n";
         }
         if let Some((first_ms, last_ms)) = self.ends_ms {
@@ -207,13 +204,15 @@ impl Tally<'_> {
 }
 
 /// Verifies each proof of a file, and sums up the usage of each tenant. `name` is the path that the user gave.
+/// `tables` shows the sums and the prices.
 pub fn verify_all(
     path: &Path,
     name: &Path,
     root: &RootFile,
     quorum: Option<u32>,
-    output: &Output,
-) -> Result<u8, Error> {
+    tables: fn(&UsageReport) -> String,
+    reporter: &dyn Reporter,
+) -> Result<Report, Error> {
     let mut tally = Tally {
         root,
         evidence: Evidence { quorum, ..Evidence::default() },
@@ -233,7 +232,7 @@ pub fn verify_all(
             refusal = Some(format!("line {number}: {refused}"));
             break;
         }
-        output.progress(&format!("{} proof(s) verified", tally.places.len()));
+        reporter.progress(&format!("{} proof(s) verified", tally.places.len()));
     }
     let (report, is_bill) = (tally.report(), tally.bill.is_some());
     let mut document = serde_json::json!({
@@ -249,9 +248,9 @@ pub fn verify_all(
         document.insert("currency".to_owned(), serde_json::json!(report.currency));
         document.insert("prices".to_owned(), serde_json::json!(report.prices));
     }
-    output.result(&document, || match &refusal {
+    let text = match &refusal {
         Some(refusal) => format!("REFUSED  {}: {}\n", name.display(), harmless(refusal)),
-        None => tally.shown(&report),
-    })?;
-    Ok(if refusal.is_none() { 0 } else { ANSWER_IS_NO })
+        None => tally.shown(&report, tables),
+    };
+    Ok(Report { holds: refusal.is_none(), document, text })
 }

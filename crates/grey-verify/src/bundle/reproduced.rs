@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use grey_proof::CheckedResult;
 
-use super::super::statements::{Circumstances, Requirements};
-use super::super::verdict::Findings;
 use super::chain::Chain;
+use crate::statements::{Circumstances, Requirements};
+use crate::verdict::Findings;
 
 const OWNERS: &str = "owners";
 

@@ -4,7 +4,7 @@ use grey_proof::Flag;
 use grey_proof::provenance::{Item, Program};
 use grey_request::{ProgramDifference, RUN_AS_VARIABLE, TaskSpec, program_differences};
 
-use crate::cli::commands::evidence::statements::Circumstances;
+use crate::statements::Circumstances;
 
 /// No task file names a user. The statement does, and `--user` compares it.
 fn beside_the_user(own: &Program, signed: &Program) -> impl Iterator<Item = ProgramDifference> + use<> {

@@ -8,8 +8,8 @@ use grey_client::files::reading::read_text;
 use grey_proof::{MAX_BUNDLE_BYTES, Proof};
 use serde_json::{Value, json};
 
-use super::super::statements::Circumstances;
 use super::chain::{Attempt, Task};
+use crate::statements::Circumstances;
 
 /// Whether a file in the directory of a task is one of these, and agrees with the bundle.
 pub(super) fn is_companion(name: &str, path: &Path, task: &Task) -> bool {

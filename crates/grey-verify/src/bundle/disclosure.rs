@@ -2,9 +2,9 @@
 
 use grey_proof::provenance::{GivenInputs, InputKind, Program};
 
-use super::super::statements::{REQUIRED, Requirements};
-use super::super::verdict::{Door, Findings, Gap};
 use super::chain::{Chain, ForLast};
+use crate::statements::{REQUIRED, Requirements};
+use crate::verdict::{Door, Findings, Gap};
 
 fn doors_of(given: &GivenInputs) -> [Option<(Door, &'static str)>; 3] {
     let network = if given.network == "internet" {

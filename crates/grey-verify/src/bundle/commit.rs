@@ -6,7 +6,7 @@ use std::path::Path;
 use grey_client::files::commit::{ATTACHMENT, Claim, Files, listed};
 use grey_inputs::{CommitComparison, CommitError, Inputs};
 
-use super::super::verdict::{Findings, Gap};
+use crate::verdict::{Findings, Gap};
 
 const MAX_LIST_BYTES: usize = 500;
 

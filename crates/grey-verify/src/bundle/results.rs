@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use grey_client::error::Error;
 use grey_client::files::reading::{digest_of, unreadable};
-use grey_client::results::saved_files::files_below;
 use grey_directory::WHOLE_RESULT;
 use grey_proof::{DIRECTORY_MARK, EvidenceFile, ResultFile};
 
-use super::super::verdict::{Findings, Gap};
 use super::chain::{Chain, Task};
 use super::companions::is_companion;
+use crate::saved_files::files_below;
+use crate::verdict::{Findings, Gap};
 
 pub(super) const CHECK: &str = "results";
 pub(super) const WITHOUT_STDOUT: &str = "The results have no standard output, so it was not compared.";

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grey_client::error::ANSWER_IS_NO;
 use grey_client::harmless;
 use grey_proof::Check;
 use serde::Serialize;
@@ -14,7 +13,7 @@ const MAX_CHARS: usize = 1_000;
 /// A reason why a check is partial. A strict verification refuses all of them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Gap {
+pub(crate) enum Gap {
     Entered,
     Unsuccessful,
     Channel,
@@ -29,7 +28,7 @@ pub(super) enum Gap {
 /// An influence on a result that no digest covers. The reader decides whether it matters.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Door {
+pub(crate) enum Door {
     Isolation,
     Network,
     Mount,
@@ -56,8 +55,8 @@ fn remarks<Kind>(tally: Tally<Kind>) -> impl Iterator<Item = Remark<Kind>> {
 }
 
 #[derive(Default)]
-pub(super) struct Findings {
-    pub(super) checks: Vec<Check>,
+pub(crate) struct Findings {
+    pub(crate) checks: Vec<Check>,
     /// The refusals of the checks that have not ended, and the number of further ones. Many tasks have the same.
     open: BTreeMap<&'static str, (BTreeSet<String>, u64)>,
     gaps: BTreeSet<Remark<Gap>>,
@@ -65,11 +64,11 @@ pub(super) struct Findings {
     doors: Tally<Door>,
     not_checked: Vec<String>,
     /// The limits that each proof has. They come last.
-    pub(super) limits: BTreeSet<String>,
+    pub(crate) limits: BTreeSet<String>,
 }
 
 impl Findings {
-    pub(super) fn refuse(&mut self, check: &'static str, refusal: String) {
+    pub(crate) fn refuse(&mut self, check: &'static str, refusal: String) {
         let (refusals, more) = self.open.entry(check).or_default();
         let refusal =
             if refusal.len() > MAX_CHARS { refusal.chars().take(MAX_CHARS).collect() } else { refusal };
@@ -80,12 +79,12 @@ impl Findings {
         }
     }
 
-    pub(super) fn has_refusals(&self) -> bool {
+    pub(crate) fn has_refusals(&self) -> bool {
         !self.open.is_empty() || self.checks.iter().any(|check| check.refusal.is_some())
     }
 
     /// Ends a check that has compared `count` things.
-    pub(super) fn end(&mut self, name: &'static str, count: usize, meaning: String) {
+    pub(crate) fn end(&mut self, name: &'static str, count: usize, meaning: String) {
         let (refusals, more) = self.open.remove(name).unwrap_or_default();
         let refusals = refusals.into_iter().chain((more > 0).then(|| format!("and up to {more} more")));
         let refusals: Vec<Option<String>> = refusals.map(Some).collect();
@@ -97,25 +96,25 @@ impl Findings {
         }));
     }
 
-    pub(super) fn gap(&mut self, kind: Gap, sentence: impl Into<String>) {
+    pub(crate) fn gap(&mut self, kind: Gap, sentence: impl Into<String>) {
         self.gaps.insert(Remark { kind, text: sentence.into() });
     }
 
     /// `predicate` continues a sentence that names one or more tasks.
-    pub(super) fn gap_of_task(&mut self, kind: Gap, task: u64, predicate: &'static str) {
+    pub(crate) fn gap_of_task(&mut self, kind: Gap, task: u64, predicate: &'static str) {
         self.gaps_of_tasks.entry((kind, predicate)).or_insert((task, 0)).1 += 1;
     }
 
-    pub(super) fn door(&mut self, kind: Door, task: u64, predicate: &'static str) {
+    pub(crate) fn door(&mut self, kind: Door, task: u64, predicate: &'static str) {
         self.doors.entry((kind, predicate)).or_insert((task, 0)).1 += 1;
     }
 
     /// Names a limit that no other file or option would remove.
-    pub(super) fn not_checked(&mut self, sentence: impl Into<String>) {
+    pub(crate) fn not_checked(&mut self, sentence: impl Into<String>) {
         self.not_checked.push(sentence.into());
     }
 
-    pub(super) fn finish(mut self, is_strict: bool) -> Verdict {
+    pub(crate) fn finish(mut self, is_strict: bool) -> Verdict {
         while let Some(name) = self.open.keys().next().copied() {
             self.end(name, 0, String::new());
         }
@@ -139,12 +138,21 @@ impl Findings {
     }
 }
 
+/// The outcome of a verification.
+pub struct Report {
+    pub holds: bool,
+    /// For programs.
+    pub document: serde_json::Value,
+    /// For people.
+    pub text: String,
+}
+
 /// The members that the JSON for a proof and for a bundle share.
 #[derive(Serialize)]
-pub(super) struct Verdict {
-    pub(super) holds: bool,
+pub(crate) struct Verdict {
+    pub(crate) holds: bool,
     strict: bool,
-    pub(super) partial: bool,
+    pub(crate) partial: bool,
     checks: Vec<Check>,
     gaps: BTreeSet<Remark<Gap>>,
     open_doors: Vec<Remark<Door>>,
@@ -152,12 +160,8 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    pub(super) fn exit_status(&self) -> u8 {
-        if self.holds { 0 } else { ANSWER_IS_NO }
-    }
-
     /// Adds its members to those of an object.
-    pub(super) fn added_to(&self, mut report: serde_json::Value) -> serde_json::Value {
+    pub(crate) fn added_to(&self, mut report: serde_json::Value) -> serde_json::Value {
         if let (Some(members), serde_json::Value::Object(own)) =
             (report.as_object_mut(), serde_json::json!(self))
         {
@@ -167,7 +171,7 @@ impl Verdict {
     }
 
     /// A line for each check, whose name gets `width` columns.
-    pub(super) fn shown_checks(&self, width: usize) -> String {
+    pub(crate) fn shown_checks(&self, width: usize) -> String {
         let line = |check: &Check| {
             let (word, said) =
                 check.refusal.as_ref().map_or(("holds", &check.meaning), |refusal| ("REFUSED", refusal));
@@ -176,7 +180,7 @@ impl Verdict {
         self.checks.iter().map(line).collect()
     }
 
-    pub(super) fn shown_limits(&self) -> String {
+    pub(crate) fn shown_limits(&self) -> String {
         let doors = Vec::from_iter(self.open_doors.iter().map(|door| &door.text));
         let lists = [
             ("Could also have influenced the results", doors),
@@ -191,7 +195,7 @@ impl Verdict {
     }
 
     /// The gaps that a reader must not miss, as the end of the last line.
-    pub(super) fn caveat(&self) -> &'static str {
+    pub(crate) fn caveat(&self) -> &'static str {
         match self.gaps.first().map(|gap| gap.kind) {
             Some(Gap::Entered) => ", and somebody entered a task",
             Some(Gap::Unsuccessful) => ", and not all tasks succeeded",

@@ -1,4 +1,4 @@
-//! `grey verify` for a bundle: the chain from the reader's inputs, through every task, to the reader's results.
+//! Checks a bundle: the chain from the reader's inputs, through every task, to the reader's results.
 
 mod chain;
 mod commit;
@@ -23,33 +23,33 @@ use grey_client::{Progress, Reporter};
 use grey_proof::RootFile;
 pub use reading::is_bundle;
 
-use super::statements::Requirements;
-use super::verdict::{Findings, Gap};
-use crate::cli::output::Output;
+use crate::statements::Requirements;
+use crate::verdict::{Findings, Gap, Report};
 
 /// The reader's files and requirements.
-pub(super) struct Comparisons<'a> {
-    pub(super) task_file: Option<&'a Path>,
-    pub(super) results: Option<&'a Path>,
+pub struct Comparisons<'a> {
+    pub task_file: Option<&'a Path>,
+    pub results: Option<&'a Path>,
     /// The real paths of the bundle and of the root file, which may lie among the inputs or the results.
-    pub(super) evidence: Vec<PathBuf>,
-    pub(super) quorum: Option<u32>,
-    pub(super) requirements: &'a Requirements,
+    pub evidence: Vec<PathBuf>,
+    pub quorum: Option<u32>,
+    pub requirements: &'a Requirements,
     /// Without a flag, the task file decides.
-    pub(super) is_strict: Option<bool>,
-    pub(super) resolves_images: bool,
-    pub(super) no_defaults: bool,
+    pub is_strict: Option<bool>,
+    pub resolves_images: bool,
+    pub no_defaults: bool,
 }
 
 /// Checks a bundle. `name` is the user's name for it.
-pub(super) fn verify(
-    (path, name): (&Path, &Path),
+pub fn verify(
+    path: &Path,
+    name: &Path,
     root: &RootFile,
     given: &Comparisons<'_>,
-    output: &Output,
-) -> Result<u8, Error> {
+    reporter: &dyn Reporter,
+) -> Result<Report, Error> {
     let mut findings = Findings::default();
-    let read = output
+    let read = reporter
         .during_blocking("checking the proofs", || reading::read(path, root, given.quorum, &mut findings));
     let mut chain = read.map_err(|problem| Error {
         code: Some("proof_unreadable"),
@@ -59,18 +59,18 @@ pub(super) fn verify(
         findings.gap(Gap::TaskFile, "The bundle has an attachment that this version of Grey does not know.");
     }
     let (mut expected, mut empty_arrays, mut is_strict) = (chain.own_tasks(), BTreeSet::new(), false);
-    let images = images::Images::new(&chain.attachments, given.resolves_images.then(|| Pulls::new(output)));
+    let images = images::Images::new(&chain.attachments, given.resolves_images.then(|| Pulls::new(reporter)));
     let mut inputs = None;
     if let Some(path) = given.task_file {
-        let defaults = find_defaults(directory_of(path), given.no_defaults, output)?;
+        let defaults = find_defaults(directory_of(path), given.no_defaults, reporter)?;
         let read = || {
             grey_taskfile::read_in_project(
                 path,
-                images.serve(for_verification(given.results, output)),
+                images.serve(for_verification(given.results, reporter)),
                 defaults.as_ref(),
             )
         };
-        let mut prepared = output.during_blocking("hashing the inputs", read)?;
+        let mut prepared = reporter.during_blocking("hashing the inputs", read)?;
         Environments::of_file(&prepared, &Reading::default())?.stand_in(&mut prepared.request);
         // The flag wins, as it does at a submission.
         prepared.request.tenant.take_if(|_| given.requirements.tenant.is_some());
@@ -89,7 +89,7 @@ pub(super) fn verify(
     let signed = results::Signed { chain: &chain, tasks, evidence: &given.evidence };
     match given.results {
         Some(path) => {
-            output.during_blocking("hashing the results", || match stages::is_layout_of(&signed, path) {
+            reporter.during_blocking("hashing the results", || match stages::is_layout_of(&signed, path) {
                 true => stages::compare(&signed, path, &mut findings),
                 false => results::compare(&signed, path, &mut findings),
             })?
@@ -104,23 +104,23 @@ pub(super) fn verify(
     let fails_by_default = is_strict && given.is_strict.is_none() && !findings.has_refusals();
     let (steps, verdict) = (summary::steps(&chain), findings.finish(given.is_strict.unwrap_or(is_strict)));
     if fails_by_default && verdict.partial {
-        output.note("a task file of version 2 is checked strictly; --allow-partial accepts a partial check");
+        reporter
+            .note("a task file of version 2 is checked strictly; --allow-partial accepts a partial check");
     }
     let (class, tenant) = (root.class.name(), chain.tenants.get(&chain.job));
     let report = serde_json::json!({ "root_class": class, "job": format!("j{}", chain.job), "tenant": tenant, "steps": steps });
-    output.result(&verdict.added_to(report), || {
-        let holds = format!("The compared parts hold, under a {class} root.");
-        let last = match (verdict.holds, verdict.partial) {
-            (true, false) => format!("{holds} Everything was compared."),
-            (true, true) => format!("{holds} The check was partial{}.", verdict.caveat()),
-            (false, _) => format!("The provenance does not hold, under a {class} root."),
-        };
-        format!(
-            "{}{}{}\n{last}\n",
-            summary::text(&chain, &steps),
-            verdict.shown_checks(9),
-            verdict.shown_limits()
-        )
-    })?;
-    Ok(verdict.exit_status())
+
+    let holds = format!("The compared parts hold, under a {class} root.");
+    let last = match (verdict.holds, verdict.partial) {
+        (true, false) => format!("{holds} Everything was compared."),
+        (true, true) => format!("{holds} The check was partial{}.", verdict.caveat()),
+        (false, _) => format!("The provenance does not hold, under a {class} root."),
+    };
+    let text = format!(
+        "{}{}{}\n{last}\n",
+        summary::text(&chain, &steps),
+        verdict.shown_checks(9),
+        verdict.shown_limits()
+    );
+    Ok(Report { holds: verdict.holds, document: verdict.added_to(report), text })
 }

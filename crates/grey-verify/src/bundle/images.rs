@@ -12,7 +12,7 @@ use grey_inputs::{Inputs, Registries};
 use grey_proof::Digest;
 use grey_request::image::{ImageName, ResolvedImage};
 
-use super::super::verdict::{Findings, Gap};
+use crate::verdict::{Findings, Gap};
 
 pub(super) fn is_attachment(name: &str) -> bool {
     documents::digest_in(name).is_some_and(|digest| documents::name_of(digest) == name)

@@ -1,34 +1,32 @@
 //! The circumstances under which an attempt ran, and the reader's requirements for them.
 
-use clap::builder::PossibleValuesParser;
 use grey_proof::{Digest, Flag, Proof, USER_FLAG};
 use grey_request::{SandboxLevel, TaskSpec, Tier};
 
-use super::verdict::{Door, Findings, Gap};
+use crate::verdict::{Door, Findings, Gap};
 
-pub(super) const TRUST_SUBJECT: &str = "Whom to trust";
 /// The name of the check of requirements.
-pub(super) const REQUIRED: &str = "required";
+pub(crate) const REQUIRED: &str = "required";
 
 /// The signed circumstances of an attempt.
 #[derive(PartialEq, Eq)]
-pub(super) struct Circumstances {
-    pub(super) tenant: String,
+pub(crate) struct Circumstances {
+    pub(crate) tenant: String,
     /// The name and the id of its Unix user, as in `ada:1500`.
-    pub(super) user: Option<String>,
-    pub(super) worker: Digest,
-    pub(super) owner: Option<String>,
-    pub(super) tier: String,
-    pub(super) isolation: String,
+    pub(crate) user: Option<String>,
+    pub(crate) worker: Digest,
+    pub(crate) owner: Option<String>,
+    pub(crate) tier: String,
+    pub(crate) isolation: String,
     /// Its start, its duration, its CPU time and its peak memory.
-    pub(super) usage: [u64; 4],
-    pub(super) is_noop: bool,
+    pub(crate) usage: [u64; 4],
+    pub(crate) is_noop: bool,
     /// `None` for a flag of a later version.
     flags: Vec<Option<Flag>>,
 }
 
 impl Circumstances {
-    pub(super) fn of(proof: &Proof) -> Circumstances {
+    pub(crate) fn of(proof: &Proof) -> Circumstances {
         let (claims, known) =
             (proof.claims(), |name| Flag::ALL.iter().copied().find(|flag| flag.name() == name));
         Circumstances {
@@ -44,17 +42,17 @@ impl Circumstances {
         }
     }
 
-    pub(super) fn has(&self, flag: Flag) -> bool {
+    pub(crate) fn has(&self, flag: Flag) -> bool {
         self.flags.contains(&Some(flag))
     }
 
-    pub(super) fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         let names: usize = self.owner.iter().chain(&self.user).map(String::len).sum();
         self.tenant.len() + names + self.tier.len() + self.isolation.len() + self.flags.capacity()
     }
 
     /// Notes the gaps and the open doors of a task that ran like this.
-    pub(super) fn note(&self, task: u64, findings: &mut Findings) {
+    pub(crate) fn note(&self, task: u64, findings: &mut Findings) {
         let is_untracked = !(self.is_noop || self.has(Flag::Entered) || self.has(Flag::NotEntered));
         for (applies, gap, predicate) in [
             (
@@ -100,29 +98,20 @@ impl Circumstances {
 }
 
 /// The Unix user of a statement, for people.
-pub(super) fn shown_user(signed: &str) -> String {
+pub(crate) fn shown_user(signed: &str) -> String {
     signed.split_once(':').map_or_else(|| signed.to_owned(), |(name, uid)| format!("{name} (uid {uid})"))
 }
 
 /// The requirements of a reader, from flags or from a task file.
-#[derive(clap::Args)]
-pub(super) struct Requirements {
-    /// Require that the tasks ran for this tenant
-    #[arg(long, value_name = "NAME", help_heading = TRUST_SUBJECT)]
-    pub(super) tenant: Option<String>,
-    /// Require that the tasks ran as this Unix user
-    #[arg(long, value_name = "NAME", help_heading = TRUST_SUBJECT)]
-    user: Option<String>,
-    /// Require workers of at least this trust tier
-    #[arg(long, value_parser = PossibleValuesParser::new(Tier::ASKED_FOR.map(Tier::name)), help_heading = TRUST_SUBJECT)]
-    tier: Option<String>,
-    /// Require at least this isolation level
-    #[arg(long, value_name = "LEVEL", help_heading = TRUST_SUBJECT)]
-    #[arg(value_parser = PossibleValuesParser::new(SandboxLevel::ALL.map(SandboxLevel::name)))]
-    isolation: Option<String>,
-    /// Require that workers of this many other owners reproduced each result in a bundle
-    #[arg(long, value_name = "OWNERS", value_parser = clap::value_parser!(u32).range(1..), help_heading = TRUST_SUBJECT)]
-    pub(super) reproduced: Option<u32>,
+pub struct Requirements {
+    pub tenant: Option<String>,
+    /// The name of a Unix user.
+    pub user: Option<String>,
+    /// The lowest trust tier, and the lowest isolation level.
+    pub tier: Option<String>,
+    pub isolation: Option<String>,
+    /// The number of other owners whose workers must have reproduced each result.
+    pub reproduced: Option<u32>,
 }
 
 /// Whether a name comes before the required one. An unknown name, such as a laboratory's tier, counts as the lowest.
@@ -132,7 +121,7 @@ fn is_below(ascending: &[&str], own: &str, required: &str) -> bool {
 }
 
 impl Requirements {
-    pub(super) fn of_task(spec: &TaskSpec, tenant: Option<String>) -> Requirements {
+    pub(crate) fn of_task(spec: &TaskSpec, tenant: Option<String>) -> Requirements {
         let isolation = match (spec.options.full_isolation, spec.options.limits) {
             (Some(()), _) => SandboxLevel::Full,
             (None, Some(_)) => SandboxLevel::Limits,
@@ -148,12 +137,12 @@ impl Requirements {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.tenant.is_none() && self.user.is_none() && self.tier.is_none() && self.isolation.is_none()
     }
 
     /// Whether some workers would not meet them. Every program runs at least in a process group of its own.
-    pub(super) fn excludes_workers(&self) -> bool {
+    pub(crate) fn excludes_workers(&self) -> bool {
         let (tiers, levels) = (Tier::ASKED_FOR.map(Tier::name), SandboxLevel::ALL.map(SandboxLevel::name));
         self.tier.as_ref().is_some_and(|tier| is_below(&tiers, Tier::Software.name(), tier))
             || self
@@ -163,7 +152,7 @@ impl Requirements {
     }
 
     /// The requirements that an attempt fails, each as the rest of a sentence about it.
-    pub(super) fn unmet(&self, own: &Circumstances) -> Vec<String> {
+    pub(crate) fn unmet(&self, own: &Circumstances) -> Vec<String> {
         let (tiers, levels) = (Tier::ASKED_FOR.map(Tier::name), SandboxLevel::ALL.map(SandboxLevel::name));
         let isolation = self.isolation.as_ref().filter(|_| !own.is_noop);
         let name = own.user.as_deref().and_then(|user| user.split(':').next());
@@ -191,7 +180,7 @@ impl Requirements {
     }
 
     /// Ends the check, which shows as holding only if the reader has asked for it.
-    pub(super) fn end(&self, findings: &mut Findings) {
+    pub(crate) fn end(&self, findings: &mut Findings) {
         let all = [
             ("tenant", &self.tenant),
             ("user", &self.user),

@@ -24,8 +24,8 @@ use others::Others;
 use super::chain::{Attempt, ForLast, Task};
 use super::reproduced;
 use super::summary::step_name;
-use crate::cli::commands::evidence::statements::{Circumstances, REQUIRED, Requirements};
-use crate::cli::commands::evidence::verdict::{Findings, Gap};
+use crate::statements::{Circumstances, REQUIRED, Requirements};
+use crate::verdict::{Findings, Gap};
 
 /// The tasks of a bundle that stand for those of the task file.
 #[derive(Default)]

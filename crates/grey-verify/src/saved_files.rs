@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use grey_client::error::Error;
+use grey_client::files::reading::{digest_of, unreadable};
+use grey_client::system::{bytes_of, is_executable};
 use grey_directory::{Summary, WHOLE_RESULT};
 use grey_proof::{DIRECTORY_MARK, Digest, EvidenceFile};
-
-use crate::error::Error;
-use crate::files::reading::{digest_of, unreadable};
-use crate::system::{bytes_of, is_executable};
 
 /// Maximum number of files of a result, and so of files to compare.
 const MAX_FILES: usize = 100_000;

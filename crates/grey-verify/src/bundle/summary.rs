@@ -8,8 +8,8 @@ use grey_proof::Flag;
 use grey_proof::provenance::Input;
 use serde::Serialize;
 
-use super::super::statements::shown_user;
 use super::chain::{Chain, ForLast};
+use crate::statements::shown_user;
 
 /// The most steps that are shown, and the most names of each of their lists.
 const MAX_STEPS: usize = 30;
