@@ -2,7 +2,8 @@
 
 use grey_api::{InputRequest, TaskRequest};
 use grey_core::{BlobReference, InputFile, limits, validate};
-use grey_proof::provenance::Item;
+use grey_proof::provenance::{Item, ListedEntry, ListedKind};
+use grey_proof::{DIRECTORY_MARK, Digest};
 
 /// The variable with the position of a task in its array.
 pub const INDEX_VARIABLE: &str = "GREY_INDEX";
@@ -64,7 +65,42 @@ pub fn parse_item(line: &[u8]) -> Result<ListedItem, String> {
     }
 }
 
+/// An output file whose path no input can have. An array over it gets no items at all.
+#[derive(Debug, thiserror::Error)]
+#[error("the path of an output file cannot be that of an input")]
+pub struct UnusablePath;
+
 impl ListedItem {
+    /// The item that an output file becomes; `None` for the mark of an empty directory. The leader, the dry run and the
+    /// verifier must agree on this.
+    pub fn of_output(
+        path: &[u8],
+        executable: bool,
+        digest: Digest,
+        size_bytes: u64,
+    ) -> Result<Option<ListedItem>, UnusablePath> {
+        let path = core::str::from_utf8(path)
+            .ok()
+            .filter(|path| validate::input_path(path).is_ok())
+            .ok_or(UnusablePath)?;
+        if path.rsplit('/').next() == Some(DIRECTORY_MARK) {
+            return Ok(None);
+        }
+        let file =
+            InputFile { path: path.to_owned(), blob: BlobReference { digest, size_bytes }, executable };
+        Ok(Some(ListedItem { text: path.to_owned(), file: Some(file) }))
+    }
+
+    /// The same for an entry of a result that is stored as a directory. Only files become items.
+    pub fn of_entry(entry: &ListedEntry) -> Result<Option<ListedItem>, UnusablePath> {
+        match entry.kind {
+            ListedKind::File { executable, size_bytes, digest } => {
+                ListedItem::of_output(entry.path.as_bytes(), executable, digest, size_bytes)
+            }
+            ListedKind::Directory | ListedKind::Link(_) => Ok(None),
+        }
+    }
+
     /// The item of a task of a range.
     pub fn number(first: i64, index: u32) -> ListedItem {
         ListedItem { text: first.saturating_add(index.into()).to_string(), file: None }

@@ -26,11 +26,11 @@ pub use grey_core::{
     RUN_AS_VARIABLE, SandboxLevel, Source, StageSubmission, Submit, TaskSpec, Tier, amount,
     input_differences, input_role, is_environment_layer, is_place, limits, program_differences,
 };
-pub use items::{INDEX_VARIABLE, ListedItem, MAX_ITEM_LINE_BYTES, names_index, parse_item};
+pub use items::{INDEX_VARIABLE, ListedItem, MAX_ITEM_LINE_BYTES, UnusablePath, names_index, parse_item};
 pub use parse::{named, ranges, refuse, value};
 pub use placeholders::{PATH_PLACEHOLDERS, PlaceholderError, fill_in, has_placeholder, variable_of_column};
 pub use placement::{named_partition, worker_set};
 pub use rejection::{placed, rejected};
-pub use stages::earlier_job;
+pub use stages::{earlier_job, stages_in_order};
 pub use submission::{COMMIT_LABELS, JobFields, TaskGroup, check_job, checked, listed, push, submission};
 pub use task::{TenantSettings, uncovered_input};

@@ -14,9 +14,8 @@ use grey_core::{
 };
 use grey_node::blobs::directories;
 use grey_node::memory;
-use grey_proof::DIRECTORY_MARK;
-use grey_proof::provenance::{Input, InputKind, Item, ListedKind};
-use grey_request::{ListedItem, parse_item, refuse};
+use grey_proof::provenance::Item;
+use grey_request::{ListedItem, parse_item, refuse, stages_in_order};
 use tokio::runtime::Handle;
 
 use super::explanation::{of_forecast, shown};
@@ -109,22 +108,19 @@ pub fn dry_run(
         item_bytes: 0,
         explained: 0,
     };
-    // A stage may come before those that it waits for.
-    loop {
-        let (before, mut groups) = (walk.done.len(), 0..0);
-        for (number, stage) in (0..).zip(&stages) {
-            groups = groups.end..groups.end + stage.groups as usize;
-            if !walk.done.contains_key(&number)
-                && stage.after.iter().all(|other| walk.done.contains_key(other))
-            {
-                let outcome = walk.stage(stage, groups.clone())?;
-                walk.done.insert(number, outcome);
-            }
-        }
-        if walk.done.len() == before {
-            return Ok(DryRun { stages: walk.done.into_values().map(|outcome| outcome.stage).collect() });
-        }
+    let mut groups = 0..0;
+    let groups = Vec::from_iter(stages.iter().map(|stage| {
+        groups = groups.end..groups.end + stage.groups as usize;
+        groups.clone()
+    }));
+    for number in stages_in_order(&stages) {
+        let Some((stage, groups)) = stages.get(number as usize).zip(groups.get(number as usize)) else {
+            continue;
+        };
+        let outcome = walk.stage(stage, groups.clone())?;
+        walk.done.insert(number, outcome);
     }
+    Ok(DryRun { stages: walk.done.into_values().map(|outcome| outcome.stage).collect() })
 }
 
 fn inputs_as<'s>(
@@ -162,28 +158,27 @@ impl Walk<'_> {
 
     /// The output files of a task as items.
     fn files_of(&mut self, task: TaskId) -> Option<Vec<Item>> {
-        let (attempt, mut files) = (self.results.success(task).ok()??, Vec::new());
+        let attempt = self.results.success(task).ok()??;
+        let mut items = Vec::new();
         for file in &attempt.result()?.files {
             let Content::Directory(directory) = &file.content else {
-                files.push((
-                    String::from_utf8(file.path.clone()).ok()?,
-                    file.executable,
-                    file.content.digest(),
-                ));
+                let content = &file.content;
+                items.extend(
+                    ListedItem::of_output(
+                        &file.path,
+                        file.executable,
+                        content.digest(),
+                        content.size_bytes(),
+                    )
+                    .ok()?,
+                );
                 continue;
             };
             for entry in Handle::current().block_on(directories::listing(&self.node.blobs, directory)).ok()? {
-                if let ListedKind::File { executable, digest, .. } = entry.kind {
-                    files.push((entry.path, executable, digest));
-                }
+                items.extend(ListedItem::of_entry(&entry).ok()?);
             }
         }
-        files.retain(|(path, ..)| path.rsplit('/').next() != Some(DIRECTORY_MARK));
-        let items = files.into_iter().map(|(path, executable, digest)| Item {
-            text: path.clone(),
-            file: Some(Input { path, kind: InputKind::of_file(executable), digest }),
-        });
-        Some(items.collect())
+        Some(items.iter().map(ListedItem::manifest_entry).collect())
     }
 
     fn items(

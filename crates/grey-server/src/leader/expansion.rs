@@ -8,14 +8,15 @@ use futures_util::{TryStreamExt, stream};
 use grey_api::{ErrorCode, InputRequest, Problem};
 use grey_core::{
     BlobReference, Command, Content, DirectoryReference, ExpandStage, InputRole, JobId, NoItems, Stage,
-    TaskSpec, limits, validate,
+    TaskSpec, limits,
 };
 use grey_directory::{Kind, MAX_PACK_BYTES, entries_of};
 use grey_node::blobs::directories::ReadError;
 use grey_node::blobs::{Sender, directories};
 use grey_node::clock::wall_ms;
 use grey_node::memory;
-use grey_proof::{DIRECTORY_MARK, Digest};
+use grey_proof::Digest;
+use grey_request::{ListedItem, UnusablePath};
 use tokio::runtime::Handle;
 
 use crate::history::reports::Results;
@@ -61,6 +62,10 @@ impl From<ReadError> for Unlisted {
     }
 }
 
+fn blob_of(bytes: &[u8]) -> BlobReference {
+    BlobReference { digest: Digest::of(bytes), size_bytes: bytes.len() as u64 }
+}
+
 /// A list in the making. Its methods block the thread.
 struct List<'a> {
     node: &'a Node,
@@ -77,14 +82,12 @@ impl List<'_> {
         executable: bool,
         content: Result<BlobReference, &[u8]>,
     ) -> Result<(), Unlisted> {
-        let path = core::str::from_utf8(path).ok().filter(|path| validate::input_path(path).is_ok());
-        let path = path.ok_or(Unlisted::Never(NoItems::Unusable))?.to_owned();
-        if path.rsplit('/').next() == Some(DIRECTORY_MARK) {
-            return Ok(());
-        }
+        let BlobReference { digest, size_bytes } = content.unwrap_or_else(blob_of);
+        let item = ListedItem::of_output(path, executable, digest, size_bytes)
+            .map_err(|UnusablePath| Unlisted::Never(NoItems::Unusable))?;
+        let Some(ListedItem { text: path, .. }) = item else { return Ok(()) };
         memory::take(LINE_BYTES + 2 * path.len()).map_err(without_memory)?;
-        let BlobReference { digest, size_bytes } =
-            content.unwrap_or_else(|bytes| self.add_blob(Bytes::copy_from_slice(bytes)));
+        self.small.extend(content.err().map(Bytes::copy_from_slice));
         serde_json::to_writer(
             &mut self.lines,
             &InputRequest { path, digest: digest.to_string(), size_bytes, executable },
@@ -96,12 +99,6 @@ impl List<'_> {
             return Err(Unlisted::Never(NoItems::TooMany));
         }
         if self.small.len() >= CONCURRENT_WRITES { self.store() } else { Ok(()) }
-    }
-
-    fn add_blob(&mut self, bytes: Bytes) -> BlobReference {
-        let blob = BlobReference { digest: Digest::of(&bytes), size_bytes: bytes.len() as u64 };
-        self.small.push(bytes);
-        blob
     }
 
     fn add_directory(&mut self, directory: &DirectoryReference) -> Result<(), Unlisted> {
@@ -169,7 +166,8 @@ fn list(node: &Node, stage: &Stage, spec: &TaskSpec) -> Result<(BlobReference, u
         return Err(Unlisted::Never(NoItems::Empty));
     }
     let lines = core::mem::take(&mut list.lines);
-    let blob = list.add_blob(lines.into());
+    let blob = blob_of(&lines);
+    list.small.push(lines.into());
     list.store().map(|()| (blob, list.count))
 }
 

@@ -8,9 +8,8 @@ use grey_proof::provenance::{
     DisclosedInputs, GivenInputs, Input, InputKind, ListedEntry, ListedKind, Program, Source,
     attempt_inputs_digest, inputs_digest,
 };
-use grey_proof::{
-    CheckedResult, DIRECTORY_MARK, Digest, Reproductions, ResultFile, ResultManifest, seal_exec_key,
-};
+use grey_proof::{CheckedResult, Digest, Reproductions, ResultFile, ResultManifest, seal_exec_key};
+use grey_request::{ListedItem, UnusablePath};
 
 use crate::statements::Circumstances;
 use crate::verdict::Findings;
@@ -155,15 +154,16 @@ impl Chain {
         let (mut items, mut paths_bytes) = (Vec::new(), 0);
         for task in tasks {
             for file in self.files_of(task).ok_or_else(|| format!("the bundle lacks the files of t{task}"))? {
-                let path = String::from_utf8_lossy(&file.path).into_owned();
-                if path.rsplit('/').next() != Some(DIRECTORY_MARK) {
-                    paths_bytes += path.len();
-                    items.push(Input {
-                        path,
-                        kind: InputKind::of_file(file.executable),
-                        digest: file.digest,
-                    });
-                }
+                let item =
+                    match ListedItem::of_output(&file.path, file.executable, file.digest, file.size_bytes) {
+                        Ok(item) => item.and_then(|item| item.manifest_entry().file),
+                        // The array has failed without items. No task has an empty path, so none can match this one.
+                        Err(UnusablePath) => {
+                            Some(Input { path: String::new(), kind: InputKind::File, digest: file.digest })
+                        }
+                    };
+                paths_bytes += file.path.len();
+                items.extend(item);
             }
             within_limits(items.len(), paths_bytes)?;
         }

@@ -26,20 +26,6 @@ impl Stage {
     }
 }
 
-/// The numbers of the stages, each after those that it waits for. Stages of one name keep their order, because a
-/// dependency names all of them.
-pub(super) fn in_order(stages: &[StageSubmission]) -> Vec<u32> {
-    fn visit(stages: &[StageSubmission], number: u32, seen: &mut BTreeSet<u32>, order: &mut Vec<u32>) {
-        if let Some(stage) = stages.get(number as usize).filter(|_| seen.insert(number)) {
-            stage.after.iter().for_each(|earlier| visit(stages, *earlier, seen, order));
-            order.push(number);
-        }
-    }
-    let (mut seen, mut order) = (BTreeSet::new(), Vec::new());
-    (0..).take(stages.len()).for_each(|number| visit(stages, number, &mut seen, &mut order));
-    order
-}
-
 /// The dependencies of one group of tasks.
 pub(super) struct Dependencies<'a> {
     pub(super) chain: &'a Chain,

@@ -18,7 +18,9 @@ pub(super) use files::Files;
 use grey_api::JobRequest;
 use grey_client::error::Error;
 use grey_proof::provenance::Item;
-use grey_request::{Definition, Items, ListedItem, StageSubmission, TaskSpec, checked, parse_item};
+use grey_request::{
+    Definition, Items, ListedItem, StageSubmission, TaskSpec, checked, parse_item, stages_in_order,
+};
 use others::Others;
 
 use super::chain::{Attempt, ForLast, Task};
@@ -106,7 +108,7 @@ pub(super) fn compare(
         findings,
     };
     let mut earlier = BTreeMap::new();
-    for number in dependencies::in_order(&stages) {
+    for number in stages_in_order(&stages) {
         let Some((stage, groups)) = stages.get(number as usize).zip(groups.get(number as usize)) else {
             continue;
         };
