@@ -56,6 +56,8 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         ],
     ),
     ("verify", &["api", "client", "directory", "inputs", "proof", "request", "taskfile"]),
+    ("autoscale", &["api", "client", "document", "proof"]),
+    ("terminal", &["api", "client", "slurm"]),
     ("image", &["files", "image-manifest", "proof"]),
     ("attest", &["core", "proof"]),
     ("wire", &["proof", "core"]),

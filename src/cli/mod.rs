@@ -15,7 +15,6 @@ mod no_start;
 mod output;
 #[cfg(feature = "hosting")]
 mod start;
-mod terminal_task;
 mod usage;
 
 use std::ffi::OsString;
@@ -51,7 +50,7 @@ pub fn main() -> ExitCode {
         return status;
     }
     #[cfg(feature = "hosting")]
-    if let Some(status) = terminal_task::run_if_requested(&words) {
+    if let Some(status) = grey_terminal::run_if_requested(&words) {
         return ExitCode::from(status);
     }
     let arguments =

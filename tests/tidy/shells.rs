@@ -38,7 +38,7 @@ const START_PROCESSES: [&str; 22] = [
     // `id`, for the id of a Unix user.
     "src/cli/commands/access/user.rs",
     // The operator's commands for machines.
-    "src/cli/commands/operate/autoscale/provider.rs",
+    "crates/grey-autoscale/src/provider.rs",
     // This binary.
     "src/cli/start.rs",
     // The credential helper of the user's Docker.
@@ -49,7 +49,7 @@ const START_PROCESSES: [&str; 22] = [
     "crates/grey-client/src/system/unix.rs",
     "crates/grey-client/src/system/windows.rs",
     // The program of an interactive task, inside of that task.
-    "src/cli/terminal_task/program.rs",
+    "crates/grey-terminal/src/program.rs",
 ];
 /// The pipelines' files that run a script. `check_words` and `is_tag` check the texts that become part of one.
 const RUN_SCRIPTS: [&str; 7] = [

@@ -7,6 +7,7 @@ pub mod connection;
 pub mod environment;
 pub mod error;
 pub mod files;
+pub mod identity_provider;
 pub mod items;
 mod notice;
 pub mod outcome;

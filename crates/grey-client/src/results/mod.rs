@@ -18,3 +18,4 @@ pub mod slsa;
 pub mod stages;
 pub mod task_results;
 pub mod together;
+pub mod usage_files;

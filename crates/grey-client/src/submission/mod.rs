@@ -4,6 +4,7 @@ pub mod advice;
 pub mod dry_run;
 mod file_times;
 mod ignored;
+pub mod standard_input;
 pub mod stream;
 
 use file_times::warn_of_file_times;
@@ -14,7 +15,7 @@ use ignored::warn_of_ignored_path;
 
 use crate::Reporter;
 use crate::connection::session::{Target, connect};
-use crate::connection::submit::{submit_job, warn_of, without_keep_on_cancel};
+use crate::connection::submit::{note_duplicate, submit_job, warn_of, without_keep_on_cancel};
 use crate::environment::{BuildSettings, Environments};
 use crate::error::Error;
 use crate::files::commit::record_commit;
@@ -104,9 +105,7 @@ impl Sent<'_> {
         let Sent { client, request, inputs, target, reporter } = self;
         let submit = async || submit_job(target, client, request, key, waits, *reporter).await;
         let created = upload::resending(inputs, client, *reporter, submit).await?;
-        if created.duplicate {
-            reporter.note("the job was already submitted with this key");
-        }
+        note_duplicate(&created, *reporter);
         Ok(created)
     }
 

@@ -10,13 +10,13 @@ use grey_api::{
 use grey_client::connection::choice::{Choice, Said};
 use grey_client::connection::contexts::{Context, Contexts, LOCAL, check_name, read_trust};
 use grey_client::error::Error;
+use grey_client::identity_provider::{ProviderClient, answer};
 use grey_client::random::fresh_key;
 use grey_client::system::block_on;
 use grey_client::{NoticeKind, Reporter, harmless, outside};
 use serde::Deserialize;
 
 use super::context::note_override;
-use super::identity_provider::{ProviderClient, answer};
 use super::login_by_browser::by_browser;
 use crate::cli::output::Output;
 

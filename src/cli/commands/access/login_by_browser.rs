@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use grey_api::{CodeLogin, LoginRequest};
 use grey_client::error::Error;
+use grey_client::identity_provider::{ProviderClient, refused};
 use grey_client::random::fresh_key;
 use grey_client::system::{is_own_connection, open_in_browser};
 use grey_client::{NoticeKind, Reporter, harmless};
@@ -15,7 +16,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-use super::identity_provider::{ProviderClient, refused};
 use crate::cli::output::Output;
 
 /// The time for a person to log in.

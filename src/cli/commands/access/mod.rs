@@ -2,7 +2,6 @@
 
 mod browser;
 pub mod context;
-mod identity_provider;
 pub mod login;
 mod login_by_browser;
 pub mod ui;

@@ -23,4 +23,3 @@ pub mod tenant_usage;
 pub mod token;
 pub mod top;
 pub mod trust;
-mod usage_files;

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use grey_api::{Call, Client, FairnessReport, TenantFairness, UsageReport, UsageRow, calls, queries};
 use grey_client::clock::{minute, time_ms};
 use grey_client::error::Error;
+use grey_client::results::usage_files::{UsageFile, save_bill, save_proofs};
 use grey_client::{NoticeKind, Reporter, harmless, units};
 use grey_proof::utc_ms;
 
-use super::usage_files::{UsageFile, save_bill, save_proofs};
 use crate::cli::output::{Output, csv_cell, table};
 
 pub const USAGE_EXAMPLES: &str = "\

@@ -14,7 +14,6 @@ pub mod run;
 pub mod schedule;
 pub mod secret;
 pub mod slurm;
-mod standard_input;
 pub mod submit;
 pub mod task;
 mod task_reads;

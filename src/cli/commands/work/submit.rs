@@ -17,6 +17,7 @@ use grey_client::results::junit;
 use grey_client::results::messages::warn_of_results;
 use grey_client::results::stages::{Pipeline, save_stages};
 use grey_client::submission::dry_run::stages;
+use grey_client::submission::standard_input::StandardInput;
 use grey_client::submission::stream::StreamSettings;
 use grey_client::submission::{Sent, Submission, stream};
 use grey_client::system::{block_on, interrupts};
@@ -27,7 +28,6 @@ use serde::Serialize;
 
 use super::dry_run;
 use super::job::{wait, wait_for_one_of_many};
-use super::standard_input::StandardInput;
 use crate::cli::flags::{ProjectArguments, ReadingArguments};
 use crate::cli::output::Output;
 

@@ -7,11 +7,11 @@ use grey_api::{Client, RetriesRequest, TaskRequest, TaskStatus, calls};
 use grey_client::connection::stop_signals::StopSignals;
 use grey_client::error::{Error, USAGE};
 use grey_client::{NoticeKind, Reporter, units};
+use grey_terminal::{ARGUMENT, LINGER_VARIABLE};
 
 use super::waiting::{OnSignal, wait};
 use crate::cli::commands::work::inside::terminal::{Keyboard, Parting, RemoteTerminal};
 use crate::cli::output::Output;
-use crate::cli::terminal_task::{ARGUMENT, LINGER_VARIABLE};
 
 /// A working day. The default of a tenant is meant for tasks that nobody watches.
 const DEFAULT_TIMEOUT_MS: u64 = 8 * 60 * 60 * 1_000;

@@ -4,18 +4,22 @@ use std::path::Path;
 
 use bytes::Bytes;
 use grey_api::{Call, Client, queries};
-use grey_client::Reporter;
-use grey_client::error::Error;
-use grey_client::files::atomic_file::AtomicFile;
 use grey_proof::{BillEntry, BillHeader, BillReader, BillWriter, Proof, ProofError};
 
-use crate::cli::output::Output;
+use crate::Reporter;
+use crate::error::Error;
+use crate::files::atomic_file::AtomicFile;
 
 /// The request for the first page of a file.
 pub type UsageFile = Call<Bytes, queries::UsageProofs>;
 
 /// Writes the bill of a report to a file. Each page has the certificates that it needs, and the file has them once.
-pub async fn save_bill(client: &Client, first: UsageFile, name: &Path, output: &Output) -> Result<(), Error> {
+pub async fn save_bill(
+    client: &Client,
+    first: UsageFile,
+    name: &Path,
+    reporter: &dyn Reporter,
+) -> Result<(), Error> {
     let invalid = |error: ProofError| Error::failed(format!("the cluster sent an invalid bill: {error}"));
     let (mut file, mut writer) = (AtomicFile::named(name)?, BillWriter::default());
     let (mut after, mut attempts) = (None::<String>, 0_u64);
@@ -36,10 +40,10 @@ pub async fn save_bill(client: &Client, first: UsageFile, name: &Path, output: &
         file.write(&written)?;
         let Some((report, leaf)) = last else { break };
         after = Some(format!("{report}.{leaf}"));
-        output.progress(&format!("{attempts} attempt(s)"));
+        reporter.progress(&format!("{attempts} attempt(s)"));
     }
     file.finish()?;
-    output.note(&format!("{} has {attempts} attempt(s); `grey verify` checks it", name.display()));
+    reporter.note(&format!("{} has {attempts} attempt(s); `grey verify` checks it", name.display()));
     Ok(())
 }
 
@@ -48,11 +52,11 @@ pub async fn save_proofs(
     client: &Client,
     first: UsageFile,
     file: &Path,
-    output: &Output,
+    reporter: &dyn Reporter,
 ) -> Result<(), Error> {
-    let proofs = write_proofs(client, first, AtomicFile::named(file)?, output).await?;
+    let proofs = write_proofs(client, first, AtomicFile::named(file)?, reporter).await?;
     let sums = if proofs > 1 { "sums them up" } else { "checks it" };
-    output.note(&format!("{} has {proofs} proof(s); `grey verify` {sums}", file.display()));
+    reporter.note(&format!("{} has {proofs} proof(s); `grey verify` {sums}", file.display()));
     Ok(())
 }
 
@@ -61,7 +65,7 @@ async fn write_proofs(
     client: &Client,
     first: UsageFile,
     mut file: AtomicFile,
-    output: &Output,
+    reporter: &dyn Reporter,
 ) -> Result<u64, Error> {
     let (mut after, mut proofs) = (None::<String>, 0_u64);
     loop {
@@ -76,7 +80,7 @@ async fn write_proofs(
         after = Some(format!("{report}.{leaf}"));
         proofs += lines.split(|byte| *byte == b'\n').count() as u64;
         file.write(&page)?;
-        output.progress(&format!("{proofs} proof(s)"));
+        reporter.progress(&format!("{proofs} proof(s)"));
     }
     file.finish()?;
     Ok(proofs)

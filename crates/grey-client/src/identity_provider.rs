@@ -1,10 +1,11 @@
 //! Requests of the command line to an identity provider (OpenID Connect).
 
 use grey_api::{LoginProvider, LoginRequest, client_authorization, form_encoded};
-use grey_client::error::Error;
-use grey_client::{harmless, outside};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+
+use crate::error::Error;
+use crate::{harmless, outside};
 
 /// The most bytes of a provider's answer.
 const ANSWER_BYTES: usize = 512 * 1024;

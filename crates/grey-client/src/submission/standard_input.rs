@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
-use grey_client::error::Error;
-use grey_client::files::reading::as_utf8;
 use grey_taskfile::{Format, MAX_FILE_BYTES, PipedFile, of_other_system};
 use serde::de::IgnoredAny;
+
+use crate::error::Error;
+use crate::files::reading::as_utf8;
 
 /// The most bytes up to the end of the first line that is neither blank nor a comment. The longest task has as many.
 const MAX_HEAD_BYTES: usize = 1024 * 1024;

@@ -1,4 +1,4 @@
-//! `grey autoscale`: starts machines for the tasks that wait for a worker, and stops those whose worker has left.
+//! Starts machines for the tasks that wait for a worker, and stops those whose worker has left.
 
 mod config;
 mod machines;
@@ -6,7 +6,8 @@ mod provider;
 mod record;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::convert::Infallible;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use grey_api::{
@@ -22,7 +23,6 @@ use grey_client::{Reporter, harmless, units};
 use self::config::{Config, Pool};
 use self::machines::{Allocation, Machine, Machines, Phase, is_lost_with_tasks};
 use self::record::{Record, lack};
-use crate::cli::output::Output;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// Slurm asks its users not to poll it more often.
@@ -30,30 +30,6 @@ const SLURM_INTERVAL: Duration = Duration::from_secs(10);
 const STOP_RETRY: Duration = Duration::from_secs(30);
 /// The most machines that a round stops.
 const MAX_STOPS: usize = 16;
-
-pub const EXAMPLES: &str = "\
-Examples:
-  grey autoscale --config pools.toml
-
-A file with 1 pool of Slurm allocations:
-  [[pool]]
-  name = \"batch\"
-  cpus = 16
-  memory = \"64GiB\"
-  max = 20
-  time = \"4h\"
-  slurm = [\"--partition=batch\"]
-
-It needs an operator's token, and runs until it is stopped. You can stop it at any time: the next start continues with
-the same machines.";
-
-/// Arguments of `grey autoscale`.
-#[derive(clap::Args)]
-pub struct AutoscaleArguments {
-    /// File with the pools of machines
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
-}
 
 /// The numbers of a pool's machines.
 #[derive(Debug, Clone, Copy, Default)]
@@ -75,7 +51,7 @@ impl Census {
 struct Autoscaler<'a> {
     config: &'a Config,
     client: Client,
-    output: &'a Output,
+    reporter: &'a dyn Reporter,
     machines: Machines,
     records: BTreeMap<String, Record>,
     slurm_asked: Option<Instant>,
@@ -94,7 +70,7 @@ fn at_once<T: Sync>(items: &[T], run: impl Fn(&T) -> Result<(), String> + Sync) 
 
 impl<'a> Autoscaler<'a> {
     fn log(&self, text: &str) {
-        self.output.note(&format!("{} {}", grey_proof::utc(wall_ms()).unwrap_or_default(), harmless(text)));
+        self.reporter.note(&format!("{} {}", grey_proof::utc(wall_ms()).unwrap_or_default(), harmless(text)));
     }
 
     fn pool_of(&self, machine: &Machine) -> Option<&'a Pool> {
@@ -320,9 +296,9 @@ impl<'a> Autoscaler<'a> {
     }
 }
 
-/// Runs `grey autoscale` until a signal ends it.
-pub fn autoscale(arguments: &AutoscaleArguments, target: &Target, output: &Output) -> Result<u8, Error> {
-    let config = Config::read(&arguments.config)?;
+/// Runs the pools of a file until a signal ends the process.
+pub fn run(file: &Path, target: &Target, reporter: &dyn Reporter) -> Result<Infallible, Error> {
+    let config = Config::read(file)?;
     let machines = Machines::open(&config.state)?;
     if let Some(orphan) =
         machines.all.iter().find(|machine| config.pools.iter().all(|pool| pool.name != machine.pool))
@@ -332,11 +308,11 @@ pub fn autoscale(arguments: &AutoscaleArguments, target: &Target, output: &Outpu
         return Err(error.hint("keep it with `max = 0` until they are stopped"));
     }
     block_on(async {
-        let client = connect(target, output).await?;
+        let client = connect(target, reporter).await?;
         let mut autoscaler = Autoscaler {
             config: &config,
             client,
-            output,
+            reporter,
             machines,
             records: BTreeMap::new(),
             slurm_asked: None,
