@@ -324,6 +324,18 @@ fn cargo_test_reuses_every_library_of_cargo_run() {
 }
 
 #[test]
+fn libraries_of_the_client_print_nothing_and_read_no_flags() {
+    for name in ["autoscale", "client", "inputs", "taskfile", "verify"] {
+        for path in sources(&root().join(format!("crates/grey-{name}/src"))) {
+            let text = fs::read_to_string(&path).unwrap();
+            for word in ["print!(", "println!(", "io::stdout()", "io::stderr().lock()", "clap::"] {
+                assert!(!text.contains(word), "{} has `{word}`; report a notice instead", path.display());
+            }
+        }
+    }
+}
+
+#[test]
 fn pure_crates_have_no_clock_chance_io_or_hash_order() {
     for name in PURE {
         for path in sources(&root().join(format!("crates/grey-{name}/src"))) {

@@ -38,7 +38,7 @@ pub struct Global {
     /// Print JSON: the same as `--output json`
     #[arg(long, global = true, overrides_with = "output")]
     pub json: bool,
-    /// Print only results
+    /// Print only results and warnings
     #[arg(long, short, global = true)]
     pub quiet: bool,
 }

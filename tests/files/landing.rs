@@ -124,7 +124,7 @@ fn run_explains_an_assignment_and_unfetched_files() {
 #[test]
 fn files_of_an_earlier_run_are_named() {
     let home = Home::new();
-    let run = |parts| said(&home, &format!("grey run --out 'part*' --results r -- touch {parts}"));
+    let run = |parts| said(&home, &format!("grey run -q --out 'part*' --results r -- touch {parts}"));
     assert!(!run("part1 part2 part3").contains("earlier run"));
     assert_has(&run("part1 part2"), &["r also has 1 file(s) of an earlier run or from elsewhere: `part3`"]);
     home.writes_job("[[task]]\ncommand = ['true']");

@@ -4,9 +4,9 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::Reporter;
 use crate::error::{Error, INTERRUPTED, TERMINATED};
 use crate::system::{EndRequests, Interrupts, block_on, interrupts, watch_end_requests};
+use crate::{NoticeKind, Reporter};
 
 /// The time in which a command removes its unfinished files, or restores the terminal.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -103,7 +103,7 @@ impl StopSignals {
                 submitted = &mut submission => break submitted,
                 () = self.recv() => {
                     if is_early {
-                        reporter.note("the cluster has not answered yet; it may still start the task");
+                        reporter.notify(NoticeKind::Failure, "the cluster has not answered yet; it may still start the task");
                         return None;
                     }
                     is_early = true;

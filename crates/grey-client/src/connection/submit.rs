@@ -57,7 +57,10 @@ pub fn without_keep_on_cancel(
     error.problem().filter(|problem| problem.detail.contains("unknown field `keep_on_cancel`"))?;
     let mut plain = request.clone();
     plain.tasks.iter_mut().for_each(|task| task.keep_on_cancel = false);
-    reporter.note("this cluster needs an upgrade to keep the files of cancelled tasks");
+    reporter.notify(
+        NoticeKind::SettingIgnored,
+        "this cluster needs an upgrade to keep the files of cancelled tasks",
+    );
     (plain != *request).then_some(plain)
 }
 

@@ -34,7 +34,7 @@ pub async fn tasks_of_job(client: &Client, job: &str, reporter: &dyn Reporter) -
             .hint(format!("`grey job wait {job}` waits for it")));
     }
     if let Some(whole) = &status.partial_rerun_of {
-        reporter.note(&format!(
+        reporter.notify(NoticeKind::ResultIncomplete, &format!(
             "{job} repeats only some tasks of {whole}, so its bundle has only those and the ones whose files they got; if \
              the task file has more, export a `grey job rerun {whole} --all`"
         ));
@@ -129,7 +129,10 @@ impl Contents {
                     if !self.written.is_empty()
                         && error.problem().is_some_and(|problem| problem.code == ErrorCode::NotRetained) =>
                 {
-                    reporter.note(&format!("t{next} has expired, so the chain ends before it"));
+                    reporter.notify(
+                        NoticeKind::WeakEvidence,
+                        &format!("t{next} has expired, so the chain ends before it"),
+                    );
                     continue;
                 }
                 page => page?,
@@ -189,7 +192,7 @@ pub async fn save_bundle(
         reporter.notify(NoticeKind::WeakEvidence, &format!("warning: somebody entered t{task} while it ran, so the bundle will not verify against a task file"));
     }
     if sealed > 0 {
-        reporter.note(&format!("it lacks the inputs of {sealed} task(s): they ran no program or before an upgrade, or are deleted"));
+        reporter.notify(NoticeKind::WeakEvidence, &format!("it lacks the inputs of {sealed} task(s): they ran no program or before an upgrade, or are deleted"));
     }
     Ok(())
 }

@@ -16,18 +16,22 @@ pub fn restrict_cache(tasks: &mut [TaskRequest], inputs: &Inputs, reporter: &dyn
     };
     let mut restricted = tasks.iter_mut().filter(is_unsafe).peekable();
     if restricted.peek().is_some() {
-        reporter.note(&format!(
-            "a symlink leads to files that are not sent, so the task is not cached; {ALWAYS}"
-        ));
+        reporter.notify(
+            NoticeKind::NotCached,
+            &format!("a symlink leads to files that are not sent, so the task is not cached; {ALWAYS}"),
+        );
     }
     restricted.for_each(|task| task.cache = None);
     let mut asking = tasks.iter().filter(|task| matches!(task.cache.as_deref(), Some("on" | "strict")));
     if let Some((task, input)) = asking.find_map(|task| Some((task, uncovered_input(task)?))) {
         let name =
             task.name.as_ref().map_or_else(|| "the task".to_owned(), |name| format!("`{}`", harmless(name)));
-        reporter.note(&format!(
-            "{name} has {input}, through which its result can change, so it is not cached; {ALWAYS}"
-        ));
+        reporter.notify(
+            NoticeKind::NotCached,
+            &format!(
+                "{name} has {input}, through which its result can change, so it is not cached; {ALWAYS}"
+            ),
+        );
     }
 }
 
@@ -42,9 +46,12 @@ pub async fn report_cache(client: &Client, job: &JobStatus, reporter: &dyn Repor
     // Servers that lack this request watch no task.
     let Ok(found) = client.call(calls::get_job_cache(&job.id)).await else { return };
     if let Some(task) = &found.unwatched_hit {
-        reporter.note(&format!(
-            "Grey did not watch what some hits read, such as {task}; `cache = \"strict\"` runs them again"
-        ));
+        reporter.notify(
+            NoticeKind::ResultOutdated,
+            &format!(
+                "Grey did not watch what some hits read, such as {task}; `cache = \"strict\"` runs them again"
+            ),
+        );
     }
     for (task, reason) in &found.reasons {
         reporter.notify(NoticeKind::NotCached, &format!("{task}: not cached: {}", harmless(reason)));

@@ -11,9 +11,9 @@ use super::destination::{Destination, Expected};
 use super::expired::Expired;
 use super::messages::Messages;
 use super::task_results::{proof, relative, save_outputs, task_page, with_kept_files};
-use crate::Reporter;
 use crate::error::Error;
 use crate::files::reading::digest_of;
+use crate::{NoticeKind, Reporter};
 
 /// Tasks whose results are fetched at the same time.
 const CONCURRENT_TASKS: usize = 8;
@@ -40,10 +40,13 @@ pub async fn save_results(
             error.hint(format!("{to} has everything of {} task(s) that is still kept", saved.with_result))
         );
     }
-    reporter.note(&match saved.with_result {
-        0 => format!("no task has a result, so nothing is written to {to}"),
-        tasks => format!("results of {tasks} task(s) in {to}"),
-    });
+    match saved.with_result {
+        0 => reporter.notify(
+            NoticeKind::ResultIncomplete,
+            &format!("no task has a result, so nothing is written to {to}"),
+        ),
+        tasks => reporter.note(&format!("results of {tasks} task(s) in {to}")),
+    }
     Ok(())
 }
 

@@ -80,10 +80,13 @@ pub async fn save_kept_files(
     let task = with_kept_files(client, task, reporter).await?;
     let Some(kept) = &task.kept else {
         if task.attempt > 0 {
-            reporter.note(&format!(
-                "{} has kept no files; this needs --keep-on-cancel, and a worker that stays in contact",
-                task.id
-            ));
+            reporter.notify(
+                NoticeKind::DataLost,
+                &format!(
+                    "{} has kept no files; this needs --keep-on-cancel, and a worker that stays in contact",
+                    task.id
+                ),
+            );
         }
         return Ok(());
     };
@@ -92,10 +95,13 @@ pub async fn save_kept_files(
     }
     let count = count_of_files(kept);
     if count == 0 {
-        reporter.note(&format!(
-            "{} has kept no files; either it wrote none, or its worker is older than Grey 0.4.0",
-            task.id
-        ));
+        reporter.notify(
+            NoticeKind::DataLost,
+            &format!(
+                "{} has kept no files; either it wrote none, or its worker is older than Grey 0.4.0",
+                task.id
+            ),
+        );
         return Ok(());
     }
     let saved = reporter.during("fetching the output files", save_outputs(client, kept, to)).await;

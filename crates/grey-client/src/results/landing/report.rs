@@ -150,12 +150,15 @@ impl Landing {
     fn note_files(&self, others: &BTreeSet<PathBuf>, reporter: &dyn Reporter) {
         if !others.is_empty() {
             let least = if others.len() < MAX_OTHERS { "" } else { "at least " };
-            reporter.note(&format!(
-                "{} also has {least}{} file(s) of an earlier run or from elsewhere: {}",
-                self.top.display(),
-                others.len(),
-                listed(others)
-            ));
+            reporter.notify(
+                NoticeKind::ResultOutdated,
+                &format!(
+                    "{} also has {least}{} file(s) of an earlier run or from elsewhere: {}",
+                    self.top.display(),
+                    others.len(),
+                    listed(others)
+                ),
+            );
         }
     }
 }

@@ -203,7 +203,10 @@ impl<'a> Update<'a> {
         self.save_record();
         if !self.removed.is_empty() {
             let (count, names) = (self.removed.len(), listed(&self.removed));
-            reporter.note(&format!("removed {count} file(s) that are no longer results: {names}"));
+            reporter.notify(
+                NoticeKind::FilesMoved,
+                &format!("removed {count} file(s) that are no longer results: {names}"),
+            );
         }
         let kept = self.plans.values().flat_map(|plan| &plan.kept);
         let earlier: BTreeSet<_> = kept
