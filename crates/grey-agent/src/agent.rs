@@ -7,9 +7,9 @@ use contact::Age;
 use drain::Drain;
 use grey_core::{
     Abilities, Ability, Assignment, AttemptId, AttemptResult, BlobReference, CertifiedTier,
-    DirectoryReference, Finished, FromWorker, JobId, Outcome, RegisterWorker, Report, ReportAnswer,
-    Resources, Revoked, SandboxLevel, SaveState, StatementVersion, ToWorker, Usage, WorkerId, WorkerMessage,
-    limits,
+    DirectoryReference, Finished, FromWorker, JobId, Note, NoteKind, Outcome, RegisterWorker, Report,
+    ReportAnswer, Resources, Revoked, SandboxLevel, SaveState, StatementVersion, ToWorker, Usage, WorkerId,
+    WorkerMessage, limits,
 };
 use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, SigningKey};
@@ -108,6 +108,8 @@ pub struct Agent {
     may_extend: bool,
     /// Whether it has got [`WorkerMessage::OfferReturns`]. Only a restore lowers the level, and that removes all workers.
     may_return: bool,
+    /// The same for [`WorkerMessage::OfferNotes`].
+    may_note: bool,
     sampled: Sampled,
     lease: Option<Lease>,
     pub(crate) held: BTreeMap<AttemptId, Held>,
@@ -159,6 +161,7 @@ impl Agent {
             statements: StatementVersion::V1,
             may_extend: false,
             may_return: false,
+            may_note: false,
             sampled: Sampled::default(),
             lease: options.lease.clone().map(Lease::new).transpose()?,
             held: BTreeMap::new(),
@@ -332,6 +335,7 @@ impl Agent {
             WorkerMessage::SignVersion2 => self.statements = StatementVersion::V2,
             WorkerMessage::OfferTolerances => self.may_extend = true,
             WorkerMessage::OfferReturns => self.may_return = true,
+            WorkerMessage::OfferNotes => self.may_note = true,
             WorkerMessage::OfferSamples => self.sampled.is_offered = true,
             WorkerMessage::Tolerate(tolerances) => self.tolerate(&tolerances),
         }
@@ -570,6 +574,7 @@ impl Agent {
             // Only a result reaches the task's history.
             result.message.insert_str(0, AttemptResult::RETURNED);
             result.message.truncate(result.message.floor_char_boundary(limits::MESSAGE_BYTES));
+            result.added.add_notes([Note::new(NoteKind::Returned, &result.message)]);
             is_returned = false;
         }
         if let Some(drain) = self.drain.as_mut().filter(|_| is_returned) {
@@ -584,6 +589,9 @@ impl Agent {
 
     fn note_ended(&mut self, attempt: AttemptId, mut held: Held, mut result: AttemptResult, usage: Usage) {
         held.note_influences(&mut result);
+        // An empty list tells the cluster that the words of the message mean nothing.
+        let notes = result.added.notes.take().unwrap_or_default();
+        result.added.notes = (self.may_note && !result.message.is_empty()).then_some(notes);
         if self.ended.is_empty() {
             self.ended_since_us = self.now_us;
         }

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use grey_core::{
-    Abilities, AttemptId, DirectoryReference, Outcome, Resources, ResultFields, Sample, SandboxLevel,
-    TaskSpec, Tolerance, Usage, UsageSource,
+    Abilities, AttemptId, AttemptResult, DirectoryReference, Note, NoteKind, Outcome, Resources,
+    ResultFields, Sample, SandboxLevel, TaskSpec, Tolerance, Usage, UsageSource,
 };
 use grey_proof::Digest;
 
@@ -182,7 +182,7 @@ pub enum StopReason {
     Cancelled,
     /// The worker shuts down, or the cluster does not want the attempt: it ends as [`Outcome::Infrastructure`].
     Infrastructure,
-    /// The worker's lease has ended: the attempt ends as [`grey_core::AttemptResult::is_lease_expiry`] describes.
+    /// The worker's lease has ended: the attempt ends as [`AttemptResult::is_lease_expiry`] describes.
     LeaseEnded,
     /// The time of a drain is over. The attempt gets its stop grace, and ends as [`Outcome::Infrastructure`].
     Drained,
@@ -191,6 +191,12 @@ pub enum StopReason {
 }
 
 impl StopReason {
+    /// The note of the stopped attempt.
+    pub fn note(self) -> Option<Note> {
+        (self == StopReason::LeaseEnded)
+            .then(|| Note::new(NoteKind::LeaseExpired, AttemptResult::LEASE_EXPIRED))
+    }
+
     /// The outcome of the stopped attempt.
     pub fn outcome(self) -> Outcome {
         match self {

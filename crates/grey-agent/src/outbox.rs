@@ -114,7 +114,8 @@ pub(crate) fn hashed_bytes(tenant: &str, result: &AttemptResult) -> usize {
         .as_ref()
         .map_or(0, |reads| content(&reads.list) + reads.not_cached.as_ref().map_or(0, String::len));
     let user = result.added.run_as.as_ref().map_or(0, |user| user.name.len());
-    STATEMENT_BYTES + tenant.len() + user + outputs + reads + result.message.len()
+    let notes: usize = result.added.notes.iter().flatten().map(|note| note.text.len()).sum();
+    STATEMENT_BYTES + tenant.len() + user + outputs + reads + result.message.len() + notes
 }
 
 impl Outbox {

@@ -22,7 +22,7 @@ use offer::{abilities, findings};
 
 use crate::attempt::limits::Limits;
 use crate::attempt::shortage::{Shortages, Waits, attempts_with_descriptors, is_shortage};
-use crate::attempt::{self, Ground, Ran, never_ran, stopped};
+use crate::attempt::{self, Ground, Ran, never_ran, stopped_early};
 use crate::cgroup::{Groups, Mounted, Unenforceable};
 use crate::directory::WorkDirectory;
 use crate::error::ExecError;
@@ -273,7 +273,7 @@ impl Drop for ProcessExecutor {
             return self.shared.shim_client.leave();
         }
         for Queued { execution, .. } in queued {
-            self.shared.refuse(execution.attempt, stopped(StopReason::Infrastructure));
+            self.shared.stop_early(execution.attempt, StopReason::Infrastructure);
         }
     }
 }
@@ -314,7 +314,7 @@ impl Executor for ProcessExecutor {
         }
         if state.take_queued(attempt) {
             drop(state);
-            return self.shared.refuse(attempt, stopped(reason));
+            return self.shared.stop_early(attempt, reason);
         }
         // The shim stops an attempt that runs already. A thread reports its end later.
         if let Some(pending_control) = state.pending_control(attempt) {
@@ -560,6 +560,10 @@ impl Shared {
         self.finished(never_ran(attempt, self.capabilities.sandbox, outcome, message));
     }
 
+    fn stop_early(&self, attempt: AttemptId, reason: StopReason) {
+        self.finished(stopped_early(attempt, self.capabilities.sandbox, reason));
+    }
+
     fn spawn(self: Arc<Shared>) -> std::io::Result<()> {
         std::thread::Builder::new()
             .name("grey-attempt".to_owned())
@@ -685,10 +689,9 @@ impl Shared {
         started: &dyn Fn(),
     ) -> Ran {
         let (attempt, mut waits) = (execution.attempt, Waits::new());
-        let never = |outcome, message: &str| {
-            let level = self.capabilities.sandbox;
-            Ran::Ended(Box::new(never_ran(attempt, level, outcome, message)))
-        };
+        let level = self.capabilities.sandbox;
+        let never =
+            |outcome, message: &str| Ran::Ended(Box::new(never_ran(attempt, level, outcome, message)));
         if let Some(message) = self.refusal(&execution.spec) {
             // As a fault of the worker, it would open the circuit breaker for all tenants.
             return never(Outcome::InputRefused, &message);
@@ -703,8 +706,7 @@ impl Shared {
                 self.shortages.note(&error);
                 waits.wait();
                 if let Err(reason) = pending_control.begin_again() {
-                    let (outcome, message) = stopped(reason);
-                    return never(outcome, message);
+                    return Ran::Ended(Box::new(stopped_early(attempt, level, reason)));
                 }
                 if self.state().closed {
                     return Ran::Left;

@@ -161,6 +161,7 @@ fn size_bytes(message: &WorkerMessage) -> u64 {
         | WorkerMessage::OfferTolerances
         | WorkerMessage::OfferSamples
         | WorkerMessage::OfferReturns
+        | WorkerMessage::OfferNotes
         | WorkerMessage::SignVersion2 => SMALL,
     }
 }
@@ -176,6 +177,7 @@ fn class(message: &WorkerMessage) -> Class {
         | WorkerMessage::OfferTolerances
         | WorkerMessage::OfferSamples
         | WorkerMessage::OfferReturns
+        | WorkerMessage::OfferNotes
         | WorkerMessage::Tolerate(_)
         | WorkerMessage::SignVersion2 => Class::Ending,
         WorkerMessage::Assign(_) | WorkerMessage::ChangeTimeout(..) | WorkerMessage::Revoke(_) => {

@@ -1,6 +1,8 @@
 //! Parts of the protocol that a worker may use only once the feature level allows them.
 
-use grey_core::{Abilities, Ability, STATEMENT_V2_LEVEL, TOLERANCE_LEVEL, USAGE_LEVEL, WorkerMessage};
+use grey_core::{
+    Abilities, Ability, NOTES_LEVEL, STATEMENT_V2_LEVEL, TOLERANCE_LEVEL, USAGE_LEVEL, WorkerMessage,
+};
 use grey_proof::Digest;
 
 use crate::server::Server;
@@ -33,6 +35,7 @@ impl Offer {
                 level: grey_core::RESILIENCE_LEVEL,
                 message: WorkerMessage::OfferReturns,
             },
+            Offer { ability: Ability::Notes, level: NOTES_LEVEL, message: WorkerMessage::OfferNotes },
         ];
         all.into_iter().filter(|offer| abilities.has(offer.ability)).collect()
     }

@@ -141,6 +141,7 @@ fn describe(message: &WorkerMessage) -> String {
         WorkerMessage::OfferTolerances => "tolerances are offered".to_owned(),
         WorkerMessage::OfferSamples => "samples are taken".to_owned(),
         WorkerMessage::OfferReturns => "returns are taken".to_owned(),
+        WorkerMessage::OfferNotes => "notes are taken".to_owned(),
         WorkerMessage::Tolerate(tolerances) => format!("tolerate {tolerances:?}"),
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use grey_core::AttemptResult;
+use grey_core::{AttemptResult, Note, NoteKind};
 use grey_node::attempts::room_wait::is_waiting_for_room;
 use grey_node::blobs::Blobs;
 use grey_proof::Digest;
@@ -70,8 +70,8 @@ impl Facts {
     }
 }
 
-/// Logs that an attempt's last checkpoint is lost, and returns the message for its result.
-pub(crate) fn dropped_checkpoint(task: grey_core::TaskId, reason: &str) -> String {
+/// Logs that an attempt's last checkpoint is lost, and returns the note for its result.
+pub(crate) fn dropped_checkpoint(task: grey_core::TaskId, reason: &str) -> Note {
     tracing::error!(%task, reason, "the last checkpoint of a task is dropped; it repeats the work since the one before");
-    format!("{}: {reason}", AttemptResult::CHECKPOINT_DROPPED)
+    Note::new(NoteKind::CheckpointDropped, &format!("{}: {reason}", AttemptResult::CHECKPOINT_DROPPED))
 }

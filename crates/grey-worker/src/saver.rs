@@ -9,7 +9,7 @@ use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use grey_agent::{CompleteState, Executed, Executor, StateError, StopReason};
-use grey_core::{AttemptId, Outcome, TaskSpec, limits};
+use grey_core::{AttemptId, Note, Outcome, TaskSpec, limits};
 use grey_node::attempts::messages::WorkerMessage;
 use grey_node::blobs::Blobs;
 use grey_node::spawn::spawn_blocking;
@@ -84,9 +84,9 @@ impl Saver {
     }
 
     /// Saves the last state of an attempt that has ended, unless its task ends with it. A state that is refused fails the
-    /// attempt, because the task would otherwise go on in the belief that its work is safe. Returns the message about one that
+    /// attempt, because the task would otherwise go on in the belief that its work is safe. Returns the note about one that
     /// is dropped for another reason.
-    pub(crate) async fn finish(self, executed: &mut Executed, is_cancelled: &AtomicBool) -> Option<String> {
+    pub(crate) async fn finish(self, executed: &mut Executed, is_cancelled: &AtomicBool) -> Option<Note> {
         let Saver { mut task, running, is_member } = self;
         if executed.outcome == Outcome::Exited(0) && !is_member {
             task.shutdown().await;
@@ -102,6 +102,7 @@ impl Saver {
                 refusal @ StateError::Refused(_) => {
                     (executed.outcome, executed.message) = (Outcome::OutputRefused, refusal.to_string());
                     executed.message.truncate(executed.message.floor_char_boundary(limits::MESSAGE_BYTES));
+                    executed.added.notes = None;
                     break;
                 }
             }

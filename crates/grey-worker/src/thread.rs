@@ -14,8 +14,8 @@ use grey_agent::{
     stopped_before_start, unstarted,
 };
 use grey_core::{
-    AttemptId, AttemptResult, ExecutorKind, FromWorker, GPU, InputDirectory, InputFile, Items, Outcome,
-    Stage, TaskSpec, Usage,
+    AttemptId, AttemptResult, ExecutorKind, FromWorker, GPU, InputDirectory, InputFile, Items, Note,
+    NoteKind, Outcome, Stage, TaskSpec, Usage,
 };
 use grey_node::attempts::messages::{Received, WorkerMessage};
 use grey_node::blobs::item_lists;
@@ -572,11 +572,10 @@ impl Worker {
         let (result, usage) = match (pending.stop, outcome) {
             (None, Ok(_)) if self.agent.is_parked(&execution.attempt) => {
                 let reason = "it gave up its CPUs while its inputs waited for the bucket";
-                unstarted(
-                    Outcome::Infrastructure,
-                    &[AttemptResult::RETURNED, reason].concat(),
-                    attempt_date_ms(),
-                )
+                let message = [AttemptResult::RETURNED, reason].concat();
+                let (mut result, usage) = unstarted(Outcome::Infrastructure, &message, attempt_date_ms());
+                result.added.add_notes([Note::new(NoteKind::Returned, &message)]);
+                (result, usage)
             }
             (None, Ok(Received { item, gathered })) => {
                 if let Some(record) = self.agent.received(execution.attempt, item.as_ref(), &gathered) {

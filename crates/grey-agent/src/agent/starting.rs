@@ -136,7 +136,9 @@ pub fn stopped_before_start(reason: StopReason, wall_ms: u64) -> (AttemptResult,
             "stopped before it started"
         }
     };
-    unstarted(reason.outcome(), message, wall_ms)
+    let (mut result, usage) = unstarted(reason.outcome(), message, wall_ms);
+    result.added.add_notes(reason.note());
+    (result, usage)
 }
 
 /// The result of an attempt that never ran.

@@ -5,9 +5,9 @@ use grey_core::{AttemptId, Epoch, FromWorker, TaskId, ToWorker, WorkerId, Worker
 
 use super::{TestCluster, key, options};
 
-const ATTEMPT: AttemptId = AttemptId { task: TaskId(1), epoch: Epoch(1) };
+pub(super) const ATTEMPT: AttemptId = AttemptId { task: TaskId(1), epoch: Epoch(1) };
 
-fn fetching(offers: Vec<WorkerMessage>) -> Agent {
+pub(super) fn fetching(offers: Vec<WorkerMessage>) -> Agent {
     let mut cluster = TestCluster::new();
     let job = cluster.submit(1);
     let options = AgentOptions { lease: Some(WorkerLeaseOptions::default()), ..options(1) };
@@ -22,7 +22,7 @@ fn fetching(offers: Vec<WorkerMessage>) -> Agent {
     agent
 }
 
-fn after(agent: &mut Agent, ms: u64) -> Vec<Output> {
+pub(super) fn after(agent: &mut Agent, ms: u64) -> Vec<Output> {
     agent.elapse(ms * 1_000);
     agent.settle().unwrap();
     agent.outputs().collect()

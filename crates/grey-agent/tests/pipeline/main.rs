@@ -4,6 +4,7 @@
 
 mod draining;
 mod fetching;
+mod notes;
 mod starts;
 mod versions;
 

@@ -120,7 +120,7 @@ impl RetentionRow {
         let history_ms = self.time_ms(Retained::History);
         for retained in [Retained::Logs, Retained::Results] {
             if self.time_ms(retained) > history_ms {
-                return refuse(retained, "is longer than the retention time of history", history_ms);
+                return refuse(retained, Rejection::LONGER_THAN_HISTORY, history_ms);
             }
         }
         Ok(self)

@@ -212,7 +212,7 @@ impl Transaction<'_> {
         let queued = &mut self.tenant_mut(tenant)?.queued_tasks;
         *queued = queued.saturating_add(more);
         if *queued > limit {
-            return Err(too_many("queued tasks", limit));
+            return Err(too_many(Rejection::QUEUED_TASKS, limit));
         }
         if charged != quota {
             self.rows.quotas.insert(tenant, charged);

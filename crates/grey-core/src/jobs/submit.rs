@@ -75,7 +75,7 @@ impl Transaction<'_> {
         };
         let queue_limit = quota.quota.queued_tasks.unwrap_or_else(|| self.rows.base.default_queued_tasks());
         if queued > queue_limit {
-            return Err(too_many("queued tasks", queue_limit));
+            return Err(too_many(Rejection::QUEUED_TASKS, queue_limit));
         }
         self.rows.base.check_quota(&body)?;
         self.rows.base.check_sources(&body)?;

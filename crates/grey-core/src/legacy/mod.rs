@@ -5,6 +5,7 @@
 
 mod fair_share;
 mod planner;
+mod sentences;
 mod steal;
 mod switches;
 mod verification;

@@ -6,7 +6,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::entering::{Entered, Influences};
 use super::ids::{Epoch, TaskRange};
-use super::level::{ENTERING_LEVEL, SITE_LEVEL, WATCH_LEVEL};
+use super::level::{ENTERING_LEVEL, NOTES_LEVEL, SITE_LEVEL, WATCH_LEVEL};
+use super::note::{Note, NoteKind};
 use super::tagged::tagged_fields;
 use super::tagged::tail::Tail;
 use super::task::{Architecture, BlobReference, DirectoryReference, SandboxLevel};
@@ -203,6 +204,8 @@ tagged_fields! {
         influences: Influences = 3, since ENTERING_LEVEL;
         /// The option `run_as` of its task, which its statement names.
         run_as: Box<RunAs> = 4, since SITE_LEVEL;
+        /// The facts in its message. Without this field, the message is empty, or its worker could not send notes.
+        notes: Vec<Note> = 5, since NOTES_LEVEL;
     }
 }
 
@@ -263,29 +266,28 @@ impl<'de> Deserialize<'de> for AttemptResult {
 }
 
 impl AttemptResult {
-    /// The start of the message of an attempt that its worker has ended for lack of contact. Workers of all releases
-    /// write it.
-    pub const LEASE_EXPIRED: &str = "the worker's lease expired";
-    /// The start of the message of an attempt that its worker returns to the queue. The reason follows.
-    pub const RETURNED: &str = "its worker returned it: ";
-    /// The start of a message, or of such a reason, about a checkpoint that has not reached the cluster.
-    pub const CHECKPOINT_DROPPED: &str = "its last checkpoint was dropped";
+    /// The text of its note of a kind that the core acts on.
+    fn note(&self, kind: NoteKind) -> Option<&str> {
+        match &self.added.notes {
+            Some(notes) => notes.iter().find(|note| note.kind == kind).map(|note| note.text.as_str()),
+            None => self.note_in_message(kind),
+        }
+    }
 
     /// Whether the worker returns the attempt, as with [`Revoked`](crate::Revoked), but with a reason that history keeps.
     pub fn is_return(&self) -> bool {
-        self.outcome == Outcome::Infrastructure && self.message.starts_with(AttemptResult::RETURNED)
+        self.outcome == Outcome::Infrastructure && self.note(NoteKind::Returned).is_some()
     }
 
     /// The message about its last checkpoint, if that was dropped.
     pub fn dropped_checkpoint(&self) -> Option<&str> {
-        let reason = self.message.strip_prefix(AttemptResult::RETURNED).unwrap_or(&self.message);
-        reason.starts_with(AttemptResult::CHECKPOINT_DROPPED).then_some(reason)
+        self.note(NoteKind::CheckpointDropped)
     }
 
     /// Whether the worker has ended the attempt because no leader answered. If the cluster still holds the attempt, no
     /// leader has missed the worker either: the servers were away, and neither task nor worker is at fault.
     pub fn is_lease_expiry(&self) -> bool {
-        self.outcome == Outcome::Infrastructure && self.message.starts_with(AttemptResult::LEASE_EXPIRED)
+        self.outcome == Outcome::Infrastructure && self.note(NoteKind::LeaseExpired).is_some()
     }
 
     pub fn has_undeclared_reads(&self) -> bool {

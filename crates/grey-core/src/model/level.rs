@@ -173,3 +173,6 @@ pub const PROJECT_LEVEL: u16 = 36;
 
 /// Introduces mapped users, the rights of jobs, aliases of tenants, partitions, and the choice of workers by name.
 pub const SITE_LEVEL: u16 = 36;
+
+/// Introduces the notes of results.
+pub const NOTES_LEVEL: u16 = OPEN_LEVEL;

@@ -99,6 +99,9 @@ pub const ITEMS_BYTES: u64 = 256 * 1024 * 1024;
 /// Bytes of a result's message.
 pub const MESSAGE_BYTES: usize = 512;
 
+/// Notes of a result. The text of each has at most [`MESSAGE_BYTES`].
+pub const RESULT_NOTES: usize = 8;
+
 /// The longest timeout: 30 days, in milliseconds.
 pub const TIMEOUT_MS: u64 = 30 * 24 * 3_600 * 1_000;
 

@@ -204,6 +204,13 @@ fn in_use_text(job: JobId, by: JobId) -> String {
     }
 }
 
+impl Rejection {
+    /// The `what` of [`Rejection::QueueFull`] for the limit that makes room by itself.
+    pub const QUEUED_TASKS: &str = "queued tasks";
+    /// The `problem` of [`Rejection::OutOfBounds`] for content that would outlast its job.
+    pub const LONGER_THAN_HISTORY: &str = "is longer than the retention time of history";
+}
+
 /// The owner of items whose number is limited.
 fn owner_of(what: &str) -> &'static str {
     match what {

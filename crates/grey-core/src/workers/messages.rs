@@ -100,9 +100,12 @@ pub enum WorkerMessage {
     Interrupt(AttemptId, u64),
     /// The answer to [`FromWorker::Save`] of the state with this digest.
     Saved(AttemptId, Digest),
-    /// The worker may ask for tolerances before a start, and report results that [return](crate::AttemptResult::RETURNED)
+    /// The worker may ask for tolerances before a start, and report results that [return](crate::AttemptResult::is_return)
     /// their attempts. Only for workers that announced [`crate::Ability::Return`].
     OfferReturns,
+    /// The worker may report results with [notes](crate::Note). Only for workers that announced
+    /// [`crate::Ability::Notes`].
+    OfferNotes,
 }
 
 /// The cluster's answer to a report.

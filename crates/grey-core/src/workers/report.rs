@@ -452,6 +452,12 @@ fn check_shape(body: &Report) -> Result<(), Rejection> {
                 return refuse("reads", "are too long for a report", limits::INLINE_OUTPUT_BYTES as u64);
             }
         }
+        let notes = run.result.added.notes.as_deref().unwrap_or_default();
+        if notes.len() > limits::RESULT_NOTES
+            || notes.iter().any(|note| note.text.len() > limits::MESSAGE_BYTES)
+        {
+            return refuse("notes", "are too many or too long", limits::RESULT_NOTES as u64);
+        }
         if run.result.message.len() > limits::MESSAGE_BYTES {
             return refuse("message", "is too long", limits::MESSAGE_BYTES as u64);
         }

@@ -1,10 +1,10 @@
 //! Attempts that outlive the lease of their worker: their tolerances, and the wait for them.
 
 use grey_core::{
-    Ability, AttemptId, AttemptResult, Cancel, Command, CountWait, DeclareOff, DisconnectSetting, Effect,
-    Epoch, ExtendLease, HistoryRecord, LoseWorker, Outcome, Phase, RecordSeries, Sample, Series,
-    SetDisconnect, State, Target, TaskId, TaskRange, TaskSpec, TenantId, Tolerance, WorkerId, WorkerSeries,
-    limits, plan,
+    Ability, AttemptId, Cancel, Command, CountWait, DeclareOff, DisconnectSetting, Effect, Epoch,
+    ExtendLease, HistoryRecord, LoseWorker, NOTES_LEVEL, Note, NoteKind, Outcome, Phase, RecordSeries,
+    Sample, Series, SetDisconnect, State, Target, TaskId, TaskRange, TaskSpec, TenantId, Tolerance, WorkerId,
+    WorkerSeries, limits, plan,
 };
 use grey_proof::Digest;
 
@@ -197,12 +197,67 @@ fn attempts_that_end_while_the_servers_are_away_use_no_retry() {
     let mut state = running();
     for epoch in 1..10 {
         let mut run = finished(TaskRange::single(ATTEMPT.task), Epoch(epoch), Outcome::Infrastructure);
-        run.result.message = AttemptResult::LEASE_EXPIRED.to_owned();
+        run.result.message = "the worker's lease expired".to_owned();
         let ended = report(&state, WORKER, vec![], vec![run]);
         applied(&mut state, Command::Report(ended)).answer.unwrap();
         let planned = plan(&state, 10);
         applied(&mut state, Command::Plan(planned)).answer.unwrap();
         assert_eq!(phase(&state, 1), Some(Phase::Assigned { worker: WORKER }), "after attempt {epoch}");
+    }
+}
+
+#[test]
+fn result_uses_a_retry_by_its_notes_and_only_without_them_by_its_words() {
+    let of = |kind| Some(vec![Note::new(kind, "other words")]);
+    for (message, notes, is_spared) in [
+        ("other words", of(NoteKind::LeaseExpired), true),
+        ("other words", of(NoteKind::Returned), true),
+        ("other words", of(NoteKind::CheckpointDropped), false),
+        ("the worker's lease expired", Some(Vec::new()), false),
+        ("its worker returned it: why", Some(Vec::new()), false),
+        ("the worker's lease expired", None, true),
+        ("its worker returned it: why", None, true),
+        ("other words", None, false),
+    ] {
+        let mut state = running();
+        let mut run = finished(TaskRange::single(ATTEMPT.task), ATTEMPT.epoch, Outcome::Infrastructure);
+        run.result.message = message.to_owned();
+        run.result.added.notes.clone_from(&notes);
+        let ended = Command::Report(report(&state, WORKER, vec![], vec![run]));
+        assert_eq!(ended.feature_level() == NOTES_LEVEL, notes.is_some());
+        applied(&mut state, ended).answer.unwrap();
+        assert_eq!(phase(&state, 1) == Some(Phase::Ready), is_spared, "{message}: {notes:?}");
+    }
+}
+
+#[test]
+fn dropped_checkpoint_follows_from_the_notes_and_only_without_them_from_the_words() {
+    let words = "its last checkpoint was dropped: why";
+    let mut result = grey_fixtures::attempt_result();
+    for message in [words.to_owned(), format!("its worker returned it: {words}")] {
+        result.message = message;
+        assert_eq!(result.dropped_checkpoint(), Some(words));
+    }
+    result.added.notes = Some(Vec::new());
+    assert_eq!(result.dropped_checkpoint(), None);
+    result.added.add_notes([Note::new(NoteKind::CheckpointDropped, "other words")]);
+    assert_eq!(result.dropped_checkpoint(), Some("other words"));
+}
+
+#[test]
+fn report_with_too_many_or_too_long_notes_is_refused() {
+    let long = Note { kind: NoteKind::FilesLeftOut, text: "é".repeat(limits::MESSAGE_BYTES) };
+    let cut = Note::new(long.kind, &long.text);
+    for (notes, is_accepted) in [
+        (vec![cut.clone(); limits::RESULT_NOTES], true),
+        (vec![cut; limits::RESULT_NOTES + 1], false),
+        (vec![long], false),
+    ] {
+        let mut state = running();
+        let mut run = finished(TaskRange::single(ATTEMPT.task), ATTEMPT.epoch, Outcome::Exited(0));
+        run.result.added.notes = Some(notes);
+        let ended = Command::Report(report(&state, WORKER, vec![], vec![run]));
+        assert_eq!(applied(&mut state, ended).answer.is_ok(), is_accepted);
     }
 }
 

@@ -20,7 +20,9 @@ use std::time::Duration;
 
 use grey_agent::{Captured, CapturedFile, Executed, Execution, StopReason};
 use grey_core::limits::MESSAGE_BYTES;
-use grey_core::{AttemptId, AttemptResult, Outcome, ResultFields, SandboxLevel, Usage, UsageSource, amount};
+use grey_core::{
+    AttemptId, AttemptResult, Note, NoteKind, Outcome, ResultFields, SandboxLevel, Usage, UsageSource, amount,
+};
 use limits::{Capped, Limits};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
@@ -55,7 +57,7 @@ const READ_BYTES: usize = 64 * 1024;
 const ROOM_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Outcome and message of a stopped attempt.
-pub(crate) fn stopped(reason: StopReason) -> (Outcome, &'static str) {
+fn stopped(reason: StopReason) -> (Outcome, &'static str) {
     let message = match reason {
         StopReason::Cancelled => "the task was cancelled",
         StopReason::LeaseEnded => AttemptResult::LEASE_EXPIRED,
@@ -84,6 +86,14 @@ pub(crate) fn never_ran(
         message: bounded(message),
         added: ResultFields::default(),
     }
+}
+
+/// The result of an attempt that was stopped before it ran.
+pub(crate) fn stopped_early(attempt: AttemptId, sandbox: SandboxLevel, reason: StopReason) -> Executed {
+    let (outcome, message) = stopped(reason);
+    let mut executed = never_ran(attempt, sandbox, outcome, message);
+    executed.added.add_notes(reason.note());
+    executed
 }
 
 fn bounded(message: &str) -> String {
@@ -120,6 +130,7 @@ pub(crate) enum Ran {
 /// The reason why an attempt does not start.
 enum NotStarted {
     Ended(Outcome, String),
+    Stopped(StopReason),
     Lacked(io::Error),
 }
 
@@ -143,6 +154,9 @@ pub(crate) fn run(
 ) -> Ran {
     start_and_run(ground, execution, pending_control, brought, started).unwrap_or_else(|why| match why {
         NotStarted::Lacked(error) => Ran::Lacked(error),
+        NotStarted::Stopped(reason) => {
+            Ran::Ended(Box::new(stopped_early(execution.attempt, ground.fence.level(), reason)))
+        }
         NotStarted::Ended(outcome, message) => {
             Ran::Ended(Box::new(never_ran(execution.attempt, ground.fence.level(), outcome, &message)))
         }
@@ -208,10 +222,7 @@ fn start_and_run(
         Ok(())
     });
     asked.map_err(|why| match why {
-        NotAsked::Stopped(reason) => {
-            let (outcome, message) = stopped(reason);
-            NotStarted::Ended(outcome, message.to_owned())
-        }
+        NotAsked::Stopped(reason) => NotStarted::Stopped(reason),
         NotAsked::Failed(error) => NotStarted::failed("the shim cannot be started", error),
     })?;
     let [out, err] = brought.clone();
@@ -318,6 +329,8 @@ struct Running<'a> {
     usage_source: UsageSource,
     /// Outcome and message of the first problem with its output.
     trouble: Option<(Outcome, String)>,
+    /// The facts in the message of its result.
+    notes: Vec<Note>,
 }
 
 impl<'a> Running<'a> {
@@ -349,6 +362,7 @@ impl<'a> Running<'a> {
             output_watch: OutputWatch::new(&execution.spec),
             usage_source: UsageSource::ResourceUsage,
             trouble,
+            notes: Vec::new(),
         }
     }
 
@@ -636,7 +650,11 @@ impl<'a> Running<'a> {
             added,
         };
         match (stdout, stderr) {
-            (Ok(stdout), Ok(stderr)) => executed(stdout, stderr, files, outcome, &message),
+            (Ok(stdout), Ok(stderr)) => {
+                let mut executed = executed(stdout, stderr, files, outcome, &message);
+                executed.added.add_notes(self.notes);
+                executed
+            }
             (Err(error), _) | (_, Err(error)) => {
                 let message = format!("the stored output was changed: {error}");
                 let nothing = || Captured::Inline(Vec::new());
@@ -645,40 +663,43 @@ impl<'a> Running<'a> {
         }
     }
 
+    /// Adds notes to the result, and returns their texts for its message.
+    fn say(&mut self, notes: impl IntoIterator<Item = (NoteKind, String)>) -> String {
+        let mut texts = Vec::new();
+        for (kind, text) in notes {
+            self.notes.push(Note::new(kind, &text));
+            texts.push(text);
+        }
+        texts.join("; ")
+    }
+
     /// The output files of a program that was stopped. Its outcome stays, and `message` gets the reason if they are lost.
-    fn collect_rest(&self, message: &mut String) -> Vec<CapturedFile> {
-        let why =
+    fn collect_rest(&mut self, message: &mut String) -> Vec<CapturedFile> {
+        let lost =
+            |why| (Vec::new(), Some((NoteKind::FilesLeftOut, format!("its output files are lost: {why}"))));
+        let (files, left_out) =
             match collect(self.directory, &self.execution.spec, self.left_bytes(), !self.may_begin_again) {
-                Ok(Collected { files, left_out, .. }) => {
-                    message.extend((!left_out.is_empty()).then(|| format!("; {left_out}")));
-                    return files;
-                }
-                Err(Refusal::Refused(why)) => why,
-                Err(Refusal::Failed(error)) => error.to_string(),
+                Ok(Collected { files, left_out, .. }) => (files, left_out),
+                Err(Refusal::Refused(why)) => lost(why),
+                Err(Refusal::Failed(error)) => lost(error.to_string()),
             };
-        message.push_str("; its output files are lost: ");
-        message.push_str(&why);
-        Vec::new()
+        message.extend(left_out.map(|note| format!("; {}", self.say([note]))));
+        files
     }
 
     /// The output files of a program that exited, and the outcome and message to report instead of the program's.
-    fn collect(&self, status: u8) -> (Vec<CapturedFile>, Option<(Outcome, String)>) {
+    fn collect(&mut self, status: u8) -> (Vec<CapturedFile>, Option<(Outcome, String)>) {
         match collect(self.directory, &self.execution.spec, self.left_bytes(), !self.may_begin_again) {
             Ok(Collected { files, left_out, is_over_limit: true, .. }) => {
-                (files, Some((Outcome::OutputLimit, format!("{}; {left_out}", over_limit(self.execution)))))
+                let message = format!("{}; {}", over_limit(self.execution), self.say(left_out));
+                (files, Some((Outcome::OutputLimit, message)))
             }
             Ok(Collected { files, missing: Some(why), .. }) if status == 0 => {
                 (files, Some((Outcome::OutputRefused, why)))
             }
             Ok(Collected { files, left_out, dropped, .. }) => {
-                let notes = [Some(left_out).filter(|text| !text.is_empty()), dropped.filter(|_| status == 0)];
-                (
-                    files,
-                    Some((
-                        Outcome::Exited(status),
-                        notes.into_iter().flatten().collect::<Vec<_>>().join("; "),
-                    )),
-                )
+                let notes = left_out.into_iter().chain(dropped.into_iter().filter(|_| status == 0));
+                (files, Some((Outcome::Exited(status), self.say(notes))))
             }
             Err(Refusal::Refused(message)) => (Vec::new(), Some((Outcome::OutputRefused, message))),
             Err(Refusal::Failed(error)) => {

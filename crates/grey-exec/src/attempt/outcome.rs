@@ -5,8 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
 use grey_agent::StopReason;
-use grey_core::{Outcome, RunAs, SandboxLevel, amount, limits};
-use grey_directory::KILLED_MARK;
+use grey_core::{NoteKind, Outcome, RunAs, SandboxLevel, amount, limits};
 use rustix::io::Errno;
 use rustix::process::Signal;
 
@@ -104,14 +103,14 @@ impl Running<'_> {
 
     /// Says that processes were killed which a shell would have left running. The note comes first, because a long
     /// message is cut.
-    pub(super) fn with_killed_stragglers(&self, message: String) -> String {
+    pub(super) fn with_killed_stragglers(&mut self, message: String) -> String {
         if !self.directory.has(KILLED_STRAGGLERS) {
             return message;
         }
         let separator = if message.is_empty() { "" } else { "; " };
-        format!(
-            "{KILLED_MARK}, so their output may be incomplete (`wait` for them, or stop them){separator}{message}"
-        )
+        let text = "background processes were killed when the task exited, so their output may be incomplete \
+                    (`wait` for them, or stop them)";
+        format!("{}{separator}{message}", self.say([(NoteKind::ProcessesKilled, text.to_owned())]))
     }
 
     /// The outcome of an attempt that has asked for its requeue.
@@ -162,7 +161,10 @@ impl Running<'_> {
                 Some(reason @ StopReason::Interrupted { .. }) => stopped(reason),
                 _ => stopped(StopReason::Infrastructure),
             },
-            Halted::LeaseEnded => stopped(StopReason::LeaseEnded),
+            Halted::LeaseEnded => {
+                self.notes.extend(StopReason::LeaseEnded.note());
+                stopped(StopReason::LeaseEnded)
+            }
             Halted::TimedOut => {
                 let timeout_ms = self.pending_control.timeout_ms();
                 let message = format!("the task ran longer than its timeout of {}", amount::time(timeout_ms));

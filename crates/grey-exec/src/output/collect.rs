@@ -8,8 +8,8 @@ use std::os::fd::AsFd;
 
 use grey_agent::{Captured, CapturedFile};
 use grey_core::limits::OUTPUT_FILES;
-use grey_core::{OutputFile, TaskSpec};
-use grey_directory::{LEFT_OUT_MARK, MAX_ENTRIES, MAX_FILES, REMOVED_MARK, link_stays_inside, walk_order};
+use grey_core::{NoteKind, OutputFile, TaskSpec};
+use grey_directory::{MAX_ENTRIES, MAX_FILES, link_stays_inside, walk_order};
 use grey_proof::DIRECTORY_MARK;
 use rustix::fs::{AtFlags, FileType, OFlags, ResolveFlags};
 
@@ -35,10 +35,10 @@ pub(crate) struct Collected {
     pub(crate) files: Vec<CapturedFile>,
     /// The reason why a pattern has no file, or why the search ended early.
     pub(crate) missing: Option<String>,
-    /// The files that the result lacks although they match; empty if there are none.
-    pub(crate) left_out: String,
+    /// The files that the result lacks although they match.
+    pub(crate) left_out: Option<(NoteKind, String)>,
     /// The new files that no pattern keeps, the directories that stay behind, and the files that were removed.
-    pub(crate) dropped: Option<String>,
+    pub(crate) dropped: Vec<(NoteKind, String)>,
     /// Whether a file is left out because the output limit has no room for it.
     pub(crate) is_over_limit: bool,
 }
@@ -222,19 +222,21 @@ pub(crate) fn collect(
         cut.or_else(|| without_file.map(|one| missing(one, &left_out, dropped.as_deref(), directory)));
     let lost = left_out.iter().find(|(_, patterns)| is_exact && !patterns.is_empty());
     let missing = missing.or(lost.map(|(why, _)| why.clone()));
-    let notes = [removed(directory, spec), dropped, stayed_behind(&places)];
-    let dropped = notes.into_iter().flatten().reduce(|one, other| format!("{one}; {other}"));
+    let notes = [
+        (NoteKind::FilesRemoved, removed(directory, spec)),
+        (NoteKind::NewFilesDropped, dropped),
+        (NoteKind::CachesSkipped, stayed_behind(&places)),
+    ];
+    let dropped = notes.into_iter().filter_map(|(kind, text)| Some((kind, text?))).collect();
     left_out.extend(hidden(directory, spec, &chosen, clashes, &new));
     left_out.extend(written_outside(directory).map(|why| (why, Vec::new())));
     left_out.splice(..0, lost_with_checkpoint(directory).map(|why| (why, Vec::new())));
     Ok(Collected { files, missing, left_out: summary(&left_out), dropped, is_over_limit })
 }
 
-fn summary(left_out: &[(String, Vec<usize>)]) -> String {
-    match left_out {
-        [] => String::new(),
-        all => format!("{LEFT_OUT_MARK}{}", some_of(all.iter().map(|(why, _)| why.clone()), "; ")),
-    }
+fn summary(left_out: &[(String, Vec<usize>)]) -> Option<(NoteKind, String)> {
+    let reasons = some_of(left_out.iter().map(|(why, _)| why.clone()), "; ");
+    (!left_out.is_empty()).then(|| (NoteKind::FilesLeftOut, format!("left out: {reasons}")))
 }
 
 /// Whether the result must be a directory, because a list of files cannot have links. A list has a link to a file as a
@@ -288,8 +290,8 @@ fn written_outside(directory: &AttemptDirectory) -> Option<String> {
 fn removed(directory: &AttemptDirectory, spec: &TaskSpec) -> Option<String> {
     let (patterns, mut paths) = (patterns(spec), removed_from_project(directory));
     paths.retain(|path| patterns.iter().any(|one| *one == EVERYTHING || is_below(path, one.as_bytes())));
-    (!paths.is_empty())
-        .then(|| format!("{REMOVED_MARK}{}", some_of(paths.iter().map(|path| quoted(path)), ", ")))
+    let names = some_of(paths.iter().map(|path| quoted(path)), ", ");
+    (!paths.is_empty()).then(|| format!("the task has removed files that stay in your project: {names}"))
 }
 
 fn stayed_behind(places: &[Place<'_>]) -> Option<String> {

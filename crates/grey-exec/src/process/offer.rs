@@ -90,5 +90,6 @@ pub(super) fn abilities(
         .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Tolerance))
         .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Return))
         .with(shim_client.takes_grace().then_some(Ability::Interruption))
-        .with([Ability::Samples, Ability::Architecture(Architecture::named(std::env::consts::ARCH))])
+        .with([Ability::Samples, Ability::Notes])
+        .with([Ability::Architecture(Architecture::named(std::env::consts::ARCH))])
 }

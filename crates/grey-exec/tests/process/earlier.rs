@@ -104,7 +104,7 @@ fn idle_shim_of_earlier_version_is_replaced() {
     };
     let architecture = Ability::Architecture(Architecture::named(std::env::consts::ARCH));
     // Then: it adopts the attempt, and lists no option that this shim does not support.
-    assert_eq!(supported(), [Ability::ArrayPart, Ability::Samples, architecture]);
+    assert_eq!(supported(), [Ability::ArrayPart, Ability::Samples, Ability::Notes, architecture]);
     next.adopt(&text);
     next.expect_started();
     // When: another attempt starts, ends and is released meanwhile.
@@ -112,7 +112,7 @@ fn idle_shim_of_earlier_version_is_replaced() {
     next.executor().start(execution(second, script("true")));
     assert_eq!((next.expect_finished().attempt, earlier.try_wait().unwrap()), (second, None));
     next.executor().release(second);
-    assert_eq!(supported(), [Ability::ArrayPart, Ability::Samples, architecture]);
+    assert_eq!(supported(), [Ability::ArrayPart, Ability::Samples, Ability::Notes, architecture]);
     // When: the first attempt has ended, too, and is released.
     std::fs::write(go, "").unwrap();
     let executed = next.expect_finished();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use grey_agent::{Executed, Execution, unstarted};
 use grey_api::health::Condition;
-use grey_core::{AttemptId, Influences, Outcome, limits};
+use grey_core::{AttemptId, Influences, Note, Outcome, limits};
 use grey_node::attempts::messages::WorkerMessage;
 use grey_node::troubles::Raised;
 use tokio::sync::oneshot;
@@ -97,8 +97,9 @@ impl Worker {
             // A checkpoint message must not hide an expired lease, which spares the task a retry.
             if let Some(dropped) = dropped.filter(|_| !result.is_lease_expiry()) {
                 let separator = if result.message.is_empty() { "" } else { "; " };
-                result.message = format!("{dropped}{separator}{}", result.message);
+                result.message = format!("{}{separator}{}", dropped.text, result.message);
                 result.message.truncate(result.message.floor_char_boundary(limits::MESSAGE_BYTES));
+                result.added.add_notes([dropped]);
             }
             drop(itself.send(WorkerMessage::Stored(attempt, Box::new(result), usage)));
             // From here on, the agent lists these blobs as in use.
@@ -115,11 +116,12 @@ impl Worker {
         if self.unsaved().any(|(unsaved, _)| unsaved == attempt) {
             dropped_checkpoint(attempt.task, reason);
         }
-        self.end_unstored(attempt, reason);
+        self.end_unstored(attempt, reason, None);
     }
 
-    fn end_unstored(&mut self, attempt: AttemptId, message: &str) {
+    fn end_unstored(&mut self, attempt: AttemptId, message: &str, note: Option<Note>) {
         let (mut result, usage) = unstarted(Outcome::Infrastructure, message, attempt_date_ms());
+        result.added.add_notes(note);
         if let Some(storing) = self.storing.remove(&attempt) {
             storing.task.abort();
             result.added.influences = storing.influences;
@@ -195,7 +197,8 @@ impl Worker {
     /// Returns an ended attempt of a leaving worker without its last checkpoint.
     fn drop_checkpoint(&mut self, attempt: AttemptId, reason: &str) {
         self.agent.give_back_where(|held| *held == attempt);
-        self.end_unstored(attempt, &dropped_checkpoint(attempt.task, reason));
+        let note = dropped_checkpoint(attempt.task, reason);
+        self.end_unstored(attempt, &note.text.clone(), Some(note));
     }
 
     /// Ends a drain at once, except for the report of the checkpoints that this drops.

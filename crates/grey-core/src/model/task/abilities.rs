@@ -108,6 +108,8 @@ abilities! {
     Deregister = 0xf505,
     /// It asks for tolerances while it fetches inputs, and returns attempts with a reason.
     Return = 0xf50a,
+    /// It states the facts in the messages of results as [notes](crate::Note).
+    Notes = 0xf50b,
     /// Its statements name the owner that its certificate names.
     SignOwner = 0xf701,
     ;
