@@ -4,6 +4,7 @@
 mod interfaces;
 mod machine;
 mod schema;
+mod sentences;
 mod stored;
 mod work;
 

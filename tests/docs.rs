@@ -81,6 +81,9 @@ fn error_page_example_matches_its_code() {
         let expected = Problem { detail: String::new(), ..Problem::new(*code, "") };
         let common = Problem {
             detail: String::new(),
+            reason: None,
+            job: None,
+            line: None,
             field: None,
             limit: None,
             usage: None,

@@ -24,6 +24,7 @@ NAMES = {
     "JobList": "JobPage",
     "JobState": "State",
     "MountRequest": "Mount",
+    "NoteKind": "NoteKind",
     "OutputsRequest": "OutputsOf",
     "RetriesRequest": "Retries",
     "TaskList": "TaskPage",

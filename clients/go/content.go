@@ -25,7 +25,7 @@ const (
 
 // Upload stores content for tasks, and returns its digest. It sends nothing if the cluster has the content already.
 // The content must not change meanwhile. A new leader does not know a tenant's earlier uploads: if it refuses a
-// submission because content "was not sent", upload the content and submit again.
+// submission with [ReasonBlobNotSent], upload the content and submit again.
 func (c *Client) Upload(ctx context.Context, content io.ReadSeeker) (*Content, error) {
 	begin, err := content.Seek(0, io.SeekCurrent)
 	if err != nil {

@@ -32,6 +32,20 @@ const (
 	CodeDiskFull            Code = "disk_full"
 )
 
+// Reason names the case of a refusal whose code has several. Later versions can add others.
+type Reason string
+
+// The reasons of refusals. Grey documents them with the HTTP API.
+const (
+	ReasonBlobNotSent      Reason = "blob_not_sent"
+	ReasonDigestMismatch   Reason = "digest_mismatch"
+	ReasonContentDeleted   Reason = "content_deleted"
+	ReasonUnknownEndpoint  Reason = "unknown_endpoint"
+	ReasonUnknownParameter Reason = "unknown_parameter"
+	ReasonUnknownField     Reason = "unknown_field"
+	ReasonUnknownIsolation Reason = "unknown_isolation"
+)
+
 // Refusal is the error of a request that the cluster refused.
 type Refusal struct {
 	// Status is the HTTP status.
@@ -40,6 +54,10 @@ type Refusal struct {
 	Code   Code   `json:"code"`
 	Title  string `json:"title"`
 	Detail string `json:"detail"`
+	// Reason is empty unless the code has several cases.
+	Reason Reason `json:"reason"`
+	// Job has the key of a submission that is refused with [CodeIdempotencyConflict].
+	Job string `json:"job"`
 	// Field names the field at fault, if any.
 	Field string `json:"field"`
 	Hint  string `json:"hint"`

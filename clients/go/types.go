@@ -1,6 +1,9 @@
 package grey
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Value returns a pointer to a value, for optional fields of requests.
 func Value[T any](value T) *T { return &value }
@@ -26,3 +29,29 @@ func (s State) HasEnded() bool {
 
 // Duration is the running time of the attempt.
 func (r *TaskResult) Duration() time.Duration { return time.Duration(r.DurationUS) * time.Microsecond }
+
+// NoteKind is the fact that a note of a result states. Later versions can add others.
+type NoteKind string
+
+// The kinds of notes. Grey documents them with the HTTP API.
+const (
+	NoteFilesLeftOut      NoteKind = "files_left_out"
+	NoteFilesRemoved      NoteKind = "files_removed"
+	NoteProcessesKilled   NoteKind = "processes_killed"
+	NoteNewFilesDropped   NoteKind = "new_files_dropped"
+	NoteCachesSkipped     NoteKind = "caches_skipped"
+	NoteLeaseExpired      NoteKind = "lease_expired"
+	NoteReturned          NoteKind = "returned"
+	NoteCheckpointDropped NoteKind = "checkpoint_dropped"
+	NoteRemark            NoteKind = "remark"
+)
+
+// Any other kind may mean a loss, also one of a later version: a needless warning does less harm than a missing one.
+var harmlessNotes = []NoteKind{
+	NoteNewFilesDropped, NoteCachesSkipped, NoteLeaseExpired, NoteReturned, NoteCheckpointDropped, NoteRemark,
+}
+
+// IsIncomplete tells whether the result may lack something that its command would have left in a shell.
+func (r *TaskResult) IsIncomplete() bool {
+	return slices.ContainsFunc(r.Notes, func(note ResultNote) bool { return !slices.Contains(harmlessNotes, note.Kind) })
+}

@@ -587,6 +587,8 @@ type TaskResult struct {
 	Node string `json:"node"`
 	// For a task with `cache`: the reason why this result is not used again.
 	NotCached string `json:"not_cached"`
+	// The facts in `message`, each with its kind. There is at least one if there is a message.
+	Notes []ResultNote `json:"notes"`
 	// For a task with `cache`: whether it has used files of its worker beside those of the distribution. It is absent
 	// if the attempt was not watched.
 	UndeclaredReads *bool `json:"undeclared_reads"`
@@ -720,4 +722,12 @@ type OutputDirectory struct {
 	Content
 	// The number of its files and symlinks.
 	Files uint64 `json:"files"`
+}
+
+// ResultNote is a fact about an attempt.
+type ResultNote struct {
+	// The fact for programs.
+	Kind NoteKind `json:"kind"`
+	// The fact for users.
+	Text string `json:"text"`
 }

@@ -13,6 +13,7 @@ pub mod health;
 mod next_task;
 mod openapi;
 mod problem;
+pub mod released;
 mod rights;
 mod shell;
 mod suggest;
@@ -43,7 +44,7 @@ pub use exec::{EXEC_FRAME_BYTES, ExecEnd, ExecFrame, ExecFrameError, ExecFrames,
 pub use form::{form_encoded, percent_decoded, percent_encoded};
 pub use openapi::endpoints::{ENDPOINTS, Endpoint, MAX_REQUEST_BYTES, Subject, calls, openapi};
 pub use openapi::queries;
-pub use problem::{ErrorCode, Problem};
+pub use problem::{ErrorCode, Problem, Reason};
 pub use rights::{Right, Role, UnknownRole};
 pub use shell::{shell_line, shell_word};
 pub use suggest::closest_match;
@@ -80,6 +81,7 @@ pub use types::jobs::cache::{
     CacheLookups, CacheSettings, DryRun, DryRunRequest, DryRunStage, JobCache, ONLY_INDEX_DIFFERS, ReadPath,
     TaskReads, UnprovedRequest, UnprovedResult,
 };
+pub use types::jobs::notes::{NoteKind, ResultNote};
 pub use types::jobs::overview::{JobTally, JobTimeline, JobWarnings, TallyPart, TimelineSpan};
 pub use types::jobs::resources::TaskResources;
 pub use types::jobs::verification::{

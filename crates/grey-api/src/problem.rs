@@ -100,8 +100,32 @@ impl fmt::Display for ErrorCode {
     }
 }
 
+/// The case of a refusal, where its code has several that a caller must tell apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Reason {
+    /// The leader lacks a blob that the submission names. It may succeed after another upload.
+    BlobNotSent,
+    /// The bytes of an upload do not have the announced digest or size.
+    DigestMismatch,
+    /// A user has deleted the content of the whole job.
+    ContentDeleted,
+    /// The server has no such endpoint.
+    UnknownEndpoint,
+    /// The endpoint has no such query parameter.
+    UnknownParameter,
+    /// The body has a member that the server does not know. `field` ends with its name.
+    UnknownField,
+    /// The server is older than the isolation level of a task.
+    UnknownIsolation,
+    /// A reason of a later version. No server sends this word.
+    #[serde(other)]
+    Unknown,
+}
+
 /// A refusal with its reason, the field at fault, the limit and a hint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, thiserror::Error)]
+#[serde(remote = "Self")]
 #[error("{detail}")]
 pub struct Problem {
     /// `urn:grey:error:` and the code.
@@ -113,8 +137,18 @@ pub struct Problem {
     pub status: u16,
     /// The code.
     pub code: ErrorCode,
-    /// The exact reason.
+    /// The exact reason, for users.
     pub detail: String,
+    /// The case, for programs, if the code has several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<Reason>,
+    /// For `idempotency_conflict`: the job that has the key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(pattern = "^j(0|[1-9][0-9]*)$")]
+    pub job: Option<String>,
+    /// The line at fault in a body with one task a line, from 1 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub line: Option<u64>,
     /// The field at fault, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
@@ -141,12 +175,34 @@ impl Problem {
             status: code.status(),
             code,
             detail: detail.into(),
+            reason: None,
+            job: None,
+            line: None,
             field: None,
             limit: None,
             usage: None,
             hint: None,
             retry_after_ms: None,
         }
+    }
+
+    /// With the case for programs.
+    #[must_use]
+    pub fn reason(mut self, reason: Reason) -> Problem {
+        self.reason = Some(reason);
+        self
+    }
+
+    /// With the line at fault.
+    #[must_use]
+    pub fn line(mut self, line: u64) -> Problem {
+        self.line = Some(line);
+        self
+    }
+
+    /// The name of the member that the server does not know, such as `keep_on_cancel`.
+    pub fn unknown_field(&self) -> Option<&str> {
+        self.field.as_deref().filter(|_| self.reason == Some(Reason::UnknownField))?.rsplit('.').next()
     }
 
     /// With the field at fault.

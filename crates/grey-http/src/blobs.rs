@@ -14,7 +14,7 @@ use axum::response::Response;
 use futures_util::StreamExt;
 use grey_api::batch::{self, BatchError};
 use grey_api::{
-    BlobCreated, BlobParts, BlobQuery, BlobRequest, BlobsCreated, BlobsMissing, ErrorCode, Problem,
+    BlobCreated, BlobParts, BlobQuery, BlobRequest, BlobsCreated, BlobsMissing, ErrorCode, Problem, Reason,
     UploadsDeleted,
 };
 use grey_blob::{BlobError, BlobStore, Received, UploadKey, hashed_batch};
@@ -61,9 +61,9 @@ enum Arrived {
 
 fn upload_refused(error: BlobError) -> Problem {
     match error {
-        BlobError::Mismatch { .. } => {
-            Problem::new(ErrorCode::InvalidRequest, error.to_string()).field("digest")
-        }
+        BlobError::Mismatch { .. } => Problem::new(ErrorCode::InvalidRequest, error.to_string())
+            .reason(Reason::DigestMismatch)
+            .field("digest"),
         error => blob_refused(&error),
     }
 }
@@ -274,7 +274,11 @@ pub(crate) async fn parts(
         }
         Upload::Mismatch => {
             let detail = format!("the parts in the bucket do not have the digest {digest}, and are removed");
-            Err(Refusal(Problem::new(ErrorCode::InvalidRequest, detail).field("digest")))
+            Err(Refusal(
+                Problem::new(ErrorCode::InvalidRequest, detail)
+                    .reason(Reason::DigestMismatch)
+                    .field("digest"),
+            ))
         }
     }
 }

@@ -27,7 +27,9 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use cluster::{audit, authority, join_tokens, nodes, retention, snapshot, transfer, trust, upgrade};
-use grey_api::{DisconnectSetting, EnteringSetting, ErrorCode, LeastIsolation, Problem, WidestNetwork};
+use grey_api::{
+    DisconnectSetting, EnteringSetting, ErrorCode, LeastIsolation, Problem, Reason, WidestNetwork,
+};
 use grey_server::auth::Entrance;
 use grey_server::node::Node;
 pub(crate) use jobs::submit::submissions;
@@ -232,7 +234,12 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .into_iter()
         .fold(Router::new(), |router, add| add(router))
         // `guard` refuses unknown endpoints before this handler would run.
-        .fallback(|| async { Refusal(Problem::new(ErrorCode::NotFound, "there is no such endpoint")) })
+        .fallback(|| async {
+            Refusal(
+                Problem::new(ErrorCode::NotFound, "there is no such endpoint")
+                    .reason(Reason::UnknownEndpoint),
+            )
+        })
         .layer(DefaultBodyLimit::max(grey_api::MAX_REQUEST_BYTES))
         .with_state(node.clone());
     let leader_wait = forwarder

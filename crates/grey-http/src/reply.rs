@@ -6,7 +6,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::rejection::BytesRejection;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use grey_api::{ErrorCode, MAX_REQUEST_BYTES, Problem};
+use grey_api::{ErrorCode, MAX_REQUEST_BYTES, Problem, Reason};
 use grey_health::Level;
 use grey_node::memory;
 use grey_node::spawn::spawn_blocking;
@@ -113,7 +113,9 @@ pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8], place: &str) -> Result<T,
         let field = wrong_field(bytes, &error);
         let at = field.as_ref().map(|field| format!(", in `{field}`")).unwrap_or_default();
         let detail = format!("{place} cannot be read: {}{rest}{at}", String::from_utf8_lossy(reason));
-        let problem = Problem { field, ..Problem::new(ErrorCode::InvalidRequest, detail) };
+        // The parser has no type for this case.
+        let reason = reason.starts_with(b"unknown field ").then_some(Reason::UnknownField);
+        let problem = Problem { reason, field, ..Problem::new(ErrorCode::InvalidRequest, detail) };
         Refusal(problem.hint("GET /openapi.json describes the request"))
     })
 }

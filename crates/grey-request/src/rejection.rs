@@ -1,6 +1,6 @@
 //! The client's errors for rejections by the state machine.
 
-use grey_api::{ErrorCode, Problem};
+use grey_api::{ErrorCode, Problem, Reason};
 use grey_core::{QuotaResource, RateRefusal, Rejection, amount, limits};
 
 /// The longest wait before a retry that the server asks for, in milliseconds.
@@ -13,12 +13,13 @@ pub fn rejected(rejection: &Rejection) -> Problem {
         Rejection::OutOfBounds { field, problem, limit } => out_of_bounds(field, problem, *limit),
         Rejection::UnknownTenant(_) => Problem::new(ErrorCode::UnknownTenant, detail),
         Rejection::UnknownJob(_) | Rejection::UnknownTask(_) => Problem::new(ErrorCode::NotFound, detail),
-        Rejection::IdempotencyConflict { .. } => {
-            Problem::new(ErrorCode::IdempotencyConflict, format!("{detail} or name"))
+        Rejection::IdempotencyConflict { job } => Problem {
+            job: Some(job.to_string()),
+            ..Problem::new(ErrorCode::IdempotencyConflict, format!("{detail} or name"))
                 .field("Idempotency-Key")
                 .hint("use a new key for a new submission")
-        }
-        Rejection::QueueFull { what, limit } if what == "queued tasks" => {
+        },
+        Rejection::QueueFull { what, limit } if what == Rejection::QUEUED_TASKS => {
             Problem::new(ErrorCode::QueueFull, detail)
                 .limit(*limit)
                 .hint("wait until some of the tenant's tasks have finished")
@@ -74,6 +75,7 @@ pub fn rejected(rejection: &Rejection) -> Problem {
             Problem::new(ErrorCode::Conflict, detail).hint(format!("wait for {by} to finish, or cancel it"))
         }
         Rejection::ContentDeleted(job) => Problem::new(ErrorCode::NotRetained, detail)
+            .reason(Reason::ContentDeleted)
             .hint(format!("submit it again, or `grey job rerun {job} --all` if it had no inputs; use the output of the new job")),
         Rejection::UnknownSecret { field, .. } => {
             let hint =
@@ -113,7 +115,7 @@ fn out_of_bounds(field: &str, problem: &str, limit: u64) -> Problem {
         _ => format!("`{field}` {problem}; the limit is {}", amount::of_field(field, limit)),
     };
     let refusal = Problem::new(ErrorCode::OutOfBounds, detail).field(field).limit(limit);
-    if !problem.ends_with("retention time of history") {
+    if problem != Rejection::LONGER_THAN_HISTORY {
         return refusal;
     }
     refusal.hint(

@@ -239,6 +239,7 @@ mod tests {
             outcome: "exited".to_owned(),
             exit_code,
             message: String::new(),
+            notes: Vec::new(),
             sandbox: String::new(),
             node: None,
             worker: String::new(),

@@ -66,6 +66,11 @@ NetworkName: TypeAlias = str
 NodeRoleName: TypeAlias = str
 
 
+# The fact that a note states. A result may be incomplete if it has a note of the kind `files_left_out`,
+# `files_removed` or `processes_killed`, or of a kind that the client does not know.
+NoteKind: TypeAlias = str
+
+
 # Treatment of a scheduled run that is due while the previous one has not finished: `skip` it, `replace` the
 # previous one, or `allow` both.
 OverlapRule: TypeAlias = str
@@ -81,6 +86,10 @@ PresenceName: TypeAlias = str
 
 # Pressure level of admission control.
 PressureLevel: TypeAlias = str
+
+
+# The case of a refusal, where its code has several that a caller must tell apart.
+Reason: TypeAlias = str
 
 
 # Replication state of a server.
@@ -1688,7 +1697,7 @@ class PriceLists(TypedDict):
 class _Problem(TypedDict):
     # The code.
     code: ErrorCode
-    # The exact reason.
+    # The exact reason, for users.
     detail: str
     # The HTTP status.
     status: int
@@ -1705,8 +1714,13 @@ class Problem(_Problem, total=False):
     field: str | None
     # A hint for the next step.
     hint: str | None
+    # For `idempotency_conflict`: the job that has the key.
+    job: str | None
     # The violated limit.
     limit: int | None
+    # The line at fault in a body with one task a line, from 1 on.
+    line: int | None
+    reason: Reason | None
     # Time to wait before a retry, in milliseconds.
     retry_after_ms: int | None
     # Usage of the limit without this request, in the same unit, if known.
@@ -1872,6 +1886,15 @@ class ReputationList(TypedDict):
 
     # Suspected workers first, and then by name.
     workers: list[WorkerReputation]
+
+
+class ResultNote(TypedDict):
+    """A fact about an attempt."""
+
+    # The fact for programs.
+    kind: NoteKind
+    # The fact for users.
+    text: str
 
 
 class _RetentionStatus(TypedDict):
@@ -2327,6 +2350,8 @@ class TaskExplanation(_TaskExplanation, total=False):
     # For a waiting task: whether a worker of the cluster could run it when idle. Otherwise the task waits until such
     # a worker joins.
     feasible: bool | None
+    # Whether the task has missed the cache only because its item has moved within its array.
+    only_index_differs: bool
     # For a waiting task: a pool of an autoscaler whose machines could run it, even if it has none now.
     pool: str | None
     # The reason for the state, where the state alone does not explain it.
@@ -2593,6 +2618,8 @@ class TaskResult(_TaskResult, total=False):
     node: str | None
     # For a task with `cache`: the reason why this result is not used again.
     not_cached: str | None
+    # The facts in `message`, each with its kind. There is at least one if there is a message.
+    notes: list[ResultNote]
     # For a task with `cache`: whether it has used files of its worker beside those of the distribution. It is absent
     # if the attempt was not watched.
     undeclared_reads: bool | None

@@ -78,7 +78,7 @@ pub(crate) async fn tasks(
     let body = whole(body)?;
     let media_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let (groups, listed) = if media_type.is_some_and(|text| text.starts_with("application/x-ndjson")) {
-        lines(&body)?
+        lines(&body, 0)?
     } else {
         document(&body)?
     };
@@ -91,11 +91,11 @@ pub(crate) async fn tasks(
     created(&node, &headers, submit(&node, &submitter, key, fields, groups, unplaceable(&headers)?).await?)
 }
 
-/// Parses one task a line. Consecutive equal lines are parsed once.
-pub(crate) fn lines(body: &[u8]) -> Result<(Vec<TaskGroup>, usize), Refusal> {
+/// Parses one task a line, after `lines_before` others of a stream. Consecutive equal lines are parsed once.
+pub(crate) fn lines(body: &[u8], lines_before: u64) -> Result<(Vec<TaskGroup>, usize), Refusal> {
     let mut groups: Vec<TaskGroup> = Vec::new();
     let (mut listed, mut last): (usize, Option<&[u8]>) = (0, None);
-    for (number, line) in body.split(|byte| *byte == b'\n').enumerate() {
+    for (number, line) in (lines_before + 1..).zip(body.split(|byte| *byte == b'\n')) {
         if line.iter().all(u8::is_ascii_whitespace) {
             continue;
         }
@@ -105,7 +105,11 @@ pub(crate) fn lines(body: &[u8]) -> Result<(Vec<TaskGroup>, usize), Refusal> {
         }
         match (last == Some(line), groups.last_mut()) {
             (true, Some(group)) if group.is_open() => group.count += 1,
-            _ => push(&mut groups, parse(line, &format!("line {}", number + 1))?, listed - 1)?,
+            _ => {
+                let request =
+                    parse(line, &format!("line {number}")).map_err(|refusal| refusal.0.line(number))?;
+                push(&mut groups, request, listed - 1)?;
+            }
         }
         last = Some(line);
     }
@@ -134,7 +138,7 @@ pub(crate) fn submissions(body: &[u8], defaults: &TaskDefaults) -> Vec<Submit> {
         let fields = JobFields { listed, ..JobFields::default() };
         Ok(submission(TenantId(2), &TenantSettings::free(defaults), None, fields, groups, wall_ms())?)
     };
-    let found = [of_job(), document(body).and_then(of_tasks), lines(body).and_then(of_tasks)];
+    let found = [of_job(), document(body).and_then(of_tasks), lines(body, 0).and_then(of_tasks)];
     found.into_iter().filter_map(Result::ok).filter(|found| validate::submission(found).is_ok()).collect()
 }
 

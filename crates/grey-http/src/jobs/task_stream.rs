@@ -182,6 +182,7 @@ where
             if self.rest.len() - self.begins > BATCH_BYTES {
                 let number = line + self.next.lines + 1;
                 return Err(Problem::new(ErrorCode::TooLarge, format!("line {number} is too long"))
+                    .line(number)
                     .limit(BATCH_BYTES as u64)
                     .hint("upload large data as blobs"));
             }
@@ -359,12 +360,13 @@ impl StreamedJobs {
     async fn submit(&mut self, batch: &Batch) -> Result<StreamedJob, Problem> {
         self.session.check()?;
         let before = self.end.lines;
-        let (groups, listed) = lines(&batch.bytes).map_err(|refusal| moved(refusal.0, before))?;
+        let (groups, listed) = lines(&batch.bytes, before).map_err(|refusal| refusal.0)?;
         if let Some(group) = groups.iter().find(|group| is_linked(group)) {
             let number = before + batch.line_of(group.position);
             let detail =
                 format!("line {number} waits for other tasks, and tasks of a stream cannot wait for others");
             return Err(Problem::new(ErrorCode::InvalidRequest, detail)
+                .line(number)
                 .hint("submit tasks with `after` or `inputs_from` as one job, such as a task file"));
         }
         let fields = JobFields { name: self.name.clone(), listed, ..JobFields::default() };
@@ -381,7 +383,9 @@ impl StreamedJobs {
                 problem.detail = match position {
                     Some(position) => {
                         let detail = problem.detail.replace(&format!("tasks[{position}]."), "");
-                        format!("line {}: {detail}", before + batch.line_of(position))
+                        let number = before + batch.line_of(position);
+                        problem.line = Some(number);
+                        format!("line {number}: {detail}")
                     }
                     None => format!("lines {} to {}: {}", before + 1, before + batch.lines, problem.detail),
                 };
@@ -440,17 +444,6 @@ fn before(query: &HashMap<String, String>, has_key: bool) -> Result<(u64, u64), 
 
 fn is_linked(group: &TaskGroup) -> bool {
     !group.request.after.is_empty() || !group.request.inputs_from.is_empty()
-}
-
-/// Converts the line number in an error from the batch's to the stream's.
-fn moved(mut problem: Problem, before: u64) -> Problem {
-    let number = problem.detail.strip_prefix("line ").and_then(|rest| rest.split_once(' '));
-    if let Some((number, rest)) = number
-        && let Ok(number) = number.parse::<u64>()
-    {
-        problem.detail = format!("line {} {rest}", before + number);
-    }
-    problem
 }
 
 fn line<T: serde::Serialize>(value: &T) -> Bytes {

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use grey_api::JobWarnings;
-use grey_core::{ExecutorKind, TaskId, TaskSpec};
-use grey_directory::may_be_incomplete;
+use grey_core::{AttemptResult, ExecutorKind, TaskId, TaskSpec};
 use grey_server::history::reports::Attempt;
 use grey_server::node::Node;
-use grey_server::views::successes;
+use grey_server::views::{result_notes, successes};
 
 use crate::reply::{Refusal, json, value};
 
@@ -23,7 +22,9 @@ pub(crate) async fn show(State(node): State<Arc<Node>>, Path(id): Path<String>) 
 }
 
 fn add(found: &mut JobWarnings, task: TaskId, _: &TaskSpec, attempt: &Attempt) {
-    let Some(result) = attempt.result().filter(|result| may_be_incomplete(&result.message)) else { return };
+    let is_incomplete =
+        |result: &&AttemptResult| result_notes(result).iter().any(|note| note.kind.is_incomplete());
+    let Some(result) = attempt.result().filter(is_incomplete) else { return };
     found.tasks += 1;
     if found.messages.len() < MAX_MESSAGES && found.messages.values().all(|known| *known != result.message) {
         found.messages.insert(task.to_string(), result.message.clone());

@@ -17,7 +17,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, Version, heade
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use forward::{CLIENT, Forwarder};
-use grey_api::{Endpoint, ErrorCode, MAX_REQUEST_BYTES, Problem, Right, Subject, closest_match};
+use grey_api::{Endpoint, ErrorCode, MAX_REQUEST_BYTES, Problem, Reason, Right, Subject, closest_match};
 use grey_core::{Requester, audit_text};
 use grey_node::clock::wall_ms;
 use grey_node::traces::RequestSpan;
@@ -502,7 +502,10 @@ fn known_parameters(request: &Request, endpoint: &Endpoint) -> Result<(), Proble
         (None, false) => format!("its parameters are {}", known.join(", ")),
         (None, true) => "it has no parameters".to_owned(),
     };
-    Err(Problem::new(ErrorCode::InvalidRequest, detail).field("query").hint(hint))
+    Err(Problem::new(ErrorCode::InvalidRequest, detail)
+        .reason(Reason::UnknownParameter)
+        .field("query")
+        .hint(hint))
 }
 
 /// Converts the framework's own errors to the format of all other errors.

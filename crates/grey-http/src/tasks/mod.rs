@@ -130,7 +130,8 @@ pub(crate) async fn explain(
     let id: TaskId = value("id", &id)?;
     let mut explanation = views::explanation(&node, id).await?;
     views::health::add_to_reason(&node, id, &mut explanation.reason).await?;
-    json(&TaskExplanation { cache: grey_server::cache::explanation(&node, id).await?, ..explanation })
+    let cache = grey_server::cache::explanation(&node, id).await?;
+    json(&TaskExplanation { cache: cache.lines, only_index_differs: cache.only_index_differs, ..explanation })
 }
 
 /// `GET /v1/tasks/{id}/result`.

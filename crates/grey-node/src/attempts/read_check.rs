@@ -16,7 +16,7 @@ const PATH_BYTES: usize = 384;
 #[derive(Debug, thiserror::Error)]
 pub enum ReadListError {
     #[error("the list of its reads is not available: {0}")]
-    Unavailable(#[from] directories::ReadError),
+    Unavailable(#[from] Box<directories::ReadError>),
     #[error("the list of its reads is damaged")]
     Damaged,
 }
@@ -29,7 +29,7 @@ pub async fn with_read_list<T: Send + 'static>(
 ) -> Result<T, ReadListError> {
     let bytes = match list {
         Content::Inline(bytes) => bytes.clone().into(),
-        stored => directories::read(blobs, &stored.digest(), MAX_LIST_BYTES).await?,
+        stored => directories::read(blobs, &stored.digest(), MAX_LIST_BYTES).await.map_err(Box::new)?,
     };
     let has_room = |path_bytes: usize| memory::take(PATH_BYTES + 3 * path_bytes).is_ok();
     let decode = memory::carried(move || ReadList::decode_within(&bytes, &has_room).map(work));

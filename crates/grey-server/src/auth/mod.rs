@@ -6,7 +6,7 @@ pub(crate) mod shown_outputs;
 pub mod task_token;
 
 use axum::http::{HeaderMap, Method, header};
-use grey_api::{ENDPOINTS, Endpoint, ErrorCode, Problem, Right, Role, Subject};
+use grey_api::{ENDPOINTS, Endpoint, ErrorCode, Problem, Reason, Right, Role, Subject};
 use grey_core::{RunAs, SandboxLevel, TaskDefaults, TenantId, TokenRole, TokenRow, limits};
 use grey_node::membership::MembershipView;
 use grey_proof::{Digest, utc};
@@ -152,7 +152,11 @@ pub fn role_of(role: TokenRole) -> Role {
 /// the table is refused, even if it has a handler.
 pub fn endpoint(method: &Method, path: Option<&str>) -> Result<&'static Endpoint, Problem> {
     const HINT: &str = "GET /openapi.json lists the endpoints and their methods";
-    let none = || Problem::new(ErrorCode::NotFound, "there is no such endpoint").hint(HINT);
+    let none = || {
+        Problem::new(ErrorCode::NotFound, "there is no such endpoint")
+            .reason(Reason::UnknownEndpoint)
+            .hint(HINT)
+    };
     let path = path.ok_or_else(none)?;
     let of_path = || ENDPOINTS.iter().filter(|endpoint| endpoint.path == path);
     // `HEAD` has the same permissions as `GET`.

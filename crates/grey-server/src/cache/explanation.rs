@@ -26,23 +26,36 @@ use crate::views::{self, TaskFacts};
 const MAX_DIFFERENCES: usize = 10;
 const MAX_SHOWN_CHARS: usize = 80;
 
+/// A task's use of the cache.
+#[derive(Default)]
+pub struct Explanation {
+    pub lines: Vec<String>,
+    pub only_index_differs: bool,
+}
+
+impl Explanation {
+    fn of(lines: impl IntoIterator<Item = String>) -> Explanation {
+        Explanation { lines: lines.into_iter().collect(), only_index_differs: false }
+    }
+}
+
 /// Sentences about a task's use of the cache. There are none before its lookup, and for a task without `cache`.
-pub async fn explanation(node: &Arc<Node>, task: TaskId) -> Result<Vec<String>, Problem> {
+pub async fn explanation(node: &Arc<Node>, task: TaskId) -> Result<Explanation, Problem> {
     let facts = views::facts(node, task).await?;
     if facts.spec.options.cache.is_none() {
-        return Ok(Vec::new());
+        return Ok(Explanation::default());
     }
     let job = facts.job;
     let at_gate = move |state: &grey_core::State| {
         Some(state.gates().get(&job)?.within(TaskRange::single(task)).count())
     };
     if node.control.find_live(at_gate).await?.is_some_and(|count| count > 0) {
-        return Ok(Vec::new());
+        return Ok(Explanation::default());
     }
     on_thread(node, move |node| explain(node, &facts)).await
 }
 
-fn explain(node: &Node, facts: &TaskFacts) -> Result<Vec<String>, Problem> {
+fn explain(node: &Node, facts: &TaskFacts) -> Result<Explanation, Problem> {
     let mut results = Results::new(node.records.clone());
     let attempt = results.last(facts.task)?;
     let result = attempt.as_ref().and_then(Attempt::result);
@@ -57,34 +70,34 @@ fn explain(node: &Node, facts: &TaskFacts) -> Result<Vec<String>, Problem> {
                 format!("a worker has found the paths of `grey task reads {}` unchanged", facts.task)
             }),
         };
-        return Ok([hit].into_iter().chain(reads).collect());
+        return Ok(Explanation::of([hit].into_iter().chain(reads)));
     }
     if attempt.is_none() && facts.live_state().is_none() {
-        return Ok(Vec::new());
+        return Ok(Explanation::default());
     }
-    let mut lines = of_miss(node, facts, &mut results)?;
+    let mut miss = of_miss(node, facts, &mut results)?;
     let not_cached = attempt.as_ref().and_then(Attempt::not_cached);
-    lines.extend(not_cached.map(|reason| format!("not cached: {reason}")));
-    Ok(lines)
+    miss.lines.extend(not_cached.map(|reason| format!("not cached: {reason}")));
+    Ok(miss)
 }
 
-fn of_miss(node: &Node, facts: &TaskFacts, results: &mut Results) -> Result<Vec<String>, Problem> {
+fn of_miss(node: &Node, facts: &TaskFacts, results: &mut Results) -> Result<Explanation, Problem> {
     if facts.spec.policy().cache == CacheUse::Refresh {
-        return Ok(vec!["miss: it has `cache = \"refresh\"`".to_owned()]);
+        return Ok(Explanation::of(["miss: it has `cache = \"refresh\"`".to_owned()]));
     }
     let runtime = Handle::current();
     let mut groups = runtime.block_on(JobGroups::of(node, facts.job))?;
     let miss = Miss::of(node, facts, &mut groups)?;
     let Some((job, task)) = last_run(node, &miss)? else {
-        return Ok(vec![
+        return Ok(Explanation::of([
             "miss: found no earlier run of this task in recent jobs with the same name".to_owned(),
-        ]);
+        ]));
     };
     let mut earlier = runtime.block_on(JobGroups::of(node, job))?;
     let (now, then) = (groups.group(facts.task)?, earlier.group(task)?);
     let own = now.of(node, facts.task, results).ok();
     let mut found = differences(node, &miss, (now, own), (then, task), results)?;
-    found.insert(0, format!("miss: compared with its last run, {task} of {job}:"));
+    found.lines.insert(0, format!("miss: compared with its last run, {task} of {job}:"));
     Ok(found)
 }
 
@@ -104,7 +117,7 @@ pub(super) fn of_forecast(
     }
     Ok(format!(
         "compared with {job}, {}",
-        differences(node, miss, (now, Some(own)), (then, task), results)?.join(", ")
+        differences(node, miss, (now, Some(own)), (then, task), results)?.lines.join(", ")
     ))
 }
 
@@ -115,7 +128,7 @@ fn differences(
     (now, own): (&GroupInputs, Option<TaskInputs>),
     (then, task): (&mut GroupInputs, TaskId),
     results: &mut Results,
-) -> Result<Vec<String>, Problem> {
+) -> Result<Explanation, Problem> {
     let mut found = of_program(&now.definition.program, &then.definition.program);
     let inputs = own.zip(then.of(node, task, results).ok());
     found.extend(of_inputs(node, now, then, inputs.as_ref()));
@@ -125,7 +138,8 @@ fn differences(
     if found.is_empty() {
         found = match inputs.filter(|(now, then)| now.index != then.index) {
             Some((now, then)) => {
-                vec![format!("{ONLY_INDEX_DIFFERS}: it is {}, and was {}", now.index, then.index)]
+                let line = format!("{ONLY_INDEX_DIFFERS}: it is {}, and was {}", now.index, then.index);
+                return Ok(Explanation { lines: vec![line], only_index_differs: true });
             }
             None => without_difference(node, miss, task, results)?,
         };
@@ -133,7 +147,7 @@ fn differences(
     let more = found.len().saturating_sub(MAX_DIFFERENCES);
     found.truncate(MAX_DIFFERENCES);
     found.extend((more > 0).then(|| format!("and {more} more")));
-    Ok(found)
+    Ok(Explanation::of(found))
 }
 
 pub(super) fn shown(text: &str) -> String {

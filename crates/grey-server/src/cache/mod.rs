@@ -8,7 +8,7 @@ mod lookup;
 pub mod summary;
 
 pub use dry_run::dry_run;
-pub use explanation::explanation;
+pub use explanation::{Explanation, explanation};
 pub(crate) use lookup::{DueGroup, current_index};
 pub use lookup::{Lookup, Selections};
 pub use summary::summary;

@@ -21,7 +21,7 @@ use std::time::{Duration, SystemTime};
 
 pub use agreement::Agreement;
 pub use collector::{CollectorWiring, collector_thread};
-use grey_api::{ErrorCode, Problem, RetentionStatus};
+use grey_api::{ErrorCode, Problem, Reason, RetentionStatus};
 use grey_blob::Swept;
 use grey_core::{JobId, Retained};
 use grey_node::blobs::UPLOAD_GRACE;
@@ -260,6 +260,7 @@ impl RetentionState {
         }
         let detail = format!("{what} is not stored: the data of job {job} is deleted");
         Err(Problem::new(ErrorCode::NotRetained, detail)
+            .reason(Reason::ContentDeleted)
             .hint("its hashes and proofs remain: `grey job proof`"))
     }
 }

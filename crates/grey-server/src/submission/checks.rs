@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::{ErrorCode, Problem};
+use grey_api::{ErrorCode, Problem, Reason};
 use grey_core::{
     BlobReference, INPUTS_LEVEL, Items, JobId, LISTED_FILES_LEVEL, Resources, Submit, TaskSpec, amount,
     limits, validate,
@@ -170,7 +170,8 @@ async fn check_item_lists(
                     let detail = format!("line {line} of the list names blob {digest}, which was not sent");
                     let expired =
                         |job| node.retention.not_retained(format!("an input of job {job}"), Class::Inputs);
-                    again.map_or_else(|| Problem::new(ErrorCode::InvalidRequest, detail), expired)
+                    let unsent = Problem::new(ErrorCode::InvalidRequest, detail).reason(Reason::BlobNotSent);
+                    again.map_or(unsent, expired)
                 }
             },
             Err(ListProblem::Line(line, what)) => {
@@ -277,5 +278,6 @@ pub(crate) async fn check_blob(
         None => "send it with POST /v1/blobs first; for an output file, ask for its task's result first",
         Some(_) => "use the size that the upload returned",
     };
-    Err(Problem::new(ErrorCode::InvalidRequest, detail).field(field).hint(hint))
+    let reason = found.is_none().then_some(Reason::BlobNotSent);
+    Err(Problem { reason, ..Problem::new(ErrorCode::InvalidRequest, detail).field(field).hint(hint) })
 }

@@ -67,6 +67,7 @@ pub async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplanation, P
         estimated_wait_ms: estimated.map(|estimated| estimated.wait_ms),
         estimated_from: estimated.map(|estimated| estimated.from.to_owned()),
         cache: Vec::new(),
+        only_index_differs: false,
     })
 }
 

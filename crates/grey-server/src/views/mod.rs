@@ -30,8 +30,8 @@ pub use jobs::{
     mapped_user, no_such, tasks_of_job, tenant_of_ended_job, tenant_of_job, tenant_of_task,
 };
 pub use results::{
-    add_running_times, attempt_with_files, dropped_checkpoint, ended_attempt, status_and_attempt,
-    stopped_attempt, successes, task_result, task_status,
+    add_running_times, attempt_with_files, dropped_checkpoint, ended_attempt, result_notes,
+    status_and_attempt, stopped_attempt, successes, task_result, task_status,
 };
 pub(crate) use task_facts::TASKS_READ;
 pub use task_facts::{

@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 mod constraints;
+pub(crate) mod notes;
 pub(crate) mod overview;
 pub(crate) mod resources;
 mod results;
@@ -668,6 +669,7 @@ impl TaskStatus {
 
 /// An explanation of a task's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self")]
 pub struct TaskExplanation {
     /// The task.
     #[schema(pattern = "^t(0|[1-9][0-9]*)$")]
@@ -702,6 +704,9 @@ pub struct TaskExplanation {
     /// For a task with `cache`: the origin of its result, or its differences from its last run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cache: Vec<String>,
+    /// Whether the task has missed the cache only because its item has moved within its array.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub only_index_differs: bool,
 }
 
 /// A page of tasks, lowest first.

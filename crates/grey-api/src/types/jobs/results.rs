@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::notes::ResultNote;
 use crate::types::directories::OutputDirectory;
 use crate::types::words::{AttemptOutcome, SandboxName};
 
@@ -63,6 +64,7 @@ pub struct FileStatus {
 
 /// The result of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self")]
 pub struct TaskResult {
     /// The task.
     #[schema(pattern = "^t(0|[1-9][0-9]*)$")]
@@ -81,6 +83,9 @@ pub struct TaskResult {
     /// A description of the outcome for users.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// The facts in `message`, each with its kind. There is at least one if there is a message.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<ResultNote>,
     /// The sandbox that the worker enforced.
     #[schema(value_type = SandboxName)]
     pub sandbox: String,
@@ -129,4 +134,9 @@ pub struct TaskResult {
 impl TaskResult {
     /// The value of `not_cached` for an entered attempt.
     pub const ENTERED: &str = "somebody entered the task while it ran";
+
+    /// Whether it may lack something that its command would have left in a shell.
+    pub fn is_incomplete(&self) -> bool {
+        self.notes.iter().any(|note| note.kind.is_incomplete())
+    }
 }

@@ -1,10 +1,14 @@
 //! The status of a task, and the results of its attempts.
 
+mod notes;
 pub mod successes;
 
-use grey_api::{ContentStatus, ErrorCode, FileStatus, OutputDirectory, Problem, TaskResult, TaskStatus};
+use grey_api::{
+    ContentStatus, ErrorCode, FileStatus, OutputDirectory, Problem, ResultNote, TaskResult, TaskStatus,
+};
 use grey_core::{Architecture, AttemptId, Content, Epoch, JobId, Outcome, TaskId, Usage};
 
+pub use self::notes::result_notes;
 use super::jobs::no_such;
 use super::task_end::{End, end_of, ended_reason};
 use super::task_facts::{TaskFacts, facts};
@@ -254,15 +258,16 @@ pub fn task_result(node: &Node, task: TaskId, job: JobId, attempt: &Attempt) -> 
     });
     // The program may have exited with 0 just before its worker learnt of the cancel.
     let outcome = if attempt.was_cancelled() { Outcome::Cancelled } else { result.outcome };
+    let message =
+        attempt.interrupted().map_or_else(|| result.message.clone(), super::sharing::interrupted_message);
     Some(TaskResult {
         task: task.to_string(),
         job: job.to_string(),
         attempt: attempt.found.epoch,
         outcome: outcome.class().to_owned(),
         exit_code: outcome.exit_code(),
-        message: attempt
-            .interrupted()
-            .map_or_else(|| result.message.clone(), super::sharing::interrupted_message),
+        notes: ResultNote::list(result_notes(result), &message),
+        message,
         sandbox: result.sandbox.name().to_owned(),
         worker: attempt.report.node.to_string(),
         node: node.worker_name(&attempt.report.node),
