@@ -37,7 +37,8 @@ def test_processes_are_entered_if_the_cluster_drops_or_refuses_their_channel(cli
 
     def without_channels(tasks, **keywords):
         if is_refused and "channel" in tasks[0]:
-            raise grey.RefusedError({"code": "invalid_request", "detail": "unknown field `channel`", "status": 400})
+            facts = {"reason": "unknown_field", "field": "tasks[0].channel"}
+            raise grey.RefusedError({"code": "invalid_request", "detail": "no", "status": 400, **facts})
         return submit([task | {"channel": False} for task in tasks], **keywords)
 
     monkeypatch.setattr(client, "submit", without_channels)

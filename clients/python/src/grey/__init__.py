@@ -21,6 +21,7 @@ from .executor import Executor
 from .functions import Function, function
 from .futures.future import Future
 from .joblib_backend import register_when_imported
+from .notes import is_incomplete
 from .options import Options
 from .shipping.packed import Handle
 
@@ -45,5 +46,6 @@ __all__ = [
     "UnreachableError",
     "as_completed",
     "function",
+    "is_incomplete",
     "wait",
 ]

@@ -55,6 +55,11 @@ class RefusedError(GreyError):
         return self.problem["code"]
 
     @property
+    def reason(self) -> str | None:
+        """The case, such as `blob_not_sent`, if the code has several."""
+        return self.problem.get("reason")
+
+    @property
     def status(self) -> int:
         """The HTTP status."""
         return self.problem["status"]

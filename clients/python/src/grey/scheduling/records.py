@@ -14,6 +14,7 @@ from grey.errors import CallError, GreyError
 from grey.futures.hints import with_places
 from grey.futures.results import Outcome, Output, Place, Stored
 from grey.futures.saving import path_of
+from grey.notes import is_incomplete
 from grey.output_archive import output_entries
 from grey.shipping.blobs import Reference
 from grey.shipping.places import LINE, Source, located
@@ -44,8 +45,6 @@ if TYPE_CHECKING:
     from .tasks import TaskBuilder
 
 LOGGER = logging.getLogger("grey")
-# The message of a task has one of these if its result lacks changes that `outputs` asks for.
-LACKING_MARKS = ("left out: ", "the task has removed files")
 
 TAIL_BYTES = 2000
 NO_PYTHON = frozenset({"command_not_found", "command_not_executable"})
@@ -149,6 +148,7 @@ class EndedTaskReader:
         self.exit_code: int | None = result["exit_code"] if result else None
         self._files = {path_of(file): file for file in result["files"]} if result else {}
         self._message = result.get("message", "") if result else ""
+        self._is_incomplete = is_incomplete(result) if result else False
         directory = result.get("directory") if result else None
         self.directory = directory["digest"] if directory else None
         """The digest of a result that has a directory instead of a list of files."""
@@ -209,9 +209,8 @@ class EndedTaskReader:
         )
 
     def warn_of_files(self, state: State, function: Function) -> None:
-        """Pass on the worker's note about the files that are not kept: always if `outputs` asks for them, else once."""
-        is_lacking = any(mark in self._message for mark in LACKING_MARKS)
-        if is_lacking or (self._message and state.is_first_warning("outputs", function.name)):
+        """Pass on the worker's message about the files: always if the result may be incomplete, else once."""
+        if self._is_incomplete or (self._message and state.is_first_warning("outputs", function.name)):
             LOGGER.warning("`%s`, task %s: %s", function.name, self.task, self._message.replace("`--out` or ", ""))
 
     def warn_of_cache(self, state: State, function: Function, body: bytes | Value) -> None:

@@ -84,13 +84,15 @@ class Submitter:
                 with retried_by_caller(QUOTA_CODES):
                     return self.patiently(submit, is_wanted)
             except RefusedError as error:
-                if "unknown field `channel`" in error.message and any("channel" in task for task in tasks):
+                field = error.problem.get("field") or ""
+                is_unknown = error.reason == "unknown_field" and field.rpartition(".")[2] == "channel"
+                if is_unknown and any("channel" in task for task in tasks):
                     self._builder.declares_channels = False
                     continue
-                if error.code == "quota_exceeded" and (error.problem.get("field") or "").endswith("output_limit_bytes"):
+                if error.code == "quota_exceeded" and field.endswith("output_limit_bytes"):
                     fitting = f'output_limit="{fitting_output_limit(error.problem.get("limit") or 0)}"'
                     error.hint = f"each task reserves its output limit; lower it: grey.Options({fitting})"
-                if not (resends_left and error.message.endswith("was not sent")):
+                if not (resends_left and error.reason == "blob_not_sent"):
                     raise
             resends_left -= 1
             self._builder.forget_uploads()
