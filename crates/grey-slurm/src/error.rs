@@ -17,6 +17,9 @@ pub enum SlurmError {
     /// Clients look for these words.
     #[error("Invalid job id specified: {0}")]
     UnknownJob(String),
+    /// A step is larger than its job.
+    #[error("{0}")]
+    TooLarge(String),
     #[error("{0}")]
     Refused(String),
 }

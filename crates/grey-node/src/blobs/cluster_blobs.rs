@@ -88,7 +88,7 @@ fn directly(outcome: Result<(), DirectError>) -> Option<Result<(), BlobsError>> 
     match outcome {
         Ok(()) => Some(Ok(())),
         Err(DirectError::Relay) => None,
-        Err(DirectError::Bucket(error)) => Some(Err(error.into())),
+        Err(DirectError::Bucket(error) | DirectError::BadParts(error)) => Some(Err(error.into())),
         Err(DirectError::Local(error)) => Some(Err(error.into())),
     }
 }

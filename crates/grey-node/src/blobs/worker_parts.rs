@@ -7,7 +7,7 @@ use grey_proof::Digest;
 use grey_wire::{PartAddress, ReadPartRequest, WritePartRequest, decode_digest};
 use tonic::Status;
 
-use super::bucket::{BAD_PARTS, BlobCopy, Bucket, BucketError, Progress, Sender, part_count};
+use super::bucket::{BlobCopy, Bucket, BucketError, Progress, Sender, part_count};
 use super::cluster_blobs::Blobs;
 
 /// Shorter than the timeout of workers, which would take a silent bucket for a silent server and give up the attempt.
@@ -30,19 +30,20 @@ async fn answer(signing: impl Future<Output = Result<PartAddress, BucketError>>)
 }
 
 impl Blobs {
-    /// Hashes the parts of a copy that are not checked yet, and declares it whole if it has its digest.
-    async fn check_parts(&self, bucket: &Bucket, copy: BlobCopy) -> Result<(), BucketError> {
+    /// Hashes the parts of a copy that are not checked yet, and declares it whole if it has its digest. Returns the
+    /// fault of the parts otherwise.
+    async fn check_parts(&self, bucket: &Bucket, copy: BlobCopy) -> Result<Option<String>, BucketError> {
         let lock = self.fetch_lock(Digest::of(format!("{}/{}", copy.digest, copy.name()).as_bytes()));
         let _only = lock.lock().await;
         loop {
             match bucket.receive(copy).await? {
                 Progress::Checked(_) => {}
-                Progress::Whole => return Ok(()),
+                Progress::Whole => return Ok(None),
                 Progress::Lacks(part) => {
-                    return Err(BucketError(format!("part {part} {BAD_PARTS} is missing")));
+                    return Ok(Some(format!("part {part} of an output is missing")));
                 }
                 Progress::Mismatch => {
-                    return Err(BucketError(format!("the parts {BAD_PARTS} have another digest")));
+                    return Ok(Some("the parts of an output have another digest".to_owned()));
                 }
             }
         }
@@ -84,7 +85,9 @@ impl Blobs {
         let copy = BlobCopy { digest: digest_of(&request.digest)?, sender, size_bytes };
         let signed = async {
             if part == part_count(size_bytes) {
-                self.check_parts(bucket, copy).await?;
+                if let Some(failure) = self.check_parts(bucket, copy).await? {
+                    return Ok(PartAddress { failure, has_bad_parts: true, ..PartAddress::default() });
+                }
                 let noted = on_whole(BlobReference { digest: copy.digest, size_bytes }).await;
                 return noted
                     .map(|()| PartAddress::default())

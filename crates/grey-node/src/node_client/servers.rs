@@ -316,6 +316,7 @@ impl Servers {
         ask: impl Fn(NodePlaneClient<Channel>) -> Asking,
     ) -> Option<PartAddress> {
         let (mut untried, mut failures) = (self.places(), Failures::default());
+        let mut has_bad_parts = false;
         let progress = self.progress.of(decode_digest(digest).unwrap_or_default());
         while let Some(place) = self.next_to_try(&mut untried).await {
             let client =
@@ -336,10 +337,15 @@ impl Servers {
                 return Some(answer);
             }
             self.responsive.avoid(place.number);
+            has_bad_parts |= answer.has_bad_parts || grey_api::released::names_bad_parts(&answer.failure);
             failures.add(&place, Fault::Unavailable.because(answer.failure));
         }
-        let failed =
-            || PartAddress { has_bucket: true, failure: failures.to_string(), ..PartAddress::default() };
+        let failed = || PartAddress {
+            has_bucket: true,
+            failure: failures.to_string(),
+            has_bad_parts,
+            ..PartAddress::default()
+        };
         failures.is_interrupted().then(failed)
     }
 

@@ -131,7 +131,6 @@ impl Attended<'_> {
             self.tell(&format!("Relinquishing job allocation {id}"));
         }
         let Some(row) = failed else { return Ok(0) };
-        let has_overflowed = row.because.as_ref().is_some_and(|reason| reason.contains("output_limit"));
         // The program has reported a failure of its own.
         if row.state != State::Failed || row.exit.0 == 125 {
             note(&format!(
@@ -140,7 +139,7 @@ impl Attended<'_> {
                 row.because.unwrap_or_default()
             ));
         }
-        if has_overflowed {
+        if row.has_overflowed {
             note(&format!("{tool}: error: write large output to a file, as with srun -o FILE"));
         }
         Ok(row.exit.0.max(1))

@@ -5,12 +5,13 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use grey_api::released::names_too_large_step;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
 use super::allocation::{Slot, StepSize, or_default};
-use crate::error::{self, Result, refuse};
+use crate::error::{self, Result, SlurmError, refuse};
 use crate::limits::Limits;
 use crate::plan::Streams;
 use crate::text::variable;
@@ -101,7 +102,8 @@ pub(super) enum Message {
     Signal(u8, Receivers),
     Requeue,
     Done,
-    Refused(String),
+    /// The reason, and whether it is that a step is larger than the job.
+    Refused(String, #[serde(deserialize_with = "or_default")] bool),
     /// Replaces `Done` as the answer to a launch that has PMI or a terminal.
     Serving,
     /// Bytes that a task has sent to PMI.
@@ -220,7 +222,10 @@ impl Roster {
             return refuse(format!("the job has no node {node}"));
         };
         match Channel::ask(address, &self.key, message).map_err(error::io("reach the node", name))? {
-            (Message::Refused(reason), _) => refuse(reason),
+            (Message::Refused(reason, is_too_large), _) if is_too_large || names_too_large_step(&reason) => {
+                Err(SlurmError::TooLarge(reason))
+            }
+            (Message::Refused(reason, _), _) => refuse(reason),
             answer => Ok(answer),
         }
     }

@@ -15,13 +15,11 @@ use super::rank::Rank;
 use super::signals::{KILL, RELAYED, TERM};
 use super::task;
 use super::variables::{Variables, move_to_node};
-use crate::error::{Result, io, refuse};
+use crate::error::{Result, SlurmError, io, refuse};
 use crate::plan::{JobPlan, KILL_WAIT_SECONDS, Streams};
 use crate::text::time::{date, now_ms};
 use crate::text::variable;
 
-/// Slurm's words for a step that can never fit its job.
-pub(super) const TOO_LARGE: &str = "More processors requested than permitted";
 /// The interval of checks that no event can replace.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -238,7 +236,10 @@ impl Node {
             Message::Requeue => self.requeue(&mut channel),
             _ => refuse("the runner of the job does not understand the request"),
         };
-        done.or_else(|error| channel.outgoing.send(&Message::Refused(error.to_string())))
+        done.or_else(|error| {
+            let is_too_large = matches!(error, SlurmError::TooLarge(_));
+            channel.outgoing.send(&Message::Refused(error.to_string(), is_too_large))
+        })
     }
 
     fn reserve(&self, mut step: StepSize, channel: &mut Channel) -> Result<()> {
@@ -254,9 +255,10 @@ impl Node {
                     "Unable to create step: Memory required by task is not available; --mem is above the job's {own} MiB"
                 ));
             }
-            return refuse(format!(
-                "Unable to create step: {TOO_LARGE}; the step has {tasks} task(s), and the job has {nodes} node(s) with {cpus} CPU(s) and {gpus} GPU(s) each"
-            ));
+            return Err(SlurmError::TooLarge(format!(
+                "Unable to create step: More processors requested than permitted; the step has {tasks} task(s), and the \
+                 job has {nodes} node(s) with {cpus} CPU(s) and {gpus} GPU(s) each"
+            )));
         };
         let patience =
             step.wishes.patience_seconds.map_or(Duration::MAX, |seconds| Duration::from_secs(seconds.into()));

@@ -149,7 +149,7 @@ pub(super) fn attend(
         status
     });
     send(status.map_or_else(
-        |error| Message::Refused(error.to_string()),
+        |error| Message::Refused(error.to_string(), false),
         |status| Message::Ended(status.into_raw()),
     ));
 }

@@ -37,6 +37,8 @@ pub(crate) struct Row {
     pub(crate) hosts: Vec<String>,
     /// Grey's own explanation of the state.
     pub(crate) because: Option<String>,
+    /// Whether a task has written more than it may.
+    pub(crate) has_overflowed: bool,
     /// The task whose runner has failed, and has told why.
     complaining_task: Option<String>,
 }
@@ -55,6 +57,7 @@ impl Row {
             peak_memory_bytes: 0,
             hosts: Vec::new(),
             because: None,
+            has_overflowed: false,
             complaining_task: None,
         }
     }
@@ -85,6 +88,7 @@ impl Row {
                     _ => (result.exit_code, 0),
                 };
             }
+            row.has_overflowed |= result.outcome == "output_limit";
             row.cpu_time_us += result.cpu_time_us;
             row.peak_memory_bytes = row.peak_memory_bytes.max(result.peak_memory_bytes);
             row.hosts.extend(result.node.clone());

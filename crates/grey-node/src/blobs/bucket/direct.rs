@@ -36,8 +36,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 const MAX_DOUBLINGS: u32 = 7;
 /// The most uploads that can continue. A forgotten one begins again.
 const MAX_BROKEN_UPLOADS: usize = 4_096;
-/// Words with which servers of all versions say that an upload must begin again.
-pub(crate) const BAD_PARTS: &str = "of an output";
 
 /// The reason why a direct transfer failed.
 #[derive(Debug, thiserror::Error)]
@@ -48,6 +46,9 @@ pub(crate) enum DirectError {
     /// The bucket fails for the servers, too.
     #[error(transparent)]
     Bucket(BucketError),
+    /// The upload must begin again.
+    #[error(transparent)]
+    BadParts(BucketError),
     #[error(transparent)]
     Local(#[from] BlobError),
 }
@@ -117,6 +118,7 @@ impl DirectTransfers {
         }
         match asking.await.ok_or(DirectError::Relay)? {
             answer if !answer.has_bucket => Err(self.relay_for_a_while()),
+            answer if answer.has_bad_parts => Err(DirectError::BadParts(BucketError(answer.failure))),
             answer if !answer.failure.is_empty() => Err(DirectError::Bucket(BucketError(answer.failure))),
             answer => Ok(answer),
         }
@@ -282,8 +284,7 @@ impl DirectTransfers {
             self.note_sent(output, sent);
         }
         let finished = self.asked(address(parts, false)).await.map(drop);
-        if !matches!(&finished, Err(DirectError::Bucket(BucketError(reason))) if !reason.contains(BAD_PARTS))
-        {
+        if !matches!(finished, Err(DirectError::Bucket(_))) {
             self.sent().remove(&output);
         }
         finished

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-pub(crate) use direct::{BAD_PARTS, DirectError, DirectTransfers};
+pub(crate) use direct::{DirectError, DirectTransfers};
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use grey_blob::{BlobError, BlobStore, Pieces, hashed};
 use grey_document::Location;

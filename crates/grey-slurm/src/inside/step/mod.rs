@@ -18,7 +18,6 @@ pub(crate) use settings::{MPI_TYPES, Settings, patience_seconds};
 use streams::{Event, Input, broadcast_input, gather};
 
 use super::channel::{Channel, Launch, Message, Receivers, Roster};
-use super::node::TOO_LARGE;
 use super::signals::{self, TERM};
 use super::task;
 use super::variables::Variables;
@@ -59,7 +58,7 @@ impl Step<'_> {
         let mut size = self.size()?;
         let mut answer = self.roster.ask(0, &Message::Reserve(size.clone()));
         // The job's `--cpus-per-task` does not keep a step from having a task on every CPU.
-        let is_too_large = answer.as_ref().is_err_and(|error| error.to_string().contains(TOO_LARGE));
+        let is_too_large = matches!(answer, Err(SlurmError::TooLarge(_)));
         if is_too_large && self.own_cpus().is_none() && size.cpus_per_task > 1 {
             size.cpus_per_task = 1;
             answer = self.roster.ask(0, &Message::Reserve(size.clone()));
