@@ -71,4 +71,4 @@ pub use statement::{ExecutionStatement, PREDICATE_TYPE};
 pub use statement_encoder::StatementEncoder;
 pub use statement_v2::{AttemptStatement, ExecutionContext, ExecutionStatementV2, PREDICATE_TYPE_V2};
 pub use verdict::{CheckedResult, LoggedVerdict, MAX_VERDICTS, Reproductions, VerdictRecord};
-pub use verify::{Check, Evidence, EvidenceFile, Verification, Verifier, verify};
+pub use verify::{Check, Evidence, EvidenceFile, Uncompared, Verification, Verifier, verify};

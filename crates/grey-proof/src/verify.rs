@@ -65,9 +65,34 @@ pub struct Verification {
     pub cosigners: Vec<Digest>,
     /// Facts that the checks do not prove, one sentence each.
     pub not_checked: Vec<String>,
+    /// The positions in `not_checked` that further evidence would remove.
+    #[serde(skip)]
+    uncompared: BTreeMap<usize, Uncompared>,
+}
+
+/// A part of a statement for which the verifier got no [`Evidence`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Uncompared {
+    /// The command, the environment and the inputs.
+    Execution,
+    /// Standard output.
+    Stdout,
+    /// The output files.
+    Files,
 }
 
 impl Verification {
+    /// The sentences of `not_checked`, each with the evidence whose lack it names, if any.
+    pub fn open_points(&self) -> impl Iterator<Item = (&str, Option<Uncompared>)> {
+        let sentences = self.not_checked.iter().enumerate();
+        sentences.map(|(position, sentence)| (sentence.as_str(), self.uncompared.get(&position).copied()))
+    }
+
+    fn lacks(&mut self, part: Uncompared, sentence: &str) {
+        self.uncompared.insert(self.not_checked.len(), part);
+        self.not_checked.push(sentence.to_owned());
+    }
+
     /// Whether every check holds.
     pub fn holds(&self) -> bool {
         self.checks.iter().all(|check| check.refusal.is_none())
@@ -169,8 +194,12 @@ pub(crate) fn verify_as<S: Statement>(
     let Verifier { root, keys, checked_issuers, certificates, signatures, checkpoints } = verifier;
     let (root, keys) = (*root, keys.as_slice());
     let claims = bundle.statement.claims(&bundle.result);
-    let mut verification =
-        Verification { checks: Vec::new(), cosigners: Vec::new(), not_checked: Vec::new() };
+    let mut verification = Verification {
+        checks: Vec::new(),
+        cosigners: Vec::new(),
+        not_checked: Vec::new(),
+        uncompared: BTreeMap::new(),
+    };
     let of_issuers = identity(&Digest::ZERO, &[], &bundle.issuers);
     verification.record(
         "cluster",
@@ -292,7 +321,7 @@ fn compare_execution(verification: &mut Verification, statement: &impl Statement
         verification.not_checked.push(open.to_owned());
     } else {
         let open = "Command, environment and inputs were not compared: give --exec-key KEY --exec-salt SALT.";
-        verification.not_checked.push(open.to_owned());
+        verification.lacks(Uncompared::Execution, open);
     }
 }
 
@@ -440,8 +469,7 @@ fn compare_evidence(verification: &mut Verification, result: &ResultManifest, ev
             );
         }
         None => verification
-            .not_checked
-            .push("Standard output was not compared: give it with --stdout FILE.".to_owned()),
+            .lacks(Uncompared::Stdout, "Standard output was not compared: give it with --stdout FILE."),
     }
     match &evidence.files {
         Some(files) => verification.record(
@@ -450,9 +478,10 @@ fn compare_evidence(verification: &mut Verification, result: &ResultManifest, ev
             compare_files(result, files),
         ),
         None if result.files.is_empty() => {}
-        None => verification
-            .not_checked
-            .push("Output files were not compared: give their directory with --results DIR.".to_owned()),
+        None => verification.lacks(
+            Uncompared::Files,
+            "Output files were not compared: give their directory with --results DIR.",
+        ),
     }
 }
 

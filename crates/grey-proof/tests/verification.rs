@@ -204,6 +204,12 @@ fn valid_proof_holds_and_lists_unchecked_parts() {
     assert!(verification.not_checked.iter().any(|sentence| sentence.contains("--stdout")));
     assert!(verification.not_checked.iter().any(|sentence| sentence.contains("--results")));
     assert!(verification.not_checked.iter().any(|sentence| sentence.contains("--exec-key")));
+    let lacking: Vec<_> =
+        verification.open_points().filter_map(|(sentence, part)| Some((part?, sentence))).collect();
+    assert!(lacking.iter().all(|(_, sentence)| sentence.contains("not compared")), "{lacking:?}");
+    let parts =
+        [grey_proof::Uncompared::Execution, grey_proof::Uncompared::Stdout, grey_proof::Uncompared::Files];
+    assert!(lacking.iter().map(|(part, _)| *part).eq(parts), "{lacking:?}");
 }
 
 #[test]
