@@ -26,7 +26,7 @@ fn warned_task_requeues_itself_without_a_retry() {
             trap "touch $GREY_REQUEUE; exit" USR2; touch ready; sleep 600 & wait' &
         await test -e ready
         grey task timeout t1 3601s >/dev/null
-        await grey task result t1 --attempt 1 --json | grep -o 'it was requeued'
+        await grey task result t1 --attempt 1 --json | grep -om1 'it was requeued'
         grey task cancel t1 >/dev/null || true; wait
         grey run --buffered --requeue -- sh -c 'echo $GREY_RESTARTS; [ $GREY_RESTARTS = 2 ] || touch $GREY_REQUEUE'"#;
     assert_eq!(output(script), "it was requeued\n2\n");

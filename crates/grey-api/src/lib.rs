@@ -31,7 +31,7 @@ pub use bucket_parts::{PartClient, PartError};
 pub use call::{Call, UNPLACEABLE_HEADER};
 pub use client::address::{Address, AddressError, DEFAULT_PORT, addresses};
 pub use client::body::{Body, HttpBody};
-pub use client::connect::{Backlog, Wire, connect};
+pub use client::connect::{Backlog, TlsFault, Wire, connect};
 pub use client::in_process::InProcessApi;
 pub use client::retry::{OUTAGE_PAUSE, Patience, RetryOptions};
 pub use client::slow_response::{Observer, SlowResponse};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use grey_api::{AddressError, ClientError, ErrorCode};
+use grey_api::{AddressError, ClientError, ErrorCode, Problem, Reason, TlsFault};
 use grey_inputs::Fault;
 
 /// The exit status for "the answer is no".
@@ -29,12 +29,23 @@ pub struct Error {
     /// The next step for the user.
     pub hint: Option<String>,
     pub exit_status: u8,
+    /// The cluster's refusal, if that is the cause.
+    pub refusal: Option<Box<Problem>>,
+    /// Whether it says if the task of the command continues.
+    pub tells_fate: bool,
 }
 
 impl Error {
     /// A failure of this machine or of Grey.
     pub fn failed(message: impl Into<String>) -> Error {
-        Error { code: None, message: message.into(), hint: None, exit_status: ANSWER_IS_NO }
+        Error {
+            code: None,
+            message: message.into(),
+            hint: None,
+            exit_status: ANSWER_IS_NO,
+            refusal: None,
+            tells_fate: false,
+        }
     }
 
     /// Wrong usage that the parser could not see.
@@ -58,6 +69,11 @@ impl Error {
         self
     }
 
+    /// Whether the cluster has refused for this reason.
+    pub fn has_reason(&self, reason: Reason) -> bool {
+        self.refusal.as_ref().is_some_and(|problem| problem.reason == Some(reason))
+    }
+
     /// Replaces the exit status for `grey run`, whose small exit statuses belong to the task.
     #[must_use]
     pub fn in_run(mut self) -> Error {
@@ -79,17 +95,16 @@ impl From<ClientError> for Error {
                     _ => REFUSED,
                 };
                 let hint = problem.hint.clone();
-                Error { code: Some(problem.code.name()), message, hint, exit_status }
+                Error { code: Some(problem.code.name()), hint, exit_status, refusal: Some(problem), ..Error::failed(message) }
             }
-            ClientError::Unreachable { address, .. } | ClientError::Broken { address, .. } => {
-                let of_local = address.strip_prefix("unix:").map(Path::new).map(socket_hint);
-                let of_body = message.contains("error reading a body").then_some(
-                    "repeat the command; a server also aborts a response if the stored data is damaged, and logs that",
-                );
-                let hint = certificate_hint(&message).or(of_local).or(of_body);
-                Error { hint: hint.map(str::to_owned), ..Error::unreachable(message) }
-            }
-            ClientError::Unreadable { reason, .. } if reason.contains("status 413") => {
+ClientError::Unreachable { address, tls, .. } => {
+let hint = tls.map(certificate_hint).or_else(|| socket_hint(&address));
+Error { hint: hint.map(str::to_owned), ..Error::unreachable(message) }
+}
+ClientError::Broken { address, .. } => Error::unreachable(message).hint(socket_hint(&address).unwrap_or(
+"repeat the command; a server also aborts a response if the stored data is damaged, and logs that",
+)),
+ClientError::Unreadable { status: Some(413), .. } => {
                 Error::unreachable(message)
                     .hint("a proxy limits the size of requests; an operator can raise that limit")
             }
@@ -101,43 +116,39 @@ impl From<ClientError> for Error {
 }
 
 /// Advice for a socket that does not answer. A local cluster leaves its lock file beside it.
-fn socket_hint(socket: &Path) -> &'static str {
-    if socket.with_file_name("lock").exists() {
+fn socket_hint(address: &str) -> Option<&'static str> {
+    let socket = Path::new(address.strip_prefix("unix:")?);
+    Some(if socket.with_file_name("lock").exists() {
         "if the local cluster was stopped, the next command without --addr starts it again, and its tasks continue"
     } else {
         "check the path of the socket; for the local cluster, leave out --addr and unset GREY_ADDR"
-    }
+    })
 }
 
-/// Advice for a refused certificate, by the words that the TLS library gives to the reason.
-fn certificate_hint(message: &str) -> Option<&'static str> {
-    let has = |reasons: [&str; 2]| reasons.iter().any(|reason| message.contains(reason));
-    if has(["UnknownIssuer", "HandshakeFailure"]) {
-        Some(
-            "GREY_CA must name the `ca.pem` of this cluster, or the root certificate of a proxy in front of it",
-        )
-    } else if message.contains("ProtocolVersion") {
-        Some("`grey` needs TLS 1.3, also from a proxy; for nginx, write `ssl_protocols TLSv1.2 TLSv1.3;`")
-    } else if message.contains("not valid for name") {
-        Some(
+fn certificate_hint(fault: TlsFault) -> &'static str {
+    match fault {
+        TlsFault::Untrusted => {
+            "GREY_CA must name the `ca.pem` of this cluster, or the root certificate of a proxy in front of it"
+        }
+        TlsFault::Version => {
+            "`grey` needs TLS 1.3, also from a proxy; for nginx, write `ssl_protocols TLSv1.2 TLSv1.3;`"
+        }
+        TlsFault::OtherName => {
             "write the host as in the server's `--advertise`, or restart every server with this host in \
-             `--certificate-name` (GREY_CERTIFICATE_NAMES)",
-        )
-    } else if has(["Expired", "certificate expired"]) {
-        Some(
+             `--certificate-name` (GREY_CERTIFICATE_NAMES)"
+        }
+        TlsFault::Expired => {
             "compare the clocks of this machine and of the server; if they agree, an operator renews the server's own \
-             `--certificate`, or finds the cause in the server's log and with `GREY_ACCEPT_EXPIRED=true grey doctor`",
-        )
-    } else {
-        has(["NotValidYet", "certificate not valid yet"])
-            .then_some("compare the clocks of this machine and of the server")
+             `--certificate`, or finds the cause in the server's log and with `GREY_ACCEPT_EXPIRED=true grey doctor`"
+        }
+        TlsFault::NotValidYet => "compare the clocks of this machine and of the server",
     }
 }
 
 impl From<grey_inputs::Error> for Error {
     fn from(grey_inputs::Error { fault, message, hint }: grey_inputs::Error) -> Error {
         let exit_status = if fault == Fault::Usage { USAGE } else { ANSWER_IS_NO };
-        Error { code: None, message, hint, exit_status }
+        Error { hint, exit_status, ..Error::failed(message) }
     }
 }
 
@@ -164,7 +175,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let hint = || {
             let address = format!("unix:{}", directory.path().join("grey.sock").display());
-            Error::from(ClientError::Unreachable { address, reason: String::new() }).hint.unwrap()
+            Error::from(ClientError::Unreachable { address, reason: String::new(), tls: None }).hint.unwrap()
         };
         assert!(hint().contains("check the path"));
         std::fs::write(directory.path().join("lock"), "").unwrap();
@@ -173,18 +184,14 @@ mod tests {
 
     #[test]
     fn refused_certificates_come_with_advice() {
-        for (reason, advice) in [
-            ("UnknownIssuer", Some("GREY_CA")),
-            ("NotValidYet", Some("clocks")),
-            ("invalid peer certificate: certificate expired: verification time 9 (UNIX)", Some("clocks")),
-            (
-                "invalid peer certificate: certificate not valid yet: verification time 9 (UNIX)",
-                Some("clocks"),
-            ),
-            ("invalid peer certificate: certificate not valid for name \"localhost\"", Some("--advertise")),
-            ("connection refused", None),
+        for (tls, advice) in [
+            (Some(TlsFault::Untrusted), Some("GREY_CA")),
+            (Some(TlsFault::NotValidYet), Some("clocks")),
+            (Some(TlsFault::Expired), Some("clocks")),
+            (Some(TlsFault::OtherName), Some("--advertise")),
+            (None, None),
         ] {
-            let error = ClientError::Unreachable { address: "a".to_owned(), reason: reason.to_owned() };
+            let error = ClientError::Unreachable { address: "a".to_owned(), reason: String::new(), tls };
             let hint = Error::from(error).hint.unwrap_or_default();
             assert_eq!(Some(hint.as_str()).filter(|hint| !hint.is_empty()).is_some(), advice.is_some());
             assert!(hint.contains(advice.unwrap_or_default()), "{hint}");

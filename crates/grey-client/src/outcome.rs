@@ -1,7 +1,6 @@
 //! The end of an attempt, in words.
 
 use grey_api::TaskResult;
-use grey_directory::may_be_incomplete;
 
 use crate::{NoticeKind, Reporter, harmless, units};
 
@@ -34,7 +33,7 @@ pub fn summarise(result: &TaskResult, reporter: &dyn Reporter) {
         let is_unwatched = result.undeclared_reads.is_none() && result.sandbox != "full";
         let label = if is_unwatched { "; Grey did not watch what it read" } else { "" };
         say(&format!("cache hit: {task} {outcome} in {}{label}", units::shown_time(result.duration_us)));
-        if may_be_incomplete(&result.message) {
+        if result.is_incomplete() {
             print_message("", result, reporter);
         }
         return;
@@ -74,7 +73,7 @@ pub fn influence_lines(result: &TaskResult) -> String {
 /// Prints the message of a result. If the result may be incomplete, `--quiet` keeps it.
 pub fn print_message(start: &str, result: &TaskResult, reporter: &dyn Reporter) {
     let text = format!("{start}{}", harmless(&result.message));
-    if may_be_incomplete(&result.message) {
+    if result.is_incomplete() {
         reporter.notify(NoticeKind::ResultIncomplete, &text)
     } else {
         reporter.note(&text)

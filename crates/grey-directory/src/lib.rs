@@ -18,7 +18,4 @@ pub use error::DirectoryError;
 pub use index::{Index, MAX_INDEX_BYTES};
 pub use merkle::{Merkle, Order, Summary};
 pub use pack::{Cutter, LARGE_FILE_BYTES, MAX_PACK_BYTES, Pack, entries_of};
-pub use provenance::{
-    KILLED_MARK, LEFT_OUT_MARK, REMOVED_MARK, WHOLE_RESULT, digest_of_listing, gathered_directories,
-    gathered_inputs, may_be_incomplete,
-};
+pub use provenance::{WHOLE_RESULT, digest_of_listing, gathered_directories, gathered_inputs};

@@ -11,17 +11,6 @@ use crate::error::DirectoryError;
 
 /// The path of the only file of a result whose files are too many to list.
 pub const WHOLE_RESULT: &[u8] = b".";
-/// In the message of a result, the start of the list of files that it lacks although the task has asked for them.
-pub const LEFT_OUT_MARK: &str = "left out: ";
-/// The same for the files of its project that the task has removed, which a result cannot express.
-pub const REMOVED_MARK: &str = "the task has removed files that stay in your project: ";
-/// The start of the message of a task that has exited before its other processes had finished.
-pub const KILLED_MARK: &str = "background processes were killed when the task exited";
-
-/// Whether the message of a result says that it may lack something that its command would have left in a shell.
-pub fn may_be_incomplete(message: &str) -> bool {
-    [KILLED_MARK, LEFT_OUT_MARK, REMOVED_MARK].iter().any(|mark| message.contains(mark))
-}
 
 impl Entry<'_> {
     /// The entry as a bundle lists it.

@@ -8,7 +8,7 @@ use grey_client::files::reading::{digest_of, read_text};
 use grey_client::harmless;
 use grey_client::system::bytes_of;
 use grey_proof::{
-    Digest, Evidence, ExecutionEvidence, Flag, MAX_BUNDLE_BYTES, Proof, RootFile, Verification,
+    Digest, Evidence, ExecutionEvidence, Flag, MAX_BUNDLE_BYTES, Proof, RootFile, Uncompared, Verification,
 };
 
 use crate::saved_files::files_below;
@@ -72,11 +72,11 @@ fn findings(proof: &Proof, verification: &Verification, requirements: &Requireme
     let (mut findings, task, circumstances) =
         (Findings::default(), proof.claims().task_id, Circumstances::of(proof));
     findings.checks.clone_from(&verification.checks);
-    for sentence in &verification.not_checked {
-        match (sentence.contains("not compared"), sentence.contains("--exec-key")) {
-            (true, true) => findings.gap(Gap::TaskFile, sentence),
-            (true, false) => findings.gap(Gap::Results, sentence),
-            (false, _) => findings.not_checked(sentence),
+    for (sentence, uncompared) in verification.open_points() {
+        match uncompared {
+            Some(Uncompared::Execution) => findings.gap(Gap::TaskFile, sentence),
+            Some(Uncompared::Stdout | Uncompared::Files) => findings.gap(Gap::Results, sentence),
+            None => findings.not_checked(sentence),
         }
     }
     findings.not_checked("Only a bundle shows whether the task had a network, a mount or a secret.");

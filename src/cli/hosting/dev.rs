@@ -11,6 +11,8 @@ use grey_client::error::Error;
 use grey_client::system::{block_on, is_locked};
 use grey_hosting::{LocalOptions, Ready, run_local};
 use grey_node::config::metrics_listen;
+use grey_node::error::NodeError;
+use grey_store::StoreError;
 
 use super::node_config::TracesArguments;
 use super::serve::{
@@ -83,12 +85,12 @@ pub fn dev(arguments: &DevArguments, target: &Target, output: &Output) -> Result
         }),
     );
     outcome.map(|()| 0).map_err(|error| {
-        let error = Error::failed(error.to_string());
-        match target.directory() {
-            Ok(_) if error.message.contains("is in use by process") => {
-                error.hint("`grey down` stops the background process of this data directory")
+        let failure = Error::failed(error.to_string());
+        match error {
+            NodeError::Store(StoreError::Locked { .. }) => {
+                failure.hint("`grey down` stops the background process of this data directory")
             }
-            _ => error,
+            _ => failure,
         }
     })
 }

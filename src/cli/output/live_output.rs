@@ -239,8 +239,8 @@ impl Copy {
                 "attempt {attempt} of task {task} writes other output than the attempt before it, whose output is \
                  already on stdout{end}"
             ));
-            return Err(Error { exit_status: RUN_FAILED, ..error }.hint(format!(
-                "the task continues: `grey task wait {task}`, then `grey task logs {task}`; `grey run --buffered` \
+            return Err(Error { exit_status: RUN_FAILED, tells_fate: true, ..error }.hint(format!(
+"the task continues: `grey task wait {task}`, then `grey task logs {task}`; `grey run --buffered` \
                  prints only the output of the last attempt"
             )));
         }

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Command;
+use grey_api::{ErrorCode, Problem, Reason};
 use grey_client::error::Error;
 
 /// The ends of fields' names, and their units.
@@ -29,18 +30,18 @@ fn option_of_field(command: &Command, arguments: &[OsString], message: &str) -> 
 }
 
 /// Whether a server does not know a route, a parameter, a field or an isolation level that this program has written.
-fn is_of_earlier_version(message: &str) -> bool {
-    let is_field = message.starts_with("the ") && message.contains("cannot be read: unknown field");
-    let is_sandbox = message.ends_with("is none of none, process-group, pid-namespace");
-    is_field
-        || is_sandbox
-        || ["there is no such endpoint", "this endpoint does not support this method"].contains(&message)
-        || message.contains("` is not a parameter of ")
+fn is_of_earlier_version(problem: &Problem) -> bool {
+    match problem.reason {
+        // The user has written the lines of a stream.
+        Some(Reason::UnknownField) => problem.line.is_none(),
+        Some(Reason::UnknownEndpoint | Reason::UnknownParameter | Reason::UnknownIsolation) => true,
+        _ => problem.code == ErrorCode::MethodNotAllowed,
+    }
 }
 
 /// Explains a server's refusal in the terms of the command line.
 pub fn explain(mut error: Error, command: &Command, arguments: &[OsString]) -> Error {
-    if error.code.is_some() && is_of_earlier_version(&error.message) {
+    if error.refusal.as_deref().is_some_and(is_of_earlier_version) {
         return error.hint(
             "the cluster runs an earlier version than this command: upgrade its servers, or stop a local cluster with \
              `grey down`",
@@ -58,15 +59,16 @@ mod tests {
 
     #[test]
     fn refusals_of_an_earlier_version_are_told_from_wrong_input() {
-        for (message, expected) in [
-            ("the job cannot be read: unknown field `stop_grace_ms`, expected one of `name`", true),
-            ("there is no such endpoint", true),
-            ("this endpoint does not support this method", true),
-            ("`full` is none of none, process-group, pid-namespace", true),
-            ("`ful` is none of none, process-group, pid-namespace, limits, full", false),
-            ("line 1 cannot be read: unknown field `comand`", false),
+        let invalid = || Problem::new(ErrorCode::InvalidRequest, "");
+        for (problem, expected) in [
+            (invalid().reason(Reason::UnknownField), true),
+            (Problem::new(ErrorCode::NotFound, "").reason(Reason::UnknownEndpoint), true),
+            (Problem::new(ErrorCode::MethodNotAllowed, ""), true),
+            (invalid().reason(Reason::UnknownIsolation), true),
+            (invalid(), false),
+            (invalid().reason(Reason::UnknownField).line(1), false),
         ] {
-            assert_eq!(is_of_earlier_version(message), expected, "{message}");
+            assert_eq!(is_of_earlier_version(&problem), expected, "{problem:?}");
         }
     }
 }

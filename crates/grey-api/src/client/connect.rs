@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
+use rustls::{AlertDescription, CertificateError};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -33,6 +34,44 @@ pub enum Backlog {
     Limited,
     /// Any time, for a body whose reader may pause, such as a program in a task.
     Unlimited,
+}
+
+/// The reason why a TLS handshake has failed, if a user can mend it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TlsFault {
+    /// The certificate leads to no trusted root, or the server has none that suits the client.
+    Untrusted,
+    /// The server does not speak TLS 1.3.
+    Version,
+    /// The certificate is for another host.
+    OtherName,
+    /// The certificate has expired by this machine's clock.
+    Expired,
+    /// The certificate is not valid yet by this machine's clock.
+    NotValidYet,
+}
+
+impl TlsFault {
+    pub(super) fn of(error: &io::Error) -> Option<TlsFault> {
+        match error.get_ref()?.downcast_ref()? {
+            rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) => Some(TlsFault::Untrusted),
+            rustls::Error::AlertReceived(AlertDescription::ProtocolVersion) => Some(TlsFault::Version),
+            rustls::Error::InvalidCertificate(error) => match error {
+                CertificateError::UnknownIssuer => Some(TlsFault::Untrusted),
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+                    Some(TlsFault::OtherName)
+                }
+                CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+                    Some(TlsFault::Expired)
+                }
+                CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+                    Some(TlsFault::NotValidYet)
+                }
+                _ => None,
+            },
+            _ => None,
+        }
+    }
 }
 
 /// Opens a connection. A server at an HTTPS address has proved its name with a certificate.

@@ -28,24 +28,24 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use address::Address;
+use body::{Body, HttpBody, boxed};
 use bytes::Bytes;
+use connect::{Backlog, TlsFault};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Response, StatusCode, header};
-use tokio::sync::mpsc::Receiver;
-
-use crate::call::{Call, Decoder, OCTETS, Repeat, Request};
-use crate::problem::{ErrorCode, Problem};
-use address::Address;
-use body::{Body, HttpBody, boxed};
-use connect::Backlog;
 use in_process::{InProcess, InProcessApi};
 use network::Network;
 use request_body::{FileBody, PiecesBody};
 use retry::{Attempts, Retries, RetryOptions, with_doubt};
 use slow_response::{Observer, SlowResponse, has_recovered, quiet, was_held};
 use token::Token;
+use tokio::sync::mpsc::Receiver;
 use trust::Trust;
+
+use crate::call::{Call, Decoder, OCTETS, Repeat, Request};
+use crate::problem::{ErrorCode, Problem};
 
 /// The most bytes of a response that is read as a whole, unless [`Client::with_response_limit`] sets another limit.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
@@ -67,6 +67,8 @@ pub enum ClientError {
         address: String,
         /// The system's reason.
         reason: String,
+        /// The fault of the first handshake that has one.
+        tls: Option<TlsFault>,
     },
     /// The connection broke before the answer was complete.
     #[error("the connection to {address} broke: {reason}")]
@@ -86,6 +88,8 @@ pub enum ClientError {
         address: String,
         /// The reason why the client cannot read the answer.
         reason: String,
+        /// The HTTP status of a refusal without a problem document, such as 413 from a proxy.
+        status: Option<u16>,
     },
 }
 
@@ -310,7 +314,7 @@ impl Client {
     }
 
     fn unreadable(&self, reason: &str) -> ClientError {
-        ClientError::Unreadable { address: self.name(), reason: reason.to_owned() }
+        ClientError::Unreadable { address: self.name(), reason: reason.to_owned(), status: None }
     }
 
     fn refusal(&self, status: StatusCode, body: &[u8]) -> ClientError {
@@ -326,10 +330,12 @@ impl Client {
                 reason: "a proxy refuses a request of this size (status 413); its operator can raise the limit, such \
                          as `client_max_body_size` of nginx"
                     .to_owned(),
+                status: Some(status.as_u16()),
             },
             Err(_) => ClientError::Unreadable {
                 address: self.name(),
                 reason: format!("status {status} without a problem document"),
+                status: Some(status.as_u16()),
             },
         }
     }

@@ -1,5 +1,6 @@
 //! The transport over few connections: HTTP/1.1 on a unix socket, on the loopback interface, or over TLS.
 
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use tokio::task::JoinSet;
 use super::ClientError;
 use super::address::Address;
 use super::body::{HttpBody, boxed};
-use super::connect::{self, Backlog};
+use super::connect::{self, Backlog, TlsFault};
 use super::failover::{Alternatives, Watched};
 use super::retry::Retries;
 use super::trust::Trust;
@@ -36,15 +37,13 @@ struct Open {
     last_used: Instant,
 }
 
-async fn handshake(to: Alternatives, backlog: Backlog) -> Result<SendRequest<HttpBody>, String> {
-    let mut stream = connect::connect(&to.connected, to.trust.as_ref(), backlog)
-        .await
-        .map_err(|error| error.to_string())?;
+async fn handshake(to: Alternatives, backlog: Backlog) -> io::Result<SendRequest<HttpBody>> {
+    let mut stream = connect::connect(&to.connected, to.trust.as_ref(), backlog).await?;
     if !to.others.is_empty() {
         stream = Box::new(Watched::new(stream, to));
     }
     let opened = hyper::client::conn::http1::handshake(stream).await;
-    let (sender, connection) = opened.map_err(|error| error.to_string())?;
+    let (sender, connection) = opened.map_err(io::Error::other)?;
     // The connection ends when the sender is dropped. The sender reports its errors.
     tokio::spawn(async move { drop(connection.await) });
     Ok(sender)
@@ -114,7 +113,7 @@ impl Network {
                 let to = Alternatives { connected, others: others.collect(), trust };
                 trying.spawn(async move {
                     let opened = tokio::time::timeout(within, handshake(to, backlog)).await;
-                    let late = || Err(format!("no answer within {} s", within.as_secs()));
+                    let late = || Err(io::Error::other(format!("no answer within {} s", within.as_secs())));
                     (number, opened.unwrap_or_else(|_| late()))
                 });
             }
@@ -130,22 +129,23 @@ impl Network {
                     return Ok(Open { sender, number, last_used: Instant::now() });
                 }
                 Ok(Some(Ok((number, Err(reason))))) => reasons.push((number, reason)),
-                Ok(Some(Err(error))) => reasons.push((first, error.to_string())),
+                Ok(Some(Err(error))) => reasons.push((first, io::Error::other(error))),
                 Ok(None) => break,
                 // The node is slow: try the next one in parallel.
                 Err(_) => {}
             }
         }
-        reasons.sort_unstable();
+        reasons.sort_by_key(|(number, _)| *number);
         let address: Vec<String> = reasons.iter().map(|(number, _)| self.at(*number).to_string()).collect();
         let reason = match reasons.as_slice() {
-            [(_, reason)] => reason.clone(),
+            [(_, reason)] => reason.to_string(),
             several => {
                 let told = several.iter().map(|(number, why)| format!("{}: {why}", self.at(*number)));
                 told.collect::<Vec<_>>().join("; ")
             }
         };
-        Err(ClientError::Unreachable { address: address.join(", "), reason })
+        let tls = reasons.iter().find_map(|(_, reason)| TlsFault::of(reason));
+        Err(ClientError::Unreachable { address: address.join(", "), reason, tls })
     }
 
     /// Switches to the next node, if there are several.
@@ -228,6 +228,10 @@ impl Network {
             }
             Address::Https { .. } | Address::Unix(_) => String::new(),
         };
-        ClientError::Unreadable { address: address.to_string(), reason: format!("it is not HTTP{advice}") }
+        ClientError::Unreadable {
+            address: address.to_string(),
+            reason: format!("it is not HTTP{advice}"),
+            status: None,
+        }
     }
 }

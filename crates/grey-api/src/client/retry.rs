@@ -300,7 +300,7 @@ mod tests {
     #[test]
     fn waiting_command_outlasts_outages_and_overload_and_starting_one_only_outages() {
         let (asked, usual) = (Some(Duration::from_millis(300)), Some(OUTAGE_PAUSE));
-        let foreign = ClientError::Unreadable { address: String::new(), reason: String::new() };
+        let foreign = ClientError::Unreadable { address: String::new(), reason: String::new(), status: None };
         for (error, at_start, in_wait) in [
             (broken(), usual, usual),
             (refused(ErrorCode::Unavailable, Some(300)), asked, asked),

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use grey_api::{Address, Client, ClientError, RetryOptions, Trust, TrustError};
+use grey_api::{Address, Client, ClientError, RetryOptions, TlsFault, Trust, TrustError};
 use grey_testkit::free_port;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, PKCS_ED25519};
 use rustls::ServerConfig;
@@ -114,11 +114,11 @@ async fn client_sends_no_request_or_token_to_untrusted_server() {
     let (own, other) = (root(), root());
     let named = Server::start(&own, "localhost", YES).await;
     let impostor = Server::start(&other, "127.0.0.1", YES).await;
-    for (server, trust) in [
+    for (server, trust, fault) in [
         // A server of another cluster; a server under another name; and a client without a root.
-        (&impostor, Some(trust(&own))),
-        (&named, Some(trust(&own))),
-        (&named, None),
+        (&impostor, Some(trust(&own)), None),
+        (&named, Some(trust(&own)), Some(TlsFault::OtherName)),
+        (&named, None, None),
     ] {
         let client = client(server.at("127.0.0.1"));
         let client = match trust {
@@ -126,7 +126,7 @@ async fn client_sends_no_request_or_token_to_untrusted_server() {
             None => client,
         };
         let error = client.get::<Value>("/v1/cluster").await.unwrap_err();
-        assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
+        assert!(matches!(error, ClientError::Unreachable { tls, .. } if tls == fault), "{error:?}");
         assert!(error.to_string().contains("certificate"), "{error}");
     }
     assert_eq!((named.heads().len(), impostor.heads().len()), (0, 0));

@@ -171,9 +171,7 @@ impl Target {
                     return Err(ClientError::Refused(problem).into());
                 }
                 Err(ClientError::Refused(_)) => {}
-                Err(ClientError::Unreadable { address, reason }) => {
-                    return Err(ClientError::Unreadable { address, reason }.into());
-                }
+                Err(error @ ClientError::Unreadable { .. }) => return Err(error.into()),
                 Err(ClientError::Unreachable { .. } | ClientError::Broken { .. }) => {
                     if start(directory, reporter)? {
                         started = true;

@@ -37,7 +37,7 @@ async fn with_earlier_commit(
     error: &ClientError,
 ) -> Option<JobRequest> {
     let conflict = error.problem().filter(|problem| problem.code == ErrorCode::IdempotencyConflict)?;
-    let job = conflict.detail.split(' ').find(|word| kind_of_id(word).is_some())?;
+    let job = conflict.job.as_deref()?;
     let (mut earlier, mut labels) =
         (client.call(calls::get_job(job)).await.ok()?.labels, request.labels.clone());
     for label in COMMIT_LABELS {
@@ -54,7 +54,7 @@ pub fn without_keep_on_cancel(
     error: &ClientError,
     reporter: &dyn Reporter,
 ) -> Option<JobRequest> {
-    error.problem().filter(|problem| problem.detail.contains("unknown field `keep_on_cancel`"))?;
+    error.problem().filter(|problem| problem.unknown_field() == Some("keep_on_cancel"))?;
     let mut plain = request.clone();
     plain.tasks.iter_mut().for_each(|task| task.keep_on_cancel = false);
     reporter.notify(
@@ -108,4 +108,11 @@ pub async fn submit_job(
 /// Shows the notes of an accepted submission, also with `--quiet`.
 pub fn warn_of(notes: &[String], reporter: &dyn Reporter) {
     notes.iter().for_each(|note| reporter.notify(NoticeKind::TaskDisturbed, &harmless(note)));
+}
+
+/// Notes that an earlier submission with the same key created the job.
+pub fn note_duplicate(created: &JobCreated, reporter: &dyn Reporter) {
+    if created.duplicate {
+        reporter.note("the job was already submitted with this key");
+    }
 }

@@ -317,7 +317,8 @@ fn interrupted(stops: &StopSignals) -> Error {
 /// The user has not written the task that the cluster refuses.
 fn refused(error: Error) -> Error {
     let message = format!("the environment cannot be built: {}", error.message.replace("tasks[0].", ""));
-    let local =
-        message.contains("network").then(|| "--environment local sends the one on this machine".to_owned());
+    let field = error.refusal.as_ref().and_then(|problem| problem.field.as_deref());
+    let local = (field == Some("tasks[0].network"))
+        .then(|| "--environment local sends the one on this machine".to_owned());
     Error { message, hint: local.or(error.hint), ..error }
 }

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use grey_api::{BlobCreated, BlobQuery, BlobRequest, Call, Client, ClientError, batch, calls, queries};
+use grey_api::{
+    BlobCreated, BlobQuery, BlobRequest, Call, Client, ClientError, Reason, batch, calls, queries,
+};
 use grey_files::Remark;
 use grey_inputs::{Inputs, Upload};
 
@@ -117,7 +119,7 @@ pub async fn resending<T>(
 ) -> Result<T, Error> {
     for _ in 0..MAX_RESENDS {
         match submit().await {
-            Err(error) if error.message.ends_with("was not sent") && inputs.digests().next().is_some() => {
+            Err(error) if error.has_reason(Reason::BlobNotSent) && inputs.digests().next().is_some() => {
                 send_blobs(inputs, client, reporter).await?;
             }
             outcome => return outcome,
@@ -235,8 +237,7 @@ async fn send_one(
 }
 
 fn changed_if_refused(error: Error, inputs: &Inputs, digest: &str) -> Error {
-    let is_refused = error.message.contains(digest) && error.code == Some("invalid_request");
-    if is_refused { inputs.changed(digest).into() } else { error }
+    if error.has_reason(Reason::DigestMismatch) { inputs.changed(digest).into() } else { error }
 }
 
 async fn send_parts(

@@ -58,7 +58,12 @@ pub async fn report_cache(client: &Client, job: &JobStatus, reporter: &dyn Repor
     }
     if found.not_cached > 0 {
         let least = if found.is_partial { "at least " } else { "" };
-        let advice = match found.reasons.values().all(|reason| reason == grey_api::TaskResult::ENTERED) {
+        let mut were_entered = true;
+        for task in found.reasons.keys() {
+            let result = client.call(calls::get_task_result(task)).await;
+            were_entered &= result.is_ok_and(|result| result.entered == Some(true));
+        }
+        let advice = match were_entered {
             true => "`enter = false` or --enter=false keeps everybody out",
             false => "`cache = \"always\"` or --cache=always caches without watching",
         };

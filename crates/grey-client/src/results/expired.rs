@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 
-use grey_api::ErrorCode;
+use grey_api::{ErrorCode, Reason};
 
 use crate::error::Error;
 
@@ -25,7 +25,7 @@ impl Expired {
 
     /// Whether the content was deleted. A deletion covers a whole job, so the servers would refuse each further part.
     pub fn is_deleted(&self) -> bool {
-        self.0.get().is_some_and(|error| error.message.ends_with("is deleted"))
+        self.0.get().is_some_and(|error| error.has_reason(Reason::ContentDeleted))
     }
 
     pub fn finish(self) -> Result<(), Error> {
@@ -41,14 +41,14 @@ mod tests {
 
     #[test]
     fn only_a_deletion_ends_the_requests_for_content() {
-        for (detail, expected) in [
-            ("the log is not stored: the data of job j1 is deleted", true),
-            ("the log is not stored: its retention time is over", false),
-        ] {
-            let refused = ClientError::Refused(Box::new(Problem::new(ErrorCode::NotRetained, detail)));
+        for (reason, expected) in [(Some(Reason::ContentDeleted), true), (None, false)] {
+            let refused = ClientError::Refused(Box::new(Problem {
+                reason,
+                ..Problem::new(ErrorCode::NotRetained, "")
+            }));
             let expired = Expired::default();
             expired.tolerate(Err(refused.into())).unwrap();
-            assert_eq!(expired.is_deleted(), expected, "{detail}");
+            assert_eq!(expired.is_deleted(), expected, "{reason:?}");
             assert!(expired.finish().is_err());
         }
     }

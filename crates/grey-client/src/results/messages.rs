@@ -3,7 +3,6 @@
 use std::cell::Cell;
 
 use grey_api::{Client, TaskResult, calls};
-use grey_directory::may_be_incomplete;
 
 use crate::outcome::print_message;
 use crate::{NoticeKind, Reporter, harmless};
@@ -51,11 +50,11 @@ impl Messages {
         if result.exit_code != 0 || result.message.is_empty() {
             return;
         }
-        let count = &self.0[usize::from(may_be_incomplete(&result.message))];
+        let count = &self.0[usize::from(result.is_incomplete())];
         count.set(count.get() + 1);
         match count.get() {
             ..=MAX_MESSAGES => print_message(&format!("{}: ", result.task), result, reporter),
-            count if count == MAX_MESSAGES + 1 && may_be_incomplete(&result.message) => {
+            count if count == MAX_MESSAGES + 1 && result.is_incomplete() => {
                 reporter.notify(
                     NoticeKind::ResultIncomplete,
                     &format!("more results may be incomplete; {WAY_TO_EACH}"),

@@ -3,7 +3,9 @@
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-use grey_api::{Call, Client, FileStatus, TaskList, TaskRequest, TaskResult, TaskStatus, calls, queries};
+use grey_api::{
+    Call, Client, FileStatus, NoteKind, TaskList, TaskRequest, TaskResult, TaskStatus, calls, queries,
+};
 use grey_proof::{DIRECTORY_MARK, RootFile};
 
 use super::destination::Destination;
@@ -90,7 +92,8 @@ pub async fn save_kept_files(
         }
         return Ok(());
     };
-    if kept.message != "the task was cancelled" && !kept.message.is_empty() {
+    // The user knows of the cancel, which is all that a plain remark says.
+    if kept.notes.iter().any(|note| note.kind != NoteKind::Remark) {
         reporter.notify(NoticeKind::ResultIncomplete, &harmless(&kept.message));
     }
     let count = count_of_files(kept);

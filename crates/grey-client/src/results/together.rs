@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{Client, TaskResult};
-use grey_directory::may_be_incomplete;
 use grey_proof::DIRECTORY_MARK;
 
 use super::destination::Destination;
@@ -29,9 +28,7 @@ pub async fn save_together(
     let (mut files, mut first_apart, messages) = (0, None, Messages::default());
     every_task(client, job, None, async |task| {
         ran.extend(task.result.iter().filter(|result| result.cached_from.is_none()).map(|_| task.id.clone()));
-        if let Some(result) =
-            task.result.as_ref().filter(|result| to.is_some() || may_be_incomplete(&result.message))
-        {
+        if let Some(result) = task.result.as_ref().filter(|result| to.is_some() || result.is_incomplete()) {
             messages.add(result, reporter);
         }
         let Some(result) =

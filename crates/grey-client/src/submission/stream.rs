@@ -248,7 +248,7 @@ fn cut_short(
         TaskStreamError::Client(error) => error.into(),
     };
     if let Some((number, message)) = wrong
-        && told.message.contains(&format!("line {number} "))
+        && told.refusal.as_ref().is_some_and(|problem| problem.line == Some(*number))
     {
         told.message = format!("{}: line {number}: {message}", file.display());
         told.hint = None;

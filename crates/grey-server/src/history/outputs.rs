@@ -18,7 +18,7 @@ const MAX_SMALL_BYTES: u64 = 256 << 20;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OutputsError {
     #[error("{}", .0.detail)]
-    Unreadable(Problem),
+    Unreadable(Box<Problem>),
     #[error("{0} has no successful result")]
     NoResult(TaskId),
     #[error(
@@ -79,7 +79,8 @@ impl<'t> OutputWalk<'t> {
     ) -> Result<Source, OutputsError> {
         let (place, mut tasks) = (input.path.as_str(), Vec::<(u64, u32)>::new());
         for task in input.tasks.iter().flat_map(|range| range.tasks()) {
-            let success = results.success(task).map_err(OutputsError::Unreadable)?;
+            let success =
+                results.success(task).map_err(|problem| OutputsError::Unreadable(Box::new(problem)))?;
             let result = match success.as_ref().and_then(Attempt::result) {
                 Some(result) => result,
                 None if self.skips_failures => continue,

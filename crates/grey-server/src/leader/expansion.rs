@@ -36,11 +36,11 @@ const LINE_BYTES: usize = 128;
 enum Unlisted {
     Never(NoItems),
     /// The next attempt may succeed.
-    Failed(Problem),
+    Failed(Box<Problem>),
 }
 
 fn failed(error: impl ToString) -> Unlisted {
-    Unlisted::Failed(Problem::new(ErrorCode::Unavailable, error.to_string()))
+    Unlisted::Failed(Box::new(Problem::new(ErrorCode::Unavailable, error.to_string())))
 }
 
 /// A list that can never fit into the server's memory has too many items.
@@ -48,7 +48,7 @@ fn without_memory(problem: Problem) -> Unlisted {
     if problem.code == ErrorCode::TooLarge {
         Unlisted::Never(NoItems::TooMany)
     } else {
-        Unlisted::Failed(problem)
+        Unlisted::Failed(Box::new(problem))
     }
 }
 
@@ -150,7 +150,7 @@ fn list(node: &Node, stage: &Stage, spec: &TaskSpec) -> Result<(BlobReference, u
     for task in
         stage.inputs_as(spec, InputRole::Items).flat_map(|input| &input.tasks).flat_map(|range| range.tasks())
     {
-        let success = results.success(task).map_err(Unlisted::Failed)?;
+        let success = results.success(task).map_err(|problem| Unlisted::Failed(Box::new(problem)))?;
         if success.is_none() && !spec.skips_failures() {
             return Err(Unlisted::Never(NoItems::Unusable));
         }
@@ -181,7 +181,7 @@ pub(super) async fn expand(
     let listed = on_thread(&node, move |node| match list(node, &stage, &spec) {
         Ok(list) => Ok(Ok(list)),
         Err(Unlisted::Never(reason)) => Ok(Err(reason)),
-        Err(Unlisted::Failed(problem)) => Err(problem),
+        Err(Unlisted::Failed(problem)) => Err(*problem),
     });
     let propose = async |items| {
         node.control

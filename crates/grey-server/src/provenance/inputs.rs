@@ -138,7 +138,7 @@ impl GroupInputs {
                 ));
             });
             sources.push(source.map_err(|error| match error {
-                OutputsError::Unreadable(problem) => problem,
+                OutputsError::Unreadable(problem) => *problem,
                 OutputsError::NoResult(task) => {
                     gone(format!("the result of {task}, from which it got files, is no longer kept"))
                 }

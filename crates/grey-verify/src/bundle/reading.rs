@@ -229,8 +229,8 @@ impl Reader<'_> {
     fn attempt(&mut self, task: BundledTask, proof: &Proof, job: u64) -> Attempt {
         let BundledTask { id, name, manifest, program, inputs, proof: _ } = task;
         let (verification, claims) = (proof.verify_with(&mut self.verifier, &self.evidence), proof.claims());
-        let limits = verification.not_checked.into_iter();
-        self.findings.limits.extend(limits.filter(|sentence| !sentence.contains("not compared")));
+        let limits = verification.open_points().filter(|(_, uncompared)| uncompared.is_none());
+        self.findings.limits.extend(limits.map(|(sentence, _)| sentence.to_owned()));
         let mut refuse = |refusal: &str| self.findings.refuse("proofs", format!("t{id} `{name}`: {refusal}"));
         verification
             .checks

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use grey_api::health::Condition;
-use grey_api::{Capacity, Client, ClientError, ClusterStatus, EqualWorkers, HealthStatus, calls};
+use grey_api::{Capacity, Client, ClientError, ClusterStatus, EqualWorkers, HealthStatus, TlsFault, calls};
 use grey_client::clock::wall_ms;
 use grey_client::connection::session::Target;
 use grey_client::error::{ANSWER_IS_NO, Error};
@@ -69,11 +69,11 @@ fn parts(status: &ClusterStatus, health: &HealthStatus) -> Vec<Finding> {
 }
 
 /// The conditions that keep a client from asking, because the server's certificate is not of this machine's date.
-fn behind_certificate_error(error: &str) -> HealthStatus {
+fn behind_certificate_error(error: &ClientError) -> HealthStatus {
     let mut health = HealthStatus::default();
-    if error.contains("certificate not valid yet") {
+    if let ClientError::Unreachable { tls: Some(TlsFault::NotValidYet), .. } = error {
         health.add(Condition::ClockSkew, None, "the server's clock is ahead, or this machine's is behind");
-    } else if error.contains("certificate expired") {
+    } else if let ClientError::Unreachable { tls: Some(TlsFault::Expired), .. } = error {
         let detail =
             "the server's clock is behind or this machine's is ahead, unless the issuing key has expired";
         health.add(Condition::ClockSkew, None, detail);
@@ -148,7 +148,7 @@ fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>
             }
         }
         (Err(error), _) => {
-            findings.extend(of_health(&behind_certificate_error(&error.to_string())));
+            findings.extend(of_health(&behind_certificate_error(&error)));
             finding("cluster", false, error.to_string())
         }
     };

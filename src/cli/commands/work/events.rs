@@ -256,7 +256,7 @@ mod tests {
         let refused = |problem: Problem| ClientError::Refused(Box::new(problem));
         let forbidden = refused(Problem::new(ErrorCode::Unauthorized, "no"));
         let nobody_leads = refused(Problem::new(ErrorCode::Unavailable, "wait").retry_after_ms(300));
-        let gone = ClientError::Unreachable { address: "a".to_owned(), reason: "b".to_owned() };
+        let gone = ClientError::Unreachable { address: "a".to_owned(), reason: "b".to_owned(), tls: None };
         for (error, listened, expected) in [
             (&forbidden, true, None),
             (&nobody_leads, false, Some(Duration::from_millis(300))),

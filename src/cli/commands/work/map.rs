@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
-use grey_api::{Client, JobRequest, ONLY_INDEX_DIFFERS, calls};
+use grey_api::{Client, JobRequest, calls};
 use grey_client::connection::session::Target;
 use grey_client::connection::stop_signals::StopSignals;
 use grey_client::environment::{Environments, advise_job};
@@ -193,8 +193,7 @@ async fn has_only_moved(client: &Client, ran: &[String]) -> bool {
     let positions = BTreeSet::from([0, ran.len() / 2, ran.len().saturating_sub(1)]);
     for task in positions.into_iter().rev().filter_map(|position| ran.get(position)) {
         let explanation = client.call(calls::explain_task(task)).await;
-        if explanation.is_ok_and(|found| found.cache.iter().any(|line| line.starts_with(ONLY_INDEX_DIFFERS)))
-        {
+        if explanation.is_ok_and(|found| found.only_index_differs) {
             return true;
         }
     }

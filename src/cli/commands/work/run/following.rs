@@ -12,7 +12,7 @@ use grey_client::results::landing::CONFLICT;
 use grey_client::system::runtime;
 
 use super::ending::end;
-use super::interactive::{CANCELLED, follow_terminal};
+use super::interactive::follow_terminal;
 use super::record::{Record, Wishes};
 use super::waiting::{OnSignal, follow_until_end, wait};
 use crate::cli::commands::work::inside::forwarding::Forwarding;
@@ -96,8 +96,7 @@ fn still_running(error: Error, task: &str) -> Error {
         "{task} continues: `grey task wait {task}` waits for it, and `grey attach {task}` also fetches its files"
     );
     match &error.hint {
-        _ if error.message.ends_with(CANCELLED) => error,
-        Some(hint) if hint.contains("grey task wait") => error,
+        _ if error.tells_fate => error,
         Some(hint) => Error { hint: Some(format!("{hint}; {continues}")), ..error },
         None => error.hint(continues),
     }

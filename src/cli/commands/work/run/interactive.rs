@@ -15,8 +15,6 @@ use crate::cli::output::Output;
 
 /// A working day. The default of a tenant is meant for tasks that nobody watches.
 const DEFAULT_TIMEOUT_MS: u64 = 8 * 60 * 60 * 1_000;
-/// The end of the message of an error after which the task does not go on.
-pub const CANCELLED: &str = "; the task is cancelled";
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
 pub fn must_have_terminal() -> Result<(), Error> {
@@ -91,7 +89,11 @@ pub async fn follow_terminal(
             // Nobody has worked in it yet, and it would hold its resources for nothing.
             Err(error) if on_signal == OnSignal::Cancel => {
                 client.call(calls::cancel_task(task)).await?;
-                return Err(Error { message: format!("{}{CANCELLED}", error.message), ..error });
+                return Err(Error {
+                    message: format!("{}; the task is cancelled", error.message),
+                    tells_fate: true,
+                    ..error
+                });
             }
             connected => connected?,
         };
