@@ -5,6 +5,7 @@ mod folder_tests;
 mod folders;
 mod imports;
 mod runners;
+mod sentences;
 mod shells;
 mod workflows;
 

@@ -9,6 +9,13 @@ use super::{files, is_test, root, sources};
 
 /// The only production files that start a process.
 const START_PROCESSES: [&str; 22] = [
+    // The operator's commands for machines.
+    "crates/grey-autoscale/src/provider.rs",
+    // The credential helper of the user's Docker.
+    "crates/grey-client/src/files/registry/credentials.rs",
+    // The user's browser, and `getent` with a number.
+    "crates/grey-client/src/system/unix.rs",
+    "crates/grey-client/src/system/windows.rs",
     // The activation scripts of the user's installed conda environment.
     "crates/grey-environment/src/local/activation.rs",
     // Python with fixed scripts, and `ldd`, inside of a build task.
@@ -23,6 +30,8 @@ const START_PROCESSES: [&str; 22] = [
     "crates/grey-exec/src/shim_client/mod.rs",
     // `getent` and `id`, with the checked name of a mapped user.
     "crates/grey-exec/src/user/database.rs",
+    // `git cat-file`, with fixed arguments.
+    "crates/grey-inputs/src/commit/objects.rs",
     // `mkfifo`, for the input of a job.
     "crates/grey-slurm/src/inside/live_input.rs",
     // The login shell of a job's user, with a fixed script.
@@ -31,25 +40,16 @@ const START_PROCESSES: [&str; 22] = [
     "crates/grey-slurm/src/inside/runner.rs",
     // The script and the steps of a job, inside of its task.
     "crates/grey-slurm/src/limits.rs",
-    // `git cat-file`, with fixed arguments.
-    "crates/grey-inputs/src/commit/objects.rs",
+    // The program of an interactive task, inside of that task.
+    "crates/grey-terminal/src/program.rs",
     // The tools that list GPUs.
     "crates/grey-worker/src/devices/vendor_tools.rs",
     // `id`, for the id of a Unix user.
     "src/cli/commands/access/user.rs",
-    // The operator's commands for machines.
-    "crates/grey-autoscale/src/provider.rs",
-    // This binary.
-    "src/cli/start.rs",
-    // The credential helper of the user's Docker.
-    "crates/grey-client/src/files/registry/credentials.rs",
     // The `credential_process` of the operator's profile, as it stands there.
     "src/cli/hosting/content/credential_process.rs",
-    // The user's browser, and `getent` with a number.
-    "crates/grey-client/src/system/unix.rs",
-    "crates/grey-client/src/system/windows.rs",
-    // The program of an interactive task, inside of that task.
-    "crates/grey-terminal/src/program.rs",
+    // This binary.
+    "src/cli/start.rs",
 ];
 /// The pipelines' files that run a script. `check_words` and `is_tag` check the texts that become part of one.
 const RUN_SCRIPTS: [&str; 7] = [
@@ -66,7 +66,7 @@ const RUN_SCRIPTS: [&str; 7] = [
 const SHELL_FUNCTIONS: [&str; 4] = ["libc::system", "libc::popen", "execvp", "posix_spawnp"];
 
 /// The code of a file without its tests and comments.
-fn production(path: &std::path::Path) -> String {
+pub(super) fn production(path: &std::path::Path) -> String {
     let text = fs::read_to_string(path).unwrap();
     let code = text.split("#[cfg(test)]\nmod ").next().unwrap();
     code.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
