@@ -75,6 +75,14 @@ def test_files_land_as_with_the_command_line(client, tmp_path, case):
     assert (entries(ours.parent), status) == (entries(theirs.parent), ran.returncode), ran.stderr
 
 
+def test_earlier_result_that_the_call_did_not_get_is_kept_in_a_project(client, tmp_path, caplog):
+    write(tmp_path, {".gitignore": "train.log"})
+    for text in "12":
+        written(client, {"train.log": text}, project=tmp_path).save_files(tmp_path)
+    assert texts(tmp_path).items() >= {"train.log": "2", "grey-kept/1/replaced/train.log": "1"}.items()
+    assert "did not get the earlier version; if Git ignores it, `!PATH` in .greyignore sends it" in caplog.text
+
+
 @pytest.mark.parametrize("way", ["not sent", "other name", "other directory", "hidden by an input"])
 def test_older_file_that_the_call_did_not_have_at_its_path_is_kept(client, tmp_path, caplog, way):
     write(top := tmp_path / "top", {"a": "mine", "b": "other"})

@@ -21,7 +21,7 @@ from grey.errors import ConflictError, GreyError
 
 from .history import history_of
 from .originals import A_DIRECTORY, Content, Originals, file_content
-from .verdict import Verdict, content_at, verdict_of
+from .verdict import Fetch, Verdict, content_at, verdict_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
@@ -74,6 +74,8 @@ class Landing:
         # The project with a final `/`, if it lies in this directory or is this directory.
         project = os.path.join(originals.sent[b""].local, b"") if b"" in originals.sent else b""
         self._project = project if project.startswith(os.path.join(self._real, b"")) else None
+        has_project = self._project is not None
+        self._fetch = Fetch(originals.submitted_ns, has_project, has_project and not originals.names_outputs)
         # The verdict that the entries of each directory inherit. With `WRITE`, each gets its own.
         self._ways: dict[str, Verdict] = {}
         self.saved: dict[Path, None] = {}
@@ -81,6 +83,7 @@ class Landing:
         self._conflicts: dict[Path, Path] = {}
         self._obstacles: dict[Path, None] = {}
         self._displaced: list[Path] = []
+        self._has_missed_results = False
         self._spared: list[Path] = []
 
     def __enter__(self) -> Landing:
@@ -90,6 +93,10 @@ class Landing:
         if self._displaced:
             text = "the results replace %s; your earlier version is in %s"
             LOGGER.warning(text, some_of(self._displaced), self._kept / REPLACED)
+        if self._has_missed_results:
+            LOGGER.warning(
+                "the call did not get the earlier version; if Git ignores it, `!PATH` in .greyignore sends it"
+            )
         if self._spared:
             text = "your own caches and environments stay as they are unless `outputs` names them: %s"
             LOGGER.warning(text, some_of(self._spared))
@@ -146,8 +153,9 @@ class Landing:
                 with contextlib.suppress(FileNotFoundError):
                     if incoming.kind != "link" and stat.S_ISREG(mode := place.lstat().st_mode):
                         part.chmod(mode & 0o666 | ((mode & 0o444) >> 2 if incoming.kind == "program" else 0))
-                if verdict is Verdict.DISPLACE:
+                if verdict in (Verdict.DISPLACE, Verdict.DISPLACE_RESULT):
                     self._displace(path)
+                    self._has_missed_results |= verdict is Verdict.DISPLACE_RESULT
                 part.replace(place)
             if way is Verdict.WRITE:
                 self.saved[place] = None
@@ -198,12 +206,8 @@ class Landing:
     def _judge(self, path: str, incoming: Content) -> Verdict:
         """Decide about a path whose directory is open."""
         local, sent = content_at(place := self._top / path), self._sent(path)
-        if local and self._project and place.name == ".git":
-            # A repository is never sent, so the call's has nothing to do with it.
-            verdict = Verdict.CONFLICT
-        else:
-            fetched, time_ns = functools.partial(self._history.has, path), self._originals.submitted_ns
-            verdict = verdict_of(place, local, sent=sent, incoming=incoming, was_fetched=fetched, submitted_ns=time_ns)
+        was_fetched = functools.partial(self._history.has, path)
+        verdict = verdict_of(self._fetch, place, local, sent=sent, incoming=incoming, was_fetched=was_fetched)
         if verdict is Verdict.CONFLICT:
             self._obstacles[place] = None
         # A file that the user has written, or that the call has only continued, remains the user's work.

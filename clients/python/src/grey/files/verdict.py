@@ -6,7 +6,7 @@ import contextlib
 import enum
 import os
 import stat
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from .evidence import hashed
 from .originals import A_DIRECTORY, Content, file_content, is_executable
@@ -26,8 +26,20 @@ class Verdict(enum.Enum):
     """The local state stays, and the result is not needed."""
     DISPLACE = enum.auto()
     """The result takes the place of something older, which is kept elsewhere."""
+    DISPLACE_RESULT = enum.auto()
+    """The same for an earlier result that the call did not get. In a shell, it might have continued that file."""
     CONFLICT = enum.auto()
     """The user's version stays, and the result is kept elsewhere."""
+
+
+class Fetch(NamedTuple):
+    """The facts that hold for all paths of a fetch."""
+
+    submitted_ns: int
+    has_project: bool
+    """Whether the directory of the results is the call's project, or has it in it."""
+    is_like_shell: bool
+    """Whether all changes return to such a directory, so that the user expects the effect of a local run."""
 
 
 def content_at(path: Path) -> Content | None:
@@ -50,15 +62,18 @@ def content_at(path: Path) -> Content | None:
 
 
 def verdict_of(
+    fetch: Fetch,
     place: Path,
     local: Content | None,
     *,
     sent: Content | None,
     incoming: Content,
     was_fetched: Callable[[Content], bool],
-    submitted_ns: int,
 ) -> Verdict:
     """Compare the versions of a path: the present one, the one that the call got there, and its result."""
+    # A repository is never sent, so the call's has nothing to do with it.
+    if local and fetch.has_project and place.name == ".git":
+        return Verdict.CONFLICT
     if sent == incoming and incoming not in (local, A_DIRECTORY):
         return Verdict.SKIP
     if local is None or local == incoming:
@@ -75,8 +90,8 @@ def verdict_of(
     if sent or local.kind in ("directory", "other"):
         return Verdict.CONFLICT
     if was_fetched(local):
-        return Verdict.WRITE
+        return Verdict.DISPLACE_RESULT if fetch.is_like_shell and incoming != A_DIRECTORY else Verdict.WRITE
     # The user has pointed it somewhere on purpose, and results never pass through a symlink.
     if local.kind == "link" and incoming == A_DIRECTORY:
         return Verdict.CONFLICT
-    return Verdict.DISPLACE if place.lstat().st_ctime_ns < submitted_ns else Verdict.CONFLICT
+    return Verdict.DISPLACE if place.lstat().st_ctime_ns < fetch.submitted_ns else Verdict.CONFLICT
