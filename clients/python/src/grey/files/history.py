@@ -13,6 +13,7 @@ import os
 from typing import TYPE_CHECKING
 
 from .memory import records_directory, remove_old_records
+from .originals import steps_to
 
 if TYPE_CHECKING:
     from .originals import Content
@@ -38,6 +39,8 @@ class History:
         if records := records_directory("fetched"):
             remove_old_records(records)
         self._file = records / hashlib.sha256(directory).hexdigest() if records else os.devnull
+        self._directory = directory
+        self._below: dict[str, History] = {}
         self._known: set[bytes] = set()
         self._read_bytes = 0
 
@@ -55,7 +58,17 @@ class History:
         self._known.add(entry_of(path, content))
 
     def has(self, path: str, content: Content) -> bool:
-        """Whether a path has had this content as a result."""
+        """Whether a path has had this content as a result, also of a fetch into a subdirectory."""
+        if self._lists(path, content):
+            return True
+        for above in list(steps_to(path))[:-1]:
+            if above not in self._below:
+                self._below[above] = History(os.path.join(self._directory, os.fsencode(above)))
+            if self._below[above]._lists(path.removeprefix(f"{above}/"), content):  # noqa: SLF001 - it is this class
+                return True
+        return False
+
+    def _lists(self, path: str, content: Content) -> bool:
         if (entry := entry_of(path, content)) not in self._known:
             with contextlib.suppress(OSError), open(self._file, "rb") as file:
                 is_shortened = file.seek(0, os.SEEK_END) < self._read_bytes

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from grey.errors import ConflictError, GreyError
 
 from .history import history_of
-from .originals import A_DIRECTORY, Content, Originals, file_content
+from .originals import A_DIRECTORY, Content, Originals, file_content, steps_to
 from .verdict import Fetch, Verdict, content_at, verdict_of
 
 if TYPE_CHECKING:
@@ -55,6 +55,13 @@ def checked(path: str) -> str:
     return path
 
 
+def permissions_like(mode: int, *, is_executable: bool) -> int:
+    """The permissions of a result that replaces a file with this mode. A private file stays private."""
+    if is_executable == bool(mode & stat.S_IXUSR):
+        return mode & 0o777
+    return mode & 0o777 | (mode & 0o444) >> 2 if is_executable else mode & 0o666
+
+
 def some_of(paths: Collection[Path]) -> str:
     """The first paths, and the number of the others."""
     more = len(paths) - MAX_NAMED_PATHS
@@ -71,13 +78,11 @@ class Landing:
         self._top, self._originals = top, originals
         self._real = os.fsencode(os.path.realpath(top))
         self._history = history_of(self._real)
-        # The project with a final `/`, if it lies in this directory or is this directory.
         project = os.path.join(originals.sent[b""].local, b"") if b"" in originals.sent else b""
-        self._project = project if project.startswith(os.path.join(self._real, b"")) else None
-        has_project = self._project is not None
+        has_project = project.startswith(os.path.join(self._real, b""))
         self._fetch = Fetch(originals.submitted_ns, has_project, has_project and not originals.names_outputs)
         # The verdict that the entries of each directory inherit. With `WRITE`, each gets its own.
-        self._ways: dict[str, Verdict] = {}
+        self._ways = {"": Verdict.WRITE}
         self.saved: dict[Path, None] = {}
         """The files and symlinks that have their own paths, in order."""
         self._conflicts: dict[Path, Path] = {}
@@ -87,6 +92,7 @@ class Landing:
         self._spared: list[Path] = []
 
     def __enter__(self) -> Landing:
+        self._top.mkdir(parents=True, exist_ok=True)
         return self
 
     def __exit__(self, failure: type[BaseException] | None, *_: object) -> None:
@@ -112,7 +118,10 @@ class Landing:
         self._way(checked(path))
 
     def file(self, path: str, pieces: Iterable[bytes], digest: str | None, *, is_executable: bool) -> tuple[str, int]:
-        """Save a file, whole or not at all. Returns its digest and its size."""
+        """Save a file, whole or not at all. Returns its digest and its size.
+
+        Only the files of a list come with a `digest`.
+        """
         found, flags = hashlib.sha256(), os.O_WRONLY | os.O_CREAT | os.O_EXCL
         with self._part(path) as part:
             with os.fdopen(os.open(part, flags, 0o777 if is_executable else 0o666), "wb") as opened:
@@ -122,7 +131,8 @@ class Landing:
                 size_bytes = opened.tell()
             if digest not in (None, found.hexdigest()):
                 raise GreyError(f"the download of `{path}` does not match the digest in the result")
-            self._put(path, part, file_content(found.hexdigest(), is_executable=is_executable))
+            incoming = file_content(found.hexdigest(), is_executable=is_executable)
+            self._put(path, part, incoming, is_listed=digest is not None)
         return found.hexdigest(), size_bytes
 
     def link(self, path: str, target: str) -> None:
@@ -141,18 +151,17 @@ class Landing:
         finally:
             part.unlink(missing_ok=True)
 
-    def _put(self, path: str, part: Path, incoming: Content) -> None:
+    def _put(self, path: str, part: Path, incoming: Content, *, is_listed: bool = False) -> None:
         place, way = self._top / path, self._way(os.path.dirname(path))
         with _lock:
-            verdict = self._judge(path, incoming) if way is Verdict.WRITE else way
+            verdict = self._judge(path, incoming, is_listed=is_listed) if way is Verdict.WRITE else way
             if verdict is Verdict.CONFLICT:
                 self._conflicts[place] = part.replace(self._kept_path(FROM_TASK, path))
                 return
             if verdict is not Verdict.SKIP:
-                # A private file stays private.
                 with contextlib.suppress(FileNotFoundError):
                     if incoming.kind != "link" and stat.S_ISREG(mode := place.lstat().st_mode):
-                        part.chmod(mode & 0o666 | ((mode & 0o444) >> 2 if incoming.kind == "program" else 0))
+                        part.chmod(permissions_like(mode, is_executable=incoming.kind == "program"))
                 if verdict in (Verdict.DISPLACE, Verdict.DISPLACE_RESULT):
                     self._displace(path)
                     self._has_missed_results |= verdict is Verdict.DISPLACE_RESULT
@@ -162,10 +171,7 @@ class Landing:
 
     def _way(self, path: str) -> Verdict:
         """Create a directory with those above it. Returns the verdict for its entries."""
-        if not self._ways:
-            self._top.mkdir(parents=True, exist_ok=True)
-            self._ways[""] = Verdict.WRITE
-        for step in () if path in self._ways else itertools.accumulate(path.split("/"), "{}/{}".format):
+        for step in () if path in self._ways else steps_to(path):
             if step not in self._ways:
                 outer = self._ways[os.path.dirname(step)]
                 self._ways[step] = self._open(step) if outer is Verdict.WRITE else outer
@@ -194,20 +200,18 @@ class Landing:
 
         The worker leaves those behind, too, but it knows only the ignore files that it got.
         """
-        if self._originals.names_outputs or self._project != os.path.join(self._real, b"") or self._sent(path):
+        above = (os.path.join(self._real, os.fsencode(step)) for step in steps_to(path))
+        if self._originals.names_outputs or not any(one in self._originals.ignored for one in above):
             return False
         return any((self._top / path / mark).exists() for mark in REBUILDABLE_MARKS)
 
-    def _sent(self, path: str) -> Content | None:
-        """The version that the call got from this path at this path, so that its result is the next one."""
-        sent = self._originals.sent.get(exact := os.fsencode(path))
-        return sent.content if sent and sent.local == os.path.join(self._real, exact) else None
-
-    def _judge(self, path: str, incoming: Content) -> Verdict:
+    def _judge(self, path: str, incoming: Content, *, is_listed: bool = False) -> Verdict:
         """Decide about a path whose directory is open."""
-        local, sent = content_at(place := self._top / path), self._sent(path)
+        local, sent = content_at(place := self._top / path), self._originals.sent_from(self._real, path)
         was_fetched = functools.partial(self._history.has, path)
-        verdict = verdict_of(self._fetch, place, local, sent=sent, incoming=incoming, was_fetched=was_fetched)
+        verdict = verdict_of(
+            self._fetch, place, local, sent=sent, incoming=incoming, is_listed=is_listed, was_fetched=was_fetched
+        )
         if verdict is Verdict.CONFLICT:
             self._obstacles[place] = None
         # A file that the user has written, or that the call has only continued, remains the user's work.

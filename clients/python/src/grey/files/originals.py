@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
+import os
 import stat
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 if TYPE_CHECKING:
-    import os
-    from collections.abc import Mapping
+    from collections.abc import Container, Iterator, Mapping
 
 
 class Content(NamedTuple):
@@ -26,6 +27,8 @@ class Sent(NamedTuple):
     local: bytes
     """Its path on this machine. No directory in it is a symlink."""
     content: Content
+    merged: tuple[bytes, ...] = ()
+    """The paths of further directories that the call got at the same place."""
 
 
 class Originals(NamedTuple):
@@ -36,6 +39,22 @@ class Originals(NamedTuple):
     submitted_ns: int
     names_outputs: bool = True
     """False if the call only asks for all of its changes, with `**`."""
+    ignored: Container[bytes] = ()
+    """The directories that the project ignores, by their paths on this machine."""
+
+    def sent_from(self, top: bytes, path: str) -> Content | None:
+        """The version that the call got from a path below `top` at that path, so that its result is the next one."""
+        sent = self.sent.get(exact := os.fsencode(path))
+        if not sent or os.path.join(top, exact) not in (sent.local, *sent.merged):
+            return None
+        # An input that is no directory replaces a directory of the project, with all below it.
+        above = (self.sent.get(os.fsencode(step)) for step in steps_to(os.path.dirname(path)))
+        return sent.content if all(not one or one.content == A_DIRECTORY for one in above) else None
+
+
+def steps_to(path: str) -> Iterator[str]:
+    """The directories above a relative path, from the outermost one, and then the path itself."""
+    return itertools.accumulate(path.split("/"), "{}/{}".format)
 
 
 def is_executable(status: os.stat_result) -> bool:

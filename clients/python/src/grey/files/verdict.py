@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+FILES = ("file", "program")
+
 
 class Verdict(enum.Enum):
     """The treatment of a local path for which there is a result."""
@@ -68,22 +70,28 @@ def verdict_of(
     *,
     sent: Content | None,
     incoming: Content,
+    is_listed: bool,
     was_fetched: Callable[[Content], bool],
 ) -> Verdict:
-    """Compare the versions of a path: the present one, the one that the call got there, and its result."""
+    """Compare the versions of a path: the present one, the one that the call got there, and its result.
+
+    `is_listed` says that the result is a list of files, and no archive.
+    """
     # A repository is never sent, so the call's has nothing to do with it.
     if local and fetch.has_project and place.name == ".git":
         return Verdict.CONFLICT
     if sent == incoming and incoming not in (local, A_DIRECTORY):
         return Verdict.SKIP
+    if local and local.kind == "link" and sent:
+        # A symlink that was sent as a copy of its file counts as that file.
+        if sent.kind in FILES:
+            is_there = incoming.kind in FILES and content_at(place.parent / os.path.realpath(place)) == incoming
+            return Verdict.SKIP if is_there else Verdict.CONFLICT
+        # A list has a symlink to a file as a copy of that file.
+        if is_listed and content_at(place.parent / local.value) == incoming:
+            return Verdict.SKIP
     if local is None or local == incoming:
         return Verdict.WRITE
-    if sent and local.kind == "link":
-        # A symlink to a file can travel as a copy of that file, in both directions.
-        is_copy = sent.kind in ("file", "program")
-        behind = place.parent / (os.path.realpath(place) if is_copy else local.value)
-        if incoming.kind in ("file", "program") and content_at(behind) == incoming:
-            return Verdict.SKIP
     if local == sent:
         # A directory may have files that were not sent.
         return Verdict.DISPLACE if local == A_DIRECTORY else Verdict.WRITE

@@ -8,7 +8,7 @@ import os
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from grey.files.merkle import Merkle
-from grey.files.originals import A_DIRECTORY, Content, Sent, file_content, is_executable
+from grey.files.originals import A_DIRECTORY, Content, file_content, is_executable
 from grey.files.stamps import changed
 from grey.shipping.blobs import Reference, reference_of
 from grey.shipping.reading import LARGE_FILE_BYTES, Reading, decoded, encoded, read_again
@@ -135,7 +135,7 @@ def read_directory(reading: Reading, place: bytes, entries: Iterable[Entry]) -> 
                 large.update([file] if rest else ())
                 merkle.add_file(path, *file, is_executable=kind.isupper())
                 content = file_content(file.digest, is_executable=kind.isupper())
-            reading.sent[prefix + path] = Sent(local, content)
+            reading.note_sent(prefix + path, local, content)
     listed = [("pack", one) for one in packs] + [("file", one) for one in sorted(large)]
     lines = (json.dumps({"path": kind, **one._asdict()}, separators=(",", ":")) + "\n" for kind, one in listed)
     index = reading.in_memory("".join(lines).encode())

@@ -65,6 +65,8 @@ class Snapshot:
     """The members of a task that name them."""
     parts: Mapping[Reference, bytes | OnDisk]
     sent: Mapping[bytes, Sent]
+    ignored: set[bytes]
+    """The directories that the project ignores, by their paths on this machine."""
     remarks: list[str]
     leads_outside: bool
     is_superseded: bool = False
@@ -82,7 +84,7 @@ def snapshot_of(sources: Sources, reading: Reading) -> Snapshot:
         if source:
             top = os.fsencode(source)
             walks.append(Walk(reading.evidence, top, is_project=is_project, keeps_links=sources.keeps_links))
-            reading.sent[os.fsencode(place)] = Sent(os.path.realpath(top), A_DIRECTORY)
+            reading.note_sent(os.fsencode(place), os.path.realpath(top), A_DIRECTORY)
         entries = walks[-1].entries if source else ()
         members["directories"].append({"path": place, **read_directory(reading, os.fsencode(place), entries)})
 
@@ -95,7 +97,7 @@ def snapshot_of(sources: Sources, reading: Reading) -> Snapshot:
         else:
             blob, is_executable = reading.named_file(source)
             local = os.fsencode(source.parent.resolve() / source.name)
-            reading.sent[os.fsencode(place)] = Sent(local, file_content(blob.digest, is_executable=is_executable))
+            reading.note_sent(os.fsencode(place), local, file_content(blob.digest, is_executable=is_executable))
             members["inputs"].append({"path": place, **blob._asdict(), "executable": is_executable})
     for place, source in sources.archives:
         if source.is_dir():
@@ -108,7 +110,8 @@ def snapshot_of(sources: Sources, reading: Reading) -> Snapshot:
             members["trees"].append({"path": place, **blob._asdict()})
     members = {name: value for name, value in members.items() if value}
     found = [remark for walk in walks for remark in walk.remarks]
-    return Snapshot(members, reading.parts, reading.sent, found, any(walk.leads_outside for walk in walks))
+    ignored = {directory for walk in walks for directory in walk.ignored_directories()}
+    return Snapshot(members, reading.parts, reading.sent, ignored, found, any(walk.leads_outside for walk in walks))
 
 
 class Snapshots:
@@ -152,6 +155,7 @@ class Snapshots:
             raise ConfigurationError(f"cannot read {path}: {error.strerror or error}") from error
         if earlier and (earlier.members, earlier.leads_outside) == (snapshot.members, snapshot.leads_outside):
             earlier.parts, earlier.sent, earlier.remarks = snapshot.parts, snapshot.sent, snapshot.remarks
+            earlier.ignored = snapshot.ignored
             snapshot, earlier.changes_in_a_row = earlier, 0
         elif earlier:
             earlier.is_superseded, snapshot.changes_in_a_row = True, earlier.changes_in_a_row + 1

@@ -45,6 +45,8 @@ class LeftOut(NamedTuple):
     reason: str
     is_ignored: bool = True
     """Whether the reason is a rule of an ignore file."""
+    directory: bytes | None = None
+    """Its path on this machine, if it is a directory."""
 
 
 class Walk:
@@ -81,6 +83,10 @@ class Walk:
             else:
                 stack.append(needed)
         self._remark_on_missing_targets()
+
+    def ignored_directories(self) -> list[bytes]:
+        """The paths on this machine of the directories that a rule leaves out as a whole."""
+        return [one.directory for one in self._left_out if one.directory]
 
     def _shown(self, path: bytes) -> str:
         return os.fsdecode(os.path.join(self._named, path.removesuffix(b"/")) if path else self._named)
@@ -127,7 +133,7 @@ class Walk:
     ) -> Steps:
         """Walk a directory, or the `target` of a symlink in its place."""
         if standing.verdict is Verdict.EXCLUDED:
-            self._left_out.append(LeftOut(entry.path, standing.reason))
+            self._left_out.append(LeftOut(entry.path, standing.reason, directory=entry.local))
             return
         is_ignored, directory = standing.verdict is Verdict.IGNORED, target or entry.local
         scope, left_out = outer.below(name, standing), len(self._left_out)
@@ -150,7 +156,7 @@ class Walk:
             self.remarks.append(remarks.link_followed(link, os.fsdecode(target), self._files - files))
         if is_ignored and self._waiting:
             self._waiting.pop()
-            self._left_out[left_out:] = [LeftOut(entry.path, standing.reason)]
+            self._left_out[left_out:] = [LeftOut(entry.path, standing.reason, directory=entry.local)]
 
     def _link(self, entry: Entry, name: bytes, scope: Scope) -> Steps:
         local, path = entry.local, entry.path

@@ -274,5 +274,7 @@ def any_open(calls: Iterable[Call]) -> bool:
 def originals_of(call: Call) -> Originals:
     """The local files as they were at the submission of a call."""
     function = call.function
-    sent = function.files.sent if function.files else {}
-    return Originals(sent, function.submitted_ns, names_outputs=list(function.options.outputs) != ["**"])
+    if not (files := function.files):
+        return Originals({}, function.submitted_ns)
+    names_outputs = list(function.options.outputs) != ["**"]
+    return Originals(files.sent, function.submitted_ns, names_outputs, files.ignored)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from grey.files.evidence import Evidence, content_of, hashed
 from grey.files.memory import Memory
-from grey.files.originals import Sent, is_executable
+from grey.files.originals import A_DIRECTORY, Content, Sent, is_executable
 from grey.files.stamps import changed, stamp_of
 
 from .blobs import LargeFile, OnDisk, Reference, reference_of
@@ -55,7 +55,13 @@ class Reading:
         self.memory = Memory(rehashes=rehashes)
         self.parts: dict[Reference, bytes | OnDisk] = {}
         self.sent: dict[bytes, Sent] = {}
-        """The entries of a call's working directory, by their paths there. An input replaces that of a project."""
+        """The entries of a call's working directory, by their paths there."""
+
+    def note_sent(self, place: bytes, local: bytes, content: Content) -> None:
+        """Add an entry of the working directory. Directories merge, and any other replaces the earlier one."""
+        earlier = self.sent.get(place) if content == A_DIRECTORY else None
+        merged = (earlier.local, *earlier.merged) if earlier and earlier.content == content else ()
+        self.sent[place] = Sent(local, content, merged)
 
     def in_memory(self, content: bytes) -> Reference:
         """Add bytes."""
