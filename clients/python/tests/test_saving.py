@@ -1,4 +1,7 @@
-"""The files that a call has kept come back without destroying anything."""
+"""The files that a call has kept come back without destroying anything.
+
+`test_fetch_oracle.py` compares the rules with those of the command line.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from conftest import run
-from local_files import REPOSITORY, settle, write
+from local_files import settle, write
 
 import grey
 from grey.transport import Response
@@ -28,51 +31,6 @@ def finished(client, work, **options):
 def written(client, files, **options):
     """A finished call that has written these files."""
     return finished(client, lambda: write(Path(), files), **options)
-
-
-def entries(top):
-    def content(path):
-        return path.readlink() if path.is_symlink() else path.is_dir() or (path.read_text(), path.stat().st_mode)
-
-    return {str(path.relative_to(top)): content(path) for path in top.rglob("*")}
-
-
-# Commands that prepare a project, and those of its task.
-LANDINGS = {
-    "older file": ("echo old > .gitignore; echo mine > old; chmod 600 old", "echo call > old"),
-    "older file with the same content": ("echo old > .gitignore; echo same > old", "echo same > old"),
-    "older symlink": ("echo old > .gitignore; ln -s nowhere old", "echo call > old"),
-    "older file in place of a directory": ("echo old > .gitignore; echo mine > old", "mkdir old; echo call > old/a"),
-    "own directory in place of a file": ("echo old > .gitignore; mkdir old", "echo call > old"),
-    "file becomes a directory": ("echo sent > a", "rm a; mkdir a; echo call > a/b"),
-    "directory becomes a file": ("mkdir a; echo sent > a/b", "rm -r a; echo call > a"),
-    "empty directory": ("true", "mkdir -p a/b"),
-    "repository": ("true", "mkdir .git; echo call > .git/HEAD; echo call > .git/index"),
-    "symlink that is sent as a file": ("echo mine > ../far; ln -s ../far a", "echo call >> a"),
-    "symlink that is sent as a directory": ("mkdir ../far; ln -s ../far a", "echo call > a/b"),
-    "symlink that is made again": ("echo sent > z; ln -s z a", "echo call > z; ln -sf ./z a"),
-    "own environment": (
-        "mkdir env .git/info; echo env > .git/info/exclude; echo mine > env/pyvenv.cfg",
-        "mkdir env; echo call > env/pyvenv.cfg; echo call > env/more",
-    ),
-}
-
-
-@pytest.mark.parametrize("case", LANDINGS)
-def test_files_land_as_with_the_command_line(client, tmp_path, case):
-    before, task = LANDINGS[case]
-    ours, theirs = tmp_path / "python/top", tmp_path / "command/top"
-    for top in (theirs, ours):
-        write(top, REPOSITORY | {"source": ""})
-        subprocess.check_call(["sh", "-ec", before], cwd=top)
-    call, status = finished(client, lambda: subprocess.check_call(["sh", "-ec", task]), project=ours), 0
-    call.result()
-    try:
-        call.save_files(ours)
-    except grey.ConflictError:
-        status = 125
-    ran = run("run", "--project", ".", "--results", ".", "--", "sh", "-ec", task, cwd=theirs)
-    assert (entries(ours.parent), status) == (entries(theirs.parent), ran.returncode), ran.stderr
 
 
 def test_earlier_result_that_the_call_did_not_get_is_kept_in_a_project(client, tmp_path, caplog):

@@ -1,4 +1,7 @@
-"""Decides what a fetch may do with a local path, by the same rules as the command line."""
+"""Decides what a fetch may do with a local path.
+
+The command line has the same table, and `tests/test_fetch_oracle.py` compares the two.
+"""
 
 from __future__ import annotations
 

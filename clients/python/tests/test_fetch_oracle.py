@@ -1,0 +1,115 @@
+"""Compares `save_files` with `grey run --results`, on generated projects, tasks and edits.
+
+GREY_ORACLE_CASES is the number of projects, and GREY_ORACLE_FIRST_SEED the seed of the first one, or `random`.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import shlex
+import shutil
+import stat
+import subprocess
+import warnings
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from conftest import require, run
+from fetch_cases import Run, Story
+from git_trees import variables_of
+
+import grey
+
+CASES = int(os.environ.get("GREY_ORACLE_CASES", "200" if os.environ.get("GREY_TEST_THOROUGH") == "1" else "20"))
+GIVEN_SEED = os.environ.get("GREY_ORACLE_FIRST_SEED", "0")
+FIRST_SEED = random.getrandbits(48) if GIVEN_SEED == "random" else int(GIVEN_SEED)
+CONFLICT_STATUS = 125
+# The words by which both clients tell of an older file, of an earlier result, and of an environment that stays.
+WARNINGS = ("the results replace", "did not get the earlier version", "stay as they are")
+# The clock of files lags, so a change counts as later than the submission only once that clock has passed this moment.
+AWAIT_FILE_CLOCK = 'touch -d "@$(date +%s.%N)" {0}.now; until touch {0}.file; [ {0}.file -nt {0}.now ]; do :; done'
+
+
+@pytest.fixture(scope="module", autouse=True)
+def has_git() -> None:
+    require("git", "the comparison of fetches")
+
+
+def script_of(lines: list[str]) -> str:
+    return "\n".join(["exec 2> /dev/null", *lines, "true"])
+
+
+def edit(top: Path, lines: list[str]) -> None:
+    subprocess.run(["sh", "-c", script_of(lines)], cwd=top, env=variables_of(top.parent), check=True)
+
+
+def command_of(top: Path, step: Run) -> list[str]:
+    """The task also stands in for its user, so that the edits come between the submission and the fetch."""
+    wait = AWAIT_FILE_CLOCK.format(shlex.quote(str(top.parent)))
+    return ["sh", "-c", script_of([wait, *step.task, f"cd {shlex.quote(str(top))} || exit", *step.meanwhile])]
+
+
+def fetch_by_command_line(top: Path, step: Run) -> tuple[bool, str]:
+    """Whether there was a conflict, and the messages."""
+    # A call with outputs always has a project, which may be empty.
+    flags = ["--project", step.project or "../empty", "--results", step.results]
+    flags += [f"--optional-out={pattern}" for pattern in step.outputs if step.outputs != ["**"]]
+    flags += [f"--in={source}" for source in step.inputs]
+    ran = run("run", *flags, "--", *command_of(top, step), cwd=top)
+    assert ran.returncode == 0 or (ran.returncode == CONFLICT_STATUS and "from-task" in ran.stderr), ran.stderr
+    return ran.returncode == CONFLICT_STATUS, ran.stderr
+
+
+def fetch_by_python(client: grey.Client, top: Path, step: Run) -> bool:
+    """Whether there was a conflict."""
+    inputs = [top / source for source in step.inputs]
+    options = grey.Options(project=step.project and top / step.project, inputs=inputs, outputs=step.outputs)
+    with warnings.catch_warnings(), grey.Executor(client, options=options) as executor:
+        warnings.simplefilter("ignore")
+        call = executor.submit(subprocess.check_call, command_of(top, step))
+        call.result()
+    try:
+        call.save_files(top / step.results)
+    except grey.ConflictError:
+        return True
+    return False
+
+
+def content_of(path: Path) -> tuple[str, str | bytes | None]:
+    mode = path.lstat().st_mode
+    value = str(path.readlink()) if stat.S_ISLNK(mode) else path.read_bytes() if stat.S_ISREG(mode) else None
+    return stat.filemode(mode), value
+
+
+def outcome(base: Path, messages: str, *, has_conflict: bool) -> dict[str, object]:
+    """All that the user can tell: each entry, also in `grey-kept` and beside the project, and the reports."""
+    entries = {str(path.relative_to(base)): content_of(path) for path in base.rglob("*")}
+    return {**entries, "conflict": has_conflict, **{words: words in messages for words in WARNINGS}}
+
+
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + CASES))
+def test_both_clients_leave_the_same_files_and_warnings(client, tmp_path, caplog, seed):
+    print(f"GREY_ORACLE_FIRST_SEED={seed} GREY_ORACLE_CASES=1")
+    story, ours, theirs = Story(seed), tmp_path / "python/top", tmp_path / "command/top"
+    ours.mkdir(parents=True)
+    edit(ours, beginning := story.beginning())
+    print(*beginning, sep="\n")
+    subprocess.run(["cp", "-a", ours.parent, theirs.parent], check=True)
+    for number in range(story.run_count):
+        before = story.edits(0.2 if number else 0)
+        for top in (ours, theirs):
+            edit(top, before)
+        print(step := story.run(ours, before))
+        caplog.clear()
+        with ThreadPoolExecutor() as threads:
+            command = threads.submit(fetch_by_command_line, theirs, step)
+            has_conflict = fetch_by_python(client, ours, step)
+        found = outcome(ours.parent, caplog.text, has_conflict=has_conflict)
+        has_conflict, messages = command.result()
+        expected = outcome(theirs.parent, messages, has_conflict=has_conflict)
+        names = sorted(name for name in found | expected if found.get(name) != expected.get(name))
+        differences = [f"{name}: Python {found.get(name)}, command line {expected.get(name)}" for name in names]
+        assert not differences, "\n".join([f"run {number + 1}", *differences, messages])
+    shutil.rmtree(tmp_path)
