@@ -15,6 +15,8 @@ from conftest import run
 from local_files import settle, write
 
 import grey
+from grey.files.landing import Landing
+from grey.files.originals import Originals
 from grey.transport import Response
 
 
@@ -86,6 +88,16 @@ def test_programs_and_commands_replace_the_results_of_each_other(client, tmp_pat
     program += "    executor.submit(os.system, 'printf 3 > out').save_files()"
     subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True)
     assert texts(tmp_path) == {"out": "3"}
+
+
+def test_fetch_without_a_change_keeps_the_list_of_fetched_files_from_expiring(client, tmp_path, monkeypatch):
+    call = written(client, {"out": "1"})
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    call.save_files(tmp_path / "top")
+    [history] = (path for path in (tmp_path / "cache/grey/fetched").iterdir() if path.name != "swept")
+    os.utime(history, (0, 0))
+    call.save_files(tmp_path / "top")
+    assert history.stat().st_mtime > 0
 
 
 def test_program_without_a_cache_directory_replaces_its_own_results(client, tmp_path, monkeypatch):
@@ -166,6 +178,15 @@ def test_nothing_is_written_through_a_symlink(client, tmp_path):
     assert [path.read_text() for path in caught.value.conflicts.values()] == ["call"] * 2
     assert [(tmp_path / "top" / name).read_text() for name in ("near/a", "far/a", "file")] == ["mine", "mine", "call"]
     assert (tmp_path / "top/grey-kept/1/replaced/file").readlink() == Path("../store/a")
+
+
+@pytest.mark.parametrize("target", ["../../far", "/far", "here/../.."])
+def test_landing_creates_no_symlink_that_leads_out_of_the_results(tmp_path, target):
+    with Landing(tmp_path, Originals({}, 0)) as landing:
+        landing.link("a/near", "../b")
+        with pytest.raises(grey.GreyError, match="`a/far` leads out of the results"):
+            landing.link("a/far", target)
+    assert [path.name for path in (tmp_path / "a").iterdir()] == ["near"]
 
 
 @pytest.mark.parametrize("ending", [KeyboardInterrupt, None])

@@ -44,6 +44,12 @@ class History:
         self._known: set[bytes] = set()
         self._read_bytes = 0
 
+    def renew(self) -> None:
+        """Delay the removal of the file, to which a fetch without a change adds nothing."""
+        if self._file != os.devnull:
+            with contextlib.suppress(OSError):
+                os.utime(self._file)
+
     def add(self, path: str, content: Content) -> None:
         """Note a result."""
         with contextlib.suppress(OSError), open(self._file, "a+b") as file:

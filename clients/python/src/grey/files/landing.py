@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 from grey.errors import ConflictError, GreyError
 
 from .history import history_of
+from .merkle import stays_inside
 from .originals import A_DIRECTORY, Content, Originals, file_content, steps_to
 from .verdict import Fetch, Verdict, content_at, verdict_of
 
@@ -93,6 +94,7 @@ class Landing:
 
     def __enter__(self) -> Landing:
         self._top.mkdir(parents=True, exist_ok=True)
+        self._history.renew()
         return self
 
     def __exit__(self, failure: type[BaseException] | None, *_: object) -> None:
@@ -137,6 +139,8 @@ class Landing:
 
     def link(self, path: str, target: str) -> None:
         """Save a symlink."""
+        if not stays_inside(os.fsencode(path), os.fsencode(target)):
+            raise GreyError(f"the symlink `{path}` leads out of the results, so it is not created")
         with self._part(path) as part:
             part.symlink_to(target)
             self._put(path, part, Content("link", target))

@@ -1,10 +1,21 @@
-"""The digest of a directory: that of its `Directory` message in the Remote Execution API."""
+"""The digest of a directory: that of its `Directory` message in the Remote Execution API.
+
+It covers what a symlink leads to only if that symlink stays inside.
+"""
 
 from __future__ import annotations
 
 import hashlib
+import itertools
 
 MORE = 0x80
+
+
+def stays_inside(path: bytes, target: bytes) -> bool:
+    """Whether the target of the link at this path first climbs within the top, and then only descends."""
+    steps = [name for name in target.split(b"/") if name not in (b"", b".")]
+    up = len(list(itertools.takewhile(b"..".__eq__, steps)))
+    return target[:1] not in (b"", b"/") and up <= path.count(b"/") and b".." not in steps[up:]
 
 
 def varint(number: int) -> bytes:

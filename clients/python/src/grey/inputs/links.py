@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import enum
-import itertools
 import os
 import stat
 from typing import TYPE_CHECKING, NamedTuple
+
+from grey.files.merkle import stays_inside
 
 from .git_repository import GIT
 
@@ -58,13 +59,6 @@ def below(directory: bytes, path: bytes) -> bytes | None:
 def path_inside(roots: Sequence[Root], local: bytes) -> bytes | None:
     """The path among the files that are sent of a local path without symlinks."""
     return next((root.prefix + rest for root in roots if (rest := below(root.local, local)) is not None), None)
-
-
-def stays_inside(path: bytes, target: bytes) -> bool:
-    """Whether the target of the link at this path first climbs within the top, and then only descends."""
-    steps = [name for name in target.split(b"/") if name not in (b"", b".")]
-    up = len(list(itertools.takewhile(b"..".__eq__, steps)))
-    return target[:1] not in (b"", b"/") and up <= path.count(b"/") and b".." not in steps[up:]
 
 
 def destination_of(
