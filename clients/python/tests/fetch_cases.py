@@ -16,6 +16,8 @@ MODES = ["600", "644", "654", "664", "700", "744", "755"]
 MARKS = ["pyvenv.cfg", "conda-meta", "CACHEDIR.TAG"]
 # The command line leaves a directory of results out of the project, and Python does so only if a rule ignores it.
 RESULTS = "out"
+# The paths that change for a name. They are few, so that the user and several tasks meet at the same one.
+SHAPES = [["{}"], ["{}/x"], ["{}", "{}/x"], ["{}", RESULTS + "/{}"], ["{}", "{}", "{}/x", "{}/x/y", "{}/.git"]]
 RULE_FILES = [None] * 4 + [".gitignore"] * 3 + [".git/info/exclude"] * 2 + [".greyignore"]
 
 
@@ -53,6 +55,7 @@ class Story:
     def __init__(self, seed: int) -> None:
         self._random = random.Random(seed)
         self._names = [f"n{number}" for number in range(self._random.choice([1, 3, 30, 30, 30]))]
+        self._shapes = {name: self._random.choice(SHAPES) for name in self._names}
         self.run_count = self._random.randint(2, 4)
 
     def _chance(self, probability: float) -> bool:
@@ -87,7 +90,7 @@ class Story:
         # A directory that is removed and created again is a change only if it happens to get another inode.
         task.append(f"find n* {RESULTS} -type d -empty -prune -exec mkdir {{}}/new{self._random.getrandbits(32)} ';'")
         project, results = self._random.choice(
-            [(".", ".")] * 10 + [(".", RESULTS)] * 2 + [(".", ".."), (None, "."), (None, RESULTS), ("../other", ".")]
+            [(".", ".")] * 10 + [(".", RESULTS)] * 3 + [(".", ".."), (None, "."), (None, RESULTS), ("../other", ".")]
         )
         outputs = self._random.choice([["**"]] * 3 + [["n*", f"{RESULTS}/**", "here"]])
         inputs = self._inputs(top) if self._chance(0.4) else {}
@@ -98,8 +101,7 @@ class Story:
         return [name if self._chance(0.6) and is_input(top / name) else f"../other/{name}" for name in chosen]
 
     def _changes(self, name: str, count: int, *, is_local: bool) -> list[str]:
-        paths = [name] * 7 + [f"{name}/x"] * 3 + [f"{RESULTS}/{name}"] * 2 + [f"{name}/x/y"]
-        paths += [f"{name}/.git"] * self._chance(0.3)
+        paths = [shape.format(name) for shape in self._shapes[name]]
         return [self._change(self._random.choice(paths), is_local=is_local) for _ in range(count)]
 
     def _change(self, path: str, *, is_local: bool) -> str:

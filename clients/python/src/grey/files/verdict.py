@@ -83,6 +83,8 @@ def verdict_of(
     # A repository is never sent, so the call's has nothing to do with it.
     if local and fetch.has_project and place.name == ".git":
         return Verdict.CONFLICT
+    if local and local.kind == "other":
+        return Verdict.CONFLICT
     if sent == incoming and incoming not in (local, A_DIRECTORY):
         return Verdict.SKIP
     if local and local.kind == "link" and sent:
@@ -98,7 +100,7 @@ def verdict_of(
     if local == sent:
         # A directory may have files that were not sent.
         return Verdict.DISPLACE if local == A_DIRECTORY else Verdict.WRITE
-    if sent or local.kind in ("directory", "other"):
+    if sent or local == A_DIRECTORY:
         return Verdict.CONFLICT
     if was_fetched(local):
         return Verdict.DISPLACE_RESULT if fetch.is_like_shell and incoming != A_DIRECTORY else Verdict.WRITE
