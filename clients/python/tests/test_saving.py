@@ -56,6 +56,24 @@ def test_older_file_that_the_call_did_not_have_at_its_path_is_kept(client, tmp_p
     assert f"replace {top}/a; your earlier version is in {top}/grey-kept/1/replaced" in caplog.text
 
 
+@pytest.mark.parametrize(
+    ("source", "task"), [("file", "rm a; mkdir a; echo call > a/b"), ("directory", "rm -r a; echo call > a")]
+)
+def test_directory_of_the_project_is_kept_if_an_input_took_its_path(client, tmp_path, source, task):
+    write(tmp_path, {"top/a/b": "mine", "file": "", "directory/c": ""})
+    top = tmp_path / "top"
+    finished(client, lambda: os.system(task), project=top, inputs={"a": tmp_path / source}).save_files(top)
+    assert (top / "grey-kept/1/replaced/a/b").read_text() == "mine"
+
+
+def test_symlink_that_a_list_of_files_has_as_a_copy_stays_a_symlink(client, tmp_path):
+    write(tmp_path, {"z": "sent"})
+    (tmp_path / "a").symlink_to("z")
+    call = finished(client, lambda: os.system("echo call > z; ln -sf ./z a"), project=tmp_path)
+    assert call.save_files(tmp_path) == [tmp_path / "z", tmp_path / "a"]
+    assert ((tmp_path / "a").readlink(), (tmp_path / "a").read_text()) == (Path("z"), "call\n")
+
+
 def test_second_change_of_an_input_does_not_replace_the_first(client, tmp_path):
     write(tmp_path, {"a": "sent", "in/b": "sent"})
     inputs = [tmp_path / "a", tmp_path / "in"]
