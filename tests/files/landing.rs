@@ -98,6 +98,22 @@ fn run_warns_of_an_ignored_argument_and_of_an_outdated_target() {
 }
 
 #[test]
+fn result_in_the_place_of_a_local_symlink_is_a_conflict() {
+    let home = Home::new();
+    let relink = format!("cd {}; rm a; ln -s d a", home.path("p").display());
+    for (options, task, link) in [
+        ("", format!("rm a; mkdir a; touch a/x; {relink}"), "a"),
+        ("--in d", "echo more >> d/l".to_owned(), "d/l"),
+    ] {
+        home.runs("rm -rf p; mkdir -p p/d; cd p; echo sent | tee a b; ln -s ../b d/l");
+        let ran = home.tries(&format!("cd p; grey run --project . {options} --results . -- sh -c '{task}'"));
+        assert_eq!(ran.status, 125, "{ran:?}");
+        assert_has(&ran.errors, &[&format!("`{link}` is a symlink here")]);
+        assert!(home.path("p").join(link).is_symlink());
+    }
+}
+
+#[test]
 fn all_commands_that_submit_give_the_same_warnings() {
     let home = Home::new();
     home.runs("mkdir -p p/data p/sub; cd p; touch Makefile data/a sub/b; echo data > .gitignore; grey init");

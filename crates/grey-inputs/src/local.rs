@@ -130,7 +130,10 @@ impl Local {
         let (mut originals, below) =
             (self.originals.borrow_mut(), local.and_then(|local| self.among_results(local)));
         if below == Some(place) {
-            originals.sent.insert(place.to_owned(), content);
+            // An input replaces the entry of the project, whichever of them is read first.
+            if purpose != Purpose::Project || !originals.sent.contains_key(place) {
+                originals.sent.insert(place.to_owned(), content);
+            }
             return;
         }
         if self.walk.results.is_some() && purpose != Purpose::Project {

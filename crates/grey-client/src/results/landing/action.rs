@@ -56,7 +56,9 @@ impl Versions<'_> {
         let is_directory = *incoming == PathContent::Directory;
         let is_as_sent = sent == Some(incoming);
         match local {
-            Local::Followed(behind) if is_as_sent || behind == Some(incoming) => Action::Skip,
+            Local::Followed(behind) if !is_directory && (is_as_sent || behind == Some(incoming)) => {
+                Action::Skip
+            }
             // A repository is never sent, so the task's has nothing to do with it.
             Local::Followed(_) | Local::Repository | Local::Unreadable => Action::Conflict,
             Local::Found(local) if local == incoming => Action::Write,
