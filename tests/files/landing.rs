@@ -118,7 +118,7 @@ fn all_commands_that_submit_give_the_same_warnings() {
     let home = Home::new();
     home.runs("mkdir -p p/data p/sub; cd p; touch Makefile data/a sub/b; echo data > .gitignore; grey init");
     let script = "cat data/a; make -v >/dev/null; true";
-    home.writes("p/job.toml", &format!("version = 2\n[[task]]\ncommand = ['sh', '-c', '{script}']"));
+    home.writes("p/job.toml", format!("version = 2\n[[task]]\ncommand = ['sh', '-c', '{script}']"));
     for command in [
         format!("grey run -q sh -c '{script}'"),
         format!("echo one | grey map -q sh -c '{script}'"),
@@ -128,6 +128,20 @@ fn all_commands_that_submit_give_the_same_warnings() {
     ] {
         assert_has(&said(&home, &format!("cd p; {command}")), &["does not get `data/a`", "`make -B`"]);
     }
+}
+
+#[test]
+fn quiet_submit_warns_of_a_stage_without_files_and_not_of_an_ignored_directory_of_outputs() {
+    let home = Home::new();
+    home.runs("mkdir -p p/dist; cd p; echo dist > .gitignore; grey init");
+    let submit = |outputs: &str| {
+        let first = format!("name = 'a'\ncommand = ['sh', '-c', 'mkdir -p dist; touch dist/x']\n{outputs}");
+        let second = "command = ['true']\ninputs = [{ from = 'a', to = 'in' }]";
+        home.writes("p/job.toml", format!("version = 2\n[[task]]\n{first}\n[[task]]\n{second}"));
+        said(&home, "cd p; grey submit -q job.toml")
+    };
+    assert_has(&submit(""), &["`a` keeps no files"]);
+    assert_eq!(submit("outputs = ['dist/x']"), "");
 }
 
 #[test]

@@ -10,6 +10,8 @@ pub struct Notice<'a> {
 pub enum NoticeKind {
     /// A step that is done or awaited, or advice on the next one.
     Status,
+    /// A task file or a list of items may mean something else than its author intends.
+    DoubtfulJob,
     /// A task gets other files, input or packages than the same command in a shell.
     InputsDiffer,
     /// A flag, a key or a file has no effect, or another one than the user may expect.
@@ -49,10 +51,9 @@ impl NoticeKind {
         use NoticeKind::*;
         match self {
             Status => Severity::Info,
-            InputsDiffer | SettingIgnored | UnexpectedCluster | TaskDisturbed | ResultIncomplete
-            | ResultOutdated | FilesMoved | NotCached | WeakEvidence | DataLost | Failure | Prompt => {
-                Severity::Warning
-            }
+            DoubtfulJob | InputsDiffer | SettingIgnored | UnexpectedCluster | TaskDisturbed
+            | ResultIncomplete | ResultOutdated | FilesMoved | NotCached | WeakEvidence | DataLost
+            | Failure | Prompt => Severity::Warning,
         }
     }
 }

@@ -285,8 +285,9 @@ impl Output {
     /// An error on stderr.
     pub fn complain(&self, error: &Error) {
         if matches!(self.format, Format::Json | Format::Jsonl) {
+            let reason = error.refusal.as_ref().and_then(|problem| problem.reason);
             let body = serde_json::json!({
-                "error": { "code": error.code, "message": error.message, "hint": error.hint }
+                "error": { "code": error.code, "reason": reason, "message": error.message, "hint": error.hint }
             });
             self.write_line(format!("{body}\n"));
             return;

@@ -27,11 +27,21 @@ fn is_provided(task: &TaskRequest, path: &Path) -> bool {
     places.any(|place| !place.is_empty() && (path.starts_with(place) || Path::new(place).starts_with(path)))
 }
 
+/// Projects usually ignore such a directory, and commands name it to write there.
+fn has_outputs_in(task: &TaskRequest, directory: &Path) -> bool {
+    task.outputs.iter().chain(&task.optional_outputs).any(|pattern| Path::new(pattern).starts_with(directory))
+}
+
 pub(super) fn warn_of_ignored_path(tasks: &[TaskRequest], inputs: &Inputs, reporter: &dyn Reporter) {
     let mut seen = BTreeSet::new();
     for task in tasks {
         let Some(project) = inputs.project_of(task) else { continue };
-        let start = project.join(task.workdir.as_deref().unwrap_or_default());
+        let workdir = Path::new(task.workdir.as_deref().unwrap_or_default());
+        if workdir.is_absolute() {
+            // The task works on the worker's own files there.
+            continue;
+        }
+        let start = project.join(workdir);
         for word in words_of(task) {
             if seen.len() == MAX_WORDS {
                 return;
@@ -41,7 +51,9 @@ pub(super) fn warn_of_ignored_path(tasks: &[TaskRequest], inputs: &Inputs, repor
                 && let Ok(real) = path.canonicalize()
                 && let Some(rule) = inputs.ignoring_rule(&real)
                 && let Ok(top) = project.canonicalize()
-                && !real.strip_prefix(top).is_ok_and(|path| is_provided(task, path))
+                && !real.strip_prefix(top).is_ok_and(|path| {
+                    is_provided(task, path) || (real.is_dir() && has_outputs_in(task, path))
+                })
             {
                 let text = format!(
                     "warning: the task does not get `{word}`, because the project ignores it ({rule}); `!PATH` in \

@@ -126,9 +126,11 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         let mut task = flags.request(&arguments.command, &mut inputs)?;
         map_lines((&mut task, &flags), items, &mut inputs).map(|notes| (task, notes))
     })?;
-    notes.iter().for_each(|note| output.note(note));
+    notes.iter().for_each(|note| output.notify(NoticeKind::DoubtfulJob, note));
     if task.count == Some(0) {
-        output.note("there are no lines, so no job was submitted");
+        // The results of an earlier run stay, and could pass for new ones.
+        let kind = if results.is_some() { NoticeKind::ResultOutdated } else { NoticeKind::Status };
+        output.notify(kind, "there are no lines, so no job was submitted");
         return Ok(0);
     }
     let environments = Environments::of_flags(&flags, &arguments.command, &arguments.reading.settings())?;

@@ -15,7 +15,7 @@ use grey_client::files::local_inputs::Reading;
 use grey_client::submission::Submission;
 use grey_client::submission::advice::unsent_program;
 use grey_client::system::block_on;
-use grey_client::{Progress, Reporter, harmless};
+use grey_client::{NoticeKind, Progress, Reporter, harmless};
 use grey_proof::utc;
 use grey_request::Calendar;
 use grey_taskfile::Prepared;
@@ -232,7 +232,7 @@ async fn create(
     output: &Output,
 ) -> Result<ScheduleStatus, Error> {
     let mut prepared = prepared(arguments, output)?;
-    prepared.notes.iter().for_each(|note| output.note(note));
+    prepared.notes.iter().for_each(|note| output.notify(NoticeKind::DoubtfulJob, note));
     let of_file = prepared.schedule.take().unwrap_or_default();
     let own = |own: &Option<String>, of_file: Option<String>| own.clone().or(of_file);
     let cron = own(&arguments.cron, of_file.cron).ok_or_else(|| {

@@ -165,7 +165,7 @@ fn check(arguments: &SubmitArguments, target: &Target, output: &Output) -> Resul
         source => {
             let prepared =
                 arguments.prepare(&source, reading.inputs(None, output).without_content(), output)?;
-            prepared.notes.iter().for_each(|note| output.note(note));
+            prepared.notes.iter().for_each(|note| output.notify(NoticeKind::DoubtfulJob, note));
             Environments::of_file(&prepared, &reading)?.describe(target, output)?;
             Ok(prepared.request.tasks.iter().map(|task| u64::from(task.tasks())).sum())
         }
@@ -253,13 +253,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     }
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
     let mut prepared = read(arguments, &source, arguments.dry_run, output)?;
-    // Without a job, the results of an earlier run stay, and could pass for new ones.
-    let kind = if prepared.request.tasks.is_empty() && results.is_some() {
-        NoticeKind::ResultOutdated
-    } else {
-        NoticeKind::Status
-    };
-    prepared.notes.iter().for_each(|note| output.notify(kind, note));
+    prepared.notes.iter().for_each(|note| output.notify(NoticeKind::DoubtfulJob, note));
     let reading = arguments.reading.settings();
     if arguments.dry_run {
         Environments::of_file(&prepared, &reading)?.describe(target, output)?;
