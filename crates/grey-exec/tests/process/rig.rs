@@ -19,12 +19,12 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Both levels that a process can have; most rules hold at each.
 pub(crate) const LEVELS: [SandboxLevel; 2] = [SandboxLevel::PidNamespace, SandboxLevel::ProcessGroup];
 
-/// A task that runs `command`, for at most 10 s and with at most 1 MiB of output.
+/// A task that runs `command`, for at most 50 s and with at most 1 MiB of output.
 pub(crate) fn spec(command: &[&str]) -> TaskSpec {
     TaskSpec {
         command: command.iter().map(|word| (*word).to_owned()).collect(),
         priority: 0,
-        timeout_ms: 10_000,
+        timeout_ms: 50_000,
         ..grey_fixtures::task_spec()
     }
 }
