@@ -34,7 +34,7 @@ pub fn summarise(result: &TaskResult, reporter: &dyn Reporter) {
         let label = if is_unwatched { "; Grey did not watch what it read" } else { "" };
         say(&format!("cache hit: {task} {outcome} in {}{label}", units::shown_time(result.duration_us)));
         if result.is_incomplete() {
-            print_message("", result, reporter);
+            report_message("", result, reporter);
         }
         return;
     }
@@ -56,7 +56,7 @@ pub fn summarise(result: &TaskResult, reporter: &dyn Reporter) {
     }
     match is_of_program {
         _ if result.message.is_empty() => {}
-        true => print_message("", result, reporter),
+        true => report_message("", result, reporter),
         false => say(&harmless(&result.message)),
     }
 }
@@ -70,8 +70,8 @@ pub fn influence_lines(result: &TaskResult) -> String {
     entered.into_iter().chain(not_cached).collect()
 }
 
-/// Prints the message of a result. If the result may be incomplete, `--quiet` keeps it.
-pub fn print_message(start: &str, result: &TaskResult, reporter: &dyn Reporter) {
+/// Reports the message of a result. If the result may be incomplete, `--quiet` keeps it.
+pub fn report_message(start: &str, result: &TaskResult, reporter: &dyn Reporter) {
     let text = format!("{start}{}", harmless(&result.message));
     if result.is_incomplete() {
         reporter.notify(NoticeKind::ResultIncomplete, &text)

@@ -168,7 +168,11 @@ impl<'a> Recipe<'a> {
             &builder.read(&result, REPORT_FILE).await?.unwrap_or_default(),
         )
         .map_err(|error| Error::failed(format!("the report of {} is damaged: {error}", result.task)))?;
-        print_report(&report, have_changed(&self.source.file, &report.resolved) || kept.is_none(), reporter);
+        report_versions(
+            &report,
+            have_changed(&self.source.file, &report.resolved) || kept.is_none(),
+            reporter,
+        );
         Ok(report)
     }
 
@@ -191,7 +195,7 @@ impl<'a> Recipe<'a> {
                 None => {
                     let report = builder.read(&result, REPORT_FILE).await?;
                     if let Some(report) = report.and_then(|bytes| serde_json::from_slice(&bytes).ok()) {
-                        print_report(&report, false, builder.site.reporter);
+                        report_versions(&report, false, builder.site.reporter);
                     }
                     return builder.accept(&result).await;
                 }
@@ -199,7 +203,7 @@ impl<'a> Recipe<'a> {
         }
     }
 
-    /// Prints the tool's own error, and returns Grey's.
+    /// Reports the tool's own error, and returns Grey's.
     async fn failure(&self, builder: &Builder<'_>, result: &TaskResult) -> Error {
         let (said, reporter) = (end_of_stderr(builder.site.client, result).await, builder.site.reporter);
         reporter.build_log(&said);
@@ -227,7 +231,7 @@ impl<'a> Recipe<'a> {
 }
 
 /// New versions can change a result, so `--quiet` keeps them.
-fn print_report(report: &Report, is_new: bool, reporter: &dyn Reporter) {
+fn report_versions(report: &Report, is_new: bool, reporter: &dyn Reporter) {
     if is_new && !report.resolved.is_empty() {
         let versions = harmless(&report.resolved.join(" "));
         reporter.notify(

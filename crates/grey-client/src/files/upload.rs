@@ -20,7 +20,7 @@ use super::cluster_bucket;
 use crate::error::Error;
 use crate::{Bar, NoticeKind, Progress, Reporter, harmless, units};
 
-/// The most remarks of a kind that are printed.
+/// The most remarks of a kind that are reported.
 const MAX_REMARKS: usize = 10;
 /// Number of digests in a request.
 const MAX_DIGESTS: usize = 1_000;
@@ -68,7 +68,7 @@ impl Sent {
 }
 
 /// Says where tasks see other files than the user may expect.
-pub fn print_remarks(inputs: &Inputs, reporter: &dyn Reporter) {
+pub fn report_remarks(inputs: &Inputs, reporter: &dyn Reporter) {
     let (warnings, notes): (Vec<_>, Vec<_>) = inputs.take_remarks().into_iter().partition(Remark::is_warning);
     for (remarks, kind) in [(notes, NoticeKind::Status), (warnings, NoticeKind::InputsDiffer)] {
         remarks
@@ -83,7 +83,7 @@ pub fn print_remarks(inputs: &Inputs, reporter: &dyn Reporter) {
 
 /// Uploads the inputs that the cluster does not have.
 pub async fn send(inputs: &Inputs, client: &Client, reporter: &dyn Reporter) -> Result<(), Error> {
-    print_remarks(inputs, reporter);
+    report_remarks(inputs, reporter);
     for (name, digest) in inputs.pinned_images().iter().filter(|(name, _)| name.digest.is_none()) {
         reporter.note(&format!("{name} is sha256:{digest}"));
     }

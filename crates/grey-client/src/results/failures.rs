@@ -8,12 +8,12 @@ use crate::items::shown_task;
 use crate::outcome::outcome;
 use crate::{Reporter, harmless};
 
-/// The most tasks whose errors are printed, and the most lines of each.
+/// The most tasks whose errors are reported, and the most lines of each.
 pub const MAX_ERRORS: usize = 3;
 const MAX_LINES: usize = 10;
 
-/// Prints the item of a failed task, and the last lines of its stderr, or else of its stdout.
-pub async fn print_error(client: &Client, task: &TaskStatus, reporter: &dyn Reporter) {
+/// Reports the item of a failed task, and the last lines of its stderr, or else of its stdout.
+pub async fn report_error(client: &Client, task: &TaskStatus, reporter: &dyn Reporter) {
     let Some(result) = task.last_result() else {
         return reporter.note(&format!("{} lost its worker too often", shown_task(task)));
     };

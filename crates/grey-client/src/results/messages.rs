@@ -4,10 +4,10 @@ use std::cell::Cell;
 
 use grey_api::{Client, TaskResult, calls};
 
-use crate::outcome::print_message;
+use crate::outcome::report_message;
 use crate::{NoticeKind, Reporter, harmless};
 
-/// The most messages of a kind that are printed. The tasks of an array tend to have the same.
+/// The most messages of a kind that are reported. The tasks of an array tend to have the same.
 const MAX_MESSAGES: u64 = 3;
 const WAY_TO_EACH: &str = "`grey task result TASK` has the message of each";
 
@@ -41,7 +41,7 @@ pub async fn warn_of_results(client: &Client, job: &str, reporter: &dyn Reporter
     }
 }
 
-/// Prints the messages of results as they are fetched. Counts those that may be incomplete, and the others.
+/// Reports the messages of results as they are fetched. Counts those that may be incomplete, and the others.
 #[derive(Default)]
 pub struct Messages([Cell<u64>; 2]);
 
@@ -53,7 +53,7 @@ impl Messages {
         let count = &self.0[usize::from(result.is_incomplete())];
         count.set(count.get() + 1);
         match count.get() {
-            ..=MAX_MESSAGES => print_message(&format!("{}: ", result.task), result, reporter),
+            ..=MAX_MESSAGES => report_message(&format!("{}: ", result.task), result, reporter),
             count if count == MAX_MESSAGES + 1 && result.is_incomplete() => {
                 reporter.notify(
                     NoticeKind::ResultIncomplete,

@@ -2,7 +2,7 @@
 
 use grey_api::DryRunStage;
 use grey_client::error::Error;
-use grey_client::files::upload::print_remarks;
+use grey_client::files::upload::report_remarks;
 use grey_client::units::shown_size;
 use grey_client::{Reporter, harmless};
 use grey_inputs::{Inputs, Previewed};
@@ -60,7 +60,7 @@ pub fn print_with_stages(inputs: &Inputs, stages: &[DryRunStage], output: &Outpu
         let files = (!entries.is_empty()).then(|| table(&[], &Vec::from_iter(entries.iter().map(row))));
         Vec::from_iter(files.into_iter().chain((!stages.is_empty()).then(|| stages_table(stages)))).join("\n")
     })?;
-    print_remarks(inputs, output);
+    report_remarks(inputs, output);
     let (sent, left_out): (Vec<_>, Vec<_>) = entries.iter().partition(|entry| entry.left_out.is_none());
     output.note(&format!(
         "{} file(s) with {} would be sent, and {} path(s) are left out; nothing was submitted",

@@ -8,7 +8,7 @@ use grey_client::connection::retry::await_cluster;
 use grey_client::error::{ANSWER_IS_NO, Error, INTERRUPTED};
 use grey_client::outcome::outcome;
 use grey_client::results::cache::report_cache;
-use grey_client::results::failures::{MAX_ERRORS, print_error};
+use grey_client::results::failures::{MAX_ERRORS, report_error};
 use grey_client::results::messages::warn_of_results;
 use grey_client::results::task_results::task_page;
 use grey_client::system::interrupts;
@@ -129,7 +129,7 @@ async fn wait_and_show(
     verdicts::warn_of_job(client, &status, output).await;
     if status.counts.failed > 0 {
         for task in causes(client, job, status.counts.failed, output).await? {
-            print_error(client, &task, output).await;
+            report_error(client, &task, output).await;
         }
     } else if status.counts.cancelled > status.spare_tasks() {
         let cancelled = calls::list_job_tasks(job).limit(1).state("cancelled");
