@@ -76,7 +76,8 @@ pub trait Progress: Reporter {
         if !self.shows_progress() {
             return work.await;
         }
-        let (begun, mut work) = (Instant::now(), pin!(work));
+        let begun = Instant::now();
+        let mut work = pin!(work);
         let mut wait = PROGRESS_AFTER;
         loop {
             if let Ok(done) = tokio::time::timeout(wait, &mut work).await {
@@ -97,7 +98,8 @@ pub trait Progress: Reporter {
             // Dropped when the work is done, also by a panic.
             let (done, is_done) = std::sync::mpsc::channel::<()>();
             let shown = scope.spawn(move || {
-                let (begun, mut wait) = (Instant::now(), PROGRESS_AFTER);
+                let begun = Instant::now();
+                let mut wait = PROGRESS_AFTER;
                 while is_done.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
                     self.progress(&format!("{what}, {} s", begun.elapsed().as_secs()));
                     wait = PROGRESS_INTERVAL;

@@ -109,7 +109,8 @@ impl<'a> Recipe<'a> {
     }
 
     pub(super) async fn build(mut self, mut builder: Builder<'_>) -> Result<Built, Error> {
-        let (reporter, begun) = (builder.site.reporter, Instant::now());
+        let reporter = builder.site.reporter;
+        let begun = Instant::now();
         self.plan
             .warnings
             .iter()
@@ -205,7 +206,8 @@ impl<'a> Recipe<'a> {
 
     /// Reports the tool's own error, and returns Grey's.
     async fn failure(&self, builder: &Builder<'_>, result: &TaskResult) -> Error {
-        let (said, reporter) = (end_of_stderr(builder.site.client, result).await, builder.site.reporter);
+        let said = end_of_stderr(builder.site.client, result).await;
+        let reporter = builder.site.reporter;
         reporter.build_log(&said);
         self.plan.hints.iter().for_each(|hint| reporter.notify(NoticeKind::Failure, &harmless(hint)));
         let is_offline =

@@ -23,9 +23,13 @@ pub async fn save_together(
     to: Option<&Destination>,
     reporter: &dyn Reporter,
 ) -> Result<Vec<String>, Error> {
-    let (mut ran, mut first_equal) = (Vec::new(), None::<String>);
-    let (mut taken, mut results) = (BTreeMap::<String, String>::new(), Vec::<(TaskResult, bool)>::new());
-    let (mut files, mut first_apart, messages) = (0, None, Messages::default());
+    let mut ran = Vec::new();
+    let mut first_equal = None::<String>;
+    let mut taken = BTreeMap::<String, String>::new();
+    let mut results = Vec::<(TaskResult, bool)>::new();
+    let mut files = 0;
+    let mut first_apart = None;
+    let messages = Messages::default();
     every_task(client, job, None, async |task| {
         ran.extend(task.result.iter().filter(|result| result.cached_from.is_none()).map(|_| task.id.clone()));
         if let Some(result) = task.result.as_ref().filter(|result| to.is_some() || result.is_incomplete()) {
