@@ -10,15 +10,19 @@ import (
 )
 
 // The words with which a note begins in the message of a result.
-var noteWords = map[NoteKind]string{
-	NoteFilesLeftOut:      "left out: ",
-	NoteFilesRemoved:      "the task has removed files that stay in your project: ",
-	NoteProcessesKilled:   "background processes were killed when the task exited",
-	NoteNewFilesDropped:   "new files were dropped: ",
-	NoteCachesSkipped:     "caches and environments stay behind unless you name them: ",
-	NoteLeaseExpired:      "the worker's lease expired",
-	NoteReturned:          "its worker returned it: ",
-	NoteCheckpointDropped: "its last checkpoint was dropped",
+var noteWords = []struct {
+	kind  NoteKind
+	words string
+}{
+	{NoteFilesLeftOut, "left out: "},
+	{NoteFilesLeftOut, "its output files are lost: "},
+	{NoteFilesRemoved, "the task has removed files that stay in your project: "},
+	{NoteProcessesKilled, "background processes were killed when the task exited"},
+	{NoteNewFilesDropped, "new files were dropped: "},
+	{NoteCachesSkipped, "caches and environments stay behind unless you name them: "},
+	{NoteLeaseExpired, "the worker's lease expired"},
+	{NoteReturned, "its worker returned it: "},
+	{NoteCheckpointDropped, "its last checkpoint was dropped"},
 }
 
 const unknownFieldWords = " cannot be read: unknown field `"
@@ -52,9 +56,9 @@ func (r *TaskResult) UnmarshalJSON(data []byte) error {
 // notesIn finds the notes of a message. Each text reaches up to the next one.
 func notesIn(message string) []ResultNote {
 	var notes []ResultNote
-	for kind, words := range noteWords {
-		if start := strings.Index(message, words); start >= 0 {
-			notes = append(notes, ResultNote{Kind: kind, Text: message[start:]})
+	for _, known := range noteWords {
+		if start := strings.Index(message, known.words); start >= 0 {
+			notes = append(notes, ResultNote{Kind: known.kind, Text: message[start:]})
 		}
 	}
 	if len(notes) == 0 {

@@ -9,8 +9,9 @@ use crate::types::jobs::notes::{NoteKind, ResultNote};
 use crate::types::jobs::{TaskExplanation, TaskResult};
 
 /// The words with which a note begins in the message of a result.
-const NOTES: [(NoteKind, &str); 8] = [
+const NOTES: [(NoteKind, &str); 9] = [
     (NoteKind::FilesLeftOut, "left out: "),
+    (NoteKind::FilesLeftOut, "its output files are lost: "),
     (NoteKind::FilesRemoved, "the task has removed files that stay in your project: "),
     (NoteKind::ProcessesKilled, "background processes were killed when the task exited"),
     (NoteKind::NewFilesDropped, "new files were dropped: "),

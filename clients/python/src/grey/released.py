@@ -13,14 +13,15 @@ if TYPE_CHECKING:
 
 # The words with which a note begins in the message of a result.
 NOTES = {
-    "files_left_out": "left out: ",
-    "files_removed": "the task has removed files that stay in your project: ",
-    "processes_killed": "background processes were killed when the task exited",
-    "new_files_dropped": "new files were dropped: ",
-    "caches_skipped": "caches and environments stay behind unless you name them: ",
-    "lease_expired": "the worker's lease expired",
-    "returned": "its worker returned it: ",
-    "checkpoint_dropped": "its last checkpoint was dropped",
+    "left out: ": "files_left_out",
+    "its output files are lost: ": "files_left_out",
+    "the task has removed files that stay in your project: ": "files_removed",
+    "background processes were killed when the task exited": "processes_killed",
+    "new files were dropped: ": "new_files_dropped",
+    "caches and environments stay behind unless you name them: ": "caches_skipped",
+    "the worker's lease expired": "lease_expired",
+    "its worker returned it: ": "returned",
+    "its last checkpoint was dropped": "checkpoint_dropped",
 }
 # Each reason with its code, and its words in the detail of a refusal.
 REASONS = (
@@ -37,7 +38,7 @@ REASONS = (
 
 def notes_in(message: str) -> list[ResultNote]:
     """The notes of a result with this message. Each text reaches up to the next one."""
-    starts = sorted((message.index(words), kind) for kind, words in NOTES.items() if words in message)
+    starts = sorted((message.index(words), kind) for words, kind in NOTES.items() if words in message)
     if not starts:
         return [{"kind": "remark", "text": message}]
     ends = [*(start for start, _ in starts[1:]), len(message)]
