@@ -24,8 +24,8 @@ const OF_OTHERS: [&str; 13] = [
     // An error of the library for object storage.
     "crates/grey-client/src/files/object_storage/bucket.rs",
     // An error of an identity provider, and the signed part of its token.
-    "crates/grey-client/src/identity_provider.rs",
-    "src/cli/commands/access/login.rs",
+    "crates/grey-client/src/login/provider.rs",
+    "crates/grey-client/src/login/device.rs",
     "crates/grey-server/src/oidc/mod.rs",
     "crates/grey-server/src/oidc/token.rs",
     // The name of a field gives way to its key or flag. A test compares messages.

@@ -2,23 +2,27 @@
 //!
 //! It prints nothing. A [`Reporter`] gets its notices and its progress.
 
+pub mod benchmark;
 pub mod clock;
 pub mod connection;
 pub mod environment;
 pub mod error;
 pub mod files;
-pub mod identity_provider;
+pub mod inside;
 pub mod items;
+pub mod login;
 mod notice;
 pub mod outcome;
 pub mod outside;
 pub mod random;
 mod reporter;
 pub mod results;
+pub mod run;
 pub mod submission;
 pub mod system;
 mod text;
 pub mod units;
+pub mod waiting;
 
 pub use notice::{Notice, NoticeKind, Severity};
 pub use reporter::{Bar, Listener, Progress, Reporter};

@@ -39,6 +39,9 @@ pub trait Reporter: Sync {
     /// Whether anybody sees progress, so that it is worth further requests.
     fn shows_progress(&self) -> bool;
 
+    /// Whether the user has seen output of a task, which makes progress needless.
+    fn has_output(&self) -> bool;
+
     /// Replaces the progress with a line. An empty text clears it.
     fn progress(&self, text: &str);
 

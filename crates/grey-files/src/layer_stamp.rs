@@ -15,7 +15,8 @@ use crate::stamp::Stamp;
 /// # Errors
 /// An entry cannot be read.
 pub fn stamp_of_layer(root: &Path) -> io::Result<[u8; 32]> {
-    let (mut sum, mut open) = ([0; 32], vec![PathBuf::new()]);
+    let mut sum = [0; 32];
+    let mut open = vec![PathBuf::new()];
     while let Some(directory) = open.pop() {
         for entry in root.join(&directory).read_dir()? {
             let entry = entry?;
@@ -23,7 +24,8 @@ pub fn stamp_of_layer(root: &Path) -> io::Result<[u8; 32]> {
             if name == "__pycache__" {
                 continue;
             }
-            let (path, facts) = (directory.join(name), entry.metadata()?);
+            let path = directory.join(name);
+            let facts = entry.metadata()?;
             let state = if facts.is_dir() {
                 vec![facts.permissions().readonly().into()]
             } else {

@@ -172,7 +172,8 @@ pub(crate) fn blob_of(path: &Path, facts: &Metadata, digest_cache: &DigestCache)
     if facts.len() < LARGE_FILE_BYTES {
         return Ok(read()?.0);
     }
-    let (mut key, stamp) = (new_key(), digest_cache.stamp(path, facts));
+    let mut key = new_key();
+    let stamp = digest_cache.stamp(path, facts);
     key.field(&stamp.to_bytes());
     let record =
         digest_cache.recall(key, || read().map(|(blob, found)| (encoded(blob), found == Some(stamp))))?;

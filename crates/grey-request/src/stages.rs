@@ -287,7 +287,8 @@ pub fn stages_in_order(stages: &[StageSubmission]) -> Vec<u32> {
             order.push(number);
         }
     }
-    let (mut seen, mut order) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut order = Vec::new();
     (0..).take(stages.len()).for_each(|number| visit(stages, number, &mut seen, &mut order));
     order
 }

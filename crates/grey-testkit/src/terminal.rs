@@ -43,7 +43,9 @@ impl Terminal {
 
     /// The output on the screen up to a text.
     pub fn read_until(&mut self, text: &str) -> String {
-        let (begun, mut seen, mut piece) = (Instant::now(), Vec::new(), [0; 4_096]);
+        let begun = Instant::now();
+        let mut seen = Vec::new();
+        let mut piece = [0; 4_096];
         while !String::from_utf8_lossy(&seen).contains(text) {
             let shown = String::from_utf8_lossy(&seen);
             assert!(begun.elapsed() < Duration::from_secs(60), "no `{text}`: {shown}");

@@ -27,7 +27,8 @@ pub struct Comparisons<'a> {
 
 /// The path of the proof below the directory of the results, if `grey run` has written it there.
 fn own_path(proof: &Path, results: Option<&Path>) -> Option<Vec<u8>> {
-    let (proof, results) = (proof.canonicalize().ok()?, results?.canonicalize().ok()?);
+    let proof = proof.canonicalize().ok()?;
+    let results = results?.canonicalize().ok()?;
     proof.strip_prefix(results).ok().map(bytes_of)
 }
 

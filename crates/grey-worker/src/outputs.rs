@@ -139,7 +139,9 @@ async fn spread_one(
     (is_cancelled, progress): (&AtomicBool, &Progress),
     cancel_grace: Duration,
 ) -> Result<(), BlobsError> {
-    let (mut begun, mut session, mut room) = (Instant::now(), contact.session(), RoomWait::default());
+    let mut begun = Instant::now();
+    let mut session = contact.session();
+    let mut room = RoomWait::default();
     progress.facts().sending.insert(digest);
     let mut first_failure = None;
     while let Err(error) = blobs.spread(&digest, Sender::Task(task, 0)).await {

@@ -31,7 +31,8 @@ pub async fn report_troubles(link: ClusterLink, data_dir: PathBuf) {
             continue;
         }
         // The connections end with the troubles, so that a healthy worker has none of them.
-        let (servers, mut is_troubled) = (link.servers(), true);
+        let servers = link.servers();
+        let mut is_troubled = true;
         while is_troubled {
             observe();
             let report =

@@ -1,6 +1,7 @@
 //! The state of jobs, in words and as a table.
 
 use grey_api::JobStatus;
+use grey_client::waiting::job::{STOPPING, is_stopping};
 use grey_client::{Reporter, harmless, units};
 
 use super::bars::shortened;
@@ -8,7 +9,6 @@ use super::streams::{Output, table};
 
 /// The most characters of a command in a table that is not wide.
 const COMMAND_WIDTH: usize = 40;
-pub const STOPPING: &str = "cancelled tasks are still stopping, for at most their `stop_grace`";
 
 fn state(job: &JobStatus) -> &'static str {
     match job {
@@ -17,11 +17,6 @@ fn state(job: &JobStatus) -> &'static str {
         job if job.counts.cancelled > job.spare_tasks() => "cancelled",
         _ => "completed",
     }
-}
-
-/// Whether a job has only cancelled tasks left, which still run on their workers.
-pub fn is_stopping(job: &JobStatus) -> bool {
-    !job.ended && state(job) != "active"
 }
 
 /// Says why jobs have not ended although their rows show no task that waits or runs.

@@ -2,7 +2,6 @@
 
 mod bars;
 pub mod finding;
-pub mod job_progress;
 pub mod jobs;
 pub mod live_output;
 pub mod logs;

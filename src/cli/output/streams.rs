@@ -176,11 +176,6 @@ impl Output {
         }
     }
 
-    /// Whether anything was printed beside remarks, so that a person sees that something happens.
-    pub fn has_output(&self) -> bool {
-        self.has_output.load(Ordering::Relaxed)
-    }
-
     fn note_line(&self, bytes: &[u8]) {
         if let Some(last) = bytes.last() {
             self.is_mid_line.store(*last != b'\n', Ordering::Relaxed);
@@ -312,6 +307,10 @@ fn is_shown(notice: Notice<'_>, quiet: bool) -> bool {
 }
 
 impl Reporter for Output {
+    fn has_output(&self) -> bool {
+        self.has_output.load(Ordering::Relaxed)
+    }
+
     /// Writes a line on stderr. Ignores a closed stderr.
     fn report(&self, notice: Notice<'_>) {
         if is_shown(notice, self.quiet) {

@@ -25,7 +25,8 @@ fn without_lookup(job: &JobRequest, is_empty: bool, reason: &str) -> Vec<DryRunS
     };
     let stages = job.tasks.chunk_by(|one, next| (&one.name, &one.cache) == (&next.name, &next.cache));
     let stages = stages.filter_map(|tasks| {
-        let (first, all) = (tasks.first()?, tasks.iter().map(count).sum());
+        let first = tasks.first()?;
+        let all = tasks.iter().map(count).sum();
         let run = if is_empty || !uses_cache(first) { all } else { 0 };
         let reasons = vec![if uses_cache(first) { reason } else { "it does not use the cache" }.to_owned()];
         Some(DryRunStage {

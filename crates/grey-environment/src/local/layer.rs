@@ -91,7 +91,8 @@ impl Layer {
     /// # Errors
     /// A file cannot be read or has changed since it was listed, or the archive cannot be written.
     pub fn pack(&self, to: &mut File, progress: &mut dyn FnMut(u64)) -> Result<(u64, Digest), LocalError> {
-        let (contents, digest_cache) = (&self.contents, DigestCache::open(self.records.clone(), true));
+        let contents = &self.contents;
+        let digest_cache = DigestCache::open(self.records.clone(), true);
         let (key, stamps) = self.key(&digest_cache);
         let archive = Builder::new(BufWriter::with_capacity(BUFFER_BYTES, Hashing(to, StreamDigest::new())));
         let mut writer = Writer { archive, contents, manifest: contents.manifest.clone(), is_reliable: true };

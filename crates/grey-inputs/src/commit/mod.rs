@@ -314,7 +314,8 @@ pub(super) fn compare(
     let (trees, (resolved, pairs, differences)) = (Trees::new(&top, objects, &root)?, Default::default());
     let mut comparer = Comparer { top, trees, resolved, pairs, tracked: 0, differences };
     comparer.inputs(used)?;
-    let (inputs, mut task_file) = (comparer.finish(digest_cache), None);
+    let inputs = comparer.finish(digest_cache);
+    let mut task_file = None;
     let has_inputs = comparer.tracked > 0 || !inputs.is_empty();
     if let Some((path, blob)) = &used.task_file {
         comparer.file(&absolute(path), *blob, None)?;

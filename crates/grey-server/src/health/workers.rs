@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn report_is_bounded_and_expires() {
-        let (reports, now) = (WorkerReports::default(), Instant::now());
+        let reports = WorkerReports::default();
+        let now = Instant::now();
         let stuck =
             |task| NodeTrouble { condition: "transfer_stuck".to_owned(), task, detail: String::new() };
         reports.replace(Digest::ZERO, &(0..1_000).map(stuck).collect::<Vec<_>>(), now);

@@ -167,7 +167,8 @@ impl Inputs {
     /// is too small for the blob.
     async fn fetch(&self, blob: &BlobReference) -> Result<(), GatherError> {
         let fetching = async {
-            let (mut room, mut advanced_at) = (RoomWait::default(), Instant::now());
+            let mut room = RoomWait::default();
+            let mut advanced_at = Instant::now();
             while let Err(error) = self.blobs.ensure(&blob.digest).await {
                 advanced_at = advanced_at.max(self.blobs.advanced_at(&blob.digest).unwrap_or(advanced_at));
                 if matches!(error, BlobsError::Bucket(_)) && advanced_at.elapsed() >= MAX_BUCKET_WAIT {

@@ -148,7 +148,8 @@ impl Trees {
     ) -> Result<bool, GatherError> {
         let only = Arc::new(self.only(*key).lock_owned().await);
         let others: Arc<[Tree]> = earlier.iter().filter_map(|digest| self.cache.get(digest)).collect();
-        let (mut room, mut is_logged) = (RoomWait::default(), false);
+        let mut room = RoomWait::default();
+        let mut is_logged = false;
         while self.cache.get(key).is_none() {
             let mut hold = inputs.blobs.local.hold();
             let (blob, archive) = (archive.digest, inputs.path(archive, &mut hold).await?);

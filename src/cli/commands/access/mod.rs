@@ -3,6 +3,5 @@
 mod browser;
 pub mod context;
 pub mod login;
-mod login_by_browser;
 pub mod ui;
 pub mod user;

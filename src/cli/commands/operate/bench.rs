@@ -1,16 +1,13 @@
 //! `grey bench`: measures a temporary cluster in an empty data directory, or a given cluster.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::path::PathBuf;
-use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use grey_api::{Client, JobCreated, JobRequest, JobStatus, TaskRequest, calls};
+use grey_api::calls;
 use grey_client::Reporter;
+use grey_client::benchmark::{
+    Bench, Kind, Latency, Load, Throughput, commit, has_exited, one_at_a_time, throughput,
+};
 use grey_client::connection::session::{Remote, Target};
 use grey_client::connection::stop_signals::StopSignals;
 use grey_client::error::Error;
@@ -18,12 +15,8 @@ use grey_client::random::fresh_key;
 use grey_client::system::block_on;
 use serde::Serialize;
 
-use crate::cli::commands::work::job::waiting_reason;
 use crate::cli::output::Output;
 use crate::cli::start::start;
-
-/// A job that waits for so long gets a note with its reason.
-const NOTE_AFTER: Duration = Duration::from_secs(3);
 
 /// Arguments of `grey bench`.
 #[derive(clap::Args)]
@@ -73,27 +66,6 @@ enum Figure {
     Processes,
 }
 
-/// Quantiles of a latency in microseconds.
-#[derive(Debug, Serialize)]
-struct Latency {
-    samples: usize,
-    p50_us: u64,
-    p99_us: u64,
-    p999_us: u64,
-    max_us: u64,
-}
-
-/// Tasks over time.
-#[derive(Debug, Serialize)]
-struct Throughput {
-    tasks: u64,
-    elapsed_ms: u64,
-    tasks_per_s: u64,
-    /// CPU time of the node per task, in microseconds; `None` for a remote cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    node_cpu_us_per_task: Option<u64>,
-}
-
 /// The results of all measurements.
 #[derive(Debug, Default, Serialize)]
 struct Report {
@@ -109,116 +81,6 @@ struct Report {
     /// Tasks that all differ.
     noop_distinct: Option<Throughput>,
     processes: Option<Throughput>,
-}
-
-fn latency(mut samples_us: Vec<u64>) -> Latency {
-    samples_us.sort_unstable();
-    let at = |per_mille: usize| {
-        let last = samples_us.len().saturating_sub(1);
-        samples_us.get((samples_us.len() * per_mille / 1_000).min(last)).copied().unwrap_or(0)
-    };
-    Latency {
-        samples: samples_us.len(),
-        p50_us: at(500),
-        p99_us: at(990),
-        p999_us: at(999),
-        max_us: at(1_000),
-    }
-}
-
-fn micros(begun: Instant) -> u64 {
-    u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX)
-}
-
-/// The fields of `/proc/PID/stat` from the third on. `None` after the process has ended, even as a zombie.
-fn facts(process_id: u32) -> Option<String> {
-    let stat = std::fs::read_to_string(format!("/proc/{process_id}/stat")).ok()?;
-    let (_, fields) = stat.rsplit_once(") ")?;
-    (!fields.starts_with(['Z', 'X'])).then(|| fields.to_owned())
-}
-
-/// CPU time of a process so far, in microseconds (fields 14 and 15, in ticks of 10 ms).
-fn cpu_us(process_id: u32) -> u64 {
-    let fields = facts(process_id).unwrap_or_default();
-    fields.split_whitespace().skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum::<u64>()
-        * 10_000
-}
-
-/// The cluster that is measured.
-struct Bench<'a> {
-    target: &'a Target,
-    output: &'a Output,
-    /// Tenant of the tasks; `None` leaves the choice to the cluster.
-    tenant: Option<String>,
-    /// The node's process; `None` for a remote cluster.
-    process_id: Option<u32>,
-    open: OpenJobs,
-}
-
-/// The submitted jobs that may not have ended.
-#[derive(Clone, Default)]
-struct OpenJobs(Rc<RefCell<BTreeSet<String>>>);
-
-impl OpenJobs {
-    fn add(&self, created: &JobCreated) {
-        self.0.borrow_mut().insert(created.job.clone());
-    }
-
-    /// Waits until a job has ended.
-    async fn ended(&self, client: &Client, job: &str) -> Result<JobStatus, Error> {
-        loop {
-            let status = client.call(calls::get_job(job).wait_ms(30_000)).await?;
-            if status.ended {
-                self.0.borrow_mut().remove(job);
-                return Ok(status);
-            }
-        }
-    }
-
-    fn first(&self) -> Option<String> {
-        self.0.borrow().first().cloned()
-    }
-}
-
-impl Bench<'_> {
-    /// Notes once why a job waits, such as in a cluster without workers. Never ends.
-    async fn note_waiting(&self) -> Infallible {
-        let client = self.client();
-        loop {
-            let before = self.open.first();
-            tokio::time::sleep(NOTE_AFTER).await;
-            if let Some(job) = before.filter(|job| self.open.first().as_ref() == Some(job))
-                && let Ok(status) = client.call(calls::get_job(&job)).await
-                && let Ok(Some(reason)) = waiting_reason(&client, &status).await
-            {
-                self.output.note(&format!("{job} waits: {reason}"));
-                return core::future::pending().await;
-            }
-        }
-    }
-
-    /// Cancels the open jobs, which would go on in a cluster that stays.
-    async fn cancel(&self) -> Result<(), Error> {
-        let client = self.client();
-        for job in self.open.0.take() {
-            client.call(calls::cancel_job(&job)).await?;
-        }
-        Ok(())
-    }
-
-    fn client(&self) -> Client {
-        self.target.client(self.output)
-    }
-
-    fn cpu_us(&self) -> Option<u64> {
-        self.process_id.map(cpu_us)
-    }
-}
-
-/// A remote cluster may refuse a submission for a moment because it is busy. The client retries only
-/// submissions with a key. A temporary cluster needs none.
-fn key(is_own: bool) -> Result<Option<String>, Error> {
-    (!is_own).then(fresh_key).transpose()
 }
 
 /// Measures the given cluster, or a temporary one.
@@ -237,11 +99,10 @@ pub fn bench(arguments: &BenchArguments, named: Option<Remote>, output: &Output)
             }
             output.note(&format!("measuring the cluster at {remote}"));
             let (shown, target) = (remote.to_string(), Target::Remote(Box::new(remote)));
-            let (tenant, open) = (target.tenant(), OpenJobs::default());
-            let bench = Bench { target: &target, output, tenant, process_id: None, open };
+            let bench = Bench::new(&target, target.tenant(), None, output);
             let report = block_on(async {
                 let mut signals = StopSignals::watch()?;
-                let report = until_signal(&bench, arguments, &mut signals).await?;
+                let report = until_signal(&bench, arguments, &mut signals, output).await?;
                 tokio::select! {
                     cancelled = bench.cancel() => cancelled?,
                     () = signals.recv() => {}
@@ -280,13 +141,12 @@ fn measure_own(arguments: &BenchArguments, output: &Output) -> Result<Result<Rep
         let target = Target::Local(directory.clone(), start);
         let client = target.client(output);
         let status = client.call(calls::get_cluster()).await?;
-        let (process_id, open) = (Some(status.process_id), OpenJobs::default());
-        let bench = Bench { target: &target, output, tenant: None, process_id, open };
-        let report = until_signal(&bench, arguments, &mut signals).await;
+        let bench = Bench::new(&target, None, Some(status.process_id), output);
+        let report = until_signal(&bench, arguments, &mut signals, output).await;
         let ended = client.call(calls::shut_down_cluster()).await;
         if ended.is_ok() {
             for _ in 0..1_000 {
-                if facts(status.process_id).is_none() {
+                if has_exited(status.process_id) {
                     break;
                 }
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -301,16 +161,17 @@ async fn until_signal(
     bench: &Bench<'_>,
     arguments: &BenchArguments,
     signals: &mut StopSignals,
+    output: &Output,
 ) -> Result<Result<Report, Stopped>, Error> {
     tokio::select! {
-        report = measure(bench, arguments) => report.map(Ok),
+        report = measure(bench, arguments, output) => report.map(Ok),
         never = bench.note_waiting() => match never {},
         () = signals.recv() => Ok(Err(Stopped { exit_status: signals.exit_status })),
     }
 }
 
-async fn measure(bench: &Bench<'_>, arguments: &BenchArguments) -> Result<Report, Error> {
-    let output = bench.output;
+async fn measure(bench: &Bench<'_>, arguments: &BenchArguments, output: &Output) -> Result<Report, Error> {
+    let load = Load { batch: arguments.batch, connections: arguments.connections };
     let wanted = |figure| arguments.only.is_none_or(|only| only == figure);
     let mut report = Report {
         version: env!("CARGO_PKG_VERSION"),
@@ -327,130 +188,15 @@ async fn measure(bench: &Bench<'_>, arguments: &BenchArguments) -> Result<Report
     }
     if wanted(Figure::Throughput) {
         output.note("noop tasks, equal");
-        report.noop_equal = Some(throughput(bench, arguments, arguments.tasks, Kind::Equal).await?);
+        report.noop_equal = Some(throughput(bench, load, arguments.tasks, Kind::Equal).await?);
         output.note("noop tasks, all different");
-        report.noop_distinct = Some(throughput(bench, arguments, arguments.tasks, Kind::Distinct).await?);
+        report.noop_distinct = Some(throughput(bench, load, arguments.tasks, Kind::Distinct).await?);
     }
     if wanted(Figure::Processes) {
         output.note("processes");
-        report.processes = Some(throughput(bench, arguments, arguments.processes, Kind::Process).await?);
+        report.processes = Some(throughput(bench, load, arguments.processes, Kind::Process).await?);
     }
     Ok(report)
-}
-
-fn noop(bench: &Bench<'_>) -> JobRequest {
-    let task = TaskRequest { executor: Some("noop".to_owned()), ..TaskRequest::default() };
-    JobRequest { tasks: vec![task], tenant: bench.tenant.clone(), ..JobRequest::default() }
-}
-
-async fn commit(bench: &Bench<'_>, samples: u32) -> Result<Latency, Error> {
-    let client = bench.client();
-    let mut taken = Vec::new();
-    for _ in 0..samples {
-        let (request, key) = (noop(bench), key(bench.process_id.is_some())?);
-        let begun = Instant::now();
-        let created = client.call(calls::submit_job(&request, key.as_deref())).await?;
-        taken.push(micros(begun));
-        // Wait for the job, so that samples do not overlap.
-        bench.open.add(&created);
-        bench.open.ended(&client, &created.job).await?;
-    }
-    Ok(latency(taken))
-}
-
-async fn one_at_a_time(bench: &Bench<'_>, samples: u32) -> Result<Latency, Error> {
-    let client = bench.client();
-    let mut taken = Vec::new();
-    for _ in 0..samples {
-        let (request, key) = (noop(bench), key(bench.process_id.is_some())?);
-        let begun = Instant::now();
-        let created = client.call(calls::submit_job(&request, key.as_deref())).await?;
-        bench.open.add(&created);
-        must_be_completed(&bench.open.ended(&client, &created.job).await?)?;
-        taken.push(micros(begun));
-    }
-    Ok(latency(taken))
-}
-
-/// Refuses a measurement with failed or cancelled tasks, which take another time.
-fn must_be_completed(job: &grey_api::JobStatus) -> Result<(), Error> {
-    if job.counts.completed == u64::from(job.tasks) {
-        return Ok(());
-    }
-    Err(Error::failed(format!("job {} did not complete", job.id)))
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Equal,
-    Distinct,
-    Process,
-}
-
-/// One batch as lines of JSON.
-fn lines(kind: Kind, first: u32, count: u32) -> Vec<u8> {
-    let mut body = Vec::new();
-    for number in first..first.saturating_add(count) {
-        let line = match kind {
-            Kind::Equal => "{\"executor\":\"noop\"}\n".to_owned(),
-            Kind::Distinct => format!("{{\"executor\":\"noop\",\"name\":\"n{number}\"}}\n"),
-            Kind::Process => "{\"command\":[\"true\"],\"cpu_millicores\":500}\n".to_owned(),
-        };
-        body.extend_from_slice(line.as_bytes());
-    }
-    body
-}
-
-async fn throughput(
-    bench: &Bench<'_>,
-    arguments: &BenchArguments,
-    tasks: u32,
-    kind: Kind,
-) -> Result<Throughput, Error> {
-    let next = Arc::new(AtomicU32::new(0));
-    let (begun, cpu_before) = (Instant::now(), bench.cpu_us());
-    let (mut connections, local) = (tokio::task::JoinSet::new(), tokio::task::LocalSet::new());
-    for _ in 0..arguments.connections {
-        let (client, next, tenant, batch) =
-            (bench.client(), next.clone(), bench.tenant.clone(), arguments.batch);
-        let (is_own, open) = (bench.process_id.is_some(), bench.open.clone());
-        let connection = async move {
-            let mut jobs = Vec::new();
-            loop {
-                let first = next.fetch_add(batch, Ordering::Relaxed);
-                if first >= tasks {
-                    break;
-                }
-                let body = lines(kind, first, batch.min(tasks - first)).into();
-                let key = key(is_own)?;
-                let submit = calls::submit_tasks(key.as_deref()).tenant(tenant.as_deref());
-                let created = client.call(submit.with_lines(body)).await?;
-                open.add(&created);
-                jobs.push(created.job);
-            }
-            // Others may use the same cluster, so wait only for these jobs. Most have ended before the last one.
-            for job in jobs.iter().rev() {
-                must_be_completed(&open.ended(&client, job).await?)?;
-            }
-            Ok::<_, Error>(())
-        };
-        connections.spawn_local_on(connection, &local);
-    }
-    let all = local.run_until(async {
-        while let Some(joined) = connections.join_next().await {
-            joined.map_err(|error| Error::failed(error.to_string()))??;
-        }
-        Ok::<_, Error>(())
-    });
-    all.await?;
-    let elapsed_us = micros(begun).max(1);
-    let cpu = bench.cpu_us().zip(cpu_before).map(|(after, before)| after.saturating_sub(before));
-    Ok(Throughput {
-        tasks: u64::from(tasks),
-        elapsed_ms: elapsed_us / 1_000,
-        tasks_per_s: u64::from(tasks) * 1_000_000 / elapsed_us,
-        node_cpu_us_per_task: cpu.map(|cpu| cpu / u64::from(tasks.max(1))),
-    })
 }
 
 fn shown(report: &Report) -> String {

@@ -59,7 +59,8 @@ fn hide_unlisted(argument: clap::Arg) -> clap::Arg {
 pub fn environment(command: &EnvironmentCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     let EnvironmentCommand::Build(arguments) = command;
     output.must_not_be_names()?;
-    let (mut flags, reading) = (arguments.setting.flags(&arguments.task.0, output)?, Reading::default());
+    let mut flags = arguments.setting.flags(&arguments.task.0, output)?;
+    let reading = Reading::default();
     let source = arguments.source.clone().or(flags.environment()?.is_none().then(|| "auto".into()));
     if let Some((flag, source)) =
         task_flags().into_iter().find(|flag| flag.long() == "environment").zip(source)

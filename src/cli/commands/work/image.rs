@@ -53,7 +53,8 @@ pub fn image(
 ) -> Result<u8, Error> {
     let name = name.clone().or_else(|| ImageName::parse(image.to_str().filter(|_| !image.exists())?));
     let tenant = tenant.clone().or_else(|| target.tenant());
-    let (mut flags, mut inputs) = (FlaggedTask::default(), Reading::default().inputs(None, output));
+    let mut flags = FlaggedTask::default();
+    let mut inputs = Reading::default().inputs(None, output);
     task_flags()
         .into_iter()
         .filter(|flag| flag.long() == "image")

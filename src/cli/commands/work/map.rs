@@ -15,14 +15,14 @@ use grey_client::results::task_results::keep_changes;
 use grey_client::results::together::save_together;
 use grey_client::submission::{Sent, Submission};
 use grey_client::system::block_on;
+use grey_client::waiting::bars::while_silent;
+use grey_client::waiting::job::causes;
 use grey_client::{NoticeKind, Progress, Reporter, harmless, units};
 use grey_request::{check_job, limits, names_index};
 use grey_taskfile::{JOB_SUBJECT, RESULTS_SUBJECT, map_by_item, map_lines, map_warning};
 
-use super::job::causes;
 use super::run::{TaskArguments, with_options};
 use crate::cli::flags::{ProjectArguments, ReadingArguments};
-use crate::cli::output::job_progress::while_silent;
 use crate::cli::output::logs::Route;
 use crate::cli::output::{Output, logs};
 

@@ -73,7 +73,8 @@ fn cluster() -> Result<grey_slurm::Cluster, Error> {
 
     let global =
         Global { data_dir: None, addr: None, context: None, output: Format::Table, json: false, quiet: true };
-    let (target, output) = (global.target()?, Output::new(global.output, global.quiet));
+    let target = global.target()?;
+    let output = Output::new(global.output, global.quiet);
     let runtime = grey_client::system::runtime()?;
     // A local cluster that a job starts would end with that job.
     let client = if grey_slurm::is_inside_job() {

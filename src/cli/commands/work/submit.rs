@@ -159,7 +159,8 @@ impl SubmitArguments {
 
 /// Checks a file without submitting it.
 fn check(arguments: &SubmitArguments, target: &Target, output: &Output) -> Result<u8, Error> {
-    let (file, reading) = (&arguments.file, Reading::default());
+    let file = &arguments.file;
+    let reading = Reading::default();
     let checked = Source::of(file).and_then(|source| match source {
         Source::Lines(lines) => output.during_blocking("checking the tasks", || stream::check(lines, file)),
         source => {

@@ -14,6 +14,8 @@ use grey_client::connection::session::{Target, connect};
 use grey_client::connection::stop_signals::StopSignals;
 use grey_client::error::{ANSWER_IS_NO, Error, INTERRUPTED};
 use grey_client::files::atomic_file::write_whole;
+use grey_client::inside::files::copy;
+use grey_client::inside::inspection::START_LIMIT;
 use grey_client::items::columns_of;
 use grey_client::outcome::{failure, summarise};
 use grey_client::results::bundle::{number_of, save_bundle};
@@ -26,7 +28,6 @@ use grey_client::{NoticeKind, Reporter, harmless, units};
 
 use super::inside::exec::{EXEC_EXAMPLES, ExecArguments, exec};
 use super::inside::files::{self, FILES_EXAMPLES, TaskPath};
-use super::inside::inspection::START_LIMIT;
 use super::inside::port::{PORT_EXAMPLES, PortArguments, port};
 use super::task_reads::{ReadsArguments, reads};
 use super::task_verify::{self, VerifyTaskArguments};
@@ -470,7 +471,7 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
             TaskCommand::Port(arguments) => port(&client, task, arguments, output).await,
             TaskCommand::Ls { task: place } => files::list(&client, task, place, output).await,
             TaskCommand::Cp { task: source, destination } => {
-                files::copy(&client, task, source, destination, output).await
+                copy(&client, task, &source.path, destination, output).await.map(|()| 0)
             }
             TaskCommand::Verify(arguments) => task_verify::verify(&client, task, arguments, output).await,
             TaskCommand::Signed(arguments) => signed(&client, arguments, output).await,
@@ -553,7 +554,8 @@ pub async fn cancel(
     ids: &[String],
     output: &Output,
 ) -> Result<u8, Error> {
-    let (mut has_cancelled, mut failure) = (false, None::<Error>);
+    let mut has_cancelled = false;
+    let mut failure = None::<Error>;
     for (place, id) in ids.iter().enumerate() {
         let mut others = ids.get(place..).filter(|_| ids.len() > 1);
         let printed = match cancel_one(client, request(id)).await {

@@ -165,7 +165,8 @@ impl Bucket {
         location: &Location,
         mut pass_on: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let (path, facts) = (parsed(location)?, self.find(location).await?);
+        let path = parsed(location)?;
+        let facts = self.find(location).await?;
         let failed = |error: StoreError| refused(location, "read", &error);
         let mut offset = 0;
         while offset < facts.size {

@@ -6,11 +6,11 @@ use grey_api::{
     Client, ClientError, ClusterStatus, EqualWorkers, ErrorCode, HealthStatus, JobStatus, NodeStatus,
     TaskStatus, TenantStatus, UsageSample, WorkerStatus, calls,
 };
+use grey_client::waiting::job::{is_stopping, waiting_reason};
 use serde::Serialize;
 
 use crate::cli::commands::operate::node::doing;
-use crate::cli::commands::work::job::waiting_reason;
-use crate::cli::output::jobs::{is_stopping, title};
+use crate::cli::output::jobs::title;
 
 /// The most jobs in a view.
 pub const JOBS_SHOWN: usize = 20;

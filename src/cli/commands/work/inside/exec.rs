@@ -4,10 +4,10 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::time::Duration;
 
 use bytes::Bytes;
-use grey_api::{Body, Client, ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal, calls};
-use grey_client::connection::retry::again;
+use grey_api::{Client, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal};
 use grey_client::connection::stop_signals::StopSignals;
 use grey_client::error::Error;
+use grey_client::inside::stream::{ENTERED_RESULT, PIECE_BYTES, broken, open};
 use grey_client::system::{InputMode, window_size};
 use grey_client::{NoticeKind, Reporter, harmless};
 use tokio::sync::mpsc::{Sender, channel};
@@ -24,12 +24,6 @@ The program has the task's user, limits, files and network, and this command exi
 the task finishes, when you stop this command, or when your token is revoked or expires. The audit log names the program.
 The task counts as entered: its result is not cached, and does not verify against a task file.";
 
-/// The consequence of entering a task.
-pub const ENTERED_RESULT: &str = "its result is not cached, and does not verify against a task file";
-
-/// The most bytes of input in a frame, and the pieces that wait to be sent.
-pub const PIECE_BYTES: usize = 32 * 1024;
-pub(super) const PIECES_WAITING: usize = 4;
 /// How often the size of this terminal is compared.
 pub(super) const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause before a read from an empty non-blocking pipe is repeated.
@@ -115,31 +109,6 @@ async fn stopped(stops: Option<&mut StopSignals>) -> Option<u8> {
     let stops = stops?;
     stops.recv().await;
     Some(stops.exit_status)
-}
-
-pub(super) fn broken() -> Error {
-    Error::failed("the connection closed before the program exited")
-}
-
-/// Opens the streams to and from a task, and sends the first frame.
-pub async fn open(
-    client: &Client,
-    task: &str,
-    first: &ExecFrame,
-    output: &Output,
-) -> Result<(Sender<io::Result<Bytes>>, Body), Error> {
-    let mut tries = 0;
-    loop {
-        let (pieces, waiting) = channel(PIECES_WAITING);
-        pieces.send(Ok(first.encode())).await.map_err(|_| broken())?;
-        match client.exchange(calls::exec_in_task(task), waiting).await {
-            // After other errors, the program may have started.
-            Err(error) if error.problem().is_some_and(|problem| problem.code == ErrorCode::Unavailable) => {
-                again(client, &mut tries, error, output).await?;
-            }
-            opened => return Ok((pieces, opened?)),
-        }
-    }
 }
 
 /// Runs the program, and returns its exit status.

@@ -1,9 +1,7 @@
-//! The ways into a running task: programs, ports, files and its terminal.
+//! The commands that enter a running task: programs, ports, files and its terminal.
 
 pub mod exec;
 pub mod files;
-pub mod forwarding;
-pub mod inspection;
 pub mod port;
 #[cfg(unix)]
 pub mod slurm_terminal;

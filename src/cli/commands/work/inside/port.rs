@@ -2,18 +2,15 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use bytes::Bytes;
-use futures_util::stream::{self, FuturesUnordered, StreamExt};
-use grey_api::{Client, ExecEnd, ExecFrame, ExecFrames, calls};
+use grey_api::{Client, calls};
 use grey_client::connection::retry::get_patiently;
 use grey_client::error::{Error, INTERRUPTED};
+use grey_client::inside::ports::{Listener, Mapping, serve};
+use grey_client::inside::stream::ENTERED_RESULT;
 use grey_client::system::interrupts;
-use grey_client::{NoticeKind, Reporter, harmless};
-use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use grey_client::{NoticeKind, Reporter};
+use serde::Serialize;
 
-use super::exec::{ENTERED_RESULT, PIECE_BYTES, open};
 use crate::cli::output::Output;
 
 pub const PORT_EXAMPLES: &str = "\
@@ -25,13 +22,6 @@ LOCAL:PORT chooses another local port, and 0 any free one. The task must listen 
 Forwarding stops when the task finishes or you press Ctrl-C. You need the same rights as for `grey task exec`, and the
 audit log records each connection.
 After the first one, the task counts as entered: its result is not cached, and does not verify against a task file.";
-
-/// A local port, and the task's port to which it leads.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mapping {
-    pub local: u16,
-    pub port: u16,
-}
 
 pub fn mapping(text: &str) -> Result<Mapping, String> {
     let (local, port) = text.split_once(':').unwrap_or((text, text));
@@ -105,102 +95,6 @@ pub async fn port(
             Ok(0)
         }
         _ = interrupts.recv() => Ok(INTERRUPTED),
-    }
-}
-
-/// A local socket, and the task's port to which it leads.
-pub(super) struct Listener {
-    socket: TcpListener,
-    pub(super) address: SocketAddr,
-    pub(super) port: u16,
-}
-
-impl Listener {
-    pub(super) async fn bind(host: IpAddr, Mapping { local, port }: Mapping) -> Result<Listener, Error> {
-        let wanted = SocketAddr::new(host, local);
-        let bound = TcpListener::bind(wanted).await;
-        bound.and_then(|socket| Ok(Listener { address: socket.local_addr()?, socket, port })).map_err(
-            |error| {
-                Error::io("listen at", wanted.to_string(), &error)
-                    .hint(format!("`0:{port}` chooses a free local port"))
-            },
-        )
-    }
-}
-
-/// Forwards connections until a listener fails, and reports those that fail.
-pub(super) async fn serve(
-    client: &Client,
-    task: &str,
-    listeners: Vec<Listener>,
-    report: &dyn Fn(&str),
-    output: &Output,
-) -> Error {
-    let mut accepted = stream::select_all(listeners.into_iter().map(|Listener { socket, port, .. }| {
-        stream::poll_fn(move |context| socket.poll_accept(context).map(|accepted| Some((accepted, port))))
-    }));
-    // A browser tries again and again.
-    let (mut connections, mut said) = (FuturesUnordered::new(), String::new());
-    loop {
-        tokio::select! {
-            Some((connection, port)) = accepted.next() => match connection {
-                Ok((connection, _)) => connections.push(carry(client, task, port, connection, output)),
-                Err(error) => return Error::io("accept", "a connection", &error),
-            },
-            Some(carried) = connections.next() => {
-                let problem = carried.err().map(|error: Error| harmless(&error.message)).unwrap_or_default();
-                if said != problem && !problem.is_empty() {
-                    report(&format!("a connection failed: {problem}"));
-                }
-                said = problem;
-            }
-            else => return core::future::pending().await,
-        }
-    }
-}
-
-/// Carries one connection in both directions, until the task closes it or the local program is gone.
-async fn carry(
-    client: &Client,
-    task: &str,
-    port: u16,
-    mut local: TcpStream,
-    output: &Output,
-) -> Result<(), Error> {
-    // Without this, small messages would only wait longer.
-    drop(local.set_nodelay(true));
-    let (pieces, mut body) = open(client, task, &ExecFrame::Connect(port), output).await?;
-    let (mut reading, mut writing) = local.split();
-    let sent = async {
-        let mut buffer = vec![0; PIECE_BYTES];
-        loop {
-            let Ok(length) = reading.read(&mut buffer).await else { return Ok(()) };
-            let data = Bytes::copy_from_slice(buffer.get(..length).unwrap_or_default());
-            let frame = if length == 0 { ExecFrame::EndOfInput } else { ExecFrame::Input(data) };
-            if pieces.send(Ok(frame.encode())).await.is_err() || length == 0 {
-                // The task's answer may still be on its way.
-                return core::future::pending().await;
-            }
-        }
-    };
-    let received = async {
-        let mut frames = ExecFrames::default();
-        loop {
-            while let Some(frame) = frames.next_frame().map_err(|error| Error::failed(error.to_string()))? {
-                match frame {
-                    ExecFrame::Stdout(data) if writing.write_all(&data).await.is_err() => return Ok(()),
-                    ExecFrame::End(ExecEnd { problem, .. }) => {
-                        return problem.map_or(Ok(()), |problem| Err(Error::failed(problem)));
-                    }
-                    _ => {}
-                }
-            }
-            frames.push(&body.next().await?.ok_or_else(|| Error::failed("the server closed it"))?);
-        }
-    };
-    tokio::select! {
-        ended = sent => ended,
-        ended = received => ended,
     }
 }
 

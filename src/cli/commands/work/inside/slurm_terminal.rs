@@ -8,13 +8,14 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use grey_api::Client;
 use grey_client::error::Error;
+use grey_client::inside::inspection::{inspect, once_running};
+use grey_client::inside::stream::PIECE_BYTES;
 use grey_client::system::block_on;
 use grey_client::{NoticeKind, Reporter};
 use grey_slurm::SlurmError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::exec::{PIECE_BYTES, terminal};
-use super::inspection::{inspect, once_running};
+use super::exec::terminal;
 use super::terminal::{Keyboard, Parting, RemoteTerminal, converse};
 use crate::cli::output::{Format, Output};
 

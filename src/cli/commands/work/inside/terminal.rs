@@ -7,11 +7,12 @@ use bytes::Bytes;
 use grey_api::{Body, Client, ExecFrame, ExecFrames, TaskStatus};
 use grey_client::error::Error;
 use grey_client::harmless;
+use grey_client::inside::inspection::{inspect, once_running};
+use grey_client::inside::stream::{PIECES_WAITING, open};
 use grey_terminal::HEARTBEAT_INTERVAL;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-use super::exec::{PIECES_WAITING, RESIZE_POLL_INTERVAL, Raw, open, send_input, terminal, write};
-use super::inspection::{inspect, once_running};
+use super::exec::{RESIZE_POLL_INTERVAL, Raw, send_input, terminal, write};
 use crate::cli::output::{Format, Output};
 
 /// The reason for which a connection is over.

@@ -23,15 +23,16 @@ use grey_client::results::junit;
 use grey_client::results::stages::{Pipeline, save_stages};
 use grey_client::results::task_results::every_task;
 use grey_client::system::block_on;
+use grey_client::waiting::job::{STOPPING, is_stopping};
 use grey_client::{NoticeKind, Reporter, harmless, units};
 
 use self::waiting::wait_without_results;
-pub use self::waiting::{causes, wait, wait_for_one_of_many, waiting_reason};
+pub use self::waiting::{wait, wait_for_one_of_many};
 use super::events;
 use super::listing::TaskPrinter;
 use super::task::{cancel, change_timeout};
 use super::verification::verdicts::{self, VerdictsArguments};
-use crate::cli::output::jobs::{STOPPING, is_stopping, jobs_table, note_stopping};
+use crate::cli::output::jobs::{jobs_table, note_stopping};
 use crate::cli::output::logs::Route;
 use crate::cli::output::result_table::print_csv;
 use crate::cli::output::{Output, logs, paging};

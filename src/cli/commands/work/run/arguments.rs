@@ -6,11 +6,12 @@ use clap::builder::Resettable;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use grey_api::JobRequest;
 use grey_client::error::Error;
+use grey_client::inside::ports::Mapping;
 use grey_client::units;
 use grey_taskfile::{FILES_SUBJECT, FlaggedTask, JOB_SUBJECT, RESULTS_SUBJECT, task_flags};
 use serde_json::Value as Json;
 
-use crate::cli::commands::work::inside::port::{Mapping, mapping};
+use crate::cli::commands::work::inside::port::mapping;
 use crate::cli::flags::{ProjectArguments, ReadingArguments};
 
 const SESSION_SUBJECT: &str = "Terminal and ports";

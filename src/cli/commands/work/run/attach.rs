@@ -7,13 +7,14 @@ use grey_client::connection::names::{Names, Purpose};
 use grey_client::connection::session::{Target, connect};
 use grey_client::connection::stop_signals::StopSignals;
 use grey_client::error::Error;
+use grey_client::inside::forwarding::Forwarding;
+use grey_client::inside::ports::Mapping;
 use grey_client::results::destination::Destination;
+use grey_client::run::record::Record;
 
 use super::following::{Following, block_on_run};
 use super::interactive::{is_wrapped, must_have_terminal};
-use super::record::Record;
-use crate::cli::commands::work::inside::forwarding::Forwarding;
-use crate::cli::commands::work::inside::port::{Mapping, mapping};
+use crate::cli::commands::work::inside::port::mapping;
 use crate::cli::output::Output;
 
 /// Arguments of `grey attach`.

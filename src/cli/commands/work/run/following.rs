@@ -1,23 +1,27 @@
 //! Follows a task from its submission, or from a later moment, until its results are here.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use grey_api::{Client, TaskRequest};
+use grey_api::{Client, TaskRequest, TaskStatus};
 use grey_client::Reporter;
 use grey_client::connection::retry::has_ended;
-use grey_client::connection::stop_signals::StopSignals;
+use grey_client::connection::stop_signals::{StopSignals, is_stopping};
 use grey_client::error::{Error, INTERRUPTED};
+use grey_client::inside::forwarding::Forwarding;
 use grey_client::results::landing::CONFLICT;
+use grey_client::run::ending::{end, final_result};
+use grey_client::run::record::{Record, Wishes};
 use grey_client::system::runtime;
+use grey_client::waiting::task::{OnSignal, wait};
 
-use super::ending::end;
 use super::interactive::follow_terminal;
-use super::record::{Record, Wishes};
-use super::waiting::{OnSignal, follow_until_end, wait};
-use crate::cli::commands::work::inside::forwarding::Forwarding;
-use crate::cli::output::Output;
 use crate::cli::output::live_output::LiveOutput;
+use crate::cli::output::{Format, Output};
+
+/// How long the remaining output of a cancelled task is printed. The task may take longer to stop.
+const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs a command that follows a task.
 pub fn block_on_run(work: impl Future<Output = Result<u8, Error>>) -> Result<u8, Error> {
@@ -56,9 +60,10 @@ impl Following<'_> {
                 follow_until_end(client, task, &mut stops, on_signal, &mut live, grace, output).await
             }
         };
+        let silent = Output::new(Format::Table, true);
         let status = tokio::select! {
             status = ended => status,
-            never = ports.serve(client, task, has_terminal, output) => never,
+            never = ports.serve(client, task, has_terminal, output, &silent) => never,
         };
         let explain =
             |error| if has_ended(client) { cluster_stopped(error, task) } else { still_running(error, task) };
@@ -70,8 +75,17 @@ impl Following<'_> {
         };
         // An error from here on would make the user run the command a second time.
         client.outlast_restarts();
+        let finishing = async {
+            if let Some(result) = final_result(&status) {
+                live.complete(result).await?;
+                if output.is_for_programs() {
+                    output.result(result, String::new)?;
+                }
+            }
+            end(client, &status, wishes, asked, output).await
+        };
         let finished = tokio::select! {
-            finished = end(client, &status, wishes, asked, &mut live, output) => finished,
+            finished = finishing => finished,
             () = stops.recv() => {
                 output.note(&format!("the task has finished; `grey job result {}` has its results", status.job));
                 return Ok(INTERRUPTED);
@@ -100,4 +114,55 @@ fn still_running(error: Error, task: &str) -> Error {
         Some(hint) => Error { hint: Some(format!("{hint}; {continues}")), ..error },
         None => error.hint(continues),
     }
+}
+
+/// Prints the task's output until its end. A cancelled task has no result, but what it writes while it stops, for at most
+/// `grace` and a moment, still belongs to its output. The result is `None` if a signal ended the wait.
+async fn follow_until_end(
+    client: &Client,
+    task: &str,
+    stops: &mut StopSignals,
+    on_signal: OnSignal,
+    live: &mut LiveOutput<'_>,
+    grace: Duration,
+    output: &Output,
+) -> Result<Option<TaskStatus>, Error> {
+    let mut following = pin!(live.follow());
+    let mut is_following = true;
+    let mut has_reader = true;
+    let status = {
+        let mut waiting = pin!(wait(client, task, stops, on_signal, output));
+        loop {
+            tokio::select! {
+                status = &mut waiting => break status?,
+                () = output.until_closed(), if has_reader => {
+                    has_reader = false;
+                    let effect = if on_signal == OnSignal::Cancel { "cancels" } else { "detaches from" };
+                    output.note(&format!("nothing reads the output any more; {task} continues, and Ctrl-C {effect} it"));
+                }
+                ended = &mut following, if is_following => {
+                    ended?;
+                    is_following = false;
+                }
+            }
+        }
+    };
+    if is_following && status.as_ref().is_some_and(|status| status.state == "cancelled") {
+        let end_of_grace = async {
+            // A task that had not started, or that stops at once, needs no note.
+            tokio::time::sleep(LAST_OUTPUT_TIMEOUT).await;
+            if !is_stopping() && grace > LAST_OUTPUT_TIMEOUT {
+                output.note(&format!(
+                    "{task} is cancelled, and has until the end of its `stop_grace` to exit; Ctrl-C detaches from it"
+                ));
+            }
+            tokio::time::sleep(grace).await;
+        };
+        tokio::select! {
+            ended = following => ended?,
+            () = end_of_grace => {}
+            () = stops.recv() => return Ok(None),
+        }
+    }
+    Ok(status)
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use grey_api::{Client, RetriesRequest, TaskRequest, TaskStatus, calls};
 use grey_client::connection::stop_signals::StopSignals;
 use grey_client::error::{Error, USAGE};
+use grey_client::waiting::task::{OnSignal, wait};
 use grey_client::{NoticeKind, Reporter, units};
 use grey_terminal::{ARGUMENT, LINGER_VARIABLE};
 
-use super::waiting::{OnSignal, wait};
 use crate::cli::commands::work::inside::terminal::{Keyboard, Parting, RemoteTerminal};
 use crate::cli::output::Output;
 

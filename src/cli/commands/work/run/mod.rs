@@ -2,11 +2,8 @@
 
 mod arguments;
 mod attach;
-mod ending;
 mod following;
 mod interactive;
-mod record;
-mod waiting;
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -14,21 +11,21 @@ use std::path::Path;
 pub use arguments::{COMMON_FLAGS, RunArguments, SHELL_EXAMPLES, TaskArguments, for_shell, with_options};
 pub use attach::{AttachArguments, attach};
 use following::{Following, block_on_run};
-use grey_api::{Client, JobCreated, JobRequest, TaskRequest};
+use grey_api::{JobRequest, TaskRequest};
 use grey_client::connection::session::Target;
 use grey_client::connection::stop_signals::{StopSignals, is_stopping};
 use grey_client::environment::Environments;
 use grey_client::error::{Error, INTERRUPTED};
 use grey_client::files::atomic_file::writable;
+use grey_client::inside::forwarding::Forwarding;
 use grey_client::results::destination::Destination;
+use grey_client::run::record::{View, Wishes, remember};
 use grey_client::submission::Submission;
-use grey_client::{NoticeKind, Progress, Reporter};
+use grey_client::{Progress, Reporter};
 use grey_inputs::Inputs;
 use grey_taskfile::FlaggedTask;
-use record::{Record, View, Wishes};
 
 use super::dry_run;
-use super::inside::forwarding::Forwarding;
 use crate::cli::output::Output;
 
 pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result<u8, Error> {
@@ -99,28 +96,6 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             Following { client, task, asked: asked.as_ref(), has_terminal, wishes, record, output };
         following.until_end(ports, stops).await
     })
-}
-
-/// Keeps the wishes for `grey attach`. Every run does so, because its terminal can be closed.
-async fn remember(
-    client: &Client,
-    created: &JobCreated,
-    wishes: &Wishes,
-    is_needed: bool,
-    output: &Output,
-) -> Option<Record> {
-    if wishes.are_plain() {
-        return None;
-    }
-    let record = Record::of(client, &created.job, &created.first_task).await;
-    let written = record.and_then(|record| record.write(wishes).map(|()| record));
-    if is_needed && let Err(error) = &written {
-        output.notify(
-            NoticeKind::Failure,
-            &format!("{}; so give --results and --port to `grey attach`", error.message),
-        );
-    }
-    written.ok()
 }
 
 /// The task of the command. Adds its files to `inputs`.

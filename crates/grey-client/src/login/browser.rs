@@ -1,22 +1,20 @@
-//! `grey login --browser`: the authorisation code flow for programs (RFC 8252), with PKCE. The provider leads the user's
+//! A login with a browser: the authorisation code flow for programs (RFC 8252), with PKCE. The provider leads the user's
 //! browser to a port of this machine.
 
-use std::io::IsTerminal;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use grey_api::{CodeLogin, LoginRequest};
-use grey_client::error::Error;
-use grey_client::identity_provider::{ProviderClient, refused};
-use grey_client::random::fresh_key;
-use grey_client::system::{is_own_connection, open_in_browser};
-use grey_client::{NoticeKind, Reporter, harmless};
 use reqwest::Url;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-use crate::cli::output::Output;
+use super::provider::{ProviderClient, refused};
+use crate::error::Error;
+use crate::random::fresh_key;
+use crate::system::{is_own_connection, open_in_browser};
+use crate::{NoticeKind, Reporter, harmless};
 
 /// The time for a person to log in.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(600);
@@ -102,7 +100,8 @@ fn web_address(endpoint: &str) -> Result<Url, Error> {
 pub async fn by_browser(
     provider: &ProviderClient,
     port: u16,
-    output: &Output,
+    opens_browser: bool,
+    reporter: &dyn Reporter,
 ) -> Result<LoginRequest, Error> {
     let Some(endpoint) = &provider.endpoints.authorization_endpoint else {
         return Err(Error::failed("the identity provider has no login for browsers"));
@@ -115,7 +114,8 @@ pub async fn by_browser(
     })?;
     let own = listener.local_addr().map_err(|error| Error::failed(error.to_string()))?;
     let redirect = format!("http://{own}/callback");
-    let (state, nonce) = (fresh_key()?, fresh_key()?);
+    let state = fresh_key()?;
+    let nonce = fresh_key()?;
     let verifier = format!("{}{}", fresh_key()?, fresh_key()?);
     let login = CodeLogin {
         client_id: &provider.client_id,
@@ -126,8 +126,8 @@ pub async fn by_browser(
         scopes: &provider.scopes,
     };
     let page = login.page(endpoint.as_str());
-    output.notify(NoticeKind::Prompt, &format!("open {}", harmless(&page)));
-    if !output.is_for_programs() && std::io::stderr().is_terminal() {
+    reporter.notify(NoticeKind::Prompt, &format!("open {}", harmless(&page)));
+    if opens_browser {
         open_in_browser(&page);
     }
     let code = match timeout(LOGIN_TIMEOUT, wait_for_redirect(&listener, own, &state)).await {

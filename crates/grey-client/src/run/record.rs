@@ -4,16 +4,17 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use grey_api::{Client, calls};
-use grey_client::error::Error;
-use grey_client::results::destination::Destination;
-use grey_client::results::landing::{Handover, Landing};
-use grey_client::system::{cache_directory, create_private_directory};
+use grey_api::{Client, JobCreated, calls};
 use grey_inputs::{read_bounded, remove_old_records};
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::commands::work::inside::port::Mapping;
+use crate::error::Error;
+use crate::inside::ports::Mapping;
+use crate::results::destination::Destination;
+use crate::results::landing::{Handover, Landing};
+use crate::system::{cache_directory, create_private_directory};
+use crate::{NoticeKind, Reporter};
 
 /// Enough for a project of some million files.
 const MAX_BYTES: u64 = 1 << 30;
@@ -110,4 +111,26 @@ impl Record {
     pub fn remove(&self) {
         drop(std::fs::remove_file(&self.0));
     }
+}
+
+/// Keeps the wishes for `grey attach`. Every run does so, because its terminal can be closed.
+pub async fn remember(
+    client: &Client,
+    created: &JobCreated,
+    wishes: &Wishes,
+    is_needed: bool,
+    reporter: &dyn Reporter,
+) -> Option<Record> {
+    if wishes.are_plain() {
+        return None;
+    }
+    let record = Record::of(client, &created.job, &created.first_task).await;
+    let written = record.and_then(|record| record.write(wishes).map(|()| record));
+    if is_needed && let Err(error) = &written {
+        reporter.notify(
+            NoticeKind::Failure,
+            &format!("{}; so give --results and --port to `grey attach`", error.message),
+        );
+    }
+    written.ok()
 }

@@ -1,4 +1,4 @@
-//! Requests of the command line to an identity provider (OpenID Connect).
+//! Requests to an identity provider (OpenID Connect).
 
 use grey_api::{LoginProvider, LoginRequest, client_authorization, form_encoded};
 use serde::Deserialize;
@@ -66,7 +66,8 @@ pub async fn answer<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Re
 /// The status and the body of the answer to a request.
 async fn sent(request: reqwest::RequestBuilder) -> Result<(reqwest::StatusCode, Vec<u8>), Error> {
     let mut response = request.header("accept", "application/json").send().await.map_err(no_answer)?;
-    let (status, mut body) = (response.status(), Vec::new());
+    let status = response.status();
+    let mut body = Vec::new();
     while let Some(part) = response.chunk().await.map_err(no_answer)? {
         body.extend_from_slice(&part);
         if body.len() > ANSWER_BYTES {
@@ -125,7 +126,8 @@ impl ProviderClient {
         let client = outside::identity_provider()?;
         let published = format!("{}/.well-known/openid-configuration", provider.issuer.trim_end_matches('/'));
         let endpoints = answer(client.get(published)).await?;
-        let (client_secret, scopes) = (provider.client_secret.clone(), provider.scopes.clone());
+        let client_secret = provider.client_secret.clone();
+        let scopes = provider.scopes.clone();
         Ok(ProviderClient {
             client,
             client_id,

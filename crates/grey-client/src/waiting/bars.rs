@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, JobStatus, StageStatus, calls};
-use grey_client::{Bar, Reporter};
 
-use super::streams::Output;
+use crate::{Bar, Reporter};
 
 /// The time between 2 updates beside a job's output.
 const SILENT_INTERVAL: Duration = Duration::from_secs(1);
 
 fn stage_bar(stage: &StageStatus) -> Bar {
-    let (done, total) = (stage.completed.unwrap_or(0), stage.tasks);
+    let done = stage.completed.unwrap_or(0);
+    let total = stage.tasks;
     let text = match stage.state.as_str() {
         // An array over output files does not know its size yet.
         "waiting" => "waiting".to_owned(),
@@ -46,9 +46,9 @@ pub struct JobBars {
 
 impl JobBars {
     /// Fetches the stages if they are shown. Progress is no reason to fail, so an error keeps the earlier ones.
-    pub async fn refresh(&mut self, client: &Client, job: &JobStatus, output: &Output) {
+    pub async fn refresh(&mut self, client: &Client, job: &JobStatus, reporter: &dyn Reporter) {
         let may_have_stages = job.tasks > 1 && self.stages.as_ref().is_none_or(|stages| stages.len() > 1);
-        if output.shows_progress()
+        if reporter.shows_progress()
             && !job.ended
             && may_have_stages
             && let Ok(found) = client.call(calls::list_job_stages(&job.id)).await
@@ -58,8 +58,9 @@ impl JobBars {
     }
 
     /// `reason` says why nothing runs.
-    pub fn draw(&mut self, job: &JobStatus, reason: Option<&str>, output: &Output) {
-        let (counts, total) = (&job.counts, u64::from(job.tasks));
+    pub fn draw(&mut self, job: &JobStatus, reason: Option<&str>, reporter: &dyn Reporter) {
+        let counts = &job.counts;
+        let total = u64::from(job.tasks);
         let done = counts.completed + counts.failed + counts.cancelled;
         let mut text = format!("{done} of {total}, {} running", counts.running);
         text.extend((counts.failed > 0).then(|| format!(", {} failed", counts.failed)));
@@ -67,7 +68,7 @@ impl JobBars {
         if let Some(stages) = self.stages.as_ref().filter(|stages| stages.len() > 1) {
             // The rate of one stage says nothing about the next, so a pipeline has no forecast.
             text.extend(reason.map(|reason| format!("; {reason}")));
-            return output
+            return reporter
                 .bars(&Vec::from_iter(stages.iter().map(stage_bar)), &format!("{}: {text}", job.id));
         }
         if done > 0 && reason.is_none() {
@@ -75,7 +76,7 @@ impl JobBars {
             let passed_ms = u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
             text.extend(forecast(done.saturating_sub(first), passed_ms, total.saturating_sub(done)));
         }
-        output.bars(&[Bar { label: job.id.clone(), done, total, text }], &reason.unwrap_or_default());
+        reporter.bars(&[Bar { label: job.id.clone(), done, total, text }], &reason.unwrap_or_default());
     }
 }
 
@@ -83,26 +84,26 @@ impl JobBars {
 pub async fn while_silent<T>(
     client: &Client,
     job: &str,
-    output: &Output,
+    reporter: &dyn Reporter,
     work: impl Future<Output = T>,
 ) -> T {
-    if !output.shows_progress() {
+    if !reporter.shows_progress() {
         return work.await;
     }
     let drawing = async {
         let mut bars = JobBars::default();
-        while !output.has_output() {
+        while !reporter.has_output() {
             tokio::time::sleep(SILENT_INTERVAL).await;
             if let Ok(status) = client.call(calls::get_job(job)).await
-                && !output.has_output()
+                && !reporter.has_output()
             {
-                bars.draw(&status, None, output);
+                bars.draw(&status, None, reporter);
             }
         }
         std::future::pending().await
     };
     let done = tokio::select! { done = work => done, never = drawing => never };
-    output.clear_progress();
+    reporter.clear_progress();
     done
 }
 

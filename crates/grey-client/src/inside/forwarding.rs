@@ -4,12 +4,11 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use bytes::Bytes;
 use grey_api::Client;
-use grey_client::error::Error;
-use grey_client::{NoticeKind, Reporter, harmless};
 
 use super::inspection::{inspect, once_running};
-use super::port::{Listener, Mapping, serve};
-use crate::cli::output::{Format, Output};
+use super::ports::{Listener, Mapping, serve};
+use crate::error::Error;
+use crate::{NoticeKind, Reporter, harmless};
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -41,35 +40,41 @@ impl Forwarding {
         Ok(())
     }
 
-    pub fn announce(&self, task: &str, output: &Output) {
+    pub fn announce(&self, task: &str, reporter: &dyn Reporter) {
         let bound = self
             .listeners
             .iter()
             .map(|listener| Mapping { local: listener.address.port(), port: listener.port });
         for Mapping { local, port } in bound.chain(self.deferred.iter().copied()) {
-            output.note(&format!("{HOST}:{local} leads to port {port} of {task}"));
+            reporter.note(&format!("{HOST}:{local} leads to port {port} of {task}"));
         }
     }
 
     /// Forwards until it is dropped, because no failure here may cost the task's result. Beside a terminal, it does not
-    /// report single connections.
-    pub async fn serve<T>(mut self, client: &Client, task: &str, has_terminal: bool, output: &Output) -> T {
-        let silent = Output::new(Format::Table, true);
+    /// report single connections. `silent` gets the notices of requests, such as those of retries.
+    pub async fn serve<T>(
+        mut self,
+        client: &Client,
+        task: &str,
+        has_terminal: bool,
+        reporter: &dyn Reporter,
+        silent: &dyn Reporter,
+    ) -> T {
         let say = |error: Error| {
             let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-            output.notify(NoticeKind::Failure, &harmless(&format!("--port: {}{hint}", error.message)));
+            reporter.notify(NoticeKind::Failure, &harmless(&format!("--port: {}{hint}", error.message)));
         };
-        if !self.deferred.is_empty() && !shares_network(client, task, &silent).await {
+        if !self.deferred.is_empty() && !shares_network(client, task, silent).await {
             for mapping in self.deferred {
                 self.listeners.extend(Listener::bind(HOST, mapping).await.map_err(say).ok());
             }
         }
         let report = |problem: &str| {
             if !has_terminal {
-                output.note(problem);
+                reporter.note(problem);
             }
         };
-        say(serve(client, task, self.listeners, &report, &silent).await);
+        say(serve(client, task, self.listeners, &report, silent).await);
         core::future::pending().await
     }
 }
@@ -82,7 +87,7 @@ fn own_network() -> Option<Vec<u8>> {
 }
 
 /// Whether the task's `localhost` is that of this process.
-async fn shares_network(client: &Client, task: &str, output: &Output) -> bool {
+async fn shares_network(client: &Client, task: &str, reporter: &dyn Reporter) -> bool {
     let Some(own) = own_network() else { return false };
     let compare = async |_| {
         let mut name = Vec::new();
@@ -91,7 +96,7 @@ async fn shares_network(client: &Client, task: &str, output: &Output) -> bool {
             name.truncate(own.len() + 1);
             Ok(())
         };
-        inspect(client, task, &["network"], None, take, output).await?;
+        inspect(client, task, &["network"], None, take, reporter).await?;
         Ok(name == own)
     };
     // If the task cannot be entered, the first connection says so.

@@ -6,11 +6,10 @@ use bytes::Bytes;
 use grey_api::{
     Client, ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal, TaskStatus, calls,
 };
-use grey_client::error::{Error, RUN_FAILED, UNREACHABLE};
-use grey_client::{NoticeKind, Reporter, harmless};
 
-use super::exec::{broken, open};
-use crate::cli::output::Output;
+use super::stream::{broken, open};
+use crate::error::{Error, RUN_FAILED, UNREACHABLE};
+use crate::{NoticeKind, Reporter, harmless};
 
 const PROGRAM: &str = "@inspect";
 /// The exit status on a worker that lacks the program.
@@ -22,19 +21,20 @@ pub const START_LIMIT: Duration = Duration::from_secs(5);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Passes the program's output to `take`, and prints its warnings.
+/// Passes the program's output to `take`, and reports its warnings.
 pub async fn inspect(
     client: &Client,
     task: &str,
     arguments: &[&str],
     terminal: Option<ExecTerminal>,
     mut take: impl AsyncFnMut(Bytes) -> Result<(), Error>,
-    output: &Output,
+    reporter: &dyn Reporter,
 ) -> Result<(), Error> {
     let command = [PROGRAM].iter().chain(arguments).map(|word| (*word).to_owned()).collect();
     let (_input, mut body) =
-        open(client, task, &ExecFrame::Request(ExecRequest { command, terminal }), output).await?;
-    let (mut frames, mut messages) = (ExecFrames::default(), Vec::new());
+        open(client, task, &ExecFrame::Request(ExecRequest { command, terminal }), reporter).await?;
+    let mut frames = ExecFrames::default();
+    let mut messages = Vec::new();
     let ExecEnd { exit_code, problem } = loop {
         match frames.next_frame().map_err(|error| Error::failed(error.to_string()))? {
             Some(ExecFrame::Stdout(piece)) => take(piece).await?,
@@ -50,7 +50,7 @@ pub async fn inspect(
     };
     let mut messages: Vec<String> = String::from_utf8_lossy(&messages).lines().map(harmless).collect();
     let reason = problem.as_deref().map(harmless).or_else(|| messages.pop_if(|_| exit_code != 0));
-    messages.iter().for_each(|warning| output.notify(NoticeKind::Failure, warning));
+    messages.iter().for_each(|warning| reporter.notify(NoticeKind::Failure, warning));
     let failure =
         Error::failed(format!("in {task}: {}", reason.unwrap_or_else(|| format!("exit code {exit_code}"))));
     match exit_code {
