@@ -7,6 +7,7 @@ mod attempts;
 mod choice;
 mod container;
 mod devices;
+mod download_cache;
 mod files;
 mod images;
 pub(crate) mod machine;

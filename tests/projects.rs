@@ -3,5 +3,7 @@
 mod defaults;
 mod detached;
 mod interactive;
+mod like_shell;
 mod local;
+mod not_sent;
 mod stopping;

@@ -112,6 +112,9 @@ type TaskRequest struct {
 	APIAccess bool `json:"api_access,omitempty"`
 	// The CPU architecture that the worker must have, such as `x86_64` or `aarch64`.
 	Architecture string `json:"architecture,omitempty"`
+	// Whether files of `optional_outputs` that cannot be kept are dropped with a note, instead of failing the task. It
+	// has no effect beside `outputs`.
+	BestEffortOutputs bool `json:"best_effort_outputs,omitempty"`
 	// `on` takes an earlier result with the same key while all that it read is unchanged, unless the task has secrets,
 	// mounts or a granted network. `strict` also refuses results of Grey 0.3.0, which did not watch reads. `always`
 	// needs only the same key. `refresh` runs the task, and its result replaces an earlier one.
@@ -127,6 +130,9 @@ type TaskRequest struct {
 	// Time for which an attempt goes on after its worker has lost contact with the cluster, in milliseconds. When left
 	// out, the operator's default, or else the time that the attempt has run, up to 10 minutes.
 	DisconnectMS *uint64 `json:"disconnect_ms,omitempty"`
+	// Whether the task finds in `~/.cache` what your earlier tasks have left there on its worker. It has no effect
+	// with `cache`, `verify` or `reproducible`.
+	DownloadCache bool `json:"download_cache,omitempty"`
 	// Whether users may start programs in it and connect to its ports; true when left out.
 	Enter *bool `json:"enter,omitempty"`
 	// The archives of the task's environment, the lowest first: uploads, or output files of the tenant. They work at
@@ -143,6 +149,10 @@ type TaskRequest struct {
 	GPUModel string `json:"gpu_model,omitempty"`
 	// Uploaded layers that `image` names by their digests and does not contain. Images share them.
 	ImageLayers []Content `json:"image_layers,omitempty"`
+	// The modification times of `inputs`, and then of the entries of each of `directories`. Each list is its length
+	// and its times in nanoseconds since 1970, all as 8 little-endian bytes. It has no effect with `cache`, `verify`
+	// or `reproducible`.
+	InputTimes *Content `json:"input_times,omitempty"`
 	// Names of arrays with the same items. Each item becomes a task that waits only for the tasks with this item, and
 	// gets only their files from `inputs_from`.
 	ItemsAfter []string `json:"items_after,omitempty"`
@@ -155,6 +165,8 @@ type TaskRequest struct {
 	// Whether a task that is cancelled while it runs keeps the output files that it has written so far. This is
 	// ignored until both the cluster and the worker are upgraded from 0.3.0.
 	KeepOnCancel bool `json:"keep_on_cancel,omitempty"`
+	// Whether the result has a list of changes, for `GET /v1/tasks/{id}/changes`.
+	ListChanges bool `json:"list_changes,omitempty"`
 	// Whether a task with an item goes without `GREY_INDEX`, so that the cache finds its result at any position.
 	NoIndex bool `json:"no_index,omitempty"`
 	// Patterns of files to keep if there are any.
@@ -170,6 +182,8 @@ type TaskRequest struct {
 	Preempt bool `json:"preempt,omitempty"`
 	// Whether other tasks may preempt it; true when left out. False needs a guarantee or an allowance of the tenant.
 	Preemptible *bool `json:"preemptible,omitempty"`
+	// Whether the worker removes your download cache before the task starts.
+	PurgeDownloadCache bool `json:"purge_download_cache,omitempty"`
 	// Whether each run gives the same exit code, standard output and files, so that the cluster may run it again to
 	// check its worker.
 	Reproducible bool `json:"reproducible,omitempty"`

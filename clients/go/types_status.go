@@ -581,6 +581,8 @@ type TaskResult struct {
 	// Whether somebody started a program in the attempt or connected to one of its ports. This includes other members
 	// of its gang, and earlier attempts whose checkpoint it resumes. Absent if unknown, and for `noop`.
 	Entered *bool `json:"entered"`
+	// Whether the list of `GET /v1/tasks/{id}/changes` has entries. Absent if the result has no such list.
+	HasChanges *bool `json:"has_changes"`
 	// A description of the outcome for users.
 	Message string `json:"message"`
 	// The name of that node, while it belongs to the cluster.

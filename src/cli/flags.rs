@@ -1,10 +1,11 @@
 //! The flags for local files, defaults and environments that are no keys of a task. Several commands share them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use grey_client::environment::{BuildSettings, find_defaults};
 use grey_client::error::Error;
 use grey_client::files::local_inputs::Reading;
+use grey_client::submission::env_file::EnvFile;
 use grey_taskfile::{ENVIRONMENT_SUBJECT, FlaggedTask, ProjectDefaults};
 
 use super::output::Output;
@@ -18,11 +19,18 @@ pub struct ReadingArguments {
     /// changes whatever the worker has at that path [env: GREY_KEEP_LINKS=1]
     #[arg(long, help_heading = grey_taskfile::FILES_SUBJECT)]
     keep_links: bool,
+    /// Pass the variables of a file such as .env as secrets [env: GREY_ENV_FILE, from the top of the project]
+    #[arg(long, value_name = "FILE", help_heading = ENVIRONMENT_SUBJECT)]
+    env_file: Option<PathBuf>,
 }
 
 impl ReadingArguments {
     pub fn settings(&self) -> Reading {
         Reading { rehash: self.rehash, keep_links: self.keep_links }
+    }
+
+    pub fn env_file(&self) -> Option<EnvFile> {
+        EnvFile::of(self.env_file.as_deref())
     }
 }
 

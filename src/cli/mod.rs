@@ -29,7 +29,7 @@ use commands::evidence::{audit, verify};
 use commands::operate::{
     autoscale, bench, cluster, doctor, node, partition, simulation, tenant, token, top, trust,
 };
-use commands::work::{build_environment, events, job, run, schedule, secret, submit, task};
+use commands::work::{build_environment, download_cache, events, job, run, schedule, secret, submit, task};
 use global::node_directory;
 use grey_client::error::Error;
 #[cfg(not(feature = "hosting"))]
@@ -189,6 +189,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, Error> {
         Command::User(command) => user::user(&command, &target()?, output),
         Command::Schedule(command) => schedule::schedule(&command, &target()?, output),
         Command::Secret(command) => secret::secret(&command, &target()?, output),
+        Command::DownloadCache(command) => download_cache::download_cache(&command, &target()?, output),
         Command::Audit(command) => audit::audit(&command, target, output),
         Command::Trust(command) => trust::trust(&command, target, output),
         Command::Config(command) => hosting::config(&command, output),

@@ -87,11 +87,12 @@ fn map_into_its_project_updates_its_results_and_names_every_collision() {
 }
 
 #[test]
-fn run_warns_of_an_ignored_argument_and_of_an_outdated_target() {
+fn run_names_an_ignored_directory_and_without_like_shell_an_outdated_target() {
     let home = Home::new();
     home.runs("mkdir -p p/data; cd p; touch Makefile i data/a; echo data > .gitignore; grey init");
+    home.runs("sed -i /like_shell/d p/grey-project.toml");
     let run = |words: &str| said(&home, &format!("cd p; grey run -q {words}"));
-    assert_has(&run("sh -c 'cp i o; : data/a'"), &["does not get `data/a`", ".gitignore:1"]);
+    assert_has(&run("sh -c 'cp i o; : data/a'"), &["not sent: data/;"]);
     assert_eq!(run("--in data cat data/a"), "");
     home.writes("p/i", "new");
     assert_has(&run("true"), &["`i` is newer than the earlier result `o`"]);
@@ -117,6 +118,7 @@ fn result_in_the_place_of_a_local_symlink_is_a_conflict() {
 fn all_commands_that_submit_give_the_same_warnings() {
     let home = Home::new();
     home.runs("mkdir -p p/data p/sub; cd p; touch Makefile data/a sub/b; echo data > .gitignore; grey init");
+    home.runs("sed -i /like_shell/d p/grey-project.toml");
     let script = "cat data/a; make -v >/dev/null; true";
     home.writes("p/job.toml", format!("version = 2\n[[task]]\ncommand = ['sh', '-c', '{script}']"));
     for command in [
@@ -126,21 +128,21 @@ fn all_commands_that_submit_give_the_same_warnings() {
         "cd sub; grey submit -q ../job.toml --wait".to_owned(),
         "grey schedule create -q nightly --cron @daily job.toml".to_owned(),
     ] {
-        assert_has(&said(&home, &format!("cd p; {command}")), &["does not get `data/a`", "`make -B`"]);
+        assert_has(&said(&home, &format!("cd p; {command}")), &["not sent: data/;", "`make -B`"]);
     }
 }
 
 #[test]
-fn quiet_submit_warns_of_a_stage_without_files_and_not_of_an_ignored_directory_of_outputs() {
+fn quiet_submit_warns_of_a_stage_without_files() {
     let home = Home::new();
-    home.runs("mkdir -p p/dist; cd p; echo dist > .gitignore; grey init");
+    home.runs("mkdir -p p/dist; cd p; echo dist | tee .gitignore .greyignore; grey init");
     let submit = |outputs: &str| {
         let first = format!("name = 'a'\ncommand = ['sh', '-c', 'mkdir -p dist; touch dist/x']\n{outputs}");
         let second = "command = ['true']\ninputs = [{ from = 'a', to = 'in' }]";
         home.writes("p/job.toml", format!("version = 2\n[[task]]\n{first}\n[[task]]\n{second}"));
         said(&home, "cd p; grey submit -q job.toml")
     };
-    assert_has(&submit(""), &["`a` keeps no files"]);
+    assert_has(&submit(""), &["`a` names no outputs"]);
     assert_eq!(submit("outputs = ['dist/x']"), "");
 }
 

@@ -3,16 +3,17 @@
 //! `GREY_TEST_CASES` sets the number of cases for each user, and `GREY_TEST_SEED` the first one.
 
 use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use grey_proof::{Digest, DigestBuilder};
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::user::User;
-use grey_testkit::{Home, Ran, finish, require, wait_until};
+use grey_testkit::{Home, Ran, finish, kill, require, wait_until};
 
-use super::machine::as_each_user;
+use super::machine::{Machine, as_each_user};
 
 /// Few names, so that operations meet. Each can become a file, a directory or a symlink.
 const NAMES: [&str; 12] =
@@ -229,6 +230,80 @@ fn results_equal_a_plain_copy_at_each_level_of_a_capable_worker_also_after_a_che
     });
 }
 
+/// Waits for the next tick of the files' clock, so that the order of times does not depend on speed.
+const TICK: &str = "touch $TMPDIR/0; until touch $TMPDIR/1; [ $TMPDIR/1 -nt $TMPDIR/0 ]; do :; done";
+/// Prints each file with the rank of its time.
+const ORDER: &str = "find . -type f ! -path '*grey*' ! -name .gitignore -printf '%T@ %p\\n' | LC_ALL=C sort |
+    awk '{ rank += $1 \"\" != last; last = $1 \"\"; $1 = rank; print }'";
+
+/// Runs 3 scripts one after the other in a project of `grey init`, and interrupts the last one.
+fn compare_like_shell(machine: &Machine, case: &Case) {
+    let project = case.top.join("project");
+    let start = |script: &str| {
+        let level = ["pid-namespace", "full"][case.seed as usize % 2];
+        let mut command = machine.command(&["run", "--sandbox", level, "sh", "-c", script]);
+        command.current_dir(&project).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let files = |top: &str| {
+        let mut found = entries(&case.top.join(top));
+        found.retain(|path, _| !path.to_string_lossy().contains("grey"));
+        found
+    };
+    machine.text(&["init", project.to_str().unwrap()]);
+    assert!(finish(start("true")).errors.contains("not sent: a, d/a, d/e/;"));
+    std::fs::write(project.join(".greyignore"), "!a\n!e").unwrap();
+    let mut random = Random(case.seed);
+    let mut told = format!("seed {}", case.seed);
+    let mut next_script = || {
+        let script = random.script(&OPERATIONS[..OPERATIONS.len() - 1]).replace('\n', &format!("\n{TICK}\n"));
+        told += &format!("\n# run\n{}", script.replace(&format!("{TICK}\n"), ""));
+        (script, told.clone())
+    };
+    for _ in 0..2 {
+        let (script, told) = next_script();
+        case.run_plainly(&script);
+        let ran = finish(start(&script));
+        assert!(ran.status == 0 && !ran.errors.contains("not sent"), "{told}\n{ran:?}");
+        assert_eq!(files("project"), files("plain"), "{told}\n{}", ran.errors);
+        let plain = Command::new("sh").args(["-c", ORDER]).current_dir(case.top.join("plain")).output();
+        assert_eq!(finish(start(ORDER)).text, Ran::of(plain.unwrap()).text, "{told}");
+    }
+    let (script, told) = next_script();
+    case.run_plainly(&script);
+    let mut expected = files("project");
+    let mut run = start(&format!(
+        "save() {{ {script}; exit; }}; trap save INT; echo begun; while :; do sleep 0.05; done"
+    ));
+    BufReader::new(run.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
+    kill(run.id().cast_signed(), "INT");
+    let ran = finish(run);
+    // A cancelled run removes nothing.
+    expected.extend(files("plain"));
+    let is_reachable = |path: &Path| {
+        path.ancestors()
+            .skip(1)
+            .all(|above| expected.get(above).is_none_or(|entry| *entry == Entry::Directory))
+    };
+    let expected = BTreeMap::from_iter(expected.clone().into_iter().filter(|(path, _)| is_reachable(path)));
+    assert_eq!((ran.status, files("project")), (130, expected), "{told}\n{}", ran.errors);
+}
+
+#[test]
+fn runs_like_a_shell_equal_a_plain_copy_with_ignored_files_removals_times_and_an_interrupt() {
+    as_each_user(|machine| {
+        let top = machine.path("case");
+        let rest = format!(
+            "for top in plain project; do printf 'a\\ne\\n' > $top/.gitignore; touch -d 2019-01-01 $top/b; done
+             chown -R --reference {} .",
+            machine.path("").display()
+        );
+        for seed in seeds(8) {
+            let case = Case::new(seed + (1 << 34), top.clone(), |script| shell(&format!("{script}; {rest}")));
+            compare_like_shell(machine, &case);
+        }
+    });
+}
+
 #[test]
 fn results_equal_a_plain_copy_without_namespaces_also_after_a_checkpoint() {
     if !require("user-namespaces") {
@@ -263,8 +338,7 @@ fn results_equal_a_plain_copy_after_a_restart_of_the_worker() {
         );
         let arguments = case.arguments(&["--disconnect", "1m"], &format!("{first}\n{wait}\n{second}"));
         let mut run = cluster.command(&Vec::from_iter(arguments.iter().map(String::as_str)));
-        let run =
-            run.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped()).spawn().unwrap();
+        let run = run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         wait_until("the first script has run", || reached.exists());
         cluster.kill_9("w1");
         cluster.restart_worker("w1");

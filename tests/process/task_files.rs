@@ -83,6 +83,13 @@ fn job_without_items_succeeds_where_its_file_allows_it() {
     assert!(ran.status == 0 && ran.errors.contains("no tasks"), "{}", ran.errors);
     assert!(std::fs::read_to_string(home.path("report.xml")).unwrap().contains("tests=\"0\""));
     assert_eq!(home.json(&["submit", "job.toml", "--json"])["tasks"], 0);
+    // A script that passes the name on must not get the results of the latest job.
+    assert_eq!(home.grey(&["run", "--out", "other", "touch", "other"]).status, 0);
+    let job = home.grey(&["submit", "job.toml", "-o", "name"]).text;
+    assert_eq!(job, "j2\n");
+    assert_eq!(home.grey(&["job", "wait", "j2"]).status, 0);
+    assert_eq!(home.grey(&["job", "result", "j2", "--results", "saved"]).status, 0);
+    assert!(!home.path("saved/t1").exists());
     let ran = home.grey(&["schedule", "create", "empty", "--cron", "@daily", "job.toml"]);
     assert!(ran.status == 2 && ran.errors.contains("reads its items only once"), "{}", ran.errors);
 }

@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use grey_api::{Identity, JobList, JobStages, TaskList, TaskStatus};
+use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, wait_until};
 use serde_json::json;
 
@@ -311,4 +312,24 @@ fn timeline_has_the_attempts_of_its_job_only_and_counts_cache_hits() {
     let (first, task) = (timeline("j1"), home.get::<TaskStatus>("/v1/tasks/t3").unwrap().result.unwrap());
     let span = first.spans.iter().find(|span| span.task == "t3").unwrap();
     assert_eq!((span.started_at_ms, span.duration_ms), (task.started_at_ms, task.duration_us / 1_000));
+}
+
+#[test]
+fn pages_show_a_short_commit_and_the_table_of_a_sweep() {
+    let home = Home::new();
+    home.writes(
+        "p/job.toml",
+        "version = 2\nlabels = { team = 'vision' }\n[[task]]\nproject = '.'\neach = { grid = { rate = ['<low>', 'high'] } }\n\
+         command = ['sh', '-c', 'echo 0.25']\n",
+    );
+    let commit = home.runs(
+        "cd p; git init -q; git add .; git -c user.name=a -c user.email=a@example.org commit -qm first
+         touch new; grey submit job.toml --wait >&2; git rev-parse --short=7 HEAD",
+    );
+    let (address, cookie) = logged_in(&home);
+    let [list, job] = ["GET /ui", "GET /ui/jobs/j1"].map(|get| answered(&address, get, &cookie, ""));
+    assert_has(&list, &[&format!(">{}, modified<", commit.trim()), ">team=vision<"]);
+    assert!(!list.contains(">grey."), "{list}");
+    assert_has(&job, &["Parameters and results", ">rate</th>", "<td>high</td>", "<td>0.25</td>"]);
+    assert!(!job.contains("<low>"), "{job}");
 }

@@ -10,7 +10,7 @@ fn run_works_as_a_shell_does_in_any_directory_of_the_project() {
     user.says(
         0,
         "grey init; echo 'env = { A = 1, B = 2 }' >> grey-project.toml; grey init",
-        "stays as it is",
+        "grey-project.toml exists",
     );
     user.prints("grey run -e B=3 printenv A B", "1\n3\n");
     user.prints(
@@ -27,7 +27,7 @@ fn run_works_as_a_shell_does_in_any_directory_of_the_project() {
 fn run_keeps_an_earlier_result_that_its_task_has_not_seen() {
     let user = Author::new();
     user.exits(0, "grey init; echo log > .gitignore; grey run sh -c 'echo 1 >> log'");
-    user.says(0, "grey run -q sh -c 'echo 2 >> log'", "`!PATH` in .greyignore");
+    user.says(0, "grey run -q sh -c 'echo 2 >> log'", "not sent: log;");
     user.prints("cat grey-kept/1/replaced/log log", "1\n2\n");
     user.prints(
         "echo '!log' > .greyignore; grey run sh -c 'echo 3 >> log'; cat log; ls grey-kept",

@@ -17,7 +17,7 @@ const KEEPING: [&str; 10] =
     ["run", "--keep-on-cancel", "--out", "*", "--results", "r", "--", "sh", "-c", TRAIN];
 
 /// Starts `grey run`, and returns when its task has printed `begun`.
-fn begun(mut command: Command) -> Child {
+pub fn begun(mut command: Command) -> Child {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
@@ -25,7 +25,7 @@ fn begun(mut command: Command) -> Child {
     child
 }
 
-fn interrupted(child: Child) -> Ran {
+pub fn interrupted(child: Child) -> Ran {
     kill(child.id().cast_signed(), "INT");
     let ran = finish(child);
     assert_eq!(ran.status, 130, "{ran:?}");

@@ -128,6 +128,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("SetPreemption", &[Endpoint("post /v1/cluster/preemption")]),
     ("Preempt", &[Server]),
     ("SaveState", &[Call("Work")]),
+    ("KeyboardInterrupt", &[Endpoint("post /v1/tasks/{id}/interrupt")]),
     ("SetTally", &[Endpoint("post /v1/jobs/{id}/tally")]),
     ("Requeue", &[Endpoint("post /v1/tasks/{id}/requeue")]),
     ("DeclareOff", &[Endpoint("post /v1/nodes/{id}/declare-off")]),

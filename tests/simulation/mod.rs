@@ -393,6 +393,7 @@ impl Simulation {
             Effect::LogGrew { hashes, .. } => self.tree_hashes.extend(hashes),
             Effect::Assign(_)
             | Effect::Stop { .. }
+            | Effect::KeyboardInterrupt { .. }
             | Effect::Interrupt { .. }
             | Effect::Revoke { .. }
             | Effect::StateSaved { .. }

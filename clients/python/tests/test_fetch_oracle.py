@@ -26,8 +26,8 @@ CASES = int(os.environ.get("GREY_ORACLE_CASES", "200" if os.environ.get("GREY_TE
 GIVEN_SEED = os.environ.get("GREY_ORACLE_FIRST_SEED", "0")
 FIRST_SEED = random.getrandbits(48) if GIVEN_SEED == "random" else int(GIVEN_SEED)
 CONFLICT_STATUS = 125
-# The words by which both clients tell of an older file, of an earlier result, and of an environment that stays.
-WARNINGS = ("the results replace", "did not get the earlier version", "stay as they are")
+# The words by which both clients tell of an older file, and of an environment that stays.
+WARNINGS = ("the results replace", "stay as they are")
 # The clock of files lags, so a change counts as later than the submission only once that clock has passed this moment.
 AWAIT_FILE_CLOCK = 'touch -d "@$(date +%s.%N)" {0}.now; until touch {0}.file; [ {0}.file -nt {0}.now ]; do :; done'
 

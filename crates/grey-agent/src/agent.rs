@@ -26,6 +26,9 @@ use crate::lease::Lease;
 use crate::outbox::{Ended, Outbox, RECORD_BYTES, hashed_bytes};
 use crate::prefetch::{GATHER_US, Prefetch};
 
+/// A shorter wait for inputs is not reported, because only equal results share an entry of a report.
+const MIN_INPUT_WAIT_MS: u32 = 500;
+
 mod adoption;
 mod contact;
 mod drain;
@@ -58,6 +61,8 @@ pub(crate) struct Held {
     pub(crate) phase: HeldPhase,
     /// Whether other attempts have its resources already.
     pub(crate) is_parked: bool,
+    /// The time for which it has waited for its inputs, in milliseconds.
+    pub(crate) input_wait_ms: u32,
     /// Set while it fetches its inputs and once its program runs, if the worker has a lease.
     pub(crate) age: Option<Box<Age>>,
     /// Set once it has its inputs.
@@ -316,6 +321,9 @@ impl Agent {
             WorkerMessage::Registered { worker, unknown } => self.registered(worker, &unknown),
             WorkerMessage::Assign(assignment) => self.assign(&assignment),
             WorkerMessage::Stop(attempt) => self.stop(attempt, StopReason::Cancelled, wall_ms),
+            WorkerMessage::KeyboardInterrupt(attempt) => {
+                self.stop(attempt, StopReason::KeyboardInterrupt, wall_ms)
+            }
             WorkerMessage::Interrupt(attempt, grace_ms) => {
                 self.stop(attempt, StopReason::Interrupted { grace_ms }, wall_ms);
             }
@@ -440,6 +448,7 @@ impl Agent {
             let (context, timeout_ms) = (context.clone(), assignment.timeout_ms);
             let held = Held {
                 is_parked: false,
+                input_wait_ms: 0,
                 context,
                 assigned,
                 timeout_ms,
@@ -555,6 +564,11 @@ impl Agent {
         }
     }
 
+    /// Reports how long the inputs of an attempt took to arrive.
+    pub fn waited_for_inputs(&mut self, attempt: AttemptId, wait_ms: u32) {
+        self.held.get_mut(&attempt).into_iter().for_each(|held| held.input_wait_ms = wait_ms);
+    }
+
     /// Whether the cluster has given up an attempt, so that nobody will take its outputs.
     pub fn is_unwanted(&self, attempt: &AttemptId) -> bool {
         self.held.get(attempt).is_some_and(|held| held.phase == HeldPhase::Unwanted)
@@ -592,6 +606,8 @@ impl Agent {
         // An empty list tells the cluster that the words of the message mean nothing.
         let notes = result.added.notes.take().unwrap_or_default();
         result.added.notes = (self.may_note && !result.message.is_empty()).then_some(notes);
+        result.added.input_wait_ms =
+            Some(held.input_wait_ms).filter(|wait_ms| self.may_note && *wait_ms >= MIN_INPUT_WAIT_MS);
         if self.ended.is_empty() {
             self.ended_since_us = self.now_us;
         }

@@ -50,7 +50,7 @@ pub struct Execution {
     pub stdin: Option<PathBuf>,
     /// The contents of the input files, already checked, in the order of `spec.inputs`.
     pub inputs: Vec<PathBuf>,
-    /// The checked blobs of its directories, with their indexes.
+    /// The checked blobs of its directories, with their indexes, and the times of its inputs.
     pub blobs: BTreeMap<Digest, PathBuf>,
     /// The secrets that `spec.options` names. An adopted attempt has received them already.
     pub secrets: SecretValues,
@@ -180,6 +180,8 @@ impl Capabilities {
 pub enum StopReason {
     /// A cancel was committed.
     Cancelled,
+    /// The same, by Ctrl-C. The program gets `SIGINT`, and the longest grace or the time until the next stop.
+    KeyboardInterrupt,
     /// The worker shuts down, or the cluster does not want the attempt: it ends as [`Outcome::Infrastructure`].
     Infrastructure,
     /// The worker's lease has ended: the attempt ends as [`AttemptResult::is_lease_expiry`] describes.
@@ -200,7 +202,7 @@ impl StopReason {
     /// The outcome of the stopped attempt.
     pub fn outcome(self) -> Outcome {
         match self {
-            StopReason::Cancelled => Outcome::Cancelled,
+            StopReason::Cancelled | StopReason::KeyboardInterrupt => Outcome::Cancelled,
             StopReason::Interrupted { .. } => Outcome::Interrupted,
             StopReason::Infrastructure | StopReason::LeaseEnded | StopReason::Drained => {
                 Outcome::Infrastructure

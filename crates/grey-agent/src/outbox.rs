@@ -108,14 +108,11 @@ pub(crate) fn hashed_bytes(tenant: &str, result: &AttemptResult) -> usize {
     };
     let files: usize = result.files.iter().map(|file| file.path.len() + content(&file.content) + 64).sum();
     let outputs = content(&result.stdout) + content(&result.stderr) + files;
-    let reads = result
-        .added
-        .reads
-        .as_ref()
-        .map_or(0, |reads| content(&reads.list) + reads.not_cached.as_ref().map_or(0, String::len));
+    let not_cached = result.added.reads.as_ref().and_then(|reads| reads.not_cached.as_ref());
+    let lists = result.added.lists().map(content).sum::<usize>() + not_cached.map_or(0, String::len);
     let user = result.added.run_as.as_ref().map_or(0, |user| user.name.len());
     let notes: usize = result.added.notes.iter().flatten().map(|note| note.text.len()).sum();
-    STATEMENT_BYTES + tenant.len() + user + outputs + reads + result.message.len() + notes
+    STATEMENT_BYTES + tenant.len() + user + outputs + lists + result.message.len() + notes
 }
 
 impl Outbox {

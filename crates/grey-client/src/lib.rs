@@ -5,6 +5,7 @@
 pub mod benchmark;
 pub mod clock;
 pub mod connection;
+pub mod download_cache;
 pub mod environment;
 pub mod error;
 pub mod files;
@@ -18,6 +19,7 @@ pub mod random;
 mod reporter;
 pub mod results;
 pub mod run;
+pub mod setup;
 pub mod submission;
 pub mod system;
 mod text;

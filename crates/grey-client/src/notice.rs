@@ -26,6 +26,8 @@ pub enum NoticeKind {
     ResultOutdated,
     /// Results, or files of the user, are not at the place where the user would look for them.
     FilesMoved,
+    /// A fetched file names paths that exist only while its task runs.
+    PathsOfWorker,
     /// Work will be repeated although the user has asked for the cache.
     NotCached,
     /// A proof shows less than the user may expect, or another run contradicts it.
@@ -52,8 +54,8 @@ impl NoticeKind {
         match self {
             Status => Severity::Info,
             DoubtfulJob | InputsDiffer | SettingIgnored | UnexpectedCluster | TaskDisturbed
-            | ResultIncomplete | ResultOutdated | FilesMoved | NotCached | WeakEvidence | DataLost
-            | Failure | Prompt => Severity::Warning,
+            | ResultIncomplete | ResultOutdated | FilesMoved | PathsOfWorker | NotCached | WeakEvidence
+            | DataLost | Failure | Prompt => Severity::Warning,
         }
     }
 }

@@ -33,7 +33,7 @@ pub fn summarise(result: &TaskResult, reporter: &dyn Reporter) {
         let is_unwatched = result.undeclared_reads.is_none() && result.sandbox != "full";
         let label = if is_unwatched { "; Grey did not watch what it read" } else { "" };
         say(&format!("cache hit: {task} {outcome} in {}{label}", units::shown_time(result.duration_us)));
-        if result.is_incomplete() {
+        if result.has_lost_work() {
             report_message("", result, reporter);
         }
         return;
@@ -70,10 +70,10 @@ pub fn influence_lines(result: &TaskResult) -> String {
     entered.into_iter().chain(not_cached).collect()
 }
 
-/// Reports the message of a result. If the result may be incomplete, `--quiet` keeps it.
+/// Reports the message of a result. If the task may have lost work, `--quiet` keeps it.
 pub fn report_message(start: &str, result: &TaskResult, reporter: &dyn Reporter) {
     let text = format!("{start}{}", harmless(&result.message));
-    if result.is_incomplete() {
+    if result.has_lost_work() {
         reporter.notify(NoticeKind::ResultIncomplete, &text)
     } else {
         reporter.note(&text)

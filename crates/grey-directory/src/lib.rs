@@ -11,6 +11,7 @@ mod index;
 mod merkle;
 mod pack;
 mod provenance;
+mod times;
 
 pub use builder::Builder;
 pub use entry::{Blob, Entry, Kind, MAX_ENTRIES, MAX_FILES, MAX_PATH_BYTES, link_stays_inside, walk_order};
@@ -19,3 +20,4 @@ pub use index::{Index, MAX_INDEX_BYTES};
 pub use merkle::{Merkle, Order, Summary};
 pub use pack::{Cutter, LARGE_FILE_BYTES, MAX_PACK_BYTES, Pack, entries_of};
 pub use provenance::{WHOLE_RESULT, digest_of_listing, gathered_directories, gathered_inputs};
+pub use times::{Change, decode_changes, decode_times, encode_times};

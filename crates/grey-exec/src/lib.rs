@@ -18,6 +18,7 @@
 mod attempt;
 mod cgroup;
 mod directory;
+mod download_cache;
 mod encoding;
 mod environment;
 mod error;

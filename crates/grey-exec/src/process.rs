@@ -25,6 +25,7 @@ use crate::attempt::shortage::{Shortages, Waits, attempts_with_descriptors, is_s
 use crate::attempt::{self, Ground, Ran, never_ran, stopped_early};
 use crate::cgroup::{Groups, Mounted, Unenforceable};
 use crate::directory::WorkDirectory;
+use crate::download_cache::DownloadCaches;
 use crate::error::ExecError;
 use crate::inputs::Inputs;
 use crate::os::clock::monotonic_ns;
@@ -76,6 +77,8 @@ pub struct ProcessOptions {
     pub network: NetworkOptions,
     /// Attempts that would run below this level are refused.
     pub least_isolation: SandboxLevel,
+    /// The size of all download caches that no task uses. They lie beside `work_dir`.
+    pub download_cache_bytes: u64,
 }
 
 /// Runs every attempt as native processes of this machine, behind the strongest fence that works here.
@@ -99,6 +102,7 @@ struct Shared {
     inspector: Inspector,
     accounts: Accounts,
     inputs: Inputs,
+    download_caches: Arc<DownloadCaches>,
     limits: Result<Limits, Unenforceable>,
     tried: Tried,
     state: Mutex<State>,
@@ -196,8 +200,10 @@ impl ProcessExecutor {
         let entered = going_on.into_iter().filter(|attempt| work.is_entered(*attempt)).collect();
         // One thread always stays, so that queued attempts run even if no other thread can be started.
         let state = Mutex::new(State { found, entered, threads: 1, ..State::default() });
+        let download_caches = Arc::new(DownloadCaches::new(work.path(), options.download_cache_bytes));
         let shared = Shared {
             options,
+            download_caches,
             work,
             shim_client,
             fence: probed.fence,
@@ -659,6 +665,7 @@ impl Shared {
             inspector: &self.inspector,
             accounts: &self.accounts,
             inputs: &self.inputs,
+            download_caches: &self.download_caches,
         };
         let Queued { execution, pending_control, found } = queued;
         let attempt = execution.attempt;

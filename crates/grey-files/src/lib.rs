@@ -13,6 +13,7 @@ mod paths;
 mod remark;
 mod selection;
 mod stamp;
+mod unsent;
 mod walk;
 
 pub use error::FilesError;
@@ -24,4 +25,5 @@ pub use paths::{local as local_path, portable};
 pub use remark::Remark;
 pub use selection::{GIT_IGNORE, GREY_IGNORE, REBUILDABLE_MARKS, is_ignored};
 pub use stamp::{FileSystem, Stamp, read_stamped};
+pub use unsent::{KEPT, Unsent, unsent};
 pub use walk::{Entry, Found, LeftOut, Purpose, Report, Walk};

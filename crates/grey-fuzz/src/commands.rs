@@ -218,11 +218,12 @@ pub(crate) fn next(state: &State, bytes: &mut Bytes<'_>) -> Entry {
         2 => Command::Plan(planned(state, u32::from(bytes.byte()))),
         3 => Command::Plan(Plan { version: 1, placements: placements(state, bytes) }),
         4 => report(state, bytes),
-        5 => Command::Cancel(Cancel {
-            tenant: tenant(bytes),
-            target: target(state, bytes),
-            wall_ms: bytes.near(2_000),
-        }),
+        5 => match (tenant(bytes), target(state, bytes), bytes.near(2_000)) {
+            (tenant, Target::Task(task), wall_ms) if wall_ms % 2 == 1 => {
+                Command::KeyboardInterrupt(grey_core::KeyboardInterrupt { tenant, task, wall_ms })
+            }
+            (tenant, target, wall_ms) => Command::Cancel(Cancel { tenant, target, wall_ms }),
+        },
         6 => revoked(state, bytes),
         7 => {
             let (tenant, target) = (tenant(bytes), target(state, bytes));

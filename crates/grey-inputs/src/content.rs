@@ -22,10 +22,11 @@ use crate::comparison::{Comparison, compare};
 use crate::directories::{PackPlan, Part, Scanned, blob_of, scan};
 use crate::error::Error;
 use crate::images::Registries;
-use crate::local::{Local, LocalSettings, Originals, PathContent, Previewed};
+use crate::local::{Local, LocalSettings, Originals, PathContent, Previewed, StaysBehind};
 use crate::objects::Objects;
 use crate::platform::{is_executable, is_pipe, private};
 use crate::reading::{changed, digest_of, unreadable};
+use crate::times::{Times, modified_ns};
 
 /// Maximum number of files that a command passes to a task.
 const MAX_FILES: usize = 1_024;
@@ -52,6 +53,7 @@ pub struct Inputs {
     registries: Option<Rc<RefCell<dyn Registries>>>,
     /// The images that were named, with the digests that they have now.
     pinned: Vec<(ImageName, Digest)>,
+    times: Times,
 }
 
 /// A local directory as tasks get it.
@@ -59,6 +61,7 @@ pub struct Inputs {
 struct Directory {
     request: DirectoryRequest,
     leads_outside: bool,
+    times: Rc<[i64]>,
 }
 
 /// The content of an image.
@@ -188,9 +191,15 @@ impl Inputs {
         self.local.remarks.take()
     }
 
-    /// The rule by which a project leaves out this real path, or a directory above it.
-    pub fn ignoring_rule(&self, real: &Path) -> Option<String> {
-        real.ancestors().find_map(|path| self.local.ignored.borrow().get(path).cloned())
+    /// The parts of a project that stay on this machine.
+    pub fn stays_behind(&self, project: &Path) -> StaysBehind {
+        self.local.unsent.borrow().get(project).cloned().unwrap_or_default()
+    }
+
+    /// Adds the modification times of the inputs of a task that has all of them, unless they are too many.
+    pub fn add_times(&mut self, task: &TaskRequest) -> Option<BlobRequest> {
+        let times = self.times.encode(task);
+        (times.len() as u64 <= grey_request::limits::FILE_LIST_BYTES).then(|| self.add_bytes(times))
     }
 
     /// The inputs that results could replace.
@@ -328,7 +337,7 @@ impl Inputs {
                     };
                     self.sources.insert(blob.digest.to_string(), (source, blob.size_bytes));
                 };
-                let Scanned { merkle, index, leads_outside } = match self.is_without_content {
+                let Scanned { merkle, index, leads_outside, times } = match self.is_without_content {
                     true => {
                         self.local.preview_directory(path, place, purpose).map(|()| Scanned::default())?
                     }
@@ -340,10 +349,11 @@ impl Inputs {
                 let (path, digest) = (String::new(), digest.to_string());
                 let request =
                     DirectoryRequest { path, digest, files, size_bytes, index_digest, index_size_bytes };
-                Directory { request, leads_outside }
+                Directory { request, leads_outside, times: times.into() }
             }
         };
         self.scanned.borrow_mut().insert((path.to_owned(), purpose), directory.clone());
+        self.times.directories.insert(text_of(place)?.to_owned(), directory.times);
         self.directories.push(DirectoryRequest { path: text_of(place)?.to_owned(), ..directory.request });
         Ok(())
     }
@@ -532,6 +542,7 @@ impl Inputs {
         let BlobRequest { digest, size_bytes } = content(self)?;
         let file = InputRequest { path: path.to_owned(), digest, size_bytes, executable };
         self.note_file(local, &file);
+        self.times.files.insert(file.path.clone(), modified_ns(facts));
         self.files.push(file);
         Ok(())
     }

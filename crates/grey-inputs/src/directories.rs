@@ -13,6 +13,7 @@ use crate::error::Error;
 use crate::local::{Local, PathContent};
 use crate::platform::is_executable;
 use crate::reading::{changed, digest_of, unreadable};
+use crate::times::modified_ns;
 use crate::used::UsedEntry;
 
 /// An entry whose small content is still on the disk.
@@ -195,11 +196,17 @@ struct Scan<'a> {
     key: DigestBuilder,
     stamps: Vec<Stamp>,
     used: Vec<(Vec<u8>, UsedEntry)>,
+    times: Vec<i64>,
 }
 
 impl Scan<'_> {
     fn add(&mut self, grey_files::Entry { local, path, found, .. }: grey_files::Entry) -> Result<(), Error> {
         self.key.field(&path);
+        self.times.push(match &found {
+            Found::Directory => modified_ns(local.metadata().ok().as_ref()),
+            Found::Link(_) => modified_ns(local.symlink_metadata().ok().as_ref()),
+            Found::File(facts) => modified_ns(Some(facts)),
+        });
         let (planned, content_bytes) = match found {
             Found::Directory => {
                 self.key.field(b"directory");
@@ -271,6 +278,8 @@ pub(crate) struct Scanned {
     pub(crate) index: Index,
     /// Whether a task can reach other files through a symlink in it.
     pub(crate) leads_outside: bool,
+    /// The modification time of each entry.
+    pub(crate) times: Vec<i64>,
 }
 
 pub(crate) fn scan(
@@ -293,11 +302,17 @@ pub(crate) fn scan(
         key: new_key(),
         stamps,
         used,
+        times: Vec::new(),
     };
     let report = local.walk_of(top).run(top, purpose, &mut |entry| scan.add(entry))?;
     scan.end_pack()?;
     local.used.borrow_mut().directories.insert((top.to_owned(), purpose), scan.used);
-    Ok(Scanned { merkle: scan.merkle, index: scan.index, leads_outside: local.note_report(report) })
+    Ok(Scanned {
+        merkle: scan.merkle,
+        index: scan.index,
+        leads_outside: local.note_report(top, report),
+        times: scan.times,
+    })
 }
 
 /// The digest of a directory of fetched results.

@@ -13,6 +13,7 @@ mod local;
 mod objects;
 mod platform;
 mod reading;
+mod times;
 mod used;
 
 pub use commit::{CommitComparison, CommitError, Difference};
@@ -22,7 +23,7 @@ pub use digest_cache::{DigestCache, remove_old_records};
 pub use directories::summary_of_results;
 pub use error::{Error, Fault};
 pub use images::Registries;
-pub use local::{LocalSettings, Originals, PathContent, Previewed};
+pub use local::{LocalSettings, Originals, PathContent, Previewed, StaysBehind};
 pub use objects::{ObjectCopy, Objects};
 pub use platform::{FileIdentity, identity, is_executable, is_pipe, private};
 pub use reading::{is_hidden_from, read_all, read_bounded};

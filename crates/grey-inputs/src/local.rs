@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use grey_directory::Blob;
-use grey_files::{Entry, Found, GREY_IGNORE, Purpose, Remark, Report, Walk};
+use grey_files::{Entry, Found, GREY_IGNORE, Purpose, Remark, Report, Unsent, Walk, unsent};
 use grey_proof::Digest;
 use grey_proof::provenance::{ListedEntry, ListedKind};
 use serde::Serialize;
@@ -45,6 +45,13 @@ pub struct Originals {
     pub has_project: bool,
 }
 
+/// The parts of a project that its tasks do not get, although no rule of `.greyignore` says so.
+#[derive(Debug, Clone, Default)]
+pub struct StaysBehind {
+    pub entries: Vec<Unsent>,
+    pub has_repository: bool,
+}
+
 /// A path that a task would get, or that is left out.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Previewed {
@@ -82,8 +89,8 @@ pub(crate) struct Local {
     foreign: RefCell<BTreeMap<PathBuf, bool>>,
     /// The files `.greyignore` that are not sent.
     pub(crate) unsent_rules: RefCell<Vec<PathBuf>>,
-    /// The real paths that ignore files leave out, each with its rule.
-    pub(crate) ignored: RefCell<BTreeMap<PathBuf, String>>,
+    /// The entries that stay behind, by project.
+    pub(crate) unsent: RefCell<BTreeMap<PathBuf, StaysBehind>>,
     /// Only a command that sends nothing has this.
     pub(crate) preview: RefCell<Option<BTreeSet<Previewed>>>,
 }
@@ -167,14 +174,19 @@ impl Local {
     }
 
     /// Returns whether a task can reach other files through the directory.
-    pub(crate) fn note_report(&self, Report { left_out, remarks, .. }: Report) -> bool {
+    pub(crate) fn note_report(&self, top: &Path, report: Report) -> bool {
+        let entries = unsent(&report, self.walk.results.as_deref());
+        let Report { left_out, remarks, is_in_repository } = report;
+        if is_in_repository || !entries.is_empty() {
+            self.unsent
+                .borrow_mut()
+                .insert(top.to_owned(), StaysBehind { entries, has_repository: is_in_repository });
+        }
         let ignored = left_out.iter().filter(|one| one.is_directory && one.is_ignored());
         let ignored = ignored.filter_map(|one| self.among_results(&one.local));
         self.originals.borrow_mut().ignored.extend(ignored.map(Path::to_owned));
         let rules = left_out.iter().filter(|one| one.local.ends_with(GREY_IGNORE));
         self.unsent_rules.borrow_mut().extend(rules.map(|one| one.local.clone()));
-        let by_rule = left_out.iter().filter(|one| one.is_ignored());
-        self.ignored.borrow_mut().extend(by_rule.map(|one| (one.local.clone(), one.reason())));
         let leads_outside = remarks.iter().any(Remark::leads_outside);
         self.remarks.borrow_mut().extend(remarks);
         leads_outside
@@ -207,7 +219,7 @@ impl Local {
             let kind = if one.is_directory { "directory" } else { "file" };
             self.note_preview(|| Previewed { left_out: Some(one.reason()), ..row(&one.path, kind, None) });
         }
-        self.note_report(report);
+        self.note_report(top, report);
         Ok(())
     }
 }

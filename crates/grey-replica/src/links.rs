@@ -153,6 +153,7 @@ fn size_bytes(message: &WorkerMessage) -> u64 {
         WorkerMessage::ChangeTimeout(attempts, _) | WorkerMessage::Revoke(attempts) => lists(attempts.len()),
         WorkerMessage::Tolerate(tolerances) => lists(2 * tolerances.len()),
         WorkerMessage::Stop(_)
+        | WorkerMessage::KeyboardInterrupt(_)
         | WorkerMessage::Interrupt(..)
         | WorkerMessage::Saved(..)
         | WorkerMessage::Reported(..)
@@ -170,6 +171,7 @@ fn class(message: &WorkerMessage) -> Class {
     match message {
         WorkerMessage::Heard(_) | WorkerMessage::Unavailable { .. } => Class::Heartbeat,
         WorkerMessage::Stop(_)
+        | WorkerMessage::KeyboardInterrupt(_)
         | WorkerMessage::Interrupt(..)
         | WorkerMessage::Saved(..)
         | WorkerMessage::Reported(..)

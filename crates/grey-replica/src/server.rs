@@ -715,6 +715,9 @@ impl Server {
                     (assigned.placement.worker, WorkerMessage::Assign(Box::new(assigned)))
                 }
                 Effect::Stop { worker, attempt } => (worker, WorkerMessage::Stop(attempt)),
+                Effect::KeyboardInterrupt { worker, attempt } => {
+                    (worker, WorkerMessage::KeyboardInterrupt(attempt))
+                }
                 Effect::Interrupt { worker, attempt, grace_ms } => {
                     (worker, WorkerMessage::Interrupt(attempt, grace_ms))
                 }

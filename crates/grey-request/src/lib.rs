@@ -22,9 +22,10 @@ pub mod units;
 pub use calendar::Calendar;
 pub use devices::devices;
 pub use grey_core::{
-    Change, Definition, GpuNeeds, InputDifference, InputRole, Items, NEWEST_FEATURE_LEVEL, ProgramDifference,
-    RUN_AS_VARIABLE, SandboxLevel, Source, StageSubmission, Submit, TaskSpec, Tier, amount,
-    input_differences, input_role, is_environment_layer, is_place, limits, program_differences,
+    Change, DOWNLOAD_CACHE_MOUNT, Definition, GpuNeeds, InputDifference, InputRole, Items,
+    NEWEST_FEATURE_LEVEL, ProgramDifference, RUN_AS_VARIABLE, SandboxLevel, Source, StageSubmission, Submit,
+    TaskSpec, Tier, amount, input_differences, input_role, is_environment_layer, is_place, limits,
+    program_differences,
 };
 pub use items::{INDEX_VARIABLE, ListedItem, MAX_ITEM_LINE_BYTES, UnusablePath, names_index, parse_item};
 pub use parse::{named, ranges, refuse, value};
@@ -33,4 +34,4 @@ pub use placement::{named_partition, worker_set};
 pub use rejection::{placed, rejected};
 pub use stages::{earlier_job, stages_in_order};
 pub use submission::{COMMIT_LABELS, JobFields, TaskGroup, check_job, checked, listed, push, submission};
-pub use task::{TenantSettings, uncovered_input};
+pub use task::{TenantSettings, must_be_repeatable, uncovered_input};

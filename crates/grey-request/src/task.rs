@@ -5,9 +5,9 @@ use std::mem::take;
 
 use grey_api::{ConstraintsRequest, DirectoryRequest, InputRequest, Problem, TaskRequest};
 use grey_core::{
-    Architecture, BlobReference, Constraints, DirectoryReference, ExecutorKind, InputDirectory, InputFile,
-    Placeholders, ReadCheck, Resources, Retries, SandboxLevel, TaskDefaults, TaskLimits, TaskNetwork,
-    TaskOptions, TaskSecrets, TaskSpec, Tier, TimeoutWarning, amount, limits,
+    Architecture, BlobReference, Constraints, DirectoryReference, DownloadCache, ExecutorKind,
+    InputDirectory, InputFile, Placeholders, ReadCheck, Resources, Retries, SandboxLevel, TaskDefaults,
+    TaskLimits, TaskNetwork, TaskOptions, TaskSecrets, TaskSpec, Tier, TimeoutWarning, amount, limits,
 };
 use grey_proof::Digest;
 
@@ -201,6 +201,33 @@ fn process_options(
         no_entering: (request.enter == Some(false)).then_some(()),
         channel: request.channel.then_some(()),
         api_access: request.api_access.then_some(()),
+        ..shell_options(request)?
+    })
+}
+
+/// Whether the result of a task is reused or compared, so that it must depend only on what its proof covers.
+pub fn must_be_repeatable(request: &TaskRequest) -> bool {
+    request.cache.as_deref().is_some_and(|policy| policy != "off")
+        || request.verify.is_some()
+        || request.reproducible
+}
+
+/// The options with which a task sees and leaves its files as a command in a shell does.
+fn shell_options(request: &TaskRequest) -> Result<TaskOptions, Problem> {
+    let is_free = !must_be_repeatable(request);
+    let times = request.input_times.as_ref().filter(|_| is_free);
+    let purges = request.purge_download_cache;
+    let is_best_effort =
+        request.best_effort_outputs && request.outputs.is_empty() && !request.optional_outputs.is_empty();
+    Ok(TaskOptions {
+        input_times: times
+            .map(|times| reference("input_times", &times.digest, times.size_bytes))
+            .transpose()?
+            .map(Box::new),
+        download_cache: (purges || (request.download_cache && is_free))
+            .then(|| Box::new(DownloadCache { owner: None, purges })),
+        list_changes: request.list_changes.then_some(()),
+        best_effort_outputs: is_best_effort.then_some(()),
         ..TaskOptions::default()
     })
 }

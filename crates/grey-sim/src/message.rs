@@ -124,7 +124,9 @@ fn describe(message: &WorkerMessage) -> String {
             let placement = &assignment.placement;
             format!("assign {}+{}/{}", placement.tasks.first, placement.tasks.count, placement.epoch)
         }
-        WorkerMessage::Stop(attempt) => format!("stop {:?}", Names(&[*attempt])),
+        WorkerMessage::Stop(attempt) | WorkerMessage::KeyboardInterrupt(attempt) => {
+            format!("stop {:?}", Names(&[*attempt]))
+        }
         WorkerMessage::Interrupt(attempt, _) => format!("interrupt {:?}", Names(&[*attempt])),
         WorkerMessage::Saved(attempt, _) => format!("saved {:?}", Names(&[*attempt])),
         WorkerMessage::ChangeTimeout(attempts, timeout_ms) => {

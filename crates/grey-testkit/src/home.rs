@@ -109,7 +109,16 @@ impl Home {
             .env("GREY_REGISTRY_FALLBACK", "none")
             .env_remove("GREY_LOG")
             .env_remove("XDG_DATA_HOME")
+            .env_remove("GREY_ENV_FILE")
             .stdin(Stdio::null());
+        // The settings of the tester's shell would be named as not sent.
+        for (name, _) in std::env::vars_os() {
+            let starts =
+                ["LANG", "LC_", "TZ", "PYTHON", "CC", "CXX", "CFLAGS", "LDFLAGS", "NODE_ENV", "SOURCE_DATE"];
+            if starts.iter().any(|start| name.as_encoded_bytes().starts_with(start.as_bytes())) {
+                command.env_remove(name);
+            }
+        }
         crate::node_starts::prepare(&mut command, self.directory.path(), arguments);
         command
     }

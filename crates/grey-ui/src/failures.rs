@@ -231,6 +231,7 @@ mod tests {
             cached_from: None,
             undeclared_reads: None,
             not_cached: None,
+            has_changes: None,
             entered: None,
             architecture: None,
             task: id.to_owned(),

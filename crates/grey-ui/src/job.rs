@@ -1,6 +1,7 @@
 //! One job: progress, failures by cause, the graph of its stages, a timeline, output, tasks and results.
 
 mod results;
+mod table;
 mod workers;
 
 use askama::Template;
@@ -10,6 +11,7 @@ use grey_api::{Contradiction, JobStages, JobStatus, TaskStatus, calls};
 use serde::Deserialize;
 
 use self::results::Results;
+use self::table::Table;
 use self::workers::Workers;
 use crate::bar::{Bar, progress};
 use crate::chart::{self, Chart};
@@ -101,6 +103,7 @@ struct JobPage {
     rows: Vec<TaskRow>,
     next: Option<String>,
     results: Results,
+    table: Option<Table>,
     workers: Option<Workers>,
     /// The idempotency key of this page's forms.
     key: String,
@@ -255,6 +258,7 @@ pub(crate) async fn show(
         rows: list.tasks.iter().map(TaskRow::new).collect(),
         next,
         results,
+        table: Table::of(&session, &list.tasks).await,
         workers: Workers::new(&timeline),
         key: format!("page-{}-{}", job.id, now_ms()),
         tasks_command,

@@ -8,6 +8,7 @@ use serde::Deserialize;
 
 use crate::bar::{Bar, progress};
 use crate::chrome::{Chrome, page};
+use crate::labels::{self, with_label};
 use crate::session::{Failure, Session, filled, id};
 use crate::text::{Moment, count, duration, encoded, grey, now_ms, number};
 
@@ -245,7 +246,7 @@ impl JobRow {
             took: duration(end_ms.saturating_sub(job.created_at_ms)),
             created: Moment::new(job.created_at_ms),
             labels: if targets.is_empty() || !job.labels.contains_key(GROUP_LABEL) {
-                labels(&job)
+                labels::shown(&job).into_iter().take(LABELS_SHOWN).collect()
             } else {
                 targets
                     .into_iter()
@@ -259,17 +260,6 @@ impl JobRow {
     fn title(&self) -> &str {
         title_of(&self.job)
     }
-}
-
-/// The first labels of a job: each as text, and the address of the jobs with it.
-fn labels(job: &JobStatus) -> Vec<(String, String)> {
-    let shown = job.labels.iter().take(LABELS_SHOWN).map(|(key, value)| format!("{key}={value}"));
-    shown.map(|label| (with_label(&label), label)).collect()
-}
-
-/// The address of the jobs with a label.
-fn with_label(label: &str) -> String {
-    address("/ui", [("label", label)].into_iter())
 }
 
 #[derive(Template)]

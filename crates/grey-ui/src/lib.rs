@@ -19,6 +19,7 @@ mod frame;
 mod graph;
 mod job;
 mod jobs;
+mod labels;
 mod live;
 mod login;
 mod resources;

@@ -54,7 +54,9 @@ impl TaskRow {
             icon,
             state,
             title: match &task.item {
-                Some(item) => format!("{} · {}", title_of(task), cut(item, COMMAND_LETTERS)),
+                Some(item) => {
+                    format!("{} · {}", title_of(task), cut(&grey_api::items::label(item), COMMAND_LETTERS))
+                }
                 None => title_of(task),
             },
             reason: task.reason.as_deref().map(|reason| cut(reason, 200)).unwrap_or_default(),

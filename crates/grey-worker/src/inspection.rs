@@ -53,6 +53,7 @@ impl Inspection {
             default_limits: TaskLimits::default(),
             network: NetworkOptions::default(),
             least_isolation,
+            download_cache_bytes: 0,
         };
         let executor = ProcessExecutor::new(options, Arc::new(|_| {}))?;
         must_enforce(&executor, least_isolation)?;

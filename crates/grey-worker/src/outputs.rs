@@ -34,9 +34,9 @@ pub(crate) fn inline(executed: Executed) -> Result<AttemptResult, Box<Executed>>
     };
     let files: Option<usize> = executed.files.iter().map(|file| small(&file.content)).sum();
     let streams = small(&executed.stdout).is_some() && small(&executed.stderr).is_some();
-    let reads = executed.added.reads.as_ref().map_or(0, |reads| reads.list.size_bytes());
+    let lists = executed.added.lists().map(Content::size_bytes).max().unwrap_or(0);
     if !streams
-        || reads > limits::INLINE_OUTPUT_BYTES as u64
+        || lists > limits::INLINE_OUTPUT_BYTES as u64
         || files.is_none_or(|bytes| bytes > INLINE_FILES_BYTES)
     {
         return Err(Box::new(executed));
@@ -226,11 +226,11 @@ async fn store_contents(
     let stderr = store_one(hold, executed.stderr, Part::Stream, is_cancelled).await?;
     let files = store_files(blobs, hold, executed.files, is_cancelled).await?;
     let Executed { outcome, sandbox, usage_source, message, mut added, .. } = executed;
-    if let Some(reads) = &mut added.reads
-        && let Content::Inline(list) = &mut reads.list
-    {
-        reads.list =
-            store_one(hold, Captured::Inline(core::mem::take(list)), Part::Stream, is_cancelled).await?;
+    for list in Vec::from_iter(added.lists_mut()) {
+        if let Content::Inline(bytes) = list {
+            *list =
+                store_one(hold, Captured::Inline(core::mem::take(bytes)), Part::Stream, is_cancelled).await?;
+        }
     }
     Ok(AttemptResult { outcome, sandbox, usage_source, stdout, stderr, files, message, added })
 }

@@ -41,6 +41,8 @@ use super::thread::{Leader, Worker, WorkerWiring};
 const MAX_ATTEMPTS: u32 = 1_024;
 /// Processes that run at once.
 const MAX_PROCESSES: usize = 256;
+/// By default, download caches may take this fraction of the disk.
+pub const DOWNLOAD_CACHE_PART: u64 = 10;
 
 /// Options for processes that may use the whole machine, and that end with the worker.
 pub fn process_options(data_dir: &Path, launcher: PathBuf) -> Result<ProcessOptions, NodeError> {
@@ -54,6 +56,7 @@ pub fn process_options(data_dir: &Path, launcher: PathBuf) -> Result<ProcessOpti
         default_limits: TaskLimits::default(),
         network: NetworkOptions::default(),
         least_isolation: SandboxLevel::None,
+        download_cache_bytes: grey_store::total_bytes(data_dir)? / DOWNLOAD_CACHE_PART,
     })
 }
 

@@ -476,7 +476,7 @@ impl Worker {
                 }
                 None => match self.storing.get(&attempt) {
                     Some(_) if self.agent.is_unwanted(&attempt) => self.drop_outputs(attempt),
-                    Some(Storing { is_cancelled, .. }) if reason == StopReason::Cancelled => {
+                    Some(Storing { is_cancelled, .. }) if reason.outcome() == Outcome::Cancelled => {
                         is_cancelled.store(true, Ordering::Relaxed)
                     }
                     _ => self.wiring.process.stop(attempt, reason),
@@ -566,6 +566,10 @@ impl Worker {
 
     fn prepared(&mut self, mut execution: Execution, outcome: Result<Received, GatherError>) {
         let pending = self.preparing.remove(&execution.attempt).unwrap_or_default();
+        if let Some(begun) = pending.begun {
+            let wait_ms = u32::try_from(begun.elapsed().as_millis()).unwrap_or(u32::MAX);
+            self.agent.waited_for_inputs(execution.attempt, wait_ms);
+        }
         if let Some(timeout_ms) = pending.timeout_ms {
             Arc::make_mut(&mut execution.spec).timeout_ms = timeout_ms;
         }
@@ -693,6 +697,9 @@ async fn prepare(
     }
     if let Some(state) = &execution.spec.options.saved_state {
         execution.blobs.extend(inputs.directory(state, &mut hold).await?);
+    }
+    if let Some(times) = &execution.spec.options.input_times {
+        execution.blobs.insert(times.digest, inputs.path(times, &mut hold).await?);
     }
     execution.held.push(Arc::new(hold));
     let options = &execution.spec.options;

@@ -1,140 +1,15 @@
-//! The results of a job as one table in CSV: items, outcomes and short outputs.
+//! The results of a job as one table in CSV.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use base64::Engine;
-use grey_api::{Client, EndedTasksRequest, SmallContent, TaskStatus, calls};
+use grey_api::result_table::{MAX_COLUMNS, MAX_LINES, ResultTable};
+use grey_api::{Client, calls};
 use grey_client::Reporter;
 use grey_client::connection::names::Selection;
 use grey_client::error::Error;
-use grey_client::items::columns_of;
 
 use super::{Output, csv_cell};
 
-/// The most columns for items, and for output files.
-const MAX_COLUMNS: usize = 512;
-
-/// The most lines of an output in a cell.
-const MAX_LINES: usize = 20;
-
-const OF_TASK: [&str; 3] = ["task", "name", "index"];
-const OF_RESULT: [&str; 6] = ["state", "outcome", "exit_code", "duration_s", "cached_from", "stdout"];
-
-/// Columns whose names come with the rows.
-#[derive(Default)]
-struct Columns {
-    names: Vec<String>,
-    numbers: BTreeMap<String, usize>,
-    has_lost: bool,
-}
-
-impl Columns {
-    fn cells(&mut self, values: Vec<(String, String)>) -> Vec<String> {
-        let mut cells = Vec::new();
-        for (name, value) in values {
-            if !self.numbers.contains_key(&name) && self.names.len() < MAX_COLUMNS {
-                self.numbers.insert(name.clone(), self.names.len());
-                self.names.push(name.clone());
-            }
-            let Some(number) = self.numbers.get(&name).copied() else {
-                self.has_lost = true;
-                continue;
-            };
-            cells.resize(cells.len().max(number + 1), String::new());
-            cells[number] = value;
-        }
-        cells
-    }
-}
-
-/// Short output that is text, without its last line end.
-fn text(base64: &str) -> Option<String> {
-    let text = String::from_utf8(base64::engine::general_purpose::STANDARD.decode(base64).ok()?).ok()?;
-    (!text.contains('\0') && text.lines().count() <= MAX_LINES)
-        .then(|| text.trim_end_matches(['\n', '\r']).to_owned())
-}
-
-#[derive(Default)]
-struct Table {
-    items: Columns,
-    files: Columns,
-    /// The cells of each task: its own, and those of its item, its result and its files.
-    rows: Vec<[Vec<String>; 4]>,
-    /// The name and the text of the only file of a task, by its row. Their column depends on the rest of its stage.
-    single_files: BTreeMap<usize, (String, String)>,
-    /// The stages in which a task has several files.
-    with_several_files: BTreeSet<String>,
-    left_out: u64,
-}
-
-impl Table {
-    fn add(&mut self, task: TaskStatus, content: SmallContent) {
-        let result = task.last_result();
-        let stdout = content.stdout.as_deref().and_then(text);
-        let count = result.map_or(0, |result| result.files.len());
-        let mut files: Vec<_> =
-            content.files.iter().filter_map(|(path, content)| Some((path.clone(), text(content)?))).collect();
-        let lacks_stdout = stdout.is_none() && result.is_some_and(|result| result.stdout.size_bytes > 0);
-        self.left_out += (count.saturating_sub(files.len()) + usize::from(lacks_stdout)) as u64;
-        self.with_several_files.extend((count > 1).then(|| task.name.clone()));
-        self.single_files.extend(files.pop_if(|_| count == 1).map(|file| (self.rows.len(), file)));
-        let of_result = [
-            Some(task.state.clone()),
-            result.map(|result| result.outcome.clone()),
-            result.map(|result| result.exit_code.to_string()),
-            result.map(|result| {
-                format!("{}.{:03}", result.duration_us / 1_000_000, result.duration_us / 1_000 % 1_000)
-            }),
-            result.and_then(|result| result.cached_from.clone()),
-            stdout,
-        ];
-        let item = task.item.map(|item| columns_of(&item).unwrap_or_else(|| vec![("item".to_owned(), item)]));
-        let own = vec![task.id, task.name, task.index.map(|index| index.to_string()).unwrap_or_default()];
-        let of_result = of_result.map(Option::unwrap_or_default).into();
-        self.rows.push([own, self.items.cells(item.unwrap_or_default()), of_result, self.files.cells(files)]);
-    }
-
-    fn print(mut self, output: &Output) -> Result<(), Error> {
-        for (row, (name, text)) in core::mem::take(&mut self.single_files) {
-            let stage = &self.rows[row][0][1];
-            let name = if self.with_several_files.contains(stage) { name } else { "output".to_owned() };
-            self.rows[row][3] = self.files.cells(vec![(name, text)]);
-        }
-        let is_taken = |name: &str| OF_TASK.contains(&name) || OF_RESULT.contains(&name);
-        let distinct =
-            |prefix: &str, name: &String, others: &[String]| match is_taken(name) || others.contains(name) {
-                true => format!("{prefix}.{name}"),
-                false => name.clone(),
-            };
-        let header: [Vec<String>; 4] = [
-            OF_TASK.map(str::to_owned).into(),
-            self.items.names.iter().map(|name| distinct("item", name, &[])).collect(),
-            OF_RESULT.map(str::to_owned).into(),
-            self.files.names.iter().map(|name| distinct("file", name, &self.items.names)).collect(),
-        ];
-        let line = |row: &[Vec<String>; 4]| {
-            let cells = row
-                .iter()
-                .zip(&header)
-                .flat_map(|(cells, names)| (0..names.len()).map(|number| cells.get(number)));
-            cells
-                .map(|cell| cell.map(|cell| csv_cell(cell)).unwrap_or_default())
-                .collect::<Vec<_>>()
-                .join(",")
-                + "\n"
-        };
-        output.bytes(line(&header).as_bytes())?;
-        for rows in self.rows.chunks(1_000) {
-            output.bytes(rows.iter().map(line).collect::<String>().as_bytes())?;
-        }
-        if self.left_out > 0 || self.items.has_lost || self.files.has_lost {
-            output.note(&format!(
-                "the table has only text of up to {MAX_LINES} lines and 4 KiB, in up to {MAX_COLUMNS} columns; --results fetches all output"
-            ));
-        }
-        Ok(())
-    }
-}
+/// The rows that are read, and printed, at once.
+const PAGE_ROWS: usize = 1_000;
 
 /// Prints the table. It has only the tasks in `state`, if that is given.
 pub async fn print_csv(
@@ -143,35 +18,32 @@ pub async fn print_csv(
     state: Option<&str>,
     output: &Output,
 ) -> Result<(), Error> {
-    let (mut table, mut from) = (Table::default(), None);
+    let mut table = ResultTable::default();
+    let mut from = None;
+    let mut count = 0;
     loop {
-        let mut list = client
-            .call(calls::list_job_tasks(&selection.job).limit(1_000).state(state).from(from.as_deref()))
-            .await?;
+        let page =
+            calls::list_job_tasks(&selection.job).limit(PAGE_ROWS as u64).state(state).from(from.as_deref());
+        let mut list = client.call(page).await?;
         list.tasks.retain(|task| selection.has(task));
-        let mut wanted: Vec<String> =
-            list.tasks.iter().filter(|task| task.ended()).map(|task| task.id.clone()).collect();
-        let mut contents = BTreeMap::new();
-        while !wanted.is_empty() {
-            let request = EndedTasksRequest { tasks: wanted.clone(), with_content: true };
-            let found = client.call(calls::list_ended_tasks(&request)).await?;
-            let before = wanted.len();
-            contents.extend(found.ended.into_iter().map(|task| (task.id, task.content.unwrap_or_default())));
-            wanted.retain(|task| !contents.contains_key(task));
-            if wanted.len() == before {
-                break;
-            }
-        }
-        for task in list.tasks {
-            let content = contents.remove(&task.id).unwrap_or_default();
-            table.add(task, content);
-        }
-        output.progress(&format!("{} task(s)", table.rows.len()));
+        count += list.tasks.len();
+        table.add_tasks(client, list.tasks).await?;
+        output.progress(&format!("{count} task(s)"));
         match list.next {
             Some(next) => from = Some(next),
             None => break,
         }
     }
     output.progress("");
-    table.print(output)
+    let line = |row: Vec<String>| Vec::from_iter(row.iter().map(|cell| csv_cell(cell))).join(",") + "\n";
+    let mut lines = table.rows().map(line).peekable();
+    while lines.peek().is_some() {
+        output.bytes(lines.by_ref().take(PAGE_ROWS).collect::<String>().as_bytes())?;
+    }
+    if table.is_partial() {
+        output.note(&format!(
+            "the table has only text of up to {MAX_LINES} lines and 4 KiB, in up to {MAX_COLUMNS} columns; --results fetches all output"
+        ));
+    }
+    Ok(())
 }

@@ -11,7 +11,8 @@ use crate::cli::commands::operate::{
     autoscale, bench, cluster, node, partition, simulation, tenant, token, top, trust,
 };
 use crate::cli::commands::work::{
-    build_environment, events, image, init, job, map, run, schedule, secret, slurm, submit, task,
+    build_environment, download_cache, events, image, init, job, map, run, schedule, secret, slurm, submit,
+    task,
 };
 use crate::cli::global::Global;
 use crate::cli::hosting;
@@ -132,6 +133,9 @@ pub enum Command {
     /// Manage secrets: values that tasks get by name
     #[command(subcommand)]
     Secret(secret::SecretCommand),
+    /// Manage the downloads that workers keep for your tasks
+    #[command(subcommand)]
+    DownloadCache(download_cache::DownloadCacheCommand),
     /// List, export and verify audit records: changes of tenants, tokens and nodes, and refused requests
     #[command(subcommand)]
     Audit(audit::AuditCommand),

@@ -13,6 +13,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         &[
             "init",
             "environment",
+            "download-cache",
             "login",
             "context",
             "dev",

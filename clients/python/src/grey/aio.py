@@ -900,6 +900,13 @@ class AsyncClient:
         """Get the execution key of an attempt and its secret salt, to show what a proof is about."""
         return await self._run(self.client.get_task_exec_key, task, attempt=attempt)
 
+    async def interrupt_task(self, task: str) -> CancelResponse:
+        """Cancel a task as Ctrl-C does.
+
+        Its program gets SIGINT, and up to 10 minutes to exit until you also cancel it.
+        """
+        return await self._run(self.client.interrupt_task, task)
+
     async def get_task_output_parts(
         self, task: str, output: str, *, offset: int | None = None, attempt: int | None = None
     ) -> BlobParts:

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
         BlobRequest,
         CacheLookups,
         CacheSettings,
+        CancelResponse,
         Capacity,
         ClockStatus,
         ClusterLoad,
@@ -624,6 +625,13 @@ class Operations:
             "ExecutionKey",
             self.request("GET", f"/v1/tasks/{quote(task, safe='')}/exec-key", query={"attempt": attempt}),
         )
+
+    def interrupt_task(self, task: str) -> CancelResponse:
+        """Cancel a task as Ctrl-C does.
+
+        Its program gets SIGINT, and up to 10 minutes to exit until you also cancel it.
+        """
+        return cast("CancelResponse", self.request("POST", f"/v1/tasks/{quote(task, safe='')}/interrupt"))
 
     def get_task_output_parts(
         self, task: str, output: str, *, offset: int | None = None, attempt: int | None = None

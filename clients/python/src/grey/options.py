@@ -127,6 +127,8 @@ class Options:
     """True declares that every run returns and prints the same bytes, so the cluster may rerun it as a spot check."""
     api_access: bool | None = None
     """With True, a `Client()` inside of the call can list, submit and cancel jobs of its tenant."""
+    download_cache: bool | None = None
+    """With True, each worker keeps `~/.cache` for your next calls. A call with `cache` gets an empty one."""
     keep_on_cancel: bool | None = None
     """With True, `save_files` of a cancelled call gets the `outputs` that it has written by then."""
     extras: Sequence[str] = ()
@@ -170,7 +172,8 @@ class Options:
         self._check_environment()
         if self.cache not in CACHE_POLICIES:
             raise ConfigurationError(f'`cache` is {self.cache!r}; write True, False, "strict" or "always"')
-        for what in ("keep_links", "rehash", "keep_on_cancel", "reproducible", "refresh_environment", "api_access"):
+        flags = ("keep_links", "rehash", "keep_on_cancel", "reproducible", "refresh_environment", "api_access")
+        for what in (*flags, "download_cache"):
             if (value := getattr(self, what)) not in (None, False, True):
                 raise ConfigurationError(f"`{what}` is {value!r}; write True or False")
         for what in ("inputs", "outputs", "extras", "groups", "workers", "avoid_workers"):

@@ -11,6 +11,7 @@ TASK_MEMBERS: dict[str, type] = {
     "allow_empty": bool,
     "api_access": bool,
     "architecture": str,
+    "best_effort_outputs": bool,
     "cache": str,
     "channel": bool,
     "columns": list,
@@ -22,6 +23,7 @@ TASK_MEMBERS: dict[str, type] = {
     "directories": list,
     "disconnect_ms": int,
     "disk_bytes": int,
+    "download_cache": bool,
     "enter": bool,
     "env": dict,
     "environment_layers": list,
@@ -33,6 +35,7 @@ TASK_MEMBERS: dict[str, type] = {
     "gpu_model": str,
     "image": dict,
     "image_layers": list,
+    "input_times": dict,
     "inputs": list,
     "inputs_from": list,
     "items": dict,
@@ -40,6 +43,7 @@ TASK_MEMBERS: dict[str, type] = {
     "items_from": str,
     "keep_going": bool,
     "keep_on_cancel": bool,
+    "list_changes": bool,
     "memory_bytes": int,
     "mounts": list,
     "name": str,
@@ -56,6 +60,7 @@ TASK_MEMBERS: dict[str, type] = {
     "preemptible": bool,
     "priority": int,
     "processes": int,
+    "purge_download_cache": bool,
     "reproducible": bool,
     "requeue": bool,
     "resume": bool,
@@ -122,6 +127,7 @@ if TYPE_CHECKING:
         enter: bool | None
         reproducible: bool | None
         api_access: bool | None
+        download_cache: bool | None
         keep_on_cancel: bool | None
         extras: Sequence[str] | None
         groups: Sequence[str] | None

@@ -2410,6 +2410,9 @@ class TaskRequest(TypedDict, total=False):
     api_access: bool
     # The CPU architecture that the worker must have, such as `x86_64` or `aarch64`.
     architecture: str | None
+    # Whether files of `optional_outputs` that cannot be kept are dropped with a note, instead of failing the task. It
+    # has no effect beside `outputs`.
+    best_effort_outputs: bool
     cache: CachePolicy | None
     # Whether its standard input is a socket over which it receives connections from clients. Its proof says so, and
     # it is never cached. This is ignored until both the cluster and the worker are upgraded from 0.3.0.
@@ -2433,6 +2436,9 @@ class TaskRequest(TypedDict, total=False):
     disconnect_ms: int | None
     # Scratch disk in bytes.
     disk_bytes: int | None
+    # Whether the task finds in `~/.cache` what your earlier tasks have left there on its worker. It has no effect
+    # with `cache`, `verify` or `reproducible`.
+    download_cache: bool
     # Whether users may start programs in it and connect to its ports; true when left out.
     enter: bool | None
     # Environment variables.
@@ -2455,6 +2461,7 @@ class TaskRequest(TypedDict, total=False):
     image: BlobRequest | None
     # Uploaded layers that `image` names by their digests and does not contain. Images share them.
     image_layers: list[BlobRequest]
+    input_times: BlobRequest | None
     # Files for the working directory.
     inputs: list[InputRequest]
     # Output files of other tasks. The task waits for those of the same job.
@@ -2472,6 +2479,8 @@ class TaskRequest(TypedDict, total=False):
     # Whether a task that is cancelled while it runs keeps the output files that it has written so far. This is
     # ignored until both the cluster and the worker are upgraded from 0.3.0.
     keep_on_cancel: bool
+    # Whether the result has a list of changes, for `GET /v1/tasks/{id}/changes`.
+    list_changes: bool
     # Memory in bytes.
     memory_bytes: int | None
     # Directories of the worker that the task sees. They require the isolation level `full`.
@@ -2504,6 +2513,8 @@ class TaskRequest(TypedDict, total=False):
     priority: int | None
     # The most processes and threads of an attempt at the same time. It requires the isolation level `limits`.
     processes: int | None
+    # Whether the worker removes your download cache before the task starts.
+    purge_download_cache: bool
     # Whether each run gives the same exit code, standard output and files, so that the cluster may run it again to
     # check its worker.
     reproducible: bool
@@ -2612,6 +2623,8 @@ class TaskResult(_TaskResult, total=False):
     # Whether somebody started a program in the attempt or connected to one of its ports. This includes other members
     # of its gang, and earlier attempts whose checkpoint it resumes. Absent if unknown, and for `noop`.
     entered: bool | None
+    # Whether the list of `GET /v1/tasks/{id}/changes` has entries. Absent if the result has no such list.
+    has_changes: bool | None
     # A description of the outcome for users.
     message: str
     # The name of that node, while it belongs to the cluster.
@@ -2921,9 +2934,7 @@ class TenantWhatIf(TypedDict):
     then: Outlook
 
 
-class TimelineSpan(TypedDict):
-    """An attempt, or several in the same state that began and finished at about the same times on one worker."""
-
+class _TimelineSpan(TypedDict):
     # The number of attempts.
     attempts: int
     # The length of the span in milliseconds, which grows while an attempt still runs.
@@ -2938,6 +2949,14 @@ class TimelineSpan(TypedDict):
     state: TaskState
     # The task of one of the attempts.
     task: str
+
+
+class TimelineSpan(_TimelineSpan, total=False):
+    """An attempt, or several in the same state that began and finished at about the same times on one worker."""
+
+    # The time before the start in which the worker fetched inputs, in milliseconds; the longest one of several
+    # attempts. Absent if it was below 500 ms.
+    input_wait_ms: int | None
 
 
 class TimeoutChanged(TypedDict):

@@ -156,6 +156,7 @@ impl Agent {
         }));
         let held = Held {
             is_parked: false,
+            input_wait_ms: 0,
             manifest: recovered.manifest.map(Box::new),
             context,
             assigned: recovered.assigned,

@@ -58,6 +58,7 @@ mod tests {
             devices: Vec::new(),
             phase: HeldPhase::Running,
             is_parked: false,
+            input_wait_ms: 0,
             age: None,
             manifest,
         }

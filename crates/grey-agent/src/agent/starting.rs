@@ -130,7 +130,7 @@ impl Agent {
 /// The result of an attempt that was stopped before it started.
 pub fn stopped_before_start(reason: StopReason, wall_ms: u64) -> (AttemptResult, Usage) {
     let message = match reason {
-        StopReason::Cancelled => "cancelled before it started",
+        StopReason::Cancelled | StopReason::KeyboardInterrupt => "cancelled before it started",
         StopReason::LeaseEnded => AttemptResult::LEASE_EXPIRED,
         StopReason::Infrastructure | StopReason::Drained | StopReason::Interrupted { .. } => {
             "stopped before it started"

@@ -198,6 +198,10 @@ endpoints! {
     get_task_exec_key(id: &str) = get "/v1/tasks/{id}/exec-key",
         ChangeWork, query Attempt, gives ExecutionKey,
         "Get the execution key of an attempt and its secret salt, to show what a proof is about";
+    get_task_changes(id: &str) = get "/v1/tasks/{id}/changes",
+        ReadWork, query Attempt, gives "application/octet-stream",
+        "Read the changes of a task with `list_changes`. A removed path follows `-`. An output follows `+` and its \
+         modification time, as 8 little-endian bytes of nanoseconds since 1970. Each path ends with a NUL";
     get_task_reads(id: &str) = get "/v1/tasks/{id}/reads", ReadWork, gives TaskReads,
         "List the paths that a cached task's last attempt has used outside of its inputs";
     get_task_provenance(id: &str) = get "/v1/tasks/{id}/provenance", ReadWork, gives TaskProvenance,
@@ -230,6 +234,8 @@ endpoints! {
         "Run a program inside of a running task, or connect to one of its ports. Request and response are streams of frames";
     cancel_task(id: &str) = post "/v1/tasks/{id}/cancel", ChangeWork, gives CancelResponse, repeat Always,
         "Cancel a task";
+    interrupt_task(id: &str) = post "/v1/tasks/{id}/interrupt", ChangeWork, gives CancelResponse, repeat Always,
+        "Cancel a task as Ctrl-C does. Its program gets SIGINT, and up to 10 minutes to exit until you also cancel it";
     set_task_timeout(id: &str) = post "/v1/tasks/{id}/timeout",
         ChangeWork, takes TimeoutRequest, gives TimeoutChanged, repeat Always,
         "Change the timeout of a task, also while it runs";

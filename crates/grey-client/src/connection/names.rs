@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use grey_api::items::{columns_of, label};
 use grey_api::{Client, JobStatus, TaskStatus, VERIFIES_LABEL, calls};
 
 use super::session::Target;
 use crate::error::{Error, REFUSED, UNREACHABLE, USAGE};
-use crate::items::{columns_of, label, shown_task};
+use crate::items::shown_task;
 use crate::{Reporter, harmless};
 
 /// The most pages of jobs that are searched. A server checks up to 5,000 ended jobs for each.

@@ -1,4 +1,4 @@
-//! Hints for a task that lacks a package or a program.
+//! Hints for a task that lacks a package, a program or a network.
 
 use std::path::Path;
 
@@ -47,6 +47,11 @@ async fn advise_in(
 ) {
     if result.exit_code == 0 {
         return;
+    }
+    if result.sandbox == "full" && result.outcome == "exited" && asked.network.is_none() {
+        reporter.note(
+            "the task had no network; --network internet gives it one, and --network none hides this hint",
+        );
     }
     let Ok(Some(source)) = Source::find(directory, None, &asked.command) else { return };
     if result.exit_code != NOT_FOUND && !end_of_stderr(client, result).await.contains(NO_MODULE) {

@@ -88,6 +88,14 @@ impl Destination {
         Some(if below.as_os_str().is_empty() { landing.top().to_owned() } else { landing.top().join(below) })
     }
 
+    /// The directory that the user has named, unless this is one below it or in object storage.
+    pub fn top(&self) -> Option<&Landing> {
+        match self {
+            Destination::Directory(landing, below) if below.as_os_str().is_empty() => Some(landing),
+            _ => None,
+        }
+    }
+
     /// Tells which of the files here this command sends. With `keeps_changes`, the user has named no outputs.
     pub fn note_inputs(&self, inputs: &Inputs, keeps_changes: bool) {
         if let Destination::Directory(landing, _) = self {
@@ -309,6 +317,9 @@ impl Destination {
             Destination::Directory(landing, below) => {
                 let path = below.join(path);
                 let (mut part, mut hash) = (landing.begin(&path)?, StreamDigest::new());
+                if digest.is_none() {
+                    part.skip_search();
+                }
                 while let Some(piece) = body.try_next().await? {
                     if digest.is_none() {
                         hash.update(&piece);

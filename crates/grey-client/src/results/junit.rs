@@ -4,13 +4,13 @@ use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
 use std::path::Path;
 
+use grey_api::items::label;
 use grey_api::{Client, ClientError, ErrorCode, StreamName, TaskStatus, calls};
 
 use super::task_results::every_task;
 use crate::connection::names::Selection;
 use crate::error::Error;
 use crate::files::atomic_file::write_whole;
-use crate::items::label;
 use crate::outcome::failure;
 
 /// The most characters of a command that names a task.

@@ -8,6 +8,11 @@ use std::time::SystemTime;
 
 use crate::system::{create_link, create_unnamed, give_name, set_permissions};
 
+/// The size of the largest file that is searched for paths.
+const MAX_SEARCHED_BYTES: usize = 1 << 20;
+/// The part of an attempt's directory before the number of its task.
+const ATTEMPT_DIRECTORY: &[u8] = b"/attempts/t";
+
 /// A name that is removed unless it was renamed.
 struct Temporary(Option<PathBuf>);
 
@@ -41,24 +46,43 @@ pub struct Part {
     temporary: Option<Temporary>,
     /// Its time of modification.
     time: SystemTime,
+    /// Its content, as long as it will be searched.
+    searched: Option<Vec<u8>>,
 }
 
 impl Part {
     pub fn create(directory: &Path, time: SystemTime) -> io::Result<Part> {
         if let Some(file) = create_unnamed(directory) {
-            return Ok(Part { file, temporary: None, time });
+            return Ok(Part { file, temporary: None, time, searched: Some(Vec::new()) });
         }
         let (temporary, file) = Temporary::create(directory, |path| File::create_new(path))?;
-        Ok(Part { file, temporary: Some(temporary), time })
+        Ok(Part { file, temporary: Some(temporary), time, searched: Some(Vec::new()) })
     }
 
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.searched.take_if(|content| content.len() + bytes.len() > MAX_SEARCHED_BYTES);
+        self.searched.iter_mut().for_each(|content| content.extend_from_slice(bytes));
         self.file.write_all(bytes)
+    }
+
+    /// Marks it as a log, whose paths nobody follows.
+    pub fn skip_search(&mut self) {
+        self.searched = None;
+    }
+
+    /// Whether it is small, and contains a path such as `/attempts/t12-e1`.
+    pub fn names_attempt_directory(&self) -> bool {
+        let content = self.searched.as_deref().unwrap_or_default();
+        memchr::memmem::find_iter(content, ATTEMPT_DIRECTORY).any(|start| {
+            let rest = content.get(start + ATTEMPT_DIRECTORY.len()..).unwrap_or_default();
+            let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+            matches!(rest.get(digits..), Some([b'-', b'e', b'0'..=b'9', ..]))
+        })
     }
 
     /// Gives the file its name. It takes over the permissions of the file that it replaces.
     pub fn finish(self, path: &Path, executable: bool, replaced: Option<&Metadata>) -> io::Result<()> {
-        let Part { file, temporary, time } = self;
+        let Part { file, temporary, time, .. } = self;
         // Some network file systems refuse to set times, and some have no permissions.
         drop(file.set_modified(time));
         match replaced.filter(|replaced| replaced.is_file()) {

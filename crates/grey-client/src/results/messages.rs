@@ -50,11 +50,11 @@ impl Messages {
         if result.exit_code != 0 || result.message.is_empty() {
             return;
         }
-        let count = &self.0[usize::from(result.is_incomplete())];
+        let count = &self.0[usize::from(result.has_lost_work())];
         count.set(count.get() + 1);
         match count.get() {
             ..=MAX_MESSAGES => report_message(&format!("{}: ", result.task), result, reporter),
-            count if count == MAX_MESSAGES + 1 && result.is_incomplete() => {
+            count if count == MAX_MESSAGES + 1 && result.has_lost_work() => {
                 reporter.notify(
                     NoticeKind::ResultIncomplete,
                     &format!("more results may be incomplete; {WAY_TO_EACH}"),

@@ -1,11 +1,10 @@
 //! Fetches the tasks of a job, and a task's output files and proof.
 
 use std::path::{Component, Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use grey_api::{
-    Call, Client, FileStatus, NoteKind, TaskList, TaskRequest, TaskResult, TaskStatus, calls, queries,
-};
+use grey_api::{Call, Client, FileStatus, NoteKind, TaskList, TaskResult, TaskStatus, calls, queries};
+use grey_directory::decode_changes;
 use grey_proof::{DIRECTORY_MARK, RootFile};
 
 use super::destination::Destination;
@@ -97,7 +96,8 @@ pub async fn save_kept_files(
         reporter.notify(NoticeKind::ResultIncomplete, &harmless(&kept.message));
     }
     let count = count_of_files(kept);
-    if count == 0 {
+    // A worker that lists changes also keeps files.
+    if count == 0 && kept.has_changes.is_none() {
         reporter.notify(
             NoticeKind::DataLost,
             &format!(
@@ -149,32 +149,24 @@ pub fn relative(file: &FileStatus) -> Option<PathBuf> {
     (inside && relative.components().next().is_some()).then_some(relative)
 }
 
-/// The output limit for the changes of a project. They can be the whole result of a long run.
-const PROJECT_OUTPUT_BYTES: u64 = 4 << 30;
-
-/// Lets a task with a project keep all new and changed files, unless it names outputs.
-pub fn keep_changes_of_project(task: &mut TaskRequest) {
-    let has_project = task.directories.iter().any(|directory| directory.path.is_empty());
-    if has_project {
-        keep_changes(task);
-    }
-}
-
-/// Whether a task keeps all new and changed files, and names none.
-pub fn keeps_changes(task: &TaskRequest) -> bool {
-    task.outputs.is_empty() && task.optional_outputs == ["**"]
-}
-
-/// Lets a task keep all new and changed files, unless it names outputs.
-pub fn keep_changes(task: &mut TaskRequest) {
-    if task.outputs.is_empty() && task.optional_outputs.is_empty() && task.output_paths.is_empty() {
-        task.optional_outputs.push("**".to_owned());
-        task.output_limit_bytes.get_or_insert(PROJECT_OUTPUT_BYTES);
-    }
-}
-
-/// Fetches an attempt's output files.
+/// Fetches an attempt's output files, and applies its other changes.
 pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination) -> Result<(), Error> {
+    let Some(landing) = to.top().filter(|_| result.has_changes == Some(true)) else {
+        return save_files(client, result, to).await;
+    };
+    let list = client.call(calls::get_task_changes(&result.task).attempt(result.attempt)).await?;
+    let changes = decode_changes(&list).map_err(|error| Error::failed(error.to_string()))?;
+    landing.set_times(&changes, SystemTime::UNIX_EPOCH + Duration::from_millis(result.started_at_ms));
+    // First, because a file system that ignores case takes a new `A` for the old `a`.
+    if result.exit_code == 0 {
+        landing.apply_removals(&changes)?;
+    }
+    save_files(client, result, to).await?;
+    landing.set_directory_times();
+    Ok(())
+}
+
+async fn save_files(client: &Client, result: &TaskResult, to: &Destination) -> Result<(), Error> {
     to.create(Path::new(""))?;
     let expired = Expired::default();
     if let Some(directory) = &result.directory {

@@ -32,7 +32,7 @@ pub async fn save_together(
     let messages = Messages::default();
     every_task(client, job, None, async |task| {
         ran.extend(task.result.iter().filter(|result| result.cached_from.is_none()).map(|_| task.id.clone()));
-        if let Some(result) = task.result.as_ref().filter(|result| to.is_some() || result.is_incomplete()) {
+        if let Some(result) = task.result.as_ref().filter(|result| to.is_some() || result.has_lost_work()) {
             messages.add(result, reporter);
         }
         let Some(result) =

@@ -1,12 +1,13 @@
 //! The end of a run: the task's files, its summary and its proof.
 
-use grey_api::{Address, Client, TaskRequest, TaskResult, TaskStatus, calls};
+use grey_api::{Address, Client, NoteKind, TaskRequest, TaskResult, TaskStatus, calls};
 
 use super::record::Wishes;
 use crate::connection::stop_signals::is_stopping;
 use crate::error::{Error, INTERRUPTED, RUN_FAILED};
 use crate::outcome::summarise;
-use crate::results::destination::with_way_to_results;
+use crate::results::destination::{Destination, with_way_to_results};
+use crate::results::landing::Landing;
 use crate::results::task_results::{count_of_files, save_kept_files, save_outputs, save_proof};
 use crate::submission::advice::{advice, unsent_stdin};
 use crate::system::has_unread_input;
@@ -103,7 +104,14 @@ async fn finish(
     if wishes.view.resumes {
         note_earlier_attempts(client, result, reporter).await;
     }
-    summarise(result, reporter);
+    let has_removed =
+        wishes.results.as_ref().and_then(Destination::top).is_some_and(Landing::has_applied_removals);
+    summarise(&if has_removed { without_removals(result) } else { result.clone() }, reporter);
+    let lacks_changes =
+        result.has_changes.is_none() && result.outcome == "exited" && result.cached_from.is_none();
+    if lacks_changes && asked.is_some_and(|asked| asked.list_changes) {
+        reporter.notify(NoticeKind::InputsDiffer, "`like_shell` had no effect, so all inputs had the same time; the cluster and its worker need an upgrade");
+    }
     if let Some(asked) = asked {
         advise(client, asked, result, reporter).await;
     }
@@ -121,6 +129,14 @@ async fn finish(
         reporter.note(&format!("next: grey task proof {} --out proof.json", result.task));
     }
     saved.map(|()| result.exit_code).map_err(|error| with_way_to_results(error, &result.job))
+}
+
+/// The result without the note that removed files stay.
+fn without_removals(result: &TaskResult) -> TaskResult {
+    let notes =
+        Vec::from_iter(result.notes.iter().filter(|note| note.kind != NoteKind::FilesRemoved).cloned());
+    let message = Vec::from_iter(notes.iter().map(|note| note.text.as_str())).join("; ");
+    TaskResult { notes, message, ..result.clone() }
 }
 
 async fn advise(client: &Client, asked: &TaskRequest, result: &TaskResult, reporter: &dyn Reporter) {

@@ -1,4 +1,4 @@
-//! Warns of programs that decide by the times of files, which do not travel to a task.
+//! Warns of programs that decide by the times of files, if these do not travel to a task.
 
 use grey_api::TaskRequest;
 
@@ -22,7 +22,9 @@ fn trusting_times(command: &[String]) -> Option<(&'static str, char)> {
 }
 
 pub(super) fn warn_of_file_times(tasks: &[TaskRequest], reporter: &dyn Reporter) {
-    let mut with_files = tasks.iter().filter(|task| !task.directories.is_empty() || task.inputs.len() > 1);
+    let mut with_files = tasks
+        .iter()
+        .filter(|task| task.input_times.is_none() && (!task.directories.is_empty() || task.inputs.len() > 1));
     if let Some((name, option)) = with_files.find_map(|task| trusting_times(&task.command)) {
         reporter.notify(
             NoticeKind::InputsDiffer,

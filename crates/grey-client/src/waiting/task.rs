@@ -7,8 +7,8 @@ use grey_api::{Client, TaskStatus, calls};
 use super::SILENT_MS;
 use crate::connection::retry::await_cluster;
 use crate::connection::stop_signals::StopSignals;
-use crate::error::Error;
-use crate::{Reporter, harmless};
+use crate::error::{Error, INTERRUPTED};
+use crate::{NoticeKind, Reporter, harmless};
 
 /// How long one request waits for the task to end, in milliseconds.
 const REQUEST_WAIT_MS: u64 = 30_000;
@@ -16,10 +16,14 @@ const REQUEST_WAIT_MS: u64 = 30_000;
 const PROGRESS_MS: u64 = 1_000;
 /// How long a cancel may still take after a second signal. Both signals can come at once.
 const LAST_CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often an interrupted task is asked whether it has exited.
+const STOPPING_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The effect of the first Ctrl-C or SIGTERM.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum OnSignal {
+    /// Ctrl-C sends the program `SIGINT`, and the next signal cancels it as usual.
+    Interrupt,
     Cancel,
     Detach,
 }
@@ -35,11 +39,13 @@ pub async fn wait(
     let mut tries = 0;
     let begun = Instant::now();
     let mut cancelling = false;
+    let mut is_interrupted = false;
     let mut wait_ms = SILENT_MS;
     let mut said = None;
     loop {
         tokio::select! {
             status = client.call(calls::get_task(task).wait_ms(wait_ms)) => match status {
+                Ok(status) if status.stopping && is_interrupted && !cancelling => tokio::time::sleep(STOPPING_INTERVAL).await,
                 Ok(status) if status.ended() => return Ok(Some(status)),
                 Ok(status) => {
                     let is_silent = reporter.shows_progress() && !reporter.has_output();
@@ -64,6 +70,12 @@ pub async fn wait(
                 if cancelling || on_signal == OnSignal::Detach {
                     return Ok(None);
                 }
+                if on_signal == OnSignal::Interrupt && !is_interrupted && stops.exit_status == INTERRUPTED {
+                    is_interrupted = true;
+                    if interrupt(client, task, stops, reporter).await {
+                        continue;
+                    }
+                }
                 cancelling = true;
                 reporter.note(&format!("cancelling {task}; Ctrl-C again detaches from it"));
                 let mut request = client.call(calls::cancel_task(task));
@@ -78,6 +90,20 @@ pub async fn wait(
                 }
             }
         }
+    }
+}
+
+/// Returns whether the cluster has taken the interrupt before the next signal.
+async fn interrupt(client: &Client, task: &str, stops: &mut StopSignals, reporter: &dyn Reporter) -> bool {
+    reporter.note(&format!("interrupting {task}; Ctrl-C again stops it"));
+    tokio::select! {
+        answer = client.call(calls::interrupt_task(task)) => answer
+            .inspect_err(|error| {
+                let text = format!("the program gets SIGTERM, because the cluster has not taken the interrupt: {error}");
+                reporter.notify(NoticeKind::TaskDisturbed, &harmless(&text));
+            })
+            .is_ok(),
+        () = stops.recv() => false,
     }
 }
 

@@ -116,5 +116,6 @@ declare_commands! {
         ConfirmTime = 118, since RESILIENCE_LEVEL => confirm_time;
         RewindSchedule = 120, since RESILIENCE_LEVEL => rewind_schedule;
         SetTally = 126, since PROJECT_LEVEL => set_tally;
+        KeyboardInterrupt = 136, since SHELL_LEVEL => keyboard_interrupt;
     }
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::{Job, Phase};
 use super::transitions::{CANCELLED, End, PENDING, held_count};
-use crate::model::{Answer, AttemptId, Effect, JobId, Rejection, TaskId, TaskRange, TenantId};
+use crate::model::{Ability, Answer, AttemptId, Effect, JobId, Rejection, TaskId, TaskRange, TenantId};
 use crate::state::{Stop, Transaction};
 
 /// The job or task that a command changes.
@@ -24,7 +24,36 @@ pub struct Cancel {
     pub wall_ms: u64,
 }
 
+/// Cancels a task as Ctrl-C does: its program gets `SIGINT`, and time to save its work until a [`Cancel`] follows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyboardInterrupt {
+    /// The tenant that must own the task.
+    pub tenant: TenantId,
+    pub task: TaskId,
+    /// Wall clock of the receiving server, milliseconds since 1970.
+    pub wall_ms: u64,
+}
+
 impl Transaction<'_> {
+    pub(crate) fn keyboard_interrupt(&mut self, body: KeyboardInterrupt) -> Result<Answer, Stop> {
+        let KeyboardInterrupt { tenant, task, wall_ms } = body;
+        let earlier = self.effects.len();
+        let answer = self.cancel(Cancel { tenant, target: Target::Task(task), wall_ms })?;
+        // Nothing of this is stored. A worker that misses the message is told to stop when it registers again.
+        for effect in self.effects.iter_mut().skip(earlier) {
+            if let Effect::Stop { worker, attempt } = *effect
+                && self
+                    .rows
+                    .workers
+                    .get(&worker)
+                    .is_some_and(|row| row.abilities.has(Ability::KeyboardInterrupt))
+            {
+                *effect = Effect::KeyboardInterrupt { worker, attempt };
+            }
+        }
+        Ok(answer)
+    }
+
     pub(crate) fn cancel(&mut self, body: Cancel) -> Result<Answer, Stop> {
         let (job, row, tasks) = self.target(body.tenant, body.target)?;
         self.rows.meta.wall_ms = body.wall_ms;
@@ -126,7 +155,21 @@ impl Transaction<'_> {
                 self.forget_generation(task);
             }
             match live.phase {
-                Phase::Stopping { .. } => continue,
+                Phase::Stopping { worker } => {
+                    // This ends the time that a keyboard interrupt has given.
+                    if self
+                        .rows
+                        .workers
+                        .get(&worker)
+                        .is_some_and(|row| row.abilities.has(Ability::KeyboardInterrupt))
+                    {
+                        stops.push((
+                            true,
+                            Effect::Stop { worker, attempt: AttemptId { task, epoch: live.epoch } },
+                        ));
+                    }
+                    continue;
+                }
                 Phase::Ready | Phase::Backoff { .. } | Phase::InGang => {
                     self.dequeue(tenant, 1)?;
                     self.end_task(task, job, PENDING, End::Cancelled)?;

@@ -256,6 +256,7 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
         return refuse("channel", "cannot be combined with `stdin` or the cache; leave one out", 0);
     }
     spec.check_secrets()?;
+    unproved_inputs(&spec.options)?;
     start_and_stop(&spec.options)?;
     surroundings(spec)?;
     if spec.options.internet.is_some() && spec.options.full_isolation.is_none() {
@@ -265,6 +266,22 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
         return refuse("network", "is both `internet` and `host`", 0);
     }
     spec.options.limits.map_or(Ok(()), |caps| caps.check())
+}
+
+/// Checks the inputs that have no digest in a proof.
+fn unproved_inputs(options: &TaskOptions) -> Result<(), Rejection> {
+    let field = match (&options.input_times, &options.download_cache) {
+        (Some(times), _) if times.size_bytes > limits::FILE_LIST_BYTES => {
+            return refuse("input_times", "is too large", limits::FILE_LIST_BYTES);
+        }
+        (Some(_), _) => "input_times",
+        (None, Some(_)) => "download_cache",
+        (None, None) => return Ok(()),
+    };
+    if options.cache.or(options.reproducible).is_some() || options.reexecutions.is_some() {
+        return refuse(field, "cannot be combined with the cache, `verify` or `reproducible`", 0);
+    }
+    Ok(())
 }
 
 fn output_paths(spec: &TaskSpec) -> Result<(), Rejection> {

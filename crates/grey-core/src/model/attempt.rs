@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::entering::{Entered, Influences};
 use super::ids::{Epoch, TaskRange};
-use super::level::{ENTERING_LEVEL, NOTES_LEVEL, SITE_LEVEL, WATCH_LEVEL};
+use super::level::{ENTERING_LEVEL, NOTES_LEVEL, SHELL_LEVEL, SITE_LEVEL, WATCH_LEVEL};
 use super::note::{Note, NoteKind};
 use super::tagged::tagged_fields;
 use super::tagged::tail::Tail;
@@ -206,6 +206,21 @@ tagged_fields! {
         run_as: Box<RunAs> = 4, since SITE_LEVEL;
         /// The facts in its message. Without this field, the message is empty, or its worker could not send notes.
         notes: Vec<Note> = 5, since NOTES_LEVEL;
+        /// The list of its changes, in an encoding of workers, if its task has the option `list_changes`.
+        changes: Box<Content> = 6, since SHELL_LEVEL;
+        /// The time for which its worker fetched inputs before the start, in milliseconds, if that took long.
+        input_wait_ms: u32 = 7, since NOTES_LEVEL;
+    }
+}
+
+impl ResultFields {
+    /// The lists of its reads and of its changes.
+    pub fn lists(&self) -> impl Iterator<Item = &Content> {
+        self.reads.iter().map(|reads| &reads.list).chain(self.changes.as_deref())
+    }
+
+    pub fn lists_mut(&mut self) -> impl Iterator<Item = &mut Content> {
+        self.reads.iter_mut().map(|reads| &mut reads.list).chain(self.changes.as_deref_mut())
     }
 }
 
@@ -312,13 +327,13 @@ impl AttemptResult {
         flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag))
     }
 
-    /// The blobs among its streams, its files and its reads, streams first; `true` for a stream. Of a directory, it has
+    /// The blobs among its streams, its files and its lists, streams first; `true` for a stream. Of a directory, it has
     /// only the index.
     pub fn blobs(&self) -> impl Iterator<Item = (bool, BlobReference)> + '_ {
         let streams = [&self.stdout, &self.stderr].into_iter().map(|content| (true, content));
         let files = self.files.iter().map(|file| (false, &file.content));
-        let reads = self.added.reads.iter().map(|reads| (false, &reads.list));
-        streams.chain(files).chain(reads).filter_map(|(is_stream, content)| match content {
+        let lists = self.added.lists().map(|list| (false, list));
+        streams.chain(files).chain(lists).filter_map(|(is_stream, content)| match content {
             Content::Blob(blob) => Some((is_stream, *blob)),
             Content::Directory(directory) => Some((is_stream, directory.index)),
             Content::Inline(_) => None,

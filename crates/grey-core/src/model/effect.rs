@@ -84,6 +84,8 @@ pub enum Effect {
         worker: WorkerId,
         attempt: AttemptId,
     },
+    /// Ask the worker to stop an attempt as Ctrl-C does. Leader only.
+    KeyboardInterrupt { worker: WorkerId, attempt: AttemptId },
     /// Ask the worker to stop an attempt whose task goes on. Leader only.
     Interrupt {
         worker: WorkerId,

@@ -176,3 +176,6 @@ pub const SITE_LEVEL: u16 = 36;
 
 /// Introduces the notes of results.
 pub const NOTES_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces the times of inputs, lists of changes, keyboard interrupts, best-effort outputs and download caches.
+pub const SHELL_LEVEL: u16 = OPEN_LEVEL;

@@ -102,6 +102,9 @@ pub const MESSAGE_BYTES: usize = 512;
 /// Notes of a result. The text of each has at most [`MESSAGE_BYTES`].
 pub const RESULT_NOTES: usize = 8;
 
+/// Bytes of the list of a task's input times, and of the list of an attempt's changes.
+pub const FILE_LIST_BYTES: u64 = 60 * 1024 * 1024;
+
 /// The longest timeout: 30 days, in milliseconds.
 pub const TIMEOUT_MS: u64 = 30 * 24 * 3_600 * 1_000;
 

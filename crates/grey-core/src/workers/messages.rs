@@ -106,6 +106,8 @@ pub enum WorkerMessage {
     /// The worker may report results with [notes](crate::Note). Only for workers that announced
     /// [`crate::Ability::Notes`].
     OfferNotes,
+    /// Stop a cancelled attempt as Ctrl-C does. Only for workers that announced [`crate::Ability::KeyboardInterrupt`].
+    KeyboardInterrupt(AttemptId),
 }
 
 /// The cluster's answer to a report.

@@ -442,15 +442,25 @@ fn check_shape(body: &Report) -> Result<(), Rejection> {
         if run.tasks.count == 0 || run.usage.len() != run.tasks.count as usize {
             return refuse("finished", "has a run whose figures do not match its tasks", 0);
         }
-        if let Some(reads) = &run.result.added.reads {
-            let fits = match &reads.list {
-                Content::Inline(bytes) => bytes.len() <= limits::INLINE_OUTPUT_BYTES,
-                Content::Blob(_) => true,
-                Content::Directory(_) => false,
-            };
-            if !fits || reads.not_cached.as_ref().is_some_and(|why| why.len() > limits::MESSAGE_BYTES) {
-                return refuse("reads", "are too long for a report", limits::INLINE_OUTPUT_BYTES as u64);
-            }
+        let fits = |list: &Content| match list {
+            Content::Inline(bytes) => bytes.len() <= limits::INLINE_OUTPUT_BYTES,
+            Content::Blob(_) => true,
+            Content::Directory(_) => false,
+        };
+        if let Some(reads) = &run.result.added.reads
+            && (!fits(&reads.list)
+                || reads.not_cached.as_ref().is_some_and(|why| why.len() > limits::MESSAGE_BYTES))
+        {
+            return refuse("reads", "are too long for a report", limits::INLINE_OUTPUT_BYTES as u64);
+        }
+        if run
+            .result
+            .added
+            .changes
+            .as_deref()
+            .is_some_and(|list| !fits(list) || list.size_bytes() > limits::FILE_LIST_BYTES)
+        {
+            return refuse("changes", "are too long for a report", limits::INLINE_OUTPUT_BYTES as u64);
         }
         let notes = run.result.added.notes.as_deref().unwrap_or_default();
         if notes.len() > limits::RESULT_NOTES

@@ -228,6 +228,33 @@ fn cancelled_task_charges_quota_until_its_attempt_has_stopped() {
 }
 
 #[test]
+fn keyboard_interrupt_cancels_and_only_a_cancel_then_stops_the_program() {
+    let task = TaskId(1);
+    let attempt = AttemptId { task, epoch: Epoch(1) };
+    let stop = Effect::Stop { worker: WORKER, attempt };
+    let interrupt = Effect::KeyboardInterrupt { worker: WORKER, attempt };
+    for (ability, first, second) in
+        [(Some(grey_core::Ability::KeyboardInterrupt), &interrupt, Some(&stop)), (None, &stop, None)]
+    {
+        let mut state = founded_at_newest().0;
+        let Command::RegisterWorker(mut worker) = register(1, 1, 100, vec![]) else { unreachable!() };
+        worker.abilities = grey_core::Abilities::default().with(ability);
+        applied(&mut state, Command::RegisterWorker(worker));
+        applied(&mut state, Command::Submit(submit(vec![(spec("a"), 1)])));
+        place_all(&mut state);
+        let mut signals = |command| {
+            let mut effects = applied(&mut state, command).effects.into_iter();
+            effects.find(|effect| [&stop, &interrupt].contains(&effect))
+        };
+        let pressed = grey_core::KeyboardInterrupt { tenant: TENANT, task, wall_ms: 0 };
+        assert_eq!(signals(Command::KeyboardInterrupt(pressed)).as_ref(), Some(first));
+        let cancel = Cancel { tenant: TENANT, target: Target::Task(task), wall_ms: 0 };
+        assert_eq!(signals(Command::Cancel(cancel)).as_ref(), second);
+        assert_eq!(phase(&state, 1), Some(Phase::Stopping { worker: WORKER }));
+    }
+}
+
+#[test]
 fn cancelled_job_ends_at_time_of_cancel() {
     let ended_at = |effects: &[Effect]| {
         effects.iter().find_map(|effect| match effect {

@@ -100,6 +100,9 @@ fn cases() -> Vec<Case> {
         workdir = Some(text()) => Miss, Keeps;
         // Servers then replace it by the user who has asked for the rerun.
         run_as = Some(grey_core::RunAs { name: text(), uid: 1_000 }) => Miss, Keeps;
+        download_cache = Some(Box::default()) => Miss, Keeps;
+        // Only a task that is never cached can have them.
+        input_times = Some(Box::new(blob(1, 1))) => Hit, Keeps;
         directories = Some(vec![InputDirectory { path: text(), content: directory }]) => Miss, Keeps;
         trees = Some(vec![TaskTree { place: "/".to_owned(), blob: blob(1, 1) }]) => Miss, Keeps;
         environment_layers = Some(vec![blob(1, 1)]) => Miss, Keeps;
@@ -147,6 +150,8 @@ fn cases() -> Vec<Case> {
         no_entering = set => Hit, Keeps;
         reproducible = set => Hit, Keeps;
         keep_on_cancel = set => Hit, Keeps;
+        list_changes = set => Hit, Keeps;
+        best_effort_outputs = set => Hit, Keeps;
         read_check = Some(grey_core::ReadCheck::Strict) => Hit, Keeps;
         cache = None => Hit, Keeps;
         refresh = set => Hit, Keeps;

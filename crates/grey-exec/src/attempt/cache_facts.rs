@@ -14,6 +14,9 @@ impl Running<'_> {
             .filter(|_| matches!(outcome, Outcome::Exited(_) | Outcome::Signaled(_)))
         {
             None => return ResultFields::default(),
+            Some(_) if self.has_dropped_outputs => {
+                Some(Reads { not_cached: Some("it has dropped output files".to_owned()), ..Reads::NONE })
+            }
             Some(ReadCheck::Off) => None,
             Some(_) if spec.is_watched() => Some(self.ground.inspector.reads_of(
                 self.directory,

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use grey_agent::Execution;
+use grey_agent::{Execution, SharedDirectory};
 use grey_core::{Outcome, UnixUser};
 
 use super::limits::Capped;
@@ -37,6 +37,7 @@ pub(super) fn confine<'a>(
     execution: &Execution,
     capped: Option<&Capped<'_>>,
     account: Option<&Account>,
+    cache: Option<&SharedDirectory>,
     plan: &mut Plan,
 ) -> Result<Option<Confined<'a>>, NotStarted> {
     if execution.spec.options.full_isolation.is_none() {
@@ -48,7 +49,9 @@ pub(super) fn confine<'a>(
     };
     check_workdir(execution)?;
     plan.network = Network::of(&execution.spec, ground.network);
-    let common = surroundings::common(&execution.surroundings, &plan.directory);
+    let mut shown = execution.surroundings.clone();
+    shown.directories.extend(cache.cloned());
+    let common = surroundings::common(&shown, &plan.directory);
     let sees = common.filter(|_| ground.shim_client.takes_prepared()).map_or(Sees::Own, Sees::Common);
     // An account may have a group of the system, such as `users`. It gets that below, since this machine has named it.
     let mapped = account.map(|account| UnixUser::with_own_group(account.identity.user.uid));
@@ -66,7 +69,6 @@ pub(super) fn confine<'a>(
         let has_home = mounts.any(|mount| mount.writable && account.home.starts_with(&mount.place));
         show_account(account, &if has_home { account.home.clone() } else { plan.work() }, &mut confinement);
     }
-    let mut shown = execution.surroundings.clone();
     if !ground.shim_client.takes_devices() {
         shown.devices.clear();
     }

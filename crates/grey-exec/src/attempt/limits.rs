@@ -127,6 +127,10 @@ impl<'a> Capped<'a> {
         self.resource_caps.group.caps.memory_bytes
     }
 
+    pub(crate) fn disk_cap_bytes(&self) -> u64 {
+        self.resource_caps.disk_bytes
+    }
+
     pub(crate) fn group(&self) -> Group {
         self.resource_caps.group
     }

@@ -5,9 +5,11 @@
 
 mod cache_facts;
 mod distributed;
+mod home;
 mod isolation;
 pub(crate) mod limits;
 mod outcome;
+mod output_files;
 mod prepare;
 pub(crate) mod shortage;
 mod start_fault;
@@ -21,7 +23,8 @@ use std::time::Duration;
 use grey_agent::{Captured, CapturedFile, Executed, Execution, StopReason};
 use grey_core::limits::MESSAGE_BYTES;
 use grey_core::{
-    AttemptId, AttemptResult, Note, NoteKind, Outcome, ResultFields, SandboxLevel, Usage, UsageSource, amount,
+    AttemptId, AttemptResult, Content, Note, NoteKind, Outcome, ResultFields, SandboxLevel, Usage,
+    UsageSource, amount,
 };
 use limits::{Capped, Limits};
 use rustix::event::{PollFd, PollFlags, poll};
@@ -30,12 +33,12 @@ use rustix::pipe::PipeFlags;
 use shortage::{OUTPUT_FILLS_DISK, Shortages, is_shortage};
 
 use crate::directory::{AttemptDirectory, STDERR, STDOUT, WorkDirectory};
+use crate::download_cache::{CacheError, DownloadCaches, HeldCache};
 use crate::inputs::{Inputs, NotPlaced, Placement};
 use crate::noop::wall_clock_ms;
 use crate::os::clock::{in_ns, monotonic_ns, timespec};
 use crate::os::fence::Fence;
 use crate::output::capture::{Brought, Capture, Taken};
-use crate::output::collect::{Collected, Refusal, collect};
 use crate::output::state::left_behind;
 use crate::output::watch::OutputWatch;
 use crate::protocol::message::{Clock, End, Halted, ToShim};
@@ -59,7 +62,7 @@ const ROOM_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Outcome and message of a stopped attempt.
 fn stopped(reason: StopReason) -> (Outcome, &'static str) {
     let message = match reason {
-        StopReason::Cancelled => "the task was cancelled",
+        StopReason::Cancelled | StopReason::KeyboardInterrupt => "the task was cancelled",
         StopReason::LeaseEnded => AttemptResult::LEASE_EXPIRED,
         StopReason::Infrastructure | StopReason::Drained => "the worker stopped the attempt",
         StopReason::Interrupted { .. } => "the cluster interrupted the attempt",
@@ -116,6 +119,7 @@ pub(crate) struct Ground<'a> {
     pub(crate) inputs: &'a Inputs,
     pub(crate) inspector: &'a Inspector,
     pub(crate) accounts: &'a Accounts,
+    pub(crate) download_caches: &'a Arc<DownloadCaches>,
 }
 
 /// The result of [`run`] and [`resume`].
@@ -179,9 +183,33 @@ fn start_and_run(
         .map_err(|message| NotStarted::Ended(Outcome::Infrastructure, message))?;
     plan.is_watched = execution.spec.is_watched() && ground.shim_client.takes_watches();
     plan.has_channel = execution.spec.options.channel.is_some() && ground.shim_client.takes_channels();
-    account.iter().try_for_each(|account| user::log_in(account, execution, &mut plan))?;
+    ground.download_caches.purge(execution).map_err(|error| match error {
+        CacheError::InUse => NotStarted::Ended(Outcome::InputRefused, error.to_string()),
+        CacheError::Io(error) => NotStarted::failed("the download cache cannot be purged", error),
+    })?;
+    let cache = ground.download_caches.hold(execution);
+    let no_home = |error| NotStarted::failed("the task's home cannot be prepared", error);
+    let is_full = execution.spec.options.full_isolation.is_some();
+    let mapped = account.as_ref().map(|account| account.identity.user);
+    let user = mapped.or(execution.spec.attempt_facts().user.filter(|_| is_full));
+    let shown = cache.as_ref().map(|cache| cache.open(user, is_full)).transpose().map_err(no_home)?;
+    account.iter().try_for_each(|account| user::log_in(account, execution, shown.as_ref(), &mut plan))?;
     let capped = isolation::cap(ground, execution, &mut plan)?;
-    let confined = isolation::confine(ground, execution, capped.as_ref(), account.as_deref(), &mut plan)?;
+    let confined = isolation::confine(
+        ground,
+        execution,
+        capped.as_ref(),
+        account.as_deref(),
+        shown.as_ref(),
+        &mut plan,
+    )?;
+    if home::has_own_home(&execution.spec) {
+        home::create(&directory, plan.user()).map_err(no_home)?;
+        shown
+            .iter()
+            .try_for_each(|shown| home::link_cache(&directory, shown, execution, &mut plan))
+            .map_err(no_home)?;
+    }
     let placement = Placement {
         user: plan.user(),
         may_mount: ground.fence == Fence::Namespaces && ground.shim_client.takes_layers(),
@@ -229,7 +257,7 @@ fn start_and_run(
     let captures = [Capture::new(STDOUT, out), Capture::new(STDERR, err)];
     let ran = (started_ns, started_at_ms);
     let pipes = pipes.map(Some);
-    let watched = Watched { level, mailbox, captures, pipes, capped, confined, may_begin_again: true };
+    let watched = Watched { level, mailbox, captures, pipes, capped, confined, cache, may_begin_again: true };
     Ok(Running::new(ground, execution, pending_control, &directory, watched).run(ran, started))
 }
 
@@ -270,7 +298,9 @@ pub(crate) fn resume(
         confinement.zip(ground.confiner).map(|(confinement, confiner)| confiner.resume(&confinement));
     let level = level_of(capped.as_ref(), confined.as_ref(), found.fence.level());
     let mailbox = found.mailbox;
-    let watched = Watched { level, mailbox, captures, pipes, capped, confined, may_begin_again: false };
+    let cache = ground.download_caches.hold(execution);
+    let watched =
+        Watched { level, mailbox, captures, pipes, capped, confined, cache, may_begin_again: false };
     Running::new(ground, execution, pending_control, &directory, watched).run(ran, started)
 }
 
@@ -303,6 +333,7 @@ struct Watched<'a> {
     level: SandboxLevel,
     capped: Option<Capped<'a>>,
     confined: Option<Confined<'a>>,
+    cache: Option<HeldCache>,
     mailbox: Arc<Mailbox>,
     captures: [Capture; 2],
     pipes: [Option<OwnedFd>; 2],
@@ -319,6 +350,7 @@ struct Running<'a> {
     capped: Option<Capped<'a>>,
     /// Kept until the last process is gone.
     confined: Option<Confined<'a>>,
+    cache: Option<HeldCache>,
     streams: [Stream; 2],
     may_begin_again: bool,
     is_started: bool,
@@ -331,6 +363,10 @@ struct Running<'a> {
     trouble: Option<(Outcome, String)>,
     /// The facts in the message of its result.
     notes: Vec<Note>,
+    /// The list of its changes, if its task asks for one.
+    changes: Option<Vec<u8>>,
+    /// Whether it has dropped files that a task without `best_effort_outputs` would have failed for.
+    has_dropped_outputs: bool,
 }
 
 impl<'a> Running<'a> {
@@ -341,7 +377,7 @@ impl<'a> Running<'a> {
         directory: &'a AttemptDirectory,
         watched: Watched<'a>,
     ) -> Running<'a> {
-        let Watched { level, capped, confined, mailbox, captures, pipes, may_begin_again } = watched;
+        let Watched { level, capped, confined, cache, mailbox, captures, pipes, may_begin_again } = watched;
         let ([out, err], [stdout, stderr]) = (captures, pipes);
         let streams = [Stream { pipe: stdout, capture: out }, Stream { pipe: stderr, capture: err }];
         let (is_started, is_over, lacks_room, trouble) = (false, false, false, None);
@@ -354,6 +390,7 @@ impl<'a> Running<'a> {
             mailbox,
             capped,
             confined,
+            cache,
             streams,
             may_begin_again,
             is_started,
@@ -363,6 +400,8 @@ impl<'a> Running<'a> {
             usage_source: UsageSource::ResourceUsage,
             trouble,
             notes: Vec::new(),
+            changes: None,
+            has_dropped_outputs: false,
         }
     }
 
@@ -373,6 +412,7 @@ impl<'a> Running<'a> {
             Ending::Left => {
                 self.capped.take().into_iter().for_each(Capped::leave);
                 self.confined.take().into_iter().for_each(Confined::leave);
+                self.cache.take().into_iter().for_each(HeldCache::leave);
                 return Ran::Left;
             }
             Ending::Ended(End { halted: None, last, .. }) if self.may_begin_again => {
@@ -423,9 +463,7 @@ impl<'a> Running<'a> {
             outcome = requeued;
         }
         if let Outcome::Exited(status) = outcome.0 {
-            let (collected, instead) = self.collect(status);
-            files = collected;
-            outcome = instead.unwrap_or(outcome);
+            (files, outcome) = self.collect(status);
             if status == 0 {
                 outcome.1 = self.with_killed_stragglers(outcome.1);
             }
@@ -519,7 +557,9 @@ impl<'a> Running<'a> {
     fn check_disk(&mut self) {
         if self.trouble.is_none()
             && let Some(capped) = &mut self.capped
-            && let Some(message) = capped.check_disk(self.directory.descriptor())
+            && let Some(message) = capped
+                .check_disk(self.directory.descriptor())
+                .or_else(|| self.cache.as_mut()?.objection(capped.disk_cap_bytes()))
         {
             self.halt(Halted::OutputLimit, Outcome::OutputLimit, message);
         }
@@ -653,6 +693,7 @@ impl<'a> Running<'a> {
             (Ok(stdout), Ok(stderr)) => {
                 let mut executed = executed(stdout, stderr, files, outcome, &message);
                 executed.added.add_notes(self.notes);
+                executed.added.changes = self.changes.map(|list| Box::new(Content::Inline(list)));
                 executed
             }
             (Err(error), _) | (_, Err(error)) => {
@@ -671,42 +712,6 @@ impl<'a> Running<'a> {
             texts.push(text);
         }
         texts.join("; ")
-    }
-
-    /// The output files of a program that was stopped. Its outcome stays, and `message` gets the reason if they are lost.
-    fn collect_rest(&mut self, message: &mut String) -> Vec<CapturedFile> {
-        let lost =
-            |why| (Vec::new(), Some((NoteKind::FilesLeftOut, format!("its output files are lost: {why}"))));
-        let (files, left_out) =
-            match collect(self.directory, &self.execution.spec, self.left_bytes(), !self.may_begin_again) {
-                Ok(Collected { files, left_out, .. }) => (files, left_out),
-                Err(Refusal::Refused(why)) => lost(why),
-                Err(Refusal::Failed(error)) => lost(error.to_string()),
-            };
-        message.extend(left_out.map(|note| format!("; {}", self.say([note]))));
-        files
-    }
-
-    /// The output files of a program that exited, and the outcome and message to report instead of the program's.
-    fn collect(&mut self, status: u8) -> (Vec<CapturedFile>, Option<(Outcome, String)>) {
-        match collect(self.directory, &self.execution.spec, self.left_bytes(), !self.may_begin_again) {
-            Ok(Collected { files, left_out, is_over_limit: true, .. }) => {
-                let message = format!("{}; {}", over_limit(self.execution), self.say(left_out));
-                (files, Some((Outcome::OutputLimit, message)))
-            }
-            Ok(Collected { files, missing: Some(why), .. }) if status == 0 => {
-                (files, Some((Outcome::OutputRefused, why)))
-            }
-            Ok(Collected { files, left_out, dropped, .. }) => {
-                let notes = left_out.into_iter().chain(dropped.into_iter().filter(|_| status == 0));
-                (files, Some((Outcome::Exited(status), self.say(notes))))
-            }
-            Err(Refusal::Refused(message)) => (Vec::new(), Some((Outcome::OutputRefused, message))),
-            Err(Refusal::Failed(error)) => {
-                let message = format!("the outputs cannot be read: {error}");
-                (Vec::new(), Some((Outcome::Infrastructure, message)))
-            }
-        }
     }
 }
 

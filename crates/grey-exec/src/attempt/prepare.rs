@@ -8,9 +8,9 @@ use grey_agent::Execution;
 use grey_core::{Rendezvous, TaskSpec};
 
 use super::distributed;
-use crate::directory::{AttemptDirectory, OUT, REQUEUE, SECRETS, STATE, TEMPORARY, WORK};
+use super::home::has_own_home;
+use crate::directory::{AttemptDirectory, HOME, OUT, REQUEUE, SECRETS, STATE, TEMPORARY, WORK};
 use crate::os::fence::Fence;
-use crate::output::places::has_project;
 use crate::protocol::plan::{Plan, PlannedSecret, SEARCH_PATH};
 
 /// Variables that size the thread pools of joblib, Go and Rayon.
@@ -99,8 +99,7 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     let below = |name: &str| directory.join(name).as_os_str().as_bytes().to_vec();
     let mut variables: BTreeMap<&str, Vec<u8>> = BTreeMap::from([
         ("PATH", SEARCH_PATH.as_bytes().to_vec()),
-        // Caches and settings of programs are no changes of a project.
-        ("HOME", below(if has_project(&execution.spec) { TEMPORARY } else { WORK })),
+        ("HOME", below(if has_own_home(&execution.spec) { HOME } else { WORK })),
         ("TMPDIR", below(TEMPORARY)),
         ("LANG", b"C.UTF-8".to_vec()),
         // A task that was taken from an array keeps the position that it had there.

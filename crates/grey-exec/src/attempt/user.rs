@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use grey_agent::Execution;
+use grey_agent::{Execution, SharedDirectory};
 use grey_core::Outcome;
 
 use super::{Ground, NotStarted};
@@ -41,7 +41,12 @@ pub(super) fn directory_owner(execution: &Execution) -> Arc<str> {
 }
 
 /// Lets the task of a plan run as this account.
-pub(super) fn log_in(account: &Account, execution: &Execution, plan: &mut Plan) -> Result<(), NotStarted> {
+pub(super) fn log_in(
+    account: &Account,
+    execution: &Execution,
+    cache: Option<&SharedDirectory>,
+    plan: &mut Plan,
+) -> Result<(), NotStarted> {
     for (start, value) in [("USER=", &account.name), ("LOGNAME=", &account.name), ("SHELL=", &account.shell)]
     {
         if !plan.environment.iter().any(|variable| variable.starts_with(start.as_bytes())) {
@@ -55,7 +60,8 @@ pub(super) fn log_in(account: &Account, execution: &Execution, plan: &mut Plan) 
         Login { identity: account.identity.clone(), home, closed: Vec::new(), reached: Vec::new() };
     if execution.spec.options.full_isolation.is_none() {
         let files = execution.surroundings.files.iter().filter(|file| file.source == file.place);
-        let others = plan.layers.iter().chain(files.map(|file| &file.source));
+        let others =
+            plan.layers.iter().chain(files.map(|file| &file.source)).chain(cache.map(|cache| &cache.source));
         login.reached = others.chain([&plan.directory]).cloned().collect();
         let find = || login.reached.iter().filter_map(|path| closed_above(path)).collect::<BTreeSet<_>>();
         let closed = (account.identity.run(find)).map_err(|error| {

@@ -35,7 +35,7 @@ pub(crate) const TEMPORARY: &str = "tmp";
 pub(crate) const SECRETS: &str = "secrets";
 /// File in an attempt's directory: its inputs as they were placed.
 pub(crate) const BASELINE: &str = "baseline";
-/// File in an attempt's directory: the paths of the files of its project, each followed by a NUL.
+/// File in an attempt's directory: the paths of the entries of its project, each followed by a NUL.
 pub(crate) const PROJECT_PATHS: &str = "project-paths";
 /// File in an attempt's directory: the paths that it has used elsewhere, if it is watched.
 pub(crate) const READS: &str = "reads";
@@ -43,6 +43,8 @@ pub(crate) const READS: &str = "reads";
 pub(crate) const PACKS: &str = "packs";
 /// Below an attempt's directory: the directory in which the task finds its state and saves further ones.
 pub(crate) const STATE: &str = "tmp/.grey-state";
+/// Below an attempt's directory: the home of a task whose working directory is not its home.
+pub(crate) const HOME: &str = "tmp/.grey-home";
 /// The file by which an attempt asks for its requeue.
 pub(crate) const REQUEUE: &str = "tmp/.grey-requeue";
 /// Below an attempt's directory: the state that is being stored.
@@ -78,7 +80,7 @@ const ENTERED_SUFFIX: &str = ".entered";
 /// The mode of an attempt's directory whose task has a user of its own. The task owns only the directories below.
 pub(crate) const HANDED_OVER: u32 = 0o711;
 /// The name prefix of directories that are being removed or wait for reuse. A sweep removes both.
-const REMOVING: &str = ".removing-";
+pub(crate) const REMOVING: &str = ".removing-";
 /// Names read from a directory before they are processed.
 pub(crate) const NAMES: usize = 1_024;
 /// The timeout for the guards of a shim that has ended. They end with it.

@@ -20,7 +20,8 @@ use crate::directory::KILLED_STRAGGLERS;
 use crate::os::fence::Fence;
 use crate::os::system::{self, SingleThread};
 use crate::protocol::plan::{
-    CONTROL_CONNECTION, CONTROL_EXEC, CONTROL_SIGNAL, CONTROL_SOCKETS, CONTROL_TERMINATE, Plan, Report, Stage,
+    CONTROL_CONNECTION, CONTROL_EXEC, CONTROL_INTERRUPT, CONTROL_SIGNAL, CONTROL_SOCKETS, CONTROL_TERMINATE,
+    Plan, Report, Stage,
 };
 use crate::reads::tracer::Tracer;
 use crate::sandbox::network::gateway::Started;
@@ -99,9 +100,10 @@ impl Watched<'_> {
             if spoken.control {
                 let order = exec::receive(channel);
                 is_killed |= kills(order.0);
-                is_terminated |= order.0 == CONTROL_TERMINATE;
+                is_terminated |= [CONTROL_TERMINATE, CONTROL_INTERRUPT].contains(&order.0);
                 match order {
-                    (CONTROL_TERMINATE, _) => self.terminate(),
+                    (CONTROL_TERMINATE, _) => self.terminate(Signal::TERM),
+                    (CONTROL_INTERRUPT, _) => self.terminate(Signal::INT),
                     (order @ CONTROL_SIGNAL.., _) => self.signal(order - CONTROL_SIGNAL),
                     (CONTROL_EXEC, descriptors) => self.programs.start(descriptors),
                     (CONTROL_SOCKETS, descriptors) => self.programs.send_sockets(&descriptors),
@@ -242,7 +244,7 @@ impl Watched<'_> {
     fn lease_is_over(&mut self) -> io::Result<bool> {
         let due = self.lease.check()?;
         if due == Due::Terminate {
-            self.terminate();
+            self.terminate(Signal::TERM);
         }
         Ok(due == Due::Kill)
     }
@@ -297,9 +299,9 @@ impl Watched<'_> {
         }
     }
 
-    fn terminate(&self) {
-        // A stopped process handles SIGTERM only once it continues.
-        for signal in [Signal::TERM, Signal::CONT] {
+    fn terminate(&self, signal: Signal) {
+        // A stopped process handles the signal only once it continues.
+        for signal in [signal, Signal::CONT] {
             // Before the main process has its own group, signal the process itself.
             if rustix::process::kill_process_group(self.main, signal).is_err() && self.status.is_none() {
                 let _ = rustix::process::kill_process(self.main, signal);
@@ -361,7 +363,8 @@ impl Watched<'_> {
 /// Whether an order of the shim ends the attempt at once.
 fn kills(order: u8) -> bool {
     order < CONTROL_SIGNAL
-        && ![CONTROL_TERMINATE, CONTROL_EXEC, CONTROL_SOCKETS, CONTROL_CONNECTION].contains(&order)
+        && ![CONTROL_TERMINATE, CONTROL_INTERRUPT, CONTROL_EXEC, CONTROL_SOCKETS, CONTROL_CONNECTION]
+            .contains(&order)
 }
 
 #[derive(Default)]

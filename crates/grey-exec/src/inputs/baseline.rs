@@ -108,8 +108,8 @@ impl NewBaseline {
         }
     }
 
-    /// The time of modification of all inputs. So `make` finds none newer than another one, and all older than the
-    /// files that the task writes.
+    /// The modification time of the inputs that bring none. So `make` finds none newer than another one, and all older
+    /// than the files that the task writes.
     pub(super) fn time(&self) -> SystemTime {
         self.time
     }
@@ -123,10 +123,11 @@ impl NewBaseline {
         self.records.extend(Record { mark: mark(path, stat), ..Record::default() }.encode());
     }
 
-    /// Notes a file or a symlink of the project, so that its removal can be named.
-    pub(super) fn add_project_path(&mut self, path: &[u8]) {
+    /// Notes an entry of the project, so that its removal can be named. The path of a directory gets a final `/`.
+    pub(super) fn add_project_path(&mut self, path: &[u8], is_directory: bool) {
         if self.is_exact {
-            self.project_paths.extend(path.iter().chain(b"\0"));
+            let end: &[u8] = if is_directory { b"/\0" } else { b"\0" };
+            self.project_paths.extend(path.iter().chain(end));
         }
     }
 
@@ -161,7 +162,7 @@ impl NewBaseline {
     }
 }
 
-/// The files and symlinks of the project that the task has removed.
+/// The entries of the project that the task has removed, in the order of a walk. Directories end with `/`.
 pub(crate) fn removed_from_project(attempt: &AttemptDirectory) -> Vec<Vec<u8>> {
     let (top, mut paths) = (attempt.descriptor(), Vec::new());
     let Ok((list, work)) = open(top, PROJECT_PATHS.as_bytes(), OFlags::empty())
@@ -172,7 +173,7 @@ pub(crate) fn removed_from_project(attempt: &AttemptDirectory) -> Vec<Vec<u8>> {
     drop(File::from(list).take(MAX_BYTES).read_to_end(&mut paths));
     // If something else has replaced a directory above the path, the result has that.
     let is_gone = |path: &&[u8]| {
-        let mut parts = path.rsplitn(2, |byte| *byte == b'/');
+        let mut parts = path.strip_suffix(b"/").unwrap_or(path).rsplitn(2, |byte| *byte == b'/');
         let (name, above) = (parts.next().unwrap_or_default(), parts.next().unwrap_or(b"."));
         let found = open(work.as_fd(), above, OFlags::DIRECTORY)
             .and_then(|above| rustix::fs::statat(above, name, AtFlags::SYMLINK_NOFOLLOW));

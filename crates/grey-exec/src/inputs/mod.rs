@@ -4,6 +4,7 @@ pub(crate) mod baseline;
 mod modes;
 pub(crate) mod overlay;
 mod placer;
+mod times;
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,6 +20,7 @@ use grey_image_manifest::layer::PROJECT_DIRECTORY;
 use overlay::Layers;
 use placer::Placer;
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
+use times::InputTimes;
 
 use crate::directory::{AttemptDirectory, LACKS_OUTPUTS, OUT, STATE, WORK};
 
@@ -120,7 +122,10 @@ impl Inputs {
         placement: &Placement<'_>,
     ) -> Result<(), NotPlaced> {
         let files = &execution.spec.inputs;
-        let mut directories: Vec<_> = execution.spec.options.directories.iter().flatten().collect();
+        let mut times = InputTimes::of(execution)?;
+        let file_times = times.next_list();
+        let directories = execution.spec.options.directories.iter().flatten();
+        let mut directories: Vec<_> = directories.map(|directory| (directory, times.next_list())).collect();
         let outputs = execution.spec.options.output_paths.as_deref().unwrap_or_default();
         let environment = &execution.surroundings.layers;
         if files.is_empty() && directories.is_empty() && outputs.is_empty() && environment.is_empty() {
@@ -129,7 +134,7 @@ impl Inputs {
         if files.len() != execution.inputs.len() {
             return Err(io::Error::other("the input files do not match the task").into());
         }
-        directories.sort_by_key(|directory| directory.is_project());
+        directories.sort_by_key(|(directory, _)| directory.is_project());
         let add_large = |sum: u64, blob: &Blob| match blob.size_bytes {
             LARGE_FILE_BYTES.. => sum.saturating_add(blob.size_bytes),
             _ => sum,
@@ -137,7 +142,7 @@ impl Inputs {
         let mut large_bytes = files.iter().map(|file| &file.blob).fold(0, add_large);
         // Only the index that is needed first stays in memory: each can name 1,000,000 blobs.
         let mut first = None;
-        for directory in directories.iter().rev() {
+        for (directory, _) in directories.iter().rev() {
             large_bytes =
                 first.insert(index_of(execution, directory)?).files.iter().fold(large_bytes, add_large);
         }
@@ -145,19 +150,19 @@ impl Inputs {
         let (layers, has_outputs) =
             (shares.then(|| Layers::of(&attempt.path)), wants_outputs(&execution.spec));
         let mut placer = Placer::new((attempt, WORK), placement, layers, files, has_outputs)?;
-        for (file, source) in files.iter().zip(&execution.inputs) {
-            placer.listed(file, source).map_err(|fault| fault.at(&file.path))?;
+        for ((file, source), time) in files.iter().zip(&execution.inputs).zip(file_times) {
+            placer.listed(file, source, time).map_err(|fault| fault.at(&file.path))?;
         }
         // The first file at a path stays, so those of the environment go before the project, the last layer first.
         let mut generated = environment.iter().rev().map(|layer| layer.tree.files.join(PROJECT_DIRECTORY));
-        for directory in directories {
+        for (directory, mut times) in directories {
             if directory.is_project() {
                 generated.try_for_each(|source| placer.generated(&source))?;
             }
             let index = &first.take().map_or_else(|| index_of(execution, directory), Ok)?;
             placer.begin(directory)?;
             self.each_entry(execution, directory, index, &mut |entry, source| {
-                placer.entry(directory, entry, source)
+                placer.entry(directory, entry, times.next().flatten(), source)
             })?;
         }
         generated.try_for_each(|source| placer.generated(&source))?;
@@ -193,13 +198,13 @@ impl Inputs {
             let (first, path) = (names.next(), names.next());
             let Some((below, placer)) = places.iter_mut().find(|(below, _)| first == Some(below.as_bytes()))
             else {
-                return own.entry(&directory, entry, source);
+                return own.entry(&directory, entry, None, source);
             };
             has_outputs = true;
             path.map_or(Ok(()), |path| {
                 let entry = Entry { path, kind: entry.kind };
                 placer.make_room(below, &entry)?;
-                placer.entry(&directory, &entry, source)
+                placer.entry(&directory, &entry, None, source)
             })
         })?;
         if !has_outputs && wants_outputs(&execution.spec) {

@@ -18,6 +18,7 @@ use rustix::io::Errno;
 use super::baseline::NewBaseline;
 use super::modes::{DIRECTORY_MODE, HEAD_BYTES, file_mode};
 use super::overlay::Layers;
+use super::times::{in_ns, modified_at};
 use super::{NotPlaced, Placement};
 use crate::directory::{AttemptDirectory, OPEN_DIRECTORY};
 use crate::reading::digest_of;
@@ -58,6 +59,8 @@ pub(super) struct Placer<'a> {
     baseline: NewBaseline,
     /// A directory of the project that another input has replaced, with its final `/`.
     replaced: Option<Vec<u8>>,
+    /// Directories get their times last, because each new entry changes them.
+    directory_times: Vec<(Vec<u8>, i64)>,
 }
 
 fn failure(path: &[u8], error: Errno) -> NotPlaced {
@@ -87,10 +90,16 @@ impl<'a> Placer<'a> {
             listed: listed.iter().map(|file| (file.path.as_bytes(), file.blob.digest)).collect(),
             baseline: NewBaseline::new(has_outputs),
             replaced: None,
+            directory_times: Vec::new(),
         })
     }
 
-    pub(super) fn listed(&mut self, file: &InputFile, source: &Path) -> Result<(), NotPlaced> {
+    pub(super) fn listed(
+        &mut self,
+        file: &InputFile,
+        source: &Path,
+        time_ns: Option<i64>,
+    ) -> Result<(), NotPlaced> {
         let (parent, name) = file.path.rsplit_once('/').unwrap_or(("", &file.path));
         if file.path.split('/').any(|name| matches!(name, "" | "." | "..")) {
             return Err(io::Error::other("its path leads out of the working directory").into());
@@ -100,7 +109,7 @@ impl<'a> Placer<'a> {
             return Ok(());
         }
         let blob = Blob { digest: file.blob.digest, size_bytes: file.blob.size_bytes };
-        self.file(file.path.as_bytes(), file.executable, Content::Stored(blob, source))?
+        self.file(file.path.as_bytes(), file.executable, time_ns, Content::Stored(blob, source))?
             .map_err(|error| failure(file.path.as_bytes(), error))
     }
 
@@ -113,6 +122,7 @@ impl<'a> Placer<'a> {
         &mut self,
         of: &InputDirectory,
         entry: &Entry<'_>,
+        time_ns: Option<i64>,
         source: impl FnOnce(Blob) -> Result<&'s Path, NotPlaced>,
     ) -> Result<(), NotPlaced> {
         let separator: &[u8] = if of.is_project() { b"" } else { b"/" };
@@ -121,17 +131,21 @@ impl<'a> Placer<'a> {
             return Ok(());
         }
         let placed = match entry.kind {
-            Kind::Directory => self.directory(&path),
-            Kind::Link(target) => {
-                rustix::fs::symlinkat(target, &self.root, &path).and_then(|()| self.adopt(&path))
+            Kind::Directory => self.directory(&path).map(|()| {
+                self.directory_times.extend(time_ns.map(|time_ns| (path.clone(), time_ns)));
+            }),
+            Kind::Link(target) => rustix::fs::symlinkat(target, &self.root, &path)
+                .and_then(|()| time_ns.map_or(Ok(()), |time_ns| self.set_time(&path, time_ns)))
+                .and_then(|()| self.adopt(&path)),
+            Kind::Small { executable, bytes } => {
+                self.file(&path, executable, time_ns, Content::Bytes(bytes))?
             }
-            Kind::Small { executable, bytes } => self.file(&path, executable, Content::Bytes(bytes))?,
             Kind::Named { executable, blob } => {
-                self.file(&path, executable, Content::Stored(blob, source(blob)?))?
+                self.file(&path, executable, time_ns, Content::Stored(blob, source(blob)?))?
             }
         };
-        if of.is_project() && entry.kind != Kind::Directory {
-            self.baseline.add_project_path(&path);
+        if of.is_project() {
+            self.baseline.add_project_path(&path, entry.kind == Kind::Directory);
         }
         // The item of an array can be a file of a directory that the task also gets.
         let is_listed = |digest: Digest| self.listed.get(&path[..]) == Some(&digest);
@@ -174,7 +188,7 @@ impl<'a> Placer<'a> {
                         .and_then(|()| self.adopt(path))
                 } else {
                     let blob = digest_of(File::open(&source)?, io::sink())?;
-                    self.file(path, facts.mode() & 0o100 != 0, Content::Copied(blob, &source))?
+                    self.file(path, facts.mode() & 0o100 != 0, None, Content::Copied(blob, &source))?
                 };
                 match placed {
                     Ok(()) | Err(Errno::EXIST) => {}
@@ -203,7 +217,12 @@ impl<'a> Placer<'a> {
     }
 
     pub(super) fn finish(self) -> io::Result<()> {
+        self.directory_times.iter().try_for_each(|(path, time_ns)| self.set_time(path, *time_ns))?;
         self.baseline.write(self.attempt)
+    }
+
+    fn set_time(&self, path: &[u8], time_ns: i64) -> rustix::io::Result<()> {
+        rustix::fs::utimensat(&self.root, path, &modified_at(time_ns), AtFlags::SYMLINK_NOFOLLOW)
     }
 
     /// Creates a directory with those above it.
@@ -247,6 +266,7 @@ impl<'a> Placer<'a> {
         &mut self,
         path: &[u8],
         executable: bool,
+        time_ns: Option<i64>,
         content: Content<'_>,
     ) -> Result<rustix::io::Result<()>, NotPlaced> {
         if (self.placement.is_stopped)() {
@@ -266,7 +286,8 @@ impl<'a> Placer<'a> {
         if let Some((user, group)) = self.owner() {
             rustix::fs::fchown(&file, user, group).map_err(io::Error::from)?;
         }
-        file.set_modified(self.baseline.time())?;
+        let time_ns = time_ns.unwrap_or_else(|| in_ns(self.baseline.time()));
+        rustix::fs::futimens(&file, &modified_at(time_ns)).map_err(io::Error::from)?;
         let mut stat = rustix::fs::fstat(&file).map_err(io::Error::from)?;
         // Only a worker with a strict umask pays for these calls.
         if Mode::from_raw_mode(stat.st_mode) != mode {

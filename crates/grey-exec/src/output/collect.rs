@@ -9,20 +9,21 @@ use std::os::fd::AsFd;
 use grey_agent::{Captured, CapturedFile};
 use grey_core::limits::OUTPUT_FILES;
 use grey_core::{NoteKind, OutputFile, TaskSpec};
-use grey_directory::{MAX_ENTRIES, MAX_FILES, link_stays_inside, walk_order};
+use grey_directory::{MAX_ENTRIES, MAX_FILES, walk_order};
 use grey_proof::DIRECTORY_MARK;
-use rustix::fs::{AtFlags, FileType, OFlags, ResolveFlags};
+use rustix::fs::{AtFlags, FileType, OFlags};
 
 use super::copies::differ;
 pub(crate) use super::file::Refusal;
 use super::file::{Base, shown, take};
+use super::links::{kept_target, needs_directory};
 use super::packing::Packer;
-use super::places::{Place, has_project, keeps_changes, patterns, search};
+use super::places::{Place, patterns, search};
 use super::search::{EVERYTHING, Search, Wanted};
-use crate::directory::{AttemptDirectory, LACKS_OUTPUTS, OUT, PACKS, WORK};
+use crate::directory::{AttemptDirectory, HOME, LACKS_OUTPUTS, OUT, PACKS, WORK, names_in};
 use crate::inputs::baseline::{Baseline, removed_from_project};
 use crate::inputs::overlay::Layers;
-use crate::reading::{open, open_with, read_link};
+use crate::reading::open;
 
 /// The entries of a directory that are read, unless the cluster takes more output files than a result lists.
 const ENTRIES: usize = 65_536;
@@ -41,6 +42,7 @@ pub(crate) struct Collected {
     pub(crate) dropped: Vec<(NoteKind, String)>,
     /// Whether a file is left out because the output limit has no room for it.
     pub(crate) is_over_limit: bool,
+    pub(crate) changes: Option<Vec<u8>>,
 }
 
 /// A match at its path in the result.
@@ -153,7 +155,11 @@ pub(crate) fn collect(
     });
     let layers = Layers::of(&directory.path);
     let is_exact = spec.options.output_paths.is_some();
-    let keeps_links = needs_links(spec, &places, &chosen);
+    let mut links =
+        chosen.iter().filter_map(|one| one.source).filter(|(_, one)| one.kind == FileType::Symlink);
+    let keeps_links = links.any(|(at, link)| {
+        places.get(at).is_some_and(|place| needs_directory(directory, spec, place, &link.path))
+    });
     let mut packer =
         (chosen.len() > OUTPUT_FILES || keeps_links).then(|| Packer::new(directory, PACKS)).transpose()?;
     let (mut files, mut too_large, mut left_out, mut found) =
@@ -175,11 +181,9 @@ pub(crate) fn collect(
         let (root, names, patterns) =
             (place.search.root.as_fd(), &place.search.names, place.of_task(&wanted.patterns));
         if let Some(packer) = packer.as_mut().filter(|_| wanted.kind == FileType::Symlink)
-            && let Ok(target) = read_link(root, path)
-            && (link_stays_inside(path, target.as_bytes())
-                || (is_exact && is_movable(directory, path, target.as_bytes())))
+            && let Some(target) = kept_target(directory, spec, root, path)
         {
-            packer.link(path, target.as_bytes())?;
+            packer.link(path, &target)?;
             found.extend(patterns);
             continue;
         }
@@ -222,8 +226,10 @@ pub(crate) fn collect(
         cut.or_else(|| without_file.map(|one| missing(one, &left_out, dropped.as_deref(), directory)));
     let lost = left_out.iter().find(|(_, patterns)| is_exact && !patterns.is_empty());
     let missing = missing.or(lost.map(|(why, _)| why.clone()));
+    let removed = removed(directory, spec);
+    let changes = super::changes::list(spec, &places, &removed, chosen.iter().map(|one| one.path));
     let notes = [
-        (NoteKind::FilesRemoved, removed(directory, spec)),
+        (NoteKind::FilesRemoved, named_removals(&removed)),
         (NoteKind::NewFilesDropped, dropped),
         (NoteKind::CachesSkipped, stayed_behind(&places)),
     ];
@@ -231,45 +237,12 @@ pub(crate) fn collect(
     left_out.extend(hidden(directory, spec, &chosen, clashes, &new));
     left_out.extend(written_outside(directory).map(|why| (why, Vec::new())));
     left_out.splice(..0, lost_with_checkpoint(directory).map(|why| (why, Vec::new())));
-    Ok(Collected { files, missing, left_out: summary(&left_out), dropped, is_over_limit })
+    Ok(Collected { files, missing, left_out: summary(&left_out), dropped, is_over_limit, changes })
 }
 
 fn summary(left_out: &[(String, Vec<usize>)]) -> Option<(NoteKind, String)> {
     let reasons = some_of(left_out.iter().map(|(why, _)| why.clone()), "; ");
     (!left_out.is_empty()).then(|| (NoteKind::FilesLeftOut, format!("left out: {reasons}")))
-}
-
-/// Whether the result must be a directory, because a list of files cannot have links. A list has a link to a file as a
-/// copy, which will do among the changes of a project.
-fn needs_links(spec: &TaskSpec, places: &[Place<'_>], chosen: &[Chosen<'_>]) -> bool {
-    let mut links =
-        chosen.iter().filter_map(|one| one.source).filter(|(_, one)| one.kind == FileType::Symlink);
-    if spec.options.output_paths.is_some() {
-        return links.next().is_some();
-    }
-    let has_no_copy = |(place, Wanted { path, .. }): (usize, &Wanted)| {
-        let root = places.get(place)?.search.root.as_fd();
-        let behind =
-            open_with(root, path, OFlags::empty(), ResolveFlags::empty()).and_then(rustix::fs::fstat);
-        let is_file = behind.is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file());
-        Some(!is_file && link_stays_inside(path, read_link(root, path).ok()?.as_bytes()))
-    };
-    has_project(spec) && keeps_changes(spec) && links.any(|link| has_no_copy(link) == Some(true))
-}
-
-/// Whether the target of a symlink does not depend on the place of the attempt's directory. It may lead anywhere, so only
-/// its text is kept, and it is never followed.
-fn is_movable(directory: &AttemptDirectory, path: &[u8], target: &[u8]) -> bool {
-    if target.starts_with(b"/") {
-        return !is_below(target, directory.path.as_os_str().as_encoded_bytes());
-    }
-    let depth = path.split(|byte| *byte == b'/').skip(1).count();
-    let step = |depth: usize, name: &[u8]| match name {
-        b"" | b"." => Some(depth),
-        b".." => depth.checked_sub(1),
-        _ => depth.checked_add(1),
-    };
-    target.split(|byte| *byte == b'/').try_fold(depth, step).is_some()
 }
 
 fn lost_with_checkpoint(directory: &AttemptDirectory) -> Option<String> {
@@ -278,20 +251,33 @@ fn lost_with_checkpoint(directory: &AttemptDirectory) -> Option<String> {
     directory.has(LACKS_OUTPUTS).then(|| note.to_owned())
 }
 
-/// Names what the task has written to `..`, which no pattern can match.
+/// Names what the task has written to `..` and to its home, which no pattern can match. Hidden entries are settings and
+/// caches.
 fn written_outside(directory: &AttemptDirectory) -> Option<String> {
-    let names = directory.foreign_names().ok().filter(|names| !names.is_empty())?;
-    let paths = some_of(names.iter().map(|name| quoted(&[b"../", name.to_bytes()].concat())), ", ");
-    Some(format!("{paths}, because Grey keeps only files in the working directory and in $GREY_OUT"))
+    let home = open(directory.descriptor(), HOME.as_bytes(), OFlags::DIRECTORY).ok();
+    let in_home = home.and_then(|home| names_in(&home, |name| !name.to_bytes().starts_with(b".")).ok());
+    let mut paths = BTreeSet::new();
+    for (start, names) in [("../", directory.foreign_names().ok()), ("~/", in_home)] {
+        paths.extend(names.iter().flatten().map(|name| [start.as_bytes(), name.to_bytes()].concat()));
+    }
+    let names = some_of(paths.iter().map(|path| quoted(path)), ", ");
+    (!paths.is_empty())
+        .then(|| format!("{names}, because Grey keeps only files in the working directory and in $GREY_OUT"))
 }
 
-/// Names the removed files that the task's outputs would cover. A result cannot remove a file, and one that stays, such as
-/// the journal of a database, can spoil those that come back.
-fn removed(directory: &AttemptDirectory, spec: &TaskSpec) -> Option<String> {
-    let (patterns, mut paths) = (patterns(spec), removed_from_project(directory));
+/// The removed entries that the task's outputs would cover.
+fn removed(directory: &AttemptDirectory, spec: &TaskSpec) -> Vec<Vec<u8>> {
+    let patterns = patterns(spec);
+    let mut paths = removed_from_project(directory);
     paths.retain(|path| patterns.iter().any(|one| *one == EVERYTHING || is_below(path, one.as_bytes())));
-    let names = some_of(paths.iter().map(|path| quoted(path)), ", ");
-    (!paths.is_empty()).then(|| format!("the task has removed files that stay in your project: {names}"))
+    paths
+}
+
+/// A removed file that stays, such as the journal of a database, can spoil those that come back.
+fn named_removals(removed: &[Vec<u8>]) -> Option<String> {
+    let files = Vec::from_iter(removed.iter().filter(|path| !path.ends_with(b"/")));
+    let names = some_of(files.iter().map(|path| quoted(path)), ", ");
+    (!files.is_empty()).then(|| format!("the task has removed files that stay in your project: {names}"))
 }
 
 fn stayed_behind(places: &[Place<'_>]) -> Option<String> {

@@ -2,9 +2,11 @@
 
 pub(crate) mod capture;
 mod carried;
+mod changes;
 pub(crate) mod collect;
 mod copies;
 mod file;
+mod links;
 mod packing;
 pub(crate) mod pattern;
 pub(crate) mod places;

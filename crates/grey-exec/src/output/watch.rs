@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use grey_core::TaskSpec;
 use rustix::event::Timespec;
 
 use super::{collect, places};
 use crate::directory::AttemptDirectory;
 use crate::os::clock::timespec;
-use grey_core::TaskSpec;
 
 /// Time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -16,14 +16,14 @@ const TIMES_ITS_COST: u32 = 20;
 
 /// When the output files of an attempt are measured next.
 pub(crate) struct OutputWatch {
-    /// `None` for a task without output files.
+    /// `None` for a task that its output files cannot fail.
     due: Option<Instant>,
 }
 
 impl OutputWatch {
     pub(crate) fn new(spec: &TaskSpec) -> OutputWatch {
-        let patterns = places::patterns(spec);
-        OutputWatch { due: (!patterns.is_empty()).then(|| Instant::now() + INTERVAL) }
+        let is_limited = !places::patterns(spec).is_empty() && spec.options.best_effort_outputs.is_none();
+        OutputWatch { due: is_limited.then(|| Instant::now() + INTERVAL) }
     }
 
     /// Ends the measurements.

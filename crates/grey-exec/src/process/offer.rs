@@ -71,6 +71,7 @@ pub(super) fn abilities(
         Ability::Limits => shim_client.takes_limits() && limits.is_ok(),
         Ability::Secrets | Ability::ApiAccess => shim_client.takes_secrets(),
         Ability::ArrayPart => true,
+        Ability::DownloadCache => shim_client.takes_mounts(),
         Ability::Workdir => shim_client.takes_workdirs(),
         Ability::EnvironmentLayers => shim_client.takes_environments(),
         Ability::Warning => shim_client.takes_warnings(),
@@ -90,6 +91,7 @@ pub(super) fn abilities(
         .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Tolerance))
         .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Return))
         .with(shim_client.takes_grace().then_some(Ability::Interruption))
+        .with(shim_client.takes_interrupts().then_some(Ability::KeyboardInterrupt))
         .with([Ability::Samples, Ability::Notes])
         .with([Ability::Architecture(Architecture::named(std::env::consts::ARCH))])
 }

@@ -129,6 +129,8 @@ pub(crate) enum ToShim {
     Tolerate(AttemptId, Tolerance, u64),
     /// Send an attempt a signal before its timeout. Only for a shim that lists [`WARN_TAG`].
     Warn(AttemptId, TimeoutWarning),
+    /// Cancel an attempt with `SIGINT`. Only for a shim that lists [`INTERRUPT_TAG`].
+    KeyboardInterrupt(AttemptId),
 }
 
 /// A message from a shim.
@@ -182,6 +184,8 @@ pub(crate) const PREPARED_TAG: u8 = b'p';
 pub(crate) const LAYERS_TAG: u8 = b'y';
 /// The tag of [`ToShim::Warn`].
 pub(crate) const WARN_TAG: u8 = b'A';
+/// The tag of [`ToShim::KeyboardInterrupt`].
+pub(crate) const INTERRUPT_TAG: u8 = b'I';
 
 /// Listed by a shim whose guards start a program in the working directory of its plan.
 pub(crate) const WORKDIR_TAG: u8 = b'w';
@@ -218,6 +222,7 @@ pub(crate) const ADDED_TAGS: &[u8] = &[
     CONNECTION_TAG,
     ENVIRONMENT_TAG,
     LOGIN_TAG,
+    INTERRUPT_TAG,
 ];
 
 struct Writer(Vec<u8>);
@@ -315,6 +320,7 @@ impl ToShim {
                 Writer::new(WARN_TAG).attempt(attempt).byte(signal).u64(before_ms)
             }
             ToShim::Exec(attempt) => Writer::new(EXEC_TAG).attempt(attempt),
+            ToShim::KeyboardInterrupt(attempt) => Writer::new(INTERRUPT_TAG).attempt(attempt),
             ToShim::Sockets(attempt) => Writer::new(SOCKETS_TAG).attempt(attempt),
             ToShim::Connection(attempt) => Writer::new(CONNECTION_TAG).attempt(attempt),
             ToShim::Grace(attempt, grace_ms) => Writer::new(GRACE_TAG).attempt(attempt).u64(grace_ms),
@@ -347,6 +353,7 @@ impl ToShim {
                 reader.attempt()?,
                 TimeoutWarning { signal: reader.byte()?, before_ms: reader.u64()? },
             ),
+            INTERRUPT_TAG => ToShim::KeyboardInterrupt(reader.attempt()?),
             EXEC_TAG => ToShim::Exec(reader.attempt()?),
             SOCKETS_TAG => ToShim::Sockets(reader.attempt()?),
             CONNECTION_TAG => ToShim::Connection(reader.attempt()?),

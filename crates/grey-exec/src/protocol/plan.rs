@@ -31,6 +31,8 @@ pub(crate) const PLAN_BYTES: usize = 16 * 1024 * 1024;
 pub(crate) const LENGTH_BYTES: usize = 4;
 /// Asks a guard for SIGTERM to the process group of the task's main process.
 pub(crate) const CONTROL_TERMINATE: u8 = b'T';
+/// The order to send the program's process group `SIGINT`, as a terminal does.
+pub(crate) const CONTROL_INTERRUPT: u8 = b'I';
 /// Asks a guard to kill every process of the attempt. A closed socket has the same effect.
 pub(crate) const CONTROL_KILL: u8 = b'K';
 /// Precedes the secrets of a plan. Limits, which can be in the same place, begin with a smaller number.

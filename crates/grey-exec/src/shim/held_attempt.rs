@@ -55,6 +55,8 @@ pub(crate) struct Held {
     pub(crate) due_ns: Option<u64>,
     /// The time between SIGTERM and SIGKILL, in nanoseconds.
     pub(crate) grace_ns: u64,
+    /// Whether it has got `SIGINT` and no `SIGTERM`, so that a further stop still begins its grace period.
+    pub(crate) is_interrupted: bool,
     /// Whether the guard has the order to kill, so that `due_ns` is the time at which the shim kills the guard.
     pub(crate) is_killing: bool,
     pub(crate) end: Option<End>,

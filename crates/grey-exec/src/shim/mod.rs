@@ -36,8 +36,8 @@ use crate::protocol::message::{
     START_DESCRIPTORS, ToShim,
 };
 use crate::protocol::plan::{
-    CONTROL_CONNECTION, CONTROL_EXEC, CONTROL_KILL, CONTROL_SIGNAL, CONTROL_SOCKETS, CONTROL_TERMINATE,
-    DESCRIPTORS_VARIABLE, Report, Stage,
+    CONTROL_CONNECTION, CONTROL_EXEC, CONTROL_INTERRUPT, CONTROL_KILL, CONTROL_SIGNAL, CONTROL_SOCKETS,
+    CONTROL_TERMINATE, DESCRIPTORS_VARIABLE, Report, Stage,
 };
 use crate::protocol::record;
 
@@ -369,6 +369,7 @@ impl<'a> Shim<'a> {
                 self.start(attempt, fence, clock, descriptors);
             }
             ToShim::Halt(attempt, why, gently) => self.halt(attempt, why, gently),
+            ToShim::KeyboardInterrupt(attempt) => self.interrupt(attempt),
             ToShim::ChangeTimeout(attempt, timeout_ms) => self.change_timeout(attempt, timeout_ms),
             ToShim::Grace(attempt, grace_ms) => {
                 if let Some(held) = self.held.get_mut(&attempt) {
@@ -447,6 +448,7 @@ impl<'a> Shim<'a> {
             warning: None,
             due_ns: None,
             grace_ns: in_ns(Duration::from_millis(DEFAULT_STOP_GRACE_MS)),
+            is_interrupted: false,
             is_killing: false,
             end: None,
             told: Told::Held,
@@ -577,6 +579,19 @@ impl<'a> Shim<'a> {
         }
     }
 
+    /// Cancels an attempt with `SIGINT` and the longest grace period, unless it is being stopped already.
+    fn interrupt(&mut self, attempt: AttemptId) {
+        let Some(held) = self.held.get_mut(&attempt) else { return };
+        if held.guard.is_none() || held.last.is_some() || held.halted.is_some() {
+            return;
+        }
+        held.halted = Some(Halted::Cancelled);
+        held.is_interrupted = true;
+        control(held.channel.as_ref(), CONTROL_INTERRUPT);
+        let grace_ns = in_ns(Duration::from_millis(grey_core::limits::STOP_GRACE_MS));
+        self.set_due(attempt, Some(monotonic_ns().saturating_add(grace_ns)));
+    }
+
     /// Stops an attempt, or hastens its stop. The first reason stays. An attempt that has ended by itself cannot be
     /// stopped.
     fn halt(&mut self, attempt: AttemptId, why: Halted, gently: bool) {
@@ -589,7 +604,7 @@ impl<'a> Shim<'a> {
         let first = held.halted.is_none();
         held.halted.get_or_insert(why);
         if gently {
-            if first {
+            if first || std::mem::take(&mut held.is_interrupted) {
                 control(held.channel.as_ref(), CONTROL_TERMINATE);
                 let killed_ns = monotonic_ns().saturating_add(held.grace_ns);
                 self.set_due(attempt, Some(killed_ns));

@@ -28,9 +28,9 @@ use crate::os::clock::timespec;
 use crate::os::datagram::{self, Got};
 use crate::protocol::message::{
     ADDED_TAGS, CONNECTION_TAG, DEVICES_TAG, ENVIRONMENT_TAG, EXEC_TAG, FULL_TAG, FromShim, GRACE_TAG,
-    HELD_DESCRIPTORS, IMAGES_TAG, LAYERS_TAG, LIMITS_TAG, LOGIN_TAG, MESSAGE_BYTES, MOUNTS_TAG, NETWORK_TAG,
-    PREPARED_TAG, PROTOCOL, SECRETS_TAG, SOCKETS_TAG, TOLERATE_TAG, ToShim, USERS_TAG, WARN_TAG, WATCH_TAG,
-    WORKDIR_TAG,
+    HELD_DESCRIPTORS, IMAGES_TAG, INTERRUPT_TAG, LAYERS_TAG, LIMITS_TAG, LOGIN_TAG, MESSAGE_BYTES,
+    MOUNTS_TAG, NETWORK_TAG, PREPARED_TAG, PROTOCOL, SECRETS_TAG, SOCKETS_TAG, TOLERATE_TAG, ToShim,
+    USERS_TAG, WARN_TAG, WATCH_TAG, WORKDIR_TAG,
 };
 use crate::protocol::plan::{DESCRIPTORS_VARIABLE, LAUNCH_ARGUMENT};
 use crate::protocol::record;
@@ -105,6 +105,11 @@ impl ShimClient {
     /// Whether the shim supports a grace period for each attempt.
     pub(crate) fn takes_grace(&self) -> bool {
         self.added_tags().contains(&GRACE_TAG)
+    }
+
+    /// Whether the shim can stop an attempt with `SIGINT`.
+    pub(crate) fn takes_interrupts(&self) -> bool {
+        self.added_tags().contains(&INTERRUPT_TAG)
     }
 
     /// Whether the shim's guards enforce limits.

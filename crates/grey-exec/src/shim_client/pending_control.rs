@@ -74,7 +74,10 @@ impl PendingControl {
             return;
         }
         let (why, gently) = match reason {
-            StopReason::Cancelled => (Halted::Cancelled, true),
+            StopReason::KeyboardInterrupt if shim_client.takes_interrupts() => {
+                return shim_client.say(ToShim::KeyboardInterrupt(self.attempt));
+            }
+            StopReason::Cancelled | StopReason::KeyboardInterrupt => (Halted::Cancelled, true),
             StopReason::Infrastructure => (Halted::Infrastructure, false),
             StopReason::LeaseEnded => (Halted::LeaseEnded, false),
             StopReason::Drained => (Halted::Infrastructure, true),
@@ -99,7 +102,7 @@ impl PendingControl {
     }
 
     pub(crate) fn is_cancelled(&self) -> bool {
-        self.state().stop == Some(StopReason::Cancelled)
+        matches!(self.state().stop, Some(StopReason::Cancelled | StopReason::KeyboardInterrupt))
     }
 
     pub(crate) fn timeout_ms(&self) -> u64 {

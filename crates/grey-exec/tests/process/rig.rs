@@ -188,6 +188,7 @@ pub(crate) fn options(work_dir: &Path, max_running: usize) -> ProcessOptions {
         default_limits: TaskLimits::default(),
         network: NetworkOptions::default(),
         least_isolation: SandboxLevel::None,
+        download_cache_bytes: 1 << 20,
     }
 }
 

@@ -56,6 +56,10 @@ fn trimmed(line: &[u8]) -> &[u8] {
 }
 
 impl Rule {
+    pub(crate) fn is_in(&self, file_name: &str) -> bool {
+        std::path::Path::new(&*self.file).ends_with(file_name)
+    }
+
     fn parse(line: &[u8], (file, number): (&Rc<str>, usize), ignores_case: bool) -> Option<Rule> {
         let text = trimmed(line.strip_suffix(b"\r").unwrap_or(line));
         if matches!(text, [] | [b'#', ..]) {

@@ -12,11 +12,11 @@ use crate::git::{GIT, Variables};
 use crate::links::{Destination, Root, destination, path_inside};
 use crate::paths::{local, names, portable};
 use crate::remark::Remark;
-use crate::selection::{Reason, RuleReader, Scope, Standing};
+use crate::selection::{GREY_IGNORE, Reason, RuleReader, Scope, Standing};
 
 const RESULTS: &str = "the directory of --results";
 const LEAVES: &str =
-    "it leads out of the project; to follow it, name the project yourself, as --project does";
+    "it leads out of the project; to follow it, name the project yourself, as in `--project .`";
 
 /// The kind of a local directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,6 +79,11 @@ impl LeftOut {
     /// Whether a rule of an ignore file leaves it out.
     pub fn is_ignored(&self) -> bool {
         matches!(self.reason, Reason::Rule(_))
+    }
+
+    /// Whether only Git's rules leave it out, which nobody has written with tasks in mind.
+    pub(crate) fn is_undecided(&self) -> bool {
+        matches!(&self.reason, Reason::Rule(rule) if !rule.is_in(GREY_IGNORE))
     }
 }
 

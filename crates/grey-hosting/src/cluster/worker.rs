@@ -136,6 +136,9 @@ async fn start_executors(
 ) -> Result<Executors, NodeError> {
     let mut options = process_options(&config.data_dir, launcher)?;
     options.resources = config.allotment.of(options.resources);
+    let of_allotment = config.allotment.disk_bytes.map(|bytes| bytes / grey_worker::DOWNLOAD_CACHE_PART);
+    options.download_cache_bytes =
+        config.download_cache_bytes.or(of_allotment).unwrap_or(options.download_cache_bytes);
     if options.resources.cpu_millicores < 1_000 {
         tracing::warn!(
             cpu_millicores = options.resources.cpu_millicores,

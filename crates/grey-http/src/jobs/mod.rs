@@ -186,7 +186,8 @@ pub(crate) async fn cancel(
         let already_ended = u64::from(job.tasks);
         return json(&CancelResponse { cancelled: 0, already_ended });
     };
-    cancel_target(&node, tenant, Target::Job(id)).await
+    propose_cancel(&node, Command::Cancel(Cancel { tenant, target: Target::Job(id), wall_ms: wall_ms() }))
+        .await
 }
 
 /// `POST /v1/jobs/{id}/timeout`.
@@ -234,12 +235,8 @@ pub(crate) async fn change_timeout(
 }
 
 /// Proposes a cancel. A target that has ended in the meantime is no error.
-pub(crate) async fn cancel_target(
-    node: &Node,
-    tenant: TenantId,
-    target: Target,
-) -> Result<Response, Refusal> {
-    match node.control.propose(Command::Cancel(Cancel { tenant, target, wall_ms: wall_ms() })).await {
+pub(crate) async fn propose_cancel(node: &Node, command: Command) -> Result<Response, Refusal> {
+    match node.control.propose(command).await {
         Ok(Answer::Cancelled { cancelled, already_ended }) => {
             json(&CancelResponse { cancelled, already_ended })
         }

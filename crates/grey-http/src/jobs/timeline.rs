@@ -38,6 +38,7 @@ struct Span {
     attempts: u64,
     start_ms: u64,
     end_ms: u64,
+    input_wait_ms: Option<u32>,
 }
 
 /// The attempts that run now, and whether there may be more.
@@ -48,7 +49,15 @@ async fn running(node: &Node, tasks: TaskRange, now_ms: u64) -> Result<(Vec<Span
         let spans = live.by_ref().take(MAX_LIVE_CHECKED).filter_map(|(task, live)| {
             let start_ms = now_ms.saturating_sub(cluster_ms.saturating_sub(live.clock?.started_ms));
             let node = Arc::from(&*state.workers().get(&live.phase.worker()?)?.name);
-            Some(Span { node, state: "running", task: *task, attempts: 1, start_ms, end_ms: now_ms })
+            Some(Span {
+                node,
+                state: "running",
+                task: *task,
+                attempts: 1,
+                start_ms,
+                end_ms: now_ms,
+                input_wait_ms: None,
+            })
         });
         (spans.collect(), live.next().is_some())
     });
@@ -74,9 +83,10 @@ fn sample(runs: &[IndexedRun], stages: &[TaskRange]) -> BTreeSet<u64> {
 fn add_spans(spans: &mut Vec<Span>, node: &Arc<str>, report: &ReportRecord, runs: &[IndexedRun]) {
     let finished = report.runs.iter().map(|run| &run.finished);
     let leaves: Vec<_> =
-        finished.flat_map(|run| run.usage.iter().map(|usage| (run.result.outcome, usage))).collect();
+        finished.flat_map(|run| run.usage.iter().map(|usage| (&run.result, usage))).collect();
     for run in runs {
-        for (task, (outcome, usage)) in run.tasks.tasks().zip(leaves.iter().skip(run.pointer.leaf as usize)) {
+        for (task, (result, usage)) in run.tasks.tasks().zip(leaves.iter().skip(run.pointer.leaf as usize)) {
+            let outcome = result.outcome;
             let state = match outcome {
                 _ if run.was_stopped => "cancelled",
                 Outcome::Cancelled | Outcome::Interrupted => "cancelled",
@@ -87,7 +97,15 @@ fn add_spans(spans: &mut Vec<Span>, node: &Arc<str>, report: &ReportRecord, runs
             if usage.started_at_ms > 0 && (usage.duration_us > 0 || state != "cancelled") {
                 let start_ms = usage.started_at_ms;
                 let end_ms = start_ms.saturating_add(usage.duration_us / 1_000);
-                spans.push(Span { node: node.clone(), state, task, attempts: 1, start_ms, end_ms });
+                spans.push(Span {
+                    node: node.clone(),
+                    state,
+                    task,
+                    attempts: 1,
+                    start_ms,
+                    end_ms,
+                    input_wait_ms: result.added.input_wait_ms,
+                });
             }
         }
     }
@@ -151,6 +169,7 @@ fn merged(mut spans: Vec<Span>) -> Vec<Span> {
             let add = |sum: &mut Span| {
                 (sum.start_ms, sum.end_ms) = (sum.start_ms.min(span.start_ms), sum.end_ms.max(span.end_ms));
                 sum.attempts += span.attempts;
+                sum.input_wait_ms = sum.input_wait_ms.max(span.input_wait_ms);
             };
             sums.entry((steps, span.state, span.node.clone())).and_modify(add).or_insert(span);
         }
@@ -185,6 +204,7 @@ pub(crate) async fn show(State(node): State<Arc<Node>>, Path(id): Path<String>) 
         state: span.state.to_owned(),
         started_at_ms: span.start_ms,
         duration_ms: span.end_ms - span.start_ms,
+        input_wait_ms: span.input_wait_ms.map(u64::from),
     };
     json(&JobTimeline { spans: spans.into_iter().map(shown).collect(), ..timeline })
 }
@@ -195,7 +215,15 @@ mod tests {
 
     fn span(task: u64, workers: u64) -> Span {
         let (node, start_ms) = (format!("w{}", task % workers).into(), task * 10);
-        Span { node, state: "completed", task: TaskId(task), attempts: 1, start_ms, end_ms: start_ms + 25 }
+        Span {
+            node,
+            state: "completed",
+            task: TaskId(task),
+            attempts: 1,
+            start_ms,
+            end_ms: start_ms + 25,
+            input_wait_ms: None,
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The successful tasks of a job whose results may be incomplete.
+//! The successful tasks of a job whose results may be incomplete, or whose new files were dropped.
 
 use std::sync::Arc;
 
@@ -22,9 +22,8 @@ pub(crate) async fn show(State(node): State<Arc<Node>>, Path(id): Path<String>) 
 }
 
 fn add(found: &mut JobWarnings, task: TaskId, _: &TaskSpec, attempt: &Attempt) {
-    let is_incomplete =
-        |result: &&AttemptResult| result_notes(result).iter().any(|note| note.kind.is_incomplete());
-    let Some(result) = attempt.result().filter(is_incomplete) else { return };
+    let has_loss = |result: &&AttemptResult| result_notes(result).iter().any(|note| note.kind.is_loss());
+    let Some(result) = attempt.result().filter(has_loss) else { return };
     found.tasks += 1;
     if found.messages.len() < MAX_MESSAGES && found.messages.values().all(|known| *known != result.message) {
         found.messages.insert(task.to_string(), result.message.clone());

@@ -1,6 +1,7 @@
 //! Tasks, their streams, files and proofs.
 
 pub(crate) mod cache;
+pub(crate) mod changes;
 pub(crate) mod ended;
 mod entering;
 pub(crate) mod exec;
@@ -24,8 +25,12 @@ use futures_util::StreamExt;
 use grey_api::{
     CancelResponse, ErrorCode, ExecutionKey, Problem, RetriesRequest, TaskExplanation, TaskResources,
 };
-use grey_core::{Command, Content, Requeue, StatementVersion, Target, TaskId, TaskSpec};
+use grey_core::{
+    Cancel, Command, Content, KeyboardInterrupt, Requeue, StatementVersion, Target, TaskId, TaskSpec,
+    TenantId,
+};
 use grey_node::blobs::BlobsError;
+use grey_node::clock::wall_ms;
 use grey_proof::{LeafSalts, Proof};
 use grey_server::auth::Principal;
 use grey_server::history::reports::LastReport;
@@ -39,7 +44,7 @@ use grey_server::views;
 use grey_server::views::task_item::TaskItems;
 use grey_server::views::verdicts;
 
-use super::jobs::{cancel_target, change_timeout, has_ended, task_page, task_state};
+use super::jobs::{change_timeout, has_ended, propose_cancel, task_page, task_state};
 use super::query::{Parameters, page, wait};
 use super::reply::{Refusal, json, parse, typed, value, whole};
 
@@ -290,12 +295,31 @@ pub(crate) async fn cancel(
     State(node): State<Arc<Node>>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
-    let id: TaskId = value("id", &id)?;
-    let facts = views::facts(&node, id).await?;
-    if views::task_status(&node, &facts, &mut LastReport::default())?.ended() {
+    let cancel =
+        |tenant, task| Command::Cancel(Cancel { tenant, target: Target::Task(task), wall_ms: wall_ms() });
+    cancel_by(&node, value("id", &id)?, cancel).await
+}
+
+/// `POST /v1/tasks/{id}/interrupt`.
+pub(crate) async fn interrupt(
+    State(node): State<Arc<Node>>,
+    Path(id): Path<String>,
+) -> Result<Response, Refusal> {
+    let interrupt =
+        |tenant, task| Command::KeyboardInterrupt(KeyboardInterrupt { tenant, task, wall_ms: wall_ms() });
+    cancel_by(&node, value("id", &id)?, interrupt).await
+}
+
+async fn cancel_by(
+    node: &Node,
+    task: TaskId,
+    command: fn(TenantId, TaskId) -> Command,
+) -> Result<Response, Refusal> {
+    let facts = views::facts(node, task).await?;
+    if views::task_status(node, &facts, &mut LastReport::default())?.ended() && !facts.is_stopping() {
         return json(&CancelResponse { cancelled: 0, already_ended: 1 });
     }
-    cancel_target(&node, facts.info.tenant, Target::Task(id)).await
+    propose_cancel(node, command(facts.info.tenant, task)).await
 }
 
 /// `POST /v1/tasks/{id}/timeout`.

@@ -205,6 +205,8 @@ pub struct WorkerConfig {
     pub cdi_dirs: Vec<PathBuf>,
     /// The most bytes of unpacked archives and images; unset, a part of the disk.
     pub trees_bytes: Option<u64>,
+    /// The same for the download caches of all users.
+    pub download_cache_bytes: Option<u64>,
     /// The resources that it offers to tasks.
     pub allotment: Allotment,
     /// How long copies of inputs and outputs stay after their last use.
@@ -570,6 +572,7 @@ fn worker(
     let mounts = mounts::mounts(section.section("mounts"), &[data_dir.as_deref(), server_data_dir]);
     let cdi_dirs = section.list("cdi_dirs", directory);
     let trees_bytes = section.parsed("trees_size", size_bytes);
+    let download_cache_bytes = section.parsed("download_cache_size", size_bytes);
     let allotment = limits::allotment(&mut section);
     let cache_time = section.parsed("cache_time", duration_ms).map_or(CACHE_TIME, Duration::from_millis);
     let default_limits = limits::default_limits(section.section("limits"));
@@ -602,6 +605,7 @@ fn worker(
         mounts,
         cdi_dirs,
         trees_bytes,
+        download_cache_bytes,
         allotment,
         cache_time,
         default_limits,

@@ -19,7 +19,7 @@ use super::{Extent, Principal, Submitter, may_use, shown_token};
 const AFTER_LOGIN_MS: u64 = 60 * 24 * 3_600 * 1_000;
 
 /// The changes of work that a task may ask for. None of them leaves a right behind, or deletes stored data.
-const CHANGES: [&str; 20] = [
+const CHANGES: [&str; 21] = [
     "/v1/jobs",
     "/v1/jobs/{id}/cancel",
     "/v1/jobs/{id}/rerun",
@@ -30,6 +30,7 @@ const CHANGES: [&str; 20] = [
     "/v1/tasks/{id}/blobs",
     "/v1/tasks/{id}/cancel",
     "/v1/tasks/{id}/exec",
+    "/v1/tasks/{id}/interrupt",
     "/v1/tasks/{id}/requeue",
     "/v1/tasks/{id}/timeout",
     "/v1/tasks/{id}/verify",

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use grey_core::{Ability, AttemptResult, Content, ReadCheck, Reads, TaskSpec};
+use grey_core::{Ability, AttemptResult, Content, NoteKind, ReadCheck, Reads, TaskSpec};
 use grey_node::attempts::read_check::first_change;
 use grey_node::spawn::spawn_future;
 use tokio::runtime::Handle;
@@ -23,11 +23,15 @@ pub(super) fn reads_to_confirm<'a>(
     spec: &TaskSpec,
     result: &'a AttemptResult,
 ) -> Result<Option<&'a Reads>, String> {
+    // `always` takes a result whatever it has read, but a higher output limit must bring the files that it has dropped.
+    let lacks_files = result.added.notes.iter().flatten().any(|note| note.kind == NoteKind::FilesLeftOut);
     match (spec.options.read_check, result.added.reads.as_deref()) {
-        (Some(ReadCheck::Off), _) | (None, None) => Ok(None),
-        (_, Some(Reads { not_cached: Some(reason), .. })) => {
+        (check, Some(Reads { not_cached: Some(reason), .. }))
+            if lacks_files || check != Some(ReadCheck::Off) =>
+        {
             Err(format!("that run was not cached: {reason}"))
         }
+        (Some(ReadCheck::Off), _) | (None, None) => Ok(None),
         (_, Some(reads)) => Ok((reads.list != Content::EMPTY).then_some(reads)),
         (_, None) if result.added.architecture.is_some() => match spec.is_watched() {
             true => Err("that run had `cache = \"always\"`, so its reads were not watched".to_owned()),

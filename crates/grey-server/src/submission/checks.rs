@@ -102,6 +102,7 @@ pub async fn validate_and_measure(
         let layers = group.spec.options.image_layers.iter().flatten().map(|layer| ("image_layers", *layer));
         let environment =
             group.spec.work().environment_layers.iter().map(|layer| ("environment_layers", *layer));
+        let inputs = inputs.chain(group.spec.work().input_times.map(|times| ("input_times", times)));
         let stdin = group.spec.stdin.map(|stdin| ("stdin", stdin));
         for (field, blob) in stdin.into_iter().chain(inputs).chain(trees).chain(layers).chain(environment) {
             if known.insert((blob.digest, blob.size_bytes)) {

@@ -3,7 +3,7 @@
 
 use grey_api::{ErrorCode, Problem, Right};
 use grey_core::{RunAs, Submit};
-use grey_proof::DigestBuilder;
+use grey_proof::{Digest, DigestBuilder};
 
 use crate::auth::{Principal, Submitter};
 use crate::node::Node;
@@ -17,6 +17,9 @@ pub fn of(node: &Node, principal: &Principal) -> Option<RunAs> {
 pub(crate) fn stamp(submitter: &Submitter, submission: &mut Submit) {
     submission.set_run_as(submitter.run_as.as_ref());
     submitter.grant(submission);
+    for group in submission.groups.iter_mut().filter(|group| group.spec.options.download_cache.is_some()) {
+        group.spec.options.download_cache.iter_mut().for_each(|cache| cache.owner = Some(person(submitter)));
+    }
     // A tenant shares its idempotency keys, and the job of a colleague is no answer to the same request.
     if let Some((key, user)) = submission.key.as_mut().zip(submitter.run_as.as_ref()) {
         let mut body = DigestBuilder::domain("grey/submission-of-user/v1");
@@ -24,6 +27,15 @@ pub(crate) fn stamp(submitter: &Submitter, submission: &mut Submit) {
         body.field(user.as_variable().as_bytes());
         key.body = body.finish();
     }
+}
+
+/// The owner of a download cache. Each login has a new token, but the name stays.
+fn person(submitter: &Submitter) -> Digest {
+    let mut person = DigestBuilder::domain("grey/person/v1");
+    let user = submitter.run_as.as_ref().map(RunAs::as_variable);
+    person.field(&[user.is_some().into()]);
+    person.field(user.as_ref().unwrap_or(&submitter.name).as_bytes());
+    person.finish()
 }
 
 /// [`stamp`] for tasks that somebody has submitted before.

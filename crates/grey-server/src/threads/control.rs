@@ -454,6 +454,7 @@ impl Control {
                 // The server has already sent these to the worker.
                 Effect::Assign(_)
                 | Effect::Stop { .. }
+                | Effect::KeyboardInterrupt { .. }
                 | Effect::Interrupt { .. }
                 | Effect::Revoke { .. }
                 | Effect::StateSaved { .. }

@@ -13,7 +13,7 @@ use super::file::read;
 use crate::keys::schema::schema;
 
 /// Tasks that are accepted. Each is the only one of its job.
-const GOOD: [&str; 63] = [
+const GOOD: [&str; 64] = [
     r#"{"command":["x"],"gpu":0.25,"gpu_model":"a100","gpu_memory":"40GB","preempt":true}"#,
     r#"{"command":["x"],"gpu":"2","gang":4,"resume":true,"preemptible":false}"#,
     r#"{"command":["x"],"cache":true}"#,
@@ -68,6 +68,7 @@ const GOOD: [&str; 63] = [
     r#"{"command":["x"],"executor":"process"}"#,
     r#"{"command":["x"],"verify":"always"}"#,
     r#"{"command":["x"],"api_access":true}"#,
+    r#"{"command":["x"],"download_cache":true}"#,
     r#"{"command":["x"],"reproducible":true}"#,
     r#"{"command":["x"],"outputs":["a"],"keep_on_cancel":true}"#,
     r#"{"command":["x"],"secrets":["DB_PASSWORD","_a"],"secret_files":["tls.key","GREY_a-b"]}"#,

@@ -49,6 +49,11 @@ impl FlaggedTask {
         self.defaults.as_ref().filter(|own| named.map_or(own.sends_project(), |named| own.is_root(named)))
     }
 
+    /// Whether the task gets the project of the defaults, and these have the key `like_shell`.
+    pub fn is_like_shell(&self) -> bool {
+        self.own_project().is_some_and(|own| own.like_shell == Some(true))
+    }
+
     /// The project that the task gets.
     pub fn project(&self) -> Option<&Path> {
         self.paths("project").next().or_else(|| Some(Path::new(&self.own_project()?.top)))
@@ -173,7 +178,7 @@ impl FlaggedTask {
                 let below = shown(below);
                 Err(Error::usage(format!("the project leaves out `{below}`, so the task cannot start there"))
                     .hint(format!(
-                        "change the directory, add `!/{below}/` to .greyignore, or use --no-defaults"
+                        "change the directory, add `!/{below}/` to .greyignore, let --results name another one, or use --no-defaults"
                     )))
             }
             _ => Ok(()),

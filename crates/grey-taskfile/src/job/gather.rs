@@ -95,7 +95,7 @@ pub fn remarks(format: Format, tasks: &[TaskRequest]) -> Vec<String> {
     }
     let outputs = written(format, "outputs", &json!(["*"]));
     let remark = |name| {
-        format!("`{}` keeps no files for the tasks that take its output; add {outputs} to it", shown(name))
+        format!("`{}` names no outputs for the tasks that take its files; add {outputs} to it", shown(name))
     };
     without.into_iter().map(remark).chain(shared_names(tasks)).collect()
 }

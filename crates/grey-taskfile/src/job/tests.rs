@@ -630,7 +630,7 @@ fn input_from_a_task_without_outputs_gets_a_remark() {
         );
         prepared(directory.path(), "job.yaml", &text).unwrap().notes
     };
-    assert!(notes("")[0].starts_with("`a` keeps no files"), "{:?}", notes(""));
+    assert!(notes("")[0].starts_with("`a` names no outputs"), "{:?}", notes(""));
     for key in ["outputs", "optional_outputs", "output_paths"] {
         assert_eq!(notes(&format!(", {key}: f")), [] as [String; 0], "{key}");
     }

@@ -88,6 +88,12 @@ pub static OPTIONS: &[Field] = &[
             .help("Like --env, but kept out of records and proofs"),
     ),
     field(
+        "download_cache",
+        "Keep `~/.cache` on each worker for your next tasks. A task with `cache`, `verify` or `reproducible` gets an empty one.",
+        Shape::Flag,
+    )
+    .flag(flag("download-cache", "false", ENVIRONMENT)),
+    field(
         "workdir",
         "The directory in which the program starts: an absolute path on the worker, or a path among the inputs.",
         Shape::Text(&ANY),

@@ -133,6 +133,7 @@ pub static PROJECT: Table = Table {
     about: "The defaults of a project.",
     fields: &[&[
         field("version", "Always 2.", Shape::Whole(2, NEWEST_VERSION)),
+        field("like_shell", "Whether `grey run` and `grey shell` behave like a shell.", Shape::Flag),
         field("defaults", "Defaults for all tasks.", Shape::Table(&DEFAULTS)),
     ]],
     required: &[],
@@ -406,11 +407,17 @@ mod tests {
         let nested = OPTIONS.iter().filter_map(|option| inner(&option.shape));
         for table in nested.chain([&TASK]) {
             let fields = properties(&format!("{}Request", table.name));
-            // No key declares a channel: a task file says all that its tasks get.
+            // No key declares a channel: a task file says all that its tasks get. Commands set the others.
             let further = FURTHER_FIELDS
                 .iter()
                 .map(|(api, _)| *api)
-                .chain(["channel"])
+                .chain([
+                    "channel",
+                    "best_effort_outputs",
+                    "input_times",
+                    "list_changes",
+                    "purge_download_cache",
+                ])
                 .filter(|_| core::ptr::eq(table, &TASK));
             let keys: BTreeSet<&str> = table.fields().map(|field| field.api).chain(further).collect();
             assert_eq!(keys, fields.keys().map(String::as_str).collect(), "{}", table.name);

@@ -30,6 +30,7 @@ const FREE_KEYS: &[&str] = &[
     "devices",
     "disconnect",
     "disk",
+    "download_cache",
     "enter",
     "env",
     "extras",
@@ -67,6 +68,8 @@ pub struct ProjectDefaults {
     /// Paths in them are relative to `start`.
     options: Options,
     bytes: Vec<u8>,
+    /// The key `like_shell`, if the file has it.
+    pub like_shell: Option<bool>,
 }
 
 impl ProjectDefaults {
@@ -89,6 +92,7 @@ impl ProjectDefaults {
             below: names.iter().flat_map(|name| [*name, "/"]).collect(),
             options: Options::new(),
             bytes: read_bounded(&path, MAX_DEFAULTS_BYTES)?,
+            like_shell: None,
         };
         // Windows resolves `..` before it follows symlinks.
         if !defaults.is_root(&start.join(&defaults.top)) {
@@ -96,18 +100,18 @@ impl ProjectDefaults {
         }
         let text = text::decode(defaults.bytes.clone());
         let text = text.map_err(|error| Error::usage(format!("{}: {error}", path.display())))?;
-        defaults.options = defaults.options_in(&path, &text.replace("\r\n", "\n"))?;
+        defaults.read_keys(&path, &text.replace("\r\n", "\n"))?;
         Ok(defaults)
     }
 
-    fn options_in(&self, path: &Path, text: &str) -> Result<Options, Error> {
+    fn read_keys(&mut self, path: &Path, text: &str) -> Result<(), Error> {
         let mut document =
             syntax::parse(Format::Toml, text).map_err(|found| problems::error(path, text, found, 0))?;
         let mut found = Vec::new();
         if let Value::Table(entries) = &mut document.value {
             for (key, _) in entries.extract_if(.., |(key, _)| PROJECT.field(&key.name).is_none()) {
                 let message = format!(
-                    "this file has only `version` and `[defaults]`, so `{}` belongs below `[defaults]`, or needs a flag \
+                    "this file has only `version`, `like_shell` and `[defaults]`, so `{}` belongs below `[defaults]`, or needs a flag \
                      or a task file",
                     shown(&key.name)
                 );
@@ -134,7 +138,9 @@ impl ProjectDefaults {
         }
         let (others, more) = reader.problems.take();
         found.extend(others);
-        if found.is_empty() { Ok(options) } else { Err(problems::error(path, text, found, more).into()) }
+        self.like_shell = read.get("like_shell").and_then(Json::as_bool);
+        self.options = options;
+        if found.is_empty() { Ok(()) } else { Err(problems::error(path, text, found, more).into()) }
     }
 
     /// The value of a key that is not free, or the rest of a sentence that refuses it.
@@ -168,6 +174,11 @@ impl ProjectDefaults {
     /// Whether a path names the project.
     pub(crate) fn is_root(&self, path: &Path) -> bool {
         path.canonicalize().is_ok_and(|real| real == self.root)
+    }
+
+    /// The value of a key of `defaults`.
+    pub fn get(&self, key: &str) -> Option<&Json> {
+        self.options.get(key)
     }
 
     pub(crate) fn sends_project(&self) -> bool {

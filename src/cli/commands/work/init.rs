@@ -1,17 +1,26 @@
-//! `grey init`: writes the defaults of a project.
+//! `grey init`: writes the defaults of a project, and asks about the files and variables that tasks would lack.
 
-use std::io::{ErrorKind, Write};
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use grey_client::environment::file_name;
 use grey_client::error::Error;
+use grey_client::setup::{
+    DOWNLOAD_CACHE, LIKE_SHELL, add_default, add_rule, add_variable, create_defaults, is_env_file,
+    undecided_entries, variable_entry,
+};
+use grey_client::submission::not_sent::undecided_variables;
 use grey_client::system::home;
-use grey_client::{Reporter, harmless};
+use grey_client::units::shown_size;
+use grey_client::{NoticeKind, Progress, Reporter, harmless};
 use grey_environment::Source;
 use grey_taskfile::{DEFAULTS_FILE, ProjectDefaults};
 use serde::Serialize;
 
 use crate::cli::output::Output;
+
+/// The most entries that are listed or asked about.
+const MAX_ENTRIES: usize = 30;
 
 /// Arguments of `grey init`.
 #[derive(clap::Args)]
@@ -21,6 +30,9 @@ Examples:
   grey run python train.py      run with the project's files and packages, and get changed files back
 
 `grey run`, `shell`, `map` and `submit` use the file from any directory below it. Flags override it.
+
+It lists the files that Git ignores, which tasks do not get. On a terminal it asks about each, and writes your answers to
+.greyignore. Run it again whenever a command prints \"not sent\".
 
 Every task then has the whole project as its input, so any edit makes all cached tasks run again. To cache the stages of
 a pipeline separately, list the files of each in `inputs`, and submit with --no-defaults.")]
@@ -36,22 +48,8 @@ struct Initialised<'a> {
     created: bool,
     /// The file that lists the dependencies.
     environment: Option<&'a Path>,
-}
-
-fn text(environment: &str) -> String {
-    format!(
-        "# Defaults for `grey run`, `shell`, `map` and `submit` in this directory and below. Flags win.
-version = 2
-
-[defaults]
-project = \".\"           # the files that Git shows; .greyignore changes that
-{environment:22}  # Python and packages from uv.lock, pixi.lock or requirements.txt
-# extras = [\"test\"]
-# cpu = 4
-# memory = \"8GiB\"
-# gpu = 1
-"
-    )
+    /// The ignored paths and the variables about which no rule decides.
+    not_sent: Vec<String>,
 }
 
 pub fn init(arguments: &InitArguments, output: &Output) -> Result<u8, Error> {
@@ -78,21 +76,114 @@ pub fn init(arguments: &InitArguments, output: &Output) -> Result<u8, Error> {
             ("environment = \"none\"", format!("no packages, because of {}", harmless(&error.to_string())))
         }
     };
-    let written = std::fs::File::create_new(&file).and_then(|mut new| new.write_all(text(line).as_bytes()));
-    let created = match written {
-        Ok(()) => true,
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            ProjectDefaults::read(&root, &root).map(|_| false)?
-        }
-        Err(error) => return Err(Error::io("write", file.display(), &error)),
-    };
-    let environment = source.iter().flatten().next().map(|source| source.file.as_path());
-    output.result(&Initialised { file: &file, created, environment }, String::new)?;
+    let created = create_defaults(&root, line)?;
+    let defaults = ProjectDefaults::read(&root, &root)?;
     output.note(&match created {
         true => format!("wrote {DEFAULTS_FILE}: tasks get this project, and {summary}"),
-        false => format!("{DEFAULTS_FILE} exists, and stays as it is"),
+        false => format!("{DEFAULTS_FILE} exists"),
     });
+    let can_ask =
+        std::io::stdin().is_terminal() && std::io::stderr().is_terminal() && !output.is_for_programs();
+    let dialogue = Dialogue { root: &root, can_ask, output };
+    dialogue.offer_keys(&defaults)?;
+    let mut not_sent = dialogue.offer_entries()?;
+    not_sent.extend(dialogue.offer_variables(&defaults)?);
+    let environment = source.iter().flatten().next().map(|source| source.file.as_path());
+    output.result(&Initialised { file: &file, created, environment, not_sent }, String::new)?;
     output
         .note("next: `grey run --dry-run` lists the files, and `grey run COMMAND` runs a command among them");
     Ok(0)
+}
+
+/// The questions about a project. Each one that gets no answer becomes a note with the line to write.
+struct Dialogue<'a> {
+    root: &'a Path,
+    can_ask: bool,
+    output: &'a Output,
+}
+
+impl Dialogue<'_> {
+    fn ask(&self, question: &str) -> Option<bool> {
+        let mut answers = std::iter::from_fn(|| {
+            self.output.notify(NoticeKind::Prompt, &format!("{question} [y or n; Enter decides later]"));
+            std::io::stdin().lines().next()?.ok()
+        });
+        let understood = |answer: String| match answer.trim().to_lowercase().as_str() {
+            "y" | "yes" => Some(Some(true)),
+            "n" | "no" => Some(Some(false)),
+            "" => Some(None),
+            _ => None,
+        };
+        self.can_ask.then(|| answers.find_map(understood))??
+    }
+
+    /// Offers the keys of a new file to one that lacks them.
+    fn offer_keys(&self, defaults: &ProjectDefaults) -> Result<(), Error> {
+        for (line, is_set, is_in_table) in [
+            (LIKE_SHELL, defaults.like_shell.is_some(), false),
+            (DOWNLOAD_CACHE, defaults.get("download_cache").is_some(), true),
+        ] {
+            let Some((setting, effect)) = line.split_once('#').filter(|_| !is_set) else { continue };
+            let offer = format!("`{}` ({})", setting.trim(), effect.trim());
+            let chosen = self
+                .ask(&format!("add {offer}?"))
+                .map(|is_wanted| line.replacen("true", &is_wanted.to_string(), 1));
+            if !chosen.map_or(Ok(false), |line| add_default(self.root, &line, is_in_table))? {
+                let place = if is_in_table { "below" } else { "above" };
+                self.output.note(&format!("you can add {offer} {place} [defaults]"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the entries that stay undecided.
+    fn offer_entries(&self) -> Result<Vec<String>, Error> {
+        let entries =
+            self.output.during_blocking("listing the ignored files", || undecided_entries(self.root))?;
+        let mut undecided = Vec::new();
+        for (number, (entry, size_bytes)) in entries.iter().enumerate() {
+            let what = format!("{} ({})", harmless(&entry.shown), shown_size(*size_bytes));
+            let rule = harmless(&String::from_utf8_lossy(&entry.rule));
+            if number >= MAX_ENTRIES {
+                // The next call asks about it.
+            } else if is_env_file(entry) {
+                let path = harmless(&entry.shown);
+                self.output.note(&format!(
+                    "not sent: {what}; --env-file {path} or GREY_ENV_FILE={path} passes its values as secrets, and `{rule}` in .greyignore leaves it out"
+                ));
+            } else if let Some(is_wanted) = self.ask(&format!("Git ignores {what}; send it to tasks?")) {
+                add_rule(self.root, &[if is_wanted { &b"!"[..] } else { b"" }, &entry.rule].concat())?;
+                continue;
+            } else {
+                self.output.note(&format!(
+                    "not sent: {what}; in .greyignore, `!{rule}` sends it, and `{rule}` leaves it out"
+                ));
+            }
+            undecided.push(entry.shown.clone());
+        }
+        if let Some(more @ 1..) = entries.len().checked_sub(MAX_ENTRIES) {
+            self.output.note(&format!("not sent: {more} more, which `grey run --dry-run` lists"));
+        }
+        Ok(undecided)
+    }
+
+    /// Returns the variables that stay undecided.
+    fn offer_variables(&self, defaults: &ProjectDefaults) -> Result<Vec<String>, Error> {
+        let is_set = |name: &str| defaults.get("env").is_some_and(|variables| variables.get(name).is_some());
+        let mut undecided = Vec::new();
+        for (name, value) in undecided_variables(self.root).into_iter().filter(|(name, _)| !is_set(name)) {
+            let entry = variable_entry(self.root, name, &value);
+            let shown = harmless(&entry);
+            let is_decided = match self.ask(&format!("your shell sets {name}; give tasks `{shown}`?")) {
+                Some(true) => add_variable(self.root, &entry)?,
+                Some(false) => add_rule(self.root, format!("${name}").as_bytes()).map(|()| true)?,
+                None => false,
+            };
+            if !is_decided {
+                self.output.note(&format!("not sent: ${name}; `{shown}` in the defaults' `env` sets it, and `${name}` in .greyignore leaves it out"));
+                undecided.push(format!("${name}"));
+            }
+        }
+        Ok(undecided)
+    }
 }

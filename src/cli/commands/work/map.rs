@@ -11,9 +11,9 @@ use grey_client::environment::{Environments, advise_job};
 use grey_client::error::{ANSWER_IS_NO, Error};
 use grey_client::results::cache::report_cache;
 use grey_client::results::destination::{Destination, with_way_to_results};
-use grey_client::results::task_results::keep_changes;
 use grey_client::results::together::save_together;
-use grey_client::submission::{Sent, Submission};
+use grey_client::submission::outputs::keep_changes;
+use grey_client::submission::{Origin, Sent, Submission};
 use grey_client::system::block_on;
 use grey_client::waiting::bars::while_silent;
 use grey_client::waiting::job::causes;
@@ -148,12 +148,18 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         ..JobRequest::default()
     };
     check_job(request.clone()).map_err(|problem| with_options(Error::usage(problem.detail)))?;
-    let submission =
-        Submission { request, inputs, environments, results: results.as_ref(), lands_in_place: true };
+    let submission = Submission {
+        request,
+        inputs,
+        environments,
+        results: results.as_ref(),
+        env_file: arguments.reading.env_file(),
+        origin: Origin::Map,
+    };
     block_on(async {
         let sent = submission.send(&arguments.setting.build(), target, output).await?;
         let created = sent.submit(None, true).await.map_err(with_options)?;
-        let Sent { client, request, .. } = sent;
+        let Sent { client, request, not_sent, .. } = sent;
         let (job, mut stops) = (&created.job, StopSignals::watch()?);
         output.note(&format!("{job}: {} task(s) from {} on", created.tasks, created.first_task));
         let ending = async {
@@ -184,6 +190,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         if status.counts.failed > 0 {
             causes(&client, job, status.counts.failed, output).await?;
             advise_job(&client, job, &request.tasks, Path::new("."), output).await;
+            not_sent.report_after_failure(output);
         }
         Ok(if status.counts.completed == u64::from(status.tasks) { 0 } else { ANSWER_IS_NO })
     })

@@ -1,6 +1,7 @@
 //! Commands that submit work and follow it.
 
 pub mod build_environment;
+pub mod download_cache;
 mod dry_run;
 pub mod events;
 pub mod image;

@@ -12,8 +12,8 @@ use grey_client::connection::submit::warn_of;
 use grey_client::environment::directory_of;
 use grey_client::error::Error;
 use grey_client::files::local_inputs::Reading;
-use grey_client::submission::Submission;
 use grey_client::submission::advice::unsent_program;
+use grey_client::submission::{Origin, Submission};
 use grey_client::system::block_on;
 use grey_client::{NoticeKind, Progress, Reporter, harmless};
 use grey_proof::utc;
@@ -241,7 +241,10 @@ async fn create(
     })?;
     long_step(&cron).iter().chain(&either_day(&cron)).for_each(|note| output.note(note));
     prepared.request.tenant = arguments.tenant.tenant.clone().or(prepared.request.tenant);
-    let submission = Submission::of_file(prepared, &Reading::default(), None)?;
+    let submission = Submission {
+        origin: Origin::Schedule,
+        ..Submission::of_file(prepared, &Reading::default(), None, None)?
+    };
     let sent = submission.send(&arguments.setting.build(), target, output).await?;
     let zone = own(&arguments.zone, of_file.zone);
     let since_ms = arguments.since.map(|since| since.time_ms(&cron, zone.as_deref()));

@@ -3,9 +3,10 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use grey_api::{Client, StreamedJob};
+use grey_api::{Client, JobRequest, StreamedJob, TaskRequest};
 use grey_client::connection::names::Selection;
 use grey_client::connection::session::{Target, connect};
+use grey_client::connection::submit::submit_job;
 use grey_client::environment::{Environments, advise_job, directory_of};
 use grey_client::error::{ANSWER_IS_NO, Error, INTERRUPTED};
 use grey_client::files::atomic_file::writable;
@@ -17,6 +18,7 @@ use grey_client::results::junit;
 use grey_client::results::messages::warn_of_results;
 use grey_client::results::stages::{Pipeline, save_stages};
 use grey_client::submission::dry_run::stages;
+use grey_client::submission::env_file::EnvFile;
 use grey_client::submission::standard_input::StandardInput;
 use grey_client::submission::stream::StreamSettings;
 use grey_client::submission::{Sent, Submission, stream};
@@ -197,6 +199,9 @@ fn check_stream_options(arguments: &SubmitArguments) -> Result<(), Error> {
             Error::usage("--dry-run needs a task file").hint("--check reads a stream without submitting it")
         );
     }
+    if let Some(EnvFile::Named(_)) = arguments.reading.env_file() {
+        return Err(Error::usage("--env-file needs a task file").hint("add \"secret_env\" to each line"));
+    }
     if arguments.by_stage {
         return Err(
             Error::usage("--by-stage needs a task file").hint("leave it out for a directory per task")
@@ -258,8 +263,14 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     let reading = arguments.reading.settings();
     if arguments.dry_run {
         Environments::of_file(&prepared, &reading)?.describe(target, output)?;
-        let with_digests =
-            || Submission::of_file(read(arguments, &source, false, output)?, &reading, results.as_ref());
+        let with_digests = || {
+            Submission::of_file(
+                read(arguments, &source, false, output)?,
+                &reading,
+                results.as_ref(),
+                arguments.reading.env_file(),
+            )
+        };
         let stages = stages(&prepared.request, with_digests, &arguments.setting.build(), target, output)?;
         return dry_run::print_with_stages(&prepared.inputs, &stages, output);
     }
@@ -279,14 +290,14 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         has_all_tasks: Some(true),
         rehashes: reading.rehashes(),
     });
-    let submission = Submission::of_file(prepared, &reading, results.as_ref())?;
+    let submission = Submission::of_file(prepared, &reading, results.as_ref(), arguments.reading.env_file())?;
     if submission.request.tasks.is_empty() {
-        return nothing(arguments, output);
+        return nothing(arguments, submission.request, target, output);
     }
     block_on(async {
         let sent = submission.send(&arguments.setting.build(), target, output).await?;
         let created = sent.submit(arguments.key.as_deref(), arguments.wait).await?;
-        let Sent { client, request, .. } = sent;
+        let Sent { client, request, not_sent, .. } = sent;
         let grows = request.tasks.iter().any(|task| task.items_from.is_some());
         let least = if grows { "at least " } else { "" };
         let text =
@@ -317,6 +328,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         finish(results.as_ref(), output)?;
         if status != 0 {
             advise_job(&client, &created.job, &request.tasks, directory_of(&arguments.file), output).await;
+            not_sent.report_after_failure(output);
             output.note(&format!("next: {}", next_step(&client, &created.job).await?));
         }
         Ok(status)
@@ -370,11 +382,33 @@ fn no_file(error: Error, arguments: &SubmitArguments) -> Error {
 }
 
 /// Ends a submission without tasks, as the file allows.
-fn nothing(arguments: &SubmitArguments, output: &Output) -> Result<u8, Error> {
+fn nothing(
+    arguments: &SubmitArguments,
+    request: JobRequest,
+    target: &Target,
+    output: &Output,
+) -> Result<u8, Error> {
     if let Some(path) = &arguments.junit {
         junit::write_empty(path)?;
     }
-    if output.is_for_programs() && output.must_not_be_names().is_ok() {
+    // A script passes the id on, and a `job` command without one would take the latest job.
+    if output.must_not_be_names().is_err() || !(arguments.wait || output.is_for_programs()) {
+        let task = TaskRequest {
+            name: Some("no-tasks".to_owned()),
+            executor: Some("noop".to_owned()),
+            ..TaskRequest::default()
+        };
+        let tenant = request.tenant.or_else(|| target.tenant());
+        let request = JobRequest { tasks: vec![task], tenant, ..request };
+        let created = block_on(async {
+            let client = connect(target, output).await?;
+            submit_job(target, &client, &request, arguments.key.as_deref(), false, output).await
+        })?;
+        output.result(&created, || format!("{}\n", created.job))?;
+        output.note(&format!("there are no tasks, so {} has only one that does nothing", created.job));
+        return Ok(0);
+    }
+    if output.is_for_programs() {
         output.result(&NoJob { job: None, tasks: 0 }, String::new)?;
     }
     output.note("there are no tasks, so no job was submitted");

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use grey_api::items::columns_of;
 use grey_api::{
     Call, CancelResponse, Client, ExecutionKey, TaskExplanation, TaskResult, TaskStatus, TimeoutChanged,
     TimeoutRequest, calls,
@@ -16,7 +17,6 @@ use grey_client::error::{ANSWER_IS_NO, Error, INTERRUPTED};
 use grey_client::files::atomic_file::write_whole;
 use grey_client::inside::files::copy;
 use grey_client::inside::inspection::START_LIMIT;
-use grey_client::items::columns_of;
 use grey_client::outcome::{failure, summarise};
 use grey_client::results::bundle::{number_of, save_bundle};
 use grey_client::results::destination::Destination;

@@ -163,6 +163,25 @@ pub struct TaskRequest {
     /// ignored until both the cluster and the worker are upgraded from 0.3.0.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub keep_on_cancel: bool,
+    /// Whether files of `optional_outputs` that cannot be kept are dropped with a note, instead of failing the task. It
+    /// has no effect beside `outputs`.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub best_effort_outputs: bool,
+    /// Whether the result has a list of changes, for `GET /v1/tasks/{id}/changes`.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub list_changes: bool,
+    /// The modification times of `inputs`, and then of the entries of each of `directories`. Each list is its length and
+    /// its times in nanoseconds since 1970, all as 8 little-endian bytes. It has no effect with `cache`, `verify` or
+    /// `reproducible`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input_times: Option<BlobRequest>,
+    /// Whether the task finds in `~/.cache` what your earlier tasks have left there on its worker. It has no effect with
+    /// `cache`, `verify` or `reproducible`.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub download_cache: bool,
+    /// Whether the worker removes your download cache before the task starts.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub purge_download_cache: bool,
     /// Directories of any size for the working directory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]

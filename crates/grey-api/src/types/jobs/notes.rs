@@ -48,6 +48,11 @@ impl NoteKind {
             | NoteKind::Remark => false,
         }
     }
+
+    /// Whether the result may be incomplete, or the task has written files that nothing keeps.
+    pub fn is_loss(self) -> bool {
+        self.is_incomplete() || self == NoteKind::NewFilesDropped
+    }
 }
 
 /// A fact about an attempt.

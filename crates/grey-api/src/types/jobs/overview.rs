@@ -99,4 +99,8 @@ pub struct TimelineSpan {
     pub started_at_ms: u64,
     /// The length of the span in milliseconds, which grows while an attempt still runs.
     pub duration_ms: u64,
+    /// The time before the start in which the worker fetched inputs, in milliseconds; the longest one of several
+    /// attempts. Absent if it was below 500 ms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input_wait_ms: Option<u64>,
 }

@@ -106,6 +106,9 @@ pub struct TaskResult {
     pub stdout: ContentStatus,
     /// Standard error.
     pub stderr: ContentStatus,
+    /// Whether the list of `GET /v1/tasks/{id}/changes` has entries. Absent if the result has no such list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_changes: Option<bool>,
     /// Output files, sorted by path. More than 1,024 are in `directory` instead.
     pub files: Vec<FileStatus>,
     /// The output files, if they are too many to list. `GET /v1/tasks/{id}/outputs` has them as an archive.
@@ -138,5 +141,10 @@ impl TaskResult {
     /// Whether it may lack something that its command would have left in a shell.
     pub fn is_incomplete(&self) -> bool {
         self.notes.iter().any(|note| note.kind.is_incomplete())
+    }
+
+    /// Whether it may be incomplete, or the task has written files that nothing keeps.
+    pub fn has_lost_work(&self) -> bool {
+        self.notes.iter().any(|note| note.kind.is_loss())
     }
 }

@@ -18,9 +18,6 @@ pub(super) enum Action {
     /// The path has something older, of which Grey has no copy. The result takes its place, as in a plain shell, and the
     /// older one is kept elsewhere.
     Displace,
-    /// The same for the result of an earlier run that the task did not get. In a shell, the program would have seen it, and
-    /// perhaps continued it or chosen a new name.
-    DisplaceUnseen,
     /// The user has changed the path, and so has the task. The user's version stays, and the result is kept elsewhere.
     Conflict,
 }
@@ -70,7 +67,8 @@ impl Versions<'_> {
             Local::Found(local) if Some(local) == sent => Action::Write,
             Local::Found(_) if sent.is_some() => Action::Conflict,
             Local::Found(local) => match (was_fetched(local), local) {
-                (true, _) if is_like_shell && !is_directory => Action::DisplaceUnseen,
+                // In a shell, the program would have seen this earlier result, and perhaps continued it.
+                (true, _) if is_like_shell && !is_directory => Action::Displace,
                 (true, _) => Action::Write,
                 // The user has pointed it somewhere on purpose, and results never pass through a link.
                 (false, PathContent::Link(_)) if is_directory => Action::Conflict,
@@ -98,7 +96,7 @@ pub(super) fn content_of(path: &Path, facts: &Metadata) -> Option<PathContent> {
 mod tests {
     use grey_proof::Digest;
 
-    use super::Action::{Conflict, Displace, DisplaceUnseen, Skip, Write};
+    use super::Action::{Conflict, Displace, Skip, Write};
     use super::*;
 
     #[test]
@@ -144,7 +142,7 @@ mod tests {
         let [old, new] = ["old", "new"]
             .map(|text| PathContent::File { digest: Digest::of(text.as_bytes()), executable: false });
         for (local, sent, expected) in [
-            (Local::Found(&old), None, DisplaceUnseen),
+            (Local::Found(&old), None, Displace),
             (Local::Found(&new), None, Write),
             (Local::Found(&old), Some(&old), Write),
             (Local::Followed(Some(&old)), Some(&old), Conflict),

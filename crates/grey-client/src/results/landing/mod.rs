@@ -4,6 +4,7 @@
 //! No path passes through a symlink.
 
 mod action;
+mod changes;
 mod handover;
 mod history;
 mod report;
@@ -17,6 +18,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use action::{Action, Local, Versions, content_of};
+pub use grey_files::KEPT;
 use grey_files::{GIT_IGNORE, REBUILDABLE_MARKS, Stamp, portable};
 use grey_inputs::{Originals, PathContent};
 use grey_proof::Digest;
@@ -27,11 +29,11 @@ pub use report::{CONFLICT, listed};
 use super::local_files::{Part, directory_of, write_link};
 use crate::error::Error;
 
-/// The directory among the results for the versions that cannot have their own path. Each fetch has a number in it.
-pub const KEPT: &str = "grey-kept";
-/// Below that: the task's version of a conflict, and the user's version of a file that was replaced.
+/// Each fetch has a number in [`KEPT`]. Below that are the task's version of a conflict, the user's version of a file that
+/// was replaced, and the files that the task has removed.
 const FROM_TASK: &str = "from-task";
 const REPLACED: &str = "replaced";
+const REMOVED: &str = "removed";
 
 /// The most open directories that are remembered. A job can have one for each of a million tasks.
 const MAX_OPEN_WAYS: usize = 1 << 16;
@@ -68,8 +70,12 @@ struct State {
     kept: Option<PathBuf>,
     conflicts: BTreeSet<PathBuf>,
     displaced: BTreeSet<PathBuf>,
-    /// Whether the task has not seen an earlier result that it replaces.
-    has_missed_results: bool,
+    /// The times of the entries that do not get [`Landing::file_time`].
+    times: BTreeMap<PathBuf, SystemTime>,
+    /// The files that the task has removed, each with whether it was moved. `None` if no removal was applied.
+    removed: Option<BTreeMap<PathBuf, bool>>,
+    /// The files that contain the path of an attempt's directory.
+    with_worker_paths: BTreeSet<PathBuf>,
     spared: BTreeSet<PathBuf>,
     /// The entries that have arrived, if the fetch updates an earlier one.
     arrived: Option<BTreeMap<PathBuf, PathContent>>,
@@ -109,8 +115,8 @@ impl Landing {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The time of all fetched files. So none looks newer than another one, and `make` finds them newer than the inputs and
-    /// older than an edit during the run. It is a multiple of 10 ms, which most file systems store exactly.
+    /// The time of the oldest file that a task has written. So `make` finds it newer than the inputs, and older than an
+    /// edit during the run. It is a multiple of 10 ms, which most file systems store exactly.
     fn file_time(&self) -> SystemTime {
         let since_1970 = self.begun.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         SystemTime::UNIX_EPOCH + Duration::from_millis((since_1970.as_millis() as u64 / 10 + 1) * 10)
@@ -159,7 +165,8 @@ impl Landing {
             Way::Open => self.top.join(directory_of(path)),
             Way::Blocked | Way::Spared => self.top.clone(),
         };
-        Part::create(&directory, self.file_time()).map_err(failed("write", &self.top.join(path)))
+        let time = self.state().times.get(path).copied().unwrap_or_else(|| self.file_time());
+        Part::create(&directory, time).map_err(failed("write", &self.top.join(path)))
     }
 
     /// Whether a path is a symlink straight to a file with this digest. A list of outputs has such a link as a copy.
@@ -177,6 +184,9 @@ impl Landing {
     pub fn land(&self, path: &Path, part: Part, digest: Digest, executable: bool) -> Result<(), Error> {
         // Windows has no executable bit, so its files are never found with one.
         let content = PathContent::File { digest, executable: executable && cfg!(unix) };
+        if part.names_attempt_directory() {
+            self.state().with_worker_paths.insert(path.to_owned());
+        }
         self.put(path, &content, |place, replaced| part.finish(place, executable, replaced))
     }
 
@@ -258,8 +268,7 @@ impl Landing {
         }
         match action {
             Action::Conflict => drop(state.conflicts.insert(path.to_owned())),
-            Action::Displace | Action::DisplaceUnseen => {
-                state.has_missed_results |= action == Action::DisplaceUnseen;
+            Action::Displace => {
                 let kept = self.kept_path(state, REPLACED, path)?;
                 std::fs::rename(&place, kept).map_err(failed("move", &place))?;
                 state.displaced.insert(path.to_owned());

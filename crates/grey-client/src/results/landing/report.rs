@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use grey_inputs::{Originals, PathContent};
 
 use super::history::History;
-use super::{FROM_TASK, KEPT, Landing, REPLACED};
+use super::{FROM_TASK, KEPT, Landing, REMOVED, REPLACED};
 use crate::error::{Error, RUN_FAILED};
 use crate::{NoticeKind, Reporter, harmless};
 
@@ -45,7 +45,7 @@ impl Landing {
         if let Some(source) = sources.find(|path| time(path) > Some(built)) {
             reporter.notify(NoticeKind::InputsDiffer, &format!(
                 "warning: {} is newer than the earlier result {}, but `make` cannot see that in a task; if the task runs \
-                 it, use `make -B`, or let Git ignore build outputs",
+                 it, use `make -B`, or `grey run` with `like_shell`",
                 listed([source]),
                 listed([target])
             ));
@@ -69,11 +69,27 @@ impl Landing {
                 ),
             );
         }
-        if state.has_missed_results {
-            reporter.notify(
-                NoticeKind::InputsDiffer,
-                "the task did not get the earlier version; if Git ignores it, `!PATH` in .greyignore sends it",
+        for (is_moved, kind, fate) in [
+            (true, NoticeKind::FilesMoved, format!("; your version is in {}", kept.join(REMOVED).display())),
+            (
+                false,
+                NoticeKind::ResultOutdated,
+                "; yours stays, because it differs from what was sent, or a symlink leads to it".to_owned(),
+            ),
+        ] {
+            let paths = Vec::from_iter(
+                state.removed.iter().flatten().filter(|(_, moved)| **moved == is_moved).map(|(path, _)| path),
             );
+            if !paths.is_empty() {
+                reporter.notify(kind, &format!("the task has removed {}{fate}", listed(paths)));
+            }
+        }
+        if !state.with_worker_paths.is_empty() {
+            let names = listed(&state.with_worker_paths);
+            let text = format!(
+                "paths of the task's directory on its worker, which is gone, stand in {names}; let the program write relative paths"
+            );
+            reporter.notify(NoticeKind::PathsOfWorker, &text);
         }
         if !state.spared.is_empty() {
             let names = listed(&state.spared);

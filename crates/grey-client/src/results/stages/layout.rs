@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use grey_api::items::{columns_of, label};
 use grey_proof::{DIRECTORY_MARK, Digest};
 
-use crate::items::{columns_of, label};
 use crate::results::landing::KEPT;
 
 /// The most bytes of a name. File systems allow 255, and it may get a suffix.

@@ -77,6 +77,7 @@ abilities! {
     PlaceholdersEverywhere = 54,
     EnvironmentLayers = 68,
     RunAs = 76,
+    DownloadCache = 90,
     SizedPools = 256,
     LargeOutputs = 257,
     ReadCheck = 258,
@@ -86,6 +87,9 @@ abilities! {
     ApiAccess = 268,
     WorkerName = 270,
     GangNames = 271,
+    InputTimes = 280,
+    ListChanges = 281,
+    BestEffortOutputs = 282,
 
     /// It signs statements of version 2.
     SignVersion2 = 0xf101,
@@ -110,6 +114,8 @@ abilities! {
     Return = 0xf50a,
     /// It states the facts in the messages of results as [notes](crate::Note).
     Notes = 0xf50b,
+    /// It can stop attempts as Ctrl-C does.
+    KeyboardInterrupt = 0xf50c,
     /// Its statements name the owner that its certificate names.
     SignOwner = 0xf701,
     ;

@@ -168,6 +168,8 @@ impl Work<'_> {
             network,
             channel,
             api_access,
+            download_cache,
+            input_times,
             // Like the other programs of the worker.
             own_binary: _,
             // These are text, or have digests.
@@ -199,6 +201,10 @@ impl Work<'_> {
             Some("a channel")
         } else if *api_access {
             Some("access to the API")
+        } else if download_cache.is_some() {
+            Some("a download cache")
+        } else if input_times.is_some() {
+            Some("the times of its inputs")
         } else if mounts.is_some() {
             Some("mounts")
         } else {

@@ -86,8 +86,11 @@ impl TaskSpec {
             own_binary: _,
             image_layers: _,
             large_outputs: _,
-            // Only the manifest has the network and the index.
+            // They are circumstances of the attempt, like the date.
+            input_times: _,
+            // Only the manifest has these.
             network: _,
+            download_cache: _,
             array_part: _,
         } = self.work();
         let mut inputs: Vec<(String, Digest, bool)> =

@@ -7,6 +7,7 @@ use grey_proof::provenance::{
 };
 
 use super::directories::InputDirectory;
+use super::download_cache::DOWNLOAD_CACHE_MOUNT;
 use super::exec_key::as_variables;
 use super::network::TaskNetwork;
 use super::parts::Work;
@@ -63,6 +64,9 @@ impl Definition {
             placeholders,
             placeholders_everywhere,
             no_index,
+            download_cache,
+            // They are circumstances of the attempt, like the date.
+            input_times: _,
             // Only processes have a manifest.
             executor: _,
             // A flag of the statement has it.
@@ -112,8 +116,12 @@ impl Definition {
         let layers = ENVIRONMENT_LAYER_NAMES.into_iter().zip(environment_layers);
         files.extend(layers.map(|(name, layer)| input(InputKind::Archive, name, layer.digest)));
         let mounts = mounts.iter().flat_map(|mounts| &mounts.mounts);
-        let mounts = mounts.map(|mount| format!("{} {}", mount.name, mount.mode_and_place())).collect();
-        let network = if spec.needs().isolation.is_full() { network } else { TaskNetwork::Host };
+        let mounts = mounts.map(|mount| format!("{} {}", mount.name, mount.mode_and_place()));
+        let is_full = spec.needs().isolation.is_full();
+        // Below that level, a task reaches the worker's files anyway.
+        let downloads = download_cache.filter(|_| is_full).map(|_| DOWNLOAD_CACHE_MOUNT.to_owned());
+        let mounts = mounts.chain(downloads).collect();
+        let network = if is_full { network } else { TaskNetwork::Host };
         let given = GivenInputs { files, mounts, network: network.name().to_owned() };
         Definition {
             program_digest: program.digest(),

@@ -13,6 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::abilities::{Abilities, Ability, Architecture};
 use super::array_part::ArrayPart;
 use super::directories::{DirectoryReference, InputDirectory};
+use super::download_cache::DownloadCache;
 use super::gang::{GangEnd, Rendezvous};
 use super::gpu::CardPart;
 use super::job_options::{AfterJob, JobWebhook, PartialRerun, WorkTally};
@@ -30,7 +31,7 @@ use crate::model::ids::{AttemptId, JobId};
 use crate::model::level::{
     ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, BUILD_LEVEL, DIRECTORY_LEVEL, ENTERING_LEVEL,
     FULL_ISOLATION_LEVEL, INPUTS_LEVEL, ITEM_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL,
-    OPTIONS_LEVEL, PIPELINE_LEVEL, PROJECT_LEVEL, SECRETS_LEVEL, SHARING_LEVEL, SITE_LEVEL,
+    OPTIONS_LEVEL, PIPELINE_LEVEL, PROJECT_LEVEL, SECRETS_LEVEL, SHARING_LEVEL, SHELL_LEVEL, SITE_LEVEL,
     TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, TRUST_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL,
     WATCH_LEVEL,
 };
@@ -163,6 +164,8 @@ task_options! {
         environment_layers: Vec<BlobReference> = EnvironmentLayers, since PROJECT_LEVEL;
         /// Runs the task as the Unix user of its submitter, at every isolation level. Only servers set it.
         run_as: RunAs = RunAs, since SITE_LEVEL;
+        /// Gives the task the `~/.cache` that earlier tasks of its submitter have left on the worker.
+        download_cache: Box<DownloadCache> = DownloadCache, since SHELL_LEVEL;
     }
     hints: {
         /// The task names its CPUs, so the thread pools of its programs get that size.
@@ -183,6 +186,12 @@ task_options! {
         worker_name: Arc<str> = WorkerName, since SITE_LEVEL;
         /// The names of the workers of the gang's members, by rank. Only assignments have it.
         gang_names: Arc<[Arc<str>]> = GangNames, since SITE_LEVEL;
+        /// The modification times of its input files and of the entries of its directories.
+        input_times: Box<BlobReference> = InputTimes, since SHELL_LEVEL;
+        /// Its result lists the paths that it has removed from its project, and the times of its output files.
+        list_changes: () = ListChanges, since SHELL_LEVEL;
+        /// Output files that cannot be kept are dropped with a note, and do not fail the attempt.
+        best_effort_outputs: () = BestEffortOutputs, since SHELL_LEVEL;
     }
     cluster: {
         /// Nodes and owners on which the task must not run, as ascending digests of parties. The re-executions of one

@@ -13,6 +13,7 @@ use super::abilities::Architecture;
 use super::array_part::ArrayPart;
 use super::constraint::{Constraints, Devices};
 use super::directories::{DirectoryReference, InputDirectory};
+use super::download_cache::DownloadCache;
 use super::gang::{GangEnd, Rendezvous};
 use super::gpu::GpuNeeds;
 use super::job_options::{AfterJob, JobWebhook, PartialRerun, WorkTally};
@@ -58,10 +59,13 @@ pub struct Work<'a> {
     pub api_access: bool,
     pub files: &'a [InputFile],
     pub directories: &'a [InputDirectory],
+    /// No proof covers them, so only a task whose result is not reused or compared has them.
+    pub input_times: Option<BlobReference>,
     pub trees: &'a [TaskTree],
     pub image_layers: &'a [BlobReference],
     pub environment_layers: &'a [BlobReference],
     pub mounts: Option<&'a TaskMounts>,
+    pub download_cache: Option<DownloadCache>,
     /// The network that it has at the isolation level `full`.
     pub network: TaskNetwork,
     pub secrets: Option<&'a TaskSecrets>,
@@ -115,6 +119,9 @@ pub struct Policy {
     pub allows_empty: bool,
     pub keeps_going: bool,
     pub keeps_on_cancel: bool,
+    /// A result that lacks files for this reason is not cached.
+    pub has_best_effort_outputs: bool,
+    pub lists_changes: bool,
     pub allows_entering: bool,
     pub is_reproducible: bool,
     pub cache: CacheUse,
@@ -193,6 +200,8 @@ impl TaskSpec {
             api_access: options.api_access.is_some(),
             files: &self.inputs,
             directories: options.directories.as_deref().unwrap_or_default(),
+            input_times: options.input_times.as_deref().copied(),
+            download_cache: options.download_cache.as_deref().copied(),
             trees: options.trees.as_deref().unwrap_or_default(),
             image_layers: options.image_layers.as_deref().unwrap_or_default(),
             environment_layers: options.environment_layers.as_deref().unwrap_or_default(),
@@ -256,6 +265,8 @@ impl TaskSpec {
             allows_empty: options.allow_empty.is_some(),
             keeps_going: options.keep_going.is_some(),
             keeps_on_cancel: options.keep_on_cancel.is_some(),
+            has_best_effort_outputs: options.best_effort_outputs.is_some(),
+            lists_changes: options.list_changes.is_some(),
             allows_entering: options.no_entering.is_none(),
             is_reproducible: options.reproducible.is_some(),
             read_check: options.read_check,
@@ -323,10 +334,12 @@ impl TaskSpec {
             }
     }
 
-    /// The same task for a new job. It may run on any node, also if it was a re-execution.
+    /// The same task for a new job. It may run on any node, also if it was a re-execution. Its download cache is empty
+    /// until the job has a submitter.
     pub fn for_rerun(&self, settings: &JobSettings<'_>) -> TaskSpec {
         let mut task = self.task();
         task.needs.avoided_nodes = None;
+        task.work.download_cache.iter_mut().for_each(|cache| cache.owner = None);
         task.encode(settings, &JobFacts::default(), &AttemptFacts::default())
     }
 }
@@ -369,6 +382,8 @@ impl Task<'_> {
             workdir: work.workdir.map(str::to_owned),
             run_as: work.run_as.cloned(),
             directories: list(work.directories),
+            input_times: work.input_times.map(Box::new),
+            download_cache: work.download_cache.map(Box::new),
             trees: list(work.trees),
             image_layers: list(work.image_layers),
             environment_layers: list(work.environment_layers),
@@ -410,6 +425,8 @@ impl Task<'_> {
             no_entering: flag(!policy.allows_entering),
             reproducible: flag(policy.is_reproducible),
             keep_on_cancel: flag(policy.keeps_on_cancel),
+            best_effort_outputs: flag(policy.has_best_effort_outputs),
+            list_changes: flag(policy.lists_changes),
             cache: flag(policy.cache != CacheUse::Off),
             read_check: policy.read_check,
             refresh: flag(policy.cache == CacheUse::Refresh),

@@ -156,12 +156,13 @@ impl TaskSpec {
         self.resources != Resources::default() || !self.devices.is_empty()
     }
 
-    /// The blobs of its standard input, its input files, its trees and layers, and the indexes of its directories.
+    /// The blobs of its standard input, its input files and their times, its trees and layers, and the indexes of its directories.
     pub fn blobs(&self) -> impl Iterator<Item = BlobReference> + '_ {
         let trees = self.options.trees.iter().flatten().map(|tree| tree.blob);
         let layers =
             self.options.image_layers.iter().chain(&self.options.environment_layers).flatten().copied();
-        let files = self.inputs.iter().map(|input| input.blob);
+        let files =
+            self.inputs.iter().map(|input| input.blob).chain(self.options.input_times.as_deref().copied());
         self.stdin.into_iter().chain(files).chain(trees).chain(layers).chain(self.indexes())
     }
 

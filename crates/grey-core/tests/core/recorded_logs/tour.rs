@@ -39,6 +39,7 @@ pub fn log_of_tour() -> Vec<Vec<u8>> {
     tour.change_settings();
     tour.run_with_files();
     tour.run_as_a_person();
+    tour.run_like_a_shell();
     tour.run_build_actions();
     tour.run_on_gpus();
     tour.fail_gang();
@@ -173,6 +174,7 @@ impl Tour {
             Ability::Tolerance,
             Ability::Interruption,
             Ability::TrackEntering,
+            Ability::KeyboardInterrupt,
         ]);
         self.accept(Command::RegisterWorker(body));
     }
@@ -270,6 +272,25 @@ impl Tour {
         self.finish_with(attempt, |run| run.result.added.run_as = Some(user.clone().into()));
         self.accept(Command::RequireUsers(RequireUsers { is_required: false }));
         self.accept(Command::UnmapUser(UnmapUser { name: user.name, person: None }));
+    }
+
+    fn run_like_a_shell(&mut self) {
+        let spec = task(|options| {
+            options.input_times = Some(blob(29, 100).into());
+            options.list_changes = Some(());
+            options.best_effort_outputs = Some(());
+            options.download_cache =
+                Some(grey_core::DownloadCache { owner: Some(Digest([30; 32])), purges: false }.into());
+        });
+        self.submit(spec, 2);
+        let [finished, interrupted] = self.start()[..] else { panic!() };
+        self.finish_with(finished, |run| {
+            run.result.added.changes = Some(Content::Inline(vec![1; 20]).into());
+            run.result.added.input_wait_ms = Some(700);
+        });
+        let interrupt = grey_core::KeyboardInterrupt { tenant: TENANT, task: interrupted.task, wall_ms: NOW };
+        self.accept(Command::KeyboardInterrupt(interrupt));
+        self.finish(interrupted, Outcome::Cancelled);
     }
 
     fn run_with_files(&mut self) {

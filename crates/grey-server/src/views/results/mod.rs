@@ -278,6 +278,7 @@ pub fn task_result(node: &Node, task: TaskId, job: JobId, attempt: &Attempt) -> 
         stdout: content_status(&result.stdout),
         stderr: content_status(&result.stderr),
         files: files.collect(),
+        has_changes: result.added.changes.as_ref().map(|list| list.size_bytes() > 0),
         directory: result.directory().map(|directory| OutputDirectory {
             digest: directory.digest.to_string(),
             files: directory.files,

@@ -19,7 +19,7 @@ pub(super) fn is_same_program(own: &Program, signed: &Program) -> bool {
 }
 
 pub(super) fn of_program(spec: &TaskSpec, own: &Program, signed: &Program) -> Vec<String> {
-    // `--results` adds this pattern to a task that has a project and names no outputs.
+    // The command line adds this pattern to a task that has a project and names no outputs.
     let has_project = spec.work().directories.iter().any(|directory| directory.path.is_empty());
     let has_added_pattern =
         has_project && spec.options.large_outputs.is_none() && signed.optional_outputs == ["**"];

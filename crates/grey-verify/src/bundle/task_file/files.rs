@@ -120,6 +120,8 @@ impl<'a> Files<'a> {
                 };
                 Some(format!("`{}` {how} {name} got", input_role(kind, &path).unwrap_or(&path)))
             }
+            // Flags decide about the download cache, and the verdict lists it among the open doors.
+            InputDifference::Mounts if named_mounts(&own).eq(named_mounts(&signed)) => None,
             InputDifference::Mounts => Some(format!("{name} had other mounts")),
             InputDifference::Network if is_default && signed.network == "none" => None,
             InputDifference::Network => Some(format!("{name} had the network `{}`", signed.network)),
@@ -174,4 +176,8 @@ impl<'a> Files<'a> {
             }
         }
     }
+}
+
+fn named_mounts(given: &GivenInputs) -> impl Iterator<Item = &String> {
+    given.mounts.iter().filter(|mount| *mount != grey_request::DOWNLOAD_CACHE_MOUNT)
 }

@@ -84,7 +84,8 @@ stdout and stderr appear while the task runs. If the task is repeated because it
 output that was already printed is skipped. If the new output differs, a terminal shows it after a notice. With a
 pipe or a file, the command exits with 125 instead. `--buffered` waits, and prints only the last attempt's output.
 
-Ctrl-C and SIGTERM cancel the task. A closed pipe, as with `| head`, does not.")]
+Ctrl-C and SIGTERM cancel the task. A closed pipe, as with `| head`, does not. In a project with `like_shell`, Ctrl-C
+sends the program SIGINT, and waits for it until you press Ctrl-C again.")]
 pub struct RunArguments {
     #[command(flatten)]
     pub task: TaskArguments,

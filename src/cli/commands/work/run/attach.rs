@@ -11,6 +11,7 @@ use grey_client::inside::forwarding::Forwarding;
 use grey_client::inside::ports::Mapping;
 use grey_client::results::destination::Destination;
 use grey_client::run::record::Record;
+use grey_client::waiting::task::OnSignal;
 
 use super::following::{Following, block_on_run};
 use super::interactive::{is_wrapped, must_have_terminal};
@@ -68,8 +69,16 @@ pub fn attach(arguments: &AttachArguments, target: &Target, output: &Output) -> 
             [] => Forwarding::bind(&wishes.view.ports).await?,
             ports => Forwarding::bind(ports).await?,
         };
-        let following =
-            Following { client, task: &task, asked: None, has_terminal, wishes: &wishes, record, output };
+        let following = Following {
+            client,
+            task: &task,
+            asked: None,
+            has_terminal,
+            on_signal: OnSignal::Detach,
+            wishes: &wishes,
+            record,
+            output,
+        };
         following.until_end(ports, StopSignals::watch()?).await
     })
 }

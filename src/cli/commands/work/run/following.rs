@@ -38,6 +38,7 @@ pub struct Following<'a> {
     /// The request, if this command has submitted it.
     pub asked: Option<&'a TaskRequest>,
     pub has_terminal: bool,
+    pub on_signal: OnSignal,
     pub wishes: &'a Wishes,
     pub record: Option<Record>,
     pub output: &'a Output,
@@ -46,8 +47,7 @@ pub struct Following<'a> {
 impl Following<'_> {
     /// Returns the exit status of the command.
     pub async fn until_end(self, ports: Forwarding, mut stops: StopSignals) -> Result<u8, Error> {
-        let Following { client, task, asked, has_terminal, wishes, record, output } = self;
-        let on_signal = if asked.is_some() { OnSignal::Cancel } else { OnSignal::Detach };
+        let Following { client, task, asked, has_terminal, on_signal, wishes, record, output } = self;
         let mut live = LiveOutput::new(client, task, wishes.view.resumes, output);
         ports.announce(task, output);
         let ended = async {
@@ -137,7 +137,7 @@ async fn follow_until_end(
                 status = &mut waiting => break status?,
                 () = output.until_closed(), if has_reader => {
                     has_reader = false;
-                    let effect = if on_signal == OnSignal::Cancel { "cancels" } else { "detaches from" };
+                    let effect = if on_signal == OnSignal::Detach { "detaches from" } else { "cancels" };
                     output.note(&format!("nothing reads the output any more; {task} continues, and Ctrl-C {effect} it"));
                 }
                 ended = &mut following, if is_following => {

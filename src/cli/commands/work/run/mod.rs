@@ -20,7 +20,8 @@ use grey_client::files::atomic_file::writable;
 use grey_client::inside::forwarding::Forwarding;
 use grey_client::results::destination::Destination;
 use grey_client::run::record::{View, Wishes, remember};
-use grey_client::submission::Submission;
+use grey_client::submission::{Origin, Submission};
+use grey_client::waiting::task::OnSignal;
 use grey_client::{Progress, Reporter};
 use grey_inputs::Inputs;
 use grey_taskfile::FlaggedTask;
@@ -61,8 +62,10 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     let wishes = &Wishes { results, proof: arguments.proof.clone(), view };
     let request =
         JobRequest { name: task.name.clone().unwrap_or_default(), tasks: vec![task], ..arguments.job() };
+    let origin = if flags.is_like_shell() { Origin::RunLikeShell } else { Origin::Run };
+    let env_file = arguments.reading.env_file();
     let submission =
-        Submission { request, inputs, environments, results: wishes.results.as_ref(), lands_in_place: true };
+        Submission { request, inputs, environments, results: wishes.results.as_ref(), env_file, origin };
     block_on_run(async {
         let ports =
             if arguments.detach { Forwarding::default() } else { Forwarding::bind(&arguments.port).await? };
@@ -92,9 +95,27 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             output.note(&format!("next: grey attach {task}"));
             return Ok(0);
         }
-        let following =
-            Following { client, task, asked: asked.as_ref(), has_terminal, wishes, record, output };
-        following.until_end(ports, stops).await
+        // A program with a terminal gets Ctrl-C from there.
+        let on_signal = if origin == Origin::RunLikeShell && !has_terminal {
+            OnSignal::Interrupt
+        } else {
+            OnSignal::Cancel
+        };
+        let following = Following {
+            client,
+            task,
+            asked: asked.as_ref(),
+            has_terminal,
+            on_signal,
+            wishes,
+            record,
+            output,
+        };
+        let exit_status = following.until_end(ports, stops).await?;
+        if exit_status != 0 && !is_stopping() {
+            sent.not_sent.report_after_failure(output);
+        }
+        Ok(exit_status)
     })
 }
 

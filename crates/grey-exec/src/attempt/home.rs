@@ -1,0 +1,41 @@
+//! The home directory of a task, and the download cache in it.
+
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+
+use grey_agent::{Execution, SharedDirectory};
+use grey_core::{TaskSpec, UnixUser};
+use rustix::fs::{AtFlags, Gid, Mode, Uid};
+
+use crate::directory::{AttemptDirectory, HOME};
+use crate::output::places::has_project;
+use crate::protocol::plan::Plan;
+
+const CACHE_VARIABLE: &[u8] = b"XDG_CACHE_HOME=";
+
+/// Whether a task has a home beside its working directory, so that the caches and settings of programs are no outputs.
+pub(super) fn has_own_home(spec: &TaskSpec) -> bool {
+    has_project(spec) || spec.options.download_cache.is_some()
+}
+
+pub(super) fn create(directory: &AttemptDirectory, user: Option<UnixUser>) -> io::Result<()> {
+    rustix::fs::mkdirat(directory.descriptor(), HOME, Mode::RWXU)?;
+    let (uid, gid) = user.map(|user| (Uid::from_raw(user.uid), Gid::from_raw(user.gid))).unzip();
+    Ok(rustix::fs::chownat(directory.descriptor(), HOME, uid, gid, AtFlags::SYMLINK_NOFOLLOW)?)
+}
+
+/// Makes `~/.cache` lead to the download cache.
+pub(super) fn link_cache(
+    directory: &AttemptDirectory,
+    cache: &SharedDirectory,
+    execution: &Execution,
+    plan: &mut Plan,
+) -> io::Result<()> {
+    // Programs store absolute paths in their caches, and the path of the home changes with each attempt. A mapped user
+    // may have a real home, whose cache counts then.
+    let is_set = plan.environment.iter().any(|variable| variable.starts_with(CACHE_VARIABLE));
+    if !is_set && execution.spec.options.run_as.is_none() {
+        plan.environment.push([CACHE_VARIABLE, cache.place.as_os_str().as_bytes()].concat());
+    }
+    Ok(rustix::fs::symlinkat(&cache.place, directory.descriptor(), format!("{HOME}/.cache"))?)
+}

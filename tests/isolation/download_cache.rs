@@ -1,0 +1,30 @@
+//! The directory `~/.cache`, which workers keep.
+
+use super::machine::as_each_user;
+
+/// Counts its runs in the cache, which it reaches by both of its names.
+const COUNT: &str = "mkdir -p ~/.cache; echo >> ~/.cache/runs; wc -l < ${XDG_CACHE_HOME:-$HOME/.cache}/runs";
+
+#[test]
+fn downloads_stay_at_each_level_until_a_purge_and_never_reach_a_repeatable_task() {
+    as_each_user(|machine| {
+        let runs = |options: &[&str]| {
+            machine.text(&[&["run", "--download-cache"], options, &["sh", "-c", COUNT]].concat())
+        };
+        for (level, expected) in
+            [("pid-namespace", "1\n"), ("limits", "2\n"), ("full", "1\n"), ("full", "2\n")]
+        {
+            assert_eq!(runs(&["--sandbox", level]), expected, "{level}");
+        }
+        machine.text(&["job", "proof", "j5", "--bundle", "job.bundle"]);
+        let verdict = machine.grey(&["verify", "job.bundle"]);
+        assert!(verdict.status == 0 && verdict.text.contains("mount"), "{verdict:?}");
+        for option in ["--cache=always", "--reproducible"] {
+            assert_eq!(runs(&["--sandbox", "full", option]), "1\n", "{option}");
+        }
+        machine.text(&["download-cache", "purge"]);
+        assert_eq!([runs(&[]), runs(&["--sandbox", "full"])], ["1\n", "1\n"]);
+        assert!(machine.run(&[], "false").errors.contains("--network internet"));
+        assert!(!machine.run(&["--network", "none"], "false").errors.contains("--network internet"));
+    });
+}
