@@ -45,11 +45,10 @@ fn project_is_the_working_directory_and_results_are_its_new_and_changed_files() 
     assert_eq!(time("r/a.txt.gz"), time("r/o"));
 
     let again = run(&home, &["--project", "p", "--in", "r/log"], "cat log; echo >metrics.json");
-    assert!(
-        again.text == "2" && again.errors.contains("new files were dropped: `metrics.json`"),
-        "{again:?}"
-    );
-    assert!(!run(&home, &["--project", "p"], "true").errors.contains("sent"));
+    assert!(again.text == "2" && again.errors.contains("`grey task result t2 --results DIR`"), "{again:?}");
+    assert_eq!(home.grey(&["task", "result", "t2", "--results", "later"]).status, 0);
+    assert_eq!(files_below(&home.path("later")), "metrics.json ");
+    assert!(!run(&home, &["--project", "p"], "true").errors.contains("grey: sent"));
 }
 
 #[test]

@@ -77,9 +77,15 @@ async fn note_earlier_attempts(client: &Client, last: &TaskResult, reporter: &dy
         let Ok(earlier) = client.call(calls::get_task_result(&last.task).attempt(attempt)).await else {
             continue;
         };
-        if !said.contains(&earlier.message) {
-            reporter.note(&format!("attempt {attempt}: {}", harmless(&earlier.message)));
-            said.push(earlier.message);
+        let mut message = earlier.message;
+        // The next attempt gets all inputs again, so these removals have no effect.
+        if earlier.notes.iter().any(|note| note.kind == NoteKind::FilesRemoved) {
+            let others = earlier.notes.iter().filter(|note| note.kind != NoteKind::FilesRemoved);
+            message = Vec::from_iter(others.map(|note| note.text.as_str())).join("; ");
+        }
+        if !said.contains(&message) {
+            reporter.note(&format!("attempt {attempt}: {}", harmless(&message)));
+            said.push(message);
         }
     }
 }
