@@ -36,6 +36,7 @@ mod secrets;
 mod servers;
 mod sharing;
 mod shortage;
+mod stored_files;
 mod token_renewal;
 mod traces;
 mod transfers;

@@ -85,6 +85,9 @@ type ClusterStatus struct {
 	Disconnect *DisconnectSetting `json:"disconnect"`
 	// The feature level in force, which limits the formats that servers write.
 	FeatureLevel uint32 `json:"feature_level"`
+	// Number of further servers that can be lost without the loss of a file. Only the leader has it. Absent while no
+	// server is known to have all files, and with a bucket.
+	FileLossesTolerated *uint64 `json:"file_losses_tolerated"`
 	// Whether its own setting forbids entering running tasks.
 	ForbidsEntering bool `json:"forbids_entering"`
 	// The reason why the cluster cannot keep the guarantees of its tenants, if there is one.
@@ -267,6 +270,8 @@ type RetentionStatus struct {
 	HistoryGoneUntilMS *uint64 `json:"history_gone_until_ms"`
 	// Time of the last scan, milliseconds since 1970.
 	LookedAtMS *uint64 `json:"looked_at_ms"`
+	// Shorter times that wait; absent if there are none.
+	Planned *PlannedRetention `json:"planned"`
 }
 
 // Worker is a worker.
@@ -443,6 +448,8 @@ type ServerStatus struct {
 	Name string `json:"name"`
 	// Whether its disk is too full for new work.
 	DiskFull bool `json:"disk_full"`
+	// Its copies of the stored files. Absent if it does not answer or runs an earlier version, and with a bucket.
+	Files *CopyStatus `json:"files"`
 	// Whether an operator has removed it, and it has not left yet.
 	Leaving bool `json:"leaving"`
 	// Whether the trust policy refuses it, so that it cannot renew its certificate.
@@ -658,6 +665,16 @@ type Verification struct {
 	Verdict string `json:"verdict"`
 }
 
+// PlannedRetention describes shorter retention times that are not in force yet.
+type PlannedRetention struct {
+	// The times that change.
+	Times RetentionTimes `json:"times"`
+	// When they take effect, unless a disk is nearly full before; milliseconds since 1970.
+	DueMS uint64 `json:"due_ms"`
+	// An upper bound of the logs and output files that are deleted then, in bytes.
+	DeletedBytes uint64 `json:"deleted_bytes"`
+}
+
 // DeviceStatus describes devices of a kind that a worker has.
 type DeviceStatus struct {
 	// Number of devices.
@@ -684,6 +701,16 @@ type HealthFinding struct {
 	Node string `json:"node"`
 	// The affected task.
 	Task string `json:"task"`
+}
+
+// CopyStatus is a server's copies of the files that jobs need, as of its last scan.
+type CopyStatus struct {
+	// Whether it has all of them that are not lost. Only then does it count as a copy.
+	Complete bool `json:"complete"`
+	// Their approximate number; 0 before its first scan.
+	Needed uint64 `json:"needed"`
+	// The number that it still has to fetch.
+	Lacking uint64 `json:"lacking"`
 }
 
 // StorageUser is a tenant or a job that stores a lot of data.
@@ -732,4 +759,21 @@ type ResultNote struct {
 	Kind NoteKind `json:"kind"`
 	// The fact for users.
 	Text string `json:"text"`
+}
+
+// RetentionTimes describes retention times in milliseconds, after a job finishes. A request changes the given
+// ones; a response has all.
+type RetentionTimes struct {
+	// Audit records, after their own time, 1 second to 100 years.
+	AuditMS *uint64 `json:"audit_ms"`
+	// Records and their proofs, 1 second to 100 years.
+	HistoryMS *uint64 `json:"history_ms"`
+	// Inputs of finished jobs, and uploads that no job uses, 1 day to 100 years.
+	InputsMS *uint64 `json:"inputs_ms"`
+	// Standard output and error, 1 second to 100 years.
+	LogsMS *uint64 `json:"logs_ms"`
+	// In a request: shorter times take effect at once, instead of after an hour. Responses lack it.
+	Now bool `json:"now"`
+	// Output files, 1 second to 100 years.
+	ResultsMS *uint64 `json:"results_ms"`
 }

@@ -42,6 +42,7 @@ pub type InitArguments = Anything;
 pub type AppraiseArguments = Anything;
 pub type PolicyFile = Anything;
 pub type SimArguments = Anything;
+pub type CheckArguments = Anything;
 pub type SnapshotArguments = Anything;
 pub type WorkerArguments = Anything;
 
@@ -89,6 +90,10 @@ pub fn sim(_: &SimArguments, _: &Output) -> Refused {
 
 pub fn init(_: &InitArguments, _: Option<&Path>, _: &Output) -> Refused {
     Err(refuse("cluster init"))
+}
+
+pub fn check(_: &CheckArguments, _: &Target, _: &Output) -> Refused {
+    Err(refuse("cluster check"))
 }
 
 pub fn snapshot(_: &SnapshotArguments, _: &Target, _: &Output) -> Refused {

@@ -161,6 +161,9 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, Error> {
         Command::Cluster(cluster::ClusterCommand::Init(arguments)) => {
             hosting::init(&arguments, node_directory(&global).as_deref(), output)
         }
+        Command::Cluster(cluster::ClusterCommand::Check(arguments)) => {
+            hosting::check(&arguments, &target()?, output)
+        }
         Command::Cluster(cluster::ClusterCommand::Snapshot(arguments)) => {
             hosting::snapshot(&arguments, &target()?, output)
         }

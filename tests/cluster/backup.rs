@@ -203,7 +203,7 @@ fn backup_warns_of_lost_blobs_and_not_of_deleted_or_expired_ones() {
     assert!(cluster.said("s1").contains("the backup lacks"), "{}", cluster.said("s1"));
 
     // A log that has expired stays expired when the time is raised again.
-    assert_eq!(cluster.grey(&["cluster", "retention", "--logs", "1s"]).status, 0);
+    assert_eq!(cluster.grey(&["cluster", "retention", "--now", "--logs", "1s"]).status, 0);
     let scanned = || cluster.json(&["cluster", "status"]).unwrap()["retention"]["looked_at_ms"].as_u64();
     wait_until("the log has expired", || {
         cluster.grey(&["task", "logs", "t1"]).errors.contains("kept for 1s")
@@ -363,7 +363,7 @@ fn restored_lab_cluster_has_its_lab_root() {
 fn restore_names_its_obstacles_and_can_keep_an_old_backup() {
     let cluster = TestCluster::founded(2);
     wait_until("the cluster has retention times", || {
-        cluster.grey(&["cluster", "retention", "--logs", "1s"]).status == 0
+        cluster.grey(&["cluster", "retention", "--now", "--logs", "1s"]).status == 0
     });
     // Only 1 command writes a file.
     let unfinished = std::fs::File::create(cluster.path("old.snapshot.part")).unwrap();
@@ -401,4 +401,65 @@ fn restore_names_its_obstacles_and_can_keep_an_old_backup() {
     wait_until("logs stay for another day", || {
         cluster.json(&["cluster", "retention"]).is_some_and(|times| times["logs_ms"] == 86_401_000)
     });
+}
+
+#[test]
+fn rotation_keeps_the_last_backup_with_a_lost_file_in_both_forms() {
+    for is_incremental in [false, true] {
+        let cluster = TestCluster::founded(2);
+        cluster.start_worker("w1");
+        let to = cluster.path("backups");
+        std::fs::create_dir(&to).unwrap();
+        let mut command = server(&cluster, "s1", &to, "1s", 2);
+        command.env("GREY_BACKUP_INCREMENTAL", is_incremental.to_string());
+        restart(&cluster, "s1", command);
+        let prefix = prefix(&cluster);
+        let rotate = || {
+            for _ in 0..4 {
+                let newest = backups(&to, &prefix).pop();
+                wait_until("another backup is there", || backups(&to, &prefix).pop() > newest);
+            }
+        };
+        let place = |top: PathBuf, ran: &Ran| {
+            let digest = grey_proof::Digest::of(&ran.stdout).to_string();
+            top.join(&digest[..2]).join(digest)
+        };
+        let logs = ["100000", "6000"].map(|count| cluster.grey(&["run", "--", "seq", count]));
+        rotate();
+        let shared = |ran| place(to.join(format!("{prefix}files")), ran);
+        let newest = || backups(&to, &prefix).pop().unwrap();
+        assert_eq!(logs.each_ref().map(|log| shared(log).exists()), [is_incremental; 2]);
+        assert_eq!(newest().metadata().unwrap().len() < 100_000, is_incremental);
+
+        if is_incremental {
+            std::fs::write(shared(&logs[0]), "spoiled").unwrap();
+            wait_until("it is written again", || {
+                std::fs::read(shared(&logs[0])).is_ok_and(|log| log == logs[0].stdout)
+            });
+        }
+        std::fs::remove_file(place(cluster.path("s1/blobs"), &logs[0])).unwrap();
+        assert_eq!(cluster.grey(&["job", "delete", "j2"]).status, 0);
+        rotate();
+        assert!(!shared(&logs[1]).exists(), "the file of the deleted job");
+        let strict =
+            cluster.grey(&["cluster", "snapshot", "--check", "--strict", newest().to_str().unwrap()]);
+        assert_eq!(strict.status, i32::from(!is_incremental), "{strict:?}");
+        let checked = cluster.grey(&["cluster", "check"]);
+        assert!(checked.status == 1 && checked.text.contains("damaged jobs: j1\n"), "{checked:?}");
+        let repaired = cluster.grey(&["cluster", "check", "--backup", "backups"]);
+        assert_eq!(repaired.status, 0, "{repaired:?}");
+        assert_eq!(cluster.grey(&["task", "logs", "t1"]).stdout, logs[0].stdout);
+        rotate();
+        wait_until("the old backup is gone", || backups(&to, &prefix).len() == 2);
+
+        cluster.kill_9("s1");
+        let listen = cluster.address(2).replace("https://", "");
+        let line = format!(
+            "cluster restore {} --root-key s1/root.key --name s2 --data-dir s2 --listen {listen}",
+            newest().display()
+        );
+        let restored = cluster.grey(&Vec::from_iter(line.split(' ')));
+        assert_eq!(restored.status, 0, "{restored:?}");
+        assert_eq!(std::fs::read(place(cluster.path("s2/blobs"), &logs[0])).unwrap(), logs[0].stdout);
+    }
 }

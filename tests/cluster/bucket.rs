@@ -102,7 +102,7 @@ fn content_bypasses_the_servers_and_leaves_the_bucket_with_its_job() {
     let urls = runtime().block_on(cluster.client(1).get::<BlobParts>("/v1/tasks/t1/outputs/0/parts"));
     assert!(urls.is_ok_and(|urls| urls.parts.is_empty()));
     assert_eq!((objects(&[&content, b"b".as_slice()].concat()), objects(&content)), (4, 4));
-    assert_eq!(cluster.grey(&["cluster", "retention", "--logs", "1s", "--results", "1s"]).status, 0);
+    assert_eq!(cluster.grey(&["cluster", "retention", "--now", "--logs", "1s", "--results", "1s"]).status, 0);
     wait_until("all output has expired", || bucket.keys_with("/task-").is_empty());
     assert_eq!(objects(&content), 4);
 }
@@ -295,4 +295,21 @@ fn content_moves_from_disks_to_a_bucket_and_through_a_backup_to_another_prefix()
     cluster.set_variables(bucket.variables("restored"));
     cluster.start_server("s1");
     has_output();
+}
+
+#[test]
+fn check_names_the_job_of_a_damaged_object_and_repairs_it_from_a_backup() {
+    let Some(bucket) = TestBucket::start() else { return };
+    let cluster = founded(&bucket, 1);
+    start_worker(&cluster);
+    let log = cluster.grey(&["run", "--", "seq", "300000"]).stdout;
+    assert_eq!(cluster.grey(&["cluster", "snapshot", "--strict", "all.snapshot"]).status, 0);
+    assert_eq!(cluster.grey(&["cluster", "check", "--quick"]).status, 0);
+    let keys = bucket.keys_with(&grey_proof::Digest::of(&log).to_string());
+    assert!(!keys.is_empty() && keys.iter().all(|key| bucket.write(key, "spoiled")));
+    let checked = cluster.grey(&["cluster", "check"]);
+    assert!(checked.status == 1 && checked.text.contains("damaged jobs: j1\n"), "{checked:?}");
+    let repaired = cluster.grey(&["cluster", "check", "--backup", "all.snapshot"]);
+    assert_eq!(repaired.status, 0, "{repaired:?}");
+    assert_eq!(cluster.grey(&["task", "logs", "t1"]).stdout, log);
 }

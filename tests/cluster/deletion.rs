@@ -78,8 +78,9 @@ fn new_server_says_that_records_have_expired() {
     let cluster = TestCluster::founded(2);
     assert_eq!(cluster.grey(&["submit", cluster.task_file("old", "true").to_str().unwrap()]).status, 0);
     assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
-    let retain =
-        |time| cluster.grey(&["cluster", "retention", "--history", time, "--logs", time, "--results", time]);
+    let retain = |time| {
+        cluster.grey(&["cluster", "retention", "--now", "--history", time, "--logs", time, "--results", time])
+    };
     let errors = |command: &[&str]| cluster.grey(command).errors;
     wait_until("the job is removed", || {
         retain("1s");

@@ -291,3 +291,30 @@ fn a_worker_with_few_descriptors_runs_many_short_tasks_and_none_fails() {
     assert_eq!(tasks.len(), 120);
     assert!(tasks.iter().all(|task| task["attempt"] == 1), "{}", cluster.said("w1"));
 }
+
+#[test]
+fn worker_frees_its_cache_for_a_task_and_passes_on_one_that_cannot_fit() {
+    let cluster = TestCluster::founded(1);
+    let Some(disk) = SmallDisk::mount_of_size(&cluster.path("disk"), 40) else { return };
+    let mut command = cluster.worker_command("w1", Some(&cluster.token("worker")));
+    command.env("GREY_DATA", cluster.path("disk/data"));
+    cluster.spawn("w1", disk.enter(&command));
+    wait_until("the worker is there", || cluster.workers() == 1);
+    for name in ["a", "b", "c", "d"] {
+        std::fs::write(cluster.path(name), name.repeat(12 << 20)).unwrap();
+    }
+    assert_eq!(cluster.grey(&["run", "--in", "a", "--", "true"]).status, 0);
+    let ran = cluster.grey(&["run", "--disk", "32MiB", "--", "sh", "-c", "head -c 30M /dev/zero > scratch"]);
+    assert_eq!(ran.status, 0, "{}", ran.errors);
+    let large = || cluster.grey(&["run", "--in", "a", "--in", "b", "--in", "c", "--in", "d", "true"]);
+    let ran = large();
+    assert!(
+        ran.status == 125 && ran.errors.contains("it needs 48 MiB for its `disk` and its inputs"),
+        "{ran:?}"
+    );
+    cluster.start_worker("w2");
+    wait_until("the large worker is there", || cluster.workers() == 2);
+    let ran = large();
+    assert!(ran.status == 0 && ran.errors.contains("attempt 1,"), "{ran:?}");
+    cluster.terminate("w1");
+}

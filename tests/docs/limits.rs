@@ -156,7 +156,6 @@ fn cluster() -> Vec<Row> {
             size(limits::ALL_SECRET_ENV_BYTES),
         ),
         ("size of all schedules", size(limits::ALL_SCHEDULE_BYTES)),
-        ("jobs whose files were deleted and whose records are still kept", count(limits::DELETED_JOBS)),
         (
             "inputs that count only once towards a storage quota, however many jobs use them; half may be below 256 KiB",
             count(limits::INPUTS),

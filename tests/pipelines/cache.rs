@@ -203,7 +203,7 @@ fn hit_outlives_deletion_of_its_source_and_deleted_or_expired_content_is_a_miss(
     let third = run();
     assert_ne!(third, first);
     assert_has(&home.runs("grey task explain t3"), &["deleted"]);
-    home.runs("grey cluster retention --logs 1s --results 1s");
+    home.runs("grey cluster retention --now --logs 1s --results 1s");
     wait_until("the output has expired", || home.tries("grey job logs j3").text.is_empty());
     assert_ne!(run(), third);
 }

@@ -115,14 +115,14 @@ fn tenant_waits_for_storage_until_content_is_deleted() {
 }
 
 #[test]
-fn retention_times_are_cluster_state_and_configuration_applies_at_start_of_local_cluster() {
+fn retention_times_are_cluster_state() {
     let home = Home::new();
     assert_eq!(home.grey(&["cluster", "status"]).status, 0);
     let times = || home.get::<RetentionTimes>("/v1/cluster/retention").unwrap();
     let day_ms = 86_400_000;
     assert_eq!((times().logs_ms, times().audit_ms), (Some(30 * day_ms), Some(400 * day_ms)));
     wait_until("the cluster has retention times", || {
-        home.grey(&["cluster", "retention", "--logs", "5d"]).status == 0
+        home.grey(&["cluster", "retention", "--logs", "5d", "--now"]).status == 0
     });
     assert_eq!((times().logs_ms, times().results_ms), (Some(5 * day_ms), Some(30 * day_ms)));
     let refused = home.grey(&["cluster", "retention", "--results", "91d"]);
@@ -157,8 +157,8 @@ fn results_and_reports_have_the_rest_after_large_logs_and_files_have_expired() {
     let script = "seq 5000 | tee $GREY_OUT/big >&2; echo kept > $GREY_OUT/file; exit 1";
     assert_eq!(home.grey(&["run", "--out", "*", "--", "sh", "-c", script]).status, 1);
     wait_until("the log has expired", || {
-        let set = home.grey(&["cluster", "retention", "--logs", "1s", "--results", "1s"]);
-        assert!(set.errors.contains("keeps these times until it stops"), "{}", set.errors);
+        let set = home.grey(&["cluster", "retention", "--now", "--logs", "1s", "--results", "1s"]);
+        assert!(!set.errors.contains("undoes that"), "{}", set.errors);
         home.grey(&["task", "logs", "t1", "--stderr"]).errors.contains("kept for 1s")
     });
     let read = |name| std::fs::read_to_string(home.path(name)).unwrap();
@@ -191,7 +191,7 @@ fn small_logs_and_files_stay_usable_after_large_ones_have_expired() {
     std::fs::write(home.path("job.toml"), job).unwrap();
     assert_eq!(home.grey(&["submit", "--wait", "job.toml"]).status, 0);
     wait_until("the large output has expired", || {
-        home.grey(&["cluster", "retention", "--logs", "1s", "--results", "1s"]);
+        home.grey(&["cluster", "retention", "--now", "--logs", "1s", "--results", "1s"]);
         home.grey(&["task", "logs", "t1"]).status == 1
     });
     let scanned = || home.json(&["cluster", "status", "--json"])["retention"]["looked_at_ms"].as_u64();

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use grey_api::{BlobsMissing, ClusterStatus, ErrorCode, FairnessReport, JobCreated, JobStatus};
 use grey_proof::Digest;
+use grey_testkit::user::User;
 use grey_testkit::{Home, Ran, code, wait_until};
 
 /// Retention periods, as environment variables.
@@ -133,7 +134,7 @@ fn expired_logs_and_files_are_deleted_and_proofs_stay_valid() {
     wait_until("the blobs of j1 are gone", || blobs(&home).len() == 2);
     let ran = grey(&home, SHORT_BLOBS, &["task", "logs", "t1"]);
     assert_eq!(ran.status, 1, "{}", ran.errors);
-    for said in ["[not_retained]", "the log of task t1", "2s after their job finishes", "--retain-logs"] {
+    for said in ["[not_retained]", "the log of task t1", "2s after their job finishes", "retention --logs"] {
         assert!(ran.errors.contains(said), "`{said}` is missing in {}", ran.errors);
     }
     let refused = home.get::<serde_json::Value>("/v1/tasks/t1/outputs/0").unwrap_err();
@@ -251,10 +252,19 @@ fn job_expires_in_the_segment_of_a_live_job_that_keeps_its_small_outputs() {
     };
     assert!(has_output());
     // When: j1 and j4 expire.
+    let keep_for = |time| {
+        done(
+            &home,
+            &[],
+            &["cluster", "retention", "--now", "--logs", time, "--results", time, "--history", time],
+        )
+    };
+    keep_for("2s");
     wait_until("j1 has expired", || is_gone(&home, SHORT, &["job", "status", "j1"]));
     assert!(is_gone(&home, SHORT, &["task", "proof", "t1", "--out", "p.json"]));
     wait_until("the output of j4 is removed", || !has_output());
-    assert_eq!(grey(&home, SHORT, &["down"]).status, 0);
+    keep_for("30d");
+    assert_eq!(grey(&home, &[], &["down"]).status, 0);
     // Then: the live jobs have all that they need.
     write(&home, "gate", "");
     for (job, task) in [("j2", "t4"), ("j3", "t7")] {
@@ -273,6 +283,7 @@ fn files_reused_by_rerun_are_kept_until_it_ends() {
     assert_eq!(grey(&home, &[], &["submit", "order.toml", "--wait"]).status, 1);
     done(&home, &[], &["job", "rerun", "j1"]);
     wait_until("it runs", || home.get::<JobStatus>("/v1/jobs/j2").unwrap().counts.running == 1);
+    done(&home, &[], &["cluster", "retention", "--now", "--logs", "2s", "--results", "2s"]);
     assert_eq!(grey(&home, &[], &["down"]).status, 0);
     // When: the retention of the first job's files is over, and the node restarts while another job takes them.
     for _ in 0..2 {
@@ -309,7 +320,7 @@ fn range_of_earlier_tasks_keeps_the_files_of_each_job() {
         { "command": ["sh", "-c", "cat in/* | wc -l"], "after": ["gate"], "inputs_from": [{ "task": "t1..t2", "path": "in" }] },
     ]});
     let _: JobCreated = home.post("/v1/jobs", "application/json", job.to_string(), None).unwrap();
-    done(&home, &[], &["cluster", "retention", "--results", "1s"]);
+    done(&home, &[], &["cluster", "retention", "--now", "--results", "1s"]);
     wait_until("the file of the third job has expired", || blobs(&home).len() < 3);
     wait_for_looks(&home, 2);
     assert_eq!(blobs(&home).len(), 2);
@@ -381,4 +392,67 @@ fn invalid_retention_is_refused_before_start() {
     let ran = grey(&home, &[], &["dev", "--retain-logs", "30"]);
     assert_eq!(ran.status, 2);
     assert!(ran.errors.contains("units: ms, s, m, min, h, d"), "{}", ran.errors);
+}
+
+#[test]
+fn local_cluster_keeps_its_times_and_shorter_ones_wait() {
+    let home = Home::new();
+    let results_ms = || home.json(&["cluster", "retention", "--json"])["results_ms"].as_u64().unwrap();
+    done(&home, &[("GREY_RETAIN_RESULTS", "6mo"), ("GREY_RETAIN_HISTORY", "1y")], &["run", "seq", "100000"]);
+    done(&home, &[], &["cluster", "check"]);
+    done(&home, &[], &["down"]);
+    done(&home, &[], &["cluster", "check"]);
+    assert_eq!(results_ms(), 180 * 86_400_000);
+
+    let shortened = grey(&home, &[], &["cluster", "retention", "--logs", "1s", "--results", "6m"]);
+    let said = "logs older than 1 s and results older than 6 min, which is up to 575 KiB of logs and output files; \
+                `grey cluster retention --logs 30d --results 180d` undoes that";
+    assert!(shortened.errors.contains(said), "{shortened:?}");
+    assert_eq!(results_ms(), 180 * 86_400_000);
+    assert_eq!(grey(&home, &[], &["cluster", "retention", "--logs", "30d", "--results", "180d"]).errors, "");
+    done(&home, &[], &["down"]);
+    done(&home, &[("GREY_RETAIN_RESULTS", "1s"), ("GREY_RETAIN_LOGS", "7mo")], &["cluster", "check"]);
+    assert!(grey(&home, &[], &["cluster", "retention"]).errors.contains("deletes results older than 1 s"));
+    done(&home, &[], &["cluster", "retention", "--results", "6m", "--now"]);
+    assert_eq!(results_ms(), 360_000);
+}
+
+#[test]
+fn lost_list_stops_all_deletion_and_its_result_is_a_miss() {
+    let home = Home::new();
+    let script = "date +%N; mkdir out; seq 20000 | split -a 3 -l 10 - out/";
+    let run = || done(&home, &[], &["run", "--cache=always", "--out", "out", "--", "sh", "-c", script]);
+    let first = run();
+    assert_eq!(run(), first);
+    let files = || home.runs("find $GREY_DATA/blobs -mindepth 2 -type f | sort");
+    let before = files();
+    let list = before.lines().min_by_key(|path| std::fs::metadata(path).unwrap().len()).unwrap();
+    std::fs::rename(list, home.path("list")).unwrap();
+    home.runs("find $GREY_DATA/blobs -mindepth 2 -type f -exec touch -d 2020-01-01 {} +");
+    let checked = grey(&home, &[], &["cluster", "check"]);
+    assert!(checked.status == 1 && checked.text.contains("damaged jobs: j1 j2"), "{checked:?}");
+    let doctor = grey(&home, &[], &["doctor"]);
+    assert!(doctor.status != 0 && doctor.text.contains("1 file(s) are lost, needed by j1, j2"), "{doctor:?}");
+    assert_eq!(files().lines().count(), before.lines().count() - 1);
+    assert_ne!(run(), first);
+    done(&home, &[], &["cluster", "check"]);
+}
+
+#[test]
+fn check_finds_damage_in_records_and_indexes_of_history_and_in_audit_records() {
+    for damage in [
+        "printf A | dd of=history-00000000.seg conv=notrunc bs=1 seek=40",
+        "truncate -s -20 history-00000000.seg",
+        "printf ABCD | dd of=$(find . -name '*audit*.seg' | head -n 1) conv=notrunc bs=1 seek=40",
+    ] {
+        let home = Home::new();
+        // A deletion seals the segment, which gives it an index.
+        home.runs("grey run echo a; grey job delete j1");
+        wait_until("the segment is sealed", || home.log().contains("removed deleted or expired data"));
+        home.runs(&format!("grey cluster check; cd $GREY_DATA; {damage}"));
+        for _ in 0..2 {
+            assert!(home.fails("grey cluster check").contains("is damaged"), "{damage}");
+        }
+        assert!(home.fails("grey doctor").contains("replace that server"), "{damage}");
+    }
 }

@@ -124,7 +124,13 @@ conditions! {
         "Give it disk space and a connection to the other servers. It then fetches the files by itself.";
     FilesDamaged = "files_damaged", "storage", Critical, Servers, Some(("GreyFilesAreDamaged", 600)),
         "A server has read a damaged file from its disk or the bucket, and has not got a good copy of it.",
-        "Check that storage. If no good copy is left, restore a backup, or delete the job and submit it again.";
+        "Check that storage, then run `grey cluster check`.";
+    FilesLost = "files_lost", "storage", Critical, Servers, Some(("GreyFilesAreLost", 0)),
+        "No server has some files that jobs need. While a list of files is lost, no file is deleted.",
+        "Run `grey cluster check --backup DIRECTORY`. Without a backup, delete these jobs and submit them again.";
+    HistoryDamaged = "history_damaged", "storage", Critical, Servers, Some(("GreyHistoryIsDamaged", 0)),
+        "A server has damaged records of finished jobs. It leaves the leadership to another one.",
+        "Check its disk, and replace that server. If it is the only one, restore a backup.";
     BucketUnreachable = "bucket_unreachable", "bucket", Critical, Servers, Some(("GreyBucketIsUnreachable", 60)),
         "A server cannot use the bucket. If no server can, tasks with files wait.",
         "Check the store, the network between that server and the store, and the server's credentials.";
@@ -245,6 +251,7 @@ impl Condition {
 
     /// Whether a server with this condition leaves leadership and clients to a server without it.
     pub fn makes_unfit(self) -> bool {
-        matches!(self, Condition::DiskFull | Condition::ClockSkew | Condition::BucketUnreachable)
+        use Condition::{BucketUnreachable, ClockSkew, DiskFull, HistoryDamaged};
+        matches!(self, DiskFull | ClockSkew | BucketUnreachable | HistoryDamaged)
     }
 }

@@ -72,7 +72,7 @@ pub use types::cluster::scaling::{
     DemandKind, DemandList, MachinePool, MachinePools, MachinesWanted, WorkerShape, WorkerTokenRequest,
     WorkerTokenStatus, WorkersRemoved,
 };
-pub use types::cluster::servers::{ReplicationStatus, ServerStatus, losses_in_words};
+pub use types::cluster::servers::{CopyStatus, ReplicationStatus, ServerStatus, losses_in_words};
 pub use types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 pub use types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
 pub use types::directories::{DirectoryRequest, OutputBlobs, OutputDirectory, OutputEntry};
@@ -107,14 +107,16 @@ pub use types::quota::{
     Guarantee, GuaranteeRequest, PriorityWeight, QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest,
     SubmissionRate, TenantQuota,
 };
-pub use types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent, UploadsDeleted};
+pub use types::retention::{
+    ContentDeleted, PlannedRetention, RetentionStatus, RetentionTimes, StoredContent, UploadsDeleted,
+};
 pub use types::samples::{
     ClusterLoad, GroupUsage, JobProgress, JobUsage, LoadPoint, ProgressPoint, TaskUsage, UsageSample,
     UsedAmount,
 };
 pub use types::schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun};
 pub use types::secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
-pub use types::storage::{StorageStatus, StorageUser};
+pub use types::storage::{CheckedServer, StorageCheck, StorageCheckRequest, StorageStatus, StorageUser};
 pub use types::surroundings::{MountRequest, TreeRequest};
 pub use types::tenant_trust::{MappedUser, PermittedOwners, TenantUser, TenantUserRequest};
 pub use types::usage::{

@@ -15,6 +15,13 @@ pub fn duration_ms(text: &str) -> Result<u64, String> {
     amounts::duration_ms(text).map_err(|reason| with_advice(reason, repaired_time(text)))
 }
 
+/// A retention time in milliseconds, such as `30d`, `6mo` or `1y`.
+pub fn retention_ms(text: &str) -> Result<u64, String> {
+    amounts::retention_ms(text)
+        .or_else(|_| duration_ms(text))
+        .map_err(|reason| reason + "; `6mo` and `1y` are months and years")
+}
+
 /// Adds the text that the user probably means to the reason of a refusal.
 pub fn with_advice(reason: String, repaired: Option<String>) -> String {
     match repaired {

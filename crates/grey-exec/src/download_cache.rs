@@ -39,6 +39,8 @@ struct State {
     sizes: BTreeMap<PathBuf, u64>,
     has_evictor: bool,
     is_eviction_due: bool,
+    /// Whether the next eviction removes all unused caches.
+    lacks_room: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -101,6 +103,15 @@ impl DownloadCaches {
         Ok(())
     }
 
+    /// Removes all unused caches soon.
+    pub(crate) fn make_room(self: &Arc<Self>) {
+        let mut state = self.state();
+        if self.path.exists() {
+            state.lacks_room = true;
+            self.request_eviction(&mut state);
+        }
+    }
+
     /// Gives a cache a name that the next sweep removes.
     fn discard(&self, state: &mut State, path: &Path) -> io::Result<()> {
         state.sizes.remove(path);
@@ -150,7 +161,7 @@ impl DownloadCaches {
             }
         }
         caches.sort_unstable();
-        let mut room_bytes = self.limit_bytes;
+        let mut room_bytes = if std::mem::take(&mut self.state().lacks_room) { 0 } else { self.limit_bytes };
         for (_, path) in caches.iter().rev() {
             let size_bytes = self.size_bytes(path);
             let mut state = self.state();
@@ -158,7 +169,7 @@ impl DownloadCaches {
                 room_bytes = room_bytes.saturating_sub(size_bytes);
             } else {
                 let limit = amount::size(self.limit_bytes);
-                tracing::info!(%limit, "a download cache does not fit into `download_cache_size`, and is removed");
+                tracing::info!(%limit, "a download cache does not fit into `download_cache_size` or onto the disk, and is removed");
                 self.discard(&mut state, path)?;
             }
         }

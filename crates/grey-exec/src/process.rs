@@ -259,6 +259,11 @@ impl ProcessExecutor {
         };
         state.found.values().map(adoptable).collect()
     }
+
+    /// Removes the download caches that no attempt uses, in the background.
+    pub fn evict_download_caches(&self) {
+        self.shared.download_caches.make_room();
+    }
 }
 
 impl Drop for ProcessExecutor {

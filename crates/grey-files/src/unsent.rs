@@ -121,7 +121,8 @@ pub fn unsent(report: &Report, results: Option<&Path>) -> Vec<Unsent> {
     found
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use super::*;
     use crate::{FilesError, Purpose, Walk};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use grey_core::{Bootstrap, Command, Resources, TaskDefaults, TenantRecord};
+use grey_core::{Bootstrap, Command, Resources, Retained, TaskDefaults, TenantRecord};
 use grey_http::metrics_listener;
 use grey_http::metrics_listener::MetricsListener;
 use grey_node::clock::wall_ms;
@@ -22,6 +22,7 @@ use grey_server::leader::date::confirm_time;
 use grey_server::leader::gates::open_gates;
 use grey_server::leader::handover::watch_health;
 use grey_server::leader::over_time::record_over_time;
+use grey_server::leader::retention_plan::apply_retention_plans;
 use grey_server::leader::schedules::run_schedules;
 use grey_server::leader::uploads::expire_uploads;
 use grey_server::leader::verification::start_requested;
@@ -65,6 +66,7 @@ pub(crate) fn bootstrap(cluster: Digest) -> Command {
 pub(crate) async fn start_node(
     threads: &mut ServerThreads,
     options: NodeOptions<'_>,
+    given_retention: Vec<Retained>,
 ) -> Result<(Arc<Node>, Option<MetricsListener>), NodeError> {
     let (retention, metrics_listen) = (options.retention, options.metrics_listen);
     let node = Arc::new(Node::new(threads, options)?);
@@ -76,7 +78,7 @@ pub(crate) async fn start_node(
         worker: node.is_local.then(|| threads.worker.0.clone()),
     };
     let metrics = metrics_listener::listen_if_configured(metrics_listen, source).await?;
-    start_collector(threads, &node, retention)?;
+    start_collector(threads, &node, retention, given_retention)?;
     start_loops(&node);
     Ok((node, metrics))
 }
@@ -91,6 +93,7 @@ fn start_loops(node: &Arc<Node>) {
     spawn_task("gates", open_gates(weak()));
     spawn_task("schedules", run_schedules(weak()));
     spawn_task("webhooks", deliver_webhooks(weak()));
+    spawn_task("retention", apply_retention_plans(weak()));
     spawn_task("billing", keep_books(weak()));
     spawn_task("uploads", expire_uploads(weak()));
     spawn_task("abandoned", cancel_abandoned(weak()));
@@ -103,19 +106,24 @@ fn start_loops(node: &Arc<Node>) {
 }
 
 /// Starts the thread that removes expired data.
-fn start_collector(threads: &mut ServerThreads, node: &Node, configured: Retention) -> Result<(), NodeError> {
+fn start_collector(
+    threads: &mut ServerThreads,
+    node: &Node,
+    configured: Retention,
+    given: Vec<Retained>,
+) -> Result<(), NodeError> {
     let is_among_others = !node.is_local;
     let agreement = Agreement {
         control: threads.control.clone(),
         role: threads.role.clone(),
         applied: threads.retention.clone(),
         configured,
-        applies_configuration: !is_among_others,
-        has_told: false,
+        given,
+        has_told: !is_among_others,
     };
     let wiring = CollectorWiring {
         history: threads.history.clone(),
-        blobs: node.blobs.local.clone(),
+        blobs: node.blobs.clone(),
         claims: node.claims.clone(),
         retention: node.retention.clone(),
         references: LiveReferences {
@@ -124,7 +132,7 @@ fn start_collector(threads: &mut ServerThreads, node: &Node, configured: Retenti
             runtime: tokio::runtime::Handle::current(),
             is_among_others,
         },
-        among_others: is_among_others.then(|| node.blobs.clone()),
+        server: node.server,
         membership: threads.membership.clone(),
         worker: (!is_among_others).then(|| threads.worker.0.clone()),
         side: threads.side.clone(),

@@ -332,10 +332,29 @@ impl TreeCache {
                 state.unfinished_bytes += more_bytes;
                 return Ok(());
             }
-            let unused = state.trees.iter().filter(|(_, kept)| kept.users == 0);
-            let digest = unused.min_by_key(|(_, kept)| kept.used).map(|(digest, _)| *digest);
-            self.evict(state, &digest.ok_or(TreeError::NoRoom)?)?;
+            self.evict_oldest(state)?.ok_or(TreeError::NoRoom)?;
         }
+    }
+
+    /// Removes unused trees of at least this size together, or all of them.
+    ///
+    /// # Errors
+    /// The errors of the system.
+    pub fn evict_unused(&self, mut wanted_bytes: u64) -> Result<(), TreeError> {
+        while wanted_bytes > 0
+            && let Some(size_bytes) = self.evict_oldest(locked(&self.state))?
+        {
+            wanted_bytes = wanted_bytes.saturating_sub(size_bytes);
+        }
+        Ok(())
+    }
+
+    /// Removes the least recently used tree that nobody uses, and returns its size.
+    fn evict_oldest(&self, state: MutexGuard<'_, State>) -> Result<Option<u64>, TreeError> {
+        let unused = state.trees.iter().filter(|(_, kept)| kept.users == 0);
+        let oldest =
+            unused.min_by_key(|(_, kept)| kept.used).map(|(digest, kept)| (*digest, kept.facts.size_bytes));
+        oldest.map(|(digest, size_bytes)| self.evict(state, &digest).map(|()| size_bytes)).transpose()
     }
 
     /// Removes a tree that nobody uses.

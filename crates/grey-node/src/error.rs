@@ -295,6 +295,9 @@ pub enum GatherError {
     /// The worker lacks something that it has announced. Another one may have it.
     #[error("{0}")]
     Absent(String),
+    /// The worker's disk has no room now. The task returns to the queue.
+    #[error("{0}")]
+    NoRoom(String),
     /// The inputs could not be read; a retry may succeed.
     #[error("{0}")]
     Failed(String),

@@ -106,6 +106,8 @@ pub struct Server {
     admission: AdmissionControl,
     links: Option<Links>,
     pub(crate) replace_lost_after_ms: Option<u64>,
+    /// The servers that do not have all files yet. As spares, they replace no voter.
+    pub awaiting_files: Vec<u64>,
     pub(crate) expiry: Expiry,
     /// The versions that other servers have reported.
     pub(crate) versions: BTreeMap<u64, NodeVersion>,
@@ -156,6 +158,7 @@ impl Server {
             admission,
             links,
             replace_lost_after_ms: None,
+            awaiting_files: Vec::new(),
             expiry: Expiry::default(),
             versions: BTreeMap::new(),
             watch_options: watch,

@@ -33,7 +33,7 @@ impl Server {
         Some((found.state, found.for_ms))
     }
 
-    /// Puts a spare that is in step in the place of a voter that has been lost for too long; `None` if either is
+    /// Puts a spare that is in step and has the files in the place of a voter that has been lost for too long; `None` if either is
     /// missing.
     pub(crate) fn replacement(&self) -> Option<SetSpare> {
         let (replica, state) = (self.replica(), self.state());
@@ -54,7 +54,9 @@ impl Server {
                 matches!(self.state_of(row), Some((FollowerState::Lost, for_ms)) if for_ms >= after_ms);
             lost && (votes(row) || is_awaited)
         })?;
-        let ready = spares().find(|row| {
+        let has_files =
+            |row: &&NodeRow| row.server.is_some_and(|number| !self.awaiting_files.contains(&number));
+        let ready = spares().filter(has_files).find(|row| {
             row.server == Some(replica.id()) || matches!(self.state_of(row), Some((FollowerState::InStep, _)))
         })?;
         Some(SetSpare { node: ready.node, spare: false, replaces: Some(lost.node) })

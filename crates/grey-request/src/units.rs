@@ -60,6 +60,15 @@ pub fn duration_ms(text: &str) -> Result<u64, String> {
     }
 }
 
+/// A time as for [`duration_ms`], or a number of months of 30 days or years of 365 days: `6mo`, `1y`.
+///
+/// # Errors
+/// The reason, and the accepted units.
+pub fn retention_ms(text: &str) -> Result<u64, String> {
+    const UNITS: [(&str, u64); 2] = [("mo", 30 * 86_400_000), ("y", 365 * 86_400_000)];
+    with_unit(text, &UNITS, "").or_else(|_| duration_ms(text))
+}
+
 fn too_large() -> String {
     "the value is too large".to_owned()
 }

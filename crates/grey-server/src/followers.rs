@@ -1,8 +1,8 @@
 //! The replication status of servers, as the leader reports it in the API, the metrics and its log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use grey_api::{ReplicationStatus, ServerStatus, losses_in_words};
+use grey_api::{CopyStatus, ReplicationStatus, ServerStatus, losses_in_words};
 use grey_core::{NodeStanding, Tier};
 use grey_node::clock::wall_ms;
 use grey_replica::{Follower, FollowerState, Replica};
@@ -20,7 +20,11 @@ fn since_ms(now_ms: u64, for_ms: u64) -> u64 {
 
 /// All servers that replicate the log, by number, as far as this leader has observed them. Empty on other servers.
 /// `full` has those with a full disk.
-pub fn servers(replica: &Replica, full: &BTreeSet<u64>) -> Vec<ServerStatus> {
+pub fn servers(
+    replica: &Replica,
+    full: &BTreeSet<u64>,
+    copies: &BTreeMap<u64, CopyStatus>,
+) -> Vec<ServerStatus> {
     if !replica.leads() {
         return Vec::new();
     }
@@ -48,6 +52,7 @@ pub fn servers(replica: &Replica, full: &BTreeSet<u64>) -> Vec<ServerStatus> {
         votes: votes(own),
         spare: is_spare(own),
         disk_full: full.contains(&own),
+        files: copies.get(&own).copied(),
     };
     let others = replica.followers().map(|follower: Follower| {
         let replication = ReplicationStatus {
@@ -57,12 +62,23 @@ pub fn servers(replica: &Replica, full: &BTreeSet<u64>) -> Vec<ServerStatus> {
             votes: votes(follower.server),
             spare: is_spare(follower.server),
             disk_full: full.contains(&follower.server),
+            files: copies.get(&follower.server).copied(),
         };
         status(follower.server, replication)
     });
     let mut all: Vec<ServerStatus> = others.chain([status(own, leads)]).collect();
     all.sort_unstable_by_key(|found| found.server);
     all
+}
+
+/// The number of servers that the files can lose. New files are only sure to be on a majority.
+pub fn file_losses_tolerated(replica: &Replica, copies: &BTreeMap<u64, CopyStatus>) -> Option<u64> {
+    let is_admitted = |server: u64| {
+        replica.state().node_of_server(server).is_some_and(|row| row.standing == NodeStanding::Admitted)
+    };
+    let complete = copies.iter().filter(|(server, files)| files.complete && is_admitted(**server)).count();
+    let tolerated = complete.checked_sub(1)?.min(replica.membership().voters.len() / 2);
+    replica.leads().then_some(tolerated as u64)
 }
 
 /// Logs that another server's replication status has changed.

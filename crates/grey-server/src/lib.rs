@@ -13,6 +13,7 @@ pub mod followers;
 pub mod gather;
 mod health;
 pub mod history;
+mod history_damage;
 pub mod leader;
 pub mod messages;
 pub mod metrics;

@@ -47,6 +47,8 @@ pub enum Message {
     Checkpointed(u64),
     /// Write a checkpoint now, unless one is in flight.
     Checkpoint,
+    /// The other servers that do not have all files yet.
+    AwaitFiles(Vec<u64>),
     /// The snapshot that the replica requested; `None` if the transfer failed.
     Fetched(Option<Box<FetchedSnapshot>>),
     /// A writing thread ended.

@@ -1,7 +1,9 @@
 //! The node as request handlers see it: they propose commands, read the state and history, and wait for the end of
 //! jobs.
 
-use std::collections::BTreeSet;
+use grey_api::CopyStatus;
+use grey_wire::BlobScan;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -283,8 +285,7 @@ impl Node {
             cluster.map(|cluster| (cluster.link.servers(), server)),
         );
         let others = cluster.map(|cluster| cluster.for_health(server));
-        let health =
-            ServerHealth::new(threads, troubles.clone(), data_dir.clone(), blobs.local.clone(), others);
+        let health = ServerHealth::new(threads, troubles.clone(), data_dir.clone(), blobs.clone(), others);
         Ok(Node {
             control: threads.control_client(),
             snapshots: ClusterSnapshots {
@@ -390,6 +391,17 @@ impl Node {
         let mut others = self.health.others();
         others.retain(|_, peer| peer.troubles.iter().any(|one| one.condition == Condition::DiskFull));
         others.into_keys().chain(self.disk.refusal().map(|_| self.server)).collect()
+    }
+
+    /// The files of the servers that answer, by number. With a bucket, servers have none.
+    pub fn copies(&self) -> BTreeMap<u64, CopyStatus> {
+        let scans = self.health.scans(self.server).into_iter().filter(|_| !self.blobs.is_disk_a_cache());
+        let status = |scan: BlobScan| CopyStatus {
+            complete: !scan.servers.is_empty(),
+            needed: scan.needed,
+            lacking: scan.lacking,
+        };
+        scans.map(|(number, scan)| (number, status(scan))).collect()
     }
 
     /// The name of a worker by its identity, while it belongs to the cluster.

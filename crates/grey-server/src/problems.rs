@@ -97,8 +97,8 @@ fn at_the_door(refusal: &LimitRefusal) -> Problem {
 /// The client's error for storage that could not be read.
 pub fn unreadable(error: &StoreError) -> Problem {
     tracing::error!(%error, "history is not readable");
-    Problem::new(ErrorCode::Internal, error.to_string())
-        .hint("see the node's log; restore the named file from a copy")
+    crate::history_damage::note(error);
+    Problem::new(ErrorCode::Internal, error.to_string()).hint("`grey doctor` says how to repair it")
 }
 
 pub fn blob_refused(error: &BlobError) -> Problem {

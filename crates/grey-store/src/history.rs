@@ -606,6 +606,24 @@ pub(crate) fn open_sealed(disk: &dyn Disk, number: u32, names: &[String]) -> Res
     }
 }
 
+impl HistoryCollector {
+    /// Checks the file of a segment as the next start would, and its index. Reading the records checks those.
+    pub fn check_file(&self, number: u32) -> Result<(), StoreError> {
+        let segments = self.reader.segments.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(segment) = segments.iter().find(|segment| segment.number == number) else { return Ok(()) };
+        let names = self.disk.list().map_err(segment.io("list"))?;
+        if !segment.is_sealed() {
+            let exists = names.contains(&name(number));
+            return exists.then_some(()).ok_or_else(|| segment.damaged(0, "it is missing"));
+        }
+        let reopened = open_sealed(self.disk.as_ref(), number, &names)?;
+        match reopened.index {
+            Index::Sealed { begins, count, .. } => reopened.check_index(begins, count).map(drop),
+            Index::Open(_) => Ok(()),
+        }
+    }
+}
+
 fn check_magic(name: &str, medium: &dyn DiskFile) -> Result<(), StoreError> {
     let mut magic = [0; 8];
     let read = medium.read_at(0, &mut magic);

@@ -25,9 +25,9 @@ pub use error::WireError;
 pub use generated::node_plane_client::NodePlaneClient;
 pub use generated::node_plane_server::{NodePlane, NodePlaneServer};
 pub use generated::{
-    AuthorityReply, AuthorityRequest, BlobBatch, BlobDigests, BlobPiece, BlobScan, CheckRequest, CosignReply,
-    CosignRequest, ExecPiece, ExecRequest, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile,
-    HealthReply, HealthRequest, Hello, JoinMessage, KeepAuthorityReply, KeepAuthorityRequest,
+    AuthorityReply, AuthorityRequest, BlobBatch, BlobDigests, BlobPiece, BlobScan, CheckFiles, CheckRequest,
+    CosignReply, CosignRequest, ExecPiece, ExecRequest, FetchBlobRequest, GatherReply, GatherRequest,
+    GatheredFile, HealthReply, HealthRequest, Hello, JoinMessage, KeepAuthorityReply, KeepAuthorityRequest,
     NamedSecretsKeyRequest, NodeTrouble, PartAddress, ReadPartRequest, ReceiptsReply, ReceiptsRequest,
     RelayPiece, ReplicateReply, ReplicateRequest, ReportTroublesReply, ReportTroublesRequest, SecretValue,
     SecretsKeyReply, SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress, ServersReply,

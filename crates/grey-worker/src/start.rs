@@ -145,7 +145,11 @@ pub fn start_worker(
         parallel: MAX_ATTEMPTS,
         salt_seed: random()?,
     };
+    let executor = Arc::downgrade(&process);
     let mut inputs = Inputs {
+        evict_downloads: Arc::new(move || {
+            executor.upgrade().iter().for_each(|one| one.evict_download_caches())
+        }),
         blobs: options.blobs,
         items: options.items,
         mounts,

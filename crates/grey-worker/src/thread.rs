@@ -504,7 +504,10 @@ impl Worker {
         match execution.spec.executor {
             ExecutorKind::Noop => return self.wiring.noop.start(execution),
             ExecutorKind::Process
-                if stage.is_none() && devices.is_empty() && !needs_preparation(&execution.spec) =>
+                if stage.is_none()
+                    && devices.is_empty()
+                    && !needs_preparation(&execution.spec)
+                    && self.wiring.inputs.has_room(&execution.spec) =>
             {
                 self.save_states(&execution);
                 return self.wiring.process.start(execution);
@@ -575,12 +578,9 @@ impl Worker {
         }
         let (result, usage) = match (pending.stop, outcome) {
             (None, Ok(_)) if self.agent.is_parked(&execution.attempt) => {
-                let reason = "it gave up its CPUs while its inputs waited for the bucket";
-                let message = [AttemptResult::RETURNED, reason].concat();
-                let (mut result, usage) = unstarted(Outcome::Infrastructure, &message, attempt_date_ms());
-                result.added.add_notes([Note::new(NoteKind::Returned, &message)]);
-                (result, usage)
+                returned("it gave up its CPUs while its inputs waited for the bucket")
             }
+            (None, Err(GatherError::NoRoom(reason))) => returned(&reason),
             (None, Ok(Received { item, gathered })) => {
                 if let Some(record) = self.agent.received(execution.attempt, item.as_ref(), &gathered) {
                     execution.record = record;
@@ -603,6 +603,14 @@ impl Worker {
         };
         self.has_result(execution.attempt, result, usage);
     }
+}
+
+/// The result with which an attempt goes back to the queue, without counting as a failure.
+fn returned(reason: &str) -> (AttemptResult, Usage) {
+    let message = [AttemptResult::RETURNED, reason].concat();
+    let (mut result, usage) = unstarted(Outcome::Infrastructure, &message, attempt_date_ms());
+    result.added.add_notes([Note::new(NoteKind::Returned, &message)]);
+    (result, usage)
 }
 
 /// The execution of an attempt, still without its inputs.
@@ -687,6 +695,7 @@ async fn prepare(
         fill_in(Arc::make_mut(&mut execution.spec))
             .map_err(|error| GatherError::Refused(error.to_string()))?;
     }
+    inputs.make_room(&execution.spec, &mut hold).await?;
     if let Some(stdin) = &execution.spec.stdin {
         execution.stdin = Some(inputs.path(stdin, &mut hold).await?);
     }

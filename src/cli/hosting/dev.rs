@@ -74,6 +74,7 @@ pub fn dev(arguments: &DevArguments, target: &Target, output: &Output) -> Result
         network_allow: arguments.worker.network_allow(),
         cdi_dirs: arguments.worker.cdi_dirs(),
         retention: arguments.retention.retention(),
+        given_retention: arguments.retention.given(),
         intake: arguments.intake.intake(),
         webhooks: arguments.webhooks.hosts(),
     };

@@ -1,6 +1,7 @@
 //! Commands that run nodes of a cluster on this machine. A build without the feature `hosting` has `client_only` in
 //! place of this module.
 
+mod check;
 mod config;
 mod content;
 mod dev;
@@ -14,6 +15,7 @@ mod shell_limits;
 mod sim;
 mod trust;
 
+pub use check::{CheckArguments, check};
 pub use config::{ConfigCommand, config};
 pub use content::move_content;
 pub use dev::{DevArguments, dev, down};

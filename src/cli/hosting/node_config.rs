@@ -272,6 +272,9 @@ pub struct ServerArguments {
     /// Number of backups to keep [default: 28]
     #[arg(long, env = "GREY_BACKUP_KEEP", value_name = "COUNT", help_heading = "Backups")]
     backup_keep: Option<u32>,
+    /// Store each file once for all backups, in a directory beside them
+    #[arg(long, env = "GREY_BACKUP_INCREMENTAL", value_parser = clap::builder::BoolishValueParser::new(), help_heading = "Backups")]
+    backup_incremental: bool,
     /// File with the key that encrypts tenants' secrets: 32 bytes, also in hexadecimal digits or base64 [default: Grey
     /// creates one in the data directory]
     #[arg(long, env = "GREY_SECRETS_KEY_FILE", value_name = "FILE", help_heading = "Node")]
@@ -513,6 +516,9 @@ impl ServerArguments {
         }
         if let Some(level) = self.feature_level_limit {
             configuration.set(&["server", "feature_level_limit"], i64::from(level));
+        }
+        if self.backup_incremental {
+            configuration.set(&["backup", "incremental"], true);
         }
         if let Some(keep) = self.backup_keep {
             configuration.set(&["backup", "keep"], i64::from(keep));

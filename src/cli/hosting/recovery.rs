@@ -28,6 +28,9 @@ pub struct SnapshotArguments {
     /// Check an existing backup in full instead of writing one
     #[arg(long)]
     check: bool,
+    /// Exit with 1 if the backup lacks files or records
+    #[arg(long)]
+    strict: bool,
 }
 
 /// Arguments of `grey cluster restore`.
@@ -120,8 +123,7 @@ fn warn_of_missing_parts(summary: &SnapshotSummary, output: &Output) {
         output.notify(
             NoticeKind::DataLost,
             &format!(
-                "warning: the backup lacks {} log(s), input(s) or output file(s): no reachable server had an \
-             intact copy",
+                "warning: the backup lacks {} log(s), input(s) or output file(s) that its jobs need",
                 summary.missing_contents
             ),
         );
@@ -187,7 +189,7 @@ pub fn snapshot(arguments: &SnapshotArguments, target: &Target, output: &Output)
     }
     let summary = Summary::new(&arguments.file, &summary);
     output.result(&summary, || summary.text())?;
-    Ok(0)
+    Ok(u8::from(arguments.strict && (summary.missing_contents > 0 || summary.lacks_history)))
 }
 
 /// Result of `grey cluster restore`.

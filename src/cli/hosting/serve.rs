@@ -10,6 +10,7 @@ use grey_client::system::create_private_directory;
 use grey_client::units;
 use grey_exec::AddressRange;
 use grey_hosting::{LocalOptions, Ready, run_local, run_server, run_worker};
+use grey_node::config::Retained;
 use grey_node::config::{
     Configuration, Intake, LogConfig, LogFormat, MountConfig, Retention, WebhookHost, WebhookHosts,
 };
@@ -46,23 +47,34 @@ pub struct LocalArguments {
 #[derive(clap::Args)]
 pub struct RetentionArguments {
     /// How long to keep large logs after their job finishes [default: 30d]
-    #[arg(long, env = "GREY_RETAIN_LOGS", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
+    #[arg(long, env = "GREY_RETAIN_LOGS", value_parser = units::retention_ms, value_name = "TIME", help_heading = "Retention")]
     retain_logs: Option<u64>,
     /// How long to keep large output files [default: 30d]
-    #[arg(long, env = "GREY_RETAIN_RESULTS", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
+    #[arg(long, env = "GREY_RETAIN_RESULTS", value_parser = units::retention_ms, value_name = "TIME", help_heading = "Retention")]
     retain_results: Option<u64>,
     /// How long to keep records, small outputs and proofs [default: 90d]
-    #[arg(long, env = "GREY_RETAIN_HISTORY", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
+    #[arg(long, env = "GREY_RETAIN_HISTORY", value_parser = units::retention_ms, value_name = "TIME", help_heading = "Retention")]
     retain_history: Option<u64>,
     /// How long to keep unused inputs, at least 24h [default: 7d]
-    #[arg(long, env = "GREY_RETAIN_INPUTS", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
+    #[arg(long, env = "GREY_RETAIN_INPUTS", value_parser = units::retention_ms, value_name = "TIME", help_heading = "Retention")]
     retain_inputs: Option<u64>,
     /// How long to keep audit records [default: 400d]
-    #[arg(long, env = "GREY_RETAIN_AUDIT", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
+    #[arg(long, env = "GREY_RETAIN_AUDIT", value_parser = units::retention_ms, value_name = "TIME", help_heading = "Retention")]
     retain_audit: Option<u64>,
 }
 
 impl RetentionArguments {
+    pub fn given(&self) -> Vec<Retained> {
+        let times = [
+            (Retained::Logs, self.retain_logs),
+            (Retained::Results, self.retain_results),
+            (Retained::History, self.retain_history),
+            (Retained::Inputs, self.retain_inputs),
+            (Retained::Audit, self.retain_audit),
+        ];
+        times.into_iter().filter_map(|(retained, time_ms)| time_ms.map(|_| retained)).collect()
+    }
+
     /// The given periods, and defaults for the rest.
     pub fn retention(&self) -> Retention {
         let usual = Retention::default();
@@ -347,6 +359,7 @@ pub fn local(arguments: &LocalArguments, data_dir: PathBuf) -> u8 {
         network_allow: arguments.worker.network_allow(),
         cdi_dirs: arguments.worker.cdi_dirs(),
         retention: arguments.retention.retention(),
+        given_retention: arguments.retention.given(),
         intake: arguments.intake.intake(),
         webhooks: arguments.webhooks.hosts(),
         idle_exit: Some(arguments.idle_exit_ms.map_or(IDLE_EXIT, Duration::from_millis)),

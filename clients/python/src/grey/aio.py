@@ -96,6 +96,8 @@ if TYPE_CHECKING:
         SecretStatus,
         ServiceHalfLife,
         SignedResultList,
+        StorageCheck,
+        StorageCheckRequest,
         TaskExplanation,
         TaskList,
         TaskProvenance,
@@ -554,6 +556,10 @@ class AsyncClient:
         """Set whether memory and CPU quotas also cap what tasks use."""
         return await self._run(self.client.set_quota_caps, body)
 
+    async def check_storage(self, body: StorageCheckRequest) -> StorageCheck:
+        """Have all servers check and repair their stored data, or get the progress of that."""
+        return await self._run(self.client.check_storage, body)
+
     async def get_clock(self) -> ClockStatus:
         """Get the confirmed date and the offsets of the servers' clocks."""
         return await self._run(self.client.get_clock)
@@ -628,7 +634,7 @@ class AsyncClient:
     async def set_retention(self, body: RetentionTimes) -> RetentionTimes:
         """Change retention times.
 
-        Omitted ones are unchanged.
+        Omitted ones are unchanged, and shorter ones take effect after an hour.
         """
         return await self._run(self.client.set_retention, body)
 
@@ -796,6 +802,10 @@ class AsyncClient:
         If it is not, they run twice at once.
         """
         return await self._run(self.client.declare_node_off, node)
+
+    async def force_node_removal(self, node: str) -> NodeStatus:
+        """Remove a node, even a server that may have the only copy of files."""
+        return await self._run(self.client.force_node_removal, node)
 
     async def promote_node(self, node: str) -> NodeStatus:
         """Make a spare server a voter, after it has caught up."""

@@ -77,6 +77,8 @@ if TYPE_CHECKING:
         SecretStatus,
         ServiceHalfLife,
         SignedResultList,
+        StorageCheck,
+        StorageCheckRequest,
         TaskList,
         TaskProvenance,
         TaskReads,
@@ -222,6 +224,10 @@ class Operations:
         """Set whether memory and CPU quotas also cap what tasks use."""
         return cast("QuotaCaps", self.request("POST", "/v1/cluster/caps", json=body, repeatable=True))
 
+    def check_storage(self, body: StorageCheckRequest) -> StorageCheck:
+        """Have all servers check and repair their stored data, or get the progress of that."""
+        return cast("StorageCheck", self.request("POST", "/v1/cluster/check", json=body))
+
     def get_clock(self) -> ClockStatus:
         """Get the confirmed date and the offsets of the servers' clocks."""
         return cast("ClockStatus", self.request("GET", "/v1/cluster/clock"))
@@ -299,7 +305,7 @@ class Operations:
     def set_retention(self, body: RetentionTimes) -> RetentionTimes:
         """Change retention times.
 
-        Omitted ones are unchanged.
+        Omitted ones are unchanged, and shorter ones take effect after an hour.
         """
         return cast("RetentionTimes", self.request("POST", "/v1/cluster/retention", json=body, repeatable=True))
 
@@ -483,6 +489,10 @@ class Operations:
         If it is not, they run twice at once.
         """
         return cast("NodeStatus", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/declare-off"))
+
+    def force_node_removal(self, node: str) -> NodeStatus:
+        """Remove a node, even a server that may have the only copy of files."""
+        return cast("NodeStatus", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/force-remove"))
 
     def promote_node(self, node: str) -> NodeStatus:
         """Make a spare server a voter, after it has caught up."""

@@ -127,8 +127,6 @@ class Options:
     """True declares that every run returns and prints the same bytes, so the cluster may rerun it as a spot check."""
     api_access: bool | None = None
     """With True, a `Client()` inside of the call can list, submit and cancel jobs of its tenant."""
-    download_cache: bool | None = None
-    """With True, each worker keeps `~/.cache` for your next calls. A call with `cache` gets an empty one."""
     keep_on_cancel: bool | None = None
     """With True, `save_files` of a cancelled call gets the `outputs` that it has written by then."""
     extras: Sequence[str] = ()
@@ -149,6 +147,8 @@ class Options:
     """Sets of labels, of which the worker must have at least 1, such as `[{"zone": "a"}, {"zone": "b"}]`."""
     whole_worker: bool | None = None
     """With True, the call runs only on a worker whose CPU it reserves in full."""
+    download_cache: bool | None = None
+    """With True, each worker keeps `~/.cache` for your next calls. A call with `cache` gets an empty one."""
 
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written."""

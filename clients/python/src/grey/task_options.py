@@ -127,7 +127,6 @@ if TYPE_CHECKING:
         enter: bool | None
         reproducible: bool | None
         api_access: bool | None
-        download_cache: bool | None
         keep_on_cancel: bool | None
         extras: Sequence[str] | None
         groups: Sequence[str] | None
@@ -138,3 +137,4 @@ if TYPE_CHECKING:
         avoid_workers: Sequence[str] | None
         any_labels: Sequence[Mapping[str, str]] | None
         whole_worker: bool | None
+        download_cache: bool | None

@@ -320,6 +320,22 @@ class Capacity(_Capacity, total=False):
     user: MappedUser | None
 
 
+class _CheckedServer(TypedDict):
+    # Its name.
+    name: str
+    # Number of files that it has read.
+    read: int
+    # Number of missing or damaged files that it has fetched from other servers.
+    repaired: int
+
+
+class CheckedServer(_CheckedServer, total=False):
+    """The part of a server in a check of the stored data."""
+
+    # The reason why its data is not known to be complete and intact, apart from lost files.
+    problem: str | None
+
+
 class _ClockStatus(TypedDict):
     # Whether this is the time of a majority of several servers.
     agreed: bool
@@ -390,6 +406,9 @@ class ClusterStatus(_ClusterStatus, total=False):
     disconnect: DisconnectSetting | None
     # The feature level in force, which limits the formats that servers write.
     feature_level: int
+    # Number of further servers that can be lost without the loss of a file. Only the leader has it. Absent while no
+    # server is known to have all files, and with a bucket.
+    file_losses_tolerated: int | None
     # Whether its own setting forbids entering running tasks.
     forbids_entering: bool
     # The reason why the cluster cannot keep the guarantees of its tenants, if there is one.
@@ -505,6 +524,17 @@ class ContradictionList(_ContradictionList, total=False):
 
     # The `from` of the next page.
     next: str | None
+
+
+class CopyStatus(TypedDict):
+    """A server's copies of the files that jobs need, as of its last scan."""
+
+    # Whether it has all of them that are not lost. Only then does it count as a copy.
+    complete: bool
+    # The number that it still has to fetch.
+    lacking: int
+    # Their approximate number; 0 before its first scan.
+    needed: int
 
 
 class _DemandKind(TypedDict):
@@ -1645,6 +1675,17 @@ class PermittedOwners(TypedDict):
     owners: list[str]
 
 
+class PlannedRetention(TypedDict):
+    """Shorter retention times that are not in force yet."""
+
+    # An upper bound of the logs and output files that are deleted then, in bytes.
+    deleted_bytes: int
+    # When they take effect, unless a disk is nearly full before; milliseconds since 1970.
+    due_ms: int
+    # The times that change.
+    times: RetentionTimes
+
+
 class _Preemption(TypedDict):
     # The setting.
     on: bool
@@ -1874,6 +1915,7 @@ class ReplicationStatus(_ReplicationStatus, total=False):
 
     # Whether its disk is too full for new work.
     disk_full: bool
+    files: CopyStatus | None
     # Start of this state, milliseconds since 1970, to the second; absent for the leader. A new leader counts from its
     # election.
     since_ms: int | None
@@ -1929,6 +1971,7 @@ class RetentionStatus(_RetentionStatus, total=False):
     history_gone_until_ms: int | None
     # Time of the last scan, milliseconds since 1970.
     looked_at_ms: int | None
+    planned: PlannedRetention | None
 
 
 class RetentionTimes(TypedDict, total=False):
@@ -1942,6 +1985,8 @@ class RetentionTimes(TypedDict, total=False):
     inputs_ms: int | None
     # Standard output and error, 1 second to 100 years.
     logs_ms: int | None
+    # In a request: shorter times take effect at once, instead of after an hour. Responses lack it.
+    now: bool
     # Output files, 1 second to 100 years.
     results_ms: int | None
 
@@ -2172,6 +2217,7 @@ class ServerStatus(_ServerStatus, total=False):
 
     # Whether its disk is too full for new work.
     disk_full: bool
+    files: CopyStatus | None
     # Start of this state, milliseconds since 1970, to the second; absent for the leader. A new leader counts from its
     # election.
     since_ms: int | None
@@ -2262,6 +2308,32 @@ class StageStatus(_StageStatus, total=False):
 
     # How many tasks have succeeded; absent if the job has finished and not all of them succeeded.
     completed: int | None
+
+
+class StorageCheck(TypedDict):
+    """The progress and the findings of a check of the stored data."""
+
+    # The first 100,000 jobs that need them.
+    damaged_jobs: list[str]
+    # Whether all servers that answer have finished.
+    finished: bool
+    # Its id, for the next request.
+    id: int
+    # Number of files that no server has.
+    lost: int
+    # The digests of the first 100,000 of them.
+    lost_files: list[str]
+    # The findings of each server.
+    servers: list[CheckedServer]
+
+
+class StorageCheckRequest(TypedDict, total=False):
+    """A request to check the stored data, or for the progress of a check."""
+
+    # The check whose progress is wanted. Without it, a new one starts.
+    id: int | None
+    # Only look for missing files, instead of reading all files and records.
+    quick: bool
 
 
 class _StorageStatus(TypedDict):

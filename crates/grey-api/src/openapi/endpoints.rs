@@ -432,6 +432,8 @@ endpoints! {
         "Declare a worker's machine off, so that its disconnected tasks run elsewhere. If it is not, they run twice at once";
     remove_node(id: &str) = post "/v1/nodes/{id}/remove", ChangeNodes, gives NodeStatus,
         "Remove a node from the cluster";
+    force_node_removal(id: &str) = post "/v1/nodes/{id}/force-remove", ChangeNodes, gives NodeStatus,
+        "Remove a node, even a server that may have the only copy of files";
     promote_node(id: &str) = post "/v1/nodes/{id}/promote", ChangeNodes, gives NodeStatus,
         "Make a spare server a voter, after it has caught up";
     get_cluster() = get "/v1/cluster", ReadCluster, query Status, gives ClusterStatus,
@@ -495,7 +497,10 @@ endpoints! {
         "Get the retention times";
     set_retention() = post "/v1/cluster/retention",
         ChangeNodes, takes RetentionTimes, gives RetentionTimes, repeat Always,
-        "Change retention times. Omitted ones are unchanged";
+        "Change retention times. Omitted ones are unchanged, and shorter ones take effect after an hour";
+    check_storage() = post "/v1/cluster/check",
+        ChangeNodes, takes StorageCheckRequest, gives StorageCheck, repeat Always,
+        "Have all servers check and repair their stored data, or get the progress of that";
     get_clock() = get "/v1/cluster/clock", ReadCluster, gives ClockStatus,
         "Get the confirmed date and the offsets of the servers' clocks";
     accept_clock() = post "/v1/cluster/clock",

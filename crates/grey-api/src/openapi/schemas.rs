@@ -25,7 +25,7 @@ use crate::types::cluster::scaling::{
     DemandKind, DemandList, MachinePool, MachinePools, MachinesWanted, WorkerShape, WorkerTokenRequest,
     WorkerTokenStatus, WorkersRemoved,
 };
-use crate::types::cluster::servers::{ReplicationStatus, ServerStatus};
+use crate::types::cluster::servers::{CopyStatus, ReplicationStatus, ServerStatus};
 use crate::types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 use crate::types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
 use crate::types::directories::OutputBlobs;
@@ -56,7 +56,7 @@ use crate::types::prices::{PriceChange, PriceList, PriceLists};
 use crate::types::proof::{ExecutionKey, Producer, TaskProvenance};
 use crate::types::quota::{QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate, TenantQuota};
 use crate::types::retention::{
-    ContentDeleted, RetentionStatus, RetentionTimes, StoredContent, UploadsDeleted,
+    ContentDeleted, PlannedRetention, RetentionStatus, RetentionTimes, StoredContent, UploadsDeleted,
 };
 use crate::types::samples::{
     ClusterLoad, GroupUsage, JobProgress, JobUsage, LoadPoint, ProgressPoint, TaskUsage, UsageSample,
@@ -64,7 +64,7 @@ use crate::types::samples::{
 };
 use crate::types::schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun};
 use crate::types::secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
-use crate::types::storage::{StorageStatus, StorageUser};
+use crate::types::storage::{CheckedServer, StorageCheck, StorageCheckRequest, StorageStatus, StorageUser};
 use crate::types::surroundings::{MountRequest, TreeRequest};
 use crate::types::tenant_trust::{MappedUser, PermittedOwners, TenantUser, TenantUserRequest};
 use crate::types::usage::{
@@ -96,6 +96,9 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     BlobPart,
     BlobParts,
     StorageStatus,
+    StorageCheckRequest,
+    StorageCheck,
+    CheckedServer,
     StorageUser,
     InputRequest,
     CancelResponse,
@@ -116,6 +119,7 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     Problem,
     RetentionStatus,
     RetentionTimes,
+    PlannedRetention,
     ClockStatus,
     ServerClock,
     AcceptClockRequest,
@@ -169,6 +173,7 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     NodeList,
     NodeStatus,
     ReplicationStatus,
+    CopyStatus,
     ServerStatus,
     TenantList,
     LeastIsolation,

@@ -27,6 +27,20 @@ pub struct RetentionTimes {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1_000, maximum = 3_155_760_000_000_i64)]
     pub audit_ms: Option<u64>,
+    /// In a request: shorter times take effect at once, instead of after an hour. Responses lack it.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub now: bool,
+}
+
+/// Shorter retention times that are not in force yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PlannedRetention {
+    /// The times that change.
+    pub times: RetentionTimes,
+    /// When they take effect, unless a disk is nearly full before; milliseconds since 1970.
+    pub due_ms: u64,
+    /// An upper bound of the logs and output files that are deleted then, in bytes.
+    pub deleted_bytes: u64,
 }
 
 /// The deletion of a job's files.
@@ -96,4 +110,7 @@ pub struct RetentionStatus {
     pub removed_blobs: u64,
     /// Size of these blobs in bytes.
     pub removed_blob_bytes: u64,
+    /// Shorter times that wait; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub planned: Option<PlannedRetention>,
 }

@@ -90,6 +90,11 @@ pub async fn send(inputs: &Inputs, client: &Client, reporter: &dyn Reporter) -> 
     send_blobs(inputs, client, reporter).await
 }
 
+/// Uploads one of the inputs, whether the cluster believes that it has it or not.
+pub async fn replace(inputs: &Inputs, client: &Client, digest: &str) -> Result<(), Error> {
+    send_one(inputs, client, digest.to_owned(), (Some(0), false), &Sent::default()).await
+}
+
 async fn send_blobs(inputs: &Inputs, client: &Client, reporter: &dyn Reporter) -> Result<(), Error> {
     let sent = Sent::default();
     let draw = |passed| reporter.bars(&[sent.bar(passed)], "");

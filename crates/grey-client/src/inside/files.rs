@@ -14,8 +14,9 @@ use super::inspection::{START_LIMIT, inspect};
 use super::stream::ENTERED_RESULT;
 use crate::error::Error;
 use crate::results::landing::Landing;
-use crate::results::output_directory::{BUFFER_BYTES, Pieces, land_member, plain_path};
+use crate::results::output_directory::{BUFFER_BYTES, Pieces, land_member};
 use crate::system::path_of;
+use crate::system::plain_path;
 use crate::{NoticeKind, Progress, Reporter, harmless};
 
 const MAX_LIST_BYTES: usize = 256 << 20;

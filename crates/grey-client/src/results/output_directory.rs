@@ -1,7 +1,7 @@
 //! Fetches output files that are too many to list. They come as one archive.
 
 use std::io::{self, Read};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
@@ -13,7 +13,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::landing::Landing;
 use crate::error::Error;
-use crate::system::path_of;
+use crate::system::{path_of, plain_path};
 
 const PIECES_WAITING: usize = 64;
 pub const BUFFER_BYTES: usize = 256 << 10;
@@ -65,15 +65,6 @@ pub async fn unpack(
     };
     let (received, written) = (received.await, writing.await.map_err(damaged)?);
     received.and(written)
-}
-
-/// The relative path with a worker's name, unless it could lead elsewhere.
-pub fn plain_path(name: &[u8]) -> Option<PathBuf> {
-    // On Windows, a name can have further separators or a drive.
-    path_of(name.to_vec()).filter(|path| {
-        path.components().all(|part| matches!(part, Component::Normal(_)))
-            && path.components().count() == name.split(|byte| *byte == b'/').count()
-    })
 }
 
 /// Writes a file of an archive.

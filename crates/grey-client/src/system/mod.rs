@@ -40,3 +40,12 @@ pub fn runtime() -> Result<tokio::runtime::Runtime, Error> {
 pub fn block_on<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     runtime()?.block_on(work.boxed_local())
 }
+
+/// The relative path with a worker's name, unless it could lead elsewhere.
+pub fn plain_path(name: &[u8]) -> Option<std::path::PathBuf> {
+    // On Windows, a name can have further separators or a drive.
+    path_of(name.to_vec()).filter(|path| {
+        path.components().all(|part| matches!(part, std::path::Component::Normal(_)))
+            && path.components().count() == name.split(|byte| *byte == b'/').count()
+    })
+}

@@ -74,6 +74,7 @@ declare_commands! {
         RequireUsers = 129, since SITE_LEVEL => require_users;
         SetPartition = 134, since SITE_LEVEL => set_partition;
         DeletePartition = 135, since SITE_LEVEL => delete_partition;
+        PlanRetention = 137, since MAINTENANCE_LEVEL => plan_retention;
     }
     unaudited {
         Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;
@@ -117,5 +118,6 @@ declare_commands! {
         RewindSchedule = 120, since RESILIENCE_LEVEL => rewind_schedule;
         SetTally = 126, since PROJECT_LEVEL => set_tally;
         KeyboardInterrupt = 136, since SHELL_LEVEL => keyboard_interrupt;
+        ApplyRetentionPlan = 138, since MAINTENANCE_LEVEL => apply_retention_plan;
     }
 }

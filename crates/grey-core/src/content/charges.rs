@@ -8,8 +8,8 @@ use super::discarded::DeletedFiles;
 use super::rows::{DeletedContent, Retained, RetentionRow, StorageExpiry, StoredBytes};
 use crate::audit::{Audited, Description};
 use crate::model::{
-    Answer, AttemptResult, BlobReference, INPUTS_LEVEL, JobId, Rejection, STORAGE_LEVEL, TRUST_LEVEL, TaskId,
-    TaskRange, TenantId, limits, tagged_fields, tail,
+    Answer, AttemptResult, BlobReference, INPUTS_LEVEL, JobId, MAINTENANCE_LEVEL, Rejection, STORAGE_LEVEL,
+    TRUST_LEVEL, TaskId, TaskRange, TenantId, limits, tagged_fields, tail,
 };
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
@@ -78,6 +78,7 @@ impl Transaction<'_> {
 
     pub(crate) fn set_retention(&mut self, body: SetRetention) -> Result<Answer, Stop> {
         let row = self.retention().cloned().unwrap_or_default().changed(&body)?;
+        self.overrule_retention_plan(&body, &row);
         self.rows.cluster.insert(ClusterKey::Retention, ClusterRow::Retention(row));
         Ok(Answer::Identity)
     }
@@ -169,6 +170,7 @@ impl Transaction<'_> {
                 self.rows.deleted.remove(first);
             }
         }
+        self.expire_folded(history_ms);
         self.expire_inputs(row.released_until_ms(Retained::Inputs));
         self.expire_uploads(&row);
         self.expire_discarded(row.released_until_ms(Retained::Inputs));
@@ -190,13 +192,15 @@ impl Transaction<'_> {
         if self.rows.jobs.contains(&job) {
             return Err(Rejection::ContentInUse { job, by: job }.into());
         }
-        if self.rows.deleted.contains(&tasks.first) {
+        if self.rows.deleted.contains(&tasks.first) || self.is_folded(job) {
             return Ok(Answer::Identity);
         }
         if let Some(by) = self.user_of(tasks) {
             return Err(Rejection::ContentInUse { job, by }.into());
         }
-        if self.rows.base.deleted.len() >= limits::DELETED_JOBS {
+        if self.rows.meta.feature_level >= MAINTENANCE_LEVEL {
+            self.fold_deletions();
+        } else if self.rows.base.deleted.len() >= limits::DELETED_JOBS {
             return Err(Rejection::OutOfBounds {
                 field: "jobs".to_owned(),
                 problem: "with deleted files are too many; wait until their records expire".to_owned(),

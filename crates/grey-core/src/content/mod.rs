@@ -2,12 +2,16 @@
 
 mod charges;
 mod discarded;
+mod folded;
 mod inputs;
+mod plan;
 mod rows;
 mod uploads;
 
 pub use charges::*;
 pub use discarded::*;
+pub(crate) use folded::DeletedBlock;
 pub use inputs::*;
+pub use plan::*;
 pub use rows::*;
 pub use uploads::*;

@@ -76,6 +76,8 @@ pub struct Hit {
 pub enum Unusable {
     Deleted,
     Expired,
+    /// No server has one of its files. Only the servers know that.
+    Lost,
     /// A re-execution had another result.
     Contradicted,
     /// The task has `verify`, and no re-execution has confirmed the result. Only the history knows that.

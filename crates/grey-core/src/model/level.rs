@@ -179,3 +179,6 @@ pub const NOTES_LEVEL: u16 = OPEN_LEVEL;
 
 /// Introduces the times of inputs, lists of changes, keyboard interrupts, best-effort outputs and download caches.
 pub const SHELL_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces planned retention times, and any number of deleted jobs.
+pub const MAINTENANCE_LEVEL: u16 = OPEN_LEVEL;

@@ -207,7 +207,7 @@ pub const MIN_INPUT_RETENTION_MS: u64 = 24 * 3_600 * 1_000;
 /// The longest retention time: 100 years, in milliseconds.
 pub const RETENTION_MS: u64 = 36_525 * 24 * 3_600 * 1_000;
 
-/// Jobs whose content was deleted and whose record is still stored.
+/// Deleted jobs with a row of their own. Further ones take 1 bit each.
 pub const DELETED_JOBS: usize = 100_000;
 
 /// Inputs of one tenant that the state knows by digest.

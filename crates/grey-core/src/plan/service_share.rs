@@ -153,6 +153,7 @@ pub(super) struct Planner<'a> {
     pub(super) smallest_blocked: Vec<(TenantId, &'a TaskSpec)>,
     /// Caches the workers of each set of owners that a tenant permits.
     permitted_workers: BTreeMap<&'a [String], Vec<WorkerId>>,
+    smallest_disk_bytes: Option<u64>,
     /// The task for which each reserved worker is kept.
     pub(super) reserved_for: BTreeMap<WorkerId, Blocked<'a>>,
     /// The first turns in which a task that needs a pool was not placed, at most [`BLOCKED_KEPT`].
@@ -207,6 +208,7 @@ impl<'a> Planner<'a> {
             blocked: Vec::new(),
             smallest_blocked: Vec::new(),
             permitted_workers: BTreeMap::new(),
+            smallest_disk_bytes: None,
             reserved_for: BTreeMap::new(),
             lenders: Vec::new(),
         }
@@ -548,14 +550,17 @@ impl<'a> Planner<'a> {
                 None => self.reserve_for_gang(group, spec).map(Choice::ReserveGang),
             };
         }
+        let large = self.large_workers(task);
         // Prefer a worker that already has the task's input, but only if the task can start there at once.
-        if let Some(workers) = self.room.state.workers_with_input(task.tenant, group) {
+        if let Some(workers) =
+            self.room.state.workers_with_input(task.tenant, group).filter(|_| large.is_none())
+        {
             self.room.end = self.end_of(group, expected_us);
             if let Some(choice) = self.place_among(spec, Some(workers)) {
                 return Some(choice);
             }
         }
-        if let Some((seat, fitting)) = self.room.fitting_again(spec) {
+        if let Some((seat, fitting)) = self.room.fitting_again(spec).filter(|_| large.is_none()) {
             return Some(Choice::Place(seat, fitting));
         }
         let is_short = expected_us <= CONTROL_LOOP_US;
@@ -566,7 +571,8 @@ impl<'a> Planner<'a> {
         }
         self.room.copy_index_if_cheaper();
         self.room.end = self.end_of(group, expected_us);
-        let rare = self.room.rare_kind(spec).or_else(|| self.rare_owners(task.tenant));
+        let suits_any_disk = large.is_none();
+        let rare = large.or_else(|| self.room.rare_kind(spec)).or_else(|| self.rare_owners(task.tenant));
         if let Some(choice) = self.place_among(spec, rare.as_deref()) {
             return Some(choice);
         }
@@ -596,10 +602,29 @@ impl<'a> Planner<'a> {
         if let Some(worker) = self.reserve(spec, group, &seats) {
             return Some(Choice::Reserve(worker));
         }
-        if !is_short {
+        if !is_short && suits_any_disk {
             self.room.note_unfit(spec);
         }
         None
+    }
+
+    /// The workers whose disk can hold a task with its inputs, if there are any and others cannot.
+    fn large_workers(&mut self, task: &Candidate<'a>) -> Option<Vec<WorkerId>> {
+        let state = self.room.state;
+        let input_bytes = Some(task.spec.input_bytes()).filter(|bytes| *bytes > 0)?;
+        let needed_bytes = input_bytes.saturating_add(task.spec.resources.disk_bytes);
+        let smallest = || state.workers.values().map(|row| row.capacity.disk_bytes).min().unwrap_or(0);
+        if needed_bytes <= *self.smallest_disk_bytes.get_or_insert_with(smallest) {
+            return None;
+        }
+        self.room.looked_at += state.workers.len();
+        let large = state.workers.iter().filter(|(_, row)| {
+            row.capacity.disk_bytes >= needed_bytes
+                && row.usable_slots() > 0
+                && row.suits(task.spec)
+                && state.permits(task.tenant, row.owner())
+        });
+        Some(Vec::from_iter(large.map(|(worker, _)| *worker))).filter(|workers| !workers.is_empty())
     }
 
     /// The workers that a tenant permits, if they are so few that the least loaded ones of the cluster may include none.

@@ -11,7 +11,7 @@ use crate::cluster::{
     AuthorityRow, JoinTokenRow, NodeAppraisal, NodeRow, NodeVersion, TrustPolicyRow, WorkerOrigin,
     WorkerTokenRow,
 };
-use crate::content::RetentionRow;
+use crate::content::{DeletedBlock, PlanRetention, RetentionRow};
 use crate::model::{SandboxLevel, TaskNetwork, limits};
 use crate::table::{RowIndex, RowKey};
 use crate::tokens::TokenRow;
@@ -50,6 +50,10 @@ pub(crate) enum ClusterKey {
     StorageMeter,
     /// The token with which a worker has joined, if that was one for many.
     Origin(Digest),
+    /// The shorter retention times that are not in force yet.
+    RetentionPlan,
+    /// The number of a block of jobs, in the first 8 bytes.
+    DeletedBlock(Digest),
 }
 
 /// Value of such a row.
@@ -80,6 +84,8 @@ pub(crate) enum ClusterRow {
     /// It has the key of a join token.
     WorkerToken(Box<WorkerTokenRow>),
     Origin(Box<WorkerOrigin>),
+    RetentionPlan(PlanRetention),
+    DeletedBlock(DeletedBlock),
 }
 
 impl ClusterRow {
@@ -122,6 +128,8 @@ fn expires_wall_ms(row: &ClusterRow) -> Option<u64> {
         | ClusterRow::Audit(_)
         | ClusterRow::Isolation(_)
         | ClusterRow::Retention(_)
+        | ClusterRow::RetentionPlan(_)
+        | ClusterRow::DeletedBlock(_)
         | ClusterRow::TrustPolicy(_)
         | ClusterRow::Appraisal(_)
         | ClusterRow::QuotaCaps
@@ -173,6 +181,8 @@ impl RowIndex<ClusterKey, ClusterRow> for ClusterIndex {
             | ClusterRow::Audit(_)
             | ClusterRow::Isolation(_)
             | ClusterRow::Retention(_)
+            | ClusterRow::RetentionPlan(_)
+            | ClusterRow::DeletedBlock(_)
             | ClusterRow::TrustPolicy(_)
             | ClusterRow::Appraisal(_)
             | ClusterRow::QuotaCaps
@@ -201,6 +211,8 @@ fn belongs_under(key: &ClusterKey, row: &ClusterRow) -> bool {
         | ClusterRow::Audit(_)
         | ClusterRow::Isolation(_)
         | ClusterRow::Retention(_)
+        | ClusterRow::RetentionPlan(_)
+        | ClusterRow::DeletedBlock(_)
         | ClusterRow::TrustPolicy(_)
         | ClusterRow::Appraisal(_)
         | ClusterRow::QuotaCaps
@@ -223,6 +235,8 @@ fn belongs_under(key: &ClusterKey, row: &ClusterRow) -> bool {
             | (ClusterKey::Audit, ClusterRow::Audit(_))
             | (ClusterKey::Isolation(_), ClusterRow::Isolation(_))
             | (ClusterKey::Retention, ClusterRow::Retention(_))
+            | (ClusterKey::RetentionPlan, ClusterRow::RetentionPlan(_))
+            | (ClusterKey::DeletedBlock(_), ClusterRow::DeletedBlock(_))
             | (ClusterKey::TrustPolicy, ClusterRow::TrustPolicy(_))
             | (ClusterKey::Appraisal(_), ClusterRow::Appraisal(_))
             | (ClusterKey::Network(_), ClusterRow::Network(_))
@@ -280,6 +294,8 @@ impl State {
                 ClusterRow::Certificate(..)
                 | ClusterRow::Nonce(_)
                 | ClusterRow::Retention(_)
+                | ClusterRow::RetentionPlan(_)
+                | ClusterRow::DeletedBlock(_)
                 | ClusterRow::QuotaCaps
                 | ClusterRow::StorageMeter(_)
                 | ClusterRow::TrustPolicy(_) => {}
@@ -320,6 +336,8 @@ impl RowKey for ClusterKey {
             ClusterKey::QuotaCaps => (16, &Digest::ZERO),
             ClusterKey::StorageMeter => (17, &Digest::ZERO),
             ClusterKey::Origin(digest) => (18, digest),
+            ClusterKey::RetentionPlan => (19, &Digest::ZERO),
+            ClusterKey::DeletedBlock(number) => (20, number),
         };
         out.push(kind);
         out.extend_from_slice(&digest.0);
@@ -346,6 +364,8 @@ impl RowKey for ClusterKey {
             16 if digest == Digest::ZERO => Some(ClusterKey::QuotaCaps),
             17 if digest == Digest::ZERO => Some(ClusterKey::StorageMeter),
             18 => Some(ClusterKey::Origin(digest)),
+            19 if digest == Digest::ZERO => Some(ClusterKey::RetentionPlan),
+            20 => Some(ClusterKey::DeletedBlock(digest)),
             _ => None,
         }
     }

@@ -365,6 +365,77 @@ fn retention_times_are_complete_and_in_bounds() {
 }
 
 #[test]
+fn deletions_beyond_the_number_of_rows_succeed_and_stay() {
+    let mut state = founded_at_newest().0;
+    applied(&mut state, retention(9_000, 9_000, 86_400_000)).answer.unwrap();
+    // A check of the whole state after each command would take hours.
+    let mut accept = |command| {
+        let entry = grey_core::Entry { time_ms: 0, command }.encode().unwrap();
+        let index = state.applied_index() + 1;
+        grey_core::apply(&mut state, 1, index, &entry).unwrap().answer.unwrap();
+    };
+    let last = grey_core::limits::DELETED_JOBS as u64 + 300;
+    for number in 1..=last {
+        let job = JobId(number);
+        accept(Command::Submit(submit(vec![(spec("a"), 1)])));
+        accept(Command::Cancel(grey_core::Cancel {
+            tenant: TENANT,
+            target: grey_core::Target::Job(job),
+            wall_ms: 0,
+        }));
+    }
+    for number in (1..=last).chain([1]) {
+        let job = JobId(number);
+        let tasks = TaskRange::single(TaskId(number));
+        let stored = StoredBytes::default();
+        let added = DeleteFields::default();
+        accept(Command::DeleteContent(DeleteContent {
+            tenant: TENANT,
+            job,
+            tasks,
+            ended_at_ms: 7,
+            stored,
+            added,
+        }));
+    }
+    assert!(state.deleted_jobs().eq((1..=last).map(JobId)));
+    applied(&mut state, release(&[Retained::History], 7)).answer.unwrap();
+    assert_eq!(state.deleted_jobs().count(), 0);
+}
+
+#[test]
+fn shorter_retention_waits_for_its_plan_and_can_be_undone() {
+    let mut state = founded_at_newest().0;
+    applied(&mut state, retention(9_000, 9_000, 86_400_000)).answer.unwrap();
+    let mut change = |command: Command| {
+        applied(&mut state, command).answer.unwrap();
+        let times = [Retained::Logs, Retained::Results].map(|kind| state.retention().unwrap().time_ms(kind));
+        (
+            times,
+            state
+                .retention_plan()
+                .map(|plan| (Vec::from_iter(plan.times_ms.values().copied()), plan.wall_ms)),
+        )
+    };
+    let plan = |times: &[(Retained, u64)], wall_ms| {
+        Command::PlanRetention(grey_core::PlanRetention {
+            times_ms: times.iter().copied().collect(),
+            wall_ms,
+        })
+    };
+    let apply = |planned_at_ms| Command::ApplyRetentionPlan(grey_core::ApplyRetentionPlan { planned_at_ms });
+    let mixed = [(Retained::Logs, 2_000), (Retained::Results, 10_000)];
+    assert_eq!(change(plan(&mixed, 5)), ([9_000, 10_000], Some((vec![2_000], 5))));
+    assert_eq!(change(plan(&mixed, 6)), ([9_000, 10_000], Some((vec![2_000], 5))), "a repetition");
+    assert_eq!(change(plan(&[(Retained::Logs, 9_000)], 7)), ([9_000, 10_000], None));
+    assert_eq!(change(plan(&mixed, 8)).1, Some((vec![2_000], 8)));
+    assert_eq!(change(apply(5)).0, [9_000, 10_000], "the plan that was undone");
+    assert_eq!(change(apply(8)), ([2_000, 10_000], None));
+    change(plan(&[(Retained::Results, 3_000)], 9));
+    assert_eq!(change(retention(2_000, 8_000, 86_400_000)), ([2_000, 8_000], None));
+}
+
+#[test]
 fn content_is_charged_from_its_feature_level_on() {
     let (mut state, _) = founded();
     for level in state.feature_level() + 1..STORAGE_LEVEL {

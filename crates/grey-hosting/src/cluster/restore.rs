@@ -127,7 +127,7 @@ pub fn restore(
         // The restored cluster would remove the later content of one that still runs.
         let location = bucket.location();
         return Err(failed(format!(
-            "{location} already has files of this cluster; restore into another prefix, or empty this one"
+            "{location} already has files of this cluster; restore into another prefix"
         )));
     }
     let age_ms = wall_ms().saturating_sub(summary.taken_wall_ms);

@@ -318,7 +318,7 @@ async fn serve(
             client_trust: client_trust.clone(),
         })),
     };
-    let (node, _metrics) = start_node(threads, options).await?;
+    let (node, _metrics) = start_node(threads, options, Vec::new()).await?;
     spawn_task("watch-bucket", node.blobs.clone().watch_bucket());
     spawn_task("copy", copy(node.blobs.clone(), orders.copies));
     let node_plane = node_plane(&node, &credentials, &link, issuing.clone(), remote_logs);

@@ -85,6 +85,8 @@ pub struct LocalOptions {
     pub cdi_dirs: Vec<PathBuf>,
     /// How long ended jobs stay.
     pub retention: Retention,
+    /// The times of `retention` that the user has given. An existing cluster keeps its other ones.
+    pub given_retention: Vec<grey_core::Retained>,
     /// Limits for submissions.
     pub intake: Intake,
     /// The hosts to which webhooks may go.
@@ -112,7 +114,10 @@ pub fn run_local(options: &LocalOptions, on_ready: Box<dyn FnOnce(&Ready) + '_>)
     if let Some(address) = plain.into_iter().flatten().find(|address| !address.ip().is_loopback()) {
         return Err(NodeError::NotLoopback { address: address.to_string() });
     }
-    options.retention.check()?;
+    // An existing cluster has times of its own, which are known only later.
+    if !options.data_dir.join(grey_store::LOG_FILE).exists() {
+        options.retention.check()?;
+    }
     let offered = offer(&options.labels, &options.devices, options.finds_cards)?;
     validate::worker(&grey_node::config::all_labels(&options.mounts, &offered.labels), &offered.devices)
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
@@ -279,6 +284,13 @@ async fn start(
         workers.find(|worker| worker.node == signer.node).map_or(0, |worker| worker.incarnation)
     };
     let incarnation = ask(threads, last_incarnation).await?.saturating_add(1);
+    let stored = ask(threads, |state| state.retention().cloned()).await?;
+    let mut times = stored.unwrap_or_default();
+    times
+        .times_ms
+        .extend(options.given_retention.iter().map(|kind| (*kind, options.retention.time_ms(*kind))));
+    let retention = Retention::of(&times);
+    retention.check()?;
     let mut processes = process_options(data_dir, options.launcher.clone())?;
     processes.network.allow.clone_from(&options.network_allow);
     let executors = Executors::start(processes, threads.worker.0.clone())?;
@@ -290,7 +302,7 @@ async fn start(
         data_dir,
         signing: identity.into_signing(),
         blobs: BlobStore::open(&data_dir.join("blobs"))?,
-        retention: options.retention,
+        retention,
         intake: options.intake,
         webhooks: &options.webhooks,
         metrics_listen: options.metrics_listen,
@@ -302,7 +314,7 @@ async fn start(
             queues_unplaceable: options.queues_unplaceable,
         }),
     };
-    let (node, metrics) = start_node(threads, node_options).await?;
+    let (node, metrics) = start_node(threads, node_options, options.given_retention.clone()).await?;
     let worker_options = WorkerOptions {
         data_dir,
         name: host_name(),

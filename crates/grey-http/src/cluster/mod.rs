@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod authority;
+pub(crate) mod check;
 pub(crate) mod clock;
 pub(crate) mod demand;
 pub(crate) mod join_tokens;
@@ -97,6 +98,7 @@ pub(crate) async fn status(node: &Node, scope: Scope, stale: bool) -> Result<Clu
     let commit_times = node.meters.commit_times();
     let backup = node.backups.as_ref().map(|backups| backups.status());
     let (secrets, full) = (node.keyring.status(), node.full_servers());
+    let copies = node.copies();
     let storage = grey_server::views::storage::status(node, scope);
     let health = grey_server::views::health::of_cluster(node);
     let read = move |replica: &Replica| {
@@ -118,8 +120,9 @@ pub(crate) async fn status(node: &Node, scope: Scope, stale: bool) -> Result<Clu
             term: replica.term(),
             voters: membership.voters,
             learners: membership.learners,
-            servers: if has_nodes { followers::servers(replica, &full) } else { Vec::new() },
+            servers: if has_nodes { followers::servers(replica, &full, &copies) } else { Vec::new() },
             losses_tolerated: replica.losses_tolerated().filter(|_| has_nodes),
+            file_losses_tolerated: followers::file_losses_tolerated(replica, &copies),
             feature_level: state.feature_level(),
             least_isolation: state.isolation_setting(None).map(|least| least.name().to_owned()),
             widest_network: state.network_setting(None).map(|widest| widest.name().to_owned()),
@@ -148,7 +151,7 @@ pub(crate) async fn status(node: &Node, scope: Scope, stale: bool) -> Result<Clu
             commit_times,
             pressure,
             refusing,
-            retention,
+            retention: grey_api::RetentionStatus { planned: retention::planned(state), ..retention },
             workers: workers.collect(),
             data_dir,
             process_id: std::process::id(),

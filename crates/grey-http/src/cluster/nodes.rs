@@ -18,7 +18,7 @@ use grey_server::node::Node;
 use grey_server::threads::refusal_recorder::record_last_refusals;
 use grey_server::views::shapes::shape_of_worker;
 
-use super::server_removal::until_others_have_blobs;
+use super::server_removal::{Removed, until_others_have_blobs};
 use super::trust;
 use crate::reply::{Refusal, json};
 use crate::tokens::one_of;
@@ -78,6 +78,7 @@ fn status(
 /// Every node of the current state, servers first, with its version and its worker.
 pub(crate) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Problem> {
     let (full, worker_versions) = (node.full_servers(), node.worker_versions.clone());
+    let copies = node.copies();
     let found = node.control.read_linearizable(move |replica| {
         let state = replica.state();
         let announced = state.workers().iter().map(|(id, worker)| {
@@ -105,7 +106,7 @@ pub(crate) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Proble
         let mut rows: Vec<&NodeRow> = state.nodes().collect();
         rows.sort_by_key(|row| (row.role != NodeRole::Server, row.server, row.name.clone(), row.node));
         let leader = replica.leader();
-        let servers = followers::servers(replica, &full);
+        let servers = followers::servers(replica, &full, &copies);
         let keeps_up = |row: &NodeRow| {
             let found = servers.iter().find(|found| Some(found.server) == row.server);
             found.map(|found| found.replication.clone())
@@ -193,10 +194,6 @@ async fn set_standing(node: &Node, id: &str, standing: NodeStanding) -> Result<R
                     format!("the blocked worker `{}` has tasks until their tolerance ends", before.name);
                 return Err(Problem::new(ErrorCode::Conflict, detail).retry_after_ms(500).into());
             }
-            let gives_blobs = before.standing == NodeStanding::Admitted.name() && !is_lost_server(&before);
-            if let Some(number) = before.server.filter(|_| gives_blobs) {
-                until_others_have_blobs(node, number, &before.name).await?;
-            }
         }
         NodeStanding::Admitted => {}
     }
@@ -251,6 +248,22 @@ pub(crate) async fn unblock(
 
 /// `POST /v1/nodes/{id}/remove`.
 pub(crate) async fn remove(
+    State(node): State<Arc<Node>>,
+    Path(id): Path<String>,
+) -> Result<Response, Refusal> {
+    let nodes = all(&node).await?;
+    let (_, removed) = find(&nodes, &id)?;
+    if let Some(number) = removed.server.filter(|_| removed.standing != NodeStanding::Leaving.name()) {
+        must_know_all_voters(&node, &nodes).await?;
+        must_keep_a_server(&nodes, removed)?;
+        let serves = removed.standing == NodeStanding::Admitted.name() && !is_lost_server(removed);
+        until_others_have_blobs(&node, Removed { number, name: &removed.name, serves }).await?;
+    }
+    set_standing(&node, &id, NodeStanding::Leaving).await
+}
+
+/// `POST /v1/nodes/{id}/force-remove`.
+pub(crate) async fn force_remove(
     State(node): State<Arc<Node>>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {

@@ -6,8 +6,8 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::response::Response;
-use grey_api::{ErrorCode, Problem, RetentionTimes};
-use grey_core::{Command, Retained, SetRetention};
+use grey_api::{ErrorCode, PlannedRetention, Problem, RetentionTimes};
+use grey_core::{Command, PlanRetention, Retained, SetRetention};
 use grey_server::node::Node;
 
 use crate::reply::{Refusal, json, parse, whole};
@@ -21,7 +21,23 @@ pub(crate) async fn show(State(node): State<Arc<Node>>) -> Result<Response, Refu
         inputs_ms: Some(times.inputs_ms),
         history_ms: Some(times.history_ms),
         audit_ms: Some(times.audit_ms),
+        now: false,
     })
+}
+
+pub(super) fn planned(state: &grey_core::State) -> Option<PlannedRetention> {
+    let plan = state.retention_plan()?;
+    let time_ms = |retained| plan.times_ms.get(&retained).copied();
+    let times = RetentionTimes {
+        logs_ms: time_ms(Retained::Logs),
+        results_ms: time_ms(Retained::Results),
+        inputs_ms: time_ms(Retained::Inputs),
+        history_ms: time_ms(Retained::History),
+        audit_ms: time_ms(Retained::Audit),
+        now: false,
+    };
+    let due_ms = plan.wall_ms.saturating_add(PlanRetention::DELAY_MS);
+    Some(PlannedRetention { times, due_ms, deleted_bytes: state.planned_deletion_bytes(due_ms) })
 }
 
 /// `POST /v1/cluster/retention`.
@@ -45,6 +61,11 @@ pub(crate) async fn change(
             problem.hint("give at least one of logs_ms, results_ms, inputs_ms, history_ms, audit_ms"),
         ));
     }
-    node.control.propose(Command::SetRetention(SetRetention { times_ms })).await?;
+    let command = if wanted.now || node.health.lacks_disk_space() {
+        Command::SetRetention(SetRetention { times_ms })
+    } else {
+        node.retention.applied.view().change(times_ms)
+    };
+    node.control.propose(command).await?;
     show(State(node)).await
 }

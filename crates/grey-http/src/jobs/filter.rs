@@ -156,7 +156,11 @@ impl JobFilter {
         let (mut found, mut below, mut checked) = (Vec::new(), before, 0);
         let horizon_ms = records.horizons().history_ms.max(self.since_ms.saturating_sub(1));
         while found.len() <= limit && checked < MAX_ENDED_CHECKED {
-            let page = records.jobs_before(below, ENDED_READ).map_err(|error| unreadable(&error))?;
+            let page = match self.scope.tenants() {
+                Some(tenants) => records.jobs_of_tenants_before(&tenants, below, ENDED_READ),
+                None => records.jobs_before(below, ENDED_READ),
+            };
+            let page = page.map_err(|error| unreadable(&error))?;
             let Some((lowest, _)) = page.last() else { return Ok((found, None)) };
             below = *lowest;
             checked += page.len();

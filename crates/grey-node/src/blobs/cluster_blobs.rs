@@ -1,7 +1,7 @@
 //! Blobs of a cluster: on this node, and on other servers or in a bucket. With a bucket, a server's disk has only the
 //! lists that it reads, and content on its way.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -11,7 +11,9 @@ use grey_core::TaskId;
 use grey_proof::Digest;
 
 use super::bucket::{Bucket, BucketError, DirectError, DirectTransfers, Garbage, PutError, Sender};
+use super::census::Census;
 use super::downloads::Downloads;
+use super::item_lists;
 use super::missing_copies::MissingCopies;
 use super::replication::Unfinished;
 use crate::node_client::{PerBlob, RECEIVED, SENT, Servers};
@@ -129,8 +131,7 @@ pub struct Blobs {
     pub local: Arc<BlobStore>,
     /// Other servers; none for a cluster of one process.
     others: Option<Others>,
-    /// See [`Blobs::copied_among`].
-    copied_among: Mutex<Vec<u64>>,
+    pub census: Census,
     /// A lock for each blob that is being fetched, so that the attempts of an array share 1 download.
     fetches: PerBlob<FetchLock>,
     pub(super) downloads: Downloads,
@@ -155,7 +156,7 @@ impl Blobs {
         Blobs {
             local,
             others: None,
-            copied_among: Mutex::default(),
+            census: Census::default(),
             fetches: PerBlob::default(),
             downloads: Downloads::default(),
             unfinished: Unfinished::default(),
@@ -294,6 +295,31 @@ impl Blobs {
         Ok(found)
     }
 
+    /// Fails if there is a bucket, and it lacks a blob.
+    pub async fn find_in_bucket(&self, digest: &Digest) -> Result<(), BlobsError> {
+        if let Some(bucket) = self.bucket() {
+            bucket.find(*digest, |_| true).await?.ok_or(BlobError::NotFound { digest: *digest })?;
+        }
+        Ok(())
+    }
+
+    /// Reads this server's own copy of a blob to check it. A damaged one on the disk then counts as absent.
+    pub async fn verify_own_copy(&self, digest: &Digest) -> Result<(), BlobsError> {
+        let Some(bucket) = self.bucket() else {
+            return Ok(self.local.verified_path(digest).await.map(drop)?);
+        };
+        let read = async || {
+            let copy =
+                bucket.find(*digest, |_| true).await?.ok_or(BlobError::NotFound { digest: *digest })?;
+            Ok(bucket.reader(copy, 0).try_for_each(|_| core::future::ready(Ok(()))).await?)
+        };
+        // After a damaged copy, the next try takes another one.
+        match read().await {
+            Err(BlobsError::Local(BlobError::Damaged { .. })) => read().await,
+            outcome => outcome,
+        }
+    }
+
     /// Brings the own copy of a blob to this disk. It waits for no other server, so the disk may still lack the blob.
     pub async fn load_own_copy(&self, digest: &Digest) -> Result<(), BlobsError> {
         if self.is_disk_a_cache() { self.ensure(digest).await } else { Ok(()) }
@@ -335,13 +361,21 @@ impl Blobs {
         self.others.as_ref().map(|others| &others.servers)
     }
 
-    /// The admitted servers at the beginning of the last scan in which this server fetched all blobs that it lacked.
-    pub fn copied_among(&self) -> Vec<u64> {
-        self.copied_among.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    pub fn set_copied_among(&self, servers: Vec<u64>) {
-        *self.copied_among.lock().unwrap_or_else(PoisonError::into_inner) = servers;
+    /// Whether no server has a blob, or a file of a list, as far as this one knows without asking. Blocks the thread.
+    pub fn is_lost(&self, digest: &Digest, is_list: bool) -> bool {
+        if self.servers().is_some_and(|servers| servers.places().len() > 1) || self.is_disk_a_cache() {
+            let losses = &self.census.findings().losses;
+            // A task may have stored it again since the scan.
+            let is_back = !self.is_disk_a_cache() && !self.lacks_own_copy(digest);
+            return (losses.files.contains(digest) && !is_back) || losses.lists.contains(digest);
+        }
+        let mut is_lost = self.lacks_own_copy(digest);
+        if is_list && !is_lost {
+            let path = self.local.path_of(digest);
+            let read = item_lists::files(&path, |file| is_lost |= self.lacks_own_copy(&file.digest));
+            is_lost |= read.is_err();
+        }
+        is_lost
     }
 
     /// Fetches a missing blob from another server. A blob that is already on a server keeps its expiry, because reading a

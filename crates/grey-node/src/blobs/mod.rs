@@ -4,6 +4,7 @@
 mod batches;
 mod bucket;
 mod bucket_health;
+mod census;
 mod client_parts;
 mod cluster_blobs;
 pub mod directories;
@@ -17,6 +18,8 @@ pub use bucket::{
     ADDRESS_LIFETIME, Bucket, BucketAccess, BucketKeys, Garbage, KeySource, PutError, SUBMISSION_GRACE,
     Sender, check_place, record_place, until_another_has_a_bucket,
 };
+pub use census::{Census, Losses};
 pub use client_parts::Upload;
 pub use cluster_blobs::{Blobs, BlobsError, Search, UPLOAD_GRACE};
+pub use grey_wire::{BlobScan, CheckFiles};
 pub use replication::copy;

@@ -28,6 +28,8 @@ pub struct BackupConfig {
     /// The number of backups that stay.
     pub keep: u32,
     pub to: BackupPlace,
+    /// Whether the backups share one copy of each file.
+    pub is_incremental: bool,
 }
 
 /// The place where backups are written.
@@ -63,8 +65,9 @@ pub(super) fn backup(mut section: Section<'_>) -> Option<BackupConfig> {
             DEFAULT_KEEP
         }
     };
+    let is_incremental = section.flag("incremental").unwrap_or(false);
     section.end();
-    Some(BackupConfig { every_ms, keep, to: to? })
+    Some(BackupConfig { every_ms, keep, to: to?, is_incremental })
 }
 
 fn every_ms(text: &str) -> Result<u64, String> {

@@ -36,7 +36,7 @@ use grey_health::{DetectorOptions, HeartbeatOptions};
 use grey_proof::PriceList;
 use grey_replica::ExpiryOptions;
 use grey_request::text;
-use grey_request::units::{duration_ms, size_bytes};
+use grey_request::units::{duration_ms, retention_ms, size_bytes};
 pub use host_port::HostPort;
 pub use intake::Intake;
 use intake::intake;
@@ -44,7 +44,7 @@ use log::log;
 pub use log::{LogConfig, LogFormat};
 pub use mounts::{MountConfig, all_labels};
 pub use oidc::{OidcProvider, OidcRule, RuleHolders, RuleTenant};
-pub use retention::{Retention, SECOND_MS, shown};
+pub use retention::{Retained, Retention, SECOND_MS, shown};
 pub use traces::{HTTP_PATH, TracesConfig};
 pub use webhooks::{WebhookHost, WebhookHosts};
 
@@ -663,11 +663,11 @@ fn token_source(section: &mut Section<'_>) -> Option<TokenSource> {
 fn retention(mut section: Section<'_>) -> Retention {
     let usual = Retention::default();
     let retention = Retention {
-        logs_ms: section.parsed("logs", duration_ms).unwrap_or(usual.logs_ms),
-        results_ms: section.parsed("results", duration_ms).unwrap_or(usual.results_ms),
-        history_ms: section.parsed("history", duration_ms).unwrap_or(usual.history_ms),
-        inputs_ms: section.parsed("inputs", duration_ms).unwrap_or(usual.inputs_ms),
-        audit_ms: section.parsed("audit", duration_ms).unwrap_or(usual.audit_ms),
+        logs_ms: section.parsed("logs", retention_ms).unwrap_or(usual.logs_ms),
+        results_ms: section.parsed("results", retention_ms).unwrap_or(usual.results_ms),
+        history_ms: section.parsed("history", retention_ms).unwrap_or(usual.history_ms),
+        inputs_ms: section.parsed("inputs", retention_ms).unwrap_or(usual.inputs_ms),
+        audit_ms: section.parsed("audit", retention_ms).unwrap_or(usual.audit_ms),
     };
     for (key, problem) in retention.problems("") {
         section.wrong(key, format!("it {problem}"));

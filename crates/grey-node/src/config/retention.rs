@@ -1,6 +1,7 @@
 //! Retention times for the data of ended jobs.
 
-use grey_core::{Retained, RetentionRow, limits};
+pub use grey_core::Retained;
+use grey_core::{RetentionRow, limits};
 
 use crate::error::NodeError;
 

@@ -15,6 +15,7 @@ use crate::history::records::Records;
 
 /// Jobs that are remembered during a scan. Attempts of one job are mostly near each other.
 const MAX_JOBS: usize = 1_024;
+const READ_AHEAD: usize = 64;
 
 /// The reasons of a job's own for which its tasks may wait.
 #[derive(Debug)]
@@ -93,35 +94,44 @@ pub struct JobFinder {
     control: ControlClient,
     runtime: Handle,
     found: HashMap<JobId, Option<Arc<JobFacts>>>,
+    last_read: JobId,
 }
 
 impl JobFinder {
     pub fn new(records: Records, control: ControlClient, runtime: Handle) -> JobFinder {
-        JobFinder { records, control, runtime, found: HashMap::new() }
+        JobFinder { records, control, runtime, found: HashMap::new(), last_read: JobId(0) }
     }
 
-    fn ended(&self, id: JobId) -> Result<Option<JobFacts>, Problem> {
-        let Some(record) = self.records.job(id).map_err(damaged)? else { return Ok(None) };
-        let flow = self.records.flow(id).map_err(damaged)?.map(|kept| Arc::new(kept.flow));
-        let for_jobs = record.groups.first().is_some_and(|(_, spec)| spec.options.after_jobs.is_some());
-        let groups = record
-            .groups
-            .iter()
-            .map(|(tasks, spec)| (*tasks, spec.resources, reservation_of(spec)))
-            .collect();
-        Ok(Some(JobFacts { info: record.info, waits: Waits { flow, for_jobs }, groups }))
-    }
-
-    fn search(&self, id: JobId) -> Result<Option<JobFacts>, Problem> {
-        if let Some(found) = self.ended(id)? {
-            return Ok(Some(found));
+    /// Reads an ended job. If the last one was shortly before it, the next ones are likely to follow, and are read too.
+    fn read_ended(&mut self, id: JobId) -> Result<(), Problem> {
+        let is_in_order =
+            id.0.abs_diff(core::mem::replace(&mut self.last_read, id).0) <= 2 * READ_AHEAD as u64;
+        let jobs = self.records.jobs_from(id, if is_in_order { READ_AHEAD } else { 1 }).map_err(damaged)?;
+        for (id, record, flow) in jobs {
+            let flow = flow.map(|kept| Arc::new(kept.flow));
+            let for_jobs = record.groups.first().is_some_and(|(_, spec)| spec.options.after_jobs.is_some());
+            let groups =
+                record.groups.iter().map(|(tasks, spec)| (*tasks, spec.resources, reservation_of(spec)));
+            let groups = groups.collect();
+            let facts = JobFacts { info: record.info, waits: Waits { flow, for_jobs }, groups };
+            self.found.insert(id, Some(Arc::new(facts)));
         }
-        let live = self.control.find_live(move |state| JobFacts::of_live(state, id));
-        match self.runtime.block_on(live)? {
-            Some(found) => Ok(Some(found)),
+        Ok(())
+    }
+
+    fn search(&mut self, id: JobId) -> Result<(), Problem> {
+        self.read_ended(id)?;
+        if !self.found.contains_key(&id) {
+            let live =
+                self.runtime.block_on(self.control.find_live(move |state| JobFacts::of_live(state, id)))?;
+            let has_ended = live.is_none();
+            self.found.insert(id, live.map(Arc::new));
             // The job ended between the two searches, or its record was removed.
-            None => self.ended(id),
+            if has_ended {
+                self.read_ended(id)?;
+            }
         }
+        Ok(())
     }
 
     /// The reservation of an attempt. It is empty if the record of its job is gone.
@@ -131,14 +141,12 @@ impl JobFinder {
 
     /// A job, if its record still exists.
     pub(super) fn job(&mut self, id: JobId) -> Result<Option<Arc<JobFacts>>, Problem> {
-        if let Some(found) = self.found.get(&id) {
-            return Ok(found.clone());
+        if !self.found.contains_key(&id) {
+            if self.found.len() >= MAX_JOBS {
+                self.found.clear();
+            }
+            self.search(id)?;
         }
-        let found = self.search(id)?.map(Arc::new);
-        if self.found.len() >= MAX_JOBS {
-            self.found.clear();
-        }
-        self.found.insert(id, found.clone());
-        Ok(found)
+        Ok(self.found.get(&id).cloned().flatten())
     }
 }

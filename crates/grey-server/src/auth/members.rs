@@ -18,6 +18,12 @@ impl Visible {
     pub fn has(&self, tenant: TenantId) -> bool {
         self.scope.has(tenant) || self.further.contains(&tenant)
     }
+
+    /// Its tenants, unless it has all.
+    pub fn tenants(&self) -> Option<Vec<TenantId>> {
+        let Scope::Only(own) = self.scope else { return None };
+        Some(self.further.iter().copied().chain([own]).collect())
+    }
 }
 
 impl From<Scope> for Visible {

@@ -14,6 +14,7 @@ use grey_proof::{Digest, Envelope, RootClass, StreamDigest};
 use grey_store::{SnapshotFacts, SnapshotPart, SnapshotReader, StoreError};
 use serde::{Deserialize, Serialize};
 
+use super::shared_files::SharedFiles;
 use crate::history::applied_retention::RetentionView;
 use crate::retention::{Gathered, Needed, required_blobs};
 
@@ -36,13 +37,25 @@ pub struct Header {
     /// Whether the cluster has a lab root. Other backups lack the field, so that earlier versions read them.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub lab: bool,
+    /// The name of the directory beside an incremental backup that has the content of its blobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) files: Option<String>,
 }
 
 impl Header {
     pub fn new(signing: &Signing, server: u64, issuers: Vec<Envelope>) -> Header {
         let (cluster, lab) = (signing.cluster, signing.root.class == RootClass::Lab);
         let grey = env!("CARGO_PKG_VERSION").to_owned();
-        Header { version: VERSION, grey, cluster, server, taken_wall_ms: wall_ms(), issuers, lab }
+        Header {
+            version: VERSION,
+            grey,
+            cluster,
+            server,
+            taken_wall_ms: wall_ms(),
+            issuers,
+            lab,
+            files: None,
+        }
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -73,6 +86,14 @@ pub struct SnapshotSummary {
 
 /// Receives the parts of a backup.
 pub trait Visitor {
+    /// Whether it needs the pieces of a blob. Otherwise an incremental backup only checks that the blob exists.
+    fn reads(&self, _: &Digest) -> bool {
+        true
+    }
+
+    /// An incremental backup names a blob, which it may lack.
+    fn names(&mut self, _: &Digest) {}
+
     fn part(&mut self, part: &SnapshotPart) -> Result<(), NodeError>;
     /// The current blob is complete, and matches its digest.
     fn content(&mut self, digest: &Digest, size_bytes: u64) -> Result<(), NodeError>;
@@ -98,13 +119,16 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    fn begin_content(&mut self, digest: Digest) {
-        let listed = self.listed.get_or_insert_with(|| {
+    fn listed(&mut self) -> &BTreeMap<Digest, Vec<Digest>> {
+        self.listed.get_or_insert_with(|| {
             let recorded = self.records.blobs().filter(|named| named.role.is_list());
             let lists = recorded.map(|named| named.blob.digest).chain(self.live.lists.iter().copied());
             lists.map(|list| (list, Vec::new())).collect()
-        });
-        self.open_list = listed.contains_key(&digest).then(|| (digest, Vec::new()));
+        })
+    }
+
+    fn begin_content(&mut self, digest: Digest) {
+        self.open_list = self.listed().contains_key(&digest).then(|| (digest, Vec::new()));
     }
 
     /// Notes the files in the complete lines of an open list.
@@ -148,34 +172,34 @@ impl Visitor for Inventory {
     }
 
     fn missing_contents(&self, taken_ms: u64) -> u64 {
+        self.missing(taken_ms).len() as u64
+    }
+}
+
+impl Inventory {
+    fn missing(&self, taken_ms: u64) -> BTreeSet<Digest> {
         if self.is_incomplete {
-            return 0;
+            return BTreeSet::new();
         }
         let mut required = required_blobs(&self.records, &RetentionView::of(self.rows.rows()), taken_ms);
         required.extend(&self.live.blobs);
         let lists = self.listed.iter().flatten().filter(|(list, _)| required.contains(list));
         let files: Vec<Digest> = lists.flat_map(|(_, files)| files).copied().collect();
         required.extend(files);
-        required.difference(&self.blobs).count() as u64
-    }
-}
-
-/// Calls a function for every part.
-struct Progress<F>(F);
-
-impl<F: FnMut()> Visitor for Progress<F> {
-    fn part(&mut self, _: &SnapshotPart) -> Result<(), NodeError> {
-        (self.0)();
-        Ok(())
-    }
-
-    fn content(&mut self, _: &Digest, _: u64) -> Result<(), NodeError> {
-        Ok(())
+        required.difference(&self.blobs).copied().collect()
     }
 }
 
 pub fn damaged(path: &Path, reason: &str) -> NodeError {
     NodeError::Damaged { file: path.display().to_string(), reason: reason.to_owned() }
+}
+
+/// The directory of an incremental backup. A copy of the backup alone must not pass for one without files.
+fn shared_files(backup: &Path, name: &str) -> Result<SharedFiles, NodeError> {
+    let directory = Path::new(name).file_name().map(|name| backup.with_file_name(name));
+    let directory = directory.filter(|directory| directory.is_dir());
+    let reason = || format!("it is incremental, and needs the directory {} beside it", name.escape_debug());
+    directory.map(SharedFiles).ok_or_else(|| damaged(backup, &reason()))
 }
 
 /// Reads a whole backup, and checks all of it.
@@ -185,6 +209,7 @@ pub fn walk(path: &Path, visitor: &mut impl Visitor) -> Result<(Header, Snapshot
     let mut reader = SnapshotReader::begin(BufReader::with_capacity(READ_BYTES, file))?;
     let (mut header, mut facts): (Option<Header>, Option<SnapshotFacts>) = (None, None);
     let (mut records, mut contents) = (0, 0);
+    let mut shared = None;
     let mut open: Option<(Digest, StreamDigest)> = None;
     let close = |open: &mut Option<(Digest, StreamDigest)>, visitor: &mut _| -> Result<(), NodeError> {
         let Some((digest, hash)) = open.take() else { return Ok(()) };
@@ -204,10 +229,24 @@ pub fn walk(path: &Path, visitor: &mut impl Visitor) -> Result<(Header, Snapshot
                     let file = path.display().to_string();
                     return Err(StoreError::Version { file, found, supported }.into());
                 }
+                shared = read.files.as_deref().map(|name| shared_files(path, name)).transpose()?;
                 header = Some(read);
             }
             SnapshotPart::Facts(found) => facts = Some(found.clone()),
             SnapshotPart::Record(..) => records += 1,
+            SnapshotPart::Content(digest) if shared.is_some() => {
+                let Some(shared) = &shared else { continue };
+                visitor.names(digest);
+                if shared.has(digest)? {
+                    visitor.part(&part)?;
+                    let is_read = visitor.reads(digest);
+                    let each = |piece: &[u8]| visitor.part(&SnapshotPart::Piece(piece.to_vec()));
+                    let size_bytes = if is_read { shared.read(digest, each)? } else { 0 };
+                    visitor.content(digest, size_bytes)?;
+                    contents += 1;
+                }
+                continue;
+            }
             SnapshotPart::Content(digest) => {
                 close(&mut open, visitor)?;
                 open = Some((*digest, StreamDigest::new()));
@@ -248,7 +287,67 @@ pub fn check_snapshot(path: &Path) -> Result<SnapshotSummary, NodeError> {
     walk(path, &mut Inventory::default()).map(|(_, summary)| summary)
 }
 
-/// As [`check_snapshot`], without a count of missing blobs. `goes_on` is called for every part.
-pub(crate) fn check_snapshot_while(path: &Path, goes_on: impl FnMut()) -> Result<SnapshotSummary, NodeError> {
-    walk(path, &mut Progress(goes_on)).map(|(_, summary)| summary)
+/// The blobs of a backup.
+#[derive(Default)]
+pub(super) struct Holdings {
+    pub(super) present: BTreeSet<Digest>,
+    /// The shared files that an incremental backup refers to.
+    pub(super) named: BTreeSet<Digest>,
+    /// The blobs that its jobs need, and that it lacks.
+    pub(super) missing: BTreeSet<Digest>,
+}
+
+/// Makes an inventory without reading shared files, apart from lists.
+struct Survey<F> {
+    inventory: Inventory,
+    named: BTreeSet<Digest>,
+    goes_on: F,
+}
+
+impl<F: FnMut()> Visitor for Survey<F> {
+    fn reads(&self, _: &Digest) -> bool {
+        self.inventory.open_list.is_some()
+    }
+
+    fn names(&mut self, digest: &Digest) {
+        (self.goes_on)();
+        self.named.insert(*digest);
+    }
+
+    fn part(&mut self, part: &SnapshotPart) -> Result<(), NodeError> {
+        (self.goes_on)();
+        self.inventory.part(part)
+    }
+
+    fn content(&mut self, digest: &Digest, size_bytes: u64) -> Result<(), NodeError> {
+        self.inventory.content(digest, size_bytes)
+    }
+}
+
+/// Checks a backup file, and finds its blobs. `goes_on` is called for every part.
+pub(super) fn survey(path: &Path, goes_on: impl FnMut()) -> Result<(SnapshotSummary, Holdings), NodeError> {
+    let mut survey = Survey { inventory: Inventory::default(), named: BTreeSet::new(), goes_on };
+    let (_, summary) = walk(path, &mut survey)?;
+    let missing = survey.inventory.missing(summary.taken_wall_ms);
+    Ok((summary, Holdings { present: survey.inventory.blobs, named: survey.named, missing }))
+}
+
+/// The shared files that a backup names. Of a full backup, only the header is read.
+pub(super) fn shared_names(path: &Path, mut goes_on: impl FnMut()) -> Result<BTreeSet<Digest>, NodeError> {
+    let file = File::open(path).map_err(NodeError::io("open", path.display()))?;
+    let mut reader = SnapshotReader::begin(BufReader::with_capacity(READ_BYTES, file))?;
+    let mut named = BTreeSet::new();
+    while let Some(part) = reader.next_part()? {
+        goes_on();
+        match part {
+            SnapshotPart::Header(bytes)
+                if serde_json::from_slice::<Header>(&bytes).is_ok_and(|header| header.files.is_none()) =>
+            {
+                break;
+            }
+            SnapshotPart::Content(digest) => drop(named.insert(digest)),
+            _ => {}
+        }
+    }
+    Ok(named)
 }

@@ -16,6 +16,7 @@ use tokio::sync::mpsc::Receiver;
 
 use super::check::Header;
 use crate::history::records::Records;
+use crate::history_damage;
 use crate::proofs::{Prover, issuers};
 use crate::retention::{Gathered, Needed, RetentionState, required_blobs};
 use crate::threads::{Pieces, SnapshotSource, stream};
@@ -35,10 +36,23 @@ pub struct ClusterSnapshots {
 impl ClusterSnapshots {
     /// Streams a snapshot as of entry `index` or a later one.
     pub async fn stream(&self, index: u64) -> Result<Receiver<std::io::Result<Bytes>>, Problem> {
+        self.stream_beside(index, None).await
+    }
+
+    /// With the name of a directory of `files`, the snapshot only names its blobs.
+    pub(super) async fn stream_beside(
+        &self,
+        index: u64,
+        files: Option<String>,
+    ) -> Result<Receiver<std::io::Result<Bytes>>, Problem> {
         let taken = self.source.take(index).await?;
-        let header = Header::new(&self.prover.signing, self.server, issuers(&self.prover));
+        let has_content = files.is_none();
+        let mut header = Header::new(&self.prover.signing, self.server, issuers(&self.prover));
+        header.files = files;
         let (snapshots, runtime) = (self.clone(), Handle::current());
-        Ok(stream(taken, header.encode(), move |frozen, writer| write(&snapshots, frozen, writer, &runtime)))
+        Ok(stream(taken, header.encode(), move |frozen, writer| {
+            write(&snapshots, frozen, writer, has_content, &runtime)
+        }))
     }
 }
 
@@ -47,16 +61,22 @@ fn write(
     snapshots: &ClusterSnapshots,
     frozen: &Frozen,
     mut writer: SnapshotWriter<Pieces>,
+    has_content: bool,
     runtime: &Handle,
 ) -> Result<(), String> {
     let text = |error: StoreError| error.to_string();
     let mut gathered = Gathered::default();
-    writer.frozen(frozen, |key: RecordKey, bytes: &[u8]| gathered.add(key, bytes)).map_err(text)?;
+    let records = writer.frozen(frozen, |key: RecordKey, bytes: &[u8]| gathered.add(key, bytes));
+    records.inspect_err(history_damage::note).map_err(text)?;
     let live = needed(frozen)?;
     let mut required = required_blobs(&gathered, &snapshots.retention.applied.view(), wall_ms());
     required.extend(&live.blobs);
     let mut missing = 0;
     for digest in named(snapshots, live, &gathered, &mut required, runtime)? {
+        if !has_content {
+            writer.content(&digest).map_err(text)?;
+            continue;
+        }
         let Some((_, mut pieces)) = found(&digest, runtime.block_on(snapshots.blobs.reader(&digest, 0)))?
         else {
             missing += usize::from(required.contains(&digest));
@@ -75,7 +95,7 @@ fn write(
 
 /// `None` for a blob of which there is no intact copy. Any other trouble fails the backup: the blob exists, and the next
 /// server in turn can write a complete one.
-fn found<T>(digest: &Digest, fetched: Result<T, BlobsError>) -> Result<Option<T>, String> {
+pub(super) fn found<T>(digest: &Digest, fetched: Result<T, BlobsError>) -> Result<Option<T>, String> {
     match fetched {
         Err(error) if error.is_full() || matches!(error, BlobsError::Bucket(_)) => {
             Err(format!("this server cannot fetch blob {digest} for the backup: {error}"))

@@ -1,23 +1,27 @@
 //! The directory of backups: names, writing and removal of files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
+use grey_node::blobs::Blobs;
 use grey_node::clock::wall_ms;
 use grey_node::error::NodeError;
 use grey_proof::{Digest, utc, utc_ms};
 use rustix::fs::Advice;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc::Receiver;
 
 use super::BackupError;
-use super::check::check_snapshot_while;
+use super::check::{shared_names, survey};
+use super::cluster_snapshot::found;
 use super::schedule::MAX_CLOCK_DIFFERENCE_MS;
+use super::shared_files::{SYNC_INTERVAL_BYTES, SharedFiles};
 
 /// The end of a backup's name.
 const WHOLE: &str = ".snapshot";
@@ -27,8 +31,6 @@ const UNFINISHED: &str = ".part";
 const CLUSTER_DIGITS: usize = 16;
 /// How many digits of a restored cluster's series follow them.
 const SERIES_DIGITS: usize = 8;
-/// Bytes between 2 syncs. A larger sync would delay other writes to the same disk.
-const SYNC_INTERVAL_BYTES: usize = 8 * 1024 * 1024;
 /// How often the file's modification time is updated while it is read back, to show other servers that the
 /// backup is in progress.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,6 +69,19 @@ pub(super) enum Piece {
     Bytes(Bytes),
     /// The end of the snapshot.
     End,
+}
+
+/// The source of the files of an incremental backup.
+pub(super) struct FileSource {
+    pub(super) blobs: std::sync::Arc<Blobs>,
+    pub(super) runtime: Handle,
+}
+
+/// A new backup, and the blobs that it lacks.
+#[derive(Debug)]
+pub(super) struct Written {
+    pub(super) backup: Backup,
+    pub(super) missing: BTreeSet<Digest>,
 }
 
 /// The directory of a cluster's backups.
@@ -109,6 +124,15 @@ impl BackupDirectory {
         let series: String = series.to_string().chars().take(SERIES_DIGITS).collect();
         let prefix = format!("{}_{series}-", self.prefix.trim_end_matches('-'));
         BackupDirectory { unfinished: self.unfinished.replace(&self.prefix, &prefix), prefix, ..self.clone() }
+    }
+
+    /// The name of the directory with the files of incremental backups.
+    pub(super) fn files_name(&self) -> String {
+        format!("{}files", self.prefix)
+    }
+
+    fn shared_files(&self) -> SharedFiles {
+        SharedFiles(self.path.join(self.files_name()))
     }
 
     /// Such as `grey-3f2a9c0b1d4e5f60-20261218T191844Z-1234.snapshot`: names sort by time.
@@ -182,9 +206,12 @@ impl BackupDirectory {
         &self,
         taken_ms: u64,
         pieces: &mut Receiver<Piece>,
+        source: Option<&FileSource>,
         progress: &AtomicU64,
-    ) -> Result<Backup, BackupError> {
-        let written = self.write_unfinished(taken_ms, pieces, progress);
+    ) -> Result<Written, BackupError> {
+        let written = self.write_unfinished(taken_ms, pieces, source, progress);
+        // A file that was being copied.
+        drop(std::fs::remove_file(self.shared_files().0.join(&self.unfinished)));
         if written.is_err()
             && let Err(error) = self.remove(&self.unfinished)
         {
@@ -197,8 +224,9 @@ impl BackupDirectory {
         &self,
         taken_ms: u64,
         pieces: &mut Receiver<Piece>,
+        source: Option<&FileSource>,
         progress: &AtomicU64,
-    ) -> Result<Backup, BackupError> {
+    ) -> Result<Written, BackupError> {
         let unfinished = self.path.join(&self.unfinished);
         self.remove(&self.unfinished)?;
         // The file is as confidential as the server's data directory.
@@ -209,14 +237,18 @@ impl BackupDirectory {
         // Drop the file from the page cache, so that reading it back tests the disk. This also saves memory for others.
         let _ = rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
         let mut touched = Instant::now();
-        let summary = check_snapshot_while(&unfinished, || {
+        let mut goes_on = || {
             progress.fetch_add(1, Ordering::Relaxed);
             if touched.elapsed() >= TOUCH_INTERVAL {
                 touched = Instant::now();
                 // If this fails, another server may write a backup too.
                 let _ = file.set_modified(SystemTime::now());
             }
-        })?;
+        };
+        if let Some(source) = source {
+            self.add_shared_files(&unfinished, source, &mut goes_on)?;
+        }
+        let (summary, holdings) = survey(&unfinished, goes_on)?;
         let _ = rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
         let name = self.name(taken_ms, summary.index).ok_or(BackupError::Clock)?;
         std::fs::rename(&unfinished, self.path.join(&name))
@@ -224,7 +256,38 @@ impl BackupDirectory {
         // Without this sync, a power failure can undo the renaming.
         let synced = File::open(&self.path).and_then(|directory| directory.sync_all());
         synced.map_err(BackupDirectory::io("sync", &self.path))?;
-        self.backup(&name, summary.bytes).ok_or(BackupError::Clock)
+        let backup = self.backup(&name, summary.bytes).ok_or(BackupError::Clock)?;
+        Ok(Written { backup, missing: holdings.missing })
+    }
+
+    /// Copies the files that an incremental backup names, unless an earlier one has.
+    fn add_shared_files(
+        &self,
+        backup: &Path,
+        source: &FileSource,
+        mut goes_on: impl FnMut(),
+    ) -> Result<(), BackupError> {
+        let shared = self.shared_files();
+        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&shared.0);
+        created.map_err(BackupDirectory::io("create", &shared.0))?;
+        shared.remove_damaged(&mut goes_on)?;
+        let (_, holdings) = survey(backup, &mut goes_on)?;
+        let is_on_data_disk = self.is_on_data_disk();
+        for digest in holdings.named.difference(&holdings.present) {
+            goes_on();
+            let opened = source.runtime.block_on(source.blobs.reader(digest, 0));
+            let Some((_, pieces)) = found(digest, opened).map_err(BackupError::BrokenOff)? else { continue };
+            shared.add(digest, pieces, &source.runtime, &self.unfinished, || {
+                goes_on();
+                if is_on_data_disk { self.must_leave_room() } else { Ok(()) }
+            })?;
+        }
+        Ok(shared.sync()?)
+    }
+
+    fn is_on_data_disk(&self) -> bool {
+        let device = |path: &Path| path.metadata().map(|facts| facts.dev()).ok();
+        device(&self.path) == device(&self.data_dir)
     }
 
     fn fill(
@@ -234,8 +297,7 @@ impl BackupDirectory {
         pieces: &mut Receiver<Piece>,
         progress: &AtomicU64,
     ) -> Result<(), BackupError> {
-        let device = |path: &Path| path.metadata().map(|facts| facts.dev()).ok();
-        let is_shared = device(&self.path) == device(&self.data_dir);
+        let is_shared = self.is_on_data_disk();
         let mut unsynced_bytes = 0;
         while let Some(piece) = pieces.blocking_recv() {
             let bytes = match piece {
@@ -270,14 +332,43 @@ impl BackupDirectory {
         Ok(())
     }
 
-    /// Removes the oldest backups beyond `keep`. Must be called only after a backup was written, so that
-    /// there is always one.
-    pub(super) fn keep(&self, keep: usize) -> Result<(), BackupError> {
+    /// Removes the oldest backups beyond `keep`, except the last ones with a blob that the newest backup lacks.
+    /// `missing` has these blobs if they are known.
+    pub(super) fn keep(
+        &self,
+        keep: usize,
+        missing: Option<BTreeSet<Digest>>,
+        progress: &AtomicU64,
+    ) -> Result<(), BackupError> {
+        let goes_on = || _ = progress.fetch_add(1, Ordering::Relaxed);
         let listing = self.list()?;
-        let latest_ms = wall_ms().saturating_add(MAX_CLOCK_DIFFERENCE_MS);
-        for backup in beyond(listing.backups, keep, latest_ms) {
-            self.remove(&backup.name)?;
-            tracing::info!(name = backup.name, "removing a backup beyond `backup.keep`");
+        let backups = newest_first(listing.backups, wall_ms().saturating_add(MAX_CLOCK_DIFFERENCE_MS));
+        let holdings =
+            |backup: &Backup| survey(&self.path.join(&backup.name), goes_on).map(|(_, found)| found);
+        if let Some((newest, older)) = backups.split_first().filter(|_| backups.len() > keep) {
+            let mut missing = missing.map_or_else(|| holdings(newest).map(|found| found.missing), Ok)?;
+            for (place, backup) in (1..).zip(older) {
+                let before = missing.len();
+                // A backup that cannot be read may be the one.
+                let present = if missing.is_empty() {
+                    Ok(BTreeSet::new())
+                } else {
+                    holdings(backup).map(|found| found.present)
+                };
+                missing.retain(|digest| !present.as_ref().is_ok_and(|present| present.contains(digest)));
+                if place < keep {
+                    continue;
+                }
+                if missing.len() < before || present.is_err() {
+                    tracing::warn!(
+                        name = backup.name,
+                        "keeping an old backup for files that newer ones lack"
+                    );
+                } else {
+                    self.remove(&backup.name)?;
+                    tracing::info!(name = backup.name, "removing a backup beyond `backup.keep`");
+                }
+            }
         }
         let is_old = |mark: &Mark| {
             let age = mark.modified.and_then(|modified| SystemTime::now().duration_since(modified).ok());
@@ -289,12 +380,31 @@ impl BackupDirectory {
         }
         Ok(())
     }
+
+    /// Removes the shared files that no backup names.
+    pub(super) fn prune_files(&self, progress: &AtomicU64) -> Result<(), BackupError> {
+        let goes_on = || _ = progress.fetch_add(1, Ordering::Relaxed);
+        let shared = self.shared_files();
+        // The files are listed first, so the backup of each one is in the listing, finished or not.
+        let mut unused = shared.list(goes_on)?;
+        let listing = self.list()?;
+        if !listing.others.is_empty() {
+            return Ok(());
+        }
+        for backup in &listing.backups {
+            if !unused.is_empty() {
+                let named = shared_names(&self.path.join(&backup.name), goes_on)?;
+                unused.retain(|digest| !named.contains(digest));
+            }
+        }
+        unused.iter().inspect(|_| goes_on()).try_for_each(|digest| Ok(shared.remove(digest)?))
+    }
 }
 
-/// The backups beyond `keep`: first those that a wrong clock dated ahead, then the oldest.
-fn beyond(mut backups: Vec<Backup>, keep: usize, latest_ms: u64) -> Vec<Backup> {
+/// Those that a wrong clock dated ahead come last.
+fn newest_first(mut backups: Vec<Backup>, latest_ms: u64) -> Vec<Backup> {
     backups.sort_by_key(|backup| (backup.taken_ms <= latest_ms, backup.taken_ms, backup.index));
-    backups.truncate(backups.len().saturating_sub(keep));
+    backups.reverse();
     backups
 }
 
@@ -307,6 +417,10 @@ mod tests {
 
     fn folder(path: &Path) -> BackupDirectory {
         BackupDirectory::new(path.to_path_buf(), Digest([0xab; 32]), 2, path.to_path_buf(), 0)
+    }
+
+    fn beyond(backups: Vec<Backup>, keep: usize, latest_ms: u64) -> Vec<Backup> {
+        newest_first(backups, latest_ms).into_iter().skip(keep).rev().collect()
     }
 
     fn names(path: &Path) -> Vec<String> {
@@ -359,7 +473,7 @@ mod tests {
         let gone = beyond(listing.backups.clone(), 4, TAKEN_MS + 3 * day_ms);
         assert_eq!(gone.iter().map(|backup| &backup.name).collect::<Vec<_>>(), [&own[4]]);
         assert!(beyond(listing.backups, 9, u64::MAX).is_empty());
-        folder.keep(1).unwrap();
+        folder.keep(1, Some(BTreeSet::new()), &AtomicU64::new(0)).unwrap();
         assert_eq!(names(directory.path()).len(), 1 + others.len());
         assert!(others.iter().all(|name| directory.path().join(name).exists()));
     }
@@ -381,7 +495,7 @@ mod tests {
                 sender.try_send(Piece::End).ok().unwrap();
             }
             drop(sender);
-            assert!(folder.write(TAKEN_MS, &mut pieces, &AtomicU64::new(0)).is_err());
+            assert!(folder.write(TAKEN_MS, &mut pieces, None, &AtomicU64::new(0)).is_err());
             assert_eq!(names(directory.path()), Vec::<String>::new());
         }
     }
@@ -392,7 +506,7 @@ mod tests {
         let folder = BackupDirectory { floor_bytes: u64::MAX / 2, ..folder(directory.path()) };
         let (sender, mut pieces) = tokio::sync::mpsc::channel(1);
         sender.try_send(Piece::Bytes("some".into())).ok().unwrap();
-        let refused = folder.write(TAKEN_MS, &mut pieces, &AtomicU64::new(0)).unwrap_err();
+        let refused = folder.write(TAKEN_MS, &mut pieces, None, &AtomicU64::new(0)).unwrap_err();
         assert!(matches!(refused, BackupError::NoRoom { .. }), "{refused}");
         assert!(names(directory.path()).is_empty());
     }

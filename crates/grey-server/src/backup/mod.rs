@@ -21,14 +21,16 @@ mod cluster_snapshot;
 mod folder;
 mod schedule;
 mod series;
+mod shared_files;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 pub use check::{Header, Inventory, SnapshotSummary, Visitor, check_snapshot, damaged, walk};
 pub use cluster_snapshot::ClusterSnapshots;
-use folder::{Backup, BackupDirectory, Piece};
+use folder::{Backup, BackupDirectory, FileSource, Piece, Written};
 use grey_api::{BackupStatus, Problem};
 use grey_node::clock::wall_ms;
 use grey_node::config::{BackupConfig, BackupPlace, ServerConfig};
@@ -325,8 +327,8 @@ impl Backups {
         }
         let begun = Instant::now();
         // The directory may be full after `keep` was lowered, or of the remains of a lost server.
-        self.remove_old().await?;
-        let backup = self.back_up(snapshots, applied_index).await?;
+        self.remove_old(None).await?;
+        let Written { backup, missing } = self.back_up(snapshots, applied_index).await?;
         tracing::info!(
             name = backup.name,
             bytes = backup.bytes,
@@ -334,15 +336,20 @@ impl Backups {
             "backup written in {}",
             about(begun.elapsed())
         );
-        self.remove_old().await?;
+        self.remove_old(Some(missing)).await?;
         self.see(sight).await?;
         // If backups take longer than the interval between them, the server rests for as long as it worked.
         Ok(begun.elapsed().max(self.cadence.look()))
     }
 
-    async fn remove_old(&self) -> Result<(), BackupError> {
+    async fn remove_old(&self, missing: Option<BTreeSet<Digest>>) -> Result<(), BackupError> {
         let keep = usize::try_from(self.config.keep).unwrap_or(usize::MAX);
-        let removal = self.begin(move |folder, _| folder.keep(keep))?;
+        let removal = self.begin(move |folder, progress| {
+            let is_after_backup = missing.is_some();
+            folder.keep(keep, missing, progress)?;
+            // Before a backup, unnamed files are the start that a broken one has left for it.
+            if is_after_backup { folder.prune_files(progress) } else { Ok(()) }
+        })?;
         if let Err(error) = self.end(removal).await {
             tracing::warn!(%error, "backups beyond `backup.keep` were not removed; retrying at the next backup");
         }
@@ -361,11 +368,15 @@ impl Backups {
     }
 
     /// Writes a backup of this server's data, as of entry `index` or a later one.
-    async fn back_up(&self, snapshots: &ClusterSnapshots, index: u64) -> Result<Backup, BackupError> {
+    async fn back_up(&self, snapshots: &ClusterSnapshots, index: u64) -> Result<Written, BackupError> {
         let taken_ms = wall_ms();
-        let mut snapshot = snapshots.stream(index).await?;
+        let files = self.config.is_incremental.then(|| self.folder.in_series(self.series.get()).files_name());
+        let runtime = tokio::runtime::Handle::current();
+        let source = files.is_some().then(|| FileSource { blobs: snapshots.blobs.clone(), runtime });
+        let mut snapshot = snapshots.stream_beside(index, files).await?;
         let (sender, mut pieces) = mpsc::channel(PIECES_WAITING);
-        let errand = self.begin(move |folder, progress| folder.write(taken_ms, &mut pieces, progress))?;
+        let errand = self
+            .begin(move |folder, progress| folder.write(taken_ms, &mut pieces, source.as_ref(), progress))?;
         loop {
             let piece = match snapshot.recv().await {
                 Some(Ok(bytes)) => Piece::Bytes(bytes),
@@ -391,7 +402,12 @@ mod tests {
         let place = std::path::PathBuf::from("/b");
         let every_ms = 6 * 3_600_000;
         Backups {
-            config: BackupConfig { every_ms, keep: 1, to: BackupPlace::Directory(place.clone()) },
+            config: BackupConfig {
+                every_ms,
+                keep: 1,
+                to: BackupPlace::Directory(place.clone()),
+                is_incremental: false,
+            },
             cadence: Cadence { every: Duration::from_millis(every_ms) },
             folder: BackupDirectory::new(place.clone(), Digest([0; 32]), 1, place, 0),
             series: OnceLock::new(),

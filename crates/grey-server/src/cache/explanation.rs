@@ -278,6 +278,7 @@ fn without_difference(
     }
     one(match unusable {
         Some(Unusable::Deleted) => "the files of that run were deleted",
+        Some(Unusable::Lost) => "a file of that run is lost or damaged",
         Some(Unusable::Expired) => "the result of that run has expired",
         Some(Unusable::Contradicted) => "a re-execution has contradicted that result",
         Some(Unusable::NotReproduced) => "the task has `verify`, and that result was not reproduced in time",

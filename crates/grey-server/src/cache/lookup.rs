@@ -475,6 +475,10 @@ impl<'a> Lookup<'a> {
         if !has_results || (!has_logs && result.blobs().any(|(is_stream, _)| is_stream)) {
             return Err(Unusable::Expired);
         }
+        let index = result.directory().map(|directory| directory.index);
+        if result.blobs().any(|(_, blob)| node.blobs.is_lost(&blob.digest, Some(blob) == index)) {
+            return Err(Unusable::Lost);
+        }
         let own = || {
             let id = AttemptId { task: holder, epoch: Epoch(attempt.found.epoch) };
             Origin { job: context.job, attempt: id, leaf: attempt.found.pointer.leaf, charged_at_ms: None }

@@ -9,7 +9,7 @@ use grey_api::{Address, Client, ErrorCode, Trust};
 use grey_node::membership::ServerPlace;
 use grey_node::node_client::Servers;
 use grey_node::troubles::{Trouble, wire};
-use grey_wire::HealthRequest;
+use grey_wire::{BlobScan, CheckFiles, HealthRequest};
 
 use super::fitness::{Defects, defects};
 
@@ -22,6 +22,16 @@ pub(crate) struct Peer {
     /// Whether it has answered the latest question, and leads or keeps up with a leader.
     pub(super) is_in_step: bool,
     pub(super) recent_defects: Defects,
+    /// Whether it has answered the latest question.
+    pub(super) answers: bool,
+    pub(super) scan: Option<BlobScan>,
+}
+
+impl Peer {
+    /// Whether it has not finished its first complete pass over the files.
+    pub(super) fn awaits_files(&self) -> bool {
+        self.scan.as_ref().map_or(!self.answers, |scan| !scan.has_passed)
+    }
 }
 
 /// Asks the other servers.
@@ -37,7 +47,8 @@ pub struct Peers {
 fn merge(known: &mut BTreeMap<u64, Peer>, answers: Vec<(u64, Option<Peer>)>) {
     let mut before = core::mem::take(known);
     for (number, answer) in answers {
-        let silent = || Peer { is_in_step: false, ..before.remove(&number).unwrap_or_default() };
+        let silent =
+            || Peer { is_in_step: false, answers: false, ..before.remove(&number).unwrap_or_default() };
         known.insert(number, answer.unwrap_or_else(silent));
     }
 }
@@ -55,17 +66,17 @@ impl Peers {
         self.servers.places().into_iter().filter(|place| place.number != self.own).collect()
     }
 
-    pub(super) async fn ask_all(&self) {
+    pub(super) async fn ask_all(&self, check: Option<CheckFiles>) {
         let asked = self.others().into_iter().map(|place| async move {
-            (place.number, tokio::time::timeout(ANSWER_TIMEOUT, self.ask(&place)).await.ok().flatten())
+            (place.number, tokio::time::timeout(ANSWER_TIMEOUT, self.ask(&place, check)).await.ok().flatten())
         });
         let answers = futures_util::future::join_all(asked).await;
         merge(&mut self.known(), answers);
     }
 
-    async fn ask(&self, place: &ServerPlace) -> Option<Peer> {
+    async fn ask(&self, place: &ServerPlace, check: Option<CheckFiles>) -> Option<Peer> {
         let mut client = self.servers.to(place).await.ok()?;
-        match client.health(HealthRequest {}).await.map(tonic::Response::into_inner) {
+        match client.health(HealthRequest { check }).await.map(tonic::Response::into_inner) {
             Ok(reply) => Some(Peer {
                 troubles: wire::decode(&reply.troubles),
                 is_in_step: reply.in_step,
@@ -74,6 +85,8 @@ impl Peers {
                     .iter()
                     .filter_map(|name| Condition::named(name))
                     .collect(),
+                answers: true,
+                scan: reply.blob_scan,
             }),
             Err(status) if status.code() == tonic::Code::Unimplemented => {
                 self.ask_earlier_version(place).await
@@ -94,7 +107,13 @@ impl Peers {
             let problem = error.problem().filter(|problem| problem.code == ErrorCode::DiskFull)?;
             troubles.push(Trouble::new(Condition::DiskFull, None, &problem.detail));
         }
-        Some(Peer { is_in_step: true, recent_defects: defects(&troubles), troubles })
+        Some(Peer {
+            is_in_step: true,
+            recent_defects: defects(&troubles),
+            troubles,
+            answers: true,
+            scan: None,
+        })
     }
 }
 

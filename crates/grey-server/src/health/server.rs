@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use grey_api::health::Condition;
 use grey_api::{ErrorCode, Problem};
-use grey_blob::BlobStore;
+use grey_node::blobs::Blobs;
 use grey_node::membership::Role;
 use grey_node::node_client::send_troubles;
 use grey_node::troubles::observations::{damaged_files, expiring_certificate, low_space};
@@ -15,7 +15,7 @@ use grey_node::troubles::{Trouble, Troubles, wire};
 use grey_proof::Digest;
 use grey_replica::Replica;
 use grey_trust::IdentityHandle;
-use grey_wire::{HealthReply, ReportTroublesRequest, decode_digest};
+use grey_wire::{BlobScan, CheckFiles, HealthReply, ReportTroublesRequest, decode_digest};
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -23,6 +23,8 @@ use super::fitness::{Defects, RecentDefects, defects, is_fitter};
 use super::peers::{Peer, Peers};
 use super::workers::WorkerReports;
 use crate::control_client::ControlClient;
+use crate::history_damage;
+use crate::messages::Message;
 use crate::threads::{DiskRoom, ServerThreads, disk_floor_bytes};
 
 /// The most committed entries that a ready server may still have to apply.
@@ -40,7 +42,7 @@ pub struct ServerHealth {
     role: watch::Receiver<Role>,
     data_dir: PathBuf,
     disk: Arc<DiskRoom>,
-    blobs: Arc<BlobStore>,
+    blobs: Arc<Blobs>,
     recent: Mutex<RecentDefects>,
     /// A local cluster has neither other servers nor a certificate.
     peers: Option<Peers>,
@@ -53,7 +55,7 @@ impl ServerHealth {
         threads: &ServerThreads,
         troubles: Troubles,
         data_dir: PathBuf,
-        blobs: Arc<BlobStore>,
+        blobs: Arc<Blobs>,
         cluster: Option<(Peers, IdentityHandle)>,
     ) -> ServerHealth {
         let (peers, identity) = cluster.unzip();
@@ -74,9 +76,15 @@ impl ServerHealth {
     /// The troubles of this server, after a fresh look at its disk and its certificate.
     pub(crate) fn own(&self) -> Vec<Trouble> {
         let full = self.disk.refusal().map(|problem| problem.detail);
-        let refuses = || self.blobs.holds_back().then(|| "its disk has no room for a large file".to_owned());
+        let refuses =
+            || self.blobs.local.holds_back().then(|| "its disk has no room for a large file".to_owned());
         let filling = low_space(&self.data_dir, server_margin_bytes).or_else(refuses);
-        self.troubles.set(Condition::FilesDamaged, damaged_files(&self.blobs));
+        self.troubles.set(Condition::FilesDamaged, damaged_files(&self.blobs.local));
+        // The view of a follower may be behind, and still need files that the others have deleted.
+        let leads = self.role.borrow().leads;
+        let lost = self.blobs.census.findings().losses.detail();
+        self.troubles.set(Condition::FilesLost, lost.filter(|_| leads));
+        self.troubles.set(Condition::HistoryDamaged, history_damage::damage().clone());
         self.troubles.set(Condition::DiskFull, full);
         self.troubles.set(Condition::DiskFilling, filling);
         self.troubles
@@ -99,10 +107,36 @@ impl ServerHealth {
         let was_unfit = !self.remember(&self.own()).is_empty();
         let leads = self.role.borrow().leads;
         match &self.peers {
-            Some(peers) if leads || was_unfit => peers.ask_all().await,
+            Some(peers) if leads || was_unfit => peers.ask_all(None).await,
             Some(peers) => peers.known().clear(),
             None => {}
         }
+        if leads && !self.blobs.is_disk_a_cache() {
+            let lacking = self.others().into_iter().filter(|(_, peer)| peer.awaits_files());
+            // The control thread has ended if this fails.
+            drop(self.control.sender.send(Message::AwaitFiles(lacking.map(|(number, _)| number).collect())));
+        }
+    }
+
+    /// The last scans of this server and of the others that answer, by number. Earlier versions report none.
+    pub fn scans(&self, own: u64) -> BTreeMap<u64, BlobScan> {
+        let answering = self.others().into_iter().filter(|(_, peer)| peer.answers);
+        let scans = answering.filter_map(|(number, peer)| Some((number, peer.scan?)));
+        scans.chain([(own, self.blobs.census.scan())]).collect()
+    }
+
+    /// Has all servers check their files, unless they have done so for this check.
+    pub async fn request_check(&self, check: CheckFiles) {
+        self.blobs.census.request_check(check);
+        if let Some(peers) = &self.peers {
+            peers.ask_all(Some(check)).await;
+        }
+    }
+
+    /// Whether the disk of this server or of another one is nearly full.
+    pub fn lacks_disk_space(&self) -> bool {
+        let mut troubles = self.others().into_values().flat_map(|peer| peer.troubles).chain(self.own());
+        troubles.any(|one| matches!(one.condition, Condition::DiskFull | Condition::DiskFilling))
     }
 
     fn in_step_and(&self, holds: impl Fn(&Peer) -> bool) -> Vec<u64> {
@@ -113,7 +147,7 @@ impl ServerHealth {
     /// Asks the other servers, and returns those that are fit to lead.
     pub(crate) async fn fit_servers(&self) -> Vec<u64> {
         if let Some(peers) = &self.peers {
-            peers.ask_all().await;
+            peers.ask_all(None).await;
         }
         self.in_step_and(|peer| defects(&peer.troubles).is_empty())
     }
@@ -138,6 +172,12 @@ impl ServerHealth {
     /// that a fault of all servers leaves the API reachable.
     pub async fn readiness(&self) -> Result<(), Problem> {
         self.in_step().await?;
+        // A rollout replaces the next server once this one is ready.
+        if !self.role.borrow().leads && !self.blobs.is_disk_a_cache() && !self.blobs.census.scan().has_passed
+        {
+            let problem = Problem::new(ErrorCode::Unavailable, "this server does not have all files yet");
+            return Err(problem.hint("`grey node list` shows its progress"));
+        }
         let own = defects(&self.own());
         let has_fitter = !self.in_step_and(|peer| is_fitter(&defects(&peer.troubles), &own)).is_empty();
         let is_alone = self.peers.as_ref().is_none_or(|peers| peers.others().is_empty());
@@ -157,7 +197,12 @@ impl ServerHealth {
         let (in_step, own) = (self.in_step().await.is_ok(), self.own());
         let recently_unfit =
             self.remember(&own).iter().map(|condition| condition.name().to_owned()).collect();
-        HealthReply { troubles: wire::encode(own), in_step, recently_unfit }
+        HealthReply {
+            troubles: wire::encode(own),
+            in_step,
+            recently_unfit,
+            blob_scan: Some(self.blobs.census.scan()),
+        }
     }
 
     /// Takes the report of the worker `caller`, or one that another server has forwarded.

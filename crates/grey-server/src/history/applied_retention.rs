@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use grey_core::{
-    BlobReference, ConfirmedTime, Content, JobId, ReportRecord, Retained, RetentionRow, STORAGE_LEVEL, State,
+    BlobReference, Command, ConfirmedTime, Content, JobId, MAINTENANCE_LEVEL, PlanRetention, ReportRecord,
+    Retained, RetentionRow, STORAGE_LEVEL, SetRetention, State,
 };
 use grey_node::clock::{reading, wall_ms};
 use grey_proof::Digest;
@@ -25,6 +26,8 @@ pub struct RetentionView {
     pub(crate) is_in_force: bool,
     /// The cluster's retention times. Unset until a server has proposed its own.
     pub(crate) row: Option<RetentionRow>,
+    pub(crate) plan: Option<PlanRetention>,
+    pub(crate) can_plan: bool,
     /// Jobs whose content was deleted.
     pub(crate) deleted: BTreeSet<JobId>,
     /// The time at which this server applied each deletion. [`AppliedRetention::publish`] sets it.
@@ -43,12 +46,23 @@ impl RetentionView {
         RetentionView {
             is_in_force: state.feature_level() >= STORAGE_LEVEL,
             row: state.retention().cloned(),
-            deleted: state.deleted_content().map(|deleted| deleted.job).collect(),
+            plan: state.retention_plan().cloned(),
+            can_plan: state.feature_level() >= MAINTENANCE_LEVEL,
+            deleted: state.deleted_jobs().collect(),
             deleted_at: BTreeMap::new(),
             last_discard_ms: state.last_discard_ms(),
             founded_at_ms: state.meta().founded_at_ms,
             time: state.confirmed_time(),
             has_revoked_release: state.has_revoked_release(),
+        }
+    }
+
+    /// The command that changes retention times. Shorter ones wait, if the feature level allows that.
+    pub fn change(&self, times_ms: BTreeMap<Retained, u64>) -> Command {
+        if self.can_plan {
+            Command::PlanRetention(PlanRetention { times_ms, wall_ms: wall_ms() })
+        } else {
+            Command::SetRetention(SetRetention { times_ms })
         }
     }
 

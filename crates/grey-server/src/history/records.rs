@@ -22,7 +22,9 @@ use crate::audit::encode_leaf;
 use crate::problems::unreadable;
 
 mod certificates;
+mod job_ranges;
 pub mod runs;
+mod tenant_index;
 
 const ATTEMPTS: RecordKind = RecordKind(1);
 /// Reports. The subkey tells the version of a report's statements, which is not part of the record.
@@ -50,8 +52,6 @@ const BLOCK_BITS: u32 = 6;
 const BLOCK_TASKS: u64 = 1 << BLOCK_BITS;
 /// The most reports that are read to tell how long tasks take.
 const REPORTS_READ: usize = 32;
-/// A read of several jobs ends at this size.
-const JOBS_READ_BYTES: usize = 4 << 20;
 /// The most reports whose outcomes are remembered during a search.
 const OUTCOMES_KEPT: usize = 1_024;
 /// Records of attempts that are read at once to find their reports.
@@ -276,6 +276,7 @@ pub struct Records {
     reader: HistoryReader,
     /// Deleted content is left out from the moment at which its deletion is applied, before it is removed from the disk.
     retention: Arc<AppliedRetention>,
+    tenant_index: Arc<std::sync::Mutex<tenant_index::TenantIndex>>,
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreError> {
@@ -303,7 +304,7 @@ pub(crate) struct Unjudged(Range<u64>);
 
 impl Records {
     pub fn new(reader: HistoryReader, retention: Arc<AppliedRetention>) -> Records {
-        Records { reader, retention }
+        Records { reader, retention, tenant_index: Arc::default() }
     }
 
     fn decoded_report(&self, key: RecordKey, bytes: &[u8]) -> Result<ReportRecord, StoreError> {
@@ -653,17 +654,6 @@ impl Records {
             }
         }
         Ok(jobs)
-    }
-
-    /// Ended jobs below `before`, newest first, at most `limit`, and fewer if they are large.
-    pub fn jobs_before(&self, before: JobId, limit: usize) -> Result<Vec<(JobId, JobRecord)>, StoreError> {
-        let from = RecordKey { kind: JOB, key: 0, subkey: 0 };
-        let to = RecordKey { kind: JOB, key: before.0, subkey: 0 };
-        self.reader
-            .scan_within(from, to, (limit, JOBS_READ_BYTES), true)?
-            .into_iter()
-            .map(|(key, bytes)| Ok((JobId(key.key), decode_job(&bytes)?)))
-            .collect()
     }
 }
 

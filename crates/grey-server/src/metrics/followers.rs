@@ -22,7 +22,7 @@ pub(super) struct FollowersSample {
 impl FollowersSample {
     pub(super) fn of(replica: &Replica) -> FollowersSample {
         FollowersSample {
-            servers: servers(replica, &std::collections::BTreeSet::new()),
+            servers: servers(replica, &Default::default(), &Default::default()),
             losses_tolerated: replica.losses_tolerated().unwrap_or(0),
             now_ms: wall_ms(),
         }

@@ -18,16 +18,16 @@ use grey_node::spawn::{spawn_blocking, spawn_future};
 use grey_proof::{Digest, VerifyingKey};
 use grey_replica::Peer;
 use grey_wire::{
-    AuthorityReply, AuthorityRequest, BlobBatch, BlobDigests, BlobPiece, BlobScan, CosignReply,
-    CosignRequest, ExecPiece, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, HealthReply,
-    HealthRequest, Hello, JoinMessage, KeepAuthorityReply, KeepAuthorityRequest, MESSAGE_BYTES,
-    NamedSecretsKeyRequest, NodePlane, NodePlaneServer, PartAddress, ReadPartRequest, ReceiptsReply,
-    ReceiptsRequest, RelayPiece, ReplicateReply, ReplicateRequest, ReportTroublesReply,
-    ReportTroublesRequest, STREAMS_VERSION, SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply,
-    SecretsRequest, ServerAddress, ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply,
-    StandingRequest, StateHash, StateHashesReply, StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest,
-    WorkerAddressesReply, WorkerAddressesRequest, WritePartRequest, check_hello, decode_digest, decode_stage,
-    decode_version, replicate_request, work_request,
+    AuthorityReply, AuthorityRequest, BlobBatch, BlobDigests, BlobPiece, CosignReply, CosignRequest,
+    ExecPiece, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, HealthReply, HealthRequest, Hello,
+    JoinMessage, KeepAuthorityReply, KeepAuthorityRequest, MESSAGE_BYTES, NamedSecretsKeyRequest, NodePlane,
+    NodePlaneServer, PartAddress, ReadPartRequest, ReceiptsReply, ReceiptsRequest, RelayPiece,
+    ReplicateReply, ReplicateRequest, ReportTroublesReply, ReportTroublesRequest, STREAMS_VERSION,
+    SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress,
+    ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash,
+    StateHashesReply, StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest, WorkerAddressesReply,
+    WorkerAddressesRequest, WritePartRequest, check_hello, decode_digest, decode_stage, decode_version,
+    replicate_request, work_request,
 };
 use tokio::sync::mpsc::{channel, unbounded_channel};
 use tokio::sync::{Semaphore, watch};
@@ -308,7 +308,7 @@ impl NodePlane for Served {
         });
         let leader = self.0.role.borrow().leader;
         let issuer = issuer.map(|issuer| Bytes::copy_from_slice(&issuer.0)).unwrap_or_default();
-        let blob_scan = Some(BlobScan { servers: self.0.blobs.copied_among() });
+        let blob_scan = Some(self.0.blobs.census.scan());
         Ok(Response::new(ServersReply {
             servers: servers.collect(),
             leader,
@@ -364,7 +364,11 @@ impl NodePlane for Served {
         Ok(Response::new(StandingReply { standing: standing.into() }))
     }
 
-    async fn health(&self, _: Request<HealthRequest>) -> Answer<HealthReply> {
+    async fn health(&self, request: Request<HealthRequest>) -> Answer<HealthReply> {
+        if let Some(check) = request.get_ref().check {
+            server(&request)?;
+            self.0.blobs.census.request_check(check);
+        }
         Ok(Response::new(self.0.health.reply().await))
     }
 
@@ -541,7 +545,7 @@ impl NodePlane for Served {
             Err(GatherError::Refused(refused)) => {
                 Ok(Response::new(SecretsReply { refused, ..SecretsReply::default() }))
             }
-            Err(GatherError::Failed(reason) | GatherError::Absent(reason)) => {
+            Err(GatherError::Failed(reason) | GatherError::Absent(reason) | GatherError::NoRoom(reason)) => {
                 Err(Status::unavailable(reason))
             }
         }
@@ -577,7 +581,7 @@ impl NodePlane for Served {
             Err(GatherError::Refused(refused)) => {
                 Ok(Response::new(GatherReply { files: Vec::new(), refused }))
             }
-            Err(GatherError::Failed(reason) | GatherError::Absent(reason)) => {
+            Err(GatherError::Failed(reason) | GatherError::Absent(reason) | GatherError::NoRoom(reason)) => {
                 Err(Status::unavailable(reason))
             }
         }

@@ -22,43 +22,52 @@ pub struct Agreement {
     pub applied: Arc<AppliedRetention>,
     /// The times in this server's configuration.
     pub configured: Retention,
-    /// Whether the configuration applies at each start, as in a local cluster. Otherwise it only sets the first times.
-    pub applies_configuration: bool,
+    /// The times that the user has given at this start of a local cluster. The others only apply to a new cluster.
+    pub given: Vec<Retained>,
     /// Whether the log has a warning about different times.
     pub has_told: bool,
 }
 
 impl Agreement {
-    /// Sets the cluster's retention times if it has none. In a local cluster the configuration replaces them once.
+    /// Sets the cluster's retention times if it has none, or else changes those that were given at this start.
     pub(super) fn settle(&mut self) -> Result<(), Stop> {
         let view = self.applied.view();
         if !view.is_in_force || !self.role.borrow().leads {
             return Ok(());
         }
         let configured = self.configured;
-        if let Some(row) = &view.row {
-            let differs = Retention::of(row) != configured;
-            if !differs {
-                self.applies_configuration = false;
-                return Ok(());
-            }
-            if !self.applies_configuration {
-                // A server without settings of its own contradicts nothing.
-                let is_set = configured != Retention::default();
-                if is_set && !core::mem::replace(&mut self.has_told, true) {
-                    tracing::warn!(
-                        "the cluster's retention times differ from this server's configuration and take precedence; \
-                         change them with `grey cluster retention`"
-                    );
+        let times =
+            |kinds: &[Retained]| kinds.iter().map(|kind| (*kind, configured.time_ms(*kind))).collect();
+        let command = match &view.row {
+            None => Command::SetRetention(SetRetention { times_ms: times(&Retained::ALL) }),
+            Some(row) => {
+                let planned = |kind| view.plan.as_ref().and_then(|plan| plan.times_ms.get(kind).copied());
+                let is_met = |kind| planned(kind).unwrap_or(row.time_ms(*kind)) == configured.time_ms(*kind);
+                if self.given.iter().all(is_met) {
+                    self.given.clear();
+                    self.tell_difference(Retention::of(row));
+                    return Ok(());
                 }
-                return Ok(());
+                view.change(times(&self.given))
             }
+        };
+        let proposed = self.propose(command);
+        // Times that the state refuses are not proposed again.
+        if !matches!(proposed, Ok(false)) {
+            self.given.clear();
         }
-        let times_ms = Retained::ALL.into_iter().map(|kind| (kind, configured.time_ms(kind))).collect();
-        if self.propose(Command::SetRetention(SetRetention { times_ms }))? {
-            self.applies_configuration = false;
+        proposed.map(drop)
+    }
+
+    fn tell_difference(&mut self, in_force: Retention) {
+        // A server without settings of its own contradicts nothing.
+        let differs = ![in_force, Retention::default()].contains(&self.configured);
+        if !core::mem::replace(&mut self.has_told, true) && differs {
+            tracing::warn!(
+                "the cluster's retention times differ from this server's configuration and take precedence; \
+                 change them with `grey cluster retention`"
+            );
         }
-        Ok(())
     }
 
     /// Ends the retention of jobs that ended long enough ago.
@@ -114,7 +123,7 @@ mod tests {
             role,
             applied: applied.clone(),
             configured,
-            applies_configuration: true,
+            given: Retained::ALL.to_vec(),
             has_told: false,
         };
         publish(times_ms.clone());

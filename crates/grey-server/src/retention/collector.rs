@@ -7,26 +7,27 @@
 //! 3. Publish the cutoffs, and wait for submissions that refer to earlier tasks.
 //! 4. Mark the blobs of unreported results, then those of live jobs, then those of records that are kept.
 //! 5. Remove expired segments.
-//! 6. Remove the blobs without a mark, unless this server lacks records of ended jobs. The leader does the same in
-//!    the bucket, if there is one.
+//! 6. Remove the blobs without a mark, unless this server lacks records of ended jobs or a list of files. The leader
+//!    does the same in the bucket, if there is one.
+//! 7. Fetch the blobs that this server lacks, and find the jobs of those that no server has.
 //!
 //! Each step has small parts. After each part the thread rests for longer than it worked.
 
 mod bucket_sweep;
+mod copies;
 mod discarded;
 mod redaction;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::sync::{Arc, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
-use grey_blob::{BlobError, BlobStore, FOLDERS, Sweep};
-use grey_core::{JobId, limits};
+use grey_blob::{BlobError, FOLDERS, Sweep};
+use grey_core::{BlobReference, JobId, limits};
 use grey_node::attempts::messages::WorkerMessage;
-use grey_node::blobs::{Blobs, BlobsError, item_lists};
+use grey_node::blobs::{Blobs, item_lists};
 use grey_node::clock::wall_ms;
 use grey_node::error::NodeError;
 use grey_node::membership::MembershipView;
@@ -34,6 +35,7 @@ use grey_node::random::random;
 use grey_node::spawn::spawn;
 use grey_proof::Digest;
 use grey_store::{HistoryCollector, Horizons, SegmentFacts};
+use grey_wire::CheckFiles;
 use tokio::sync::{oneshot, watch};
 
 use super::agreement::Agreement;
@@ -64,6 +66,8 @@ const MIN_PAUSE_FACTOR: u32 = 4;
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before the first scan if there are other servers.
 const FIRST_COPIES_AFTER: Duration = Duration::from_secs(1);
+/// The longest scan interval while this server cannot get all of its copies.
+const RETRY_COPIES_AFTER: Duration = Duration::from_secs(5);
 /// The longest scan interval while tasks replace their checkpoints.
 const DROPPED_STATES_PAUSE: Duration = Duration::from_secs(10);
 /// How often a waiting collector checks for deleted content.
@@ -80,12 +84,12 @@ const LOWEST_PRIORITY: i32 = 19;
 /// The collector's access to the rest of the node.
 pub struct CollectorWiring {
     pub history: HistoryCollector,
-    pub blobs: Arc<BlobStore>,
+    pub blobs: Arc<Blobs>,
     pub claims: Arc<BlobAccess>,
     pub retention: Arc<RetentionState>,
     pub references: LiveReferences,
-    /// Blobs of other servers, if there are any.
-    pub among_others: Option<Arc<Blobs>>,
+    /// The number of this server.
+    pub server: u64,
     pub membership: watch::Receiver<Arc<MembershipView>>,
     /// The worker of this process, where it has one.
     pub worker: Option<Sender<WorkerMessage>>,
@@ -133,8 +137,7 @@ struct Collector {
     servers: Vec<u64>,
     /// Whether history had a gap at that time.
     lacked_history: bool,
-    /// Whether the present scan could not store a copy of a blob.
-    lacks_copies: bool,
+    count: copies::Count,
     job_sizes: JobSizes,
     bucket_sweeps: bucket_sweep::BucketSweeps,
     discarded: discarded::Discarded,
@@ -158,7 +161,7 @@ pub fn collector_thread(wiring: CollectorWiring, ended: Receiver<()>) -> Result<
             deleted_blobs: BTreeMap::new(),
             servers: Vec::new(),
             lacked_history: false,
-            lacks_copies: false,
+            count: copies::Count::default(),
             job_sizes: JobSizes::default(),
             bucket_sweeps: bucket_sweep::BucketSweeps::default(),
             discarded: discarded::Discarded::default(),
@@ -167,8 +170,8 @@ pub fn collector_thread(wiring: CollectorWiring, ended: Receiver<()>) -> Result<
     })
 }
 
-/// The lists that a scan has read, with the size of their files.
-type Lists = BTreeMap<Digest, u64>;
+/// The lists that a scan has met, with the size of their files if it could read them.
+type Lists = BTreeMap<Digest, Option<u64>>;
 
 /// The history whose retention has ended.
 #[derive(Default)]
@@ -192,7 +195,11 @@ impl Collector {
             is_first = false;
             let begun = Stopwatch::start();
             self.working_since = begun;
-            let looked = self.look();
+            let check = self.wiring.blobs.census.due_check();
+            let looked = self.look(check);
+            if let Some(check) = check {
+                self.end_check(check, &looked);
+            }
             if warned("removing expired data failed", looked).is_err() {
                 return;
             }
@@ -224,11 +231,13 @@ impl Collector {
             let has_dropped = !self.wiring.retention.applied.dropped_states().is_empty();
             let pause = if has_dropped { pause.min(DROPPED_STATES_PAUSE) } else { pause };
             let pause = if self.has_blobs_to_discard() { pause.min(CHECK_INTERVAL) } else { pause };
+            let pause = if self.has_failed_copies() { pause.min(RETRY_COPIES_AFTER) } else { pause };
             let left = pause.max(least).saturating_sub(begun.elapsed());
             // The removal of a server waits for a scan among the present servers.
-            let has_other_servers =
-                !is_first && self.wiring.among_others.is_some() && self.admitted_servers() != self.servers;
-            if left.is_zero() || has_other_servers {
+            let has_other_servers = !is_first
+                && self.wiring.references.is_among_others
+                && self.admitted_servers() != self.servers;
+            if left.is_zero() || has_other_servers || self.wiring.blobs.census.due_check().is_some() {
                 return Ok(());
             }
             self.sleep(left.min(CHECK_INTERVAL))?;
@@ -242,12 +251,16 @@ impl Collector {
     /// With other servers, a missing copy of a blob has to be found soon.
     fn pause(&self) -> Duration {
         let pause = scan_interval(&self.wiring.retention.policy());
-        if self.wiring.among_others.is_some() { pause.min(COPY_TIMEOUT) } else { pause }
+        if self.wiring.references.is_among_others { pause.min(COPY_TIMEOUT) } else { pause }
     }
 
     /// A server that joins or was down first fetches the blobs that it lacks.
     fn first_pause(&self) -> Duration {
-        if self.wiring.among_others.is_some() { self.pause().min(FIRST_COPIES_AFTER) } else { self.pause() }
+        if self.wiring.references.is_among_others {
+            self.pause().min(FIRST_COPIES_AFTER)
+        } else {
+            self.pause()
+        }
     }
 
     fn sleep(&self, time: Duration) -> Result<(), Stop> {
@@ -268,23 +281,27 @@ impl Collector {
         Ok(())
     }
 
-    fn look(&mut self) -> Result<(), Stop> {
-        (self.servers, self.lacks_copies) = (self.admitted_servers(), false);
+    fn look(&mut self, check: Option<CheckFiles>) -> Result<(), Stop> {
+        self.servers = self.admitted_servers();
         let is_urgent = self.has_blobs_to_discard();
+        check.map_or(Ok(()), |check| self.begin_check(check))?;
         self.read_discarded()?;
         self.wiring.agreement.release()?;
         self.lacked_history = self.lacks_history();
         // A promise that ends during the scan may have led to a job that the marks lack.
-        let mut sweep = self.wiring.blobs.begin_sweep().up_to(self.wiring.retention.promises_ended_until());
+        let mut sweep =
+            self.wiring.blobs.local.begin_sweep().up_to(self.wiring.retention.promises_ended_until());
         let begin = self.begin_bucket_sweep(is_urgent);
         let cutoffs = self.wiring.retention.announce().past_horizon(&self.records);
         let begun = SystemTime::now();
         let dropped_states = core::mem::take(&mut *self.wiring.retention.applied.dropped_states());
         let (marks, lists, over, Needed { oldest_started_ms, live, .. }) = loop {
             let (mut marks, mut lists) = (Marks::new(self.marks_bytes, seed()?), Lists::new());
+            self.count = copies::Count::default();
             self.mark_unreported(&mut marks)?;
             let (used_jobs, needed) = self.mark_needed(&mut marks, &mut lists)?;
             let over = self.mark_recorded(&cutoffs, &used_jobs, &mut marks, &mut lists)?;
+            self.count.used_jobs = used_jobs;
             self.marks_bytes = marks.next_bytes();
             // The first scan does not know the number of blobs, and an overfull filter would keep nearly all of them.
             if !marks.is_too_small() {
@@ -297,21 +314,18 @@ impl Collector {
                 SystemTime::UNIX_EPOCH + Duration::from_millis(created_at_ms.saturating_sub(CLOCK_SKEW_MS)),
             )
         });
-        if let Some(blobs) =
-            self.wiring.among_others.as_ref().filter(|_| !self.lacked_history && !self.lacks_copies)
-        {
-            blobs.set_copied_among(self.servers.clone());
-        }
-        self.wiring.among_others.iter().for_each(|blobs| blobs.missing.end_scan());
+        self.publish_count();
         let largest = core::mem::take(&mut self.job_sizes).largest(JOBS_REMEMBERED);
         *self.wiring.retention.largest_jobs.lock().unwrap_or_else(PoisonError::into_inner) = largest;
         let (segments, mut in_bucket) = (self.remove_segments(&over)?, None);
         self.remove_audit_records()?;
         let is_disk_a_cache = self.shared_store().is_some();
-        // Records that this server lacks may refer to blobs without a mark.
-        if !self.lacked_history && !self.lacks_history() {
-            let swept = self.sweep_bucket(begin, (&marks, &live), unreported_since);
-            warned("removing expired data from the bucket failed", swept.map(|swept| in_bucket = swept))?;
+        let mut listed = None;
+        // Records and lists that this server lacks may refer to blobs without a mark.
+        if !self.lacked_history && !self.lacks_history() && !self.count.lacks_list {
+            let swept = self.sweep_bucket(begin, &marks, &live, unreported_since);
+            let swept = swept.map(|swept| (in_bucket, listed) = swept.unzip());
+            warned("removing expired data from the bucket failed", swept)?;
             self.remove_deleted_blobs(&marks, unreported_since)?;
             let stays = |digest: &Digest| {
                 if is_disk_a_cache { lists.contains_key(digest) } else { marks.has(digest) }
@@ -325,7 +339,8 @@ impl Collector {
         }
         let swept = if is_disk_a_cache { in_bucket } else { Some(sweep.swept) };
         self.wiring.retention.looked(wall_ms(), swept, segments);
-        Ok(())
+        drop(marks);
+        self.complete_copies(check, listed.as_ref())
     }
 
     fn lacks_history(&self) -> bool {
@@ -350,55 +365,65 @@ impl Collector {
                 Err(RecvTimeoutError::Timeout) => Ok(()),
                 _ => Err(Stop::Ended),
             })?;
-        for digest in &needed.blobs {
-            marks.insert(digest);
-            self.copy_here(digest)?;
-        }
+        needed.blobs.iter().for_each(|digest| self.mark(digest, marks));
         for list in &needed.lists {
-            self.mark_list(*list, marks, lists)?;
+            self.count.lacks_list |= self.mark_list(*list, marks, lists)?.is_none();
         }
         let jobs = self.records.clone().jobs_of(&needed.tasks, || self.rest())?;
         Ok((jobs, needed))
     }
 
-    /// The file of a list. `None` for a damaged or missing one: no job can read it, so its files need no marks.
-    fn list_path(&self, list: &Digest) -> Result<Option<PathBuf>, Stop> {
-        let (runtime, local) = (&self.wiring.references.runtime, &self.wiring.blobs);
-        let mut verified = runtime.block_on(local.verified_path(list));
-        if verified.is_err()
-            && let Some(blobs) = self.shared_store()
-        {
-            match runtime.block_on(blobs.load_own_copy(list)) {
-                Err(error) if !error.is_absent() && !error.is_damage() => {
-                    return Err(Stop::Failed(error.to_string()));
+    /// The files that a list names. `None` if this server cannot get an intact copy of it.
+    fn read_list(&mut self, list: &Digest) -> Result<Option<Vec<BlobReference>>, Stop> {
+        let runtime = &self.wiring.references.runtime;
+        let blobs = &self.wiring.blobs;
+        let mut verified = runtime.block_on(blobs.local.verified_path(list));
+        if verified.is_err() {
+            if let Some(bucket) = self.shared_store() {
+                match runtime.block_on(bucket.load_own_copy(list)) {
+                    Err(error) if !error.is_absent() && !error.is_damage() => {
+                        return Err(Stop::Failed(error.to_string()));
+                    }
+                    _ => {}
                 }
-                _ => verified = runtime.block_on(local.verified_path(list)),
+            } else {
+                // Without the list, the next step fails.
+                drop(runtime.block_on(blobs.copy_here(list)));
             }
+            verified = runtime.block_on(blobs.local.verified_path(list));
         }
-        match verified {
-            Err(BlobError::NotFound { .. } | BlobError::Damaged { .. }) => Ok(None),
-            verified => Ok(Some(verified?)),
-        }
+        let path = match verified {
+            Err(BlobError::NotFound { .. } | BlobError::Damaged { .. }) => return Ok(None),
+            verified => verified?,
+        };
+        let mut files = Vec::new();
+        let walked = item_lists::files(&path, |file| files.push(file));
+        walked.map_err(|error| Stop::Failed(format!("a list of items: {error}")))?;
+        self.rest()?;
+        Ok(Some(files))
     }
 
-    /// Marks the files that a list refers to, and fetches those that this server lacks. Returns their size.
-    fn mark_list(&mut self, list: Digest, marks: &mut Marks, lists: &mut Lists) -> Result<u64, Stop> {
+    /// Marks a blob, and counts it if it had no mark.
+    fn mark(&mut self, digest: &Digest, marks: &mut Marks) {
+        let lacks = self.wiring.blobs.lacks_own_copy(digest);
+        if !marks.has(digest) {
+            self.count.needed += 1;
+            self.count.lacking += u64::from(lacks);
+        }
+        self.count.lacks_some |= lacks;
+        marks.insert(digest);
+    }
+
+    /// Marks the files that a list refers to. Returns their size, or `None` if the list cannot be read.
+    fn mark_list(&mut self, list: Digest, marks: &mut Marks, lists: &mut Lists) -> Result<Option<u64>, Stop> {
         if let Some(size_bytes) = lists.get(&list) {
             return Ok(*size_bytes);
         }
-        let mut files = Vec::new();
-        if let Some(path) = self.list_path(&list)? {
-            let walked = item_lists::files(&path, |file| files.push(file));
-            walked.map_err(|error| Stop::Failed(format!("a list of items: {error}")))?;
-            self.rest()?;
-        }
-        for file in &files {
-            marks.insert(&file.digest);
-            self.copy_here(&file.digest)?;
-        }
-        Ok(*lists
-            .entry(list)
-            .or_insert(files.iter().map(|file| file.size_bytes).fold(0, u64::saturating_add)))
+        let files = self.read_list(&list)?;
+        files.iter().flatten().for_each(|file| self.mark(&file.digest, marks));
+        let size_bytes =
+            files.map(|files| files.iter().map(|file| file.size_bytes).fold(0, u64::saturating_add));
+        Ok(*lists.entry(list).or_insert(size_bytes))
     }
 
     /// Marks the blobs of kept records, and returns the expired history.
@@ -459,10 +484,14 @@ impl Collector {
                 }
             }
             for named in note.named.iter().filter(|named| named.is_wanted(cutoffs, &applied, needed)) {
-                marks.insert(&named.blob.digest);
-                self.copy_here(&named.blob.digest)?;
-                let listed_bytes =
-                    if named.role.is_list() { self.mark_list(named.blob.digest, marks, lists)? } else { 0 };
+                self.mark(&named.blob.digest, marks);
+                let listed_bytes = if named.role.is_list() {
+                    self.mark_list(named.blob.digest, marks, lists)?
+                } else {
+                    Some(0)
+                };
+                self.count.lacks_list |= listed_bytes.is_none() && self.is_required(named);
+                let listed_bytes = listed_bytes.unwrap_or(0);
                 if is_output(&named) {
                     self.job_sizes.add(JobId(named.job), named.blob.size_bytes.saturating_add(listed_bytes));
                 }
@@ -481,31 +510,14 @@ impl Collector {
         let mut digests = vec![digest];
         if is_list {
             // The list is missing once this deletion has been carried out.
-            drop(item_lists::files(&self.wiring.blobs.path_of(&digest), |file| digests.push(file.digest)));
+            drop(item_lists::files(&self.wiring.blobs.local.path_of(&digest), |file| {
+                digests.push(file.digest)
+            }));
         }
         for digest in digests {
             let latest = self.deleted_blobs.entry(digest).or_insert(at);
             *latest = (*latest).max(at);
         }
-    }
-
-    /// Fetches a blob that this server should have and lacks: it was down when the blob was stored, or has lost it.
-    fn copy_here(&mut self, digest: &Digest) -> Result<(), Stop> {
-        let Some(blobs) = &self.wiring.among_others else { return Ok(()) };
-        if !blobs.lacks_own_copy(digest) {
-            return Ok(());
-        }
-        blobs.missing.confirm(digest);
-        let Err(error) = self.wiring.references.runtime.block_on(blobs.copy_here(digest)) else {
-            // A copy waits for the network and the disk. A rest after each would make a new server wait 10 times as long.
-            self.working_since = Stopwatch::start();
-            return self.sleep(Duration::ZERO);
-        };
-        tracing::debug!(%digest, %error, "fetching a copy failed; retrying at the next scan");
-        // A blob that no server has must not prevent all removals of servers.
-        self.lacks_copies |= blobs.local.continue_download(*digest).incoming.is_some()
-            || (!matches!(error, BlobsError::Elsewhere { .. }) && !error.is_damage());
-        self.rest()
     }
 
     fn keep_note(&mut self, segment: &SegmentFacts, note: Note) {

@@ -31,7 +31,7 @@ const SCHEDULES_READ: usize = 100;
 /// The result of one read.
 #[derive(Default)]
 struct Part {
-    rows: Vec<WorkRow>,
+    rows: Vec<(JobId, WorkRow)>,
     oldest_started_ms: Option<u64>,
     live: Vec<TaskRange>,
     next: Option<JobId>,
@@ -50,6 +50,8 @@ pub(crate) struct Needed {
     pub(crate) oldest_started_ms: Option<u64>,
     /// The tasks of live jobs, ascending.
     pub(crate) live: Vec<TaskRange>,
+    /// The rows that all this comes from, each with its job unless it is a schedule.
+    pub(super) rows: Vec<(Option<JobId>, WorkRow)>,
 }
 
 impl Needed {
@@ -108,12 +110,13 @@ fn part(state: &State, from: JobId) -> Part {
         for first in state.groups().range(tasks.first..tasks.end()).map(|(first, _)| *first) {
             looked_at += 1;
             let names_some = |spec: &&Arc<TaskSpec>| spec.blobs().next().is_some();
-            part.rows.extend(state.spec(first).filter(names_some).cloned().map(WorkRow::Spec));
+            part.rows
+                .extend(state.spec(first).filter(names_some).map(|spec| (*id, WorkRow::Spec(spec.clone()))));
         }
         let saved = state.saved_states().range(tasks.first..tasks.end()).inspect(|_| looked_at += 1);
-        part.rows.extend(saved.map(|(_, saved)| WorkRow::SavedState(*saved)));
+        part.rows.extend(saved.map(|(_, saved)| (*id, WorkRow::SavedState(*saved))));
         looked_at += 1;
-        part.rows.extend(state.flow(*id).cloned().map(WorkRow::Flow));
+        part.rows.extend(state.flow(*id).map(|flow| (*id, WorkRow::Flow(flow.clone()))));
     }
     part
 }
@@ -172,7 +175,10 @@ impl LiveReferences {
         let (mut needed, mut from) = (Needed::default(), JobId(0));
         loop {
             let (part, index) = self.read(move |state| part(state, from))?;
-            part.rows.iter().try_for_each(|row| needed.add(row)).map_err(Stop::Failed)?;
+            for (job, row) in part.rows {
+                needed.add(&row).map_err(Stop::Failed)?;
+                needed.rows.push((Some(job), row));
+            }
             needed.oldest_started_ms =
                 needed.oldest_started_ms.into_iter().chain(part.oldest_started_ms).min();
             needed.live.extend(part.live);
@@ -197,7 +203,9 @@ impl LiveReferences {
                 schedules.map(|(key, schedule, _)| (key.clone(), schedule.clone())).collect::<Vec<_>>()
             })?;
             for (_, schedule) in &page {
-                needed.add(&WorkRow::Schedule(schedule.clone())).map_err(Stop::Failed)?;
+                let row = WorkRow::Schedule(schedule.clone());
+                needed.add(&row).map_err(Stop::Failed)?;
+                needed.rows.push((None, row));
             }
             match page.last() {
                 // The next name in the order of the rows.

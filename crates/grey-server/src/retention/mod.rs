@@ -245,11 +245,7 @@ impl RetentionState {
         } else {
             format!("{what} is no longer kept: {kept} kept for {time} after their job finishes")
         };
-        let hint = format!(
-            "to keep data longer, use `grey cluster retention --{flag} TIME`; a local cluster takes `--retain-{flag}` of \
-             `grey dev`, or GREY_RETAIN_{}, at each start",
-            flag.to_uppercase()
-        );
+        let hint = format!("to keep data longer, use `grey cluster retention --{flag} TIME`");
         Problem::new(ErrorCode::NotRetained, detail).limit(kept_ms).hint(hint)
     }
 

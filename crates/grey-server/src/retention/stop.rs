@@ -3,6 +3,8 @@
 use grey_blob::BlobError;
 use grey_store::StoreError;
 
+use crate::history_damage;
+
 /// The reason why a scan stops early.
 pub(crate) enum Stop {
     /// The node is stopping.
@@ -13,6 +15,7 @@ pub(crate) enum Stop {
 
 impl From<StoreError> for Stop {
     fn from(error: StoreError) -> Stop {
+        history_damage::note(&error);
         Stop::Failed(error.to_string())
     }
 }

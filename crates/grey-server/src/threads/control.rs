@@ -226,6 +226,7 @@ impl Control {
                 // A checkpoint in flight serves as well.
                 self.server.replica_mut().request_checkpoint();
             }
+            Message::AwaitFiles(servers) => self.server.awaiting_files = servers,
             Message::Fetched(snapshot) => self.server.replica_mut().fetched(snapshot)?,
             Message::Failed(thread) => return Err(NodeError::ThreadEnded(thread)),
             Message::Stop => self.stopping = true,

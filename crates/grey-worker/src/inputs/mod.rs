@@ -2,6 +2,7 @@
 
 pub(super) mod api_access;
 pub(super) mod mounts;
+mod room;
 pub(super) mod trees;
 
 use std::collections::BTreeMap;
@@ -47,6 +48,8 @@ pub(crate) struct Inputs {
     pub(crate) mounts: Arc<Mounts>,
     /// Archives that tasks see unpacked.
     pub(crate) trees: Arc<Trees>,
+    /// Removes the download caches that no attempt uses.
+    pub(crate) evict_downloads: Arc<dyn Fn() + Send + Sync>,
     /// The directories with files about devices.
     pub(crate) cdi_directories: Arc<[PathBuf]>,
     pub(crate) gpus: Arc<Gpus>,

@@ -126,6 +126,13 @@ impl Trees {
         layers
     }
 
+    /// Frees this much of the disk, as far as unused trees have it.
+    pub(super) fn evict_unused(&self, wanted_bytes: u64) {
+        if let Err(error) = self.cache.evict_unused(wanted_bytes) {
+            tracing::warn!(%error, "removing an unused tree failed; it keeps its disk space");
+        }
+    }
+
     /// The lock of an archive.
     fn only(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
         let mut unpacking = self.unpacking.lock().unwrap_or_else(PoisonError::into_inner);

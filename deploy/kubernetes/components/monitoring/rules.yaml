@@ -104,7 +104,23 @@ spec:
           labels: { severity: critical, condition: files_damaged }
           annotations:
             summary: "A server has read a damaged file from its disk or the bucket, and has not got a good copy of it."
-            description: "`grey doctor` has the details. Check that storage. If no good copy is left, restore a backup, or delete the job and submit it again."
+            description: "`grey doctor` has the details. Check that storage, then run `grey cluster check`."
+        - alert: GreyFilesAreLost
+          expr: >-
+            max by (namespace) (grey_health_condition{condition="files_lost"}) > 0
+          for: 0s
+          labels: { severity: critical, condition: files_lost }
+          annotations:
+            summary: "No server has some files that jobs need. While a list of files is lost, no file is deleted."
+            description: "`grey doctor` has the details. Run `grey cluster check --backup DIRECTORY`. Without a backup, delete these jobs and submit them again."
+        - alert: GreyHistoryIsDamaged
+          expr: >-
+            max by (namespace) (grey_health_condition{condition="history_damaged"}) > 0
+          for: 0s
+          labels: { severity: critical, condition: history_damaged }
+          annotations:
+            summary: "A server has damaged records of finished jobs. It leaves the leadership to another one."
+            description: "`grey doctor` has the details. Check its disk, and replace that server. If it is the only one, restore a backup."
         - alert: GreyBucketIsUnreachable
           expr: >-
             max by (namespace) (grey_health_condition{condition="bucket_unreachable"}) > 0

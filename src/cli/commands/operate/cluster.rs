@@ -1,11 +1,13 @@
 //! `grey cluster`.
 
+mod retention;
+
 use std::ops::RangeInclusive;
 
 use clap::builder::PossibleValuesParser;
 use grey_api::{
-    Client, JoinTokenCreated, JoinTokenRequest, LeastIsolation, NodeList, QuotaCaps, RetentionTimes,
-    SandboxName, ServiceHalfLife, TransferRequest, WidestNetwork, WorkerTokenRequest, calls,
+    Client, JoinTokenCreated, JoinTokenRequest, LeastIsolation, NodeList, QuotaCaps, SandboxName,
+    ServiceHalfLife, TransferRequest, WidestNetwork, WorkerTokenRequest, calls,
 };
 use grey_client::connection::session::{Target, connect};
 use grey_client::error::Error;
@@ -15,17 +17,18 @@ use grey_client::system::block_on;
 use grey_client::{Reporter, harmless, units};
 use grey_request::NEWEST_FEATURE_LEVEL;
 
+use self::retention::{RetentionArguments, retention};
 use super::clock::{ClockArguments, clock};
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
 use super::entering::{Permission, entering_line};
 use super::preemption::{PREEMPTION_EXAMPLES, PreemptionArguments, preemption_text};
 use super::prices::{PRICES_HELP, PriceArguments, prices};
 use super::sampling::{SamplingArguments, sampling};
-use super::status::{faded, status};
+use super::status::{faded, isolated, networked, status};
 use super::tenant_quota::{LimitArguments, limits_text};
 use crate::cli::hosting::{
-    IS_ABSENT, InitArguments, RecoverArguments, RekeyArguments, RestoreArguments, ServerArguments,
-    SnapshotArguments,
+    CheckArguments, IS_ABSENT, InitArguments, RecoverArguments, RekeyArguments, RestoreArguments,
+    ServerArguments, SnapshotArguments,
 };
 use crate::cli::output::Output;
 
@@ -42,6 +45,10 @@ const SNAPSHOT_EXAMPLES: &str = "\
 Examples:
   grey cluster snapshot monday.snapshot
   grey cluster snapshot --check monday.snapshot";
+const CHECK_EXAMPLES: &str = "\
+Examples:
+  grey cluster check
+  grey cluster check --backup /mnt/backups/grey";
 const TRANSFER_EXAMPLES: &str = "\
 Examples:
   grey cluster transfer
@@ -58,7 +65,7 @@ Examples:
 const RETENTION_EXAMPLES: &str = "\
 Examples:
   grey cluster retention
-  grey cluster retention --logs 7d --results 90d --history 180d";
+  grey cluster retention --logs 7d --results 90d --history 1y";
 const CLUSTER_QUOTA_EXAMPLES: &str = "\
 Examples:
   grey cluster quota
@@ -143,52 +150,6 @@ impl JoinTokenArguments {
         };
         Ok(client.call(calls::create_worker_token(&request)).await?)
     }
-}
-
-/// Arguments of `grey cluster retention`.
-#[derive(clap::Args)]
-pub struct RetentionArguments {
-    /// How long to keep stdout and stderr after their job finishes
-    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
-    logs: Option<u64>,
-    /// How long to keep output files after their job finishes
-    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
-    results: Option<u64>,
-    /// How long to keep the inputs of finished jobs, and uploads that no job uses; at least 1d
-    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
-    inputs: Option<u64>,
-    /// How long to keep records and proofs after their job finishes
-    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
-    history: Option<u64>,
-    /// How long to keep audit records
-    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
-    audit: Option<u64>,
-}
-
-impl RetentionArguments {
-    fn request(&self) -> RetentionTimes {
-        RetentionTimes {
-            logs_ms: self.logs,
-            results_ms: self.results,
-            inputs_ms: self.inputs,
-            history_ms: self.history,
-            audit_ms: self.audit,
-        }
-    }
-}
-
-fn retention_text(times: &RetentionTimes) -> String {
-    let rows = [
-        ("logs", times.logs_ms),
-        ("results", times.results_ms),
-        ("inputs", times.inputs_ms),
-        ("history", times.history_ms),
-        ("audit", times.audit_ms),
-    ];
-    let lines = rows.iter().map(|(name, time_ms)| {
-        format!("{name:<10}{}\n", time_ms.map_or_else(|| "unknown".to_owned(), units::shown_span))
-    });
-    lines.collect()
 }
 
 /// Valid half-lives, in milliseconds.
@@ -288,6 +249,9 @@ pub enum ClusterCommand {
     /// Show or change the prices of usage
     #[command(after_help = PRICES_HELP)]
     Prices(PriceArguments),
+    /// Check that all stored data exists and is intact, repair it, and list the jobs that remain damaged
+    #[command(after_help = CHECK_EXAMPLES, hide = IS_ABSENT)]
+    Check(CheckArguments),
     /// Write a backup of the whole cluster to a file
     #[command(after_help = SNAPSHOT_EXAMPLES, hide = IS_ABSENT)]
     Snapshot(SnapshotArguments),
@@ -331,23 +295,6 @@ pub fn widest_network(network: &str) -> WidestNetwork {
     WidestNetwork { widest: Some(network.to_owned()).filter(|network| network != "default") }
 }
 
-/// The widest network, for people.
-pub fn networked(widest: Option<&str>) -> String {
-    match widest {
-        Some("none") => "tasks at the isolation level full have no network".to_owned(),
-        Some(widest) => format!("tasks at the isolation level full may use the network {}", harmless(widest)),
-        None => "tasks at the isolation level full may use the network internet".to_owned(),
-    }
-}
-
-/// The least isolation level, for people.
-pub fn isolated(least: Option<&str>) -> String {
-    match least {
-        Some(least) => format!("tasks run at the isolation level {} or above", harmless(least)),
-        None => "tasks choose their isolation level".to_owned(),
-    }
-}
-
 /// The advice for a background process that outlived the installation of a new binary.
 pub const EARLIER_LOCAL: &str =
     "the local cluster runs an earlier version; after `grey down` it starts with this one";
@@ -375,27 +322,6 @@ async fn upgrade(client: &Client, output: &Output) -> Result<(), Error> {
         output.note(&format!("nothing was changed: {why}"));
     }
     output.result(&now, || format!("feature level {} is in force\n", now.feature_level))
-}
-
-async fn retention(
-    client: &Client,
-    arguments: &RetentionArguments,
-    target: &Target,
-    output: &Output,
-) -> Result<(), Error> {
-    let request = arguments.request();
-    let now = if request == RetentionTimes::default() {
-        client.call(calls::get_retention()).await?
-    } else {
-        if let Target::Local(_, _) = target {
-            output.note(
-                "a local cluster keeps these times until it stops; to make them permanent, set variables such as \
-                 GREY_RETAIN_LOGS",
-            );
-        }
-        client.call(calls::set_retention(&request)).await?
-    };
-    output.result(&now, || retention_text(&now))
 }
 
 impl ClusterCommand {
@@ -434,6 +360,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
         match command {
             // `dispatch` in `cli/mod.rs` handles these subcommands.
             ClusterCommand::Init(_)
+            | ClusterCommand::Check(_)
             | ClusterCommand::Snapshot(_)
             | ClusterCommand::Restore(_)
             | ClusterCommand::MoveContent(_)
@@ -491,7 +418,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
             }
             ClusterCommand::Sampling(arguments) => sampling(&client, arguments, output).await?,
             ClusterCommand::Clock(arguments) => clock(&client, arguments, output).await?,
-            ClusterCommand::Retention(arguments) => retention(&client, arguments, target, output).await?,
+            ClusterCommand::Retention(arguments) => retention(&client, arguments, output).await?,
             ClusterCommand::Quota(arguments) => {
                 let request = arguments.request()?;
                 let now = if request.is_empty() {

@@ -108,7 +108,13 @@ pub enum NodeCommand {
     /// expires
     Block(Selection),
     /// Remove a node from the cluster. A server first transfers leadership; a worker finishes its tasks, and gets no new ones
-    Remove(Selection),
+    Remove {
+        #[command(flatten)]
+        nodes: Selection,
+        /// Remove a server although it may have the only copy of files
+        #[arg(long)]
+        force: bool,
+    },
     /// Make a spare server a voter, after it has caught up
     #[command(after_help = PROMOTE_EXAMPLES)]
     Promote {
@@ -352,10 +358,14 @@ async fn cordon_and_wait(
 }
 
 /// Removes a node. It waits until the others have copied a server's blobs, or a blocked worker's attempts have ended.
-async fn remove(client: &Client, node: &str, output: &Output) -> Result<NodeStatus, ClientError> {
+async fn remove(
+    client: &Client,
+    request: impl Fn() -> Call<NodeStatus>,
+    output: &Output,
+) -> Result<NodeStatus, ClientError> {
     let mut said = String::new();
     loop {
-        match client.call(calls::remove_node(node)).await {
+        match client.call(request()).await {
             Err(ClientError::Refused(problem))
                 if problem.code == ErrorCode::Conflict && problem.retry_after_ms.is_some() =>
             {
@@ -389,7 +399,7 @@ fn node_name(node: &str) -> Result<&str, Error> {
 #[derive(Clone, Copy)]
 enum Action {
     Show,
-    Remove,
+    Remove(fn(&str) -> Call<NodeStatus>),
     /// A change that takes 1 request.
     Change(fn(&str) -> Call<NodeStatus>),
 }
@@ -398,8 +408,8 @@ async fn act(client: &Client, node: &str, action: Action, output: &Output) -> Re
     let node = node_name(node)?;
     Ok(match action {
         Action::Show => client.call(calls::get_node(node)).await?,
-        Action::Remove => {
-            let removed = remove(client, node, output).await?;
+        Action::Remove(request) => {
+            let removed = remove(client, || request(node), output).await?;
             note_stalled_removal(client, &removed, output).await;
             removed
         }
@@ -500,14 +510,15 @@ pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u
             NodeCommand::Release(nodes) => (nodes, Action::Change(calls::release_node)),
             NodeCommand::Block(nodes) => (nodes, Action::Change(calls::block_node)),
             NodeCommand::Unblock(nodes) => (nodes, Action::Change(calls::unblock_node)),
-            NodeCommand::Remove(nodes) => (nodes, Action::Remove),
+            NodeCommand::Remove { nodes, force: false } => (nodes, Action::Remove(calls::remove_node)),
+            NodeCommand::Remove { nodes, force: true } => (nodes, Action::Remove(calls::force_node_removal)),
             NodeCommand::DeclareOff(nodes) => (nodes, Action::Change(calls::declare_node_off)),
         };
         let Some(node) = nodes.single() else {
             let (all, exit_status) = act_on_all(&client, nodes, action, output).await?;
             output.results(&all, || match action {
                 Action::Show => all.iter().map(described).collect::<Vec<_>>().join("\n"),
-                Action::Remove | Action::Change(_) => listed(&all, output.is_wide()),
+                Action::Remove(_) | Action::Change(_) => listed(&all, output.is_wide()),
             })?;
             return Ok(exit_status);
         };

@@ -1,6 +1,6 @@
 //! Replication state of servers in words, for `grey node list`, `grey cluster status` and `grey doctor`.
 
-use grey_api::{ClusterStatus, ReplicationStatus, ServerStatus, losses_in_words};
+use grey_api::{ClusterStatus, CopyStatus, ReplicationStatus, ServerStatus, losses_in_words};
 use grey_client::clock::wall_ms;
 use grey_client::harmless;
 
@@ -8,7 +8,34 @@ use grey_client::harmless;
 pub fn keeps_up(replication: Option<&ReplicationStatus>) -> String {
     let Some(found) = replication else { return "follows".to_owned() };
     let disk = if found.disk_full { ", disk full" } else { "" };
-    format!("{}{disk}", replicates(found))
+    let files = found.files.as_ref().and_then(copying).map(|words| format!(", {words}")).unwrap_or_default();
+    format!("{}{disk}{files}", replicates(found))
+}
+
+/// The progress of a server that does not have all files.
+fn copying(files: &CopyStatus) -> Option<String> {
+    match files.lacking {
+        _ if files.complete => None,
+        0 => Some("looking for its files".to_owned()),
+        lacking => Some(format!("lacks {lacking} of {} files", files.needed.max(lacking))),
+    }
+}
+
+/// The servers that still fetch files, and the number of servers that the files can lose.
+pub fn files_in_words(status: &ClusterStatus) -> Option<String> {
+    let copies = status.servers.iter().filter_map(|server| Some((&server.name, server.replication.files?)));
+    let copies = Vec::from_iter(copies);
+    let late =
+        copies.iter().filter_map(|(name, files)| Some(format!("{}: {}", harmless(name), copying(files)?)));
+    let mut parts = Vec::from_iter(late);
+    if parts.is_empty() {
+        parts.push(format!("complete on {} of {} servers", copies.len(), status.servers.len()));
+    }
+    parts.push(match status.file_losses_tolerated {
+        None | Some(0) => "the loss of 1 more server can lose files".to_owned(),
+        Some(tolerated) => format!("they survive the loss of {tolerated} more server(s)"),
+    });
+    (!copies.is_empty()).then(|| parts.join("; "))
 }
 
 fn replicates(found: &ReplicationStatus) -> String {
@@ -84,6 +111,7 @@ mod tests {
                 votes: true,
                 spare: false,
                 disk_full: false,
+                files: None,
             }))
         };
         assert_eq!(found("in_step", 5_000, 3), "follows");
@@ -98,6 +126,7 @@ mod tests {
             votes: false,
             spare: true,
             disk_full: false,
+            files: None,
         };
         assert_eq!(keeps_up(Some(&spare("in_step"))), "spare");
         assert_eq!(keeps_up(Some(&spare("lost"))), "spare, lost");

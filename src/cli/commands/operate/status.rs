@@ -13,7 +13,6 @@ use grey_client::error::{Error, UNREACHABLE};
 use grey_client::{Reporter, harmless, units};
 use serde::Serialize;
 
-use super::cluster::{isolated, networked};
 use super::preemption::preemption_text;
 use super::{backup, servers};
 use crate::cli::keys::issuing_key;
@@ -206,7 +205,13 @@ fn keeping_up(status: &ClusterStatus) -> String {
         [] => vec!["only the leader knows their replication state, and this server does not lead".to_owned()],
         _ => servers::in_lines(status),
     };
-    if lines.is_empty() { String::new() } else { format!("servers   {}\n", lines.join("\n          ")) }
+    let files =
+        servers::files_in_words(status).map(|words| format!("files     {words}\n")).unwrap_or_default();
+    if lines.is_empty() {
+        String::new()
+    } else {
+        format!("servers   {}\n{files}", lines.join("\n          "))
+    }
 }
 
 /// The offsets of the servers' clocks, if they are known.
@@ -313,6 +318,23 @@ fn text(shown: &Shown) -> String {
     text.push('\n');
     text.push_str(&table(&["WORKER", "STATE", "SANDBOX", "RUNNING", "CPU", "MEMORY"], &rows));
     text
+}
+
+/// The least isolation level, for people.
+pub fn isolated(least: Option<&str>) -> String {
+    match least {
+        Some(least) => format!("tasks run at the isolation level {} or above", harmless(least)),
+        None => "tasks choose their isolation level".to_owned(),
+    }
+}
+
+/// The widest network, for people.
+pub fn networked(widest: Option<&str>) -> String {
+    match widest {
+        Some("none") => "tasks at the isolation level full have no network".to_owned(),
+        Some(widest) => format!("tasks at the isolation level full may use the network {}", harmless(widest)),
+        None => "tasks at the isolation level full may use the network internet".to_owned(),
+    }
 }
 
 #[cfg(test)]

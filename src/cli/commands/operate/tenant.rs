@@ -13,9 +13,10 @@ use grey_client::system::block_on;
 use grey_client::{Reporter, harmless, units};
 
 use self::members::{ALIASES_EXAMPLES, AliasesArguments, MEMBERS_EXAMPLES, MembersArguments};
-use super::cluster::{NETWORKS, isolated, least_isolation, networked, widest_network};
+use super::cluster::{NETWORKS, least_isolation, widest_network};
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
 use super::entering::{Permission, entering_line};
+use super::status::{isolated, networked};
 use super::tenant_quota::{
     LimitArguments, QUOTA_EXAMPLES, QuotaArguments, guarantee_text, limits_text, parts_text,
 };

@@ -80,8 +80,8 @@ pub struct SubmitArguments {
     #[arg(long, value_name = "JOB", help_heading = "Job")]
     after_failure: Vec<String>,
     /// Use cached results for all tasks that do not set `cache` themselves; `always` includes tasks with secrets,
-    /// mounts or a network
-    #[arg(long, value_name = "always", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = ["on", "always"], hide_possible_values = true, help_heading = "Job")]
+    /// mounts or a network. `refresh` runs all cached tasks again, and replaces their results
+    #[arg(long, value_name = "always|refresh", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = ["on", "always", "refresh"], hide_possible_values = true, help_heading = "Job")]
     cache: Option<String>,
     /// Check the file and print all problems, without submitting it; exits with 1 if there are any
     #[arg(long, conflicts_with_all = ["wait", "key"], help_heading = "Job")]
@@ -239,7 +239,11 @@ fn read(
         .cache
         .as_deref()
         .map(|cache| if cache == "on" && prepared.strict_cache { "strict" } else { cache });
-    for task in prepared.request.tasks.iter_mut().filter(|task| task.cache.is_none()) {
+    let is_changed = |task: &&mut grey_api::TaskRequest| match task.cache.as_deref() {
+        None => true,
+        Some(own) => cache == Some("refresh") && own != "off",
+    };
+    for task in prepared.request.tasks.iter_mut().filter(is_changed) {
         task.cache = cache.map(str::to_owned);
     }
     prepared.request.tenant = arguments.tenant.clone().or(prepared.request.tenant);

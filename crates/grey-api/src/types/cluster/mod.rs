@@ -141,6 +141,10 @@ pub struct ClusterStatus {
     /// Number of further servers that the cluster can lose without stopping. Only the leader has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub losses_tolerated: Option<u64>,
+    /// Number of further servers that can be lost without the loss of a file. Only the leader has it. Absent while no
+    /// server is known to have all files, and with a bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file_losses_tolerated: Option<u64>,
     /// The feature level in force, which limits the formats that servers write.
     #[serde(default)]
     pub feature_level: u16,

@@ -27,6 +27,20 @@ pub struct ReplicationStatus {
     /// Whether its disk is too full for new work.
     #[serde(default)]
     pub disk_full: bool,
+    /// Its copies of the stored files. Absent if it does not answer or runs an earlier version, and with a bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<CopyStatus>,
+}
+
+/// A server's copies of the files that jobs need, as of its last scan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CopyStatus {
+    /// Whether it has all of them that are not lost. Only then does it count as a copy.
+    pub complete: bool,
+    /// Their approximate number; 0 before its first scan.
+    pub needed: u64,
+    /// The number that it still has to fetch.
+    pub lacking: u64,
 }
 
 /// A server and its replication state.

@@ -12,7 +12,7 @@ use super::action::content_of;
 use super::{Landing, REMOVED, failed};
 use crate::error::Error;
 use crate::results::local_files::directory_of;
-use crate::results::output_directory::plain_path;
+use crate::system::plain_path;
 
 /// The distance between the times of 2 files that a task has written. Python's times are not much finer.
 const TIME_STEP: Duration = Duration::from_micros(1);

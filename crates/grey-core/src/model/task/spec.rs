@@ -166,6 +166,14 @@ impl TaskSpec {
         self.stdin.into_iter().chain(files).chain(trees).chain(layers).chain(self.indexes())
     }
 
+    /// The size of its input files and directories, without archives and images.
+    pub fn input_bytes(&self) -> u64 {
+        let files = self.inputs.iter().map(|input| input.blob).chain(self.stdin).map(|blob| blob.size_bytes);
+        let directories =
+            self.options.directories.iter().flatten().map(|directory| directory.content.size_bytes);
+        files.chain(directories).fold(0, u64::saturating_add)
+    }
+
     /// The blobs that list the content of its directories.
     pub fn indexes(&self) -> impl Iterator<Item = BlobReference> + '_ {
         self.options.directories.iter().flatten().map(|directory| directory.content.index)

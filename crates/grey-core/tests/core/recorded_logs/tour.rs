@@ -40,6 +40,7 @@ pub fn log_of_tour() -> Vec<Vec<u8>> {
     tour.run_with_files();
     tour.run_as_a_person();
     tour.run_like_a_shell();
+    tour.plan_retention();
     tour.run_build_actions();
     tour.run_on_gpus();
     tour.fail_gang();
@@ -291,6 +292,17 @@ impl Tour {
         let interrupt = grey_core::KeyboardInterrupt { tenant: TENANT, task: interrupted.task, wall_ms: NOW };
         self.accept(Command::KeyboardInterrupt(interrupt));
         self.finish(interrupted, Outcome::Cancelled);
+    }
+
+    fn plan_retention(&mut self) {
+        let times_ms = grey_core::Retained::ALL.map(|kind| (kind, 1 << 35)).into();
+        self.accept(Command::SetRetention(grey_core::SetRetention { times_ms }));
+        for audit_ms in [1 << 34, 1 << 33] {
+            let times_ms = [(grey_core::Retained::Audit, audit_ms)].into();
+            self.accept(Command::PlanRetention(grey_core::PlanRetention { times_ms, wall_ms: NOW }));
+            let planned_at_ms = if audit_ms == 1 << 34 { NOW } else { 0 };
+            self.accept(Command::ApplyRetentionPlan(grey_core::ApplyRetentionPlan { planned_at_ms }));
+        }
     }
 
     fn run_with_files(&mut self) {

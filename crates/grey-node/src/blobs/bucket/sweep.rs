@@ -18,6 +18,9 @@ const COPY_TIME: Duration = Duration::from_secs(30);
 
 /// The facts of a scan that decide on removals.
 pub trait Garbage {
+    /// Notes a blob that the bucket has.
+    fn found(&self, _: &Digest) {}
+
     /// Whether a job, a schedule or a kept record names a blob.
     fn is_named(&self, digest: &Digest) -> bool;
     /// Whether a task's job had not ended at the begin of the scan, so that its report may still come.
@@ -124,6 +127,7 @@ impl Bucket {
             let digest = copies.first().map(|(_, copy)| copy.digest);
             if let Some(digest) = digest.filter(|digest| next.is_none_or(|(_, copy)| copy.digest != *digest))
             {
+                garbage.found(&digest);
                 self.add_server_copy(garbage, &mut copies, &mut copy_time).await;
                 let (before, mut bytes) = (
                     swept.removed,

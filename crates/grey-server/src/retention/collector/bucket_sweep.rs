@@ -1,5 +1,6 @@
 //! The part of a scan that removes content from the bucket.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant, SystemTime};
@@ -10,7 +11,7 @@ use grey_node::blobs::{Blobs, Garbage, Sender, UPLOAD_GRACE};
 use grey_node::clock::system_time;
 use grey_proof::Digest;
 
-use super::{CHECK_INTERVAL, Collector};
+use super::{CHECK_INTERVAL, Collector, seed};
 use crate::history::applied_retention::AppliedRetention;
 use crate::retention::live::LiveReferences;
 use crate::retention::marks::Marks;
@@ -39,6 +40,7 @@ pub(super) struct Begin {
 struct Scan<'a> {
     begin: Begin,
     marks: &'a Marks,
+    listed: RefCell<Marks>,
     live: &'a [TaskRange],
     deleted: &'a BTreeMap<Digest, SystemTime>,
     discarded: &'a BTreeMap<Digest, u64>,
@@ -49,6 +51,10 @@ struct Scan<'a> {
 }
 
 impl Garbage for Scan<'_> {
+    fn found(&self, digest: &Digest) {
+        self.listed.borrow_mut().insert(digest);
+    }
+
     fn is_named(&self, digest: &Digest) -> bool {
         self.marks.has(digest)
     }
@@ -89,7 +95,7 @@ async fn until_ended(ended: &Receiver<()>) {
 impl Collector {
     /// The blobs of the cluster, if they are in a store that all servers share.
     pub(super) fn shared_store(&self) -> Option<&Blobs> {
-        self.wiring.among_others.as_deref().filter(|blobs| blobs.is_disk_a_cache())
+        Some(&*self.wiring.blobs).filter(|blobs| blobs.is_disk_a_cache())
     }
 
     /// `None` unless this scan sweeps a bucket.
@@ -107,13 +113,14 @@ impl Collector {
         Some(Begin { at: Instant::now(), term, next_task, deleted_jobs })
     }
 
-    /// Sweeps the bucket if the scan has a `begin`.
+    /// Sweeps the bucket if the scan has a `begin`. Also returns the blobs that it has listed.
     pub(super) fn sweep_bucket(
         &mut self,
         begin: Option<Begin>,
-        (marks, live): (&Marks, &[TaskRange]),
+        marks: &Marks,
+        live: &[TaskRange],
         unreported_since: SystemTime,
-    ) -> Result<Option<Swept>, Stop> {
+    ) -> Result<Option<(Swept, Marks)>, Stop> {
         let Some((blobs, begin)) = self.shared_store().zip(begin) else { return Ok(None) };
         let (references, deleted, deleted_jobs) =
             (&self.wiring.references, &self.deleted_blobs, begin.deleted_jobs);
@@ -122,6 +129,7 @@ impl Collector {
         let scan = Scan {
             begin,
             marks,
+            listed: RefCell::new(Marks::new(self.marks_bytes, seed()?)),
             live,
             deleted,
             discarded,
@@ -144,10 +152,11 @@ impl Collector {
                 "removed expired blobs from the bucket"
             );
         }
+        let listed = scan.listed.into_inner();
         self.bucket_sweeps = BucketSweeps {
             last: Some((Instant::now(), deleted_jobs)),
             parts_at: self.bucket_sweeps.parts_at.filter(|_| !has_parts).or(Some(Instant::now())),
         };
-        Ok(Some(swept))
+        Ok(Some((swept, listed)))
     }
 }

@@ -54,8 +54,7 @@ impl Collector {
         marks: &Marks,
         unreported_since: SystemTime,
     ) -> Result<(), Stop> {
-        let blobs =
-            core::mem::take(&mut self.discarded.blobs).into_iter().filter(|(digest, _)| !marks.has(digest));
+        let blobs = self.discarded.blobs.clone().into_iter().filter(|(digest, _)| !marks.has(digest));
         let awaits_redaction = self.has_deleted_content();
         for (number, (digest, at_ms)) in blobs.enumerate() {
             // The time of the deletion is rounded down.
@@ -66,7 +65,7 @@ impl Collector {
             }
             let deletion = Deletion { at, unreported_since, longest_promise: UPLOAD_GRACE };
             let until = self.wiring.retention.promises_ended_until() + SUBMISSION_GRACE;
-            if self.wiring.blobs.shorten_promise(&digest, deletion, STORED_AGAIN_GRACE, until)? {
+            if self.wiring.blobs.local.shorten_promise(&digest, deletion, STORED_AGAIN_GRACE, until)? {
                 self.discarded.due = Some(Instant::now() + SUBMISSION_GRACE);
             }
             if number % STEP == STEP - 1 {

@@ -97,12 +97,12 @@ impl Collector {
         unreported_since: SystemTime,
     ) -> Result<(), Stop> {
         let mut deleted = core::mem::take(&mut self.deleted_blobs);
-        deleted.retain(|digest, _| !marks.has(digest) && self.wiring.blobs.path_of(digest).exists());
+        deleted.retain(|digest, _| !marks.has(digest) && self.wiring.blobs.local.path_of(digest).exists());
         let inputs = self.wiring.references.inputs_among(&deleted.keys().copied().collect::<Vec<_>>())?;
         for (digest, at) in deleted {
             if !inputs.contains(&digest) && !self.wiring.claims.is_upload_without_row(&digest) {
                 let deletion = Deletion { at, unreported_since, longest_promise: UPLOAD_GRACE };
-                self.wiring.blobs.remove(&digest, deletion)?;
+                self.wiring.blobs.local.remove(&digest, deletion)?;
             }
         }
         Ok(())

@@ -114,9 +114,7 @@ pub enum JobCommand {
         wait: bool,
     },
     /// Delete the logs, output files and inputs of finished jobs. Their records, hashes and proofs remain
-    #[command(
-        after_help = "An uploaded input stays on the servers for the retention time of inputs, because other jobs may name it."
-    )]
+    #[command(after_help = "An input stays on the servers while another job uses it.")]
     Delete {
         /// The jobs
         #[arg(required = true)]
