@@ -36,13 +36,15 @@ fn results_outlast_wrong_clocks_until_the_operator_accepts_one() {
     }
     let home = Home::new();
     let script = "head -c 100000 /dev/urandom > $GREY_OUT/o";
-    let ran = home.grey(&["run", "--out", "o", "--results", "first", "--", "sh", "-c", script]);
+    let ran = grey_at(&home, "+0d", &["run", "--out", "o", "--results", "first", "--", "sh", "-c", script]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
+    assert_eq!(home.grey(&["cluster", "retention", "--results", "1d"]).status, 0);
     for shift in ["+40d", "-40d", "+0d", "+41d"] {
         restart_at(&home, shift);
         let fetched = home.grey(&["job", "result", "j1", "--results", &format!("at{shift}")]);
         assert_eq!(fetched.status, 0, "{shift}: {}", fetched.errors);
         assert_eq!(retention(&home)["removed_blobs"], json!(0), "{shift}");
+        assert_eq!(retention(&home)["planned"]["times"], json!({ "results_ms": 86_400_000 }), "{shift}");
     }
     assert!(home.get::<ClockStatus>("/v1/cluster/clock").unwrap().retention_delay_ms > 40 * 86_400_000);
     let refused = home.grey(&["cluster", "clock", "--accept"]);
@@ -50,4 +52,5 @@ fn results_outlast_wrong_clocks_until_the_operator_accepts_one() {
     let accepted = grey_at(&home, "+41d", &["cluster", "clock", "--accept"]);
     assert!(accepted.text.contains("on time"), "{}{}", accepted.text, accepted.errors);
     wait_until("the result is removed", || retention(&home)["removed_blobs"] == json!(1));
+    wait_until("the shorter time is in force", || retention(&home)["results_ms"] == 86_400_000);
 }

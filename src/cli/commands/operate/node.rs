@@ -155,12 +155,14 @@ fn listed(nodes: &[NodeStatus], wide: bool) -> String {
     let row = |node: &NodeStatus| {
         let number = node.server.map(|number| number.to_string());
         let version = node.version.as_ref().zip(node.feature_level);
+        let files = node.replication.as_ref().and_then(|replication| replication.files.as_ref());
+        let progress = files.filter(|files| files.lacking > 0).and_then(super::servers::copying);
         vec![
             if wide { node.id.clone() } else { node.id.chars().take(SHOWN_DIGITS).collect() },
             harmless(&node.name),
             harmless(&node.role),
             number.unwrap_or_default(),
-            doing(node),
+            doing(node) + &progress.map(|words| format!(", {words}")).unwrap_or_default(),
             harmless(&node.tier),
             node.held.map(|held| held.to_string()).unwrap_or_default(),
             version.map(|(name, level)| format!("{}, level {level}", harmless(name))).unwrap_or_default(),

@@ -8,12 +8,11 @@ use grey_client::harmless;
 pub fn keeps_up(replication: Option<&ReplicationStatus>) -> String {
     let Some(found) = replication else { return "follows".to_owned() };
     let disk = if found.disk_full { ", disk full" } else { "" };
-    let files = found.files.as_ref().and_then(copying).map(|words| format!(", {words}")).unwrap_or_default();
-    format!("{}{disk}{files}", replicates(found))
+    format!("{}{disk}", replicates(found))
 }
 
 /// The progress of a server that does not have all files.
-fn copying(files: &CopyStatus) -> Option<String> {
+pub fn copying(files: &CopyStatus) -> Option<String> {
     match files.lacking {
         _ if files.complete => None,
         0 => Some("looking for its files".to_owned()),
