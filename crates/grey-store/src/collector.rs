@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError};
 
 use crate::disk::Disk;
 use crate::error::StoreError;
-use crate::history::{HEADER_BYTES, HistoryReader, MAGIC, RecordKey, name};
+use crate::history::{Block, HEADER_BYTES, HistoryReader, MAGIC, RecordKey, name};
 use crate::removed_segments::Horizons;
 
 const NOTE_MAGIC: &[u8; 8] = b"GREYNOT1";
@@ -90,12 +90,13 @@ impl HistoryCollector {
         };
         let Some(segment) = segments.get(position) else { return Ok(batch) };
         let (mut at, mut bytes) = (from.max(MAGIC.len() as u64), 0);
+        let mut block = Block::default();
         while at < segment.end.min(until) {
             if bytes >= about_bytes {
                 batch.next = Some(at);
                 break;
             }
-            let (key, value) = segment.record(at)?;
+            let (key, value) = segment.record(at, &mut block)?;
             at += (HEADER_BYTES + value.len()) as u64;
             bytes += value.len();
             batch.records.push((key, value));

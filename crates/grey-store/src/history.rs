@@ -4,6 +4,7 @@
 //! first. A start cuts off everything after the checkpoint, and the log regenerates it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
@@ -35,6 +36,7 @@ const INDEX_ENTRY_BYTES: u64 = KEY_BYTES as u64 + 8;
 const TRAILER_BYTES: u64 = 8 + 4 + 8;
 const MAX_RECORD_BYTES: usize = 64 * 1024 * 1024;
 const INDEX_READ_ENTRIES: u64 = 1024;
+const BLOCK_BYTES: u64 = 8 * 1024;
 
 pub(crate) fn name(number: u32) -> String {
     format!("history-{number:08}.seg")
@@ -125,6 +127,14 @@ enum Index {
     Sealed { begins: u64, count: u64, checked: OnceLock<Spans> },
 }
 
+/// The block that was read last. Most records are small, and a scan would spend its time in a system call for each.
+#[derive(Debug, Default)]
+pub(crate) struct Block {
+    /// Its segment and offset.
+    place: Option<(u32, u64)>,
+    bytes: Vec<u8>,
+}
+
 impl Segment {
     fn io(&self, action: &'static str) -> impl FnOnce(std::io::Error) -> StoreError + '_ {
         move |error| StoreError::io(&self.name, action, error)
@@ -138,13 +148,33 @@ impl Segment {
         matches!(self.index, Index::Sealed { .. })
     }
 
+    /// Reads bytes of records, through the block if they lie in one.
+    fn read(&self, offset: u64, bytes: &mut [u8], block: &mut Block) -> std::io::Result<()> {
+        let begins = offset - offset % BLOCK_BYTES;
+        let place = Some((self.number, begins));
+        if block.place != place {
+            block.place = place;
+            block
+                .bytes
+                .resize(usize::try_from(self.end.saturating_sub(begins).min(BLOCK_BYTES)).unwrap_or(0), 0);
+            // The error may concern only a neighbour.
+            if self.medium.read_at(begins, &mut block.bytes).is_err() {
+                block.bytes.clear();
+            }
+        }
+        let rest = usize::try_from(offset - begins).ok().and_then(|skipped| block.bytes.get(skipped..));
+        let Some(found) = rest.and_then(|rest| rest.get(..bytes.len())) else {
+            return self.medium.read_at(offset, bytes);
+        };
+        bytes.copy_from_slice(found);
+        Ok(())
+    }
+
     /// The record at an offset, checked.
-    pub(crate) fn record(&self, offset: u64) -> Result<(RecordKey, Vec<u8>), StoreError> {
-        let mut header = [0; HEADER_BYTES];
-        self.medium
-            .read_at(offset, &mut header)
-            .map_err(|_| self.damaged(offset, "a record is cut short"))?;
+    pub(crate) fn record(&self, offset: u64, block: &mut Block) -> Result<(RecordKey, Vec<u8>), StoreError> {
         let short = || self.damaged(offset, "a record is cut short");
+        let mut header = [0; HEADER_BYTES];
+        self.read(offset, &mut header, block).map_err(|_| short())?;
         let (length, rest) = header.split_first_chunk::<4>().ok_or_else(short)?;
         let (stored, key) = rest.split_first_chunk::<4>().ok_or_else(short)?;
         let size = u32::from_le_bytes(*length) as usize;
@@ -152,7 +182,7 @@ impl Segment {
             return Err(self.damaged(offset, "a record's length is impossible"));
         }
         let mut value = vec![0; size];
-        self.medium.read_at(offset + HEADER_BYTES as u64, &mut value).map_err(|_| short())?;
+        self.read(offset + HEADER_BYTES as u64, &mut value, block).map_err(|_| short())?;
         let checksum = crc32c::crc32c_append(crc32c::crc32c_append(crc32c::crc32c(length), key), &value);
         let key = key.try_into().ok().and_then(RecordKey::from_bytes);
         match key {
@@ -161,14 +191,15 @@ impl Segment {
         }
     }
 
-    fn index_entry(&self, begins: u64, at: u64) -> Result<(RecordKey, u64), StoreError> {
-        let place = begins + at * INDEX_ENTRY_BYTES;
-        let mut bytes = [0; INDEX_ENTRY_BYTES as usize];
+    fn index_entries(&self, begins: u64, positions: Range<u64>) -> Result<Vec<(RecordKey, u64)>, StoreError> {
+        let place = begins + positions.start * INDEX_ENTRY_BYTES;
+        let mut bytes = vec![0; positions.count() * INDEX_ENTRY_BYTES as usize];
         self.medium.read_at(place, &mut bytes).map_err(|_| self.damaged(place, "its index is cut short"))?;
-        let parsed = bytes.split_first_chunk::<KEY_BYTES>().and_then(|(key, offset)| {
-            Some((RecordKey::from_bytes(key)?, u64::from_le_bytes(offset.try_into().ok()?)))
+        let parsed = bytes.chunks_exact(INDEX_ENTRY_BYTES as usize).map(|entry| {
+            let (key, offset) = RecordKey::split(entry)?;
+            Some((key, u64::from_le_bytes(offset.try_into().ok()?)))
         });
-        parsed.ok_or_else(|| self.damaged(place, "its index does not decode"))
+        parsed.collect::<Option<_>>().ok_or_else(|| self.damaged(place, "its index does not decode"))
     }
 
     /// Reads the whole index of a sealed segment once, so that a damaged one cannot hide a record.
@@ -250,11 +281,11 @@ impl Segment {
             Index::Sealed { begins, count, .. } => {
                 let low = self.position(*begins, *count, from)?;
                 let high = self.position(*begins, *count, to)?;
-                let entry = |at| self.index_entry(*begins, at);
+                let wanted = high.saturating_sub(low).min(limit as u64);
                 if highest {
-                    (low..high).rev().take(limit).map(entry).collect()
+                    Ok(self.index_entries(*begins, high - wanted..high)?.into_iter().rev().collect())
                 } else {
-                    (low..high).take(limit).map(entry).collect()
+                    self.index_entries(*begins, low..low + wanted)
                 }
             }
         }
@@ -265,7 +296,7 @@ impl Segment {
         let (mut low, mut high) = (0, count);
         while low < high {
             let middle = low + (high - low) / 2;
-            if self.index_entry(begins, middle)?.0 < key {
+            if self.index_entries(begins, middle..middle + 1)?.iter().all(|(found, _)| *found < key) {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -369,8 +400,9 @@ impl HistoryReader {
         }
         in_order(&mut found);
         let (mut records, mut size_bytes) = (Vec::new(), 0);
+        let mut block = Block::default();
         for (key, offset, segment) in found {
-            let (stored, value) = segment.record(offset)?;
+            let (stored, value) = segment.record(offset, &mut block)?;
             if stored != key {
                 return Err(segment.damaged(offset, "its index points to another record"));
             }
@@ -656,8 +688,9 @@ fn open_last(disk: &dyn Disk, number: u32, length: u64) -> Result<Segment, Store
     let end = length.max(MAGIC.len() as u64);
     let mut segment = Segment { number, name, medium, end, index: Index::Open(BTreeMap::new()) };
     let (mut at, mut index) = (MAGIC.len() as u64, BTreeMap::new());
+    let mut block = Block::default();
     while at < length {
-        let (key, value) = segment.record(at)?;
+        let (key, value) = segment.record(at, &mut block)?;
         index.insert(key, at);
         at += (HEADER_BYTES + value.len()) as u64;
     }
