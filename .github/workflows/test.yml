@@ -105,7 +105,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [upgrade, large, hosts, chaos, load, seeds, more-seeds, mutants, plain-copy, containers, test-cluster, kubernetes, deployment, rollbacks, install, git-oracle, cache-model, verdict, interop]
+        part: [upgrade, large, hosts, chaos, load, seeds, more-seeds, mutants, plain-copy, containers, test-cluster, kubernetes, deployment, rollbacks, install, git-oracle, cache-model, maintenance, verdict, interop]
     name: nightly ${{ matrix.part }}
     runs-on: ubuntu-24.04
     timeout-minutes: 120

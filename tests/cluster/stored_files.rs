@@ -304,7 +304,8 @@ impl Model {
 #[test]
 fn random_maintenance_loses_no_file_or_names_its_job() {
     let number = |name, usual| std::env::var(name).map_or(usual, |text: String| text.parse::<u64>().unwrap());
-    let first = number("GREY_TEST_SEED", 0);
+    // This sequence replaces, restores, damages, deletes and changes retention.
+    let first = number("GREY_TEST_SEED", 2);
     let steps = number("GREY_TEST_STEPS", 10) as usize;
     for seed in first..first + number("GREY_TEST_CASES", 1) {
         let mut model = Model::new(seed, steps);

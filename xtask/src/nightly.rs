@@ -30,7 +30,7 @@ const NEW_SEEDS: Step = Step {
     words: &["test", "--test", "sim", "seeds::", "--", "--nocapture"],
 };
 
-pub const PARTS: [Part; 25] = [
+pub const PARTS: [Part; 26] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"]), step(&[".ci/released-python"])] },
     Part {
         name: "large",
@@ -125,6 +125,13 @@ pub const PARTS: [Part; 25] = [
                 words: &["test", "--test", "e2e", "pipelines::cache_model::"],
             },
         ],
+    },
+    Part {
+        name: "maintenance",
+        steps: &[Step {
+            environment: &[("GREY_TEST_CASES", "20"), ("GREY_TEST_STEPS", "25")],
+            words: &["test", "--test", "system", "stored_files::random_maintenance"],
+        }],
     },
     Part {
         name: "verdict",
