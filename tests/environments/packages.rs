@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use grey_testkit::author::Author;
 use grey_testkit::package_index::{PackageIndex, Wheel, uv};
 use grey_testkit::{Home, Ran};
 
@@ -94,4 +95,119 @@ fn script_with_a_missing_package_shows_the_error_of_uv_until_the_index_has_it() 
     index.add(Wheel::new("late", "1.0"));
     let ran = run(&home, &index, &arguments);
     assert_eq!(ran.text, "late 1.0\n", "{}", ran.errors);
+}
+
+const MANIFEST: &str =
+    "[project]\nname = 'app'\nversion = '1'\nrequires-python = '>=3.9'\ndependencies = ['tiny']\n";
+
+#[test]
+fn mirror_serves_only_the_files_of_the_lock() {
+    let Some(_) = uv() else { return };
+    let home = Home::new();
+    let [origin, honest, altered] = [(); 3].map(|()| PackageIndex::start());
+    let tiny = || Wheel::new("tiny", "1.0");
+    let other_code = || tiny().file("tiny/__init__.py", "print('other code')");
+    origin.add(tiny());
+    honest.add(tiny());
+    // Uv prefers a wheel with a build number.
+    honest.add_file("tiny", "tiny-1.0-1-py3-none-any.whl", other_code().bytes());
+    altered.add(other_code());
+    write(&home, "pyproject.toml", MANIFEST);
+    origin.lock(&home.path("app"));
+    drop(origin);
+
+    let command = ["--", "python", "-c", "import tiny; tiny.main()"];
+    let ran = run(&home, &honest, &command);
+    assert_eq!(ran.text, "tiny 1.0\n", "{}", ran.errors);
+    let refused = run(&home, &altered, &command);
+    assert!(refused.status == 125 && refused.errors.contains("Hash mismatch"), "{refused:?}");
+    assert!(refused.errors.contains(", version 0."), "{refused:?}");
+}
+
+#[test]
+fn builds_of_one_lock_give_one_layer_and_machine_settings_cause_none() {
+    let Some(_) = uv() else { return };
+    let index = PackageIndex::start();
+    let code = "def main():\n    return 'a' in {'a', 'b', 'c', 'd'}\n";
+    index.add(Wheel::new("tiny", "1.0").script("tiny", "tiny:main").file("tiny/sets.py", code));
+    let user = Author { variables: index.variables(), ..Author::new() };
+    user.write("pyproject.toml", MANIFEST);
+    let build = "grey environment build --json";
+    let first = user.exits(0, &format!("uv lock; {build}")).text;
+    assert_eq!(user.exits(0, &format!("{build} --refresh-environment")).text, first);
+    let downloads = index.downloads();
+    let again = user.exits(0, &format!("uv venv; UV_HTTP_TIMEOUT=99 {build}"));
+    assert_eq!((again.text, index.downloads()), (first, downloads), "{}", again.errors);
+}
+
+#[test]
+fn settings_and_packages_that_a_build_does_not_get_are_named() {
+    let Some(_) = uv() else { return };
+    let index = PackageIndex::start();
+    index.add(Wheel::new("tiny", "1.0"));
+    index.add(Wheel::new("fast", "1.0"));
+    let user = Author { variables: index.variables(), ..Author::new() };
+    user.write("requirements.txt", "--pre\ntiny\n");
+    let ran = user.exits(0, "uv venv; uv pip install fast tiny; grey init; UV_NO_SOURCES=1 grey run -q true");
+    for words in ["`--pre`", "settings: UV_NO_SOURCES\n", "than the task: fast 1.0 (task: none)\n"] {
+        assert!(ran.errors.contains(words), "{words}: {}", ran.errors);
+    }
+    user.says(2, "grey run --python newest true", "a version such as 3.12");
+    user.says(125, "grey run --tool uv=0.0.1 true", "/simple/uv/");
+    user.says(2, "UV_TORCH_BACKEND=auto grey environment build --gpu 1", "a PyTorch for CPUs");
+}
+
+#[test]
+fn init_chooses_the_standard_lock_file_which_auto_only_names() {
+    let Some(_) = uv() else { return };
+    let index = PackageIndex::start();
+    index.add(Wheel::new("tiny", "1.0").script("tiny", "tiny:main"));
+    let user = Author { variables: index.variables(), ..Author::new() };
+    user.write("pyproject.toml", MANIFEST);
+    user.exits(0, "uv export -o pylock.toml; rm -r uv.lock");
+    index.add(Wheel::new("tiny", "2.0").script("tiny", "tiny:main"));
+    let ran = user.exits(0, "grey run --environment auto tiny");
+    assert!(ran.text == "tiny 2.0\n" && ran.errors.contains("not from pylock.toml"), "{ran:?}");
+    user.prints("grey init; grey run tiny", "tiny 1.0\n");
+}
+
+#[test]
+fn extra_index_gives_the_versions_of_pip_after_the_advice_of_init() {
+    let Some(_) = uv() else { return };
+    let [index, extra] = [(); 2].map(|()| PackageIndex::start());
+    index.add(Wheel::new("tiny", "2.0").script("tiny", "tiny:main"));
+    extra.add(Wheel::new("tiny", "1.0").script("tiny", "tiny:main"));
+    let user = Author { variables: index.variables(), ..Author::new() };
+    user.write("requirements.txt", &format!("--extra-index-url {}\ntiny\n", extra.url()));
+    user.says(0, "grey init", "`index_strategy = \"unsafe-best-match\"`");
+    user.prints(
+        "echo 'index_strategy = \"unsafe-best-match\"' >> grey-project.toml; grey run tiny",
+        "tiny 2.0\n",
+    );
+}
+
+#[test]
+fn scripts_that_start_their_environment_print_what_they_do_in_a_shell() {
+    let Some(_) = uv() else { return };
+    let index = PackageIndex::start();
+    index.add(Wheel::new("tiny", "1.0").script("tiny", "tiny:main"));
+    let user = Author { variables: index.variables(), ..Author::new() };
+    user.write(
+        "pyproject.toml",
+        "[tool.uv.workspace]\nmembers = ['lib']\n[project]\nname = 'top'\nversion = '1'",
+    );
+    user.exits(0, "mkdir lib");
+    user.write("lib/pyproject.toml", MANIFEST);
+    user.write("a.py", "#!/usr/bin/env -S uv run\nimport tiny\ntiny.main()\n");
+    user.write("inline.py", "# /// script\n# dependencies = []\n# ///\n");
+    user.write(
+        "run.sh",
+        "set -e; uv sync --all-packages; uv run --frozen a.py; ./a.py; (cd lib; uv -q run -m this | wc -l)
+         .venv/bin/tiny; . .venv/bin/activate; python a.py; deactivate",
+    );
+    let expected = user.exits(0, "chmod +x a.py; bash run.sh").text;
+    user.prints("rm -r .venv; grey init; grey run bash run.sh; test ! -L .venv", &expected);
+    user.prints("grey run bash -lc tiny", "tiny 1.0\n");
+    user.says(2, "grey run uv run --with rich a.py", "`uv run --with`");
+    user.says(2, "grey run uv run inline.py", "the packages of inline.py");
 }

@@ -100,3 +100,30 @@ fn pixi_brings_python_and_the_variables_of_its_activation() {
     );
     assert_eq!(ran.text, "found True\n", "{}", ran.errors);
 }
+
+#[test]
+fn conda_file_gives_its_packages_those_of_pip_and_its_variables() {
+    let Some(_) = conda_program("python", "3.12", "python") else { return };
+    let file = "name: a\nchannels: [conda-forge, nodefaults]\nvariables: {SEED: 7}\n\
+                dependencies:\n  - python=3.12\n  - six=1.16\n  - pip:\n    - -r more.txt\n";
+    let ran = run(
+        &[("environment.yml", file), ("more.txt", "python-dateutil==2.8.2")],
+        &[],
+        "import dateutil, os, six\nprint(dateutil.__version__, six.__version__, os.environ['SEED'])",
+    );
+    assert_eq!(ran.text, "2.8.2 1.16.0 7\n", "{}", ran.errors);
+}
+
+#[test]
+fn poetry_lock_gives_the_locked_versions_of_the_groups_that_are_not_optional() {
+    let Some(_) = conda_program("python", "3.12", "python") else { return };
+    let ran = run(
+        &[
+            ("pyproject.toml", include_str!("poetry/pyproject.toml")),
+            ("poetry.lock", include_str!("poetry/poetry.lock")),
+        ],
+        &[],
+        "import importlib.metadata as m\nprint(*sorted(d.name + d.version for d in m.distributions()))",
+    );
+    assert_eq!(ran.text, "iniconfig2.0.0 six1.15.0\n", "{}", ran.errors);
+}

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{files, is_test, root, sources};
 
 /// The only production files that start a process.
-const START_PROCESSES: [&str; 22] = [
+const START_PROCESSES: [&str; 23] = [
     // The operator's commands for machines.
     "crates/grey-autoscale/src/provider.rs",
     // The credential helper of the user's Docker.
@@ -19,6 +19,7 @@ const START_PROCESSES: [&str; 22] = [
     // The activation scripts of the user's installed conda environment.
     "crates/grey-environment/src/local/activation.rs",
     // Python with fixed scripts, and `ldd`, inside of a build task.
+    "crates/grey-environment/src/packages/poetry.rs",
     "crates/grey-environment/src/packages/prefix.rs",
     "crates/grey-environment/src/packages/python.rs",
     "crates/grey-environment/src/packages/stubs.rs",

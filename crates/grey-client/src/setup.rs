@@ -3,6 +3,7 @@
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use grey_environment::{Source, Survey};
 use grey_files::{GREY_IGNORE, MAX_RULES_BYTES, Purpose, Unsent, Walk, text_of_rules, unsent};
 use grey_inputs::read_bounded;
 use grey_taskfile::{DEFAULTS_FILE, ProjectDefaults};
@@ -18,8 +19,37 @@ pub const LIKE_SHELL: &str =
 pub const DOWNLOAD_CACHE: &str =
     "download_cache = true   # workers keep ~/.cache, where models are downloaded";
 
-/// Writes the defaults with this line about the environment. Returns false if the file exists.
-pub fn create_defaults(root: &Path, environment: &str) -> Result<bool, Error> {
+pub const BEST_MATCH: &str = "index_strategy = \"unsafe-best-match\"  # as pip, take the newest version on any index; \
+                              anybody can then publish a package under a private name";
+
+/// The lines of the defaults that give tasks the project's environment.
+pub fn environment_lines(root: &Path, survey: &Survey) -> Vec<String> {
+    let found = Source::find(root, Some(root), &[]).ok().flatten();
+    let file = survey
+        .source
+        .as_ref()
+        .filter(|_| survey.source != found)
+        .and_then(|source| source.file.strip_prefix(root).ok());
+    let name = file.map_or("auto".into(), |file| file.to_string_lossy().replace('\\', "/"));
+    let line = |key: &str, value: serde_json::Value, effect: &str| {
+        format!("{:22}  # {effect}", format!("{key} = {value}"))
+    };
+    let has_packages = survey.source.is_some() || !survey.others.is_empty();
+    let lines = [
+        has_packages.then(|| line("environment", name.into(), "the file with Python's packages")),
+        survey
+            .python
+            .clone()
+            .map(|version| line("python", version.into(), "the version in your environment")),
+        survey.has_members.then(|| line("all_packages", true.into(), "all members of the workspace")),
+    ];
+    lines.into_iter().flatten().collect()
+}
+
+/// Writes the defaults with these lines about the environment. Returns false if the file exists.
+pub fn create_defaults(root: &Path, environment: &[String]) -> Result<bool, Error> {
+    let environment =
+        if environment.is_empty() { "# environment = \"auto\"".to_owned() } else { environment.join("\n") };
     let text = format!(
         "# Defaults for `grey run`, `shell`, `map` and `submit` in this directory and below. Flags win.
 version = 2
@@ -27,7 +57,7 @@ version = 2
 
 [defaults]
 project = \".\"           # the files that Git shows; .greyignore changes that
-{environment:22}  # Python and packages from uv.lock, pixi.lock or requirements.txt
+{environment}
 {DOWNLOAD_CACHE}
 # extras = [\"test\"]
 # cpu = 4
@@ -43,8 +73,8 @@ project = \".\"           # the files that Git shows; .greyignore changes that
     }
 }
 
-/// Inserts text into the defaults. Each choice is the start of a line and the text that follows it, and the first one that
-/// the file has counts. Returns false if the file has a form that does not allow it.
+/// Inserts text into the defaults. Each choice is the start of a line and the text that follows it, or that replaces it if
+/// it has the same start. The first one that the file has counts. Returns false if the file has a form that does not allow it.
 fn insert(root: &Path, choices: &[(&str, String)]) -> Result<bool, Error> {
     let file = root.join(DEFAULTS_FILE);
     let Ok(old) = std::fs::read_to_string(&file) else { return Ok(false) };
@@ -53,9 +83,10 @@ fn insert(root: &Path, choices: &[(&str, String)]) -> Result<bool, Error> {
         lines.iter().position(|line| line.trim_start().starts_with(start)).map(|at| (at, start, text))
     });
     let Some((at, start, text)) = found else { return Ok(false) };
-    match lines.get_mut(at).filter(|_| start.ends_with('{')) {
-        Some(table) => *table = table.replacen('{', &format!("{{ {text},"), 1),
-        None => lines.insert(at + 1, text.clone()),
+    match lines.get_mut(at) {
+        Some(table) if start.ends_with('{') => *table = table.replacen('{', &format!("{{ {text},"), 1),
+        Some(line) if text.starts_with(start) => line.clone_from(text),
+        _ => lines.insert(at + 1, text.clone()),
     }
     let end = if old.contains("\r\n") { "\r\n" } else { "\n" };
     write_whole(&file, (lines.join(end) + end).as_bytes())?;
@@ -66,9 +97,13 @@ fn insert(root: &Path, choices: &[(&str, String)]) -> Result<bool, Error> {
     Ok(is_valid)
 }
 
-/// Adds a line to the top of the defaults, or to their table `defaults`. Returns whether it could.
+/// Sets a key at the top of the defaults, or in their table `defaults`. Returns whether it could.
 pub fn add_default(root: &Path, line: &str, is_in_table: bool) -> Result<bool, Error> {
-    insert(root, &[(if is_in_table { "[defaults]" } else { "version" }, line.to_owned())])
+    let key = line.split_inclusive('=').next().unwrap_or(line);
+    insert(
+        root,
+        &[key, if is_in_table { "[defaults]" } else { "version" }].map(|start| (start, line.to_owned())),
+    )
 }
 
 /// The entry of `env` that gives tasks a variable. Paths into the project become relative, or a task would read your

@@ -1,7 +1,7 @@
 //! Writes a layer: a tar archive with a manifest of the files that name its prefix.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 use grey_image_manifest::layer::{LayerManifest, MANIFEST};
@@ -26,6 +26,8 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub struct Packer<W: Write> {
     archive: tar::Builder<W>,
     prefix: String,
+    /// The path that stands for the prefix in the archive. It has the same length.
+    placeholder: String,
     text_files: Vec<String>,
     binary_files: Vec<String>,
 }
@@ -34,7 +36,20 @@ impl<W: Write> Packer<W> {
     /// Starts a layer whose files were made for the path `prefix`.
     pub fn new(writer: W, prefix: &str) -> Self {
         let archive = tar::Builder::new(writer);
-        Packer { archive, prefix: prefix.to_owned(), text_files: Vec::new(), binary_files: Vec::new() }
+        let prefix = prefix.to_owned();
+        Packer {
+            archive,
+            placeholder: prefix.clone(),
+            prefix,
+            text_files: Vec::new(),
+            binary_files: Vec::new(),
+        }
+    }
+
+    /// The same for a prefix that differs from build to build. The layer gets a fixed one.
+    pub fn relocating(writer: W, prefix: &str) -> Self {
+        let placeholder = "/grey-packages".chars().chain(std::iter::repeat('_')).take(prefix.len()).collect();
+        Packer { placeholder, ..Packer::new(writer, prefix) }
     }
 
     /// Adds the content of a directory below `name`. `keep` gets the name that each entry would have.
@@ -99,7 +114,7 @@ impl<W: Write> Packer<W> {
 
     /// Adds the manifest, with the prefix and the files that have it.
     pub fn finish(mut self, mut manifest: LayerManifest) -> Result<W, EnvironmentError> {
-        manifest.prefix.clone_from(&self.prefix);
+        manifest.prefix.clone_from(&self.placeholder);
         for (all, found) in [
             (&mut manifest.text_files, &mut self.text_files),
             (&mut manifest.binary_files, &mut self.binary_files),
@@ -116,11 +131,11 @@ impl<W: Write> Packer<W> {
     fn append(&mut self, name: &str, content: impl Read, size: u64, executable: bool) -> io::Result<()> {
         // Strings in bytecode have a length, so padding would damage them.
         let prefix = (!name.ends_with(".pyc")).then_some(self.prefix.as_bytes());
+        let placeholder = self.placeholder.as_bytes();
+        let content = content.take(size);
         let mut scan =
-            Scan { content: content.take(size), prefix, tail: Vec::new(), found: false, has_nul: false };
-        let capacity = usize::try_from(size).map_or(BUFFER_BYTES, |size| size.min(BUFFER_BYTES));
-        let buffered = BufReader::with_capacity(capacity, &mut scan);
-        self.archive.append_data(&mut header(EntryType::Regular, size, executable), name, buffered)?;
+            Scan { content, prefix, placeholder, buffer: Vec::new(), given: 0, found: false, has_nul: false };
+        self.archive.append_data(&mut header(EntryType::Regular, size, executable), name, &mut scan)?;
         if scan.content.limit() > 0 {
             return Err(io::Error::other("the file became shorter while it was read"));
         }
@@ -131,26 +146,46 @@ impl<W: Write> Packer<W> {
     }
 }
 
-/// Searches a file for the prefix on its way into the archive.
+/// Replaces the prefix in a file on its way into the archive.
 struct Scan<'a, R> {
     content: io::Take<R>,
     prefix: Option<&'a [u8]>,
-    /// The last bytes so far, because the prefix may span two reads.
-    tail: Vec<u8>,
+    placeholder: &'a [u8],
+    buffer: Vec<u8>,
+    /// The bytes of the buffer that are in the archive.
+    given: usize,
     found: bool,
     has_nul: bool,
 }
 
+impl<R: Read> Scan<'_, R> {
+    /// The last bytes wait for the next piece, because the prefix may span both.
+    fn ready(&self) -> &[u8] {
+        let held = if self.content.limit() == 0 { 0 } else { self.placeholder.len() };
+        self.buffer.get(self.given..self.buffer.len().saturating_sub(held)).unwrap_or_default()
+    }
+
+    fn read_piece(&mut self) -> io::Result<usize> {
+        self.buffer.drain(..core::mem::take(&mut self.given));
+        let wanted = self.content.limit().min(BUFFER_BYTES as u64);
+        self.buffer.reserve(usize::try_from(wanted).unwrap_or(0));
+        let count = self.content.by_ref().take(wanted).read_to_end(&mut self.buffer)?;
+        self.has_nul = self.has_nul || self.buffer.contains(&0);
+        let starts =
+            Vec::from_iter(self.prefix.iter().flat_map(|prefix| memmem::find_iter(&self.buffer, prefix)));
+        for start in starts {
+            self.found = true;
+            self.buffer[start..start + self.placeholder.len()].copy_from_slice(self.placeholder);
+        }
+        Ok(count)
+    }
+}
+
 impl<R: Read> Read for Scan<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.content.read(buffer)?;
-        let piece = &buffer[..count];
-        self.has_nul = self.has_nul || piece.contains(&0);
-        if let Some(prefix) = self.prefix.filter(|_| count > 0 && !self.found) {
-            self.tail.extend_from_slice(piece);
-            self.found = memmem::find(&self.tail, prefix).is_some();
-            self.tail.drain(..self.tail.len().saturating_sub(prefix.len()));
-        }
+        while self.ready().is_empty() && self.read_piece()? > 0 {}
+        let count = self.ready().read(buffer)?;
+        self.given += count;
         Ok(count)
     }
 }
@@ -186,5 +221,21 @@ mod tests {
         let manifest: LayerManifest = serde_json::from_reader(entries.nth(5).unwrap()).unwrap();
         assert_eq!(manifest.text_files, ["script"]);
         assert_eq!(manifest.binary_files, ["across"]);
+    }
+
+    #[test]
+    fn relocating_packer_writes_the_same_archive_for_any_prefix() {
+        let packed = |prefix: &str| {
+            let mut packer = Packer::relocating(Vec::new(), prefix);
+            for before in
+                [0, BUFFER_BYTES - prefix.len(), BUFFER_BYTES - 4, BUFFER_BYTES, 2 * BUFFER_BYTES - 1]
+            {
+                let content = format!("{}{prefix}:{prefix}", " ".repeat(before));
+                packer.bytes(&before.to_string(), content.as_bytes(), false).unwrap();
+            }
+            let variables = [("HOME".to_owned(), prefix.to_owned())].into();
+            packer.finish(LayerManifest { variables, ..LayerManifest::default() }).unwrap()
+        };
+        assert!(packed("/tmp/first/prefix") == packed("/var/other/places"));
     }
 }

@@ -4,7 +4,10 @@
 //! build its layers. A step sees only what decides its result, so the cache of tasks keeps it across edits of the code.
 //! On the worker, `build` carries out a step with uv or pixi. This crate never talks to a cluster.
 
+mod choices;
 mod error;
+pub mod installed;
+mod launchers;
 pub mod layer;
 pub mod local;
 #[cfg(feature = "hosting")]
@@ -19,13 +22,16 @@ mod text;
 #[cfg(feature = "hosting")]
 mod tools;
 
+pub use choices::{Choices, EarlierPython};
 pub use error::EnvironmentError;
+pub use launchers::launchers;
 pub use planning::plan;
-pub use recipe::{Kind, Selection};
+pub use recipe::{Kind, Selection, no_credentials};
 pub use settings::Settings;
-pub use source::Source;
+pub use source::{Source, Survey};
 pub use step::{
-    BUILD_ARGUMENT, CodeStep, Content, LAYER_FILE, Plan, REPORT_FILE, RESOLUTION_FILE, Report, Secret, Step,
+    BUILD_ARGUMENT, CodeStep, Content, GpuDetection, LAYER_FILE, Plan, REPORT_FILE, RESOLUTION_FILE, Report,
+    Secret, Step,
 };
 
 /// Carries out a step, if this is the command line of a build task.

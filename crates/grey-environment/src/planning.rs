@@ -2,24 +2,40 @@
 
 use std::collections::BTreeMap;
 
+use crate::choices::Choices;
 use crate::error::EnvironmentError;
 use crate::recipe::{
-    CREDENTIALS_VARIABLE, Credentials, FILES_DIRECTORY, METADATA_FILE, RECIPE_FILE, Recipe, SETTINGS_FILE,
-    Selection,
+    CREDENTIALS_VARIABLE, Credentials, FILES_DIRECTORY, Kind, METADATA_FILE, RECIPE_FILE, Recipe,
+    SETTINGS_FILE,
 };
 use crate::settings::Settings;
 use crate::source::{Outline, Source};
 use crate::step::{
-    BUILD_ARGUMENT, CodeStep, Content, LAYER_FILE, Plan, REPORT_FILE, RESOLUTION_FILE, Secret, Step,
+    BUILD_ARGUMENT, CodeStep, Content, GpuDetection, LAYER_FILE, Plan, REPORT_FILE, RESOLUTION_FILE, Secret,
+    Step,
 };
 use crate::text;
 
 /// Plans the layer of packages and the layer of the project itself.
-pub fn plan(source: &Source, selection: &Selection, settings: &Settings) -> Result<Plan, EnvironmentError> {
-    let Outline { recipe, files, installed, urls, mut warnings, .. } = source.outline(selection)?;
+pub fn plan(source: &Source, choices: &Choices, settings: &Settings) -> Result<Plan, EnvironmentError> {
+    let Outline { mut recipe, files, installed, urls, mut warnings, torch_backend, .. } =
+        source.outline(choices)?;
+    // So a `.venv` may come and go without a build.
+    if let Some(earlier) = choices.earlier.as_ref().filter(|earlier| earlier.suits(&recipe.pythons)) {
+        recipe.pythons.clone_from(&earlier.asked);
+    }
     let (credentials, hints) = settings.credentials(&urls);
     let mut common = Step::default();
-    let tools = settings.tools(recipe.lock.is_some());
+    let mut tools = settings.tools(recipe.lock.is_some());
+    tools
+        .variables
+        .extend(choices.index_strategy.clone().map(|value| ("UV_INDEX_STRATEGY".to_owned(), value)));
+    tools.versions.clone_from(&choices.tools);
+    if let Some(name) = tools.versions.keys().find(|name| !["uv", "pixi"].contains(&name.as_str())) {
+        return Err(EnvironmentError::Unsupported(format!(
+            "`tools` takes versions of uv and pixi, but not of {name}"
+        )));
+    }
     common.inputs.insert(SETTINGS_FILE.to_owned(), Content::Bytes(text::json(&tools)?.into()));
     if credentials != Credentials::default() {
         common.secrets.insert(CREDENTIALS_VARIABLE.to_owned(), Secret(text::json(&credentials)?));
@@ -27,8 +43,19 @@ pub fn plan(source: &Source, selection: &Selection, settings: &Settings) -> Resu
     let base =
         |step: &str| Step { arguments: vec![BUILD_ARGUMENT.to_owned(), step.to_owned()], ..common.clone() };
 
-    warnings.extend_from_slice(&settings.warnings);
-    let mut plan = Plan { hints, warnings, ..Plan::default() };
+    warnings.extend(settings.warnings(recipe.kind));
+    let mut plan = Plan { hints, warnings, pythons: recipe.pythons.clone(), ..Plan::default() };
+    plan.has_mirror =
+        matches!(recipe.kind, Kind::Uv | Kind::Script) && recipe.lock.is_some() && tools.has_index();
+    let variable = tools.variables.get("UV_TORCH_BACKEND").cloned();
+    let torch_backend = variable.or(torch_backend).or_else(|| text::torch_backend(&tools.uv));
+    plan.gpu_detection = match recipe.kind {
+        Kind::Requirements | Kind::Conda if torch_backend.as_deref() == Some("auto") => {
+            Some(GpuDetection::TorchBackend)
+        }
+        Kind::Conda if !tools.variables.contains_key("CONDA_OVERRIDE_CUDA") => Some(GpuDetection::Cuda),
+        _ => None,
+    };
     let mut packages = with_inputs(base("packages"), &recipe, files)?;
     packages.name = format!("packages of {}", source.file.file_name().unwrap_or_default().display());
     packages.outputs = [LAYER_FILE, REPORT_FILE, RESOLUTION_FILE].map(str::to_owned).into();

@@ -11,6 +11,8 @@ pub(crate) const RECIPE_FILE: &str = "recipe.json";
 pub(crate) const SETTINGS_FILE: &str = "settings.json";
 /// The directory of inputs that stands for the project's root.
 pub(crate) const FILES_DIRECTORY: &str = "files";
+/// The section `pip` of an `environment.yml`, in the directory in which the tool runs.
+pub(crate) const PIP_SECTION_FILE: &str = "grey-pip-section.txt";
 /// The output of the step `metadata`: the core metadata of local packages, by their path.
 pub(crate) const METADATA_FILE: &str = "metadata.json";
 /// The secret variable with the [`Credentials`].
@@ -30,6 +32,12 @@ pub enum Kind {
     Script,
     /// `pixi.lock` with its manifest.
     Pixi,
+    /// `poetry.lock` with its `pyproject.toml`.
+    Poetry,
+    /// `pylock.toml` (PEP 751).
+    Pylock,
+    /// Conda's `environment.yml`.
+    Conda,
 }
 
 /// Optional dependencies. `*` stands for all.
@@ -39,9 +47,13 @@ pub struct Selection {
     pub extras: Vec<String>,
     /// Dependency groups beyond the default ones, or the name of one environment of pixi.
     pub groups: Vec<String>,
+    /// Whether all members of a workspace of uv are installed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_packages: bool,
 }
 
-/// The task of a step. Paths are relative to [`FILES_DIRECTORY`].
+/// The task of a step. Paths are relative to [`FILES_DIRECTORY`]. A new member is left out while it is unused, so that
+/// builds keep their cache keys.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Recipe {
@@ -77,14 +89,22 @@ pub(crate) struct ToolSettings {
     pub uv_pythons: Option<PathBuf>,
     /// The same of pyenv.
     pub pyenv_pythons: Option<PathBuf>,
+    /// The chosen versions of uv and pixi.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub versions: BTreeMap<String, String>,
 }
 
 /// The secret part of the settings.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Credentials {
     pub hosts: BTreeMap<String, Login>,
-    /// Variables that name a proxy, whose URL may have a password.
+    /// Variables about the connection, which must not be in the cache key: timeouts, and proxies with their passwords.
     pub proxies: BTreeMap<String, String>,
+}
+
+/// The name and value of a secret variable that gives a build nothing.
+pub fn no_credentials() -> (String, String) {
+    (CREDENTIALS_VARIABLE.to_owned(), serde_json::json!(Credentials::default()).to_string())
 }
 
 /// The credentials for one host, in the format of pixi's `credentials.json`.

@@ -77,6 +77,21 @@ pub struct Plan {
     pub hints: Vec<String>,
     /// Reasons why the environment may differ from the user's own. Every run shows them.
     pub warnings: Vec<String>,
+    /// The versions of Python that the build asks for.
+    pub pythons: Vec<String>,
+    /// Whether an index of the user may take the place of those in `uv.lock`.
+    pub has_mirror: bool,
+    /// How the packages depend on the GPUs of the machine that builds them.
+    pub gpu_detection: Option<GpuDetection>,
+}
+
+/// A choice of packages that needs a GPU, which a build does not have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GpuDetection {
+    /// The backend of PyTorch is `auto`.
+    TorchBackend,
+    /// Conda's packages for CUDA need its version.
+    Cuda,
 }
 
 /// The choices that a build has made.
@@ -91,4 +106,10 @@ pub struct Report {
     pub resolved: Vec<String>,
     /// Warnings for every run, such as that the lock file is out of date.
     pub warnings: Vec<String>,
+    /// The warnings of the tools.
+    pub tool_warnings: Vec<String>,
+    /// The packages that were not checked against a hash in the user's files. Released workers do not record them.
+    pub unchecked: Option<Vec<String>>,
+    /// The versions of the Python packages.
+    pub installed: BTreeMap<String, String>,
 }

@@ -94,6 +94,14 @@ pub(crate) fn package_name(requirement: &str) -> String {
     name.split(['-', '_', '.']).filter(|part| !part.is_empty()).collect::<Vec<_>>().join("-")
 }
 
+/// The backend of PyTorch in settings of uv.
+pub(crate) fn torch_backend(settings: &Table) -> Option<String> {
+    ["pip.torch-backend", "torch-backend"]
+        .iter()
+        .find_map(|key| get(settings, key)?.as_str())
+        .map(str::to_owned)
+}
+
 /// Writes JSON.
 pub(crate) fn json(value: &impl serde::Serialize) -> Result<String, EnvironmentError> {
     serde_json::to_string(value).map_err(|error| EnvironmentError::Unsupported(error.to_string()))

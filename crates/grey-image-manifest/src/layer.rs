@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 /// The name of the manifest in the root of a layer. It may have any position in the archive.
 pub const MANIFEST: &str = "grey-layer.json";
 /// The directory in the root of a layer whose files each attempt gets like inputs. They replace files of the project.
+/// A symlink in it whose target is `$GREY_ENVIRONMENT` leads to the first layer.
 pub const PROJECT_DIRECTORY: &str = "project";
 /// The variable with the root of an attempt's inputs.
 pub const PROJECT_VARIABLE: &str = "GREY_PROJECT";

@@ -63,7 +63,7 @@ pub enum Command {
     Environment(build_environment::EnvironmentCommand),
     /// Submit a job from a task file
     Submit(submit::SubmitArguments),
-    /// Run a command for each line of standard input, with the files that the lines name
+    /// Run a command for each line of standard input, with the files it names
     Map(Box<map::MapArguments>),
     /// Run the local cluster in the foreground, and serve its API on the loopback interface
     #[command(hide = hosting::IS_ABSENT)]

@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use grey_api::{
     BlobRequest, Client, ErrorCode, FileStatus, InputRequest, JobRequest, TaskRequest, TaskResult, calls,
 };
-use grey_environment::{Content, LAYER_FILE, RESOLUTION_FILE, Step};
+use grey_environment::{Content, LAYER_FILE, RESOLUTION_FILE, Step, no_credentials};
 use grey_inputs::Inputs;
 use grey_proof::Digest;
 
@@ -191,6 +191,19 @@ impl<'a> Builder<'a> {
 
     /// The latest suitable result under any of a step's keys, and the task that has this key.
     async fn latest_build(
+        &self,
+        task: &TaskRequest,
+        is_suitable: &(dyn Fn(&TaskResult) -> bool + Sync),
+    ) -> Result<Option<(TaskRequest, TaskResult)>, Error> {
+        if let Some(build) = self.latest_variant(task, is_suitable).await? {
+            return Ok(Some(build));
+        }
+        // A key says whether there are secrets, although credentials, proxies and timeouts choose no package.
+        let secret_env = task.secret_env.is_empty().then(no_credentials).into_iter().collect();
+        self.latest_variant(&TaskRequest { secret_env, ..task.clone() }, is_suitable).await
+    }
+
+    async fn latest_variant(
         &self,
         task: &TaskRequest,
         is_suitable: &(dyn Fn(&TaskResult) -> bool + Sync),

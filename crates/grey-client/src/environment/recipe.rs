@@ -4,9 +4,14 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use grey_api::{BlobRequest, TaskResult};
+use grey_environment::installed::Installed;
 use grey_environment::project::{NEEDS, ProjectBuild};
-use grey_environment::{Plan, REPORT_FILE, RESOLUTION_FILE, Report, Selection, Settings, Source};
+use grey_environment::{
+    Choices, EarlierPython, GpuDetection, Kind, Plan, REPORT_FILE, RESOLUTION_FILE, Report, Selection,
+    Settings, Source,
+};
 use grey_files::Walk;
+use grey_inputs::Inputs;
 use grey_taskfile::{EnvironmentChoice, WantedEnvironment};
 use serde::Serialize;
 
@@ -14,6 +19,7 @@ use super::builder::{Builder, Mode, Site};
 use super::progress::end_of_stderr;
 use super::versions::{Record, have_changed};
 use crate::error::Error;
+use crate::files::upload;
 use crate::outcome::outcome;
 use crate::system::cache_directory;
 use crate::units::{shown_size, shown_time};
@@ -41,9 +47,12 @@ pub fn file_name(path: &Path) -> String {
 }
 
 /// A manifest alone locks nothing, but that of a workspace's member has a lock file above it.
-fn is_locked(Source { file, root, .. }: &Source) -> bool {
+/// Tasks beside the other kinds of files have always run without an environment, unless they ask for one.
+fn is_locked(Source { file, root, kind }: &Source) -> bool {
     let mut above = file.ancestors().take_while(|directory| directory.starts_with(root));
-    !(file.ends_with("pyproject.toml") || file.ends_with("pixi.toml"))
+    !(file.ends_with("pyproject.toml")
+        || file.ends_with("pixi.toml")
+        || matches!(kind, Kind::Conda | Kind::Pylock))
         || above.any(|directory| directory.join("uv.lock").is_file())
 }
 
@@ -60,8 +69,11 @@ pub(super) fn source(wanted: &WantedEnvironment, command: &[String]) -> Result<O
         }
         EnvironmentChoice::Auto => found()?.map(Some).ok_or_else(|| {
             let directory = wanted.directory.canonicalize().unwrap_or_default();
-            wrong(format!("there is no uv.lock, pixi.lock or requirements.txt for {}", directory.display()))
-                .hint("`uv lock` writes one; --environment also takes the path of a file, `local` or `none`")
+            wrong(format!(
+                "there is no uv.lock, pixi.lock or requirements.txt, nor another file of packages, for {}",
+                directory.display()
+            ))
+            .hint("`uv lock` writes one; --environment also takes the path of a file, `local` or `none`")
         }),
         EnvironmentChoice::File(file) => {
             let real = file.canonicalize().map_err(|error| {
@@ -74,6 +86,38 @@ pub(super) fn source(wanted: &WantedEnvironment, command: &[String]) -> Result<O
             Source::at(file, around).map(Some).map_err(wrong)
         }
     }
+}
+
+fn selection(wanted: &WantedEnvironment) -> Selection {
+    Selection {
+        extras: wanted.extras.clone(),
+        groups: wanted.groups.clone(),
+        all_packages: wanted.all_packages,
+    }
+}
+
+/// Whether tasks get the project of their environment's source.
+fn is_sent(source: &Source, wanted: &WantedEnvironment) -> bool {
+    wanted
+        .project
+        .as_ref()
+        .is_some_and(|project| project.canonicalize().is_ok_and(|real| real == source.root))
+}
+
+/// Uploads the layer for scripts that start their own environment.
+pub(super) async fn send_launchers(
+    source: &Source,
+    wanted: &WantedEnvironment,
+    site: Site<'_>,
+) -> Result<BlobRequest, Error> {
+    let archive =
+        grey_environment::launchers(source, &selection(wanted), is_sent(source, wanted)).map_err(wrong)?;
+    let mut inputs = Inputs::default();
+    let layer = inputs.add_bytes(archive);
+    if site.mode != Mode::LookUp {
+        upload::send(&inputs, site.client, site.reporter).await?;
+    }
+    Ok(layer)
 }
 
 /// The steps that make an environment.
@@ -92,20 +136,48 @@ impl<'a> Recipe<'a> {
         wanted: &WantedEnvironment,
         walk: &Walk,
         is_local_cluster: bool,
+        refreshes: bool,
     ) -> Result<Recipe<'a>, Error> {
-        let selection = Selection { extras: wanted.extras.clone(), groups: wanted.groups.clone() };
+        let WantedEnvironment { python, index_strategy, tools, .. } = wanted.clone();
+        let earlier = Record::of_python(&source.file).read().filter(|_| !refreshes);
+        let earlier = earlier.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let choices = Choices { selection: selection(wanted), python, index_strategy, tools, earlier };
         let settings = Settings::of_user(is_local_cluster).map_err(wrong)?;
-        let plan = grey_environment::plan(source, &selection, &settings).map_err(wrong)?;
-        let is_sent = wanted
-            .project
-            .as_ref()
-            .is_some_and(|project| project.canonicalize().is_ok_and(|real| real == source.root));
+        let mut plan = grey_environment::plan(source, &choices, &settings).map_err(wrong)?;
+        let is_of_uv_lock = source.kind == Kind::Uv && is_locked(source);
+        if !is_of_uv_lock && !matches!(wanted.choice, EnvironmentChoice::File(_)) {
+            plan.warnings.extend(source.better_files().first().map(|other| {
+                format!(
+                    "the environment comes from {}, not from {other}; name either in --environment or in the project's defaults",
+                    file_name(&source.file)
+                )
+            }));
+        }
+        let is_sent = is_sent(source, wanted);
         let notes = cache_directory().map(|cache| cache.join("builds"));
         let walk = &Walk { is_confined: walk.is_confined || !is_sent, ..walk.clone() };
         let with_code = |step| ProjectBuild::plan(source, step, walk, notes.as_deref()).map_err(wrong);
         let metadata = plan.metadata.clone().map(with_code).transpose()?;
         let project = plan.project.clone().filter(|_| is_sent).map(with_code).transpose()?;
         Ok(Recipe { source, plan, metadata, project })
+    }
+
+    /// Builds have no GPU, so a tool that looks for one would choose packages for CPUs.
+    pub(super) fn check_for_gpus(&self, reporter: &dyn Reporter) -> Result<(), Error> {
+        match self.plan.gpu_detection {
+            Some(GpuDetection::TorchBackend) => {
+                return Err(Error::usage(
+                    "uv's torch-backend `auto` would give this GPU task a PyTorch for CPUs",
+                )
+                .hint("name the backend of your workers, as in UV_TORCH_BACKEND=cu128"));
+            }
+            Some(GpuDetection::Cuda) => reporter.notify(
+                NoticeKind::InputsDiffer,
+                "conda's packages for CUDA need your workers' version of it, as in CONDA_OVERRIDE_CUDA=12.8",
+            ),
+            None => {}
+        }
+        Ok(())
     }
 
     pub(super) async fn build(mut self, mut builder: Builder<'_>) -> Result<Built, Error> {
@@ -145,6 +217,7 @@ impl<'a> Recipe<'a> {
 
     async fn build_packages(&self, builder: &mut Builder<'_>) -> Result<Report, Error> {
         let (step, Site { mode, reporter, .. }) = (&self.plan.packages, builder.site);
+        let earlier_builds = builder.builds;
         let record = Record::of_resolution(&self.source.root, builder.digest_of(&self.plan.requirements)?);
         let kept = record.read().filter(|_| mode != Mode::Refresh);
         let result = match &kept {
@@ -174,7 +247,42 @@ impl<'a> Recipe<'a> {
             have_changed(&self.source.file, &report.resolved) || kept.is_none(),
             reporter,
         );
+        self.report_doubts(&report, builder.builds > earlier_builds, reporter);
+        let python =
+            report.python.clone().map(|version| EarlierPython { asked: self.plan.pythons.clone(), version });
+        let record = Record::of_python(&self.source.file);
+        let bytes = serde_json::to_vec(&python).unwrap_or_default();
+        if record.read().as_ref() != Some(&bytes) {
+            record.write(&bytes);
+        }
         Ok(report)
+    }
+
+    /// Says why the packages may not be those that the user expects.
+    fn report_doubts(&self, report: &Report, is_new: bool, reporter: &dyn Reporter) {
+        let warn = |text: &str| reporter.notify(NoticeKind::InputsDiffer, &harmless(text));
+        report
+            .tool_warnings
+            .iter()
+            .filter(|_| is_new)
+            .for_each(|warning| warn(&format!("the build warns: {warning}")));
+        match &report.unchecked {
+            None if self.plan.has_mirror => warn(
+                "this build did not check your index against the lock file; upgrade the workers, and pass --refresh-environment",
+            ),
+            // Without any hashes, nobody expects a check.
+            Some(unchecked) if is_new && (1..report.packages).contains(&unchecked.len()) => {
+                reporter.note(&harmless(&format!("not checked against a hash: {}", unchecked.join(" "))));
+            }
+            _ => {}
+        }
+        let is_comparable = self.source.kind != Kind::Script && report.unchecked.is_some();
+        let active = self.source.file.parent().filter(|_| is_comparable).and_then(Installed::active);
+        if let Some((active, difference)) =
+            active.as_ref().and_then(|one| Some((one, one.difference(&report.installed)?)))
+        {
+            warn(&format!("{} has other packages than the task: {difference}", file_name(&active.prefix)));
+        }
     }
 
     /// The build gets few of the project's files at first, so that edits do not repeat it. It bounds its own rounds.

@@ -39,6 +39,7 @@ pub struct Environments {
     /// By the wish and the file that it leads to, which depends on the command for a script with inline metadata.
     all: BTreeMap<(WantedEnvironment, Option<PathBuf>), Shared>,
     rehashes: bool,
+    is_like_shell: bool,
 }
 
 impl Environments {
@@ -48,7 +49,11 @@ impl Environments {
         command: &[String],
         reading: &Reading,
     ) -> Result<Environments, Error> {
-        let mut found = Environments { all: BTreeMap::new(), rehashes: reading.rehashes() };
+        let mut found = Environments {
+            all: BTreeMap::new(),
+            rehashes: reading.rehashes(),
+            is_like_shell: flags.is_like_shell(),
+        };
         if let Some(wanted) = flags.environment()? {
             found.add((0, command), &wanted, || Walk {
                 is_confined: flags.has_unnamed_project(),
@@ -59,7 +64,8 @@ impl Environments {
     }
 
     pub fn of_file(prepared: &Prepared, reading: &Reading) -> Result<Environments, Error> {
-        let mut found = Environments { all: BTreeMap::new(), rehashes: reading.rehashes() };
+        let mut found =
+            Environments { all: BTreeMap::new(), rehashes: reading.rehashes(), is_like_shell: false };
         for (position, wanted) in &prepared.environments {
             let command = prepared.request.tasks.get(*position).map_or(&[][..], |task| &task.command);
             let walk = || prepared.inputs.walk_of(wanted.project.as_deref().unwrap_or(Path::new("")));
@@ -90,9 +96,8 @@ impl Environments {
     pub fn describe(&self, target: &Target, reporter: &dyn Reporter) -> Result<(), Error> {
         for ((wanted, _), Shared { source, walk, .. }) in &self.all {
             let path = match source {
-                Some(source) => {
-                    Recipe::read(source, wanted, walk, is_local(target)).map(|_| source.file.clone())?
-                }
+                Some(source) => Recipe::read(source, wanted, walk, is_local(target), false)
+                    .map(|_| source.file.clone())?,
                 None => local::find(wanted, false)?.prefix,
             };
             reporter.note(&format!("the environment comes from {}", harmless(&path.display().to_string())));
@@ -171,6 +176,7 @@ impl Environments {
                 );
             }
             let mut by_placement: Vec<(TaskRequest, Built)> = Vec::new();
+            let mut is_checked = false;
             for position in tasks {
                 let Some(task) = request.tasks.get_mut(*position) else { continue };
                 let placement = match source {
@@ -180,13 +186,25 @@ impl Environments {
                     },
                     None => local::check_architecture(task, &capacity).map(|()| TaskRequest::default())?,
                 };
+                let read =
+                    |source| Recipe::read(source, wanted, walk, is_local(target), mode == Mode::Refresh);
+                if let Some(source) = source.as_ref().filter(|_| !is_checked && wants_gpu(task)) {
+                    read(source)?.check_for_gpus(reporter)?;
+                    is_checked = true;
+                }
                 let known = by_placement.iter().position(|(known, _)| *known == placement);
                 let built = match (known, source) {
                     (Some(known), _) => by_placement.swap_remove(known).1,
                     (None, Some(source)) => {
-                        let recipe = Recipe::read(source, wanted, walk, is_local(target))?;
-                        Box::pin(recipe.build(Builder::new(site, placement.clone(), task.memory_bytes)))
-                            .await?
+                        let recipe = read(source)?;
+                        let builder = Builder::new(site, placement.clone(), task.memory_bytes);
+                        let mut built = Box::pin(recipe.build(builder)).await?;
+                        if self.is_like_shell {
+                            built
+                                .environment_layers
+                                .push(recipe::send_launchers(source, wanted, site).await?);
+                        }
+                        built
                     }
                     (None, None) => local::send(wanted, self.rehashes || mode == Mode::Refresh, site).await?,
                 };
@@ -198,6 +216,10 @@ impl Environments {
         }
         Ok(all)
     }
+}
+
+fn wants_gpu(task: &TaskRequest) -> bool {
+    grey_request::devices(task).unwrap_or_default().0.iter().any(|kind| kind.name == "gpu")
 }
 
 fn is_local(target: &Target) -> bool {

@@ -27,6 +27,10 @@ impl Record {
         Record::new(project, &requirements.to_string())
     }
 
+    pub(super) fn of_python(source: &Path) -> Record {
+        Record::new(source, "python")
+    }
+
     pub(super) fn read(&self) -> Option<Vec<u8>> {
         let file = self.0.as_ref()?;
         // A record that is in use never expires.

@@ -36,6 +36,8 @@ def code_of(path: str, source: bytes) -> bytes:
 
 def main(prefix: str, target: str, share: str, shares: str) -> None:
     gc.disable()
+    # The prefix must not become a place of imports.
+    sys.path[:] = filter(None, sys.path)
     os.chdir(prefix)
     for path in list(modules())[int(share) :: int(shares)]:
         try:

@@ -1,16 +1,21 @@
 //! Builds the first layer inside of a task: the packages and their Python, without the project's own code.
 
 mod files;
+mod hashes;
 mod pixi;
+mod poetry;
 mod prefix;
 mod python;
 mod resolution;
 mod stubs;
 mod uv;
 
+use std::path::Path;
+
 pub(crate) use stubs::read_metadata;
 
 use crate::error::EnvironmentError;
+use crate::installed::Installed;
 use crate::recipe::{Kind, RECIPE_FILE, Recipe};
 use crate::step::REPORT_FILE;
 use crate::text;
@@ -19,14 +24,19 @@ use crate::tools::{BuildTask, read_json, write};
 pub(crate) fn build(task: &BuildTask) -> Result<(), EnvironmentError> {
     let recipe: Recipe = read_json(&task.inputs.join(RECIPE_FILE))?;
     let (tool, (manifest, mut report)) = match recipe.kind {
-        Kind::Pixi => ("pixi", pixi::install(task, &recipe)?),
-        Kind::Uv | Kind::Requirements | Kind::Script => ("uv", uv::install(task, &recipe)?),
+        Kind::Pixi | Kind::Conda => ("pixi", pixi::install(task, &recipe)?),
+        Kind::Uv | Kind::Requirements | Kind::Script | Kind::Poetry | Kind::Pylock => {
+            ("uv", uv::install(task, &recipe)?)
+        }
     };
     if let Some(lock) = recipe.lock.filter(|_| !report.resolved.is_empty()) {
         report.warnings.push(format!(
             "{lock} is out of date, so the build chose versions as `{tool} run` does; run `{tool} lock` to record them"
         ));
     }
+    report.tool_warnings = task.warnings();
+    report.installed =
+        Installed::at(Path::new(&manifest.prefix)).map(|built| built.packages()).unwrap_or_default();
     prefix::pack(task, manifest)?;
     write(&task.out.join(REPORT_FILE), text::json(&report)?)
 }

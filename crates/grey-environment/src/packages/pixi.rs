@@ -1,20 +1,26 @@
-//! Installs an environment of pixi, and records its activation.
+//! Installs an environment of pixi or conda, and records its activation.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use grey_image_manifest::layer::{LayerManifest, PROJECT_VARIABLE};
 use serde::Deserialize;
 
+use super::prefix::Package;
 use super::{files, prefix, resolution, stubs};
 use crate::error::EnvironmentError;
-use crate::recipe::{FILES_DIRECTORY, Recipe};
+use crate::recipe::{FILES_DIRECTORY, Kind, PIP_SECTION_FILE, Recipe};
 use crate::step::Report;
 use crate::text;
-use crate::tools::BuildTask;
+use crate::tools::{BuildTask, numbers, write};
 
 /// Variables of the activation that describe the build's own shell.
 const OF_THE_SHELL: [&str; 7] = ["PIXI_EXE", "PIXI_IN_SHELL", "PIXI_PROMPT", "PWD", "OLDPWD", "SHLVL", "_"];
+
+/// The directory of the workspace that stands for an `environment.yml`.
+pub(super) const CONDA_WORKSPACE: &str = "grey-conda";
+/// Earlier versions do not check the hashes of packages from PyPI.
+const CHECKING_PIXI: [u32; 2] = [0, 71];
 
 #[derive(Deserialize)]
 struct Activation {
@@ -27,18 +33,22 @@ pub(super) fn install(
 ) -> Result<(LayerManifest, Report), EnvironmentError> {
     let name = recipe.selection.groups.first().map_or("default", String::as_str);
     // Pixi chooses the prefix below its workspace, so the workspace gets the padding.
-    let below = Path::new(&recipe.directory).join(".pixi/envs").join(name);
+    let is_conda = recipe.kind == Kind::Conda;
+    let workspace = if is_conda { CONDA_WORKSPACE } else { &recipe.directory };
+    let below = Path::new(workspace).join(".pixi/envs").join(name);
     let root = task.padded_directory("/project/".len() + below.as_os_str().len())?.join("project");
     let prefix = root.join(below);
     stubs::lay_out(task, recipe, &root)?;
-    resolution::restore(task, &root, "")?;
+    let manifest_file = if is_conda {
+        import(task, &root.join(&recipe.file), &root.join(workspace))?
+    } else {
+        root.join(&recipe.file)
+    };
+    let pins = resolution::restore(task, &root, "")?;
     let pixi = |arguments: &[&str]| {
         let mut pixi = task.pixi()?;
-        pixi.args(arguments)
-            .arg(format!("--environment={name}"))
-            .arg("--manifest-path")
-            .arg(root.join(&recipe.file));
-        pixi.current_dir(root.join(&recipe.directory));
+        pixi.args(arguments).arg(format!("--environment={name}")).arg("--manifest-path").arg(&manifest_file);
+        pixi.current_dir(root.join(workspace));
         // The build has no GPU, though its tasks may.
         if !task.settings.variables.contains_key("CONDA_OVERRIDE_CUDA") {
             pixi.env("CONDA_OVERRIDE_CUDA", "99");
@@ -53,12 +63,21 @@ pub(super) fn install(
         EnvironmentError::Unsupported(format!("cannot read the output of `pixi shell-hook`: {error}"))
     })?;
 
+    let pip_section = root.join(&recipe.directory).join(PIP_SECTION_FILE);
+    if is_conda && pip_section.exists() {
+        let mut uv = task.uv()?;
+        // Packages may need the environment's compilers and libraries.
+        uv.envs(&activation.environment_variables).current_dir(root.join(&recipe.directory));
+        uv.args(["pip", "install", "--no-compile-bytecode", "--python"]).arg(prefix.join("bin/python"));
+        super::uv::add_requirements(&mut uv, recipe, &pip_section, &pins)?;
+        task.run(super::python::without_preference(&mut uv))?;
+    }
+
     let mut report = report(task, recipe, &root, &prefix)?;
-    resolution::record(task, recipe, &root, &report)?;
     let mut manifest = LayerManifest { prefix: prefix.display().to_string(), ..LayerManifest::default() };
     let inherited = std::env::var("PATH").unwrap_or_default();
     for (name, value) in activation.environment_variables {
-        if OF_THE_SHELL.contains(&name.as_str()) {
+        if OF_THE_SHELL.contains(&name.as_str()) || (is_conda && name.starts_with("PIXI_")) {
             continue;
         }
         let project = format!("${PROJECT_VARIABLE}");
@@ -81,23 +100,55 @@ pub(super) fn install(
     Ok((manifest, report))
 }
 
+/// Turns an `environment.yml` into a workspace, and returns its manifest.
+fn import(task: &BuildTask, file: &Path, workspace: &Path) -> Result<PathBuf, EnvironmentError> {
+    task.run(task.pixi()?.args(["init", "--import"]).arg(file).arg(workspace))?;
+    let manifest = workspace.join("pixi.toml");
+    // Conda would ask the machine's driver.
+    if let Some(version) = task.settings.variables.get("CONDA_OVERRIDE_CUDA") {
+        let mut table = text::table(&manifest)?;
+        let cuda = toml::Table::from_iter([("cuda".to_owned(), version.as_str().into())]);
+        table.insert("system-requirements".to_owned(), cuda.into());
+        write(&manifest, table.to_string())?;
+    }
+    Ok(manifest)
+}
+
+/// Also records the resolution.
 fn report(task: &BuildTask, recipe: &Recipe, root: &Path, prefix: &Path) -> Result<Report, EnvironmentError> {
     let mut packages = prefix::finish_site(prefix)?;
     for record in files::list(&prefix.join("conda-meta"))? {
         let without_build = files::name(&record).strip_suffix(".json").and_then(|stem| stem.rsplit_once('-'));
         let package = without_build.and_then(|(rest, _)| rest.rsplit_once('-'));
-        packages.extend(package.map(|(name, version)| (name.to_owned(), version.to_owned())));
+        packages.extend(package.map(|(name, version)| Package {
+            name: name.to_owned(),
+            version: version.to_owned(),
+            commit: None,
+            is_conda: true,
+        }));
     }
-    let python = packages.iter().find(|(name, _)| name == "python").map(|(_, version)| version.clone());
-    let mut report = Report { python, packages: packages.len(), ..Report::default() };
     let lock_in = |root: &Path| recipe.lock.as_ref().map(|lock| text::read(&root.join(lock))).transpose();
     let before = lock_in(&task.inputs.join(FILES_DIRECTORY))?;
-    if before.is_none() || before != lock_in(root)? {
-        // Every version of the format has the URLs of packages, whose file names start with name and version.
-        let plain = |text: &str| text.to_ascii_lowercase().replace(['_', '.'], "-");
-        let before = plain(&before.unwrap_or_default());
-        packages.retain(|(name, version)| !before.contains(&plain(&format!("/{name}-{version}-"))));
-        report.resolved = packages.iter().map(|(name, version)| format!("{name}=={version}")).collect();
-    }
-    Ok(report)
+    let is_current = before.is_some() && before == lock_in(root)?;
+    // Every version of the format has the URLs of packages, whose file names start with name and version.
+    let plain = |text: &str| text.to_ascii_lowercase().replace(['_', '.'], "-");
+    let before = plain(&before.unwrap_or_default());
+    let is_locked = |package: &Package| {
+        is_current || before.contains(&plain(&format!("/{}-{}-", package.name, package.version)))
+    };
+    let resolved = Vec::from_iter(packages.iter().filter(|package| !is_locked(package)));
+    resolution::record(task, recipe, root, "", &resolved)?;
+    let checks_all = numbers(task.pixi_version())[..] >= CHECKING_PIXI[..];
+    let is_checked = |package: &Package| {
+        is_locked(package) && package.commit.is_none() && (package.is_conda || checks_all)
+    };
+    Ok(Report {
+        python: packages.iter().find(|package| package.name == "python").map(|python| python.version.clone()),
+        packages: packages.len(),
+        resolved: resolved.iter().map(ToString::to_string).collect(),
+        unchecked: Some(
+            packages.iter().filter(|package| !is_checked(package)).map(ToString::to_string).collect(),
+        ),
+        ..Report::default()
+    })
 }

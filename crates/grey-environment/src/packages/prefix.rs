@@ -1,5 +1,6 @@
 //! Turns an installed prefix into a layer.
 
+use std::fmt;
 use std::fs::{self, File};
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
@@ -10,12 +11,30 @@ use grey_image_manifest::layer::LayerManifest;
 use super::files;
 use super::stubs::STUB_MARK;
 use crate::error::EnvironmentError;
+use crate::installed::origin;
 use crate::layer::{Packer, SITE_HOOK, SITE_HOOK_FILE};
 use crate::step::LAYER_FILE;
-use crate::text::package_name;
+use crate::text::{self, package_name};
 use crate::tools::{BuildTask, numbers, write};
 
-const MAX_COMPILERS: usize = 8;
+/// The bytecode of a module depends on what its process has compiled before, so this must not depend on the machine.
+const SHARES: usize = 8;
+
+/// A package that a build has installed.
+pub(super) struct Package {
+    pub name: String,
+    pub version: String,
+    /// Its commit, if it comes from a repository.
+    pub commit: Option<String>,
+    pub is_conda: bool,
+}
+
+impl fmt::Display for Package {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}=={}", self.name, self.version)?;
+        self.commit.iter().try_for_each(|commit| write!(formatter, "@{commit:.12}"))
+    }
+}
 
 /// The prefix's `site-packages`. An environment of pixi may have no Python.
 fn site_packages(prefix: &Path) -> Result<Option<PathBuf>, EnvironmentError> {
@@ -24,8 +43,8 @@ fn site_packages(prefix: &Path) -> Result<Option<PathBuf>, EnvironmentError> {
     Ok(pythons.map(|path| path.join("site-packages")).find(|path| path.is_dir()))
 }
 
-/// Replaces the stubs by the hook for the project's layer. Returns name and version of the packages from uv.
-pub(super) fn finish_site(prefix: &Path) -> Result<Vec<(String, String)>, EnvironmentError> {
+/// Replaces the stubs by the hook for the project's layer. Returns the packages from uv.
+pub(super) fn finish_site(prefix: &Path) -> Result<Vec<Package>, EnvironmentError> {
     let Some(site) = site_packages(prefix)? else { return Ok(Vec::new()) };
     write(&site.join(SITE_HOOK_FILE), SITE_HOOK)?;
     let mut packages = Vec::new();
@@ -38,10 +57,39 @@ pub(super) fn finish_site(prefix: &Path) -> Result<Vec<(String, String)>, Enviro
         if path.join(STUB_MARK).exists() {
             fs::remove_dir_all(&path).map_err(EnvironmentError::io(&path))?;
         } else if fs::read(path.join("INSTALLER")).is_ok_and(|installer| installer.starts_with(b"uv")) {
-            packages.push((package_name(name), version.to_owned()));
+            let commit =
+                origin(&path).pointer("/vcs_info/commit_id").and_then(|id| Some(id.as_str()?.to_owned()));
+            packages.push(Package {
+                name: package_name(name),
+                version: version.to_owned(),
+                commit,
+                is_conda: false,
+            });
+            forget_the_build(&path)?;
         }
     }
     Ok(packages)
+}
+
+/// Removes the paths and times of this build from a `.dist-info` directory.
+fn forget_the_build(directory: &Path) -> Result<(), EnvironmentError> {
+    let is_local = origin(directory)["url"].as_str().is_some_and(|url| url.starts_with("file:"));
+    let removed = Vec::from_iter(["uv_cache.json"].into_iter().chain(is_local.then_some("direct_url.json")));
+    for file in removed.iter().map(|name| directory.join(name)).filter(|file| file.exists()) {
+        fs::remove_file(&file).map_err(EnvironmentError::io(&file))?;
+    }
+    let record = directory.join("RECORD");
+    let old = text::read(&record)?;
+    let mut lines = Vec::new();
+    for line in old.lines() {
+        match line.rsplitn(3, ',').last().unwrap_or(line) {
+            path if removed.iter().any(|name| path.ends_with(&format!(".dist-info/{name}"))) => {}
+            // Scripts have the prefix. Their digests are optional.
+            path if path.starts_with("../") => lines.push(format!("{path},,\n")),
+            _ => lines.push(format!("{line}\n")),
+        }
+    }
+    write(&record, lines.concat())
 }
 
 /// Writes the layer. Tasks cannot store bytecode in it, so that is compiled meanwhile.
@@ -51,19 +99,26 @@ pub(super) fn pack(task: &BuildTask, mut manifest: LayerManifest) -> Result<(), 
     let (path, bytecode) = (task.out.join(LAYER_FILE), task.scratch.join("bytecode"));
     fs::create_dir(&bytecode).map_err(EnvironmentError::io(&bytecode))?;
     let file = File::create(&path).map_err(EnvironmentError::io(&path))?;
-    let mut packer = Packer::new(BufWriter::with_capacity(1 << 20, file), &manifest.prefix);
+    let mut packer = Packer::relocating(BufWriter::with_capacity(1 << 20, file), &manifest.prefix);
     // Older versions cannot validate bytecode by anything but times.
     let version = site_packages(&prefix)?.and_then(|site| Some(numbers(files::name(site.parent()?))));
     let can_compile = version >= Some(vec![3, 7]) && prefix.join("bin/python").exists();
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let shares = if can_compile { cpus.min(MAX_COMPILERS) } else { 0 };
+    let threads = if can_compile { cpus.min(SHARES) } else { 0 };
     let compile = |share: usize| {
         let mut python = Command::new(prefix.join("bin/python"));
-        python.args(["-ISB", "-Wignore", "-c", include_str!("bytecode.py")]).args([&prefix, &bytecode]);
-        task.run(python.args([share.to_string(), shares.to_string()]))
+        // The order of a set of constants follows the seed, which `-I` would ignore.
+        python
+            .env_remove("PYTHONHOME")
+            .env_remove("PYTHONPATH")
+            .env_remove("PYTHONOPTIMIZE")
+            .env("PYTHONHASHSEED", "0");
+        python.args(["-sSB", "-Wignore", "-c", include_str!("bytecode.py")]).args([&prefix, &bytecode]);
+        task.run(python.args([share.to_string(), SHARES.to_string()]))
     };
     std::thread::scope(|scope| {
-        let compilers: Vec<_> = (0..shares).map(|share| scope.spawn(move || compile(share))).collect();
+        let shares = |first: usize| (first..SHARES).step_by(threads).try_for_each(compile);
+        let compilers: Vec<_> = (0..threads).map(|first| scope.spawn(move || shares(first))).collect();
         packer.tree("", &prefix, &|name| !name.ends_with("/__pycache__"))?;
         compilers
             .into_iter()

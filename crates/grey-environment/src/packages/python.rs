@@ -36,6 +36,15 @@ pub(super) fn find(
         None if versions.is_empty() => vec!["3"],
         None => versions.iter().map(String::as_str).collect(),
     };
+    search(task, &versions, directory)
+}
+
+/// The same, whatever the user's `UV_PYTHON` says.
+pub(super) fn search(
+    task: &BuildTask,
+    versions: &[&str],
+    directory: &Path,
+) -> Result<PathBuf, EnvironmentError> {
     let mut pyenv =
         task.settings.pyenv_pythons.as_deref().and_then(|all| files::list(all).ok()).unwrap_or_default();
     pyenv.sort_by_key(|path| Reverse(numbers(files::name(path))));
@@ -54,7 +63,7 @@ pub(super) fn find(
             ran.status.success().then(|| String::from_utf8_lossy(&ran.stdout).trim().into()),
         )
     };
-    for version in &versions {
+    for version in versions {
         if let Some(program) = search(version, task.settings.uv_pythons.as_ref().unwrap_or(&downloads))? {
             return Ok(program);
         }
@@ -64,6 +73,8 @@ pub(super) fn find(
             return Ok(program);
         }
     }
+    // If uv fails for another reason, such as wrong settings, this says so.
+    task.run(uv(&downloads)?.arg("dir").arg("--quiet"))?;
     Err(EnvironmentError::Unsupported(format!(
         "the worker has no Python {}, and uv could not download it; install it there, set UV_PYTHON_INSTALL_MIRROR, \
          or use the environment `local`",

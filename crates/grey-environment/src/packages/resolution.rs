@@ -5,16 +5,24 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
+use super::pixi::CONDA_WORKSPACE;
+use super::prefix::Package;
 use crate::error::EnvironmentError;
 use crate::recipe::{Kind, Recipe};
-use crate::step::{RESOLUTION_FILE, Report};
+use crate::step::RESOLUTION_FILE;
 use crate::text;
 use crate::tools::{BuildTask, read_json, write};
 
 #[derive(Serialize, Deserialize)]
 enum Resolution {
     /// The lock file that the tool has written, below the project's root.
-    Lock { path: String, content: String },
+    Lock {
+        path: String,
+        content: String,
+        /// The versions for the section `pip` of an `environment.yml`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pins: Vec<String>,
+    },
     /// Requirements files and scripts have no lock file. Their versions may not exist for another platform.
     Versions { platform: String, pins: Vec<String> },
 }
@@ -27,7 +35,7 @@ fn platform(python: &str) -> String {
 pub(super) fn restore(task: &BuildTask, root: &Path, python: &str) -> Result<Vec<String>, EnvironmentError> {
     let file = task.inputs.join(RESOLUTION_FILE);
     match file.exists().then(|| read_json(&file)).transpose()? {
-        Some(Resolution::Lock { path, content }) => write(&root.join(path), content).map(|()| Vec::new()),
+        Some(Resolution::Lock { path, content, pins }) => write(&root.join(path), content).map(|()| pins),
         Some(Resolution::Versions { platform: earlier, pins }) if earlier == platform(python) => Ok(pins),
         _ => Ok(Vec::new()),
     }
@@ -38,10 +46,11 @@ pub(super) fn record(
     task: &BuildTask,
     recipe: &Recipe,
     root: &Path,
-    report: &Report,
+    python: &str,
+    resolved: &[&Package],
 ) -> Result<(), EnvironmentError> {
     let out = task.out.join(RESOLUTION_FILE);
-    if report.resolved.is_empty() {
+    if resolved.is_empty() {
         return write(&out, "");
     }
     let nearest = |name: &str| {
@@ -51,20 +60,28 @@ pub(super) fn record(
     let lock = recipe.lock.clone().or_else(|| match recipe.kind {
         Kind::Uv => nearest("uv.lock"),
         Kind::Pixi => nearest("pixi.lock"),
-        Kind::Requirements | Kind::Script => None,
+        Kind::Conda => Some(format!("{CONDA_WORKSPACE}/pixi.lock")),
+        Kind::Requirements | Kind::Script | Kind::Poetry | Kind::Pylock => None,
     });
+    let from_index = resolved.iter().filter(|package| !package.is_conda);
+    let mut pins = from_index.map(|package| format!("{}=={}", package.name, package.version)).collect();
     let resolution = match lock {
-        Some(path) => Resolution::Lock { content: text::read(&root.join(&path))?, path },
-        None => Resolution::Versions {
-            platform: platform(report.python.as_deref().unwrap_or_default()),
-            pins: report.resolved.clone(),
-        },
+        Some(path) => {
+            if recipe.kind != Kind::Conda {
+                pins = Vec::new();
+            }
+            Resolution::Lock { content: text::read(&root.join(&path))?, path, pins }
+        }
+        None => Resolution::Versions { platform: platform(python), pins },
     };
     write(&out, text::json(&resolution)?)
 }
 
 /// Adds constraints to the build's copy of a script, because `uv sync` has no flag for them.
 pub(super) fn constrain_script(file: &Path, pins: Vec<String>) -> Result<(), EnvironmentError> {
+    if pins.is_empty() {
+        return Ok(());
+    }
     let mut metadata = crate::source::script::metadata(file)?;
     let settings = ["tool", "uv"]
         .into_iter()

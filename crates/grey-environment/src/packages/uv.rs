@@ -1,14 +1,17 @@
-//! Installs a project, a requirements file or a script with uv.
+//! Installs the packages of a source with uv.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
 use grey_image_manifest::layer::LayerManifest;
 use toml::Value;
 
-use super::{prefix, python, resolution, stubs};
+use super::prefix::Package;
+use super::{files, hashes, poetry, prefix, python, resolution, stubs};
 use crate::error::EnvironmentError;
-use crate::recipe::{FILES_DIRECTORY, Kind, Recipe};
+use crate::recipe::{FILES_DIRECTORY, Kind, Recipe, Selection};
+use crate::source::{is_archive, requirements};
 use crate::step::Report;
 use crate::text;
 use crate::tools::{BuildTask, write};
@@ -25,40 +28,87 @@ pub(super) fn install(
         python::carry(task, &python::find(task, &recipe.pythons, &directory)?, &venv.join("python"))?;
     python::create_venv(task, &python.program, &venv)?;
 
-    let mut uv = task.uv()?;
-    add_arguments(&mut uv, recipe, &root);
-    match resolution::restore(task, &root, &python.version)? {
-        pins if pins.is_empty() => {}
-        pins if recipe.kind == Kind::Script => resolution::constrain_script(&root.join(&recipe.file), pins)?,
-        pins => {
-            // Uv splits the value of this flag at spaces, which an absolute path may have.
-            write(&directory.join("grey-constraints.txt"), pins.join("\n"))?;
-            uv.arg("--constraints=grey-constraints.txt");
-        }
-    }
-    // Given the path of the environment's own Python, uv never replaces the environment.
-    uv.arg("--no-compile-bytecode").arg("--python").arg(venv.join("bin/python"));
-    uv.current_dir(&directory).env("VIRTUAL_ENV", &venv).env("UV_PROJECT_ENVIRONMENT", &venv);
-    task.run(python::without_preference(&mut uv))?;
-
-    let packages = prefix::finish_site(&venv)?;
+    let pins = resolution::restore(task, &root, &python.version)?;
+    let uv = |arguments: &[&str]| {
+        let mut uv = task.uv()?;
+        // Given the path of the environment's own Python, uv never replaces the environment.
+        uv.args(arguments).arg("--python").arg(venv.join("bin/python"));
+        uv.current_dir(&directory).env("VIRTUAL_ENV", &venv).env("UV_PROJECT_ENVIRONMENT", &venv);
+        python::without_preference(&mut uv);
+        Ok::<_, EnvironmentError>(uv)
+    };
     let lock = recipe.lock.as_ref().map(|lock| text::table(&task.inputs.join(FILES_DIRECTORY).join(lock)));
     let lock = lock.transpose()?.unwrap_or_default();
-    let is_fixed = |name: &String, version: &str| match recipe.lock {
-        None => recipe.pinned.contains(name),
-        Some(_) => text::items(lock.get("package")).iter().any(|package| {
-            let field = |key| package.get(key).and_then(Value::as_str);
-            field("name") == Some(name) && field("version").is_none_or(|locked| locked == version)
+    let file = root.join(&recipe.file);
+    let mut install = match recipe.kind {
+        Kind::Uv | Kind::Script => uv(&["sync"])?,
+        _ => uv(&["pip", "install"])?,
+    };
+    match recipe.kind {
+        Kind::Uv | Kind::Script => {
+            let mut relock = uv(&["lock"])?;
+            if recipe.kind == Kind::Script {
+                resolution::constrain_script(&file, pins)?;
+                relock.arg("--script").arg(&file);
+                install.args(["--active", "--script"]).arg(&file);
+            }
+            let is_frozen = task.settings.variables.get("UV_FROZEN").is_some_and(|value| value == "1");
+            if let Some(name) = recipe.lock.as_ref().filter(|_| !is_frozen) {
+                // This treats a stale lock file as `uv run` does.
+                task.run(relock.env_remove("VIRTUAL_ENV"))?;
+                let mut new = text::table(&root.join(name))?;
+                if new != lock {
+                    hashes::enforce(&lock, &mut new);
+                    write(&root.join(name), new.to_string())?;
+                }
+                install.arg("--frozen").env_remove("UV_LOCKED");
+            }
+            select(&mut install, &recipe.selection);
+        }
+        Kind::Poetry => {
+            poetry::export(task, &directory, &recipe.selection)?;
+            // The hashes decide, so any index may serve a file.
+            install.args([
+                "--no-deps",
+                "--index-strategy=unsafe-best-match",
+                "--requirements",
+                poetry::EXPORT_FILE,
+            ]);
+        }
+        Kind::Pylock => select(install.arg("--requirements").arg(&file), &recipe.selection),
+        _ => add_requirements(&mut install, recipe, &file, &pins)?,
+    }
+    task.run(install.arg("--no-compile-bytecode"))?;
+
+    let packages = prefix::finish_site(&venv)?;
+    let is_fixed = |package: &Package| match recipe.kind {
+        Kind::Poetry | Kind::Pylock => true,
+        _ if recipe.lock.is_none() => recipe.pinned.contains(&package.name),
+        _ => text::items(lock.get("package")).iter().any(|locked| {
+            let field = |key| locked.get(key).and_then(Value::as_str);
+            field("name") == Some(&package.name)
+                && field("version").is_none_or(|locked| locked == package.version)
         }),
     };
-    let resolved = packages.iter().filter(|(name, version)| !is_fixed(name, version));
+    let hashed = if matches!(recipe.kind, Kind::Requirements | Kind::Poetry) {
+        hashed_below(&root)?
+    } else {
+        BTreeSet::new()
+    };
+    let is_checked = |package: &Package| {
+        hashed.contains(&package.name) || hashes::has(&lock, &package.name, &package.version)
+    };
+    let resolved = Vec::from_iter(packages.iter().filter(|package| !is_fixed(package)));
+    resolution::record(task, recipe, &root, &python.version, &resolved)?;
     let report = Report {
         python: Some(python.version),
         packages: packages.len(),
-        resolved: resolved.map(|(name, version)| format!("{name}=={version}")).collect(),
-        warnings: Vec::new(),
+        resolved: resolved.iter().map(ToString::to_string).collect(),
+        unchecked: Some(
+            packages.iter().filter(|package| !is_checked(package)).map(ToString::to_string).collect(),
+        ),
+        ..Report::default()
     };
-    resolution::record(task, recipe, &root, &report)?;
     let mut manifest = LayerManifest { prefix: venv.display().to_string(), ..LayerManifest::default() };
     manifest.variables.insert("VIRTUAL_ENV".to_owned(), manifest.prefix.clone());
     for (name, directory) in [("PATH", Some(venv.join("bin"))), ("LD_LIBRARY_PATH", python.library_path)] {
@@ -69,23 +119,44 @@ pub(super) fn install(
     Ok((manifest, report))
 }
 
-/// Without `--frozen`, uv treats a stale lock file as `uv run` does.
-fn add_arguments(uv: &mut Command, recipe: &Recipe, root: &Path) {
-    if recipe.kind == Kind::Requirements {
-        uv.args(["pip", "install", "--requirements"]).arg(root.join(&recipe.file));
-        // As with pip, the file's index wins over the user's.
-        uv.args(recipe.index_url.iter().map(|url| format!("--default-index={url}")));
-        return;
+/// Adds a requirements file to `uv pip install`, with the versions of an earlier build.
+pub(super) fn add_requirements(
+    uv: &mut Command,
+    recipe: &Recipe,
+    file: &Path,
+    pins: &[String],
+) -> Result<(), EnvironmentError> {
+    uv.arg("--requirements").arg(file);
+    // As with pip, the file's index wins over the user's.
+    uv.args(recipe.index_url.iter().map(|url| format!("--default-index={url}")));
+    if let Some(directory) = uv.get_current_dir().filter(|_| !pins.is_empty()) {
+        // Uv splits the value of this flag at spaces, which an absolute path may have.
+        write(&directory.join("grey-constraints.txt"), pins.join("\n"))?;
+        uv.arg("--constraints=grey-constraints.txt");
     }
-    uv.arg("sync");
-    if recipe.kind == Kind::Script {
-        uv.args(["--active", "--script"]).arg(root.join(&recipe.file));
-    }
-    for (option, names) in [("extra", &recipe.selection.extras), ("group", &recipe.selection.groups)] {
+    Ok(())
+}
+
+fn select(uv: &mut Command, selection: &Selection) {
+    uv.args(selection.all_packages.then_some("--all-packages"));
+    for (option, names) in [("extra", &selection.extras), ("group", &selection.groups)] {
         if names.iter().any(|name| name == "*") {
             uv.arg(format!("--all-{option}s"));
         } else {
             uv.args(names.iter().map(|name| format!("--{option}={name}")));
         }
     }
+}
+
+/// The packages with hashes in the requirements files of a directory, which has only the files that a build needs.
+fn hashed_below(directory: &Path) -> Result<BTreeSet<String>, EnvironmentError> {
+    let mut names = BTreeSet::new();
+    for path in files::list(directory)? {
+        if path.is_dir() {
+            names.extend(hashed_below(&path)?);
+        } else if !is_archive(files::name(&path)) {
+            names.extend(requirements::hashed(&text::read(&path)?));
+        }
+    }
+    Ok(names)
 }

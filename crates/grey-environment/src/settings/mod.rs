@@ -16,7 +16,7 @@ pub(crate) use urls::Urls;
 use user::User;
 
 use crate::error::EnvironmentError;
-use crate::recipe::{Credentials, Login, ToolSettings};
+use crate::recipe::{Credentials, Kind, Login, ToolSettings};
 use crate::text;
 
 /// Variables that choose packages or their origin. Others describe the user's machine, or are secrets.
@@ -28,7 +28,6 @@ const VARIABLES: &[&str] = &[
     "UV_FIND_LINKS",
     "UV_FORK_STRATEGY",
     "UV_FROZEN",
-    "UV_HTTP_TIMEOUT",
     "UV_INDEX",
     "UV_INDEX_STRATEGY",
     "UV_INDEX_URL",
@@ -92,6 +91,13 @@ const FILE_VARIABLES: [(&str, &str); 6] = [
     ("UV_EXCLUDE", "`exclude-dependencies` in [tool.uv]"),
     ("UV_OVERRIDE", "`override-dependencies` in [tool.uv]"),
 ];
+/// The keys of pip that builds get.
+const PIP_KEYS: [&str; 5] = ["extra-index-url", "find-links", "index-url", "no-index", "trusted-host"];
+/// A setting with one of these words in its name is about the user's machine, and cannot change the packages.
+const MACHINE_WORDS: &str = "audit break bytecode cache cert certs check color compile concurrent config dir disable \
+    environment input install installer internal keyring link log modify offline password progress proxy publish quiet \
+    recursion retries root size sync system timeout tls token tool user username venv verbose virtualenv warn wrap";
+const CONNECTION_VARIABLES: [&str; 2] = ["UV_HTTP_RETRIES", "UV_HTTP_TIMEOUT"];
 const PROXY_VARIABLES: [&str; 4] = ["ALL_PROXY", "HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY"];
 
 /// The settings of uv, pip and pixi that a build takes over.
@@ -110,7 +116,25 @@ pub struct Settings {
     proxies: BTreeMap<String, String>,
     hints: Vec<String>,
     /// Settings that stay behind although a build succeeds without them.
-    pub(crate) warnings: Vec<String>,
+    warnings: Vec<String>,
+    /// The other settings of uv that stay behind, and may change the packages.
+    unknown_of_uv: Vec<String>,
+    unknown_of_pip: Vec<String>,
+}
+
+fn may_change_packages(setting: &str) -> bool {
+    let is_of_machine = |word: &str| MACHINE_WORDS.split(' ').any(|known| known.eq_ignore_ascii_case(word));
+    // Options such as `no-install-package` leave packages out.
+    setting.to_ascii_lowercase().replace('_', "-").contains("no-install")
+        || !setting.split(['-', '_']).any(is_of_machine)
+}
+
+impl ToolSettings {
+    /// Whether uv has an index besides those of a project.
+    pub(crate) fn has_index(&self) -> bool {
+        self.variables.keys().any(|name| name.contains("INDEX") || name == "UV_FIND_LINKS")
+            || self.uv.keys().any(|key| key.contains("index") || key == "find-links")
+    }
 }
 
 impl Settings {
@@ -129,6 +153,12 @@ impl Settings {
         settings.tools.uv = settings.stripped(&uv)?;
         settings.tools.pixi =
             settings.stripped(&text::only(Some(&user.pixi_settings()?.into()), PIXI_KEYS))?;
+        let keys =
+            text::entries(Some(&all)).chain(text::entries(all.get("pip"))).map(|(key, _)| key.as_str());
+        let unknown = keys.filter(|key| !UV_KEYS.contains(key) && !["pip", "required-version"].contains(key));
+        settings
+            .unknown_of_uv
+            .extend(unknown.filter(|key| may_change_packages(key)).map(|key| format!("uv's {key}")));
         settings.take_pip(&user.pip_settings()?, is_local);
         let hosts = user.get("GREY_INDEX_HOSTS").unwrap_or_default().split([',', ' ']);
         settings.trusted.extend(hosts.filter(|host| !host.is_empty()).map(urls::host_of));
@@ -152,6 +182,13 @@ impl Settings {
         for (name, value) in &user.variables {
             if VARIABLES.contains(&name.as_str()) || (is_local && name == "SSL_CERT_FILE") {
                 self.tools.variables.insert(name.clone(), self.urls.strip(value));
+            } else if CONNECTION_VARIABLES.contains(&name.as_str()) {
+                self.proxies.insert(name.clone(), value.clone());
+            } else if name.starts_with("UV_")
+                && may_change_packages(name)
+                && FILE_VARIABLES.iter().all(|(known, _)| known != name)
+            {
+                self.unknown_of_uv.push(name.clone());
             }
             if name == "UV_INDEX" || name == "UV_DEFAULT_INDEX" {
                 for (name, url) in value.split_whitespace().filter_map(|index| index.split_once('=')) {
@@ -169,6 +206,9 @@ impl Settings {
     }
 
     fn take_pip(&mut self, pip: &BTreeMap<String, String>, is_local: bool) {
+        let unknown = pip.keys().filter(|key| !PIP_KEYS.contains(&key.as_str()) && *key != "constraint");
+        self.unknown_of_pip
+            .extend(unknown.filter(|key| may_change_packages(key)).map(|key| format!("pip's {key}")));
         let words = |key: &str| pip.get(key).into_iter().flat_map(|value| value.split_whitespace());
         for key in ["index-url", "extra-index-url", "find-links"] {
             let mut values = Vec::new();
@@ -197,6 +237,17 @@ impl Settings {
                 .entry("allow-insecure-host")
                 .or_insert(words("trusted-host").collect::<Vec<_>>().into());
         }
+    }
+
+    /// Names the settings that would count for the user's own tool, but not for a build.
+    pub(crate) fn warnings(&self, kind: Kind) -> Vec<String> {
+        let unknown = match kind {
+            Kind::Pixi | Kind::Poetry => Vec::new(),
+            Kind::Uv | Kind::Script | Kind::Pylock => self.unknown_of_uv.clone(),
+            Kind::Requirements | Kind::Conda => [&self.unknown_of_uv[..], &self.unknown_of_pip].concat(),
+        };
+        let line = format!("the build does not get these settings: {}", unknown.join(", "));
+        self.warnings.iter().cloned().chain((!unknown.is_empty()).then_some(line)).collect()
     }
 
     fn stripped(&mut self, table: &Table) -> Result<Table, EnvironmentError> {

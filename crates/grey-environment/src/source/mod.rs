@@ -1,10 +1,14 @@
 //! Finds the file that names a project's packages, and reduces the project to what decides them.
 
+mod conda;
 mod outline;
 mod package;
 mod pixi;
-mod requirements;
+mod poetry;
+mod pylock;
+pub(crate) mod requirements;
 pub(crate) mod script;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod uv;
@@ -12,7 +16,11 @@ mod uv;
 use std::path::{Path, PathBuf};
 
 pub(crate) use outline::Outline;
+#[cfg(feature = "hosting")]
+pub(crate) use outline::is_archive;
+pub use survey::Survey;
 
+use crate::choices::Choices;
 use crate::error::EnvironmentError;
 pub(crate) use crate::recipe::Kind;
 use crate::recipe::Selection;
@@ -47,7 +55,10 @@ impl Source {
                 return Source::at(&directory.join(name), Some(&root)).map(Some);
             }
         }
-        Ok(None)
+        let fallbacks = ["pylock.toml", "environment.yml", "environment.yaml"];
+        let directories = directory.ancestors().take_while(|directory| directory.starts_with(&root));
+        let mut files = directories.flat_map(|directory| fallbacks.map(|name| directory.join(name)));
+        files.find(|file| file.is_file()).map(|file| Source::at(&file, Some(&root))).transpose()
     }
 
     /// The source in this file. Without `root`, the project is the Git work tree, or else the file's directory.
@@ -63,6 +74,9 @@ impl Source {
                 Kind::Pixi
             }
             "uv.lock" | "pyproject.toml" => Kind::Uv,
+            "poetry.lock" => Kind::Poetry,
+            name if name.starts_with("pylock.") && name.ends_with(".toml") => Kind::Pylock,
+            name if name.ends_with(".yml") || name.ends_with(".yaml") => Kind::Conda,
             name if name.ends_with(".py") || script::has_metadata(&file) => Kind::Script,
             name if name.ends_with(".txt") || name.ends_with(".in") || name.starts_with("requirements") => {
                 Kind::Requirements
@@ -70,17 +84,31 @@ impl Source {
             _ => {
                 return Err(EnvironmentError::invalid(
                     &file,
-                    "an environment comes from uv.lock, pixi.lock, a requirements.txt or a script with inline \
-                     metadata; export a requirements.txt with your tool, or use the environment `local`",
+                    "an environment comes from uv.lock, pixi.lock, poetry.lock, pylock.toml, environment.yml, a \
+                     requirements.txt or a script with inline metadata; export a requirements.txt with your tool, or use the environment `local`",
                 ));
             }
         };
         Ok(Source { kind, file, root })
     }
 
-    pub(crate) fn outline(&self, selection: &Selection) -> Result<Outline, EnvironmentError> {
+    pub(crate) fn outline(&self, choices: &Choices) -> Result<Outline, EnvironmentError> {
         let mut outline = Outline::new(&self.root, self.kind);
-        let mut selection = selection.clone();
+        match &choices.python {
+            Some(python) if !outline::is_python_version(python) => {
+                return Err(EnvironmentError::Unsupported(format!(
+                    "`python` takes a version such as 3.12, not `{python}`"
+                )));
+            }
+            Some(_) if matches!(self.kind, Kind::Pixi | Kind::Conda) => {
+                outline.warnings.push(
+                    "`python` has no effect; conda and pixi take it from their dependencies".to_owned(),
+                );
+            }
+            python => outline.python.clone_from(python),
+        }
+        let mut selection = choices.selection.clone();
+        selection.all_packages &= self.kind == Kind::Uv;
         for names in [&mut selection.extras, &mut selection.groups] {
             names.sort();
             names.dedup();
@@ -90,14 +118,21 @@ impl Source {
             Kind::Pixi => pixi::describe(&mut outline, parent(&self.file), selection)?,
             // A script stands alone, also in a project whose defaults select extras.
             Kind::Script => script::describe(&mut outline, &self.file)?,
-            Kind::Requirements if selection == Selection::default() => {
-                requirements::describe(&mut outline, &self.file)?
+            Kind::Poetry => {
+                outline.recipe.selection = selection;
+                poetry::describe(&mut outline, parent(&self.file))?;
             }
-            Kind::Requirements => {
+            Kind::Pylock => {
+                outline.recipe.selection = selection;
+                pylock::describe(&mut outline, &self.file)?;
+            }
+            Kind::Requirements | Kind::Conda if selection != Selection::default() => {
                 let problem =
-                    "a requirements file has no extras or groups; add a line such as `-e .[NAME]` to it";
+                    "this file has no extras or groups; add a line such as `-e .[NAME]` for pip to it";
                 return Err(EnvironmentError::invalid(&self.file, problem));
             }
+            Kind::Requirements => requirements::describe(&mut outline, &self.file)?,
+            Kind::Conda => conda::describe(&mut outline, &self.file)?,
         }
         Ok(outline)
     }
@@ -118,7 +153,7 @@ fn file_in(directory: &Path, root: &Path) -> Result<Option<&'static str>, Enviro
     if first(&["pyproject.toml", "pixi.toml"]).is_none() && (is_below("uv.lock") || is_below("pixi.lock")) {
         return Ok(None);
     }
-    // The lock files of other tools get a refusal, because `pyproject.toml` alone would give other versions.
+    // The lock files of PDM and Pipenv get a refusal, because `pyproject.toml` alone would give other versions.
     if let Some(name) = first(&["requirements.txt", "pixi.toml", "poetry.lock", "pdm.lock", "Pipfile.lock"]) {
         return Ok(Some(name));
     }

@@ -33,6 +33,10 @@ pub(crate) struct Outline {
     /// The `pyproject.toml` of each local package that the tool may look at, by its path.
     pub packages: BTreeMap<String, Table>,
     pub warnings: Vec<String>,
+    /// The version of Python that the user has chosen.
+    pub python: Option<String>,
+    /// The backend of PyTorch in the project's settings of uv.
+    pub torch_backend: Option<String>,
 }
 
 /// The path of an existing file from the root. Neither `..` nor a symlink may lead out of the project.
@@ -65,14 +69,22 @@ pub(super) fn joined(directory: &str, name: &str) -> String {
     if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") }
 }
 
-pub(super) fn is_archive(name: &str) -> bool {
+pub(crate) fn is_archive(name: &str) -> bool {
     [".whl", ".tar.gz", ".tar.bz2", ".zip", ".conda"].iter().any(|ending| name.ends_with(ending))
+}
+
+pub(super) fn is_python_version(text: &str) -> bool {
+    let version =
+        ["cpython", "python", "pypy"].iter().find_map(|name| text.strip_prefix(name)).unwrap_or(text);
+    version.trim_start_matches(['-', '@', '>', '<', '=', '~']).starts_with(['2', '3'])
 }
 
 impl Outline {
     pub(super) fn new(root: &Path, kind: Kind) -> Outline {
         Outline {
             warnings: Vec::new(),
+            python: None,
+            torch_backend: None,
             root: root.to_owned(),
             recipe: Recipe { kind, ..Recipe::default() },
             files: BTreeMap::new(),
@@ -135,6 +147,7 @@ impl Outline {
     ) -> Result<(), EnvironmentError> {
         let Some(settings) = settings.and_then(Value::as_table) else { return Ok(()) };
         self.urls.note_indexes(settings);
+        self.torch_backend = text::torch_backend(settings).or(self.torch_backend.take());
         let indexes =
             text::items(settings.get("index")).iter().filter_map(|index| index.get("url")?.as_str());
         indexes
@@ -149,22 +162,26 @@ impl Outline {
                 ["uv.toml", "pyproject.toml"].into_iter().filter(|name| directory.join(name).is_file())
             {
                 let path = directory.join(name);
-                let (key, table) = (self.name(&path)?, text::table(&path)?);
-                let (settings, sent) = match text::get(&table, "tool.uv") {
-                    _ if name == "uv.toml" => (table.clone().into(), table.clone()),
-                    Some(uv) => (
-                        uv.clone(),
-                        Table::from_iter([(
-                            "tool".to_owned(),
-                            text::only(table.get("tool"), &["uv"]).into(),
-                        )]),
-                    ),
-                    None => continue,
+                let key = self.name(&path)?;
+                let table = text::table(&path)?;
+                let found = if name == "uv.toml" {
+                    Some(&table)
+                } else {
+                    text::get(&table, "tool.uv").and_then(Value::as_table)
+                };
+                let Some(mut settings) = found.cloned() else { continue };
+                // It is about the user's own uv.
+                settings.remove("required-version");
+                let nested = |key: &str, table: Table| Table::from_iter([(key.to_owned(), table.into())]);
+                let sent = if name == "uv.toml" {
+                    settings.clone()
+                } else {
+                    nested("tool", nested("uv", settings.clone()))
                 };
                 if !self.files.contains_key(&key) {
                     self.put(key, &sent.to_string());
                 }
-                return self.add_indexes(directory, Some(&settings));
+                return self.add_indexes(directory, Some(&settings.into()));
             }
         }
         Ok(())
@@ -175,21 +192,18 @@ impl Outline {
         directory.ancestors().take_while(|above| above.starts_with(&self.root)).collect()
     }
 
-    /// Chooses Python as uv does: by `.python-version`, else like the user's `.venv`, else by `requires-python`.
+    /// Chooses Python as uv does: by the user's choice or `.python-version`, else like the user's `.venv`, else by
+    /// `requires-python`.
     pub(super) fn choose_python(&mut self, directory: &Path, required: &[String]) {
         let nearest = |name: &str| {
             let path =
                 self.upwards(directory).iter().map(|above| above.join(name)).find(|path| path.is_file())?;
             self.name(&path).and_then(|_| text::read(&path)).ok()
         };
-        let pin = nearest(".python-version").unwrap_or_default();
+        let pin = self.python.clone().or_else(|| nearest(".python-version")).unwrap_or_default();
         let pin = pin.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
         // Pyenv also writes the names of virtual environments into this file, which uv ignores.
-        let pin = pin.and_then(|pin| pin.split('/').next()).filter(|pin| {
-            let version =
-                ["cpython", "python", "pypy"].iter().find_map(|name| pin.strip_prefix(name)).unwrap_or(pin);
-            version.trim_start_matches(['-', '@', '>', '<', '=', '~']).starts_with(['2', '3'])
-        });
+        let pin = pin.and_then(|pin| pin.split('/').next()).filter(|pin| is_python_version(pin));
         let venv = nearest(".venv/pyvenv.cfg").unwrap_or_default();
         let preferred = match pin {
             _ if self.recipe.kind == Kind::Script => pin,

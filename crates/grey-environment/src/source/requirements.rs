@@ -7,6 +7,13 @@ use super::package::extras_of;
 use crate::error::EnvironmentError;
 use crate::text;
 
+/// Whether a file adds an index, among which pip and uv choose differently.
+pub(super) fn has_extra_index(file: &Path) -> bool {
+    lines(&text::read(file).unwrap_or_default())
+        .iter()
+        .any(|line| split_option(line).0 == "--extra-index-url")
+}
+
 pub(super) fn describe(outline: &mut Outline, file: &Path) -> Result<(), EnvironmentError> {
     // Pip resolves `-e .` from where it runs. For `requirements/dev.txt`, people run it in the project's directory.
     let beside = file.parent().unwrap_or(file);
@@ -20,26 +27,53 @@ pub(super) fn describe(outline: &mut Outline, file: &Path) -> Result<(), Environ
         outline.upwards(beside).into_iter().find(is_project).filter(|_| !goes_up).unwrap_or(beside);
     outline.recipe.directory = outline.name(directory)?;
     outline.recipe.file = outline.name(file)?;
-    let mut pending = vec![file.to_owned()];
-    while let Some(file) = pending.pop() {
-        let name = outline.name(&file)?;
-        if outline.files.contains_key(&name) {
-            continue;
-        }
-        let lines = lines(&text::read(&file)?);
-        outline.put(name, &(lines.join("\n") + "\n"));
-        for line in &lines {
-            let included = take_line(outline, line, file.parent().unwrap_or(beside), directory);
-            pending.extend(included.map_err(|error| EnvironmentError::invalid(&file, error))?);
-        }
-    }
+    add_lines(outline, outline.recipe.file.clone(), lines(&text::read(file)?), directory)?;
     outline.add_uv_settings(directory)?;
     outline.choose_python(beside, &outline.required_pythons());
     Ok(())
 }
 
+/// Adds a requirements file with these lines, and all that it names. Pip would run in `directory`.
+pub(super) fn add_lines(
+    outline: &mut Outline,
+    name: String,
+    first: Vec<String>,
+    directory: &Path,
+) -> Result<(), EnvironmentError> {
+    let mut pending = vec![(name, first)];
+    while let Some((name, written)) = pending.pop() {
+        if outline.files.contains_key(&name) {
+            continue;
+        }
+        let file = outline.root.join(&name);
+        let written = Vec::from_iter(written.iter().map(|line| without_editable_repository(line)));
+        outline.put(name, &(written.join("\n") + "\n"));
+        for line in written {
+            let included = take_line(outline, line, file.parent().unwrap_or(directory), directory);
+            if let Some(path) = included.map_err(|error| EnvironmentError::invalid(&file, error))? {
+                pending.push((outline.name(&path)?, lines(&text::read(&path)?)));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Pip clones an editable Git repository, whereas uv refuses it. Nobody can edit it in a task anyway.
+fn without_editable_repository(line: &str) -> &str {
+    match split_option(line) {
+        ("-e" | "--editable", location) if location.contains("git+") => location,
+        _ => line,
+    }
+}
+
+/// The packages of a requirements file that have hashes.
+#[cfg(feature = "hosting")]
+pub(crate) fn hashed(text: &str) -> impl Iterator<Item = String> + use<> {
+    lines(text).into_iter().filter(|line| line.contains(" --hash")).map(|line| text::package_name(&line))
+}
+
 /// The lines without comments and continuations.
-fn lines(text: &str) -> Vec<String> {
+pub(super) fn lines(text: &str) -> Vec<String> {
     let words = |line: &str| {
         line.split_whitespace().take_while(|word| !word.starts_with('#')).collect::<Vec<_>>().join(" ")
     };

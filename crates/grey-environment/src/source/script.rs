@@ -67,6 +67,12 @@ pub(crate) fn with_only(metadata: &toml::Table) -> String {
 
 pub(super) fn describe(outline: &mut Outline, file: &Path) -> Result<(), EnvironmentError> {
     let mut table = metadata(file)?;
+    if text::get(&table, "tool.pixi").is_some() {
+        let name = outline.name(file)?;
+        outline
+            .warnings
+            .push(format!("the build ignores [tool.pixi] in {name}; put conda's packages into a pixi.toml"));
+    }
     let tool = text::only(table.get("tool"), &["uv"]);
     table.insert("tool".to_owned(), tool.into());
     let directory = file.parent().unwrap_or(file);

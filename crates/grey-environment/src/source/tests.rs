@@ -29,7 +29,7 @@ impl Project {
 
     /// All that the cache key has of the project.
     fn key(&self) -> Result<String, EnvironmentError> {
-        let outline = self.find("", "python run.py")?.outline(&Selection::default())?;
+        let outline = self.find("", "python run.py")?.outline(&Choices::default())?;
         Ok(format!("{:?} {:?}", outline.recipe, outline.files))
     }
 }
@@ -46,7 +46,7 @@ fn find_takes_the_script_that_runs_or_else_the_nearest_file() {
         ("docs/requirements.txt", ""),
         ("src/a.py", "# /// script\n# ///\n"),
         ("src/b.py", ""),
-        ("old/poetry.lock", ""),
+        ("old/pdm.lock", ""),
         ("old/pyproject.toml", ""),
         ("tool/pyproject.toml", ""),
         ("tool/requirements.txt", ""),
@@ -102,9 +102,16 @@ fn outline_of_a_workspace_installs_the_members_that_are_needed() {
         ("c/setup.py", ""),
     ]);
     let installed = |directory: &str, extras: &[&str]| {
-        let selection =
-            Selection { extras: extras.iter().map(ToString::to_string).collect(), groups: Vec::new() };
-        let outline = project.find(directory, "true").unwrap().outline(&selection).unwrap();
+        let selection = Selection {
+            extras: extras.iter().map(ToString::to_string).collect(),
+            groups: Vec::new(),
+            all_packages: false,
+        };
+        let outline = project
+            .find(directory, "true")
+            .unwrap()
+            .outline(&Choices { selection, ..Choices::default() })
+            .unwrap();
         assert_eq!(outline.recipe.lock.as_deref(), Some("uv.lock"));
         assert_eq!(outline.recipe.pythons, ["3.12"]);
         assert_eq!(outline.recipe.stubs["c"], None);
@@ -137,7 +144,32 @@ fn outline_refuses_files_outside_of_the_project() {
 fn outline_warns_of_an_activation_script_that_may_read_other_files() {
     for (script, warnings) in [("export A=$PIXI_PROJECT_ROOT/a", 0), ("A=$(cat seed)", 1), (". ./other", 1)] {
         let project = Project::with(&[("pixi.toml", "activation.scripts = ['a.sh']"), ("a.sh", script)]);
-        let outline = project.find("", "true").unwrap().outline(&Selection::default()).unwrap();
+        let outline = project.find("", "true").unwrap().outline(&Choices::default()).unwrap();
         assert_eq!(outline.warnings.len(), warnings, "{script}");
     }
+}
+
+#[test]
+fn survey_takes_the_most_exact_file_and_names_the_others() {
+    for (files, chosen, others) in [
+        ("poetry.lock requirements.txt pyproject.toml", "poetry.lock", "requirements.txt"),
+        ("requirements.lock pyproject.toml", "requirements.lock", ""),
+        ("environment.yml requirements.txt", "requirements.txt", "environment.yml"),
+        ("docs/requirements.txt src/requirements.txt", "src/requirements.txt", ""),
+        ("pdm.lock pyproject.toml", "", "pdm.lock"),
+    ] {
+        let project = Project::with(&Vec::from_iter(files.split(' ').map(|name| (name, ""))));
+        let root = project.path("").canonicalize().unwrap();
+        let survey = Survey::of(&root);
+        assert_eq!(survey.source.map_or(root.clone(), |source| source.file), root.join(chosen), "{files}");
+        assert_eq!(survey.others.join(" "), others);
+    }
+}
+
+#[test]
+fn requirements_name_an_editable_repository_as_a_plain_one() {
+    let project = Project::with(&[("requirements.txt", "-e git+https://example.com/a.git@v1#egg=a\n")]);
+    let outline = project.find("", "make").unwrap().outline(&Choices::default()).unwrap();
+    let plain = b"git+https://example.com/a.git@v1#egg=a\n".to_vec();
+    assert_eq!(outline.files["requirements.txt"], crate::Content::Bytes(plain));
 }

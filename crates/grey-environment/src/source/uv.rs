@@ -28,11 +28,15 @@ pub(super) fn describe(
     let table = pyproject(directory, &outline.root)?;
     let mut requirements = of_groups(&table, &selection.groups);
     // A root that is no project stands for all of its members.
-    let projects =
+    let mut projects =
         if table.contains_key("project") { vec![directory.to_owned()] } else { members(directory, &table) };
+    if selection.all_packages {
+        projects.extend(members(&workspace, &pyproject(&workspace, &outline.root)?));
+        projects.push(workspace);
+    }
     for project in projects {
         let (path, table) = (outline.name(&project)?, pyproject(&project, &outline.root)?);
-        if is_package(&table, false) {
+        if is_package(&table, false) && (table.contains_key("project") || !selection.all_packages) {
             outline.mark_installed(&path, true)?;
         }
         requirements.extend(outline.requirements_of(&path, &selection.extras));

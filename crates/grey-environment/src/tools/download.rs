@@ -31,7 +31,7 @@ const UV_WHEELS: [(&str, &str, &str); 2] = [
     ),
 ];
 const PIXI_RELEASE: &str = "pixi-0.69.0-";
-/// The build and SHA-256 of pixi for x86-64. For other CPUs, they come from the channel's index.
+/// The build and SHA-256 of pixi for x86-64. For other CPUs and versions, they come from the channel's index.
 const PIXI_X86_64: (&str, &str) =
     ("ha759004_0", "b6426645b55f1a20c1160635d6e2bf336889a0ccbb5db84481469c6947d9de08");
 const PYPI: &str = "https://pypi.org/simple";
@@ -55,9 +55,19 @@ pub(super) fn uv(settings: &ToolSettings, credentials: &Credentials) -> Result<V
         let web = Web::new(settings, credentials)?;
         let (base, html) = web.get(&page)?;
         let html = String::from_utf8_lossy(&html);
-        let is_link = |text: &&str| text.split(['#', '?']).next().is_some_and(|path| path.ends_with(name));
+        let chosen = settings.versions.get("uv");
+        let name =
+            chosen.map_or((*name).to_owned(), |version| format!("uv-{version}-*musllinux_1_1_{ARCH}.whl"));
+        let (start, end) = name.split_once('*').unwrap_or((&name, ""));
+        let is_link = |text: &&str| {
+            let file = text.split(['#', '?']).next().and_then(|path| path.rsplit('/').next());
+            file.is_some_and(|file| file.starts_with(start) && file.ends_with(end) && file.ends_with(".whl"))
+        };
         let link =
             html.split(['"', '\'']).find(is_link).ok_or_else(|| format!("the index does not have {name}"))?;
+        let listed = link.split_once("#sha256=").map(|(_, digest)| digest);
+        let digest =
+            if chosen.is_some() { listed.ok_or("the index has no SHA-256 of the wheel")? } else { digest };
         let wheel = web.verified(base.join(&link.replace("&amp;", "&"))?.as_str(), digest)?;
         unpacked(
             zip::member(&wheel, |name| name.ends_with(b"/scripts/uv")).ok_or("the wheel has no program")?,
@@ -78,11 +88,15 @@ pub(super) fn pixi(settings: &ToolSettings, credentials: &Credentials) -> Result
     eprintln!("Downloading pixi from {channel}");
     let download = || -> Result<Vec<u8>, Failure> {
         let web = Web::new(settings, credentials)?;
+        let release = settings
+            .versions
+            .get("pixi")
+            .map_or(PIXI_RELEASE.to_owned(), |version| format!("pixi-{version}-"));
         let (url, digest) = match ARCH {
-            "x86_64" => {
+            "x86_64" if release == PIXI_RELEASE => {
                 (format!("{channel}linux-64/{PIXI_RELEASE}{}.conda", PIXI_X86_64.0), PIXI_X86_64.1.to_owned())
             }
-            _ => listed_pixi(&web, &format!("{channel}linux-{ARCH}"))?,
+            _ => listed_pixi(&web, &format!("{channel}linux-{}", ARCH.trim_start_matches("x86_")), &release)?,
         };
         let package = web.verified(&url, &digest)?;
         let files = zip::member(&package, |name| name.starts_with(b"pkg-")).ok_or("the package is empty")?;
@@ -98,7 +112,7 @@ pub(super) fn pixi(settings: &ToolSettings, credentials: &Credentials) -> Result
 }
 
 /// The URL and SHA-256 of pixi in a directory of a channel.
-fn listed_pixi(web: &Web, directory: &str) -> Result<(String, String), Failure> {
+fn listed_pixi(web: &Web, directory: &str, release: &str) -> Result<(String, String), Failure> {
     #[derive(Deserialize)]
     struct Record {
         sha256: Option<String>,
@@ -111,9 +125,9 @@ fn listed_pixi(web: &Web, directory: &str) -> Result<(String, String), Failure> 
     let (_, packed) = web.get(&format!("{directory}/repodata.json.zst"))?;
     let json = StreamingDecoder::new(packed.as_slice())?.take(MAX_UNPACKED_BYTES);
     let index: Index = serde_json::from_reader(BufReader::new(json))?;
-    let mut builds = index.packages.into_iter().filter(|(name, _)| name.starts_with(PIXI_RELEASE));
+    let mut builds = index.packages.into_iter().filter(|(name, _)| name.starts_with(release));
     let found = builds.find_map(|(name, record)| Some((format!("{directory}/{name}"), record.sha256?)));
-    found.ok_or_else(|| format!("the channel has no {PIXI_RELEASE}* for {ARCH}").into())
+    found.ok_or_else(|| format!("the channel has no {release}* for {ARCH}").into())
 }
 
 /// The index that takes the place of PyPI.

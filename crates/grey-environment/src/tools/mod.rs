@@ -8,7 +8,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use grey_image_manifest::layer::PREFIX_BYTES;
 use serde::de::DeserializeOwned;
@@ -21,6 +21,7 @@ use crate::text;
 const OLDEST_UV: [u32; 2] = [0, 12];
 const OLDEST_PIXI: [u32; 2] = [0, 69];
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;
+const MAX_WARNINGS: usize = 20;
 const NETRC: &str = "home/.netrc";
 const PIXI_LOGINS: &str = "home/credentials.json";
 
@@ -32,8 +33,24 @@ pub(crate) struct BuildTask {
     pub scratch: PathBuf,
     pub settings: ToolSettings,
     credentials: Credentials,
-    uv: OnceLock<PathBuf>,
-    pixi: OnceLock<PathBuf>,
+    uv: OnceLock<Tool>,
+    pixi: OnceLock<Tool>,
+    warnings: Mutex<Vec<String>>,
+}
+
+/// A copy of uv or pixi.
+#[derive(Clone)]
+struct Tool {
+    program: PathBuf,
+    version: String,
+}
+
+impl Tool {
+    fn at(program: PathBuf) -> Option<Tool> {
+        let ran = Command::new(&program).arg("--version").env_remove(CREDENTIALS_VARIABLE).output().ok()?;
+        let version = String::from_utf8_lossy(&ran.stdout).split_whitespace().nth(1)?.to_owned();
+        Some(Tool { program, version })
+    }
 }
 
 impl BuildTask {
@@ -68,6 +85,7 @@ impl BuildTask {
             credentials,
             uv: OnceLock::new(),
             pixi: OnceLock::new(),
+            warnings: Mutex::default(),
         })
     }
 
@@ -94,33 +112,49 @@ impl BuildTask {
 
     fn tool(
         &self,
-        known: &OnceLock<PathBuf>,
+        known: &OnceLock<Tool>,
         name: &str,
         oldest: [u32; 2],
         download: fn(&ToolSettings, &Credentials) -> Result<Vec<u8>, EnvironmentError>,
     ) -> Result<Command, EnvironmentError> {
-        let is_recent = |program: &PathBuf| {
-            let ran = Command::new(program).arg("--version").env_remove(CREDENTIALS_VARIABLE).output();
-            ran.is_ok_and(|ran| numbers(&String::from_utf8_lossy(&ran.stdout))[..] >= oldest[..])
+        let is_suitable = |tool: &Tool| match self.settings.versions.get(name) {
+            Some(chosen) => tool.version == *chosen,
+            None => numbers(&tool.version)[..] >= oldest[..],
         };
-        let search = || self.search_path().iter().map(|directory| directory.join(name)).find(is_recent);
-        let program = match known.get().cloned().or_else(search) {
-            Some(program) => program,
+        let search = || {
+            self.search_path().iter().filter_map(|directory| Tool::at(directory.join(name))).find(is_suitable)
+        };
+        let tool = match known.get().cloned().or_else(search) {
+            Some(tool) => tool,
             None => {
                 let program = self.scratch.join("tools").join(name);
                 write(&program, download(&self.settings, &self.credentials)?)?;
                 fs::set_permissions(&program, fs::Permissions::from_mode(0o755))
                     .map_err(EnvironmentError::io(&program))?;
-                program
+                Tool::at(program).ok_or_else(|| {
+                    EnvironmentError::Unsupported(format!(
+                        "the download of {name} does not run here; install {name} on the worker"
+                    ))
+                })?
             }
         };
-        let mut command = Command::new(known.get_or_init(|| program));
+        let mut command = Command::new(&known.get_or_init(|| tool).program);
         command
             .envs(&self.settings.variables)
             .envs(&self.credentials.proxies)
             .env("HOME", self.scratch.join("home"))
             .env("NO_COLOR", "1");
         Ok(command)
+    }
+
+    /// The version of the pixi that has run.
+    pub fn pixi_version(&self) -> &str {
+        self.pixi.get().map_or("", |pixi| &pixi.version)
+    }
+
+    /// The warnings that the tools have printed.
+    pub fn warnings(&self) -> Vec<String> {
+        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The directories in which programs are searched.
@@ -185,7 +219,15 @@ impl BuildTask {
                 .chain(subcommand)
                 .map(|word| word.to_string_lossy())
                 .collect();
-            return Err(EnvironmentError::Tool { command: words.join(" "), status: status.to_string() });
+            let tool = [&self.uv, &self.pixi]
+                .into_iter()
+                .filter_map(OnceLock::get)
+                .find(|tool| tool.program == program);
+            let version = tool.map(|tool| format!(", version {}", tool.version)).unwrap_or_default();
+            return Err(EnvironmentError::Tool {
+                command: words.join(" "),
+                status: format!("{status}{version}"),
+            });
         }
         taken.map(Option::unwrap_or_default).map_err(EnvironmentError::io(&program))
     }
@@ -206,6 +248,15 @@ impl BuildTask {
             // The padding of a prefix would fill 3 lines of a terminal.
             let text = text.replace(&"_".repeat(16), "").replace(&*self.scratch.to_string_lossy(), "$BUILD");
             io::stderr().write_all(text.as_bytes())?;
+            if let Some(warning) =
+                ["warning:", "WARN "].iter().find_map(|start| text.trim().strip_prefix(start))
+            {
+                let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+                let warning: String = warning.trim().chars().take(500).collect();
+                if warnings.len() < MAX_WARNINGS && !warnings.contains(&warning) {
+                    warnings.push(warning);
+                }
+            }
             line.clear();
         }
         Ok(())

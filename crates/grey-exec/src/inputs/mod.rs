@@ -155,9 +155,10 @@ impl Inputs {
         }
         // The first file at a path stays, so those of the environment go before the project, the last layer first.
         let mut generated = environment.iter().rev().map(|layer| layer.tree.files.join(PROJECT_DIRECTORY));
+        let first_layer = environment.first().map(|layer| layer.tree.place.as_path());
         for (directory, mut times) in directories {
             if directory.is_project() {
-                generated.try_for_each(|source| placer.generated(&source))?;
+                generated.try_for_each(|source| placer.generated(&source, first_layer))?;
             }
             let index = &first.take().map_or_else(|| index_of(execution, directory), Ok)?;
             placer.begin(directory)?;
@@ -165,7 +166,7 @@ impl Inputs {
                 placer.entry(directory, entry, times.next().flatten(), source)
             })?;
         }
-        generated.try_for_each(|source| placer.generated(&source))?;
+        generated.try_for_each(|source| placer.generated(&source, first_layer))?;
         outputs
             .iter()
             .filter_map(|path| path.rsplit_once('/'))

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use grey_core::{InputDirectory, InputFile};
 use grey_directory::{Blob, Entry, Kind, LARGE_FILE_BYTES};
+use grey_image_manifest::layer::ENVIRONMENT_VARIABLE;
 use grey_proof::{DIRECTORY_MARK, Digest};
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
@@ -159,7 +160,7 @@ impl<'a> Placer<'a> {
     }
 
     /// Copies the files that a layer has for the project, except where an input is in their way.
-    pub(super) fn generated(&mut self, root: &Path) -> Result<(), NotPlaced> {
+    pub(super) fn generated(&mut self, root: &Path, first_layer: Option<&Path>) -> Result<(), NotPlaced> {
         match root.symlink_metadata() {
             Ok(facts) if facts.is_dir() => {}
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
@@ -184,8 +185,11 @@ impl<'a> Placer<'a> {
                 } else if facts.is_dir() {
                     self.directory(path).map(|()| open.push(below.clone()))
                 } else if facts.is_symlink() {
-                    rustix::fs::symlinkat(source.read_link()?, &self.root, path)
-                        .and_then(|()| self.adopt(path))
+                    let target = source.read_link()?;
+                    let variable = target.to_str().and_then(|target| target.strip_prefix('$'));
+                    let target =
+                        first_layer.filter(|_| variable == Some(ENVIRONMENT_VARIABLE)).unwrap_or(&target);
+                    rustix::fs::symlinkat(target, &self.root, path).and_then(|()| self.adopt(path))
                 } else {
                     let blob = digest_of(File::open(&source)?, io::sink())?;
                     self.file(path, facts.mode() & 0o100 != 0, None, Content::Copied(blob, &source))?

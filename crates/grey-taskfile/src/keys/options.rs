@@ -30,15 +30,15 @@ pub static OPTIONS: &[Field] = &[
         .flag(flag("executor", "EXECUTOR", ENVIRONMENT)),
     field(
         "environment",
-        "Python and its packages: `auto` for the project's lock file, the path of a `uv.lock`, `pixi.lock`, \
-         `requirements.txt` or script, `local` for the one on this machine, or `none`. In version 2, a project with a \
+        "Python and its packages: `auto` for the project's lock file, the path of a lock file, \
+         `requirements.txt`, `environment.yml` or script, `local` for the one on this machine, or `none`. In version 2, a project with a \
          lock file and no image defaults to `auto`.",
         Shape::Text(&ANY),
     )
     .api("environment_layers")
     .flag(flag("environment", "SOURCE", ENVIRONMENT).form(Form::Path).help(
-        "Python and its packages: `auto` for the project's lock file, the path of a uv.lock, pixi.lock, \
-         requirements.txt or script, `local` for the one on this machine, or `none`",
+        "Python and its packages: `auto` for the project's lock file, the path of a lock file, \
+         requirements.txt, environment.yml or script, `local` for the one on this machine, or `none`",
     )),
     field("extras", "Extras of the project to install in the environment; `*` for all.", NAMES)
         .api("environment_layers")
@@ -46,6 +46,22 @@ pub static OPTIONS: &[Field] = &[
     field("groups", "Further dependency groups to install; `*` for all. For pixi, the name of its environment.", NAMES)
         .api("environment_layers")
         .flag(flag("group", "NAME", ENVIRONMENT)),
+    field("all_packages", "Install all members of a uv workspace in the environment.", Shape::Flag)
+        .api("environment_layers")
+        .flag(flag("all-packages", "false", ENVIRONMENT)),
+    field("python", "The version of Python in the environment, such as `3.12`.", Shape::Text(&ANY))
+        .api("environment_layers")
+        .flag(flag("python", "VERSION", ENVIRONMENT)),
+    field(
+        "index_strategy",
+        "How the environment's build chooses among package indexes. `unsafe-best-match` does what pip does.",
+        Shape::Word(&["first-index", "unsafe-first-match", "unsafe-best-match"]),
+    )
+    .api("environment_layers")
+    .flag(flag("index-strategy", "STRATEGY", ENVIRONMENT)),
+    field("tools", "The versions of `uv` and `pixi` that build the environment.", Shape::Map(&VARIABLE, &WORD, 2))
+        .api("environment_layers")
+        .flag(flag("tool", "NAME=VERSION", ENVIRONMENT).form(Form::Own(|text| words::variable(text).map(entry)))),
     field("env", "Environment variables.", Shape::Map(&VARIABLE, &WORD, limits::ENVIRONMENT_VARIABLES))
         .merge(Merge::Add)
         .flag(

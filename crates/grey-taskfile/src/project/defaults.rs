@@ -23,6 +23,7 @@ const MAX_DEFAULTS_BYTES: u64 = 1 << 20;
 
 /// The keys that may have any value. A new option is refused until it is listed here.
 const FREE_KEYS: &[&str] = &[
+    "all_packages",
     "architecture",
     "cache",
     "constraints",
@@ -38,17 +39,20 @@ const FREE_KEYS: &[&str] = &[
     "gpu_memory",
     "gpu_model",
     "groups",
+    "index_strategy",
     "keep_on_cancel",
     "memory",
     "open_files",
     "output_limit",
     "processes",
+    "python",
     "reproducible",
     "requeue",
     "resume",
     "retries",
     "stop_grace",
     "timeout",
+    "tools",
     "verify",
     "warn_before",
     "warn_signal",

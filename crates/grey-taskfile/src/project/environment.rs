@@ -1,12 +1,14 @@
 //! The environment that a task asks for. The command line turns it into layers, because that needs a cluster.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value as Json;
 
 use crate::keys::options::Options;
 
-pub(super) const ENVIRONMENT_KEYS: [&str; 3] = ["environment", "extras", "groups"];
+pub(super) const ENVIRONMENT_KEYS: [&str; 7] =
+    ["environment", "extras", "groups", "all_packages", "python", "index_strategy", "tools"];
 
 /// The source of an environment.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,7 +22,7 @@ pub enum EnvironmentChoice {
     File(PathBuf),
 }
 
-/// The keys `environment`, `extras` and `groups` of a task.
+/// The keys of a task about its environment.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WantedEnvironment {
     pub choice: EnvironmentChoice,
@@ -30,6 +32,10 @@ pub struct WantedEnvironment {
     pub project: Option<PathBuf>,
     pub extras: Vec<String>,
     pub groups: Vec<String>,
+    pub all_packages: bool,
+    pub python: Option<String>,
+    pub index_strategy: Option<String>,
+    pub tools: BTreeMap<String, String>,
 }
 
 impl WantedEnvironment {
@@ -40,10 +46,10 @@ impl WantedEnvironment {
         project: Option<&Path>,
         is_version_2: bool,
     ) -> Option<WantedEnvironment> {
-        let [source, extras, groups] = ENVIRONMENT_KEYS.map(|key| options.remove(key));
-        let [extras, groups] = [extras, groups].map(|names| {
-            names.and_then(|names| serde_json::from_value::<Vec<String>>(names).ok()).unwrap_or_default()
-        });
+        let values = ENVIRONMENT_KEYS.map(|key| options.remove(key));
+        let has_details =
+            values.iter().skip(1).flatten().any(|value| *value != false && *value != Json::Array(Vec::new()));
+        let [source, extras, groups, all_packages, python, index_strategy, tools] = values;
         let text = |key: &str| options.get(key).and_then(Json::as_str);
         let choice = match source.as_ref().and_then(Json::as_str) {
             _ if text("executor") == Some("noop") => return None,
@@ -51,7 +57,7 @@ impl WantedEnvironment {
             Some("auto") => EnvironmentChoice::Auto,
             Some("local") => EnvironmentChoice::Local,
             Some(file) => EnvironmentChoice::File(base.join(file)),
-            None if !extras.is_empty() || !groups.is_empty() => EnvironmentChoice::Auto,
+            None if has_details => EnvironmentChoice::Auto,
             // An image brings its own packages, which an environment would hide.
             None if is_version_2 && project.is_some() && text("image").is_none() => {
                 EnvironmentChoice::IfLocked
@@ -62,6 +68,21 @@ impl WantedEnvironment {
         let start =
             project.zip(workdir).map(|(project, below)| project.join(below)).filter(|path| path.is_dir());
         let directory = start.unwrap_or_else(|| project.unwrap_or(base).to_owned());
-        Some(WantedEnvironment { choice, directory, project: project.map(Path::to_owned), extras, groups })
+        Some(WantedEnvironment {
+            choice,
+            directory,
+            project: project.map(Path::to_owned),
+            extras: typed(extras),
+            groups: typed(groups),
+            all_packages: typed(all_packages),
+            python: typed(python),
+            index_strategy: typed(index_strategy),
+            tools: typed(tools),
+        })
     }
+}
+
+/// A value whose shape the reader has checked.
+fn typed<T: Default + serde::de::DeserializeOwned>(value: Option<Json>) -> T {
+    value.and_then(|value| serde_json::from_value(value).ok()).unwrap_or_default()
 }

@@ -18,8 +18,21 @@ use crate::cli::flags::ProjectArguments;
 use crate::cli::output::{Output, table};
 
 /// The flags of a task that the help lists. The others are accepted, so that those of `grey run` can be copied.
-const LISTED_FLAGS: [&str; 9] =
-    ["project", "extra", "group", "image", "architecture", "constraint", "tier", "sandbox", "gpu"];
+const LISTED_FLAGS: [&str; 13] = [
+    "project",
+    "extra",
+    "group",
+    "all-packages",
+    "python",
+    "index-strategy",
+    "tool",
+    "image",
+    "architecture",
+    "constraint",
+    "tier",
+    "sandbox",
+    "gpu",
+];
 
 /// Subcommands of `grey environment`.
 #[derive(clap::Subcommand)]

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use grey_client::environment::file_name;
 use grey_client::error::Error;
 use grey_client::setup::{
-    DOWNLOAD_CACHE, LIKE_SHELL, add_default, add_rule, add_variable, create_defaults, is_env_file,
-    undecided_entries, variable_entry,
+    BEST_MATCH, DOWNLOAD_CACHE, LIKE_SHELL, add_default, add_rule, add_variable, create_defaults,
+    environment_lines, is_env_file, undecided_entries, variable_entry,
 };
 use grey_client::submission::not_sent::undecided_variables;
 use grey_client::system::home;
 use grey_client::units::shown_size;
 use grey_client::{NoticeKind, Progress, Reporter, harmless};
-use grey_environment::Source;
+use grey_environment::Survey;
 use grey_taskfile::{DEFAULTS_FILE, ProjectDefaults};
 use serde::Serialize;
 
@@ -64,19 +64,17 @@ pub fn init(arguments: &InitArguments, output: &Output) -> Result<u8, Error> {
             format!("every task that you start below {} would get all of its files", root.display());
         return Err(Error::usage(message).hint("run `grey init` in the directory of one project"));
     }
-    let (source, file) = (Source::find(&root, Some(&root), &[]), root.join(DEFAULTS_FILE));
-    let (line, summary) = match &source {
-        Ok(Some(source)) => {
-            ("environment = \"auto\"", format!("the environment of {}", file_name(&source.file)))
-        }
-        Ok(None) => {
-            ("# environment = \"auto\"", "its Python packages once it has a Python lock file".to_owned())
-        }
-        Err(error) => {
-            ("environment = \"none\"", format!("no packages, because of {}", harmless(&error.to_string())))
-        }
+    let file = root.join(DEFAULTS_FILE);
+    let survey = Survey::of(&root);
+    let others = harmless(&survey.others.join(", "));
+    let summary = match &survey.source {
+        Some(source) if others.is_empty() => format!("the environment of {}", file_name(&source.file)),
+        Some(source) => format!("the environment of {}, but not that of {others}", file_name(&source.file)),
+        None if others.is_empty() => "its Python packages once it has a Python lock file".to_owned(),
+        None => format!("its Python packages once you export {others} as a requirements.txt"),
     };
-    let created = create_defaults(&root, line)?;
+    let lines = environment_lines(&root, &survey);
+    let created = create_defaults(&root, &lines)?;
     let defaults = ProjectDefaults::read(&root, &root)?;
     output.note(&match created {
         true => format!("wrote {DEFAULTS_FILE}: tasks get this project, and {summary}"),
@@ -86,9 +84,10 @@ pub fn init(arguments: &InitArguments, output: &Output) -> Result<u8, Error> {
         std::io::stdin().is_terminal() && std::io::stderr().is_terminal() && !output.is_for_programs();
     let dialogue = Dialogue { root: &root, can_ask, output };
     dialogue.offer_keys(&defaults)?;
+    dialogue.offer_environment(&defaults, &lines, survey.has_extra_index)?;
     let mut not_sent = dialogue.offer_entries()?;
     not_sent.extend(dialogue.offer_variables(&defaults)?);
-    let environment = source.iter().flatten().next().map(|source| source.file.as_path());
+    let environment = survey.source.as_ref().map(|source| source.file.as_path());
     output.result(&Initialised { file: &file, created, environment, not_sent }, String::new)?;
     output
         .note("next: `grey run --dry-run` lists the files, and `grey run COMMAND` runs a command among them");
@@ -131,6 +130,32 @@ impl Dialogue<'_> {
             if !chosen.map_or(Ok(false), |line| add_default(self.root, &line, is_in_table))? {
                 let place = if is_in_table { "below" } else { "above" };
                 self.output.note(&format!("you can add {offer} {place} [defaults]"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Offers the lines about the environment that the file lacks. A file that names a source keeps it.
+    fn offer_environment(
+        &self,
+        defaults: &ProjectDefaults,
+        lines: &[String],
+        has_extra_index: bool,
+    ) -> Result<(), Error> {
+        for line in lines.iter().map(String::as_str).chain(has_extra_index.then_some(BEST_MATCH)) {
+            let Some((setting, effect)) = line.rsplit_once("  # ") else { continue };
+            let Some((key, value)) = setting.trim().split_once(" = ") else { continue };
+            let is_open = |old: &serde_json::Value| {
+                (old == "none" || old == "auto") && old.to_string().as_str() != value
+            };
+            if !defaults.get(key).is_none_or(is_open) {
+                continue;
+            }
+            let offer = harmless(&format!("`{}` ({effect})", setting.trim()));
+            match self.ask(&format!("set {offer}?")) {
+                Some(false) => {}
+                Some(true) if add_default(self.root, line, true)? => {}
+                _ => self.output.note(&format!("you can set {offer} below [defaults]")),
             }
         }
         Ok(())

@@ -1,0 +1,72 @@
+//! Conda's `environment.yml`. Pixi installs conda's packages, and uv then those of the section `pip`.
+
+use std::path::Path;
+
+use serde_json::{Map, Value, json};
+
+use super::outline::{Outline, joined};
+use super::requirements;
+use crate::error::EnvironmentError;
+use crate::recipe::PIP_SECTION_FILE;
+use crate::text;
+
+/// Keys about the place of the user's own environment.
+const OF_THE_MACHINE: [&str; 2] = ["name", "prefix"];
+
+pub(super) fn describe(outline: &mut Outline, file: &Path) -> Result<(), EnvironmentError> {
+    let directory = file.parent().unwrap_or(file);
+    // The error would quote the line, which may have a token.
+    let mut all: Map<String, Value> = serde_saphyr::from_str(&text::read(file)?).map_err(|error| {
+        let line = error.location().map_or(1, |place| place.line());
+        EnvironmentError::invalid(
+            file,
+            format!("line {line}: expected YAML with `channels` and `dependencies`"),
+        )
+    })?;
+    let list = |value: Option<Value>| value.as_ref().and_then(Value::as_array).cloned().unwrap_or_default();
+    let mut channels = list(all.remove("channels"));
+    channels.retain(|channel| channel != "nodefaults");
+    let mut packages = Vec::new();
+    let mut pip = Vec::new();
+    for mut entry in list(all.remove("dependencies")) {
+        match entry.get_mut("pip").map(Value::take) {
+            None if entry.is_string() => packages.push(entry),
+            None => {
+                return Err(EnvironmentError::invalid(
+                    file,
+                    "`dependencies` takes packages, and a list `pip`",
+                ));
+            }
+            lines => pip.extend(list(lines).iter().filter_map(Value::as_str).flat_map(requirements::lines)),
+        }
+    }
+    if packages.is_empty() && pip.is_empty() {
+        return Err(EnvironmentError::invalid(file, "expected a list `dependencies`, as in `- python=3.12`"));
+    }
+    let is_named =
+        |name: &str| packages.iter().filter_map(Value::as_str).any(|one| text::package_name(one) == name);
+    // Conda adds it too.
+    packages.extend((!pip.is_empty() && !is_named("pip")).then(|| "pip".into()));
+    let variables = all.remove("variables").as_ref().and_then(Value::as_object).cloned().unwrap_or_default();
+    let as_text = |(name, value): (String, Value)| {
+        (name, value.as_str().map_or(value.to_string(), str::to_owned).into())
+    };
+    let variables: Map<String, Value> = variables.into_iter().map(as_text).collect();
+    let name = outline.name(file)?;
+    let unknown = all.keys().filter(|key| !OF_THE_MACHINE.contains(&key.as_str()));
+    outline.warnings.extend(unknown.map(|key| format!("the build ignores `{key}` in {name}")));
+    // JSON is YAML.
+    let sent = json!({ "channels": channels, "dependencies": packages, "variables": variables });
+    outline.put(name.clone(), &format!("{sent:#}"));
+    outline.recipe.file = name;
+    outline.recipe.directory = outline.name(directory)?;
+    if !pip.is_empty() {
+        requirements::add_lines(
+            outline,
+            joined(&outline.recipe.directory, PIP_SECTION_FILE),
+            pip,
+            directory,
+        )?;
+    }
+    Ok(())
+}
