@@ -211,3 +211,28 @@ fn scripts_that_start_their_environment_print_what_they_do_in_a_shell() {
     user.says(2, "grey run uv run --with rich a.py", "`uv run --with`");
     user.says(2, "grey run uv run inline.py", "the packages of inline.py");
 }
+
+#[test]
+fn branch_of_a_requirement_keeps_its_commit_until_a_refresh() {
+    let Some(_) = uv() else { return };
+    let index = PackageIndex::start();
+    let user = Author { variables: index.variables(), ..Author::new() };
+    user.write(
+        "sub/pyproject.toml",
+        "[project]\nname = 'lib'\nversion = '1'\n[build-system]\nrequires = ['uv_build']\nbuild-backend = 'uv_build'",
+    );
+    let commit = |word: &str| {
+        format!(
+            "cd ../lib; echo 'print(\"{word}\")' > src/lib/__init__.py; git add .
+             git -c user.name=a -c user.email=a@example.com commit -qm {word}"
+        )
+    };
+    user.exits(0, "mv sub ../lib; cd ../lib; mkdir -p src/lib; git init -qb main");
+    user.exits(0, &commit("first"));
+    let run = "grey run --environment auto";
+    user.exits(0, "echo \"-e git+file://$(realpath ../lib)@main#egg=lib\" > requirements.txt");
+    user.prints(&format!("{run} python -c 'import lib'"), "first\n");
+    user.exits(0, &commit("second"));
+    user.prints(&format!("GREY_BUILD_PATH=$GREY_BUILD_PATH:/opt {run} python -c 'import lib'"), "first\n");
+    user.prints(&format!("{run} --refresh-environment python -c 'import lib'"), "second\n");
+}

@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::error::EnvironmentError;
+use crate::source::is_archive;
 
 /// The sorted entries of a directory. A missing one has none.
 pub(super) fn list(directory: &Path) -> Result<Vec<PathBuf>, EnvironmentError> {
@@ -17,6 +18,19 @@ pub(super) fn list(directory: &Path) -> Result<Vec<PathBuf>, EnvironmentError> {
     let mut paths: Vec<PathBuf> = entries.map_err(EnvironmentError::io(directory))?;
     paths.sort();
     Ok(paths)
+}
+
+/// The files below a directory of a build's inputs, apart from archives of packages.
+pub(super) fn texts_below(directory: &Path) -> Result<Vec<PathBuf>, EnvironmentError> {
+    let mut texts = Vec::new();
+    for path in list(directory)? {
+        if path.is_dir() {
+            texts.extend(texts_below(&path)?);
+        } else if !is_archive(name(&path)) {
+            texts.push(path);
+        }
+    }
+    Ok(texts)
 }
 
 /// The last part of a path.

@@ -9,6 +9,7 @@ use std::process::Command;
 use grey_image_manifest::layer::LayerManifest;
 
 use super::files;
+use super::resolution::Commit;
 use super::stubs::STUB_MARK;
 use crate::error::EnvironmentError;
 use crate::installed::origin;
@@ -25,14 +26,14 @@ pub(super) struct Package {
     pub name: String,
     pub version: String,
     /// Its commit, if it comes from a repository.
-    pub commit: Option<String>,
+    pub commit: Option<Commit>,
     pub is_conda: bool,
 }
 
 impl fmt::Display for Package {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}=={}", self.name, self.version)?;
-        self.commit.iter().try_for_each(|commit| write!(formatter, "@{commit:.12}"))
+        self.commit.iter().try_for_each(|commit| write!(formatter, "@{:.12}", commit.id))
     }
 }
 
@@ -57,8 +58,7 @@ pub(super) fn finish_site(prefix: &Path) -> Result<Vec<Package>, EnvironmentErro
         if path.join(STUB_MARK).exists() {
             fs::remove_dir_all(&path).map_err(EnvironmentError::io(&path))?;
         } else if fs::read(path.join("INSTALLER")).is_ok_and(|installer| installer.starts_with(b"uv")) {
-            let commit =
-                origin(&path).pointer("/vcs_info/commit_id").and_then(|id| Some(id.as_str()?.to_owned()));
+            let commit = Commit::of(&origin(&path));
             packages.push(Package {
                 name: package_name(name),
                 version: version.to_owned(),

@@ -5,6 +5,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
+use super::files;
 use super::pixi::CONDA_WORKSPACE;
 use super::prefix::Package;
 use crate::error::EnvironmentError;
@@ -24,7 +25,39 @@ enum Resolution {
         pins: Vec<String>,
     },
     /// Requirements files and scripts have no lock file. Their versions may not exist for another platform.
-    Versions { platform: String, pins: Vec<String> },
+    Versions {
+        platform: String,
+        pins: Vec<String>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        commits: Vec<Commit>,
+    },
+}
+
+/// The commit to which a Git URL has led.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Commit {
+    repository: String,
+    /// The branch or tag in the URL.
+    revision: Option<String>,
+    pub id: String,
+}
+
+impl Commit {
+    /// Reads the origin of a package (PEP 610).
+    pub(super) fn of(origin: &serde_json::Value) -> Option<Commit> {
+        let field = |pointer| Some(origin.pointer(pointer)?.as_str()?.to_owned());
+        let revision = field("/vcs_info/requested_revision");
+        Some(Commit { repository: field("/url")?, revision, id: field("/vcs_info/commit_id")? })
+    }
+
+    /// Writes the commit into the URLs of a text, because a constraint cannot choose one.
+    fn pin(&self, text: &str) -> String {
+        let revision = self.revision.as_ref().map(|revision| format!("@{revision}")).unwrap_or_default();
+        ['#', ' ', '\n', '"', ';'].iter().fold(text.to_owned(), |text, end| {
+            let url = format!("git+{}", self.repository);
+            text.replace(&format!("{url}{revision}{end}"), &format!("{url}@{}{end}", self.id))
+        })
+    }
 }
 
 fn platform(python: &str) -> String {
@@ -36,8 +69,13 @@ pub(super) fn restore(task: &BuildTask, root: &Path, python: &str) -> Result<Vec
     let file = task.inputs.join(RESOLUTION_FILE);
     match file.exists().then(|| read_json(&file)).transpose()? {
         Some(Resolution::Lock { path, content, pins }) => write(&root.join(path), content).map(|()| pins),
-        Some(Resolution::Versions { platform: earlier, pins }) if earlier == platform(python) => Ok(pins),
-        _ => Ok(Vec::new()),
+        Some(Resolution::Versions { platform: earlier, pins, commits }) => {
+            for file in files::texts_below(root)?.iter().filter(|_| !commits.is_empty()) {
+                write(file, commits.iter().fold(text::read(file)?, |text, commit| commit.pin(&text)))?;
+            }
+            Ok(if earlier == platform(python) { pins } else { Vec::new() })
+        }
+        None => Ok(Vec::new()),
     }
 }
 
@@ -72,7 +110,10 @@ pub(super) fn record(
             }
             Resolution::Lock { content: text::read(&root.join(&path))?, path, pins }
         }
-        None => Resolution::Versions { platform: platform(python), pins },
+        None => {
+            let commits = resolved.iter().filter_map(|package| package.commit.clone()).collect();
+            Resolution::Versions { platform: platform(python), pins, commits }
+        }
     };
     write(&out, text::json(&resolution)?)
 }

@@ -11,7 +11,7 @@ use super::prefix::Package;
 use super::{files, hashes, poetry, prefix, python, resolution, stubs};
 use crate::error::EnvironmentError;
 use crate::recipe::{FILES_DIRECTORY, Kind, Recipe, Selection};
-use crate::source::{is_archive, requirements};
+use crate::source::requirements;
 use crate::step::Report;
 use crate::text;
 use crate::tools::{BuildTask, write};
@@ -151,12 +151,8 @@ fn select(uv: &mut Command, selection: &Selection) {
 /// The packages with hashes in the requirements files of a directory, which has only the files that a build needs.
 fn hashed_below(directory: &Path) -> Result<BTreeSet<String>, EnvironmentError> {
     let mut names = BTreeSet::new();
-    for path in files::list(directory)? {
-        if path.is_dir() {
-            names.extend(hashed_below(&path)?);
-        } else if !is_archive(files::name(&path)) {
-            names.extend(requirements::hashed(&text::read(&path)?));
-        }
+    for file in files::texts_below(directory)? {
+        names.extend(requirements::hashed(&text::read(&file)?));
     }
     Ok(names)
 }
