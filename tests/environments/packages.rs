@@ -210,6 +210,9 @@ fn scripts_that_start_their_environment_print_what_they_do_in_a_shell() {
     user.prints("grey run bash -lc tiny", "tiny 1.0\n");
     user.says(2, "grey run uv run --with rich a.py", "`uv run --with`");
     user.says(2, "grey run uv run inline.py", "the packages of inline.py");
+    user.says(2, "grey run --env UV_NO_DEV=1 uv run a.py", "cannot follow UV_NO_DEV");
+    user.write("sub/pyproject.toml", MANIFEST);
+    user.says(2, "grey run sh -c 'cd sub; uv run true'", "the packages of sub/pyproject.toml");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use crate::step::Report;
 use crate::text::{self, package_name};
 
 /// Packages that the tools put into an environment for themselves.
@@ -61,14 +62,19 @@ impl Installed {
         children(&self.site).filter_map(package).collect()
     }
 
-    /// Names its packages that a build lacks, or has in another version.
-    pub fn difference(&self, built: &BTreeMap<String, String>) -> Option<String> {
+    /// Names its Python and its packages that a build lacks, or has in another version.
+    pub fn difference(&self, report: &Report) -> Option<String> {
+        let built = &report.installed;
         let mut own = self.packages();
         own.retain(|name, version| built.get(name) != Some(version) && !INSTALLERS.contains(&name.as_str()));
         let described = own.iter().take(MAX_NAMED).map(|(name, version)| {
             format!("{name} {version} (task: {})", built.get(name).map_or("none", String::as_str))
         });
-        let mut parts = Vec::from_iter(described);
+        let pythons = self.python().zip(report.python.as_deref());
+        let pythons =
+            pythons.filter(|(own, built)| !built.starts_with(&format!("{}.", own.trim_end_matches('t'))));
+        let python = pythons.map(|(own, built)| format!("Python {own} (task: {built})"));
+        let mut parts = Vec::from_iter(python.into_iter().chain(described));
         parts.extend((own.len() > MAX_NAMED).then(|| format!("and {} more", own.len() - MAX_NAMED)));
         (!parts.is_empty()).then(|| parts.join(", "))
     }
@@ -95,7 +101,15 @@ mod tests {
         let installed = Installed::at(prefix.path()).unwrap();
         assert_eq!(installed.python(), Some("3.10"));
         let built = ["same-name", "newer"].map(|name| (name.to_owned(), "1.0".to_owned())).into();
-        assert_eq!(installed.difference(&built).unwrap(), "newer 2.0 (task: 1.0), only 1.0 (task: none)");
-        assert_eq!(installed.difference(&installed.packages()), None);
+        let report = |python: &str, installed| Report {
+            python: Some(python.to_owned()),
+            installed,
+            ..Report::default()
+        };
+        assert_eq!(
+            installed.difference(&report("3.11.7", built)).unwrap(),
+            "Python 3.10 (task: 3.11.7), newer 2.0 (task: 1.0), only 1.0 (task: none)"
+        );
+        assert_eq!(installed.difference(&report("3.10.1", installed.packages())), None);
     }
 }

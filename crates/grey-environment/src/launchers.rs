@@ -38,7 +38,7 @@ pub fn launchers(
     let mut above = source.file.ancestors().skip(1).take_while(|above| above.starts_with(&source.root));
     let lock = above.find(|above| above.join("uv.lock").is_file()).filter(|_| source.kind == Kind::Uv);
     let home = lock.or(source.file.parent()).unwrap_or(&source.root);
-    let own = if source.kind == Kind::Script { source.file.clone() } else { home.join("uv.lock") };
+    let built = Vec::from_iter(source.manifests(selection).iter().map(|file| relative(file)));
 
     let mut packer = Packer::new(Vec::new(), PREFIX);
     packer.bytes("bin/uv", include_bytes!("launchers/uv.sh"), true)?;
@@ -58,7 +58,7 @@ pub fn launchers(
     let variables = [
         ("BASH_ENV", format!("{PREFIX}/{PROFILE}")),
         ("GREY_UV_OPTIONS", harmless_options(selection)),
-        ("GREY_UV_SOURCE", relative(&own)),
+        ("GREY_UV_SOURCES", built.join(":")),
     ];
     packer.finish(LayerManifest {
         variables: variables.map(|(name, value)| (name.to_owned(), value)).into(),

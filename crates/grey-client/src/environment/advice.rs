@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use grey_api::{Client, TaskRequest, TaskResult, calls};
-use grey_environment::Source;
+use grey_environment::{Kind, Source};
 
 use super::progress::end_of_stderr;
 use super::recipe::file_name;
@@ -75,6 +75,8 @@ async fn advise_in(
         "start a script with Python, as in `python train.py`".to_owned()
     } else if asked.directories.is_empty() {
         "the project's own packages need --project, and optional ones --extra NAME or --group NAME".to_owned()
+    } else if matches!(source.kind, Kind::Requirements | Kind::Conda) {
+        format!("add the missing package to {}; `-e .` for pip installs the project itself", file_name(&source.file))
     } else {
         "if the missing package is optional in this project, --extra NAME or --group NAME installs it".to_owned()
     });

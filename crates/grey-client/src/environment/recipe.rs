@@ -279,7 +279,7 @@ impl<'a> Recipe<'a> {
         let is_comparable = self.source.kind != Kind::Script && report.unchecked.is_some();
         let active = self.source.file.parent().filter(|_| is_comparable).and_then(Installed::active);
         if let Some((active, difference)) =
-            active.as_ref().and_then(|one| Some((one, one.difference(&report.installed)?)))
+            active.as_ref().and_then(|one| Some((one, one.difference(report)?)))
         {
             warn(&format!("{} has other packages than the task: {difference}", file_name(&active.prefix)));
         }

@@ -50,5 +50,11 @@ pub(super) fn export(
     };
     let file = directory.join(EXPORT_FILE);
     let exported = text::read(&file)?;
-    write(&file, Vec::from_iter(exported.lines().filter(|line| !is_directory(line))).join("\n"))
+    write(
+        &file,
+        Vec::from_iter(
+            exported.lines().filter(|line| !is_directory(line) && !line.starts_with("--trusted-host")),
+        )
+        .join("\n"),
+    )
 }

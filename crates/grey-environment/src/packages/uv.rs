@@ -75,7 +75,10 @@ pub(super) fn install(
                 poetry::EXPORT_FILE,
             ]);
         }
-        Kind::Pylock => select(install.arg("--requirements").arg(&file), &recipe.selection),
+        Kind::Pylock => select(
+            install.args(["--preview-features=pylock", "--requirements"]).arg(&file),
+            &recipe.selection,
+        ),
         _ => add_requirements(&mut install, recipe, &file, &pins)?,
     }
     task.run(install.arg("--no-compile-bytecode"))?;

@@ -206,7 +206,7 @@ impl Settings {
     }
 
     fn take_pip(&mut self, pip: &BTreeMap<String, String>, is_local: bool) {
-        let unknown = pip.keys().filter(|key| !PIP_KEYS.contains(&key.as_str()) && *key != "constraint");
+        let unknown = pip.keys().filter(|key| !PIP_KEYS.contains(&key.as_str()));
         self.unknown_of_pip
             .extend(unknown.filter(|key| may_change_packages(key)).map(|key| format!("pip's {key}")));
         let words = |key: &str| pip.get(key).into_iter().flat_map(|value| value.split_whitespace());

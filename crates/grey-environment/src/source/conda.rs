@@ -34,7 +34,7 @@ pub(super) fn describe(outline: &mut Outline, file: &Path) -> Result<(), Environ
             None => {
                 return Err(EnvironmentError::invalid(
                     file,
-                    "`dependencies` takes packages, and a list `pip`",
+                    format!("`dependencies` takes packages and a list `pip`, but not {entry}"),
                 ));
             }
             lines => pip.extend(list(lines).iter().filter_map(Value::as_str).flat_map(requirements::lines)),
@@ -46,7 +46,7 @@ pub(super) fn describe(outline: &mut Outline, file: &Path) -> Result<(), Environ
     let is_named =
         |name: &str| packages.iter().filter_map(Value::as_str).any(|one| text::package_name(one) == name);
     // Conda adds it too.
-    packages.extend((!pip.is_empty() && !is_named("pip")).then(|| "pip".into()));
+    packages.extend(((!pip.is_empty() || is_named("python")) && !is_named("pip")).then(|| "pip".into()));
     let variables = all.remove("variables").as_ref().and_then(Value::as_object).cloned().unwrap_or_default();
     let as_text = |(name, value): (String, Value)| {
         (name, value.as_str().map_or(value.to_string(), str::to_owned).into())

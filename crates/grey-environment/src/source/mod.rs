@@ -92,6 +92,25 @@ impl Source {
         Ok(Source { kind, file, root })
     }
 
+    /// The files for which `uv run` needs no other packages than those of this source.
+    pub(crate) fn manifests(&self, selection: &Selection) -> Vec<PathBuf> {
+        if self.kind == Kind::Script {
+            return vec![self.file.clone()];
+        }
+        let directory = parent(&self.file);
+        let table = |directory: &Path| package::pyproject(directory, &self.root).unwrap_or_default();
+        let has_all =
+            self.kind == Kind::Uv && (selection.all_packages || !table(directory).contains_key("project"));
+        let mut directories = vec![directory.to_owned()];
+        if let Ok(Some(workspace)) = package::workspace_of(directory, &self.root)
+            && has_all
+        {
+            directories.extend(package::members(&workspace, &table(&workspace)));
+            directories.push(workspace);
+        }
+        directories.iter().map(|directory| directory.join("pyproject.toml")).collect()
+    }
+
     pub(crate) fn outline(&self, choices: &Choices) -> Result<Outline, EnvironmentError> {
         let mut outline = Outline::new(&self.root, self.kind);
         match &choices.python {

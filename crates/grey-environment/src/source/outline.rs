@@ -200,11 +200,19 @@ impl Outline {
                 self.upwards(directory).iter().map(|above| above.join(name)).find(|path| path.is_file())?;
             self.name(&path).and_then(|_| text::read(&path)).ok()
         };
-        let pin = self.python.clone().or_else(|| nearest(".python-version")).unwrap_or_default();
+        let file = nearest(".python-version");
+        let venv = nearest(".venv/pyvenv.cfg").unwrap_or_default();
+        if let Some(chosen) =
+            self.python.as_ref().filter(|chosen| file.as_ref().is_some_and(|file| !file.contains(*chosen)))
+        {
+            self.warnings.push(format!(
+                "the task gets Python {chosen} because of `python`, and not that of .python-version"
+            ));
+        }
+        let pin = self.python.clone().or(file).unwrap_or_default();
         let pin = pin.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
         // Pyenv also writes the names of virtual environments into this file, which uv ignores.
         let pin = pin.and_then(|pin| pin.split('/').next()).filter(|pin| is_python_version(pin));
-        let venv = nearest(".venv/pyvenv.cfg").unwrap_or_default();
         let preferred = match pin {
             _ if self.recipe.kind == Kind::Script => pin,
             Some(pin) => return self.recipe.pythons.push(pin.to_owned()),

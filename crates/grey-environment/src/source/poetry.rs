@@ -27,6 +27,12 @@ pub(super) fn describe(outline: &mut Outline, directory: &Path) -> Result<(), En
     sent.insert("tool".to_owned(), Table::from_iter([("poetry".to_owned(), poetry.into())]).into());
     outline.put(joined(&base, "pyproject.toml"), &sent.to_string());
     outline.add_lock(&directory.join("poetry.lock"))?;
+    let settings = text::optional_table(&directory.join("poetry.toml"))?;
+    for key in ["installer.no-binary", "installer.only-binary", "installer.build-config-settings"] {
+        outline
+            .warnings
+            .extend(text::get(&settings, key).map(|_| format!("the build ignores `{key}` in poetry.toml")));
+    }
     outline.recipe.selection.groups = groups(&table, &outline.recipe.selection.groups);
 
     for package in text::items(lock.get("package")) {

@@ -34,6 +34,8 @@ pub struct Survey {
     pub others: Vec<String>,
     /// The version of Python in the user's environment, unless a file already chooses one.
     pub python: Option<String>,
+    /// Whether that version is unknown, because Poetry keeps its environment elsewhere.
+    pub lacks_poetry_python: bool,
     /// Whether the project is a workspace with members.
     pub has_members: bool,
     /// Whether its file adds an index, among which pip and uv choose differently.
@@ -62,8 +64,13 @@ impl Survey {
             files.extend(found.flatten().flatten().filter(|file| !is_of_docs(file)));
         }
         let active = Installed::active(root);
-        if active.as_ref().is_some_and(|active| active.prefix.join("conda-meta").is_dir()) && !is_locked {
-            files.sort_by_key(|file| file.file_stem().is_none_or(|stem| stem != "environment"));
+        let is_of_conda = |file: &PathBuf| file.file_stem().is_some_and(|stem| stem == "environment");
+        let includes_pip =
+            |file: &PathBuf| text::read(file).is_ok_and(|text| text.contains("requirements.txt"));
+        let uses_conda = active.as_ref().is_some_and(|active| active.prefix.join("conda-meta").is_dir())
+            || files.iter().filter(|file| is_of_conda(file)).any(includes_pip);
+        if uses_conda && !is_locked {
+            files.sort_by_key(|file| !is_of_conda(file));
         }
         let source = files.iter().find_map(|file| Source::at(file, Some(root)).ok());
         let others = files.iter().filter(|file| source.as_ref().is_none_or(|source| source.file != **file));
@@ -75,6 +82,7 @@ impl Survey {
         let used = active
             .filter(|active| is_open && (kind != Some(Kind::Uv) || active.prefix == root.join(".venv")));
         Survey {
+            lacks_poetry_python: is_open && used.is_none() && kind == Some(Kind::Poetry),
             python: used.and_then(|used| used.python().map(str::to_owned)),
             has_members: kind == Some(Kind::Uv) && !package::members(root, &table).is_empty(),
             has_extra_index: source

@@ -80,6 +80,9 @@ pub fn init(arguments: &InitArguments, output: &Output) -> Result<u8, Error> {
         true => format!("wrote {DEFAULTS_FILE}: tasks get this project, and {summary}"),
         false => format!("{DEFAULTS_FILE} exists"),
     });
+    if survey.lacks_poetry_python && defaults.get("python").is_none() {
+        output.note("`poetry run grey init` also finds the version of Python that Poetry uses");
+    }
     let can_ask =
         std::io::stdin().is_terminal() && std::io::stderr().is_terminal() && !output.is_for_programs();
     let dialogue = Dialogue { root: &root, can_ask, output };
