@@ -73,8 +73,8 @@ project = \".\"           # the files that Git shows; .greyignore changes that
     }
 }
 
-/// Inserts text into the defaults. Each choice is the start of a line and the text that follows it, or that replaces it if
-/// it has the same start. The first one that the file has counts. Returns false if the file has a form that does not allow it.
+/// Inserts text into the defaults. Each choice is the start of a line and a text, and the first one that the file has
+/// counts. The text follows that line, or replaces it if both start alike. Returns false if the file does not allow it.
 fn insert(root: &Path, choices: &[(&str, String)]) -> Result<bool, Error> {
     let file = root.join(DEFAULTS_FILE);
     let Ok(old) = std::fs::read_to_string(&file) else { return Ok(false) };

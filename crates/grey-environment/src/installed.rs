@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use crate::local::name_of;
 use crate::step::Report;
 use crate::text::{self, package_name};
 
@@ -12,10 +13,6 @@ const MAX_NAMED: usize = 5;
 
 fn children(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.path())
-}
-
-fn last_part(path: &Path) -> &str {
-    path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
 
 /// An installed environment.
@@ -47,16 +44,18 @@ impl Installed {
 
     /// The version of its Python, such as `3.12`.
     pub fn python(&self) -> Option<&str> {
-        last_part(self.site.parent()?).strip_prefix("python")
+        name_of(self.site.parent()?).strip_prefix("python")
     }
 
     /// The versions of its packages, apart from those that were installed from a directory.
     pub fn packages(&self) -> BTreeMap<String, String> {
+        let is_conda = self.prefix.join("conda-meta").is_dir();
         let package = |path: PathBuf| {
-            let (name, version) = last_part(&path).strip_suffix(".dist-info")?.rsplit_once('-')?;
-            let is_local =
-                origin(&path).get("dir_info").is_some() && !self.prefix.join("conda-meta").is_dir();
-            let is_editable = origin(&path).pointer("/dir_info/editable").is_some_and(|value| value == true);
+            let (name, version) = name_of(&path).strip_suffix(".dist-info")?.rsplit_once('-')?;
+            let origin = origin(&path);
+            // Conda's packages name the directory of their own build.
+            let is_local = origin.get("dir_info").is_some() && !is_conda;
+            let is_editable = origin["dir_info"]["editable"] == true;
             (!is_local && !is_editable).then(|| (package_name(name), version.to_owned()))
         };
         children(&self.site).filter_map(package).collect()

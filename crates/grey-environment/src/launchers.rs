@@ -7,7 +7,7 @@ use grey_image_manifest::layer::{ENVIRONMENT_VARIABLE, LayerManifest, PROJECT_DI
 use crate::error::EnvironmentError;
 use crate::layer::Packer;
 use crate::recipe::{Kind, Selection};
-use crate::source::Source;
+use crate::source::{Source, VENV_NAMES};
 
 const PREFIX: &str = "/grey-placeholder-of-the-launchers";
 const PROFILE: &str = "profile.bash";
@@ -35,9 +35,7 @@ pub fn launchers(
         String::from_utf8_lossy(&grey_files::portable(path.strip_prefix(&source.root).unwrap_or(path)))
             .into_owned()
     };
-    let mut above = source.file.ancestors().skip(1).take_while(|above| above.starts_with(&source.root));
-    let lock = above.find(|above| above.join("uv.lock").is_file()).filter(|_| source.kind == Kind::Uv);
-    let home = lock.or(source.file.parent()).unwrap_or(&source.root);
+    let home = source.home();
     let built = Vec::from_iter(source.manifests(selection).iter().map(|file| relative(file)));
 
     let mut packer = Packer::new(Vec::new(), PREFIX);
@@ -50,7 +48,7 @@ pub fn launchers(
     // Neither conda nor pixi has a script `activate`.
     if has_project && !matches!(source.kind, Kind::Pixi | Kind::Conda | Kind::Script) {
         let is_used = |name: &&str| *name == ".venv" || home.join(name).join("pyvenv.cfg").is_file();
-        for name in [".venv", "venv", "env"].into_iter().filter(is_used) {
+        for name in VENV_NAMES.into_iter().filter(is_used) {
             let link = format!("{PROJECT_DIRECTORY}/{}", relative(&home.join(name)));
             packer.symlink(&link, &format!("${ENVIRONMENT_VARIABLE}"))?;
         }

@@ -47,7 +47,7 @@ pub fn file_name(path: &Path) -> String {
 }
 
 /// A manifest alone locks nothing, but that of a workspace's member has a lock file above it.
-/// Tasks beside the other kinds of files have always run without an environment, unless they ask for one.
+/// `environment.yml` and `pylock.toml` count only for tasks that ask for an environment.
 fn is_locked(Source { file, root, kind }: &Source) -> bool {
     let mut above = file.ancestors().take_while(|directory| directory.starts_with(root));
     !(file.ends_with("pyproject.toml")
@@ -277,7 +277,7 @@ impl<'a> Recipe<'a> {
             _ => {}
         }
         let is_comparable = self.source.kind != Kind::Script && report.unchecked.is_some();
-        let active = self.source.file.parent().filter(|_| is_comparable).and_then(Installed::active);
+        let active = is_comparable.then(|| Installed::active(self.source.home())).flatten();
         if let Some((active, difference)) =
             active.as_ref().and_then(|one| Some((one, one.difference(report)?)))
         {

@@ -176,7 +176,7 @@ impl Environments {
                 );
             }
             let mut by_placement: Vec<(TaskRequest, Built)> = Vec::new();
-            let mut is_checked = false;
+            let has_gpus = tasks.iter().filter_map(|position| request.tasks.get(*position)).any(wants_gpu);
             for position in tasks {
                 let Some(task) = request.tasks.get_mut(*position) else { continue };
                 let placement = match source {
@@ -186,17 +186,15 @@ impl Environments {
                     },
                     None => local::check_architecture(task, &capacity).map(|()| TaskRequest::default())?,
                 };
-                let read =
-                    |source| Recipe::read(source, wanted, walk, is_local(target), mode == Mode::Refresh);
-                if let Some(source) = source.as_ref().filter(|_| !is_checked && wants_gpu(task)) {
-                    read(source)?.check_for_gpus(reporter)?;
-                    is_checked = true;
-                }
                 let known = by_placement.iter().position(|(known, _)| *known == placement);
                 let built = match (known, source) {
                     (Some(known), _) => by_placement.swap_remove(known).1,
                     (None, Some(source)) => {
-                        let recipe = read(source)?;
+                        let recipe =
+                            Recipe::read(source, wanted, walk, is_local(target), mode == Mode::Refresh)?;
+                        if has_gpus {
+                            recipe.check_for_gpus(reporter)?;
+                        }
                         let builder = Builder::new(site, placement.clone(), task.memory_bytes);
                         let mut built = Box::pin(recipe.build(builder)).await?;
                         if self.is_like_shell {

@@ -77,7 +77,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// Takes the times of a change out of the plan. A plan that no longer fits the times in force is dropped.
+    /// Removes the times that a change sets from the plan. Drops the whole plan if its other times conflict with `row`.
     pub(super) fn overrule_retention_plan(&mut self, change: &SetRetention, row: &RetentionRow) {
         let mut plan = self.retention_plan();
         plan.times_ms.retain(|retained, _| !change.times_ms.contains_key(retained));

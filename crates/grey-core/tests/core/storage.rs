@@ -368,7 +368,7 @@ fn retention_times_are_complete_and_in_bounds() {
 fn deletions_beyond_the_number_of_rows_succeed_and_stay() {
     let mut state = founded_at_newest().0;
     applied(&mut state, retention(9_000, 9_000, 86_400_000)).answer.unwrap();
-    // A check of the whole state after each command would take hours.
+    // `applied` checks the whole state after each command, which is too slow for this many commands.
     let mut accept = |command| {
         let entry = grey_core::Entry { time_ms: 0, command }.encode().unwrap();
         let index = state.applied_index() + 1;

@@ -105,7 +105,7 @@ pub(super) fn children(directory: &Path) -> Result<Vec<PathBuf>, LocalError> {
 }
 
 /// The last part of a path; empty if it is no text.
-pub(super) fn name_of(path: &Path) -> &str {
+pub(crate) fn name_of(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
 

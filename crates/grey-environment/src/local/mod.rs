@@ -15,6 +15,7 @@ use std::path::PathBuf;
 
 pub use error::LocalError;
 pub use layer::Layer;
+pub(crate) use listing::name_of;
 
 use prefix::Prefix;
 

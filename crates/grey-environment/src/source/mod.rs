@@ -26,6 +26,9 @@ pub(crate) use crate::recipe::Kind;
 use crate::recipe::Selection;
 use crate::text;
 
+/// The usual names of a virtual environment.
+pub(crate) const VENV_NAMES: [&str; 3] = [".venv", "venv", "env"];
+
 /// The file from which an environment is built.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
@@ -90,6 +93,20 @@ impl Source {
             }
         };
         Ok(Source { kind, file, root })
+    }
+
+    /// The directory in which the user's virtual environment belongs.
+    pub fn home(&self) -> &Path {
+        let is_home = |directory: &&Path| match self.kind {
+            Kind::Uv => directory.join("uv.lock").is_file(),
+            _ => {
+                directory.join("pyproject.toml").is_file()
+                    || VENV_NAMES.iter().any(|name| directory.join(name).join("pyvenv.cfg").is_file())
+            }
+        };
+        let mut above =
+            self.file.ancestors().skip(1).take_while(|directory| directory.starts_with(&self.root));
+        above.find(is_home).unwrap_or(if self.kind == Kind::Uv { parent(&self.file) } else { &self.root })
     }
 
     /// The files for which `uv run` needs no other packages than those of this source.

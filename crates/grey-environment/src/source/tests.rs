@@ -173,3 +173,20 @@ fn requirements_name_an_editable_repository_as_a_plain_one() {
     let plain = b"git+https://example.com/a.git@v1#egg=a\n".to_vec();
     assert_eq!(outline.files["requirements.txt"], crate::Content::Bytes(plain));
 }
+
+#[test]
+fn home_is_the_top_of_the_project_or_workspace_and_not_the_directory_of_the_file() {
+    let project = Project::with(&[
+        ("requirements/dev.txt", ""),
+        ("tool/requirements.txt", ""),
+        ("tool/venv/pyvenv.cfg", ""),
+        ("all/uv.lock", ""),
+        ("all/a/pyproject.toml", ""),
+    ]);
+    for (file, home) in
+        [("requirements/dev.txt", ""), ("tool/requirements.txt", "tool"), ("all/a/pyproject.toml", "all")]
+    {
+        let source = Source::at(&project.path(file), Some(&project.path(""))).unwrap();
+        assert_eq!(source.home(), source.root.join(home), "{file}");
+    }
+}

@@ -1,5 +1,5 @@
-//! What a server knows about the files that jobs need: which of them it has, and which no server has. The collector
-//! finds it out, and the removal of servers, the health and the result cache depend on it.
+//! The results of the collector's scan: the needed files that this server lacks, and those that are lost on all servers.
+//! Server removal, health conditions and the result cache read them.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
