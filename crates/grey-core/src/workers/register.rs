@@ -151,7 +151,8 @@ impl Transaction<'_> {
             let is_gone = holder == body.incarnation || (is_successor && holder == former);
             if holding.contains(&attempt) {
                 self.end_wait(worker, task);
-                if matches!(live.phase, Phase::Stopping { .. }) {
+                // A worker misses the orders that were given while it had no connection.
+                if matches!(live.phase, Phase::Stopping { .. }) || self.lacks_tier(worker, live.group)? {
                     self.effects.push(Effect::Stop { worker, attempt });
                 } else if let Some(timeout_ms) = live.timeout_ms {
                     self.effects.push(Effect::ChangeTimeout { worker, attempts: vec![attempt], timeout_ms });
