@@ -29,7 +29,7 @@ use commands::evidence::{audit, verify};
 use commands::operate::{
     autoscale, bench, cluster, doctor, node, partition, simulation, tenant, token, top, trust,
 };
-use commands::work::{build_environment, download_cache, events, job, run, schedule, secret, submit, task};
+use commands::work::{download_cache, environment, events, job, run, schedule, secret, submit, task};
 use global::node_directory;
 use grey_client::error::Error;
 #[cfg(not(feature = "hosting"))]
@@ -146,7 +146,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, Error> {
             target().and_then(|target| run::attach(&attach, &target, output)).map_err(Error::in_run)
         }
         Command::Init(arguments) => commands::work::init::init(&arguments, output),
-        Command::Environment(command) => build_environment::environment(&command, &target()?, output),
+        Command::Environment(command) => environment::environment(&command, &target()?, output),
         Command::Submit(submit) => submit::submit(&submit, &target()?, output),
         Command::Map(arguments) => commands::work::map::map(&arguments, &target()?, output),
         Command::Dev(dev) => hosting::dev(&dev, &local()?, output),

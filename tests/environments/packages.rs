@@ -239,3 +239,33 @@ fn branch_of_a_requirement_keeps_its_commit_until_a_refresh() {
     user.prints(&format!("GREY_BUILD_PATH=$GREY_BUILD_PATH:/opt {run} python -c 'import lib'"), "first\n");
     user.prints(&format!("{run} --refresh-environment python -c 'import lib'"), "second\n");
 }
+
+#[test]
+fn prune_deletes_unused_environments_and_the_next_run_builds_again() {
+    let Some(_) = uv() else { return };
+    let index = PackageIndex::start();
+    let user = Author { variables: index.variables(), ..Author::new() };
+    let run = |name: &str| format!("grey run --environment {name}.txt");
+    for name in ["old", "busy"] {
+        index.add(Wheel::new(name, "1.0").script(name, &format!("{name}:main")));
+        user.write(&format!("{name}.txt"), name);
+    }
+    user.prints(&format!("{} old", run("old")), "old 1.0\n");
+    user.exits(0, &format!("{} --detach sleep 600 > task", run("busy")));
+    let listed = user.exits(0, "grey environment list").text;
+    let rows = Vec::from_iter(listed.lines().skip(1));
+    assert!(
+        matches!(rows[..], [busy, old] if busy.contains("in use") && old.contains("old.txt")),
+        "{listed}"
+    );
+
+    user.says(1, &format!("grey environment prune {}", &rows[0][..6]), "kept");
+    user.says(1, "grey environment prune xyz", "no environment has");
+    user.prints("grey environment prune --unused-for 1h -o name", "");
+    user.prints("grey environment prune -o name | cut -c -12", &format!("{}\n", &rows[1][..12]));
+    user.prints("grey environment list -o name | cut -c -12", &format!("{}\n", &rows[0][..12]));
+    // The job keeps its results, and can run again once the environment is back.
+    user.prints("grey logs t2", "old 1.0\n");
+    user.says(0, &format!("{} old", run("old")), "building the environment");
+    user.exits(0, "grey job rerun j2 --all --wait");
+}

@@ -93,7 +93,11 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("ConfirmTime", &[Server]),
     ("AcceptTime", &[Endpoint("post /v1/cluster/clock")]),
     ("RewindSchedule", &[Server]),
-    ("DeleteContent", &[Endpoint("delete /v1/jobs/{id}/content")]),
+    (
+        "DeleteContent",
+        &[Endpoint("delete /v1/jobs/{id}/content"), Endpoint("post /v1/tenants/{name}/environments/prune")],
+    ),
+    ("PruneInputs", &[Endpoint("post /v1/tenants/{name}/environments/prune")]),
     ("VerifyTask", &[Endpoint("post /v1/tasks/{id}/verify"), Endpoint("post /v1/verifications")]),
     ("SetSampling", &[Endpoint("post /v1/cluster/sampling")]),
     ("ClearSuspicion", &[Endpoint("post /v1/nodes/{id}/clear")]),

@@ -83,6 +83,7 @@ pub use types::jobs::cache::{
     CacheLookups, CacheSettings, DryRun, DryRunRequest, DryRunStage, JobCache, ONLY_INDEX_DIFFERS, ReadPath,
     TaskReads, UnprovedRequest, UnprovedResult,
 };
+pub use types::jobs::environments::{EnvironmentList, PruneRequest, StoredEnvironment};
 pub use types::jobs::notes::{NoteKind, ResultNote};
 pub use types::jobs::overview::{JobTally, JobTimeline, JobWarnings, TallyPart, TimelineSpan};
 pub use types::jobs::resources::TaskResources;

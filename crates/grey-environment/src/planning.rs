@@ -1,6 +1,7 @@
 //! The steps that build the environment of a source.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use crate::choices::Choices;
 use crate::error::EnvironmentError;
@@ -57,7 +58,10 @@ pub fn plan(source: &Source, choices: &Choices, settings: &Settings) -> Result<P
         _ => None,
     };
     let mut packages = with_inputs(base("packages"), &recipe, files)?;
-    packages.name = format!("packages of {}", source.file.file_name().unwrap_or_default().display());
+    // The directory tells projects apart in a list of environments.
+    let above = source.file.ancestors().nth(2).unwrap_or(Path::new(""));
+    packages.name =
+        format!("packages of {}", source.file.strip_prefix(above).unwrap_or(&source.file).display());
     packages.outputs = [LAYER_FILE, REPORT_FILE, RESOLUTION_FILE].map(str::to_owned).into();
     let portable = (Recipe { pythons: Vec::new(), ..recipe.clone() }, tools.variables, tools.uv, tools.pixi);
 

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
+pub use grey_image_manifest::layer::LAYER_FILE;
 use serde::{Deserialize, Serialize};
 
 /// The first argument of `grey` inside of a build task.
 pub const BUILD_ARGUMENT: &str = "build-environment";
-/// The output of a step that makes a layer.
-pub const LAYER_FILE: &str = "layer.tar";
 /// The output that holds a [`Report`].
 pub const REPORT_FILE: &str = "report.json";
 /// The output with the versions that a build has chosen; empty if the user's files fix all. As an input, it makes a build

@@ -280,7 +280,8 @@ fn secret_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
 /// A command about the uploads of a tenant.
 fn upload_command(tenant: TenantId, bytes: &mut Bytes<'_>) -> Command {
     use grey_core::{
-        BlobOrigin, Payer, PruneUploads, RecordBlobs, RemovalTimes, ReserveUpload, UploadReservation,
+        BlobOrigin, Payer, PruneInputs, PruneUploads, RecordBlobs, RemovalTimes, ReserveUpload,
+        UploadReservation,
     };
     let (id, size_bytes, wall_ms) = (Digest([bytes.below(8); 32]), bytes.near(20), bytes.near(WALL_MS));
     let origin = match bytes.below(6) {
@@ -294,6 +295,9 @@ fn upload_command(tenant: TenantId, bytes: &mut Bytes<'_>) -> Command {
         }
         2 => {
             let times = RemovalTimes { at_ms: wall_ms, done_ms: bytes.near(WALL_MS) };
+            if bytes.below(2) == 0 {
+                return Command::PruneInputs(PruneInputs { tenant, times, digests: vec![id] });
+            }
             return Command::PruneUploads(PruneUploads { tenant, times, pooled: vec![id] });
         }
         3 => BlobOrigin::Upload { reservations: vec![id] },

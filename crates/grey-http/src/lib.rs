@@ -119,6 +119,8 @@ fn content_routes(router: Routes) -> Routes {
         .route(blobs::PARTS_PATH, post(blobs::parts))
         .route("/v1/blobs/{digest}", get(blobs::read))
         .route("/v1/tenants/{name}/uploads", delete(blobs::prune))
+        .route("/v1/tenants/{name}/environments", get(jobs::environments::list))
+        .route("/v1/tenants/{name}/environments/prune", post(jobs::environments::prune))
         .route("/v1/producers/{digest}", get(tasks::provenance::producer))
         .route("/v1/cache", get(tasks::cache::settings).merge(post(tasks::cache::change_settings)))
         .route(tasks::cache::LOOKUP_PATH, post(tasks::cache::lookup))

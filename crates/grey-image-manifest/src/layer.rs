@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+/// The output of a build that is a layer.
+pub const LAYER_FILE: &str = "layer.tar";
 /// The name of the manifest in the root of a layer. It may have any position in the archive.
 pub const MANIFEST: &str = "grey-layer.json";
 /// The directory in the root of a layer whose files each attempt gets like inputs. They replace files of the project.

@@ -349,6 +349,23 @@ impl TreeCache {
         Ok(())
     }
 
+    /// Removes the unused layers whose archive `is_gone`, or is unknown.
+    ///
+    /// # Errors
+    /// The errors of the system.
+    pub fn evict_layers(&self, is_gone: impl Fn(&Digest) -> bool) -> Result<(), TreeError> {
+        let archive_of =
+            |(digest, kept): (&Digest, &Kept)| Some((*digest, kept.facts.layer.as_ref()?.archive));
+        let layers = Vec::from_iter(locked(&self.state).trees.iter().filter_map(archive_of));
+        for (digest, _) in layers.iter().filter(|(_, archive)| archive.as_ref().is_none_or(&is_gone)) {
+            let state = locked(&self.state);
+            if state.trees.get(digest).is_some_and(|kept| kept.users == 0) {
+                self.evict(state, digest)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the least recently used tree that nobody uses, and returns its size.
     fn evict_oldest(&self, state: MutexGuard<'_, State>) -> Result<Option<u64>, TreeError> {
         let unused = state.trees.iter().filter(|(_, kept)| kept.users == 0);

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use grey_files::{Stamp, stamp_of_layer};
 use grey_image_manifest::layer::{LayerManifest, MANIFEST};
+use grey_proof::Digest;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,7 @@ const SPECIAL: [char; 8] = [':', '\'', '"', '\\', '$', '`', '\n', '\t'];
 /// The way in which tasks see a layer.
 #[derive(Debug, Clone)]
 pub struct LayerPlace {
+    pub archive: Digest,
     pub path: PathBuf,
     /// The path of their first layer.
     pub base: PathBuf,
@@ -41,6 +43,8 @@ pub struct LayerSettings {
     pub paths: BTreeMap<String, String>,
     /// The [`stamp_of_layer`] of an exposed layer.
     pub stamp: Option<[u8; 32]>,
+    /// Unknown if an earlier release has unpacked it.
+    pub archive: Option<Digest>,
     /// Its first task does not wait for the disk, so the files count only until the machine restarts.
     boot: String,
 }
@@ -195,6 +199,7 @@ pub(crate) fn install(
             }
             _ => TreeError::io("protect", root.display())(error),
         })?,
+        archive: Some(place.archive),
         boot: boot().map_err(TreeError::io("read", "the machine's boot id"))?,
     })
 }

@@ -17,7 +17,7 @@ use grey_node::blobs::Blobs;
 use grey_node::config::MountConfig;
 use grey_node::error::NodeError;
 use grey_node::random::random;
-use grey_node::spawn::spawn;
+use grey_node::spawn::{spawn, spawn_task};
 use grey_node::traces::Traces;
 use grey_node::troubles::Troubles;
 use grey_proof::SigningKey;
@@ -179,6 +179,10 @@ pub fn start_worker(
     let (agent, wiring) = match options.kind {
         WorkerKind::Local(server) => {
             inputs.local_server = Some(server.clone());
+            spawn_task(
+                "layers",
+                Trees::follow_archives(Arc::downgrade(&inputs.trees), Arc::downgrade(&inputs.blobs)),
+            );
             (Agent::new(agent_options, options.key, outbox, &[])?, wiring(Leader::Here(server), inputs))
         }
         WorkerKind::Remote { leader, is_successor, address: _, deadline, on_registration, is_appraised } => {

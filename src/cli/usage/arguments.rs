@@ -11,8 +11,7 @@ use crate::cli::commands::operate::{
     autoscale, bench, cluster, node, partition, simulation, tenant, token, top, trust,
 };
 use crate::cli::commands::work::{
-    build_environment, download_cache, events, image, init, job, map, run, schedule, secret, slurm, submit,
-    task,
+    download_cache, environment, events, image, init, job, map, run, schedule, secret, slurm, submit, task,
 };
 use crate::cli::global::Global;
 use crate::cli::hosting;
@@ -58,9 +57,9 @@ pub enum Command {
     Attach(run::AttachArguments),
     /// Set up this directory as a project, so that tasks get its files and packages
     Init(init::InitArguments),
-    /// Build environments from lock files
+    /// Build, list and delete the environments of tasks
     #[command(subcommand)]
-    Environment(build_environment::EnvironmentCommand),
+    Environment(environment::EnvironmentCommand),
     /// Submit a job from a task file
     Submit(submit::SubmitArguments),
     /// Run a command for each line of standard input, with the files it names

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
         DryRunRequest,
         EndedTasks,
         EnteringSetting,
+        EnvironmentList,
         EventMessage,
         ExecutionKey,
         ExecutionProof,
@@ -78,6 +79,7 @@ if TYPE_CHECKING:
         PriceChange,
         PriceLists,
         Producer,
+        PruneRequest,
         QuotaCaps,
         QuotaLimits,
         QuotaRequest,
@@ -958,6 +960,14 @@ class AsyncClient:
     async def set_tenant_entering(self, tenant: str, body: EnteringSetting) -> TenantStatus:
         """Allow or forbid programs and port connections in a tenant's running tasks."""
         return await self._run(self.client.set_tenant_entering, tenant, body)
+
+    async def list_environments(self, tenant: str) -> EnvironmentList:
+        """List the environments that the cluster stores for a tenant."""
+        return await self._run(self.client.list_environments, tenant)
+
+    async def prune_environments(self, tenant: str, body: PruneRequest) -> EnvironmentList:
+        """Delete environments of a tenant with the files of their builds, and list those that were deleted."""
+        return await self._run(self.client.prune_environments, tenant, body)
 
     async def set_tenant_isolation(self, tenant: str, body: LeastIsolation) -> TenantStatus:
         """Set the minimum isolation level of a tenant's tasks."""

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
         DryRun,
         DryRunRequest,
         EnteringSetting,
+        EnvironmentList,
         ExecutionKey,
         FeatureLevelRaised,
         Identity,
@@ -60,6 +61,7 @@ if TYPE_CHECKING:
         PriceChange,
         PriceLists,
         Producer,
+        PruneRequest,
         QuotaCaps,
         QuotaLimits,
         QuotaRequest,
@@ -701,6 +703,17 @@ class Operations:
         return cast(
             "TenantStatus",
             self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/entering", json=body, repeatable=True),
+        )
+
+    def list_environments(self, tenant: str) -> EnvironmentList:
+        """List the environments that the cluster stores for a tenant."""
+        return cast("EnvironmentList", self.request("GET", f"/v1/tenants/{quote(tenant, safe='')}/environments"))
+
+    def prune_environments(self, tenant: str, body: PruneRequest) -> EnvironmentList:
+        """Delete environments of a tenant with the files of their builds, and list those that were deleted."""
+        return cast(
+            "EnvironmentList",
+            self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/environments/prune", json=body),
         )
 
     def set_tenant_isolation(self, tenant: str, body: LeastIsolation) -> TenantStatus:

@@ -703,6 +703,15 @@ class EnteringSetting(TypedDict):
     allowed: bool
 
 
+class EnvironmentList(TypedDict):
+    """Environments of a tenant."""
+
+    # The most recently used one comes first.
+    environments: list[StoredEnvironment]
+    # Their size in bytes. A layer that several of them share counts once.
+    size_bytes: int
+
+
 class _EqualWorkers(TypedDict):
     # The CPU of each worker, in thousandths of a core.
     cpu_millicores: int
@@ -1808,6 +1817,13 @@ class ProvenanceSource(TypedDict):
     tasks: int
 
 
+class PruneRequest(TypedDict):
+    """Selects environments to delete. Those in use always stay."""
+
+    # The `id` of each.
+    ids: list[str]
+
+
 class QuotaCaps(TypedDict):
     """Whether quotas cap tasks.
 
@@ -2375,6 +2391,28 @@ class StoredContent(_StoredContent, total=False):
 
     # The part of `inputs_bytes` that no job uses: finished and unfinished uploads. Absent if there are none.
     unused_uploads_bytes: int | None
+
+
+class _StoredEnvironment(TypedDict):
+    # The digest of its largest layer.
+    id: str
+    # Whether an unfinished job or a schedule needs it.
+    in_use: bool
+    # Size of its layers in bytes.
+    size_bytes: int
+    # Time of its last build or use.
+    used_at_ms: int
+
+
+class StoredEnvironment(_StoredEnvironment, total=False):
+    """An environment with all layers that jobs have used together with its largest one."""
+
+    # The latest job that has used it, other than a build.
+    last_job: str | None
+    # The name of that job, or else its command.
+    last_job_name: str | None
+    # What its build has installed. Absent for an uploaded environment.
+    name: str | None
 
 
 class SubmissionRate(TypedDict):

@@ -288,6 +288,11 @@ endpoints! {
         "Check the parts of a blob in the cluster's bucket, and get the URLs for the next ones";
     delete_unused_uploads(name: &str) = delete "/v1/tenants/{name}/uploads", ChangeWork, gives UploadsDeleted,
         "Delete the uploads of a tenant that no job uses, which frees their room in its storage quota";
+    list_environments(name: &str) = get "/v1/tenants/{name}/environments", ChangeWork, gives EnvironmentList,
+        "List the environments that the cluster stores for a tenant";
+    prune_environments(name: &str) = post "/v1/tenants/{name}/environments/prune",
+        ChangeWork, takes PruneRequest, gives EnvironmentList,
+        "Delete environments of a tenant with the files of their builds, and list those that were deleted";
     follow_events() = get "/v1/events", ReadWork, gives "text/event-stream",
         "Stream the events of all jobs";
     get_metrics() = get "/v1/metrics", ReadWork, gives "text/plain",

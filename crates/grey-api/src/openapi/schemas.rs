@@ -35,6 +35,7 @@ use crate::types::entering::EnteringSetting;
 use crate::types::jobs::cache::{
     CacheLookups, CacheSettings, DryRun, DryRunRequest, JobCache, TaskReads, UnprovedRequest, UnprovedResult,
 };
+use crate::types::jobs::environments::{EnvironmentList, PruneRequest, StoredEnvironment};
 use crate::types::jobs::overview::{JobTally, JobTimeline, JobWarnings, TallyPart, TimelineSpan};
 use crate::types::jobs::resources::TaskResources;
 use crate::types::jobs::verification::{
@@ -129,6 +130,9 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     ContentDeleted,
     StoredContent,
     UploadsDeleted,
+    StoredEnvironment,
+    EnvironmentList,
+    PruneRequest,
     RetriesRequest,
     StreamEnd,
     StreamName,

@@ -13,6 +13,8 @@ use crate::error::Error;
 use crate::system::home;
 use crate::{NoticeKind, Reporter};
 
+/// The tenant of tasks that name none.
+const DEFAULT_TENANT: &str = "default";
 /// How long the background process may take to start, or another one to end.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Poll interval for a node that starts or ends.
@@ -319,6 +321,14 @@ pub async fn connect_for_slurm(target: &Target, reporter: &dyn Reporter) -> Resu
         ));
     }
     Ok(client)
+}
+
+/// The tenant that a command means: the named one, or that of the context, or that of the token.
+pub async fn tenant_of(client: &Client, named: Option<&str>, target: &Target) -> Result<String, Error> {
+    if let Some(named) = named.map(str::to_owned).or_else(|| target.tenant()) {
+        return Ok(named);
+    }
+    Ok(client.call(calls::get_identity()).await?.tenant.unwrap_or_else(|| DEFAULT_TENANT.to_owned()))
 }
 
 /// Connects to the cluster, and notes its address or data directory.

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use grey_api::{
-    BlobRequest, Client, ErrorCode, FileStatus, InputRequest, JobRequest, TaskRequest, TaskResult, calls,
+    BlobRequest, Client, ErrorCode, FileStatus, InputRequest, JobRequest, StoredEnvironment, TaskRequest,
+    TaskResult, calls,
 };
 use grey_environment::{Content, LAYER_FILE, RESOLUTION_FILE, Step, no_credentials};
 use grey_inputs::Inputs;
@@ -168,7 +169,7 @@ impl<'a> Builder<'a> {
             };
             Ok(InputRequest { path: path.clone(), digest, size_bytes, executable: false })
         };
-        let mut name = format!("environment: {}", harmless(&step.name));
+        let mut name = format!("{}{}", StoredEnvironment::BUILD_PREFIX, harmless(&step.name));
         name.truncate(name.floor_char_boundary(grey_request::limits::NAME_BYTES));
         Ok(TaskRequest {
             name: Some(name),

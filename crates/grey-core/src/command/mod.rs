@@ -75,6 +75,7 @@ declare_commands! {
         SetPartition = 134, since SITE_LEVEL => set_partition;
         DeletePartition = 135, since SITE_LEVEL => delete_partition;
         PlanRetention = 137, since MAINTENANCE_LEVEL => plan_retention;
+        PruneInputs = 139, since MAINTENANCE_LEVEL => prune_inputs;
     }
     unaudited {
         Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;

@@ -174,6 +174,7 @@ impl Transaction<'_> {
         self.expire_inputs(row.released_until_ms(Retained::Inputs));
         self.expire_uploads(&row);
         self.expire_discarded(row.released_until_ms(Retained::Inputs));
+        self.expire_pruned(row.released_until_ms(Retained::Inputs));
         self.release_verifications(&row)?;
         self.rows.cluster.insert(ClusterKey::Retention, ClusterRow::Retention(row));
         Ok(Answer::Identity)

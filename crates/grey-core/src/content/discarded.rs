@@ -128,7 +128,7 @@ impl Transaction<'_> {
     }
 
     /// Notes deleted blobs, and that `uploaded_bytes` of them take room for a while.
-    fn discard(
+    pub(super) fn discard(
         &mut self,
         tenant: TenantId,
         digests: BTreeSet<Digest>,

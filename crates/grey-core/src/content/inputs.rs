@@ -227,6 +227,11 @@ impl State {
         self.inputs.contains_key(&(tenant, digest))
     }
 
+    /// Whether a live job or a schedule of a tenant names this blob.
+    pub fn is_input_in_use(&self, tenant: TenantId, digest: Digest) -> bool {
+        self.inputs.get(&(tenant, digest)).is_some_and(|row| row.live > 0)
+    }
+
     /// Whether any tenant has uploaded or named this blob, and still may use it.
     pub fn is_input(&self, digest: Digest) -> bool {
         self.inputs.index.holders.contains_key(&digest)

@@ -5,6 +5,7 @@ mod discarded;
 mod folded;
 mod inputs;
 mod plan;
+mod pruned;
 mod rows;
 mod uploads;
 
@@ -13,5 +14,6 @@ pub use discarded::*;
 pub(crate) use folded::DeletedBlock;
 pub use inputs::*;
 pub use plan::*;
+pub use pruned::*;
 pub use rows::*;
 pub use uploads::*;

@@ -169,6 +169,8 @@ declare::declare_state! {
         partitions: KeyedTable<KeyId, Arc<Partition>> = 101;
         /// The names of the workers of each row of `gangs`, by rank.
         gang_names: Table<TaskId, Arc<[Arc<str>]>> = 102;
+        /// The time at which each input was pruned.
+        pruned: KeyedTable<Digest, u64> = 103;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

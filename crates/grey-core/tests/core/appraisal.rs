@@ -86,6 +86,21 @@ fn result_of_worker_whose_tier_fell_is_refused_and_task_runs_elsewhere() {
 }
 
 #[test]
+fn registration_repeats_the_order_to_stop_a_task_above_the_tier_of_its_worker() {
+    let mut state = cluster([Tier::MeasuredTpm, Tier::Software]);
+    applied(&mut state, Command::Submit(submit(vec![(sensitive(), 1)]))).answer.unwrap();
+    let planned = plan(&state, 10);
+    applied(&mut state, Command::Plan(planned)).answer.unwrap();
+    appraise(&mut state, 1, Tier::Software).unwrap();
+    let attempt = grey_core::AttemptId { task: TaskId(1), epoch: Epoch(1) };
+    let Command::RegisterWorker(mut again) = announcement(1) else { unreachable!() };
+    again.session += 1;
+    again.holding = vec![attempt];
+    let effects = applied(&mut state, Command::RegisterWorker(again)).effects;
+    assert!(effects.contains(&Effect::Stop { worker: WorkerId(1), attempt }), "{effects:?}");
+}
+
+#[test]
 fn node_with_refused_evidence_gets_no_tasks() {
     let mut state = cluster([Tier::None, Tier::Software]);
     applied(&mut state, Command::Submit(submit(vec![(spec("any"), 20)]))).answer.unwrap();

@@ -56,7 +56,7 @@ pub(crate) async fn delete(
 }
 
 /// Deletes the content of an ended job. Returns its facts, and the bytes for which its tenant was charged.
-async fn delete_of_job(node: &Node, job: JobId) -> Result<(JobInfo, u64), Refusal> {
+pub(super) async fn delete_of_job(node: &Node, job: JobId) -> Result<(JobInfo, u64), Refusal> {
     let is_live = node.control.find_live(move |state| state.jobs().contains_key(&job).then_some(())).await?;
     if is_live.is_some() {
         return Err(Refusal(rejected(&Rejection::ContentInUse { job, by: job })));

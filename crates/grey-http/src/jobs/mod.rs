@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod content;
+pub(crate) mod environments;
 pub(crate) mod events;
 mod filter;
 pub(crate) mod rerun;

@@ -32,6 +32,8 @@ pub struct RetentionView {
     pub(crate) deleted: BTreeSet<JobId>,
     /// The time at which this server applied each deletion. [`AppliedRetention::publish`] sets it.
     pub(crate) deleted_at: BTreeMap<JobId, SystemTime>,
+    /// Inputs that the jobs which ended until a time no longer keep: wall clock, milliseconds since 1970.
+    pub(crate) pruned: BTreeMap<Digest, u64>,
     /// The time of the latest deletion of blobs that the state knows: wall clock, milliseconds since 1970.
     pub(crate) last_discard_ms: Option<u64>,
     /// Wall clock, milliseconds since 1970.
@@ -50,6 +52,7 @@ impl RetentionView {
             can_plan: state.feature_level() >= MAINTENANCE_LEVEL,
             deleted: state.deleted_jobs().collect(),
             deleted_at: BTreeMap::new(),
+            pruned: state.pruned_inputs().collect(),
             last_discard_ms: state.last_discard_ms(),
             founded_at_ms: state.meta().founded_at_ms,
             time: state.confirmed_time(),

@@ -62,7 +62,16 @@ impl Named {
 
     /// Whether a server keeps the blob. `needed` has the ended jobs whose output files live jobs use.
     pub(crate) fn is_wanted(&self, cutoffs: &Cutoffs, view: &RetentionView, needed: &BTreeSet<u64>) -> bool {
-        !view.deleted.contains(&JobId(self.job)) && (needed.contains(&self.job) || self.is_kept(cutoffs))
+        !view.deleted.contains(&JobId(self.job))
+            && !self.is_pruned(view)
+            && (needed.contains(&self.job) || self.is_kept(cutoffs))
+    }
+
+    fn is_pruned(&self, view: &RetentionView) -> bool {
+        let pruned_at_ms = view.pruned.get(&self.blob.digest).filter(|_| self.role == Role::Input);
+        pruned_at_ms
+            .zip(self.ended_at_ms)
+            .is_some_and(|(pruned_at_ms, ended_at_ms)| ended_at_ms <= *pruned_at_ms)
     }
 }
 
@@ -251,6 +260,18 @@ mod tests {
     fn cutoffs(time_ms: u64) -> Cutoffs {
         let horizons = Horizons { logs_ms: time_ms, results_ms: time_ms, history_ms: time_ms };
         Cutoffs { horizons, inputs_ms: time_ms }
+    }
+
+    #[test]
+    fn pruned_blob_is_wanted_only_as_an_output_or_by_later_jobs() {
+        let blob = BlobReference { digest: Digest::ZERO, size_bytes: 1 };
+        let view = RetentionView { pruned: [(blob.digest, 10)].into(), ..RetentionView::default() };
+        let is_wanted = |role, ended_at_ms| {
+            Named { blob, role, job: 1, ended_at_ms }.is_wanted(&cutoffs(0), &view, &BTreeSet::new())
+        };
+        assert!(!is_wanted(Role::Input, Some(10)));
+        assert!(is_wanted(Role::Input, Some(11)) && is_wanted(Role::Input, None));
+        assert!(is_wanted(Role::Result, Some(10)));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 pub mod contradictions;
 pub mod disconnect;
+pub mod environments;
 mod estimate;
 pub mod explanation;
 pub mod health;

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use grey_agent::{Execution, ShownLayer, ShownTree, Surroundings};
 use grey_core::{BlobReference, SandboxLevel, TaskSpec, TaskTree};
 use grey_image::{ImageSettings, LayerPlace, Tree, TreeCache, TreeError};
 use grey_node::attempts::room_wait::{RoomWait, waits_for_room};
+use grey_node::blobs::Blobs;
 use grey_node::error::{GatherError, NodeError};
 use grey_node::spawn::spawn_blocking;
 use grey_proof::{Digest, DigestBuilder};
@@ -25,6 +26,8 @@ const IMAGE: &str = "/";
 const ENVIRONMENT: &str = "/run/grey/environment";
 /// The most copies of an environment. A task gets a further one while others still run in one that has changed.
 const MAX_COPIES: u8 = 64;
+/// How often a local cluster looks for layers whose archives are gone.
+const EVICTION_INTERVAL: Duration = Duration::from_secs(20);
 
 /// An archive that a task sees.
 struct Wanted {
@@ -120,7 +123,12 @@ impl Trees {
                 place: path.clone(),
                 archive: *archive,
                 layers: Vec::new(),
-                environment: Some(LayerPlace { path, base, is_exposed: !self.has_mounts }),
+                environment: Some(LayerPlace {
+                    archive: archive.digest,
+                    path,
+                    base,
+                    is_exposed: !self.has_mounts,
+                }),
             });
         }
         layers
@@ -130,6 +138,19 @@ impl Trees {
     pub(super) fn evict_unused(&self, wanted_bytes: u64) {
         if let Err(error) = self.cache.evict_unused(wanted_bytes) {
             tracing::warn!(%error, "removing an unused tree failed; it keeps its disk space");
+        }
+    }
+
+    /// Removes the layers whose archives have expired or were pruned. `blobs` must be those of a server: a worker's own
+    /// blobs are only a cache.
+    pub(crate) async fn follow_archives(trees: Weak<Trees>, blobs: Weak<Blobs>) {
+        loop {
+            tokio::time::sleep(EVICTION_INTERVAL).await;
+            let Some((trees, blobs)) = trees.upgrade().zip(blobs.upgrade()) else { return };
+            let evict = move || trees.cache.evict_layers(|archive| blobs.lacks_own_copy(archive));
+            if let Ok(Err(error)) = spawn_blocking(evict).await {
+                tracing::warn!(%error, "removing a deleted environment failed; it keeps its disk space");
+            }
         }
     }
 

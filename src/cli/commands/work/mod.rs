@@ -1,8 +1,8 @@
 //! Commands that submit work and follow it.
 
-pub mod build_environment;
 pub mod download_cache;
 mod dry_run;
+pub mod environment;
 pub mod events;
 pub mod image;
 pub mod init;

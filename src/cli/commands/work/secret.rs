@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use grey_api::{Call, Client, SecretRequest, SecretStatus, SecretsKeyStatus, calls};
 use grey_client::connection::routes::{checked_name, tenant_name};
-use grey_client::connection::session::{Target, connect};
+use grey_client::connection::session::{Target, connect, tenant_of};
 use grey_client::error::{Error, INTERRUPTED};
 use grey_client::system::{InputMode, block_on, interrupts};
 use grey_client::{Reporter, harmless};
@@ -18,8 +18,6 @@ use crate::cli::output::{Output, table};
 
 /// How often the command looks whether all secrets have the next key.
 const REKEY_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The tenant of tasks that name none.
-const DEFAULT_TENANT: &str = "default";
 
 /// Subcommands of `grey secret`.
 #[derive(clap::Subcommand)]
@@ -63,6 +61,12 @@ pub struct TenantArgument {
     /// Tenant of the secrets [default: the context's, else that of the token, else `default`] [env: GREY_TENANT]
     #[arg(long, short, value_name = "TENANT")]
     tenant: Option<String>,
+}
+
+impl TenantArgument {
+    fn name(&self) -> Option<&str> {
+        self.tenant.as_deref()
+    }
 }
 
 /// Arguments of `grey secret set`.
@@ -198,14 +202,6 @@ async fn value(arguments: &SetArguments, output: &Output) -> Result<Option<Vec<u
     Ok(Some(given))
 }
 
-/// The tenant whose secrets a command means.
-async fn tenant_of(client: &Client, argument: &TenantArgument, target: &Target) -> Result<String, Error> {
-    if let Some(named) = argument.tenant.clone().or_else(|| target.tenant()) {
-        return Ok(named);
-    }
-    Ok(client.call(calls::get_identity()).await?.tenant.unwrap_or_else(|| DEFAULT_TENANT.to_owned()))
-}
-
 fn secret_name(name: &str) -> Result<&str, Error> {
     checked_name(name, "a secret's name; use letters, digits, `_`, `.` and `-`")
 }
@@ -277,7 +273,7 @@ pub fn secret(command: &SecretCommand, target: &Target, output: &Output) -> Resu
                 let name = secret_name(&arguments.name)?;
                 let Some(value) = value(arguments, output).await? else { return Ok(INTERRUPTED) };
                 let client = connect(target, output).await?;
-                let tenant = tenant_of(&client, &arguments.tenant, target).await?;
+                let tenant = tenant_of(&client, arguments.tenant.name(), target).await?;
                 let set =
                     client.call(calls::set_secret(tenant_name(&tenant)?, name, &request(value))).await?;
                 output.result(&set, || format!("{}\n", set.name))?;
@@ -285,13 +281,13 @@ pub fn secret(command: &SecretCommand, target: &Target, output: &Output) -> Resu
             }
             SecretCommand::List { tenant } => {
                 let client = connect(target, output).await?;
-                let tenant = tenant_of(&client, tenant, target).await?;
+                let tenant = tenant_of(&client, tenant.name(), target).await?;
                 let list = client.call(calls::list_secrets(tenant_name(&tenant)?)).await?;
                 output.results(&list.secrets, || listed(&list.secrets))?;
             }
             SecretCommand::Remove { name, tenant } => {
                 let client = connect(target, output).await?;
-                let tenant = tenant_of(&client, tenant, target).await?;
+                let tenant = tenant_of(&client, tenant.name(), target).await?;
                 let removed = client.call(removal(&tenant, name)?).await?;
                 output.result(&removed, || format!("{}\n", removed.name))?;
                 output.note(&format!("removed from tenant {}", harmless(&tenant)));

@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 mod constraints;
+pub(crate) mod environments;
 pub(crate) mod notes;
 pub(crate) mod overview;
 pub(crate) mod resources;

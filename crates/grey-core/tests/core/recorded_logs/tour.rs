@@ -259,6 +259,11 @@ impl Tour {
             self.accept(Command::RecordBlobs(RecordBlobs { tenant, blobs, origin, pooled, wall_ms: NOW }));
         }
         let times = RemovalTimes { at_ms: NOW, done_ms: NOW + 240_000 };
+        self.accept(Command::PruneInputs(grey_core::PruneInputs {
+            tenant,
+            times,
+            digests: vec![blob(26, 0).digest],
+        }));
         self.accept(Command::PruneUploads(PruneUploads { tenant, times, pooled: Vec::new() }));
     }
 

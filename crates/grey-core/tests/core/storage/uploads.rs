@@ -1,8 +1,8 @@
 //! The charge of uploads, outputs that count once, and deleted blobs.
 
 use grey_core::{
-    BlobOrigin, DeletedFiles, MAX_UNFINISHED_UPLOADS, MeterStorage, Payer, PruneUploads, RecordBlobs,
-    RemovalTimes, ReserveUpload, SetPrices, UploadReservation, limits,
+    BlobOrigin, DeletedFiles, MAX_UNFINISHED_UPLOADS, MeterStorage, Payer, PruneInputs, PruneUploads,
+    RecordBlobs, RemovalTimes, ReserveUpload, SetPrices, UploadReservation, limits,
 };
 use grey_proof::{Digest, PriceList};
 
@@ -139,6 +139,30 @@ fn intermediate_file_counts_once_and_goes_with_the_last_job_that_has_it() {
     assert_eq!(after(state, delete(2, as_input, &[file])), Ok(0));
     assert!(state.is_discarded(file.digest) && !state.has_input(TENANT, file.digest));
     assert_eq!(after(state, keep()), Err(Rejection::ContentDeleted(JobId(1))));
+}
+
+#[test]
+fn pruned_input_leaves_its_ended_jobs_and_stays_with_a_live_one() {
+    let state = &mut cluster();
+    let file = blob(7, MIB);
+    let prune =
+        || Command::PruneInputs(PruneInputs { tenant: TENANT, times: TIMES, digests: vec![file.digest] });
+    let pruned = |state: &State| Vec::from_iter(state.pruned_inputs());
+    submitted(state, vec![(with_input("old", 7, MIB), 1)]).unwrap();
+    assert_eq!((after(state, prune()), pruned(state)), (Ok(MIB), vec![]));
+    place(state);
+    end(state, 1, 0, 0);
+    assert_eq!((after(state, prune()), pruned(state)), (Ok(0), vec![(file.digest, TIMES.at_ms)]));
+    assert!(state.is_discarded(file.digest));
+
+    // The deletion of the old job does not take the blob from a new one.
+    let again = &mut state.clone();
+    submitted(again, vec![(with_input("new", 7, MIB), 1)]).unwrap();
+    let stored = StoredBytes { inputs: MIB, ..StoredBytes::default() };
+    assert_eq!((after(again, delete(1, stored, &[file])), pruned(again)), (Ok(MIB), vec![]));
+
+    after(state, release(&[Retained::Inputs], TIMES.at_ms)).unwrap();
+    assert_eq!(pruned(state), []);
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Random reservations, uploads and deletions of blobs.
 
 use grey_core::{
-    BlobOrigin, Command, DeleteContent, DeleteFields, DeletedFiles, JobId, Payer, PruneUploads, RecordBlobs,
-    RemovalTimes, ReserveUpload, Retained, StoredBytes, TaskId, TaskRange, TenantId, UploadReservation,
+    BlobOrigin, Command, DeleteContent, DeleteFields, DeletedFiles, JobId, Payer, PruneInputs, PruneUploads,
+    RecordBlobs, RemovalTimes, ReserveUpload, Retained, StoredBytes, TaskId, TaskRange, TenantId,
+    UploadReservation,
 };
 
 use super::blob;
@@ -34,6 +35,9 @@ pub fn command(kind: u8, tenant: TenantId, number: u8, wall_ms: u64) -> Command 
         7 => record(BlobOrigin::Operator),
         8 => paid_as(Retained::Inputs),
         9 => paid_as(Retained::Results),
+        10 if number % 2 == 1 => {
+            Command::PruneInputs(PruneInputs { tenant, times, digests: vec![id, other] })
+        }
         10 => Command::PruneUploads(PruneUploads { tenant, times, pooled: vec![other] }),
         _ => {
             let files = Some(Box::new(DeletedFiles { times, inputs: vec![id], outputs: vec![other] }));

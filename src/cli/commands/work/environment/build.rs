@@ -1,4 +1,4 @@
-//! `grey environment`: builds an environment, and runs nothing in it.
+//! `grey environment build`: builds an environment, and runs nothing in it.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use grey_client::system::block_on;
 use grey_client::units::shown_size;
 use grey_taskfile::{JOB_SUBJECT, task_flags};
 
-use super::run::TaskArguments;
+use crate::cli::commands::work::run::TaskArguments;
 use crate::cli::flags::ProjectArguments;
 use crate::cli::output::{Output, table};
 
@@ -33,13 +33,6 @@ const LISTED_FLAGS: [&str; 13] = [
     "sandbox",
     "gpu",
 ];
-
-/// Subcommands of `grey environment`.
-#[derive(clap::Subcommand)]
-pub enum EnvironmentCommand {
-    /// Build the environment that `grey run` would use with the same flags, and print its layers
-    Build(Box<BuildArguments>),
-}
 
 /// Arguments of `grey environment build`.
 #[derive(clap::Args)]
@@ -69,8 +62,7 @@ fn hide_unlisted(argument: clap::Arg) -> clap::Arg {
     argument.hide(!is_listed)
 }
 
-pub fn environment(command: &EnvironmentCommand, target: &Target, output: &Output) -> Result<u8, Error> {
-    let EnvironmentCommand::Build(arguments) = command;
+pub fn build(arguments: &BuildArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     output.must_not_be_names()?;
     let mut flags = arguments.setting.flags(&arguments.task.0, output)?;
     let reading = Reading::default();
