@@ -123,7 +123,6 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "document",
             "exec",
             "health",
-            "image-manifest",
             "node",
             "proof",
             "reapi",

@@ -17,6 +17,7 @@ use crate::error::Error;
 use crate::local::Local;
 use crate::platform::is_executable;
 use crate::reading::read_bounded;
+use crate::used::SentDirectory;
 
 /// The result of a comparison, by paths from the top of the directory.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -33,15 +34,12 @@ pub struct Comparison {
     pub not_own: Vec<String>,
 }
 
-pub(crate) fn compare(
-    top: &Path,
-    purpose: Purpose,
-    local: &Local,
-    got: &[ListedEntry],
-) -> Result<Comparison, Error> {
-    local.note_got(top, purpose, got);
+pub(crate) fn compare(sent: &SentDirectory, local: &Local, got: &[ListedEntry]) -> Result<Comparison, Error> {
+    local.note_got(sent, got);
+    let top = &sent.top;
+    let purpose = sent.purpose;
     let (mut own, mut found) = (BTreeMap::new(), Comparison { top: top.to_owned(), ..Comparison::default() });
-    let report = local.walk_of(top).run(top, purpose, &mut |entry| {
+    let report = local.walk(sent, |entry| {
         own.insert(String::from_utf8_lossy(&entry.path).into_owned(), entry);
         Ok::<(), Error>(())
     })?;

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use grey_api::{BlobRequest, DirectoryRequest, InputRequest, TaskRequest};
 use grey_directory::{Blob, Index, LARGE_FILE_BYTES, Summary};
 use grey_document::Location;
-use grey_files::{Purpose, Remark, Walk};
+use grey_files::{Found, Purpose, Remark, Walk};
 use grey_proof::provenance::ListedEntry;
 use grey_proof::{DIRECTORY_MARK, Digest};
 use grey_request::image::ImageName;
@@ -24,9 +24,11 @@ use crate::error::Error;
 use crate::images::Registries;
 use crate::local::{Local, LocalSettings, Originals, PathContent, Previewed, StaysBehind};
 use crate::objects::Objects;
+use crate::part::ProjectPart;
 use crate::platform::{is_executable, is_pipe, private};
 use crate::reading::{changed, digest_of, unreadable};
 use crate::times::{Times, modified_ns};
+use crate::used::SentDirectory;
 
 /// Maximum number of files that a command passes to a task.
 const MAX_FILES: usize = 1_024;
@@ -48,7 +50,7 @@ pub struct Inputs {
     /// Size and digest of the files that any of them has, so that each is read once.
     digests: Rc<RefCell<BTreeMap<PathBuf, Blob>>>,
     /// The same for directories.
-    scanned: Rc<RefCell<BTreeMap<(PathBuf, Purpose), Directory>>>,
+    scanned: Rc<RefCell<BTreeMap<SentDirectory, Directory>>>,
     local: Rc<Local>,
     registries: Option<Rc<RefCell<dyn Registries>>>,
     /// The images that were named, with the digests that they have now.
@@ -222,8 +224,8 @@ impl Inputs {
     pub fn project_of(&self, task: &TaskRequest) -> Option<PathBuf> {
         let got = task.directories.iter().find(|directory| directory.path.is_empty())?;
         let scanned = self.scanned.borrow();
-        let mut projects = scanned.iter().filter(|((_, purpose), _)| *purpose == Purpose::Project);
-        projects.find(|(_, one)| one.request.digest == got.digest).map(|((top, _), _)| top.clone())
+        let mut projects = scanned.iter().filter(|(sent, _)| sent.purpose == Purpose::Project);
+        projects.find(|(_, one)| one.request.digest == got.digest).map(|(sent, _)| sent.top.clone())
     }
 
     /// A file of this machine that has this digest.
@@ -255,7 +257,7 @@ impl Inputs {
     pub fn compare(&self, digest: &str, got: &[ListedEntry]) -> Result<Option<Comparison>, Error> {
         let scanned = self.scanned.borrow();
         let found = scanned.iter().find(|(_, one)| one.request.digest == digest);
-        found.map(|((top, purpose), _)| compare(top, *purpose, &self.local, got)).transpose()
+        found.map(|(sent, _)| compare(sent, &self.local, got)).transpose()
     }
 
     /// Notes that a task got the local directory with this digest as it is, so that no comparison was needed.
@@ -311,22 +313,38 @@ impl Inputs {
     /// The paths of a project's entries, if it was read.
     pub fn paths_of(&self, project: &Path) -> Option<BTreeSet<Vec<u8>>> {
         let used = self.local.used.borrow();
-        let entries = used.directories.get(&(project.to_owned(), Purpose::Project))?;
+        let entries = used.directories.get(&SentDirectory::whole(project, Purpose::Project))?;
         Some(entries.iter().map(|(path, _)| path.clone()).collect())
     }
 
-    /// Adds a directory as the working directory.
-    pub fn add_project(&mut self, path: &Path) -> Result<(), Error> {
+    /// The paths of a project, each with whether it is a directory. It reads no file.
+    pub fn list_project(&self, top: &Path) -> Result<BTreeMap<String, bool>, Error> {
+        let mut paths = BTreeMap::new();
+        self.local.walk(&SentDirectory::whole(top, Purpose::Project), |entry| {
+            paths.insert(
+                String::from_utf8_lossy(&entry.path).into_owned(),
+                matches!(entry.found, Found::Directory),
+            );
+            Ok(())
+        })?;
+        Ok(paths)
+    }
+
+    /// Adds a part of a directory as the working directory.
+    pub fn add_project(&mut self, path: &Path, part: ProjectPart) -> Result<(), Error> {
         if !path.metadata().map_err(|error| unreadable(path, &error))?.is_dir() {
             return Err(Error::usage(format!("the project {} is not a directory", path.display()))
                 .hint("name the directory that contains it, or send the file as an input"));
         }
         self.local.note_project(path);
-        self.add_directory(path, Path::new(""), Purpose::Project)
+        self.add_directory(
+            SentDirectory { top: path.to_owned(), purpose: Purpose::Project, part },
+            Path::new(""),
+        )
     }
 
-    fn add_directory(&mut self, path: &Path, place: &Path, purpose: Purpose) -> Result<(), Error> {
-        let known = self.scanned.borrow().get(&(path.to_owned(), purpose)).cloned();
+    fn add_directory(&mut self, sent: SentDirectory, place: &Path) -> Result<(), Error> {
+        let known = self.scanned.borrow().get(&sent).cloned();
         let directory = match known {
             Some(known) => known,
             None => {
@@ -338,10 +356,8 @@ impl Inputs {
                     self.sources.insert(blob.digest.to_string(), (source, blob.size_bytes));
                 };
                 let Scanned { merkle, index, leads_outside, times } = match self.is_without_content {
-                    true => {
-                        self.local.preview_directory(path, place, purpose).map(|()| Scanned::default())?
-                    }
-                    false => scan((path, place), purpose, &self.local, &mut keep)?,
+                    true => self.local.preview_directory(&sent, place).map(|()| Scanned::default())?,
+                    false => scan(&sent, place, &self.local, &mut keep)?,
                 };
                 let Summary { digest, files, size_bytes } = merkle.finish();
                 let BlobRequest { digest: index_digest, size_bytes: index_size_bytes } =
@@ -352,7 +368,7 @@ impl Inputs {
                 Directory { request, leads_outside, times: times.into() }
             }
         };
-        self.scanned.borrow_mut().insert((path.to_owned(), purpose), directory.clone());
+        self.scanned.borrow_mut().insert(sent, directory.clone());
         self.times.directories.insert(text_of(place)?.to_owned(), directory.times);
         self.directories.push(DirectoryRequest { path: text_of(place)?.to_owned(), ..directory.request });
         Ok(())
@@ -485,7 +501,7 @@ impl Inputs {
         }
         // Every version takes a list of files, and proofs of earlier runs name the same files.
         if path.is_dir() && listed_files(path, MAX_FILES.saturating_sub(self.files.len())).is_none() {
-            return self.add_directory(path, place, Purpose::Input);
+            return self.add_directory(SentDirectory::whole(path, Purpose::Input), place);
         }
         self.add_listed(path, place)
     }

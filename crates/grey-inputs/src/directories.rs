@@ -14,7 +14,7 @@ use crate::local::{Local, PathContent};
 use crate::platform::is_executable;
 use crate::reading::{changed, digest_of, unreadable};
 use crate::times::modified_ns;
-use crate::used::UsedEntry;
+use crate::used::{SentDirectory, UsedEntry};
 
 /// An entry whose small content is still on the disk.
 #[derive(Debug)]
@@ -283,16 +283,16 @@ pub(crate) struct Scanned {
 }
 
 pub(crate) fn scan(
-    (top, place): (&Path, &Path),
-    purpose: Purpose,
+    sent: &SentDirectory,
+    place: &Path,
     local: &Local,
     each_part: &mut dyn FnMut(Blob, Part),
 ) -> Result<Scanned, Error> {
     let (merkle, cutter, index, plan, stamps, used) = Default::default();
     let mut scan = Scan {
-        top,
+        top: &sent.top,
         place,
-        purpose,
+        purpose: sent.purpose,
         local,
         each_part,
         merkle,
@@ -304,13 +304,13 @@ pub(crate) fn scan(
         used,
         times: Vec::new(),
     };
-    let report = local.walk_of(top).run(top, purpose, &mut |entry| scan.add(entry))?;
+    let report = local.walk(sent, |entry| scan.add(entry))?;
     scan.end_pack()?;
-    local.used.borrow_mut().directories.insert((top.to_owned(), purpose), scan.used);
+    local.used.borrow_mut().directories.insert(sent.clone(), scan.used);
     Ok(Scanned {
         merkle: scan.merkle,
         index: scan.index,
-        leads_outside: local.note_report(top, report),
+        leads_outside: local.note_report(&sent.top, report),
         times: scan.times,
     })
 }
@@ -320,7 +320,9 @@ pub(crate) fn scan(
 /// # Errors
 /// It cannot be read, or is beyond a limit.
 pub fn summary_of_results(top: &Path) -> Result<Summary, Error> {
-    Ok(scan((top, Path::new("")), Purpose::Results, &Local::default(), &mut |_, _| {})?.merkle.finish())
+    Ok(scan(&SentDirectory::whole(top, Purpose::Results), Path::new(""), &Local::default(), &mut |_, _| {})?
+        .merkle
+        .finish())
 }
 
 #[cfg(test)]
@@ -333,9 +335,12 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let (log, mut packs) = (top.path().join("log"), Vec::new());
         std::fs::write(&log, "12").unwrap();
-        scan((top.path(), Path::new("")), Purpose::Input, &Local::default(), &mut |blob, part| {
-            packs.push((blob, part))
-        })
+        scan(
+            &SentDirectory::whole(top.path(), Purpose::Input),
+            Path::new(""),
+            &Local::default(),
+            &mut |blob, part| packs.push((blob, part)),
+        )
         .unwrap();
         let [(blob, Part::Pack(plan))] = &packs[..] else { unreachable!() };
         let after = |content: &str| {

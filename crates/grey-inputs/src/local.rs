@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::digest_cache::DigestCache;
 use crate::error::Error;
-use crate::used::{Used, UsedEntry};
+use crate::used::{SentDirectory, Used, UsedEntry};
 
 /// The settings for local files. The default remembers nothing.
 #[derive(Debug, Clone, Default)]
@@ -83,6 +83,8 @@ pub(crate) struct Local {
     pub(crate) confined: RefCell<Option<PathBuf>>,
     pub(crate) digest_cache: DigestCache,
     pub(crate) remarks: RefCell<Vec<Remark>>,
+    /// The directories whose remarks were noted.
+    reported: RefCell<BTreeSet<PathBuf>>,
     pub(crate) used: RefCell<Used>,
     originals: RefCell<Originals>,
     /// The paths in the working directory of the inputs that come from elsewhere, and whether each is a directory.
@@ -104,12 +106,21 @@ impl Local {
         Walk { is_confined: self.confined.borrow().as_deref() == Some(top), ..self.walk.clone() }
     }
 
+    /// Passes each entry that a task gets to `visit`.
+    pub(crate) fn walk(
+        &self,
+        sent: &SentDirectory,
+        visit: impl FnMut(Entry) -> Result<(), Error>,
+    ) -> Result<Report, Error> {
+        self.walk_of(&sent.top).run(&sent.top, sent.purpose, &mut sent.part.filter(visit))
+    }
+
     fn among_results<'a>(&self, local: &'a Path) -> Option<&'a Path> {
         local.strip_prefix(self.walk.results.as_ref()?).ok().filter(|below| !below.as_os_str().is_empty())
     }
 
     /// Notes the entries that a task got in place of a reader's directory.
-    pub(crate) fn note_got(&self, top: &Path, purpose: Purpose, got: &[ListedEntry]) {
+    pub(crate) fn note_got(&self, sent: &SentDirectory, got: &[ListedEntry]) {
         let used = |kind: &ListedKind| match *kind {
             ListedKind::Directory => UsedEntry::Directory,
             ListedKind::Link(_) => UsedEntry::Link,
@@ -118,7 +129,7 @@ impl Local {
             }
         };
         let entries = got.iter().map(|entry| (entry.path.clone().into_bytes(), used(&entry.kind)));
-        self.used.borrow_mut().got.entry((top.to_owned(), purpose)).or_default().push(entries.collect());
+        self.used.borrow_mut().got.entry(sent.clone()).or_default().push(entries.collect());
     }
 
     pub(crate) fn note_project(&self, top: &Path) {
@@ -188,7 +199,10 @@ impl Local {
         let rules = left_out.iter().filter(|one| one.local.ends_with(GREY_IGNORE));
         self.unsent_rules.borrow_mut().extend(rules.map(|one| one.local.clone()));
         let leads_outside = remarks.iter().any(Remark::leads_outside);
-        self.remarks.borrow_mut().extend(remarks);
+        // Each part of a project has the remarks of the whole.
+        if self.reported.borrow_mut().insert(top.to_owned()) {
+            self.remarks.borrow_mut().extend(remarks);
+        }
         leads_outside
     }
 
@@ -199,13 +213,13 @@ impl Local {
     }
 
     /// Lists a directory that a task would get at `place`, if this is a preview.
-    pub(crate) fn preview_directory(&self, top: &Path, place: &Path, purpose: Purpose) -> Result<(), Error> {
+    pub(crate) fn preview_directory(&self, sent: &SentDirectory, place: &Path) -> Result<(), Error> {
         if self.preview.borrow().is_none() {
             return Ok(());
         }
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let row = |path: &[u8], kind, size_bytes| Previewed::new(&place.join(text(path)), kind, size_bytes);
-        let report = self.walk_of(top).run(top, purpose, &mut |Entry { path, found, .. }| {
+        let report = self.walk(sent, |Entry { path, found, .. }| {
             self.note_preview(|| match found {
                 Found::Directory => row(&path, "directory", None),
                 Found::Link(target) => {
@@ -219,7 +233,7 @@ impl Local {
             let kind = if one.is_directory { "directory" } else { "file" };
             self.note_preview(|| Previewed { left_out: Some(one.reason()), ..row(&one.path, kind, None) });
         }
-        self.note_report(top, report);
+        self.note_report(&sent.top, report);
         Ok(())
     }
 }

@@ -1,10 +1,26 @@
 //! The local files from which a job is made, for the comparison with a commit.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use grey_directory::Blob;
 use grey_files::Purpose;
+
+use crate::part::ProjectPart;
+
+/// A local directory, and the way in which a task gets it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SentDirectory {
+    pub(crate) top: PathBuf,
+    pub(crate) purpose: Purpose,
+    pub(crate) part: ProjectPart,
+}
+
+impl SentDirectory {
+    pub(crate) fn whole(top: &Path, purpose: Purpose) -> SentDirectory {
+        SentDirectory { top: top.to_owned(), purpose, part: ProjectPart::default() }
+    }
+}
 
 /// An entry of a directory that a task gets.
 #[derive(Clone, Copy)]
@@ -24,10 +40,10 @@ pub(crate) struct Used {
     /// Single inputs, and lists of items.
     pub(crate) files: BTreeMap<PathBuf, Blob>,
     /// Directories that are sent as a whole.
-    pub(crate) directories: BTreeMap<(PathBuf, Purpose), UsedEntries>,
+    pub(crate) directories: BTreeMap<SentDirectory, UsedEntries>,
     /// For a reader: the entries that tasks got in place of those, and the directories that a task got as they are.
-    pub(crate) got: BTreeMap<(PathBuf, Purpose), Vec<UsedEntries>>,
-    pub(crate) got_unchanged: BTreeSet<(PathBuf, Purpose)>,
+    pub(crate) got: BTreeMap<SentDirectory, Vec<UsedEntries>>,
+    pub(crate) got_unchanged: BTreeSet<SentDirectory>,
     /// Directories whose entries are single inputs.
     pub(crate) listed: BTreeSet<PathBuf>,
     /// Directories that have become archives.

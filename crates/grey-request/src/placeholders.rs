@@ -163,6 +163,34 @@ impl Filling<'_> {
     }
 }
 
+/// The placeholders of paths that a client fills in, because it has the files.
+pub struct PathTemplate(Placeholders);
+
+impl PathTemplate {
+    pub fn with_columns(columns: Vec<String>) -> PathTemplate {
+        PathTemplate(Placeholders { columns, paths: true })
+    }
+
+    pub fn has_placeholder(&self, text: &str) -> bool {
+        first_in(text, &self.0).is_some()
+    }
+
+    pub fn path(&self, text: &str, item: &str) -> Result<String, PlaceholderError> {
+        self.fill(text, item, Place::Path)
+    }
+
+    /// Like [`PathTemplate::path`], where the wildcards in a value match only themselves.
+    pub fn pattern(&self, text: &str, item: &str) -> Result<String, PlaceholderError> {
+        self.fill(text, item, Place::Pattern)
+    }
+
+    fn fill(&self, text: &str, item: &str, place: Place) -> Result<String, PlaceholderError> {
+        let columns = values(item, &self.0.columns, true)?;
+        Filling { placeholders: &self.0, item, is_like_option: false, columns, room_bytes: MAX_COMMAND_BYTES }
+            .text(text, place)
+    }
+}
+
 /// The values of an item's columns. With `keeps_spelling`, the number `3.10` does not become `3.1`.
 fn values<'a>(
     item: &str,

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::{ErrorCode, JobRequest, Problem, TaskRequest};
 use grey_core::{
-    AfterJob, Command, Entry, EntryError, GroupSubmission, IdempotencyKey, JobId, JobWebhook, Submit,
-    TenantId, amount, limits, validate,
+    AfterJob, ArrayPart, Command, Entry, EntryError, GroupSubmission, IdempotencyKey, JobId, JobWebhook,
+    StageLinks, Submit, TenantId, amount, limits, validate,
 };
 
 use crate::following::inherit_items;
+use crate::item_inputs;
 use crate::items::names_index;
 use crate::parse::{refuse, value};
 use crate::placeholders::{as_code, variable_of_column};
@@ -115,12 +116,14 @@ pub fn submission(
     inherit_items(&mut groups)?;
     groups.iter().try_for_each(check_placeholders)?;
     groups.iter().try_for_each(check_index)?;
-    let (flow, links) = flow(&groups, fields.parallel, fields.max_failures)?;
-    let (after, after_failure) = (after_jobs(&fields)?, failing_jobs(&fields)?);
-    let mut groups = specs(groups, settings)?;
-    for (group, links) in groups.iter_mut().zip(links).filter(|(_, links)| links.is_some()) {
-        group.spec.options.links = links;
+    item_inputs::check(&groups)?;
+    let (mut flow, links) = flow(&groups, fields.parallel, fields.max_failures)?;
+    let mut sizes = groups.iter().map(parts_of);
+    for stage in &mut flow.stages {
+        stage.groups = sizes.by_ref().take(stage.groups as usize).sum();
     }
+    let (after, after_failure) = (after_jobs(&fields)?, failing_jobs(&fields)?);
+    let mut groups = specs(groups, links, settings)?;
     if let Some(first) = groups.first_mut() {
         first.spec.options.after_jobs = after;
         first.spec.options.after_failure = after_failure;
@@ -140,14 +143,42 @@ pub fn submission(
 }
 
 /// Converts each group. Neighbours share equal options, which are most of a large batch's memory otherwise.
-fn specs(groups: Vec<TaskGroup>, settings: &TenantSettings<'_>) -> Result<Vec<GroupSubmission>, Problem> {
+fn specs(
+    groups: Vec<TaskGroup>,
+    links: Vec<Option<StageLinks>>,
+    settings: &TenantSettings<'_>,
+) -> Result<Vec<GroupSubmission>, Problem> {
     let mut converted: Vec<GroupSubmission> = Vec::with_capacity(groups.len());
-    for TaskGroup { request, count, .. } in groups {
-        let mut spec = spec(request, settings)?;
-        spec.options.share(converted.last().map(|previous| &previous.spec.options));
-        converted.push(GroupSubmission { count, spec });
+    for (group, links) in groups.into_iter().zip(links.into_iter().chain(core::iter::repeat(None))) {
+        let mut add = |request, count, part: Option<ArrayPart>| {
+            let mut spec = spec(request, settings)?;
+            // A change allocates the options.
+            if links.is_some() || part.is_some() {
+                spec.options.links.clone_from(&links);
+                spec.options.array_part = part;
+            }
+            spec.options.share(converted.last().map(|previous| &previous.spec.options));
+            converted.push(GroupSubmission { count, spec });
+            Ok::<(), Problem>(())
+        };
+        match item_inputs::is_split(&group) {
+            true => {
+                item_inputs::split(group.request).try_for_each(|(task, part)| add(task, 1, Some(part)))?
+            }
+            false => add(group.request, group.count, None)?,
+        }
     }
     Ok(converted)
+}
+
+/// The number of groups that a group becomes in a submission.
+fn parts_of(group: &TaskGroup) -> u32 {
+    u32::try_from(group.request.item_inputs.len().max(1)).unwrap_or(u32::MAX)
+}
+
+/// The position in the request of each group of the submission.
+pub fn positions(groups: &[TaskGroup]) -> Vec<usize> {
+    groups.iter().flat_map(|group| core::iter::repeat_n(group.position, parts_of(group) as usize)).collect()
 }
 
 /// The jobs that a job waits for. A job that is named twice counts once, and has to succeed if one list demands it.
@@ -219,7 +250,7 @@ pub fn check_job(request: JobRequest) -> Result<(), Problem> {
 /// The refusal.
 pub fn checked(request: JobRequest) -> Result<Submit, Problem> {
     let (fields, groups) = listed(request)?;
-    let positions: Vec<usize> = groups.iter().map(|group| group.position).collect();
+    let positions = positions(&groups);
     let submission = submission(TenantId(0), &TenantSettings::free(&MIN_DEFAULTS), None, fields, groups, 0)?;
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
     validate::submission(&submission).map_err(|rejection| rejected(&placed(rejection, at)))?;

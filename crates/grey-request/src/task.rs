@@ -286,6 +286,11 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
         directories: Some(directories).filter(|directories| !directories.is_empty()),
         optional_outputs: Some(request.optional_outputs).filter(|patterns| !patterns.is_empty()),
         large_outputs: has_outputs.then_some(()),
+        inputs_in_place: request
+            .inputs_from
+            .iter()
+            .any(|input| input.path == grey_core::IN_PLACE)
+            .then_some(()),
         keep_on_cancel: (request.keep_on_cancel && has_outputs).then_some(()),
         secrets: secrets(request.secrets, request.secret_files),
         reexecutions,

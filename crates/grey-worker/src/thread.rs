@@ -674,7 +674,11 @@ async fn prepare(
         let directories = gathered.directories.iter().map(InputDirectory::manifest_entry);
         received.gathered = gathered.files.iter().map(InputFile::manifest_entry).chain(directories).collect();
         let spec = Arc::make_mut(&mut execution.spec);
-        spec.inputs.extend(gathered.files);
+        let in_place = format!("{}/", grey_core::IN_PLACE);
+        spec.inputs.extend(gathered.files.into_iter().map(|file| match file.path.strip_prefix(&in_place) {
+            Some(path) => InputFile { path: path.to_owned(), ..file },
+            None => file,
+        }));
         if !gathered.directories.is_empty() {
             spec.options.directories.get_or_insert_default().extend(gathered.directories);
         }

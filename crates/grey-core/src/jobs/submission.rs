@@ -220,7 +220,9 @@ pub(crate) fn check_flow(flow: &FlowSubmission, groups: &[GroupSubmission]) -> R
         let mut places = BTreeSet::new();
         for (number, input) in stage.inputs.iter().enumerate() {
             let is_whole = spec.is_none_or(|spec| spec.role_of(number) == InputRole::All);
-            if is_whole || !input.path.is_empty() {
+            let is_in_place =
+                input.path == crate::IN_PLACE && spec.is_some_and(|spec| spec.work().inputs_in_place);
+            if !is_in_place && (is_whole || !input.path.is_empty()) {
                 crate::validate::relative_path("inputs_from", &input.path)?;
             }
             let waited_for = input.sources.iter().all(|source| match source {

@@ -229,8 +229,8 @@ impl ResultFields {
 pub struct Reads {
     /// The paths with their states, in an encoding of workers. It is empty if there are none.
     pub list: Content,
-    /// Whether the list has more than places that a search for the distribution's programs has passed. The attempt's
-    /// statement says so.
+    /// Whether the list has more than missing paths, and places that a search for the distribution's programs has
+    /// passed. The attempt's statement says so.
     pub are_undeclared: bool,
     /// The reason why the result must not be used again, for people. At most 512 bytes.
     pub not_cached: Option<String>,

@@ -32,6 +32,7 @@ const OPTIONS: TaskOptions = TaskOptions {
     directories: None,
     optional_outputs: None,
     large_outputs: None,
+    inputs_in_place: None,
     keep_on_cancel: None,
     image_layers: None,
     environment_layers: None,

@@ -121,6 +121,7 @@ fn cases() -> Vec<Case> {
         own_binary = set => Hit, Keeps;
         image_layers = Some(vec![blob(1, 1)]) => Hit, Keeps;
         large_outputs = set => Hit, Keeps;
+        inputs_in_place = set => Hit, Keeps;
         links = Some(StageLinks { roles: vec![InputRole::SameItem], ..StageLinks::default() }) => Hit, Keeps;
         // Such a task has no key.
         channel = set => Hit, Keeps;

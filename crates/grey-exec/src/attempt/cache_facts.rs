@@ -3,8 +3,21 @@
 use grey_core::{Architecture, Outcome, ReadCheck, Reads, ResultFields};
 
 use super::{Running, bounded};
+use crate::directory::KILLED_STRAGGLERS;
 
 impl Running<'_> {
+    fn reads(&self) -> Reads {
+        let spec = &self.execution.spec;
+        match spec.is_watched() {
+            true => self.ground.inspector.reads_of(
+                self.directory,
+                self.ground.accounts,
+                spec.options.run_as.as_ref(),
+            ),
+            false => Reads::NONE,
+        }
+    }
+
     /// The facts that decide whether the result of a cached task can be used again.
     pub(super) fn facts_for_cache(&self, outcome: Outcome) -> ResultFields {
         let spec = &self.execution.spec;
@@ -18,12 +31,11 @@ impl Running<'_> {
                 Some(Reads { not_cached: Some("it has dropped output files".to_owned()), ..Reads::NONE })
             }
             Some(ReadCheck::Off) => None,
-            Some(_) if spec.is_watched() => Some(self.ground.inspector.reads_of(
-                self.directory,
-                self.ground.accounts,
-                spec.options.run_as.as_ref(),
-            )),
-            Some(_) => Some(Reads::NONE),
+            Some(_) if self.directory.has(KILLED_STRAGGLERS) => {
+                let reason = "its background processes were killed, so its result may be incomplete";
+                Some(Reads { not_cached: Some(reason.to_owned()), ..self.reads() })
+            }
+            Some(_) => Some(self.reads()),
         };
         let fit =
             |reads: Reads| Box::new(Reads { not_cached: reads.not_cached.as_deref().map(bounded), ..reads });

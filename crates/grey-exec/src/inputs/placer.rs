@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use grey_core::{InputDirectory, InputFile};
+use grey_core::{IN_PLACE, InputDirectory, InputFile};
 use grey_directory::{Blob, Entry, Kind, LARGE_FILE_BYTES};
 use grey_image_manifest::layer::ENVIRONMENT_VARIABLE;
 use grey_proof::{DIRECTORY_MARK, Digest};
@@ -126,8 +126,10 @@ impl<'a> Placer<'a> {
         time_ns: Option<i64>,
         source: impl FnOnce(Blob) -> Result<&'s Path, NotPlaced>,
     ) -> Result<(), NotPlaced> {
-        let separator: &[u8] = if of.is_project() { b"" } else { b"/" };
-        let path = [of.path.as_bytes(), separator, entry.path].concat();
+        let path = match of.is_project() || of.path == IN_PLACE {
+            true => entry.path.to_vec(),
+            false => [of.path.as_bytes(), b"/", entry.path].concat(),
+        };
         if self.replaced.as_ref().is_some_and(|replaced| path.starts_with(replaced)) {
             return Ok(());
         }

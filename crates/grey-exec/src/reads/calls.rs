@@ -1,4 +1,4 @@
-//! The system calls that name a path, and the filter that stops a task at them.
+//! The system calls that name a path or a socket, and the filter that stops a task at them.
 
 use libc::{c_long, sock_filter};
 
@@ -36,13 +36,17 @@ pub(super) enum Operand {
     PathAt(usize, Action),
     /// The first argument is a directory that is listed.
     Listing,
+    /// The first argument is a socket that takes connections, the second its address if this is true.
+    Serves(bool),
+    /// The first argument is a socket, and the second the address of a server.
+    Connects,
     /// After this call, paths cannot be followed, for this reason.
     Opaque(&'static str),
 }
 
 use Action::{Executes, Opens, OpensHow, Uses};
 use Follows::{Always, ByFlags, Never};
-use Operand::{Listing, Opaque, Path, PathAt};
+use Operand::{Connects, Listing, Opaque, Path, PathAt, Serves};
 
 const REPLACES: Action = Uses(Access::WRITE, Never);
 const CHANGES: Action = Uses(Access::WRITE, Always);
@@ -75,6 +79,9 @@ const CALLS: &[(c_long, &[Operand])] = &[
     (SYS_FCHMODAT2, &[PathAt(1, Uses(Access::WRITE, ByFlags(3)))]),
     (libc::SYS_fchownat, &[PathAt(1, Uses(Access::WRITE, ByFlags(4)))]),
     (libc::SYS_utimensat, &[PathAt(1, Uses(Access::WRITE, ByFlags(3)))]),
+    (libc::SYS_bind, &[Serves(true)]),
+    (libc::SYS_listen, &[Serves(false)]),
+    (libc::SYS_connect, &[Connects]),
     (libc::SYS_mount, MOUNTS),
     (libc::SYS_move_mount, MOUNTS),
     (libc::SYS_chroot, MOUNTS),

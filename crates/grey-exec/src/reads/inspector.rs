@@ -17,7 +17,6 @@ use super::notes::{self, Note};
 use super::state::{Access, State, as_path, short};
 use super::{MAX_PATHS, shown};
 use crate::directory::AttemptDirectory;
-use crate::protocol::plan::SEARCH_PATH;
 use crate::reading::digest_of;
 use crate::user::database::Accounts;
 
@@ -30,18 +29,6 @@ const MAX_HASHED_BYTES: u64 = 1 << 30;
 fn without_device(mut stamp: Stamp) -> u64 {
     stamp.device = 0;
     short(stamp)
-}
-
-/// Whether a path is only a place where the search for one of the distribution's programs has passed.
-fn is_passed_by_search(path: &[u8], entry: &Entry) -> bool {
-    let (path, directories) = (as_path(path), SEARCH_PATH.split(':').map(Path::new));
-    let is_searched = |directory| directories.clone().any(|searched| Some(searched) == directory);
-    let is_found = |name| directories.clone().any(|directory| directory.join(name).exists());
-    match entry.state {
-        State::Missing if is_searched(path.parent()) => path.file_name().is_some_and(is_found),
-        State::Missing | State::Link(_) => is_searched(Some(path)),
-        _ => false,
-    }
 }
 
 /// The uses of a path by an attempt.
@@ -133,7 +120,7 @@ impl Inspector {
             not_cached = not_cached.or_else(|| trouble.map(|trouble| format!("{} {trouble}", shown(&path))));
             list.0.insert(path, Entry { access: used.access, state: used.state, data });
         }
-        let are_undeclared = !list.0.iter().all(|(path, entry)| is_passed_by_search(path, entry));
+        let are_undeclared = list.has_undeclared_reads();
         let bytes = list.encode().unwrap_or_else(|error| {
             not_cached = Some(format!("the list of its reads cannot be stored: {error}"));
             Vec::new()

@@ -1,12 +1,15 @@
 //! The paths outside of its inputs on which a result depends.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use super::state::{Access, State};
+use super::paths::ALTERNATIVES;
+use super::state::{Access, State, as_path};
 use super::{MAX_PATHS, shown};
+use crate::protocol::plan::SEARCH_PATH;
 
 /// The most bytes of an encoded list, and of the paths in it.
 pub const MAX_LIST_BYTES: u64 = 96 << 20;
@@ -39,6 +42,18 @@ impl Entry {
         }
         core::mem::discriminant(&self.state) != core::mem::discriminant(&other.state)
             || data(self).zip(data(other)).is_some_and(|(own, other)| own != other)
+    }
+
+    /// Whether the search for one of the distribution's programs passes a path like this.
+    fn is_of_search(&self, path: &[u8]) -> bool {
+        let path = as_path(path);
+        let is_searched =
+            |directory| SEARCH_PATH.split(':').any(|searched| Some(Path::new(searched)) == directory);
+        match self.state {
+            State::Missing => is_searched(path.parent()) || is_searched(Some(path)),
+            State::Link(_) => is_searched(Some(path)) || path.starts_with(ALTERNATIVES),
+            _ => false,
+        }
     }
 
     /// A sentence about a change of its path.
@@ -76,6 +91,17 @@ impl ReadList {
             bytes = rest;
         }
         bytes.is_empty().then(|| ReadList(entries.into_iter().collect()))
+    }
+
+    /// Whether the task has got anything from these paths.
+    pub(super) fn has_undeclared_reads(&self) -> bool {
+        let is_absent = |entry: &Entry| matches!(entry.state, State::Missing | State::Unreachable(_));
+        !self.0.iter().all(|(path, entry)| is_absent(entry) || entry.is_of_search(path))
+    }
+
+    /// Whether it has only the paths that nearly every task passes on the way to the distribution's programs.
+    pub fn is_only_search(&self) -> bool {
+        self.0.iter().all(|(path, entry)| entry.is_of_search(path))
     }
 
     /// Each path in order, with its kind and the size of a file that was read.

@@ -11,6 +11,7 @@ mod interpreter;
 mod list;
 mod notes;
 mod paths;
+mod sockets;
 mod state;
 pub(crate) mod tracer;
 

@@ -21,13 +21,23 @@ enum Zone {
     Watched,
 }
 
+/// The symlinks by which an administrator chooses among the versions of a program.
+pub(super) const ALTERNATIVES: &str = "/etc/alternatives";
+
 /// The first directory that a path lies in decides.
-const ZONES: [(&str, Zone); 15] = [
-    ("/usr/local", Zone::Watched),
-    // Many container images have their application here.
-    ("/usr/src", Zone::Watched),
+const ZONES: &[(&str, Zone)] = &[
+    (ALTERNATIVES, Zone::Watched),
     ("/dev/shm", Zone::Watched),
-    ("/usr", Zone::Distribution),
+    ("/usr/bin", Zone::Distribution),
+    ("/usr/games", Zone::Distribution),
+    ("/usr/include", Zone::Distribution),
+    ("/usr/lib", Zone::Distribution),
+    ("/usr/lib32", Zone::Distribution),
+    ("/usr/lib64", Zone::Distribution),
+    ("/usr/libexec", Zone::Distribution),
+    ("/usr/libx32", Zone::Distribution),
+    ("/usr/sbin", Zone::Distribution),
+    ("/usr/share", Zone::Distribution),
     ("/etc", Zone::Distribution),
     ("/bin", Zone::Distribution),
     ("/sbin", Zone::Distribution),
@@ -41,7 +51,7 @@ const ZONES: [(&str, Zone); 15] = [
     ("/sys", Zone::Ignored),
 ];
 
-fn is_within(path: &[u8], directory: &[u8]) -> bool {
+pub(super) fn is_within(path: &[u8], directory: &[u8]) -> bool {
     path.strip_prefix(directory).is_some_and(|rest| rest.first().is_none_or(|byte| *byte == b'/'))
 }
 
@@ -90,10 +100,12 @@ impl Paths {
         Paths { own, known: HashMap::new(), notes }
     }
 
+    pub(super) fn is_own(&self, path: &[u8]) -> bool {
+        self.own.iter().any(|own| is_within(path, own))
+    }
+
     fn zone(&self, path: &[u8]) -> Zone {
-        if self.own.iter().any(|own| is_within(path, own))
-            || path.get(parent_length(path) + 1..) == Some(PYTHON_CACHE)
-        {
+        if self.is_own(path) || path.get(parent_length(path) + 1..) == Some(PYTHON_CACHE) {
             return Zone::Ignored;
         }
         ZONES.iter().find(|(top, _)| is_within(path, top.as_bytes())).map_or(Zone::Watched, |(_, zone)| *zone)
@@ -125,7 +137,16 @@ impl Paths {
         }
         // These directories exist for every attempt on every worker.
         let is_given = self.own.iter().any(|own| is_within(own, path))
-            || [&b"/"[..], b"/tmp", b"/var/tmp", b"/dev/shm", b"/usr/local"].contains(&path);
+            || [
+                &b"/"[..],
+                b"/tmp",
+                b"/var/tmp",
+                b"/dev/shm",
+                b"/usr",
+                b"/usr/local",
+                ALTERNATIVES.as_bytes(),
+            ]
+            .contains(&path);
         let counts = match self.zone(path) {
             Zone::Watched => !is_given || access.has(Access::LIST),
             Zone::Distribution | Zone::Ignored => access.has(Access::WRITE),

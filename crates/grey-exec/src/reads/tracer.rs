@@ -13,6 +13,7 @@ use super::calls::{self, Action, Follows, Operand};
 use super::interpreter;
 use super::notes::Notes;
 use super::paths::Paths;
+use super::sockets::{Address, OwnSockets, Socket};
 use super::state::Access;
 use crate::os::ptrace::{self, Call};
 use crate::os::system::{self, Forked, SingleThread};
@@ -96,11 +97,12 @@ fn trace(socket: UnixStream, directory: &Path, layers: &[PathBuf], login: Option
         Paths::new(own.clone(), notes)
     };
     let mut paths = None;
+    let mut sockets = OwnSockets::default();
     while let Some(process) = ptrace::next_call() {
         // Only a first call shows that the filter works.
         let paths = paths.get_or_insert_with(begin);
         if paths.notes.is_open()
-            && let Err(error) = ptrace::call(process).and_then(|call| Stopped { process, call }.note(paths))
+            && let Err(error) = ptrace::call(process).and_then(|call| Stopped { process, call }.note(paths, &mut sockets))
             // After these, the call fails, too, or its process was killed.
             && !matches!(error.raw_os_error(), Some(libc::EFAULT | libc::ENOENT | libc::ESRCH))
         {
@@ -135,11 +137,22 @@ impl Stopped {
         Ok(if path.starts_with(b"/") { path } else { [self.directory(descriptor)?, path].join(&b'/') })
     }
 
-    fn note(&self, paths: &mut Paths) -> io::Result<()> {
+    /// The second argument, whose length is the third.
+    fn address(&self) -> io::Result<Option<Address>> {
+        let mut bytes = vec![0; (self.argument(2) as u32 as usize).min(size_of::<libc::sockaddr_storage>())];
+        ptrace::read(self.process, self.argument(1), &mut bytes)?;
+        Ok(match Address::of(&bytes) {
+            Some(Address::Path(path)) => Some(Address::Path(self.absolute(None, path)?)),
+            other => other,
+        })
+    }
+
+    fn note(&self, paths: &mut Paths, sockets: &mut OwnSockets) -> io::Result<()> {
         if Some(self.call.architecture) != ARCHITECTURE || self.call.number >= X32_CALLS.into() {
             paths.notes.give_up("it ran a 32-bit program, which Grey cannot watch");
             return Ok(());
         }
+        let socket = Socket { process: self.process, descriptor: self.argument(0) as libc::c_int };
         for operand in calls::operands(self.call.number) {
             match *operand {
                 Operand::Path(position, action) => self.note_path(paths, None, position, action)?,
@@ -148,6 +161,17 @@ impl Stopped {
                 }
                 Operand::Listing => {
                     drop(paths.visit(self.process, self.directory(Some(0))?, Access::LIST, true))
+                }
+                Operand::Serves(true) => sockets.add(socket, self.address()?, paths)?,
+                Operand::Serves(false) => sockets.add(socket, None, paths)?,
+                Operand::Connects => {
+                    if let Some(server) =
+                        self.address()?.and_then(|to| sockets.foreign_server(socket, to, paths))
+                    {
+                        paths
+                            .notes
+                            .give_up(format!("it connected to {server}, a server that it did not start"));
+                    }
                 }
                 Operand::Opaque(reason) => paths.notes.give_up(reason),
             }

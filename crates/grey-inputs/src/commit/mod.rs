@@ -21,7 +21,7 @@ use trees::Trees;
 use super::digest_cache::DigestCache;
 use super::platform::is_executable;
 use super::reading::read_bounded;
-use super::used::{Used, UsedEntry};
+use super::used::{SentDirectory, Used, UsedEntry};
 
 /// The reason why there is no comparison.
 #[derive(Debug, thiserror::Error)]
@@ -175,8 +175,8 @@ impl Comparer {
     }
 
     /// Compares a directory that is sent as a whole.
-    fn whole(&mut self, named: &Path, purpose: Purpose, entries: &[(Vec<u8>, UsedEntry)]) -> Compared {
-        let top = self.resolve(named)?;
+    fn whole(&mut self, of: &SentDirectory, entries: &[(Vec<u8>, UsedEntry)]) -> Compared {
+        let top = self.resolve(&absolute(&of.top))?;
         let sent: HashSet<&[u8]> = entries.iter().map(|(path, _)| &path[..]).collect();
         let mut exclusions =
             Exclusions::new(top.ancestors().find(|above| is_work_tree(above)).unwrap_or(&top));
@@ -192,7 +192,11 @@ impl Comparer {
                 let is_directory = matches!(mode, Mode::Directory | Mode::Submodule) || target.is_some();
                 // A walk leaves out a symlink to a directory around itself.
                 target.is_some_and(|real| real != top && top.starts_with(real))
-                    || purpose == Purpose::Project
+                    || !of.part.has(
+                        &String::from_utf8_lossy(&[&below[..], separator.as_bytes(), name].concat()),
+                        is_directory,
+                    )
+                    || of.purpose == Purpose::Project
                         && exclusions.exclude(&path, name, is_directory).unwrap_or(false)
             };
             match *entry {
@@ -250,11 +254,11 @@ impl Comparer {
     }
 
     fn inputs(&mut self, used: &Used) -> Compared {
-        for (key @ (top, purpose), own) in &used.directories {
+        for (key, own) in &used.directories {
             let others = used.got.get(key);
             let own = (others.is_none() || used.got_unchanged.contains(key)).then_some(own);
             for entries in others.into_iter().flatten().chain(own) {
-                self.whole(&absolute(top), *purpose, entries)?;
+                self.whole(key, entries)?;
             }
         }
         for path in &used.listed {
@@ -296,7 +300,7 @@ pub(super) fn compare(
     commit: Option<&str>,
 ) -> Result<CommitComparison, CommitError> {
     let projects =
-        used.directories.keys().filter(|(_, purpose)| *purpose == Purpose::Project).map(|(top, _)| top);
+        used.directories.keys().filter(|sent| sent.purpose == Purpose::Project).map(|sent| &sent.top);
     let around = |path: &PathBuf| {
         absolute(path).canonicalize().ok()?.ancestors().find(|top| is_work_tree(top)).map(Path::to_owned)
     };

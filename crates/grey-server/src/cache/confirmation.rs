@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grey_core::{Ability, AttemptResult, Content, NoteKind, ReadCheck, Reads, TaskSpec};
+use grey_exec::ReadList;
 use grey_node::attempts::read_check::first_change;
 use grey_node::spawn::spawn_future;
 use tokio::runtime::Handle;
@@ -42,10 +43,17 @@ pub(super) fn reads_to_confirm<'a>(
     }
 }
 
+/// Whether a task has only searched `/usr/local/bin`, as nearly every task does. Waiting for a worker to confirm that
+/// would start machines for cached work.
+pub(super) fn is_search(reads: &Reads) -> bool {
+    let Content::Inline(bytes) = &reads.list else { return false };
+    !reads.are_undeclared
+        && ReadList::decode_within(bytes, &|_| true).is_some_and(|list| list.is_only_search())
+}
+
 impl Question {
     pub(super) async fn ask(&self, node: &Node) -> Answer {
-        // Nearly every task searches `/usr/local/bin`. Waiting for a worker would start machines for cached work.
-        let is_search = !self.reads.are_undeclared;
+        let is_search = is_search(&self.reads);
         let timeout = if is_search { SEARCH_TIMEOUT } else { CHECK_TIMEOUT };
         match tokio::time::timeout(timeout, self.ask_a_worker(node)).await {
             Ok(Answer::NoWorker) | Err(_) if is_search => Answer::Unchanged,
@@ -64,7 +72,7 @@ impl Question {
         });
         let user = self.spec.options.run_as.as_ref();
         let change = match (best.await.ok().flatten(), &node.programs, &node.remote_logs) {
-            (Some((false, ..)), ..) if self.reads.are_undeclared => {
+            (Some((false, ..)), ..) if !is_search(&self.reads) => {
                 Some(Some("its workers are too old to check what that run read".to_owned()))
             }
             (Some((true, ..)), Some(executor), _) => {
@@ -89,7 +97,7 @@ impl Questions {
         time_left: &mut Duration,
     ) -> Option<bool> {
         let (question, _) = self.0.get(&asker.subject())?;
-        if question.reads.are_undeclared || time_left.is_zero() {
+        if !is_search(&question.reads) || time_left.is_zero() {
             return None;
         }
         let begun = Instant::now();
@@ -108,9 +116,9 @@ impl Questions {
             node.confirmations.note_asked(&askers);
             let node = node.clone();
             spawn_future(async move {
-                let _permit = match question.reads.are_undeclared {
-                    true => node.confirmations.checks.acquire().await.ok(),
-                    false => None,
+                let _permit = match is_search(&question.reads) {
+                    true => None,
+                    false => node.confirmations.checks.acquire().await.ok(),
                 };
                 let answer = question.ask(&node).await;
                 node.confirmations.note_answer(askers, &answer);

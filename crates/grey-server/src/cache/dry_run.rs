@@ -229,19 +229,22 @@ impl Walk<'_> {
 
     fn stage(&mut self, stage: &StageSubmission, groups: Range<usize>) -> Result<Outcome, Problem> {
         let mut outcome = Outcome::default();
-        for (number, group) in self.submission.groups.iter().enumerate().take(groups.end).skip(groups.start) {
+        let own = self.submission.groups.get(groups.clone()).unwrap_or_default();
+        let tasks = own.iter().map(|group| group.count).fold(0, u32::saturating_add);
+        for (number, group) in groups.zip(own) {
             let spec = &group.spec;
             outcome.stage.name.clone_from(&spec.name);
-            if !self.is_exhausted() {
-                memory::take(group.count as usize * TASK_BYTES)?;
-                outcome.items = self.items(stage, spec, group.count)?;
+            if !self.is_exhausted() && outcome.holders.is_empty() {
+                memory::take(tasks as usize * TASK_BYTES)?;
+                outcome.items = self.items(stage, spec, tasks)?;
+                let item_bytes: usize =
+                    outcome.items.iter().flatten().flatten().map(|item| item.text.len()).sum();
+                memory::take(2 * item_bytes)?;
+                self.item_bytes += item_bytes;
             }
-            let count = outcome.items.as_ref().map_or(group.count as usize, Vec::len);
+            let all_items = outcome.items.as_ref().filter(|_| spec.options.array_part.is_none());
+            let count = all_items.map_or(group.count as usize, Vec::len);
             self.tasks += count;
-            let item_bytes: usize =
-                outcome.items.iter().flatten().flatten().map(|item| item.text.len()).sum();
-            memory::take(2 * item_bytes)?;
-            self.item_bytes += item_bytes;
             let (first, is_exhausted) = (outcome.holders.len(), self.is_exhausted());
             outcome.holders.resize(first + if is_exhausted { 1 } else { count }, None);
             if spec.options.cache.is_none() {
@@ -304,11 +307,12 @@ impl Walk<'_> {
         };
         let mut inputs = GroupInputs::new(TaskId(0), Arc::new(spec.clone()), Some(Arc::new(bare)));
         let (mut batch, mut entries, mut has_gap) = (Vec::new(), 0, false);
-        for (index, position) in (0..).zip(0..count) {
+        for (distance, position) in (0..).zip(first..first + count) {
             if self.is_exhausted() {
-                outcome.add_unknown(count - position, TOO_LARGE);
+                outcome.add_unknown(first + count - position, TOO_LARGE);
                 break;
             }
+            let index = spec.index_of(TaskId(0), TaskId(distance));
             let item = outcome.items.as_ref().and_then(|items| items.get(position).cloned());
             let is_gap = matches!(item, Some(None));
             has_gap |= is_gap;
@@ -323,7 +327,7 @@ impl Walk<'_> {
                 // Behind an unknown number of items, only a key without the index is known.
                 Some(Ok(own)) if !has_gap || spec.work().no_index => {
                     entries += 1 + own.gathered.files.len();
-                    batch.push((first + position, own));
+                    batch.push((position, own));
                 }
                 Some(Err(problem)) => outcome.add_unknown(1, &problem.detail),
                 _ => outcome.add_unknown(1, &dependency),

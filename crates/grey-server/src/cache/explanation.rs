@@ -10,10 +10,10 @@ use grey_core::{
 use grey_node::attempts::read_check::with_read_list;
 use grey_node::blobs::directories;
 use grey_proof::Digest;
-use grey_proof::provenance::{GivenInputs, Input, ListedEntry, Program};
+use grey_proof::provenance::{GivenInputs, Input, InputKind, ListedEntry, Program};
 use tokio::runtime::Handle;
 
-use super::confirmation::reads_to_confirm;
+use super::confirmation::{is_search, reads_to_confirm};
 use super::last_run::{Miss, last_run};
 use super::lookup::Lookup;
 use crate::confirmations::{Answer, Question};
@@ -61,7 +61,8 @@ fn explain(node: &Node, facts: &TaskFacts) -> Result<Explanation, Problem> {
     let result = attempt.as_ref().and_then(Attempt::result);
     if let Some((origin, result)) = attempt.as_ref().and_then(Attempt::origin).zip(result) {
         let hit = format!("hit: {} of {} has computed its result", origin.attempt.task, origin.job);
-        let is_confirmed = result.has_undeclared_reads() && facts.spec.is_watched();
+        let is_confirmed =
+            result.added.reads.as_ref().is_some_and(|reads| !is_search(reads)) && facts.spec.is_watched();
         let reads = match result.added.reads {
             None if !facts.spec.needs().isolation.is_full() => {
                 Some("Grey did not watch what that run read".to_owned())
@@ -98,7 +99,32 @@ fn of_miss(node: &Node, facts: &TaskFacts, results: &mut Results) -> Result<Expl
     let own = now.of(node, facts.task, results).ok();
     let mut found = differences(node, &miss, (now, own), (then, task), results)?;
     found.lines.insert(0, format!("miss: compared with its last run, {task} of {job}:"));
+    if is_unrelated_edit(node, now, earlier.group(task)?) {
+        found.lines.push(
+            "if it does not need these files, `project_files` in a task file leaves them out".to_owned(),
+        );
+    }
     Ok(found)
+}
+
+/// Whether 2 groups differ only in files of their project that the command does not name. Reads within a task's directory
+/// are not watched, so only its author knows more.
+fn is_unrelated_edit(node: &Node, now: &GroupInputs, then: &GroupInputs) -> bool {
+    let program = &now.definition.program;
+    let is_project = |input: &Input| input.kind == InputKind::Directory && input.path.is_empty();
+    let others = |group: &GroupInputs| {
+        Vec::from_iter(group.definition.given.files.iter().filter(|input| !is_project(input)).cloned())
+    };
+    if *program != then.definition.program || others(now) != others(then) {
+        return false;
+    }
+    let differences = grey_node::memory::briefly(|| {
+        input_differences(&now.definition.given, &then.definition.given, &|own, earlier| {
+            Some([listing(node, now, own)?, listing(node, then, earlier)?])
+        })
+    });
+    let is_unnamed = |difference: &InputDifference| matches!(difference, InputDifference::Input(_, path, _) if !program.command.iter().any(|word| word.contains(path)));
+    !differences.is_empty() && differences.iter().all(is_unnamed)
 }
 
 /// The reason why a task of a dry run would miss.

@@ -20,7 +20,7 @@ use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
 use tokio::runtime::Handle;
 
-use super::confirmation::{SEARCH_WAIT, reads_to_confirm};
+use super::confirmation::{SEARCH_WAIT, is_search, reads_to_confirm};
 use crate::confirmations::{Answer, Asker, Question, Questions};
 use crate::history::cache_index::Index;
 use crate::history::records::Unjudged;
@@ -300,7 +300,7 @@ impl<'a> Lookup<'a> {
             Ok(Some(reads)) => reads,
             decided => return Some(decided.is_ok()),
         };
-        let (task, selection) = (reads.are_undeclared.then_some(one.task), one.group.selections.own);
+        let (task, selection) = ((!is_search(reads)).then_some(one.task), one.group.selections.own);
         let uid = one.group.spec.options.run_as.as_ref().map(|user| user.uid);
         let asker = Asker { job, task, selection, uid, list: reads.list.digest() };
         self.node

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::Problem;
-use grey_core::{Content, OutputFile, OutputsOf, TaskId};
+use grey_core::{Content, IN_PLACE, OutputFile, OutputsOf, TaskId};
 use grey_directory::MAX_FILES;
 use grey_proof::DIRECTORY_MARK;
 use grey_proof::provenance::Source;
@@ -39,7 +39,7 @@ pub(crate) enum OutputsError {
 pub(crate) struct Placed<'a, 'b> {
     /// The directory that the task has named for the outputs of the file's task.
     pub(crate) place: &'a str,
-    /// The path in the working directory.
+    /// The path in the working directory, as a manifest has it.
     pub(crate) path: String,
     pub(crate) file: &'b OutputFile,
 }
@@ -120,7 +120,7 @@ impl<'t> OutputWalk<'t> {
             return Ok(Some(place.to_owned()));
         }
         let name = core::str::from_utf8(&file.path).map_err(|_| OutputsError::NotUtf8(task))?;
-        let path = format!("{place}/{name}");
+        let path = if place == IN_PLACE { name.to_owned() } else { format!("{place}/{name}") };
         let is_mark = name.rsplit('/').next() == Some(DIRECTORY_MARK) && file.content.size_bytes() == 0;
         let occupant = if is_mark { Occupant::Mark { executable: file.executable } } else { Occupant::File };
         match self.placed.insert(path.clone(), occupant) {
@@ -133,7 +133,7 @@ impl<'t> OutputWalk<'t> {
             return Err(OutputsError::FileAndDirectory { path: path.to_owned(), task });
         }
         self.files += 1;
-        Ok(Some(path))
+        Ok(Some(if place == IN_PLACE { format!("{place}/{name}") } else { path }))
     }
 
     /// The path that is a file, and also a directory of another file: `path` itself, or one above it.

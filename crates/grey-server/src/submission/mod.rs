@@ -94,7 +94,7 @@ pub async fn prepared(
     }
     let of_jobs = name_tasks_of_earlier_jobs(node, submitter.id, &mut groups).await?;
     placement::complete(node, submitter, &mut groups).await?;
-    let positions: Vec<usize> = groups.iter().map(|group| group.position).collect();
+    let positions = grey_request::positions(&groups);
     let settings = TenantSettings {
         tenant: &submitter.tenant,
         defaults: &submitter.defaults,

@@ -5,10 +5,13 @@ use std::path::{Component, Path, PathBuf};
 
 use glob::Pattern;
 use grey_document::problems::shown;
-use grey_inputs::{FileIdentity, identity, is_hidden_from};
+use grey_inputs::{FileIdentity, Inputs, identity, is_hidden_from};
 
 /// The most directories that a search reads. Links among directories can make very many paths to a few files.
 const MAX_DIRECTORIES: usize = 1_000_000;
+
+/// Further braces match only themselves.
+const MAX_ALTERNATIVES: usize = 1_024;
 
 /// A part of a pattern, between its slashes.
 enum Part {
@@ -121,6 +124,40 @@ pub fn start_of(pattern: &str) -> &str {
     plain.rsplit_once('/').map_or("", |(folder, _)| folder)
 }
 
+/// The patterns that braces stand for, as in `*.{jpg,png}`.
+pub fn alternatives(pattern: &str) -> Vec<String> {
+    let (mut found, mut rest) = (vec![String::new()], pattern);
+    while let Some((before, (inner, after))) =
+        rest.split_once('{').and_then(|(before, open)| Some((before, open.split_once('}')?)))
+    {
+        let is_choice = inner.contains(',') && found.len() * inner.split(',').count() <= MAX_ALTERNATIVES;
+        let words = if is_choice {
+            inner.split(',').map(str::to_owned).collect()
+        } else {
+            vec![format!("{{{inner}}}")]
+        };
+        found = found
+            .iter()
+            .flat_map(|start| words.iter().map(move |word| format!("{start}{before}{word}")))
+            .collect();
+        rest = after;
+    }
+    found.into_iter().map(|start| start + rest).collect()
+}
+
+/// The files and directories below `directory` that a pattern of `inputs` matches, as in a shell.
+pub fn matches(pattern: &str, directory: &Path, inputs: &Inputs) -> Result<Vec<String>, String> {
+    let mut search = Search::default();
+    for pattern in alternatives(pattern) {
+        search.follow(&Path::new(".").join(directory), Path::new(""), &parts(&pattern)?)?;
+        inputs.note_pattern(directory.to_owned(), &pattern, false);
+    }
+    // `**` enters the directories that it matches.
+    let directories = search.matching_directories.iter().filter(|_| !pattern.contains("**"));
+    search.files.extend(directories.map(|name| name.to_string_lossy().into_owned()));
+    Ok(search.files.into_iter().collect())
+}
+
 /// Files below the directory that match, in the order of their names.
 pub fn files(
     pattern: &str,
@@ -133,6 +170,12 @@ pub fn files(
     if !pattern.ends_with('/') {
         let top: PathBuf = Path::new(".").join(directory).components().collect();
         search.follow(&top, Path::new(""), &parts)?;
+        // Names that have the braces themselves come first.
+        if search.files.is_empty() && pattern.contains('{') {
+            for pattern in alternatives(pattern) {
+                search.follow(&top, Path::new(""), &self::parts(&pattern)?)?;
+            }
+        }
     }
     if let Some(first) = search.dangling.first() {
         notes.push(format!(
@@ -153,9 +196,6 @@ pub fn files(
     let folder = start_of(pattern);
     if search.files.is_empty() && !folder.is_empty() && !directory.join(folder).exists() {
         notes.push(format!("there is no directory `{}`", shown(folder)));
-    }
-    if search.files.is_empty() && pattern.contains('{') {
-        notes.push("braces in `files` match only themselves; write a task for each pattern".to_owned());
     }
     Ok(search.files.into_iter().collect())
 }

@@ -170,7 +170,7 @@ impl FlaggedTask {
         if self.has_unnamed_project() {
             inputs.confine(project);
         }
-        inputs.add_project(project)?;
+        inputs.add_project(project, grey_inputs::ProjectPart::default())?;
         match self.below().strip_suffix('/') {
             Some(below)
                 if inputs.paths_of(project).is_some_and(|paths| !paths.contains(below.as_bytes())) =>

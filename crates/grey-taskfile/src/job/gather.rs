@@ -7,6 +7,7 @@ use grey_directory::MAX_FILES;
 use grey_document::problems::shown;
 use grey_document::spelling::written;
 use grey_document::syntax::Format;
+use grey_request::IN_PLACE;
 use serde_json::json;
 
 use super::places::Places;
@@ -79,6 +80,7 @@ pub fn problems(format: Format, tasks: &[TaskRequest]) -> Vec<(usize, String)> {
             }
         }
     }
+    found.extend(shared_names(tasks, true));
     found
 }
 
@@ -97,32 +99,36 @@ pub fn remarks(format: Format, tasks: &[TaskRequest]) -> Vec<String> {
     let remark = |name| {
         format!("`{}` names no outputs for the tasks that take its files; add {outputs} to it", shown(name))
     };
-    without.into_iter().map(remark).chain(shared_names(tasks)).collect()
+    without
+        .into_iter()
+        .map(remark)
+        .chain(shared_names(tasks, false).into_iter().map(|(_, remark)| remark))
+        .collect()
 }
 
-/// A remark for each name of a file that tasks of different names bring into one directory. It is no problem, because
-/// it may name directories.
-fn shared_names(tasks: &[TaskRequest]) -> BTreeSet<String> {
+/// A sentence for each name of a file that tasks of different names bring into one directory, with the position of the
+/// task that gets them. Below a directory, it is no problem, because it may name directories.
+fn shared_names(tasks: &[TaskRequest], in_place: bool) -> Vec<(usize, String)> {
     let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for task in tasks {
         let files = task.outputs.iter().map(String::as_str).filter(|pattern| is_name(task, pattern));
         names.entry(task.name.as_deref().unwrap_or_default()).or_default().extend(files);
     }
-    let mut remarks = BTreeSet::new();
-    for task in tasks {
+    let mut remarks = BTreeMap::new();
+    for (position, task) in tasks.iter().enumerate() {
         let mut sources = BTreeMap::new();
-        for input in &task.inputs_from {
+        for input in task.inputs_from.iter().filter(|input| (input.path == IN_PLACE) == in_place) {
             for file in names.get(input.task.as_str()).into_iter().flatten() {
                 let other =
                     sources.insert((&input.path, file), &input.task).filter(|other| **other != input.task);
                 remarks.extend(other.map(|other| {
                     let [one, other, file] = [other.as_str(), &input.task, file].map(shown);
-                    format!("`{one}` and `{other}` both keep `{file}`, and one directory can have only 1 such file; give each a different `to`")
+                    (format!("`{one}` and `{other}` both keep `{file}`, and one directory can have only 1 such file; give each a different `to`"), position)
                 }));
             }
         }
     }
-    remarks
+    remarks.into_iter().map(|(remark, position)| (position, remark)).collect()
 }
 
 /// The message for a file that several tasks leave under one name.

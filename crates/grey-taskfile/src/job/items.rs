@@ -6,12 +6,14 @@ use std::path::Path;
 use grey_api::{InputRequest, TaskRequest};
 use grey_document::location::is_object;
 use grey_document::problems::shown;
-use grey_inputs::{Inputs, read_bounded};
-use grey_request::{limits, text};
+use grey_document::spelling::written;
+use grey_document::syntax::Format;
+use grey_inputs::{Inputs, Upload, read_bounded};
+use grey_request::{IN_PLACE, ListedItem, limits, parse_item, text};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::file_search::{files, start_of};
+use super::file_search::{alternatives, files, start_of};
 use super::places::Places;
 use super::sweep::{self, Axis, Rows};
 use crate::keys::advice::is_table;
@@ -157,11 +159,9 @@ impl Each {
             let hidden = self.hidden.unwrap_or(true);
             let mut names = files(pattern, hidden, directory, notes)?;
             let start = start_of(pattern);
-            inputs.note_pattern(
-                directory.join(start),
-                pattern.strip_prefix(start).unwrap_or(pattern),
-                hidden,
-            );
+            for below in alternatives(pattern.strip_prefix(start).unwrap_or(pattern)) {
+                inputs.note_pattern(directory.join(start), &below, hidden);
+            }
             // Otherwise the results of one run are samples of the next, unless the pattern asks for them.
             let real =
                 |name: &str| Path::new(".").join(directory).join(name).canonicalize().unwrap_or_default();
@@ -206,6 +206,43 @@ impl Each {
         }
         Ok(Items::List { lines, count: counted(count)?, columns: Vec::new() })
     }
+}
+
+/// The texts of the items of an array, if they are known before it runs.
+pub fn texts(task: &TaskRequest, inputs: &Inputs) -> Option<Vec<String>> {
+    if let Some(first) = task.first_item {
+        return Some((0..task.count?).map(|index| ListedItem::number(first, index).text).collect());
+    }
+    let Upload::Bytes(lines) = inputs.open(&task.items.as_ref()?.digest).ok()?? else { return None };
+    Some(lines.split(|byte| *byte == b'\n').flat_map(parse_item).map(|item| item.text).collect())
+}
+
+/// The note for a list of items whose first one names a file, for a task that gets none.
+pub fn unsent_file(lines: &[u8], directory: &Path, format: Format) -> Option<String> {
+    let item =
+        parse_item(lines.split(|byte| *byte == b'\n').next()?).ok().filter(|item| item.file.is_none())?;
+    let columns = serde_json::from_str::<BTreeMap<String, String>>(&item.text);
+    let columns = columns.unwrap_or_else(|_| [(String::new(), item.text)].into());
+    let is_file = |path: &String| Path::new(path).is_relative() && directory.join(path).is_file();
+    let (column, path) = columns.iter().find(|(_, path)| is_file(path))?;
+    let inputs = written(format, "inputs", &serde_json::json!([format!("{{{}}}", shown(column))]));
+    Some(format!("an item names the file `{}`, which its task does not get; {inputs} sends it", shown(path)))
+}
+
+/// The note for a program that is told to write into a directory that its task lacks.
+pub fn missing_directory(task: &TaskRequest, format: Format) -> Option<String> {
+    let output = task.outputs.iter().find(|output| output.contains('/') && task.command.contains(output))?;
+    let (directory, _) = output.split_once('/').filter(|(first, _)| !first.contains('{'))?;
+    let places =
+        task.inputs.iter().map(|file| &file.path).chain(task.inputs_from.iter().map(|input| &input.path));
+    let is_given = |place: &String| place == IN_PLACE || place.split('/').next() == Some(directory);
+    let paths = written(format, "output_paths", &serde_json::json!([shown(output)]));
+    (task.directories.is_empty() && !places.into_iter().any(is_given)).then(|| {
+        format!(
+            "tasks start without the directory `{}`; {paths} in place of `outputs` creates it",
+            shown(directory)
+        )
+    })
 }
 
 /// All patterns and paths of the files that a task keeps.
@@ -268,8 +305,15 @@ pub fn unexpanded_variable(command: &[String]) -> Option<String> {
     ))
 }
 
-/// The note for a variable that extends itself, such as `PATH = "$PATH:/opt"`.
-pub fn variable_in_itself(env: &BTreeMap<String, String>) -> Option<String> {
+/// The note for a variable that extends itself or names one of Grey's, such as `PATH = "$PATH:/opt"`.
+pub fn variable_in_value(env: &BTreeMap<String, String>) -> Option<String> {
+    let of_grey = env.iter().find(|(_, value)| value.starts_with("$GREY_") || value.starts_with("${GREY_"));
+    if let Some((name, value)) = of_grey {
+        let (name, value) = (shown(name), shown(value));
+        return Some(format!(
+            "`env` replaces no variables, so {name} is the text `{value}`; set it in a shell command"
+        ));
+    }
     let names_itself = |(name, value): &(&String, &String)| {
         value
             .split(':')

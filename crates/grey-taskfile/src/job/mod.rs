@@ -14,8 +14,10 @@ mod gather;
 mod index;
 mod items;
 mod line;
+mod local_inputs;
 mod mapped;
 mod places;
+mod project_files;
 mod sweep;
 mod table_faults;
 #[cfg(test)]

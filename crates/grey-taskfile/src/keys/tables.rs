@@ -16,6 +16,7 @@ pub const MAX_ITEMS: u64 = limits::ARRAY_TASKS as u64;
 static TASK_NAME: Shape = Shape::Text(&NAME);
 static EARLIER_JOB: Shape = Shape::Text(&JOB_ID);
 static RELATIVE_PATH: Shape = Shape::Text(&RELATIVE);
+static PLACE_SHAPE: Shape = Shape::Text(&PLACE);
 static INPUT_SHAPE: Shape = Shape::Table(&INPUT);
 static TASK_SHAPE: Shape = Shape::Table(&TASK);
 
@@ -218,6 +219,13 @@ pub static TASK: Table = Table {
                 "File, directory or s3:// object to copy into the task's working directory, where a/b \
                  becomes b",
             )),
+            field(
+                "project_files",
+                "The only files and directories of the project that the task gets, beside the project's own Python \
+                 packages. Wildcards work. Other edits then keep its cached result.",
+                Shape::List(&PLACE_SHAPE, 0, limits::INPUT_FILES),
+            )
+            .api("directories"),
             field("stdin", "A file for standard input.", Shape::Text(&ANY)).flag(
                 flag("stdin", "FILE", FILES).form(Form::Path).help(
                     "Standard input of the task: a file or s3:// object, or `-` for standard input of this \
@@ -263,7 +271,8 @@ static INPUT: Table = Table {
     fields: &[&[
         field(
             "path",
-            "A file or directory beside the task file, or objects: `s3://bucket/key`, `s3://bucket/prefix/`.",
+            "A file or directory beside the task file, or objects: `s3://bucket/key`, `s3://bucket/prefix/`. It can \
+             have wildcards, and placeholders such as `{}` or `{column}` for each task's own files.",
             Shape::Text(&ANY),
         ),
         field(
@@ -274,7 +283,8 @@ static INPUT: Table = Table {
         ),
         field(
             "to",
-            "Relative path in the working directory. By default, the value of `path` or `from`.",
+            "Relative path in the working directory. By default, the value of `path` or `from`. With `from`, \
+             `.` puts the files where they were written, and leaves all declared outputs out of the project.",
             Shape::Text(&PLACE),
         ),
     ]],
@@ -361,7 +371,7 @@ fn output_pattern(pattern: &str) -> Result<serde_json::Value, String> {
 }
 
 /// Fields of the API's task that a key fills beside its own, with that key.
-const FURTHER_FIELDS: [(&str, &str); 11] = [
+const FURTHER_FIELDS: [(&str, &str); 12] = [
     ("placeholders_everywhere", "each"),
     ("no_index", "each"),
     ("allow_empty", "each"),
@@ -371,14 +381,16 @@ const FURTHER_FIELDS: [(&str, &str); 11] = [
     ("columns", "each"),
     ("placeholders", "each"),
     ("inputs_from", "inputs"),
+    ("item_inputs", "inputs"),
     ("first_item", "each"),
     ("image_layers", "image"),
 ];
 
 /// The key of a task that fills a field of the HTTP API.
 pub fn key_of_api(name: &str) -> Option<&'static str> {
-    let mut keys = TASK.fields().map(|field| (field.api, field.name)).chain(FURTHER_FIELDS);
-    keys.find_map(|(api, key)| (api == name).then_some(key))
+    let keys = TASK.fields().map(|field| (field.api, field.name)).chain(FURTHER_FIELDS);
+    // `project` comes after `project_files`.
+    Vec::from_iter(keys).into_iter().rev().find_map(|(api, key)| (api == name).then_some(key))
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ pub struct OutputsRequest {
     /// The name of tasks of the same job. If no task of the job has that name, completed tasks of earlier jobs: `t7`,
     /// `t9..t12`, all of a job as in `j7`, or those with one name as in `j7/split`.
     pub task: String,
-    /// The directory for the files: a relative path without `..`.
+    /// The directory for the files: a relative path without `..`, or `.` for the paths at which they were written.
     #[schema(min_length = 1, max_length = 1024)]
     pub path: String,
 }
@@ -299,6 +299,9 @@ pub struct TaskRequest {
     /// object with `path`, `digest`, `size_bytes` and `executable` that names a file for the working directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub items: Option<BlobRequest>,
+    /// Further input files for each of the `count` items.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub item_inputs: Vec<Vec<InputRequest>>,
     /// `GREY_ITEM` of the first of `count` tasks. It increases by 1 with each further task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_item: Option<i64>,

@@ -90,6 +90,7 @@ abilities! {
     InputTimes = 280,
     ListChanges = 281,
     BestEffortOutputs = 282,
+    InputsInPlace = 283,
 
     /// It signs statements of version 2.
     SignVersion2 = 0xf101,

@@ -188,6 +188,7 @@ impl Work<'_> {
             output_paths: _,
             large_outputs: _,
             array_part: _,
+            inputs_in_place: _,
             placeholders: _,
             placeholders_everywhere: _,
             no_index: _,

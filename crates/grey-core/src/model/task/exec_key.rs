@@ -92,6 +92,7 @@ impl TaskSpec {
             network: _,
             download_cache: _,
             array_part: _,
+            inputs_in_place: _,
         } = self.work();
         let mut inputs: Vec<(String, Digest, bool)> =
             files.iter().map(|file| (file.path.clone(), file.blob.digest, file.executable)).collect();

@@ -6,6 +6,10 @@ use super::flow::{OutputsOf, Stage};
 use super::spec::TaskSpec;
 use crate::model::ids::{TaskId, TaskRange};
 
+/// The path of an input whose files lie where their tasks wrote them. Manifests have these files as `./NAME`, which
+/// released verifiers compute, too.
+pub const IN_PLACE: &str = ".";
+
 /// The further dependencies of a stage. Each of its groups has them as an option, because the encoding of stages never
 /// changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -79,6 +79,7 @@ impl Definition {
             large_outputs: _,
             // The manifest of each attempt has the index and the files that these give it.
             array_part: _,
+            inputs_in_place: _,
             links: _,
         } = spec.work();
         let variable =

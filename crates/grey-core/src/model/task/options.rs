@@ -192,6 +192,8 @@ task_options! {
         list_changes: () = ListChanges, since SHELL_LEVEL;
         /// Output files that cannot be kept are dropped with a note, and do not fail the attempt.
         best_effort_outputs: () = BestEffortOutputs, since SHELL_LEVEL;
+        /// An input of its stage has the path [`IN_PLACE`](crate::IN_PLACE).
+        inputs_in_place: () = InputsInPlace, since SHELL_LEVEL;
     }
     cluster: {
         /// Nodes and owners on which the task must not run, as ascending digests of parties. The re-executions of one

@@ -284,6 +284,7 @@ impl Tour {
         let spec = task(|options| {
             options.input_times = Some(blob(29, 100).into());
             options.list_changes = Some(());
+            options.inputs_in_place = Some(());
             options.best_effort_outputs = Some(());
             options.download_cache =
                 Some(grey_core::DownloadCache { owner: Some(Digest([30; 32])), purges: false }.into());

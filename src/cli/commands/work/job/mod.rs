@@ -402,9 +402,10 @@ async fn result(
             "{job} repeats only some tasks of {whole}, so these are not all results; {whole} and its other reruns have the rest"
         ));
     }
-    if let Some(status) = &status {
-        verdicts::warn_of_job(client, status, output).await;
-    }
+    let least = match &status {
+        Some(status) => verdicts::warn_of_job(client, status, output).await,
+        None => 0,
+    };
     if let Some(path) = junit {
         // The report may lie among the results.
         if let Some(directory) = &results.as_ref().and_then(Destination::directory) {
@@ -424,7 +425,7 @@ async fn result(
             );
             return Ok(ANSWER_IS_NO);
         }
-        return Ok(0);
+        return Ok(least);
     }
     let (mut tasks, expired) = (TaskPrinter::new(output), Expired::default());
     if let Some(results) = &results {
@@ -467,7 +468,7 @@ async fn result(
     if finished.is_ok() || !tasks.is_empty() {
         tasks.finish()?;
     }
-    finished.map(|()| 0)
+    finished.map(|()| least)
 }
 
 /// Replaces the stages and items among the tasks of a job by their ids.

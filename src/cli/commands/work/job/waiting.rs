@@ -43,6 +43,6 @@ async fn wait_and_show(
     let Some(status) = until_end(client, job, output).await? else { return Ok(None) };
     show(&status)?;
     report_cache(client, &status, output).await;
-    verdicts::warn_of_job(client, &status, output).await;
-    conclude(client, &status, output).await.map(Some)
+    let least = verdicts::warn_of_job(client, &status, output).await;
+    conclude(client, &status, output).await.map(|own| Some(own.max(least)))
 }

@@ -72,8 +72,9 @@ async fn first_of_job(client: &Client, job: &JobStatus, most: usize) -> Result<V
     Ok(found)
 }
 
-/// Prints warnings, also with `--quiet`. The command that has asked goes on without an answer.
-fn warn(job: &str, found: Result<Vec<Contradiction>, Error>, output: &Output) {
+/// Prints warnings, also with `--quiet`, and returns whether a result was contradicted. The command that has asked goes on
+/// without an answer.
+fn warn(job: &str, found: Result<Vec<Contradiction>, Error>, output: &Output) -> bool {
     let found = found.unwrap_or_else(|error| {
         // Earlier servers lack the request, and an expired job has an error of its own.
         if !matches!(error.code, Some("not_found" | "not_retained")) {
@@ -93,11 +94,12 @@ fn warn(job: &str, found: Result<Vec<Contradiction>, Error>, output: &Output) {
             &format!("more results were contradicted; `grey job verdicts {job}` lists them"),
         );
     }
+    !found.is_empty()
 }
 
-/// Warns of the contradicted results of a job.
-pub async fn warn_of_job(client: &Client, job: &JobStatus, output: &Output) {
-    warn(&job.id, first_of_job(client, job, WARNINGS_SHOWN + 1).await, output);
+/// Warns of the contradicted results of a job. Returns the least exit status of a command that delivers its results.
+pub async fn warn_of_job(client: &Client, job: &JobStatus, output: &Output) -> u8 {
+    if warn(&job.id, first_of_job(client, job, WARNINGS_SHOWN + 1).await, output) { ANSWER_IS_NO } else { 0 }
 }
 
 /// Warns if the result of a task was contradicted.

@@ -1,20 +1,19 @@
 //! Makes a request of the values of a task file.
 
+mod files;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use grey_api::{
-    BlobRequest, ErrorCode, JobRequest, MAX_REQUEST_BYTES, OutputsRequest, Problem, TaskRequest, TreeRequest,
-    closest_match,
+    BlobRequest, ErrorCode, JobRequest, MAX_REQUEST_BYTES, Problem, TaskRequest, TreeRequest, closest_match,
 };
-use grey_document::Location;
-use grey_document::location::{SCHEME, is_object};
 use grey_document::problems::{Problems, Step, shown};
 use grey_document::spelling::written;
 use grey_document::syntax::Format;
-use grey_inputs::{Error, Image, Inputs};
+use grey_inputs::{Image, Inputs};
 use grey_proof::DIRECTORY_MARK;
-use grey_request::{Calendar, amount, check_job, earlier_job, names_index};
+use grey_request::{Calendar, amount, check_job, names_index};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -23,6 +22,8 @@ use super::empty::EmptyTasks;
 use super::gather;
 use super::index::IndexSearch;
 use super::items::{self, Each, Items};
+use super::local_inputs::{resolved, said};
+use super::project_files::{Projects, declared};
 use crate::keys::options::{self, Options};
 use crate::keys::tables::key_of_api;
 use crate::project::{DEFAULTS_FILE, ProjectDefaults, WantedEnvironment};
@@ -82,6 +83,7 @@ struct Entry {
     after_any: Vec<String>,
     #[serde(default)]
     inputs: Vec<Input>,
+    project_files: Option<Vec<String>>,
     stdin: Option<String>,
     #[serde(default)]
     outputs: Vec<String>,
@@ -118,14 +120,6 @@ pub struct Prepared {
     pub strict_verify: bool,
 }
 
-/// An error's message with its hint.
-fn said(error: Error) -> String {
-    match error.hint {
-        Some(hint) => format!("{}; {hint}", error.message),
-        None => error.message,
-    }
-}
-
 /// Whether two names differ in accents only: `ä` is one character or two.
 fn looks_equal(left: &str, right: &str) -> bool {
     let letters = |text: &str| -> Vec<char> {
@@ -134,11 +128,6 @@ fn looks_equal(left: &str, right: &str) -> bool {
     let (left, right) = (letters(left), letters(right));
     let similar = |(left, right): (&char, &char)| left == right || left.is_ascii() != right.is_ascii();
     left.len() == right.len() && left.iter().zip(&right).all(similar)
-}
-
-/// A relative path without empty and `.` parts.
-fn plain(path: &str) -> String {
-    path.split('/').filter(|part| !["", "."].contains(part)).collect::<Vec<&str>>().join("/")
 }
 
 /// Makes a request of a job, and adds its problems to those of its file.
@@ -174,6 +163,9 @@ struct Builder<'a> {
     index_search: IndexSearch,
     /// By the position of each array in the file: the keys of its listed tables, and whether it has `placeholders = false`.
     arrays: BTreeMap<usize, (Vec<String>, bool)>,
+    projects: Projects,
+    /// The outputs that the tasks of each name declare.
+    outputs: BTreeMap<String, BTreeSet<glob::Pattern>>,
 }
 
 /// The path of a key of a task.
@@ -198,6 +190,8 @@ impl<'a> Builder<'a> {
             project_defaults: None,
             index_search,
             arrays,
+            projects: Projects::default(),
+            outputs: BTreeMap::new(),
         }
     }
 
@@ -220,6 +214,13 @@ impl<'a> Builder<'a> {
         self.prepared.schedule = job.schedule;
         (request.notify, request.notify_secret) = (job.notify, job.notify_secret);
         let names: BTreeSet<String> = job.task.iter().map(|entry| entry.name.clone()).collect();
+        for entry in &job.task {
+            let paths = entry.options.get("output_paths").or(job.defaults.get("output_paths"));
+            let paths = paths.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+            let outputs =
+                entry.outputs.iter().chain(&entry.optional_outputs).map(String::as_str).chain(paths);
+            self.outputs.entry(entry.name.clone()).or_default().extend(outputs.filter_map(declared));
+        }
         for (position, entry) in job.task.into_iter().enumerate() {
             self.check_names(position, &entry, &names);
             self.add_task(position, entry, &job.defaults);
@@ -290,9 +291,9 @@ impl<'a> Builder<'a> {
         }
     }
 
-    fn add_task(&mut self, position: usize, entry: Entry, defaults: &Options) {
+    fn add_task(&mut self, position: usize, mut entry: Entry, defaults: &Options) {
         let mut inputs = self.prepared.inputs.another();
-        let inputs_from = self.add_inputs(position, &entry.inputs, &mut inputs);
+        let inputs_from = self.add_inputs(position, &entry, &mut inputs);
         for (number, pattern) in entry.outputs.iter().enumerate() {
             if let Some(message) = items::variable_in_output(pattern) {
                 self.problems.note(&at(position, &["outputs".into(), number.into()]), message);
@@ -315,8 +316,9 @@ impl<'a> Builder<'a> {
                 self.prepared.notes.push(note);
             }
         }
-        let options = options::with_defaults(entry.options, defaults);
-        let (mut options, environment) = self.add_project(position, options, &mut inputs);
+        let options = options::with_defaults(core::mem::take(&mut entry.options), defaults);
+        let (mut options, environment) =
+            self.add_project(position, &entry, options, &inputs_from, &mut inputs);
         let (image, trees) = (options.remove("image"), options.remove("trees"));
         let image = image.and_then(|file| self.archive(position, "image", file.as_str()?));
         let trees = trees.iter().filter_map(Value::as_object).flatten().filter_map(|(path, file)| {
@@ -351,47 +353,23 @@ impl<'a> Builder<'a> {
             trees,
             ..with_options
         };
-        notes.extend(items::variable_in_itself(&task.env).filter(|note| !notes.contains(note)));
+        notes.extend(items::variable_in_value(&task.env).filter(|note| !notes.contains(note)));
+        notes.extend(items::missing_directory(&task, self.format).filter(|note| !notes.contains(note)));
         if self.prepared.strict_cache && task.cache.as_deref() == Some("on") {
             task.cache = Some("strict".to_owned());
         }
         self.prepared.inputs.absorb(&mut inputs);
-        if let Some(each) = entry.each
-            && !self.add_items(position, each, &mut task)
-        {
-            return;
+        if let Some(each) = entry.each {
+            let has_inputs = !entry.inputs.is_empty() || !task.directories.is_empty();
+            if !self.add_items(position, each, has_inputs, &mut task) {
+                return;
+            }
+            self.add_item_inputs(position, &entry.inputs, &mut task);
         }
         self.tasks_bytes += serde_json::to_vec(&task).map_or(0, |json| json.len() + 1);
         self.prepared.environments.extend(environment.map(|wanted| (self.positions.len(), wanted)));
         self.prepared.request.tasks.push(task);
         self.positions.push(position);
-    }
-
-    /// Applies the defaults of the project, and adds its files. Returns the other options, and the task's environment.
-    fn add_project(
-        &mut self,
-        position: usize,
-        mut options: Options,
-        inputs: &mut Inputs,
-    ) -> (Options, Option<WantedEnvironment>) {
-        if let Some(defaults) = self.project_defaults {
-            if defaults.sends_project() && !options.contains_key("project") {
-                inputs.confine(&self.directory.join(&defaults.top));
-                self.note_start(defaults, &options);
-            }
-            options = defaults.apply(options);
-        }
-        let is_version_2 = self.is_version_2 || self.project_defaults.is_some();
-        if is_version_2 {
-            options.entry("keep_on_cancel").or_insert(true.into());
-        }
-        let project = options.remove("project").and_then(|path| Some(self.directory.join(path.as_str()?)));
-        if let Some(Err(error)) = project.as_ref().map(|project| inputs.add_project(project)) {
-            self.problems.note(&at(position, &["project".into()]), said(error));
-        }
-        let environment =
-            WantedEnvironment::take(&mut options, self.directory, project.as_deref(), is_version_2);
-        (options, environment)
     }
 
     /// Items, inputs and outputs have paths from the top of a task's directory, so the program starts there, too.
@@ -406,35 +384,14 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Adds the files of a task to `inputs`, and returns its inputs from other tasks.
-    fn add_inputs(&mut self, position: usize, given: &[Input], inputs: &mut Inputs) -> Vec<OutputsRequest> {
-        let mut inputs_from = Vec::new();
-        for (number, input) in given.iter().enumerate() {
-            let added = match (&input.path, &input.from) {
-                (_, Some(task)) => {
-                    let name = earlier_job(task).and_then(|(_, name)| name).unwrap_or(task);
-                    let path = input.to.as_deref().map_or_else(|| name.to_owned(), plain);
-                    if path.is_empty() {
-                        let task = shown(task);
-                        Err(format!("`to` must be a subdirectory of the working directory, such as `{task}`"))
-                    } else {
-                        inputs_from.push(OutputsRequest { task: task.clone(), path });
-                        Ok(())
-                    }
-                }
-                (path, None) => {
-                    self.add_input(inputs, path.as_deref().unwrap_or_default(), input.to.as_deref())
-                }
-            };
-            if let Err(message) = added {
-                self.problems.note(&at(position, &["inputs".into(), number.into()]), message);
-            }
-        }
-        inputs_from
-    }
-
     /// Makes an array of a task. Returns whether the job gets it: an empty array with `allow_empty` is left out.
-    fn add_items(&mut self, position: usize, mut each: Each, task: &mut TaskRequest) -> bool {
+    fn add_items(
+        &mut self,
+        position: usize,
+        mut each: Each,
+        has_inputs: bool,
+        task: &mut TaskRequest,
+    ) -> bool {
         each.hidden = each.hidden.or(Some(!self.is_version_2));
         let (key, index, allow_empty) = (
             each.key(),
@@ -471,6 +428,9 @@ impl<'a> Builder<'a> {
             }
             Ok(Items::List { lines, count, columns }) => {
                 task.columns.extend(columns);
+                notes.extend(
+                    (!has_inputs).then(|| items::unsent_file(&lines, self.directory, self.format)).flatten(),
+                );
                 (task.items, task.count) = (Some(inputs.add_bytes(lines)), Some(count));
             }
             Err(message) => self.problems.note(&at(position, &["each".into(), key.into()]), message),
@@ -583,37 +543,7 @@ impl<'a> Builder<'a> {
 
     /// A path of the task file: relative to its directory, unless it names an object.
     fn path(&self, path: &str) -> PathBuf {
-        let local = self.directory.join(path);
-        if is_object(path) && !local.exists() { PathBuf::from(path) } else { local }
-    }
-
-    /// Adds a file, a directory or objects. One from outside of the task file's directory gets its own name as its place.
-    fn add_input(&self, inputs: &mut Inputs, path: &str, to: Option<&str>) -> Result<(), String> {
-        let is_outside = path.starts_with('/') || path.split('/').any(|part| part == "..");
-        let place = match to {
-            // As with `cp`, a file keeps its name in a directory.
-            Some(to)
-                if (to.ends_with('/') || to == ".") && !path.ends_with('/') && !self.path(path).is_dir() =>
-            {
-                plain(&format!("{to}/{}", path.rsplit('/').next().unwrap_or(path)))
-            }
-            Some(to) => plain(to),
-            None if path.starts_with(SCHEME) => {
-                let location = Location::of(Path::new(path)).map_err(|error| said(error.into()))?;
-                location.map_or_else(|| plain(path), |location| location.name().to_owned())
-            }
-            None if is_outside => {
-                let name = path.rsplit('/').find(|part| !part.is_empty() && *part != ".");
-                let name = name.filter(|name| *name != "..");
-                name.ok_or("its place in the working directory is missing; add the key `to`")?.to_owned()
-            }
-            None => plain(path),
-        };
-        inputs.add(&self.path(path), Path::new(&place)).map_err(|error| {
-            let is_pattern = path.contains(['*', '?']) && !self.path(path).exists();
-            let hint = if is_pattern { "; patterns are not expanded here: name the directory" } else { "" };
-            said(error) + hint
-        })
+        resolved(self.directory, path)
     }
 
     /// Finds the problems that every server would find, and those of gathered files.

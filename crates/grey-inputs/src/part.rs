@@ -1,0 +1,65 @@
+//! The part of a project that one task gets.
+
+use glob::{MatchOptions, Pattern};
+use grey_files::{Entry, Found};
+
+/// As in a shell, a wildcard matches neither `/` nor the dot at the start of a name.
+const LIKE_A_SHELL: MatchOptions =
+    MatchOptions { case_sensitive: true, require_literal_separator: true, require_literal_leading_dot: true };
+const LIKE_OUTPUTS: MatchOptions = MatchOptions { require_literal_leading_dot: false, ..LIKE_A_SHELL };
+
+/// Patterns of paths from the top of a project. A directory stands for everything in it. The default has all paths.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ProjectPart {
+    /// The only paths that it has, if there is such a list.
+    pub only: Option<Vec<Pattern>>,
+    /// The paths that tasks write. Such a directory stays without its content, because scripts expect it.
+    pub outputs: Vec<Pattern>,
+}
+
+/// The directories above a path, and the path itself.
+fn lineage(path: &str) -> impl Iterator<Item = &str> {
+    path.match_indices('/').filter_map(|(end, _)| path.get(..end)).chain([path])
+}
+
+impl ProjectPart {
+    /// Whether a pattern of [`ProjectPart::only`] would select a path.
+    pub fn selects(pattern: &Pattern, path: &str) -> bool {
+        lineage(path).any(|path| pattern.matches_with(path, LIKE_A_SHELL))
+    }
+
+    pub fn is_output(&self, path: &str, is_directory: bool) -> bool {
+        let mut candidates = lineage(path).filter(|above| !is_directory || *above != path);
+        candidates.any(|path| self.outputs.iter().any(|pattern| pattern.matches_with(path, LIKE_OUTPUTS)))
+    }
+
+    /// Whether it has a path for its own sake, and not only as the way to another one.
+    pub fn has(&self, path: &str, is_directory: bool) -> bool {
+        let is_selected =
+            |only: &Vec<Pattern>| only.iter().any(|pattern| ProjectPart::selects(pattern, path));
+        self.only.as_ref().is_none_or(is_selected) && !self.is_output(path, is_directory)
+    }
+
+    /// Passes on those entries of a walk that it has, with the directories above them.
+    pub(crate) fn filter<E>(
+        &self,
+        mut visit: impl FnMut(Entry) -> Result<(), E>,
+    ) -> impl FnMut(Entry) -> Result<(), E> {
+        let is_whole = *self == ProjectPart::default();
+        let mut above: Vec<Entry> = Vec::new();
+        move |entry| {
+            if is_whole {
+                return visit(entry);
+            }
+            above.retain(|one| {
+                entry.path.strip_prefix(&one.path[..]).is_some_and(|rest| rest.starts_with(b"/"))
+            });
+            let is_directory = matches!(entry.found, Found::Directory);
+            if self.has(&String::from_utf8_lossy(&entry.path), is_directory) {
+                return above.drain(..).chain([entry]).try_for_each(&mut visit);
+            }
+            above.extend(is_directory.then_some(entry));
+            Ok(())
+        }
+    }
+}
