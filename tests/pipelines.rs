@@ -7,4 +7,5 @@ mod graphs;
 mod project;
 mod provenance;
 mod reads;
+mod stage_files;
 mod sweeps;

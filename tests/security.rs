@@ -142,7 +142,7 @@ fn test_hardware_attestation() {
     ]);
     assert_eq!((ran.status, ran.text.as_str()), (0, "secret\n"), "{}", ran.errors);
     std::fs::write(&root, cluster.grey(&["cluster", "root"]).stdout).unwrap();
-    let verified = cluster.grey(&["verify", "--root", root.to_str().unwrap(), proof.to_str().unwrap()]);
+    let verified = cluster.grey(&["verify", "-v", "--root", root.to_str().unwrap(), proof.to_str().unwrap()]);
     assert_eq!(verified.status, 0, "{}{}", verified.text, verified.errors);
     assert!(verified.text.contains("The tier is lab-hardware: "), "{}", verified.text);
     let proof: Value = serde_json::from_slice(&std::fs::read(proof).unwrap()).unwrap();

@@ -56,7 +56,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "taskfile",
         ],
     ),
-    ("verify", &["api", "client", "directory", "inputs", "proof", "request", "taskfile"]),
+    ("verify", &["api", "client", "directory", "environment", "inputs", "proof", "request", "taskfile"]),
     ("autoscale", &["api", "client", "document", "proof"]),
     ("terminal", &["api", "client", "slurm"]),
     ("image", &["files", "image-manifest", "proof"]),

@@ -7,6 +7,7 @@ mod impostors;
 mod mutations;
 mod partial;
 mod reproduced;
+mod study;
 
 /// Exports the latest job.
 const EXPORT: &str = "grey cluster root > root.json; grey job proof --bundle job.bundle --commands";

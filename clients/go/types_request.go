@@ -153,6 +153,8 @@ type TaskRequest struct {
 	// and its times in nanoseconds since 1970, all as 8 little-endian bytes. It has no effect with `cache`, `verify`
 	// or `reproducible`.
 	InputTimes *Content `json:"input_times,omitempty"`
+	// Further input files for each of the `count` items.
+	ItemInputs [][]Input `json:"item_inputs,omitempty"`
 	// Names of arrays with the same items. Each item becomes a task that waits only for the tasks with this item, and
 	// gets only their files from `inputs_from`.
 	ItemsAfter []string `json:"items_after,omitempty"`
@@ -225,7 +227,7 @@ type OutputsOf struct {
 	// The name of tasks of the same job. If no task of the job has that name, completed tasks of earlier jobs: `t7`,
 	// `t9..t12`, all of a job as in `j7`, or those with one name as in `j7/split`.
 	Task string `json:"task"`
-	// The directory for the files: a relative path without `..`.
+	// The directory for the files: a relative path without `..`, or `.` for the paths at which they were written.
 	Path string `json:"path"`
 }
 

@@ -67,7 +67,8 @@ fn proof_is_cosigned_by_reachable_servers_without_waiting_for_others() {
     assert_eq!(refused(&cluster, "three.json", 4), ["quorum"]);
     let path = cluster.path("three.json");
     let root = cluster.path("root.json");
-    let ran = cluster.grey(&["verify", "--root", root.to_str().unwrap(), path.to_str().unwrap()]);
+    let ran =
+        cluster.grey(&["verify", "--verbose", "--root", root.to_str().unwrap(), path.to_str().unwrap()]);
     assert!(ran.text.contains("3 certified server(s) signed the log's root"), "{}", ran.text);
     assert!(ran.text.contains("A proof does not have the number of servers"), "{}", ran.text);
     // When: one server hangs. Then: a proof is still complete soon.

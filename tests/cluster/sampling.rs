@@ -88,7 +88,7 @@ fn worker_with_wrong_output_is_found_and_blocked_and_its_results_are_checked_aga
     wait_until("the worker is outvoted", || verification(&cluster, "t6")["outvoted"] == result["worker"]);
     let vote = ["w1 (owner ada)", "w2 (owner bob)", "w3 (owner cy)", "faulty (owner dan) was outvoted"];
     for command in ["task status t6", "task result t6", "job show j6", "job result j6"] {
-        says(&cluster, &format!("{LAB} grey {command} --quiet"), 0, &vote);
+        says(&cluster, &format!("{LAB} grey {command} --quiet"), (command == "job result j6").into(), &vote);
     }
     says(&cluster, "grey task status t6", 0, &["drawn as a sample", "  outvoted\n"]);
     says(&cluster, "grey job verdicts j6", 1, &["1 not reproducible", vote[3]]);

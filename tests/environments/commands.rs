@@ -35,8 +35,8 @@ fn commands_share_one_build_until_it_is_refreshed() {
     user.says(0, "grey submit job.toml --dry-run --results ../out -o jsonl", r#""cached":1"#);
     let verify = "grey verify ../job.bundle --task-file job.toml --results ../out";
     user.exits(0, "grey job proof j2 --bundle ../job.bundle --commands");
-    user.says(1, verify, "The environment was not compared");
-    user.says(0, &format!("{verify} --allow-partial"), "The environment was not compared");
+    user.says(1, verify, "no hash covers tiny==1.0");
+    user.says(0, &format!("{verify} --allow-partial"), "no hash covers tiny==1.0");
 
     index.add(Wheel::new("tiny", "2.0").script("tiny", "tiny:main"));
     user.prints(

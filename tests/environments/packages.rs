@@ -269,3 +269,14 @@ fn prune_deletes_unused_environments_and_the_next_run_builds_again() {
     user.says(0, &format!("{} old", run("old")), "building the environment");
     user.exits(0, "grey job rerun j2 --all --wait");
 }
+
+#[test]
+fn script_that_declares_its_encoding_starts_the_python_of_the_environment() {
+    let Some(_) = uv() else { return };
+    let (home, index) = (Home::new(), PackageIndex::start());
+    let script = "#!python\n# coding: utf-8\nimport old\nold.main()\n";
+    index.add(Wheel::new("old", "1.0").file("old-1.0.data/scripts/old.py3", script));
+    write(&home, "requirements.txt", "old\n");
+    let ran = run(&home, &index, &["--", "old.py3"]);
+    assert_eq!(ran.text, "old 1.0\n", "{}", ran.errors);
+}

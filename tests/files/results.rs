@@ -123,7 +123,7 @@ fn killed_background_processes_get_a_warning_at_every_level_and_from_the_cache()
         }
     });
     let home = Home::new();
-    let cached = || home.grey(&["run", "--cache", "--", "sh", "-c", script]).errors;
+    let cached = || home.grey(&["run", "--cache=always", "--", "sh", "-c", script]).errors;
     assert_has(&cached(), &[warning]);
     assert_has(&cached(), &["cache hit", warning]);
     assert_has(&home.tries("echo 600 | grey map -q -- sh -c 'sleep $0 &' {}").errors, &[warning]);

@@ -23,7 +23,7 @@ fn verify_follows_cached_steps_and_names_every_changed_file() {
     let home = exported("--commands");
     let holding =
         ["proofs", "chain", "inputs", "commands", "results"].map(|check| format!("holds    {check}"));
-    let said = home.runs(VERIFY);
+    let said = home.runs(&format!("{VERIFY} --verbose"));
     assert_has(&said, &holding.each_ref().map(String::as_str));
     assert_has(&said, &["count: 2 task(s), 2 from the cache", "sh count.sh '{}'"]);
     let files = home.runs("ls *.sh text/* results/*/out/* results/*/stdout");

@@ -65,6 +65,7 @@ fn task_that_leaves_a_change_outside_is_not_cached_unless_the_change_is_temporar
         ("rm $D/doomed", Some("it removed")),
         ("mv $D/kept $D/away; ls $D/away; mv $D/away $D/kept", Some("it moved the directory")),
         ("exec 7<> $D/pipe", Some("is a pipe")),
+        ("sleep 60 & echo first", Some("its background processes were killed")),
         ("cd $(mktemp -d -p $D); date > a; cat a > /dev/null; rm -r $PWD", None),
         ("mkdir -p $D/__pycache__; date > $D/__pycache__/a; date > $TMPDIR/a", None),
     ] {
@@ -106,9 +107,11 @@ fn always_ignores_reads_and_its_result_is_no_hit_for_a_watched_task() {
 fn proof_has_a_flag_for_undeclared_reads_and_only_the_tenant_gets_the_paths() {
     let home = Home::new();
     home.writes("private-name", "1");
-    for (script, is_flagged) in
-        [("cat $D/private-name", true), ("cat $D/private-name", true), ("cat /etc/passwd", false)]
-    {
+    for (script, is_flagged) in [
+        ("cat $D/private-name", true),
+        ("cat $D/private-name", true),
+        ("cat /etc/passwd; test -e $D/a/b || true", false),
+    ] {
         cached(&home, "--cache --proof p.json", script);
         assert_eq!(home.runs("grey verify p.json").contains("undeclared reads"), is_flagged, "{script}");
         assert!(!home.runs("cat p.json").contains("private-name"));
@@ -193,4 +196,51 @@ fn hit_without_reads_needs_no_worker_and_one_with_reads_waits_for_any_that_could
     assert!(is_hit(&finish(waiting)));
     cluster.writes("set/xaa", "7\n");
     assert_ne!(Ran::of(run().output().unwrap()).text, first.text);
+}
+
+#[test]
+fn task_that_asks_a_server_is_cached_only_if_it_has_started_that() {
+    if !require("python3") {
+        return;
+    }
+    let home = Home::new();
+    let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let _unix = std::os::unix::net::UnixListener::bind(home.path("socket")).unwrap();
+    let own = |family: &str, address: &str| {
+        format!(
+            "s = socket({family}); s.bind({address}); s.listen(); socket({family}).connect(s.getsockname())"
+        )
+    };
+    for (code, is_cached) in [
+        (format!("socket().connect(('127.0.0.1', {}))", tcp.local_addr().unwrap().port()), false),
+        (format!("socket(AF_UNIX).connect('{}')", home.path("socket").display()), false),
+        (own("AF_INET", "('127.0.0.1', 0)"), true),
+        (own("AF_UNIX", "'own'"), true),
+    ] {
+        home.writes("ask.py", format!("from socket import *; {code}"));
+        let [first, second] = [(); 2].map(|()| cached(&home, "--cache --in ask.py", "python3 ask.py"));
+        assert_eq!(is_hit(&second), is_cached, "{code}: {}", second.errors);
+        assert_eq!(first.errors.contains("a server that it did not start"), !is_cached, "{code}");
+    }
+}
+
+#[test]
+fn data_below_usr_and_the_choice_of_an_alternative_are_watched() {
+    if !require("user-namespaces") {
+        return;
+    }
+    let home = Home::new();
+    home.runs(
+        "mkdir -p usr/workspace alternatives; echo old > usr/workspace/data; ln -s /usr/bin/true alternatives/tool
+         unshare --map-root-user --mount sh -ec '
+           for entry in /usr/*; do if [ -d $entry ]; then mkdir .$entry; mount --rbind $entry .$entry; fi; done
+           mount --rbind usr /usr; mount --bind alternatives /etc/alternatives; grey run true'",
+    );
+    let script = "cat /usr/workspace/data; /etc/alternatives/tool || echo other";
+    assert_eq!(cached(&home, "--cache", script).text, "old\n");
+    assert!(is_hit(&cached(&home, "--cache", script)));
+    home.runs("echo new > usr/workspace/data");
+    assert_eq!(cached(&home, "--cache", script).text, "new\n");
+    home.runs("ln -sf /usr/bin/false alternatives/tool");
+    assert_eq!(cached(&home, "--cache", script).text, "new\nother\n");
 }

@@ -69,7 +69,7 @@ fn submit_and_verify_read_a_task_file_with_the_same_defaults() {
         "below\n1\n",
     );
     let verify = "grey verify --strict ../job.bundle --task-file sub/job.toml --results ../out";
-    user.says(0, verify, "Everything was compared");
+    user.says(0, verify, "The study is verified");
     user.says(1, &format!("{verify} --no-defaults"), "another value of `A`");
 }
 

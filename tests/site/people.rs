@@ -137,7 +137,7 @@ fn proof_names_the_user_and_each_user_has_a_cache_of_their_own() {
     );
     for evidence in ["proof.json", "job.bundle --task-file who.toml --allow-partial"] {
         let verify = |user: &str| {
-            site.shell(BOB, &format!("grey verify --root ../../root.json {evidence} --user {user}"))
+            site.shell(BOB, &format!("grey verify --root ../../root.json {evidence} --verbose --user {user}"))
         };
         let shown = text(verify("ada"));
         assert!(shown.contains("ada (uid 41501)") && !shown.contains("later version"), "{shown}");

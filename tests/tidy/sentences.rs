@@ -30,7 +30,7 @@ const OF_OTHERS: [&str; 13] = [
     "crates/grey-server/src/oidc/token.rs",
     // The name of a field gives way to its key or flag. A test compares messages.
     "src/cli/commands/work/run/arguments.rs",
-    "crates/grey-taskfile/src/job/builder.rs",
+    "crates/grey-taskfile/src/job/builder/mod.rs",
     "src/cli/usage/field_options.rs",
     "crates/grey-taskfile/src/job/agreement.rs",
 ];

@@ -64,7 +64,7 @@ fn edit_bundle(home: &Home, script: &str) {
 }
 
 #[test]
-fn each_difference_from_the_commit_is_named_at_the_export_and_refused_if_denied() {
+fn each_difference_from_the_commit_is_named_to_both_sides_and_refused_under_that_commit() {
     if !require("git") {
         return;
     }
@@ -94,9 +94,15 @@ fn each_difference_from_the_commit_is_named_at_the_export_and_refused_if_denied(
         home.runs(&format!("rm -rf copy; cp -a own copy; cd copy; {change}"));
         assert_has(&export(&home, "copy"), &["a clean clone will not verify", named]);
         let verify = format!("cd copy; {VERIFY}");
-        assert_has(&home.runs(&verify), &["files differed from commit"]);
+        let verdict = home.runs(&verify);
+        assert_has(&verdict, &[named.trim_end_matches(" and "), "--commit", "not those of a commit"]);
         edit_bundle(&home, "s/ differ\"/ same\"/");
-        assert_has(&home.fails(&verify), &["REFUSED  commit", named.trim_end_matches(" and ")]);
+        assert_eq!(home.runs(&verify), verdict);
+        let named = home.tries(&format!("{verify} --commit HEAD"));
+        // Untracked data may come from the reader, but an empty directory is none.
+        let has_only_new_files = change.starts_with("for");
+        assert_eq!(named.status, i32::from(!has_only_new_files), "{change}: {}", named.text);
+        assert_eq!(named.text.contains("with files that its commit lacks"), has_only_new_files);
     }
 }
 
@@ -112,22 +118,24 @@ fn reader_checks_the_commit_in_any_clone_that_has_it_and_runs_none_of_its_progra
         "git -C own commit -qam 2; git clone -q --recursive own clone; cp -a clone plain; rm -rf plain/.git",
     );
     let holds = ["holds    commit", &commit];
-    assert_has(
-        &home.runs(&format!("cd clone; cp ../job.bundle code; {}", VERIFY.replace("../job.b", "code/job.b"))),
-        &holds,
-    );
-    assert_has(&home.runs(&format!("cd plain; rm code/big; {VERIFY}")), &["is in no clone"]);
+    let inside = format!("cd clone; cp ../job.bundle code; {}", VERIFY.replace("../job.b", "code/job.b"));
+    assert_has(&home.runs(&inside), &["holds    commit", "your HEAD"]);
+    assert_has(&home.runs(&format!("{inside} --commit HEAD~")), &holds);
+    assert_has(&home.runs(&format!("cd plain; rm code/big; {VERIFY}")), &["commit  none"]);
     let later = format!("cd clone; rm code/job.bundle; echo >> code/a; git commit -qam 3; {VERIFY}");
-    assert_has(&home.fails(&later), &[&format!("git checkout {commit}")]);
+    assert_has(&home.fails(&later), &[&format!("ran at commit {commit}; --commit")]);
+    let named = format!("cd clone; {VERIFY} --commit {}", &commit[..9]);
+    assert_has(&home.runs(&format!("git -C clone rm -rq data job.toml; {named}")), &holds);
+    assert_has(&home.tries(&format!("{named}0123")).errors, &["git fetch"]);
 
     home.runs(&format!(
-        "cd clone; git checkout -q {commit}; echo '* filter=x' > .git/info/attributes; touch code/a
+        "cd clone; git checkout -qf {commit}; echo '* filter=x' > .git/info/attributes; touch code/a
          git config remote.origin.promisor true
          for key in core.fsmonitor filter.x.clean remote.origin.uploadpack; do git config $key \"touch $PWD/../ran; false\"; done"
     ));
     assert_has(&home.runs(&format!("cd clone; {VERIFY}")), &holds);
     edit_bundle(&home, &format!("s/{commit}/{}/", "1".repeat(64)));
-    assert_has(&home.fails(&format!("cd clone; {VERIFY}")), &["The commit was not compared"]);
+    assert_has(&home.runs(&named), &holds);
     edit_bundle(&home, "s/1* same\"/HEAD same\"/");
     assert_has(&home.fails(&format!("cd clone; {VERIFY}")), &["malformed"]);
     assert!(!home.path("ran").exists());

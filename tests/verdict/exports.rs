@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 fn cosign_accepts_both_formats_only_for_the_unchanged_files_of_the_keys_tenant() {
     let Some(cosign) = conda_program("cosign", "3.0.4", "cosign") else { return };
     let home = Home::new();
-    let example = |kind| grey_testkit::manual::code("docs/guides/slsa.md", kind).concat();
+    let example = |kind| grey_testkit::manual::code("docs/reference/slsa-format.md", kind).concat();
     for (tenant, task) in [("astro", "t1"), ("bio", "t2")] {
         home.runs(&format!(
             "grey tenant create {tenant}; export GREY_TENANT={tenant}; mkdir {tenant}; cd {tenant}\n{}\n\

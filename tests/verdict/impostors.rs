@@ -105,7 +105,7 @@ fn unsigned_task_hides_no_item() {
     home.writes_job(&format!("{JOB}after_any = ['site']"));
     assert_has(
         &home.runs(VERIFY),
-        &["Only a part of the files of `site`", "partial, and not all tasks succeeded.\n"],
+        &["Only a part of the files of `site`", "incomplete, and not all tasks succeeded."],
     );
     assert_has(&home.fails(&format!("{VERIFY} --strict --results results")), &["missing, or hidden"]);
 }

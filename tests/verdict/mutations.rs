@@ -35,6 +35,9 @@ const HARMLESS: &[(&[&str], &str)] = &[
         &["hit", "/task/id is incremented"],
         "the proof of a cache hit names another task, so its own number is a label",
     ),
+    (&["directory", "an earlier one is equal"], "the lines of a complete directory are skipped"),
+    (&["build", "/task/id"], "a build can be a cache hit, so its own number is a label"),
+    (&["build", "/task/name"], "a build is found by its layer, and its name is not shown"),
     (&["file=", "/stderr;"], "standard error is no result, and the verdict says so"),
     (&["file=", ".json; rm "], "result.json and proof.json only repeat the bundle"),
     (&["file=", ".json; chmod "], "these files are never run"),
@@ -99,6 +102,7 @@ fn kind_of(line: &Value) -> &str {
     let own = &line["task"]["attempt"]["v3"]["statement"]["predicate"]["attempt"]["task_id"];
     match line.as_object().unwrap().keys().next().unwrap().as_str() {
         "task" if *own != line["task"]["id"] => "hit",
+        "task" if line["task"]["name"].as_str().unwrap().starts_with("environment: ") => "build",
         "job_id" | "type" => "header",
         kind => kind,
     }
@@ -144,7 +148,7 @@ fn mutations(lines: &[Value]) -> Vec<Mutation> {
             );
         }
         for Altered { name, document } in alterations(line) {
-            add(name, vec![(at, document.to_string())]);
+            add(name + again, vec![(at, document.to_string())]);
         }
         for (pointer, value) in
             fields(line, String::new()).into_iter().filter(|(pointer, _)| !pointer.is_empty())
@@ -205,9 +209,12 @@ fn changes_of_files(user: &impl User, inputs: &str) -> Vec<String> {
     scripts
 }
 
-fn assert_each_is_refused(user: &impl User, inputs: &str, stride: u8) {
+/// With `is_committed`, the verifier reads the last commit of `p`, and each change of a file is committed.
+fn assert_each_is_refused(user: &impl User, inputs: &str, stride: u8, is_committed: bool) {
+    let verify = if is_committed { format!("{VERIFY} --commit HEAD") } else { VERIFY.to_owned() };
+    let commit = if is_committed { "git -C p add -A; git -C p commit -qm 2 --allow-empty" } else { "" };
     user.runs(&format!("{EXPORT}; mkdir kept; cp -a p results kept"));
-    let verdict = user.runs(&format!("{VERIFY} job.bundle"));
+    let verdict = user.runs(&format!("{verify} job.bundle"));
     let lines: Vec<Value> =
         user.runs("zcat job.bundle").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let (mut passed, mut tried, mut harmless) = (Vec::new(), 0, 0);
@@ -223,17 +230,17 @@ fn assert_each_is_refused(user: &impl User, inputs: &str, stride: u8) {
     };
     let texts = Vec::from_iter(lines.iter().map(Value::to_string));
     user.writes("changed", texts.join("\n"));
-    assert_eq!(user.runs(&format!("{VERIFY} changed")), verdict);
+    assert_eq!(user.runs(&format!("{verify} changed")), verdict);
     for Mutation { name, lines } in sample(mutations(&lines), stride) {
         let mut texts = texts.clone();
         lines.into_iter().for_each(|(at, text)| texts[at] = text);
         texts.retain(|text| !text.is_empty());
         user.writes("changed", texts.join("\n"));
-        check(name, format!("{VERIFY} changed"));
+        check(name, format!("{verify} changed"));
     }
     for script in changes_of_files(user, inputs) {
-        user.runs(&format!("rm -rf p results; cp -a kept/* .; {script}"));
-        check(script, format!("{VERIFY} job.bundle"));
+        user.runs(&format!("rm -rf p results; cp -a kept/* .; {script}\n{commit}"));
+        check(script, format!("{verify} job.bundle"));
     }
     assert!(
         passed.is_empty(),
@@ -253,9 +260,9 @@ fn strict_verifier_refuses_each_change_of_a_pipeline() {
     home.runs("grey submit p/job.toml --wait; echo 333 > p/samples/b; grey submit p/job.toml --wait --results results");
     assert_has(
         &home.runs(&format!("{EXPORT}; grey verify job.bundle")),
-        &["1 from the cache", "from the checkpoint"],
+        &["1 from the cache", "a checkpoint"],
     );
-    assert_each_is_refused(&home, "p/samples p/code p/clean.sh p/table", 1);
+    assert_each_is_refused(&home, "p/samples p/code p/clean.sh p/table", 1, false);
 }
 
 #[test]
@@ -268,5 +275,12 @@ fn strict_verifier_refuses_each_change_of_an_array_with_an_image() {
     cluster.writes("p/job.toml", WITH_IMAGE);
     cluster.writes("p/image.tar", image(&json!({})));
     cluster.runs("grey submit p/job.toml --wait --results results");
-    assert_each_is_refused(&cluster, "p/image.tar", 4);
+    assert_each_is_refused(&cluster, "p/image.tar", 4, false);
+}
+
+#[test]
+fn strict_verifier_refuses_each_change_of_a_commit_and_its_environment() {
+    let Some((author, _index)) = super::study::author() else { return };
+    author.exits(0, &format!("{}; git clone -q . ../p; cp .git/config ../p/.git", super::study::SUBMIT));
+    assert_each_is_refused(&author.home, "p/data/*.csv p/study p/fit.py p/uv.lock p/pyproject.toml", 2, true);
 }

@@ -13,10 +13,7 @@ fn partial_check_says_so_and_fails_only_if_it_is_strict() {
     home.writes_pipeline();
     home.runs(&format!("grey submit job.toml --wait --results kept; cp -r kept results; {EXPORT}"));
     let said = home.runs(&format!("{VERIFY} --strict"));
-    assert_has(
-        &said,
-        &["Everything was compared.\n", "below the isolation level `full`", "the worker's network"],
-    );
+    assert_has(&said, &["The study is verified", "No hash covers the worker's own files, the network"]);
     for (change, kind) in [
         ("echo 9 > results/total", "results"),
         ("mv results/t1 results/t01", "results"),
@@ -27,10 +24,10 @@ fn partial_check_says_so_and_fails_only_if_it_is_strict() {
         ("grey job proof --bundle job.bundle", "commands"),
     ] {
         home.runs(&format!("rm -r results; cp -r kept results; {change}"));
-        assert!(home.runs(VERIFY).ends_with("The check was partial.\n"), "{change}");
+        assert!(home.runs(VERIFY).ends_with("is incomplete. With --strict, this check fails.\n"), "{change}");
         let verdict = home.reads(&format!("{VERIFY} --json"));
         assert!(verdict["partial"] == true && verdict["gaps"][0]["kind"] == kind, "{change}: {verdict}");
-        assert_has(&home.fails(&format!("{VERIFY} --strict")), &["REFUSED  strict"]);
+        assert_has(&home.fails(&format!("{VERIFY} --strict")), &[&format!("GAP      {kind}")]);
     }
 }
 
@@ -39,8 +36,11 @@ fn version_2_is_strict_about_a_failure_unless_the_reader_allows_it() {
     let home = Home::new();
     home.writes("job.toml", "version = 2\n[[task]]\ncommand = ['false']");
     home.runs(&format!("grey submit job.toml --wait || grey job result --results results; {EXPORT}"));
-    assert_has(&home.fails(VERIFY), &["Task t1 did not succeed", "--allow-partial"]);
-    assert_has(&home.runs(&format!("{VERIFY} --allow-partial")), &["partial, and not all tasks succeeded"]);
+    assert_has(&home.fails(VERIFY), &["Task t1 did not succeed", "--allow NAME"]);
+    assert_has(
+        &home.runs(&format!("{VERIFY} --allow-partial")),
+        &["incomplete, and not all tasks succeeded"],
+    );
 }
 
 #[test]

@@ -68,7 +68,10 @@ fn contradiction_of_a_cache_hit_is_in_every_export_of_its_result_and_of_its_reex
     let cluster = cluster_of(&["ann", "bob"]);
     cluster.writes_job("cache = true\n[[task]]\ncommand = ['sh', '-c', 'echo $GREY_TASK']");
     let [origin, hit, other_hit] = [(); 3].map(|()| run(&cluster));
-    assert_has(&cluster.runs(&bundled(&other_hit, "")), &["1 from the cache", "its verdict can be left out"]);
+    assert_has(
+        &cluster.runs(&bundled(&other_hit, "--verbose")),
+        &["1 from the cache", "its verdict can be left out"],
+    );
     assert_has(&cluster.fails(&format!("grey task verify {hit} --wait")), &["not-reproducible"]);
     let status = cluster.reads(&format!("grey task status {hit} --json"));
     let check = status["verification"]["results"][1]["task"].as_str().unwrap().to_owned();
@@ -107,14 +110,20 @@ fn contradiction_reaches_the_later_jobs_that_build_on_its_files() {
     let step = |more: &str| {
         let command = "command = ['sh', '-c', 'echo $GREY_TASK > r']\noutputs = ['r']";
         cluster.writes_job(&format!("[[task]]\n{command}\n{more}"));
-        cluster.runs("grey submit job.toml --wait 2>&1")
+        cluster.tries("grey submit job.toml --wait")
     };
     let reading = |task: &str| step(&format!("inputs = [{{ from = '{task}..{task}', to = 'in' }}]"));
     step("count = 2");
     reading("t1");
     cluster.fails("grey task verify t1 --wait");
-    assert_has(&reading("t3"), &["warning: t1: j4 builds on its files", "was contradicted"]);
-    assert!(!reading("t2").contains("contradicted"));
+    let later = reading("t3");
+    assert_has(&later.errors, &["warning: t1: j4 builds on its files", "was contradicted"]);
+    assert_eq!([later.status, reading("t2").status], [1, 0]);
+    for (command, status) in
+        [("wait j1", 1), ("result j1", 1), ("result j4 --results r", 1), ("status j1", 0)]
+    {
+        assert_eq!(cluster.tries(&format!("grey job {command}")).status, status, "{command}");
+    }
     for job in ["j2", "j4"] {
         assert_eq!(cluster.fails(&format!("grey job verdicts {job} -q -o name")), "t1\n");
     }

@@ -4,6 +4,7 @@
 //! build its layers. A step sees only what decides its result, so the cache of tasks keeps it across edits of the code.
 //! On the worker, `build` carries out a step with uv or pixi. This crate never talks to a cluster.
 
+mod audit;
 mod choices;
 mod error;
 pub mod installed;
@@ -22,6 +23,7 @@ mod text;
 #[cfg(feature = "hosting")]
 mod tools;
 
+pub use audit::{Audit, Auditor, DISCLOSED_INPUTS, Doubt, SignedBuild};
 pub use choices::{Choices, EarlierPython};
 pub use error::EnvironmentError;
 pub use launchers::launchers;

@@ -46,6 +46,11 @@ pub fn plan(source: &Source, choices: &Choices, settings: &Settings) -> Result<P
 
     warnings.extend(settings.warnings(recipe.kind));
     let mut plan = Plan { hints, warnings, pythons: recipe.pythons.clone(), ..Plan::default() };
+    plan.kind = recipe.kind;
+    let pins = source.file.ancestors().skip(1).take_while(|above| above.starts_with(&source.root));
+    let pin = pins.map(|above| above.join(".python-version")).find(|file| file.is_file());
+    plan.files =
+        files.keys().map(|path| source.root.join(path)).filter(|file| file.is_file()).chain(pin).collect();
     plan.has_mirror =
         matches!(recipe.kind, Kind::Uv | Kind::Script) && recipe.lock.is_some() && tools.has_index();
     let variable = tools.variables.get("UV_TORCH_BACKEND").cloned();

@@ -7,6 +7,8 @@ use std::path::PathBuf;
 pub use grey_image_manifest::layer::LAYER_FILE;
 use serde::{Deserialize, Serialize};
 
+use crate::recipe::Kind;
+
 /// The first argument of `grey` inside of a build task.
 pub const BUILD_ARGUMENT: &str = "build-environment";
 /// The output that holds a [`Report`].
@@ -64,6 +66,9 @@ impl fmt::Debug for Secret {
 /// The steps that make an environment. Its layers are their outputs named [`LAYER_FILE`], in this order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
+    pub(crate) kind: Kind,
+    /// The local files that decide about the packages.
+    pub files: Vec<PathBuf>,
     /// The first step, if only their build backends know the dependencies of the project's packages.
     pub metadata: Option<CodeStep>,
     /// The step that installs the dependencies.
@@ -109,6 +114,8 @@ pub struct Report {
     pub tool_warnings: Vec<String>,
     /// The packages that were not checked against a hash in the user's files. Released workers do not record them.
     pub unchecked: Option<Vec<String>>,
+    /// The packages that were built from their sources. Released workers do not record them.
+    pub built: Option<Vec<String>>,
     /// The versions of the Python packages.
     pub installed: BTreeMap<String, String>,
 }

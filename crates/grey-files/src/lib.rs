@@ -18,7 +18,7 @@ mod walk;
 
 pub use error::FilesError;
 pub use exclusions::Exclusions;
-pub use git::is_work_tree;
+pub use git::{Tracked, is_work_tree, write_repository};
 pub use ignore::{MAX_RULES_BYTES, Rule, text_of_rules};
 pub use layer_stamp::stamp_of_layer;
 pub use paths::{local as local_path, portable};

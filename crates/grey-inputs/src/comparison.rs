@@ -77,7 +77,10 @@ pub(crate) fn compare(sent: &SentDirectory, local: &Local, got: &[ListedEntry]) 
             (false, false) => found.differences.push((path.clone(), Change::Gone)),
         }
     }
-    let mut patterns = (purpose == Purpose::Project).then(|| ReleasedPatterns::new(top));
+    // A named commit has to be sent whole, and the reader's other files do not matter.
+    let is_of_commit = local.walk.borrows_from.is_some();
+    own.retain(|_, entry| !(is_of_commit && entry.is_untracked));
+    let mut patterns = (purpose == Purpose::Project && !is_of_commit).then(|| ReleasedPatterns::new(top));
     // Results that were committed after the run are compared as results.
     let results =
         local.walk.results.as_ref().and_then(|results| results.strip_prefix(top.canonicalize().ok()?).ok());

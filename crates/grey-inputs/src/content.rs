@@ -17,7 +17,7 @@ use grey_proof::{DIRECTORY_MARK, Digest};
 use grey_request::image::ImageName;
 
 use crate::archives;
-use crate::commit::{self, CommitComparison, CommitError};
+use crate::commit::{self, Checkout, CommitComparison, CommitError};
 use crate::comparison::{Comparison, compare};
 use crate::directories::{PackPlan, Part, Scanned, blob_of, scan};
 use crate::error::Error;
@@ -221,11 +221,13 @@ impl Inputs {
     }
 
     /// The directory of this machine that a task gets as its project.
-    pub fn project_of(&self, task: &TaskRequest) -> Option<PathBuf> {
+    pub fn project_of(&self, task: &TaskRequest) -> Option<(PathBuf, ProjectPart)> {
         let got = task.directories.iter().find(|directory| directory.path.is_empty())?;
         let scanned = self.scanned.borrow();
         let mut projects = scanned.iter().filter(|(sent, _)| sent.purpose == Purpose::Project);
-        projects.find(|(_, one)| one.request.digest == got.digest).map(|(sent, _)| sent.top.clone())
+        projects
+            .find(|(_, one)| one.request.digest == got.digest)
+            .map(|(sent, _)| (sent.top.clone(), sent.part.clone()))
     }
 
     /// A file of this machine that has this digest.
@@ -273,6 +275,18 @@ impl Inputs {
     /// There is no such commit, or it cannot be read.
     pub fn compare_with_commit(&self, commit: Option<&str>) -> Result<CommitComparison, CommitError> {
         commit::compare(&self.local.used.borrow(), &self.local.digest_cache, commit)
+    }
+
+    /// The local inputs that lie outside of the copy of a commit.
+    pub fn untracked(&self, checkout: &Checkout) -> BTreeSet<PathBuf> {
+        checkout.untracked(&self.local.used.borrow())
+    }
+
+    /// Notes a file that no task gets, and on which the job depends, such as a lock file.
+    pub fn note_read(&self, path: &Path) {
+        let blob =
+            path.metadata().ok().and_then(|facts| blob_of(path, &facts, &self.local.digest_cache).ok());
+        self.local.used.borrow_mut().files.extend(blob.map(|blob| (path.to_owned(), blob)));
     }
 
     pub fn note_task_file(&self, path: &Path, bytes: &[u8]) {

@@ -17,7 +17,7 @@ mod reading;
 mod times;
 mod used;
 
-pub use commit::{CommitComparison, CommitError, Difference};
+pub use commit::{Checkout, CommitComparison, CommitError, Difference};
 pub use comparison::Comparison;
 pub use content::{Image, Inputs, SentFile, Upload};
 pub use digest_cache::{DigestCache, remove_old_records};
@@ -28,4 +28,4 @@ pub use local::{LocalSettings, Originals, PathContent, Previewed, StaysBehind};
 pub use objects::{ObjectCopy, Objects};
 pub use part::ProjectPart;
 pub use platform::{FileIdentity, identity, is_executable, is_pipe, private};
-pub use reading::{is_hidden_from, read_all, read_bounded};
+pub use reading::{digest_of_file, is_hidden_from, read_all, read_bounded};

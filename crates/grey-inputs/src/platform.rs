@@ -34,6 +34,14 @@ mod unix {
         path.metadata().is_ok_and(|facts| facts.file_type().is_fifo())
     }
 
+    pub fn set_executable(path: &Path) -> io::Result<()> {
+        std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o755))
+    }
+
+    pub fn symlink(target: &Path, link: &Path) -> io::Result<()> {
+        std::os::unix::fs::symlink(target, link)
+    }
+
     /// Lets only this user read and write the files that the options create.
     pub fn private(options: &mut OpenOptions) -> &mut OpenOptions {
         options.mode(0o600)
@@ -66,6 +74,16 @@ mod windows {
     /// Whether a path names a pipe, which can be read only once.
     pub fn is_pipe(path: &Path) -> bool {
         path.to_string_lossy().starts_with(r"\\.\pipe\")
+    }
+
+    pub fn set_executable(_path: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    pub fn symlink(target: &Path, link: &Path) -> io::Result<()> {
+        std::os::windows::fs::symlink_file(target, link).map_err(|error| {
+            io::Error::new(error.kind(), format!("{error}; symlinks need the developer mode of Windows"))
+        })
     }
 
     /// Leaves the options as they are: files below a user's profile are private to the user.

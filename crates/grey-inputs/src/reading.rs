@@ -56,3 +56,11 @@ pub(crate) fn digest_of(
         pass_on(found)?;
     }
 }
+
+/// The digest of a file's content.
+///
+/// # Errors
+/// The errors of the system.
+pub fn digest_of_file(path: &Path) -> std::io::Result<Digest> {
+    digest_of(&mut std::fs::File::open(path)?, |_| Ok(())).map(|(_, digest)| digest)
+}

@@ -51,3 +51,14 @@ pub(crate) struct Used {
     /// The patterns of `each`, with the directories to which they are relative, and the value of `hidden`.
     pub(crate) patterns: BTreeSet<(PathBuf, String, bool)>,
 }
+
+impl Used {
+    /// The entries that tasks got of each directory.
+    pub(crate) fn sent_entries(&self) -> impl Iterator<Item = (&SentDirectory, &UsedEntries)> {
+        self.directories.iter().flat_map(|(sent, own)| {
+            let others = self.got.get(sent);
+            let own = (others.is_none() || self.got_unchanged.contains(sent)).then_some(own);
+            others.into_iter().flatten().chain(own).map(move |entries| (sent, entries))
+        })
+    }
+}

@@ -37,6 +37,7 @@ pub use placement::{named_partition, worker_set};
 pub use rejection::{placed, rejected};
 pub use stages::{earlier_job, stages_in_order};
 pub use submission::{
-    COMMIT_LABELS, JobFields, TaskGroup, check_job, checked, listed, positions, push, submission,
+    BUILDS_LABEL, COMMIT_LABELS, JobFields, TaskGroup, check_job, checked, listed, positions, push,
+    submission,
 };
 pub use task::{TenantSettings, must_be_repeatable, uncovered_input};

@@ -19,6 +19,8 @@ use crate::task::{MIN_DEFAULTS, TenantSettings, placeholders, spec};
 
 /// The labels of a job that have its commit, and whether its files differed from it.
 pub const COMMIT_LABELS: [&str; 2] = ["grey.commit", "grey.files"];
+/// The label with the tasks that have built a job's environments, separated by spaces.
+pub const BUILDS_LABEL: &str = "grey.builds";
 
 /// Consecutive equal tasks.
 pub struct TaskGroup {

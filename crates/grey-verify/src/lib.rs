@@ -12,4 +12,4 @@ mod verdict;
 
 pub use pipe::PipeCopy;
 pub use statements::Requirements;
-pub use verdict::Report;
+pub use verdict::{Gap, Report, Strictness};

@@ -13,7 +13,7 @@ use grey_proof::{
 
 use crate::saved_files::files_below;
 use crate::statements::{Circumstances, REQUIRED, Requirements, shown_user};
-use crate::verdict::{Findings, Gap, Report, Verdict};
+use crate::verdict::{Findings, Gap, Report, Strictness, Verdict};
 
 /// The reader's files and requirements.
 pub struct Comparisons<'a> {
@@ -22,7 +22,8 @@ pub struct Comparisons<'a> {
     pub execution: Option<ExecutionEvidence>,
     pub quorum: Option<u32>,
     pub requirements: &'a Requirements,
-    pub is_strict: bool,
+    pub strictness: Strictness,
+    pub is_verbose: bool,
 }
 
 /// The path of the proof below the directory of the results, if `grey run` has written it there.
@@ -52,7 +53,7 @@ pub fn verify(path: &Path, name: &Path, root: &RootFile, given: Comparisons<'_>)
         execution: given.execution,
     };
     let verification = proof.verify(root, &evidence);
-    let verdict = findings(&proof, &verification, given.requirements).finish(given.is_strict);
+    let verdict = findings(&proof, &verification, given.requirements).finish(&given.strictness);
     let document = verdict.added_to(serde_json::json!({
         "root_class": root.class.name(),
         "task": format!("t{}", proof.claims().task_id),
@@ -65,7 +66,7 @@ pub fn verify(path: &Path, name: &Path, root: &RootFile, given: Comparisons<'_>)
     Ok(Report {
         holds: verdict.holds,
         document,
-        text: shown(&proof, root, &verification.cosigners, &verdict),
+        text: shown(&proof, root, &verification.cosigners, &verdict, given.is_verbose),
     })
 }
 
@@ -92,7 +93,13 @@ fn findings(proof: &Proof, verification: &Verification, requirements: &Requireme
     findings
 }
 
-fn shown(proof: &Proof, root: &RootFile, cosigners: &[Digest], verdict: &Verdict) -> String {
+fn shown(
+    proof: &Proof,
+    root: &RootFile,
+    cosigners: &[Digest],
+    verdict: &Verdict,
+    is_verbose: bool,
+) -> String {
     let statement = proof.claims();
     let mut text = format!(
         "task t{} of job j{}, tenant {}, attempt {}: {}{}\n{}{}\n",
@@ -105,7 +112,7 @@ fn shown(proof: &Proof, root: &RootFile, cosigners: &[Digest], verdict: &Verdict
         proof.user().map(|user| format!("as the user {}\n", harmless(&shown_user(user)))).unwrap_or_default(),
         proof.owner().map(|owner| format!("on a worker of {}\n", harmless(owner))).unwrap_or_default(),
     );
-    text.push_str(&verdict.shown_checks(12));
+    text.push_str(&verdict.shown(12, is_verbose));
     if !cosigners.is_empty() {
         text.push_str("\nServers that signed the log's root:\n");
         text.extend(cosigners.iter().map(|server| format!("  {server}\n")));
@@ -113,9 +120,5 @@ fn shown(proof: &Proof, root: &RootFile, cosigners: &[Digest], verdict: &Verdict
     let holds = if verdict.holds { "holds" } else { "does not hold" };
     let caveat =
         if verdict.holds && proof.has(Flag::Entered) { " But somebody entered the task." } else { "" };
-    text + &format!(
-        "{}\nThe proof {holds}, under a {} root.{caveat}\n",
-        verdict.shown_limits(),
-        root.class.name()
-    )
+    text + &format!("\nThe proof {holds}, under a {} root.{caveat}\n", root.class.name())
 }

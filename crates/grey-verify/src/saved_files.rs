@@ -12,6 +12,11 @@ use grey_proof::{DIRECTORY_MARK, Digest, EvidenceFile};
 /// Maximum number of files of a result, and so of files to compare.
 const MAX_FILES: usize = 100_000;
 
+/// Whether a file manager writes files of this name into each directory that it shows.
+pub(crate) fn is_of_file_manager(path: &Path) -> bool {
+    [".DS_Store", "Thumbs.db", "desktop.ini"].iter().any(|name| path.ends_with(name)) && path.is_file()
+}
+
 /// Every file below a directory, by its path from there. A directory also yields its mark, if the result has one.
 pub fn files_below(directory: &Path, signed: &BTreeSet<&[u8]>) -> Result<Vec<EvidenceFile>, Error> {
     if signed.contains(WHOLE_RESULT) {
@@ -27,6 +32,9 @@ pub fn files_below(directory: &Path, signed: &BTreeSet<&[u8]>) -> Result<Vec<Evi
             let facts = path.symlink_metadata().map_err(|error| unreadable(&path, &error))?;
             if facts.is_dir() {
                 folders.push(path);
+                continue;
+            }
+            if is_of_file_manager(&path) && !signed.contains(relative(&path).as_slice()) {
                 continue;
             }
             if files.len() >= MAX_FILES {

@@ -7,6 +7,8 @@ use crate::verdict::{Door, Findings, Gap};
 
 /// The name of the check of requirements.
 pub(crate) const REQUIRED: &str = "required";
+/// The same for `--reproduced`.
+pub(crate) const OWNERS: &str = "owners";
 
 /// The signed circumstances of an attempt.
 #[derive(PartialEq, Eq)]
@@ -103,6 +105,7 @@ pub(crate) fn shown_user(signed: &str) -> String {
 }
 
 /// The requirements of a reader, from flags or from a task file.
+#[derive(Clone, PartialEq, Eq)]
 pub struct Requirements {
     pub tenant: Option<String>,
     /// The name of a Unix user.

@@ -6,14 +6,19 @@ use grey_client::harmless;
 use grey_proof::Check;
 use serde::Serialize;
 
+use crate::statements::{OWNERS, REQUIRED};
+
 /// The most refusals of one check that are listed, and the most characters of each.
 const MAX_REFUSALS: usize = 1_000;
 const MAX_CHARS: usize = 1_000;
 
-/// A reason why a check is partial. A strict verification refuses all of them.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Gap {
+/// The most refusals and the most gaps on the short screen.
+const MAX_SHOWN: usize = 8;
+const STRICT: &str = "strict";
+
+/// A reason why a check is partial. A strict verification refuses each that the reader has not allowed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Gap {
     Entered,
     Unsuccessful,
     Channel,
@@ -22,7 +27,71 @@ pub(crate) enum Gap {
     Commands,
     Extra,
     TaskFile,
+    Environment,
+    Packages,
+    Image,
+    Files,
+    EarlierJobs,
+    Cache,
+    Gang,
+    Secrets,
     Results,
+}
+
+impl Gap {
+    pub const NAMES: [(Gap, &str); 17] = [
+        (Gap::Entered, "entered"),
+        (Gap::Unsuccessful, "unsuccessful"),
+        (Gap::Channel, "channel"),
+        (Gap::Unknown, "unknown"),
+        (Gap::Inputs, "inputs"),
+        (Gap::Commands, "commands"),
+        (Gap::Extra, "extra"),
+        (Gap::TaskFile, "task-file"),
+        (Gap::Environment, "environment"),
+        (Gap::Packages, "packages"),
+        (Gap::Image, "image"),
+        (Gap::Files, "files"),
+        (Gap::EarlierJobs, "earlier-jobs"),
+        (Gap::Cache, "cache"),
+        (Gap::Gang, "gang"),
+        (Gap::Secrets, "secrets"),
+        (Gap::Results, "results"),
+    ];
+
+    fn name(self) -> &'static str {
+        Gap::NAMES.iter().find(|(gap, _)| *gap == self).map_or("", |(_, name)| name)
+    }
+
+    /// Programs compare the member `kind`, in which all parts of a task file have one value.
+    fn kind(self) -> &'static str {
+        if (Gap::TaskFile..Gap::Results).contains(&self) { Gap::TaskFile.name() } else { self.name() }
+    }
+}
+
+/// The gaps with which a check fails.
+#[derive(Clone, Default)]
+pub struct Strictness {
+    pub is_strict: bool,
+    /// The exceptions to a strict check.
+    pub allowed: BTreeSet<Gap>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Outcome {
+    Verified,
+    /// It has a gap, or does not meet a requirement.
+    Incomplete,
+    Contradicted,
+}
+
+#[derive(Serialize)]
+struct NamedGap {
+    kind: &'static str,
+    name: &'static str,
+    text: String,
+    allowed: bool,
 }
 
 /// An influence on a result that no digest covers. The reader decides whether it matters.
@@ -36,6 +105,20 @@ pub(crate) enum Door {
     UndeclaredReads,
     Checkpoint,
     Warning,
+}
+
+impl Door {
+    fn phrase(self) -> &'static str {
+        match self {
+            Door::Isolation => "the worker's own files",
+            Door::Network => "the network",
+            Door::Mount => "a mount",
+            Door::Secret => "a secret",
+            Door::UndeclaredReads => "undeclared reads",
+            Door::Checkpoint => "a checkpoint",
+            Door::Warning => "a signal before the timeout",
+        }
+    }
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -83,6 +166,10 @@ impl Findings {
         !self.open.is_empty() || self.checks.iter().any(|check| check.refusal.is_some())
     }
 
+    pub(crate) fn has_gap(&self, kind: Gap) -> bool {
+        self.gaps.iter().any(|gap| gap.kind == kind)
+    }
+
     /// Ends a check that has compared `count` things.
     pub(crate) fn end(&mut self, name: &'static str, count: usize, meaning: String) {
         let (refusals, more) = self.open.remove(name).unwrap_or_default();
@@ -114,21 +201,36 @@ impl Findings {
         self.not_checked.push(sentence.into());
     }
 
-    pub(crate) fn finish(mut self, is_strict: bool) -> Verdict {
+    pub(crate) fn finish(mut self, Strictness { is_strict, allowed }: &Strictness) -> Verdict {
         while let Some(name) = self.open.keys().next().copied() {
             self.end(name, 0, String::new());
         }
         let mut gaps = core::mem::take(&mut self.gaps);
         gaps.extend(remarks(core::mem::take(&mut self.gaps_of_tasks)));
-        if is_strict {
-            gaps.iter().for_each(|gap| self.refuse("strict", gap.text.clone()));
+        let gaps = Vec::from_iter(gaps.into_iter().map(|Remark { kind: gap, text }| NamedGap {
+            kind: gap.kind(),
+            name: gap.name(),
+            text,
+            allowed: !is_strict || allowed.contains(&gap),
+        }));
+        let refused = || self.checks.iter().filter(|check| check.refusal.is_some());
+        let outcome = if refused().any(|check| ![REQUIRED, OWNERS].contains(&check.name)) {
+            Outcome::Contradicted
+        } else if gaps.is_empty() && refused().next().is_none() {
+            Outcome::Verified
+        } else {
+            Outcome::Incomplete
+        };
+        if *is_strict {
+            gaps.iter().filter(|gap| !gap.allowed).for_each(|gap| self.refuse(STRICT, gap.text.clone()));
             let meaning = "everything was compared, all tasks succeeded, and nobody entered them";
-            self.end("strict", usize::from(!self.has_refusals()), meaning.to_owned());
+            self.end(STRICT, usize::from(outcome == Outcome::Verified), meaning.to_owned());
         }
-        let accepted = gaps.iter().filter(|_| !is_strict).map(|gap| gap.text.clone());
+        let accepted = gaps.iter().filter(|gap| gap.allowed).map(|gap| gap.text.clone());
         Verdict {
             holds: !self.has_refusals(),
-            strict: is_strict,
+            outcome,
+            strict: *is_strict,
             partial: !gaps.is_empty(),
             checks: self.checks,
             open_doors: remarks(self.doors).collect(),
@@ -151,10 +253,11 @@ pub struct Report {
 #[derive(Serialize)]
 pub(crate) struct Verdict {
     pub(crate) holds: bool,
-    strict: bool,
+    pub(crate) outcome: Outcome,
+    pub(crate) strict: bool,
     pub(crate) partial: bool,
     checks: Vec<Check>,
-    gaps: BTreeSet<Remark<Gap>>,
+    gaps: Vec<NamedGap>,
     open_doors: Vec<Remark<Door>>,
     not_checked: Vec<String>,
 }
@@ -170,17 +273,43 @@ impl Verdict {
         report
     }
 
-    /// A line for each check, whose name gets `width` columns.
-    pub(crate) fn shown_checks(&self, width: usize) -> String {
+    /// The checks, whose names get `width` columns, and what they leave open. Only with `is_verbose` does it have the
+    /// limits of all proofs.
+    pub(crate) fn shown(&self, width: usize, is_verbose: bool) -> String {
+        let width = self.gaps.iter().map(|gap| gap.name.len()).fold(width, usize::max);
         let line = |check: &Check| {
             let (word, said) =
                 check.refusal.as_ref().map_or(("holds", &check.meaning), |refusal| ("REFUSED", refusal));
             format!("  {word:8} {:width$} {}\n", check.name, harmless(said))
         };
-        self.checks.iter().map(line).collect()
+        if is_verbose {
+            return String::from_iter(self.checks.iter().map(line)) + &self.shown_limits();
+        }
+        let (refused, held): (Vec<&Check>, Vec<&Check>) = self
+            .checks
+            .iter()
+            .filter(|check| check.name != STRICT)
+            .partition(|check| check.refusal.is_some());
+        let mut text = String::from_iter(held.into_iter().map(line))
+            + &first_lines(refused.into_iter().map(line).collect());
+        let gap = |gap: &NamedGap| {
+            format!(
+                "  {:8} {:width$} {}\n",
+                if gap.allowed { "gap" } else { "GAP" },
+                gap.name,
+                harmless(&gap.text)
+            )
+        };
+        text += &first_lines(self.gaps.iter().map(gap).collect());
+        let doors = BTreeSet::from_iter(self.open_doors.iter().map(|door| door.kind));
+        if !doors.is_empty() {
+            let doors = Vec::from_iter(doors.into_iter().map(Door::phrase)).join(", ");
+            text += &format!("\nNo hash covers {doors}; --verbose says more.\n");
+        }
+        text
     }
 
-    pub(crate) fn shown_limits(&self) -> String {
+    fn shown_limits(&self) -> String {
         let doors = Vec::from_iter(self.open_doors.iter().map(|door| &door.text));
         let lists = [
             ("Could also have influenced the results", doors),
@@ -194,12 +323,20 @@ impl Verdict {
         text
     }
 
-    /// The gaps that a reader must not miss, as the end of the last line.
+    /// The gaps that a reader must not miss, as a part of the last line.
     pub(crate) fn caveat(&self) -> &'static str {
-        match self.gaps.first().map(|gap| gap.kind) {
-            Some(Gap::Entered) => ", and somebody entered a task",
-            Some(Gap::Unsuccessful) => ", and not all tasks succeeded",
+        match self.gaps.first().map(|gap| gap.name) {
+            Some(name) if name == Gap::Entered.name() => ", and somebody entered a task",
+            Some(name) if name == Gap::Unsuccessful.name() => ", and not all tasks succeeded",
             _ => "",
         }
     }
+}
+
+fn first_lines(mut lines: Vec<String>) -> String {
+    if lines.len() > MAX_SHOWN {
+        let more = lines.split_off(MAX_SHOWN).len();
+        lines.push(format!("  and {more} more, which --verbose lists\n"));
+    }
+    lines.concat()
 }

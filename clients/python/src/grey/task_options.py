@@ -38,6 +38,7 @@ TASK_MEMBERS: dict[str, type] = {
     "input_times": dict,
     "inputs": list,
     "inputs_from": list,
+    "item_inputs": list,
     "items": dict,
     "items_after": list,
     "items_from": str,

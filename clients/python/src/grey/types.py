@@ -1601,7 +1601,7 @@ class OutputEntry(_OutputEntry, total=False):
 class OutputsRequest(TypedDict):
     """Output files of other tasks, put into one directory."""
 
-    # The directory for the files: a relative path without `..`.
+    # The directory for the files: a relative path without `..`, or `.` for the paths at which they were written.
     path: str
     # The name of tasks of the same job. If no task of the job has that name, completed tasks of earlier jobs: `t7`,
     # `t9..t12`, all of a job as in `j7`, or those with one name as in `j7/split`.
@@ -2411,7 +2411,7 @@ class StoredEnvironment(_StoredEnvironment, total=False):
     last_job: str | None
     # The name of that job, or else its command.
     last_job_name: str | None
-    # What its build has installed. Absent for an uploaded environment.
+    # The subject of its build. Absent for an uploaded environment.
     name: str | None
 
 
@@ -2576,6 +2576,8 @@ class TaskRequest(TypedDict, total=False):
     inputs: list[InputRequest]
     # Output files of other tasks. The task waits for those of the same job.
     inputs_from: list[OutputsRequest]
+    # Further input files for each of the `count` items.
+    item_inputs: list[list[InputRequest]]
     items: BlobRequest | None
     # Names of arrays with the same items. Each item becomes a task that waits only for the tasks with this item, and
     # gets only their files from `inputs_from`.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, ClientError, ErrorCode, JobCreated, JobRequest, TaskRequest, calls};
-use grey_request::COMMIT_LABELS;
+use grey_request::{BUILDS_LABEL, COMMIT_LABELS};
 
 use super::names::{Names, Purpose, kind_of_id};
 use super::retry::{again, has_ended};
@@ -40,7 +40,7 @@ async fn with_earlier_commit(
     let job = conflict.job.as_deref()?;
     let (mut earlier, mut labels) =
         (client.call(calls::get_job(job)).await.ok()?.labels, request.labels.clone());
-    for label in COMMIT_LABELS {
+    for label in COMMIT_LABELS.into_iter().chain([BUILDS_LABEL]) {
         labels.remove(label);
         labels.extend(earlier.remove_entry(label));
     }

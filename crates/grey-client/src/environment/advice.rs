@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
-use grey_api::{Client, TaskRequest, TaskResult, calls};
+use grey_api::{Client, StreamName, TaskRequest, TaskResult, calls};
 use grey_environment::{Kind, Source};
 
-use super::progress::end_of_stderr;
+use super::defaults::find_defaults;
+use super::progress::end_of;
 use super::recipe::file_name;
 use crate::Reporter;
 
@@ -53,8 +54,16 @@ async fn advise_in(
             "the task had no network; --network internet gives it one, and --network none hides this hint",
         );
     }
-    let Ok(Some(source)) = Source::find(directory, None, &asked.command) else { return };
-    if result.exit_code != NOT_FOUND && !end_of_stderr(client, result).await.contains(NO_MODULE) {
+    let defaults = find_defaults(directory, asked.environment_layers.is_empty(), reporter).ok().flatten();
+    let chosen =
+        defaults.and_then(|defaults| Source::at(&directory.join(defaults.environment()?), None).ok());
+    let Some(source) = chosen.or_else(|| Source::find(directory, None, &asked.command).ok()?) else { return };
+    // Pytest reports on its standard output.
+    let says_so = async |stream| end_of(client, result, stream).await.contains(NO_MODULE);
+    if result.exit_code != NOT_FOUND
+        && !says_so(StreamName::Stderr).await
+        && !says_so(StreamName::Stdout).await
+    {
         return;
     }
     let program = asked.command.first().map_or("", String::as_str);

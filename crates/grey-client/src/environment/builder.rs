@@ -31,7 +31,7 @@ pub(super) const MAX_READ_BYTES: u64 = 16 << 20;
 const RENEWAL_INTERVAL_MS: u64 = 3 * 24 * 3_600_000;
 /// Gives a step a second key in the cache. A refresh uses the key that the latest build does not have, so that this build
 /// survives if the refresh fails.
-const SPARE_KEY_VARIABLE: &str = "ENVIRONMENT_SPARE_KEY";
+pub const SPARE_KEY_VARIABLE: &str = "ENVIRONMENT_SPARE_KEY";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
@@ -61,6 +61,8 @@ pub(super) struct Builder<'a> {
     /// The memory for a step that exceeds the default cap.
     more_memory_bytes: Option<u64>,
     pub(super) layers: Vec<BlobRequest>,
+    /// The tasks of the accepted steps.
+    pub(super) accepted: Vec<String>,
     /// The outputs of the accepted steps, by name.
     outputs: BTreeMap<String, BlobRequest>,
     /// The number of tasks that have run for this command.
@@ -79,8 +81,8 @@ pub(super) fn output_of<'a>(result: &'a TaskResult, name: &str) -> Option<&'a Fi
 
 impl<'a> Builder<'a> {
     pub(super) fn new(site: Site<'a>, placement: TaskRequest, more_memory_bytes: Option<u64>) -> Builder<'a> {
-        let (layers, outputs) = Default::default();
-        Builder { site, placement, more_memory_bytes, layers, outputs, builds: 0, stops: None }
+        let (layers, accepted, outputs) = Default::default();
+        Builder { site, placement, more_memory_bytes, layers, accepted, outputs, builds: 0, stops: None }
     }
 
     /// The result of a step, which may be a failure.
@@ -137,6 +139,7 @@ impl<'a> Builder<'a> {
         let blob =
             |file: &FileStatus| BlobRequest { digest: file.digest.clone(), size_bytes: file.size_bytes };
         self.outputs.extend(result.files.iter().map(|file| (file.path.clone(), blob(file))));
+        self.accepted.push(result.task.clone());
         self.layers.extend(output_of(result, LAYER_FILE).map(blob));
         if self.placement.architecture.is_none() {
             self.placement.architecture.clone_from(&result.architecture);

@@ -11,6 +11,7 @@ mod set;
 mod versions;
 
 pub use advice::{advise, advise_job};
+pub use builder::SPARE_KEY_VARIABLE;
 pub use defaults::{directory_of, find_defaults};
 pub use recipe::{Built, file_name};
 pub use set::{BuildSettings, Environments};

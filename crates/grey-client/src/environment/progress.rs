@@ -14,10 +14,11 @@ const POLL_MS: u64 = 2_000;
 const MAX_SHOWN_BYTES: u64 = 16 << 10;
 const MAX_LINE_CHARS: usize = 100;
 
-/// The last lines of an attempt's standard error; empty if they cannot be fetched.
-pub(super) async fn end_of_stderr(client: &Client, result: &TaskResult) -> String {
-    let offset = result.stderr.size_bytes.saturating_sub(MAX_SHOWN_BYTES);
-    let logs = calls::get_task_logs(&result.task).stream(StreamName::Stderr).offset(offset);
+/// The last lines of one of an attempt's streams; empty if they cannot be fetched.
+pub(super) async fn end_of(client: &Client, result: &TaskResult, stream: StreamName) -> String {
+    let whole = if stream == StreamName::Stdout { &result.stdout } else { &result.stderr };
+    let offset = whole.size_bytes.saturating_sub(MAX_SHOWN_BYTES);
+    let logs = calls::get_task_logs(&result.task).stream(stream).offset(offset);
     let bytes = client.call(logs).await.unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes).replace('\t', "    ");
     text.lines().skip(usize::from(offset > 0)).map(|line| harmless(line) + "\n").collect()

@@ -1,5 +1,6 @@
 //! An environment from a file: finds the file, and builds its layers.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -7,16 +8,17 @@ use grey_api::{BlobRequest, TaskResult};
 use grey_environment::installed::Installed;
 use grey_environment::project::{NEEDS, ProjectBuild};
 use grey_environment::{
-    Choices, EarlierPython, GpuDetection, Kind, Plan, REPORT_FILE, RESOLUTION_FILE, Report, Selection,
-    Settings, Source,
+    Audit, Auditor, Choices, Doubt, EarlierPython, GpuDetection, Kind, Plan, REPORT_FILE, RESOLUTION_FILE,
+    Report, Selection, Settings, SignedBuild, Source,
 };
 use grey_files::Walk;
 use grey_inputs::Inputs;
+use grey_proof::Digest;
 use grey_taskfile::{EnvironmentChoice, WantedEnvironment};
 use serde::Serialize;
 
 use super::builder::{Builder, Mode, Site};
-use super::progress::end_of_stderr;
+use super::progress::end_of;
 use super::versions::{Record, have_changed};
 use crate::error::Error;
 use crate::files::upload;
@@ -35,6 +37,19 @@ pub struct Built {
     pub python: Option<String>,
     /// The lock file, or the directory of the local environment.
     pub source: PathBuf,
+    #[serde(skip)]
+    pub evidence: Evidence,
+}
+
+/// The facts about a build that matter for a bundle.
+#[derive(Clone, Default)]
+pub struct Evidence {
+    /// The tasks that have built it.
+    pub builds: Vec<String>,
+    /// The local files that they have read.
+    pub files: Vec<PathBuf>,
+    /// The gaps that a reader will find, each as a phrase.
+    pub gaps: Vec<String>,
 }
 
 /// A mistake in the user's files or settings.
@@ -96,6 +111,32 @@ fn selection(wanted: &WantedEnvironment) -> Selection {
     }
 }
 
+fn choices(wanted: &WantedEnvironment) -> Choices {
+    let WantedEnvironment { python, index_strategy, tools, .. } = wanted.clone();
+    Choices { selection: selection(wanted), python, index_strategy, tools, earlier: None }
+}
+
+/// The walk that finds the files for the builds of a project.
+fn walk_of(walk: &Walk, is_sent: bool) -> Walk {
+    Walk { is_confined: walk.is_confined || !is_sent, ..walk.clone() }
+}
+
+/// Compares the builds of some layers with the files of a source. No setting of this machine counts.
+pub(super) fn audit(
+    source: &Source,
+    wanted: &WantedEnvironment,
+    walk: &Walk,
+    layers: &[Digest],
+    builds: &[SignedBuild],
+    documents: &BTreeMap<Digest, Vec<u8>>,
+) -> Result<Audit, Error> {
+    let has_project = is_sent(source, wanted);
+    let walk = &walk_of(walk, has_project);
+    Auditor { source, choices: &choices(wanted), walk, has_project, builds, documents }
+        .audit(layers)
+        .map_err(wrong)
+}
+
 /// Whether tasks get the project of their environment's source.
 fn is_sent(source: &Source, wanted: &WantedEnvironment) -> bool {
     wanted
@@ -138,10 +179,9 @@ impl<'a> Recipe<'a> {
         is_local_cluster: bool,
         refreshes: bool,
     ) -> Result<Recipe<'a>, Error> {
-        let WantedEnvironment { python, index_strategy, tools, .. } = wanted.clone();
         let earlier = Record::of_python(&source.file).read().filter(|_| !refreshes);
         let earlier = earlier.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let choices = Choices { selection: selection(wanted), python, index_strategy, tools, earlier };
+        let choices = Choices { earlier, ..choices(wanted) };
         let settings = Settings::of_user(is_local_cluster).map_err(wrong)?;
         let mut plan = grey_environment::plan(source, &choices, &settings).map_err(wrong)?;
         let is_of_uv_lock = source.kind == Kind::Uv && is_locked(source);
@@ -155,7 +195,7 @@ impl<'a> Recipe<'a> {
         }
         let is_sent = is_sent(source, wanted);
         let notes = cache_directory().map(|cache| cache.join("builds"));
-        let walk = &Walk { is_confined: walk.is_confined || !is_sent, ..walk.clone() };
+        let walk = &walk_of(walk, is_sent);
         let with_code = |step| ProjectBuild::plan(source, step, walk, notes.as_deref()).map_err(wrong);
         let metadata = plan.metadata.clone().map(with_code).transpose()?;
         let project = plan.project.clone().filter(|_| is_sent).map(with_code).transpose()?;
@@ -187,15 +227,24 @@ impl<'a> Recipe<'a> {
             .warnings
             .iter()
             .for_each(|warning| reporter.notify(NoticeKind::InputsDiffer, &harmless(warning)));
+        let mut files = self.plan.files.clone();
+        let runs_backends = self.metadata.is_some() || self.project.is_some();
         if let Some(metadata) = self.metadata.take() {
-            self.build_project(metadata, &mut builder).await?;
+            files.extend(self.build_project(metadata, &mut builder).await?);
         }
         let report = self.build_packages(&mut builder).await?;
         let project = self.project.take();
         let root = project.as_ref().map(|_| self.source.root.clone());
         if let Some(project) = project {
-            self.build_project(project, &mut builder).await?;
+            files.extend(self.build_project(project, &mut builder).await?);
         }
+        let doubts = self.plan.doubts(&report, runs_backends).into_iter();
+        let mut gaps = Vec::from_iter(doubts.map(|(Doubt::Build(text) | Doubt::Packages(text))| text));
+        gaps.extend(
+            (!self.plan.packages.secrets.is_empty())
+                .then(|| "its build has credentials or a proxy".to_owned()),
+        );
+        gaps.extend((!builder.placement.env.is_empty()).then(|| "its build has --build-env".to_owned()));
         if builder.builds > 0 {
             let python = report.python.as_ref().map(|version| format!("Python {}, ", harmless(version)));
             reporter.note(&format!(
@@ -212,6 +261,7 @@ impl<'a> Recipe<'a> {
             project: root,
             python: report.python,
             source: self.source.file.clone(),
+            evidence: Evidence { builds: builder.accepted, files, gaps },
         })
     }
 
@@ -286,7 +336,12 @@ impl<'a> Recipe<'a> {
     }
 
     /// The build gets few of the project's files at first, so that edits do not repeat it. It bounds its own rounds.
-    async fn build_project(&self, mut project: ProjectBuild, builder: &mut Builder<'_>) -> Result<(), Error> {
+    /// Returns the files that it got.
+    async fn build_project(
+        &self,
+        mut project: ProjectBuild,
+        builder: &mut Builder<'_>,
+    ) -> Result<Vec<PathBuf>, Error> {
         project
             .warnings()
             .iter()
@@ -306,7 +361,7 @@ impl<'a> Recipe<'a> {
                     if let Some(report) = report.and_then(|bytes| serde_json::from_slice(&bytes).ok()) {
                         report_versions(&report, false, builder.site.reporter);
                     }
-                    return builder.accept(&result).await;
+                    return builder.accept(&result).await.map(|()| project.files());
                 }
             }
         }
@@ -314,7 +369,7 @@ impl<'a> Recipe<'a> {
 
     /// Reports the tool's own error, and returns Grey's.
     async fn failure(&self, builder: &Builder<'_>, result: &TaskResult) -> Error {
-        let said = end_of_stderr(builder.site.client, result).await;
+        let said = end_of(builder.site.client, result, grey_api::StreamName::Stderr).await;
         let reporter = builder.site.reporter;
         reporter.build_log(&said);
         self.plan.hints.iter().for_each(|hint| reporter.notify(NoticeKind::Failure, &harmless(hint)));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use grey_api::{BlobRequest, Client, JobRequest, TaskRequest, calls};
-use grey_environment::Source;
+use grey_environment::{Audit, SignedBuild, Source};
 use grey_files::Walk;
 use grey_proof::Digest;
 use grey_taskfile::{EnvironmentChoice, FlaggedTask, Prepared, WantedEnvironment};
@@ -105,16 +105,34 @@ impl Environments {
         Ok(())
     }
 
-    /// Gives their tasks a layer that stands for any environment: a verifier cannot know the digests of a build.
+    /// Gives their tasks a layer that stands for their environment: a verifier cannot know the digests of a build.
     pub fn stand_in(&self, request: &mut JobRequest) {
-        for position in self.all.values().flat_map(|shared| &shared.tasks) {
-            let layer = BlobRequest { digest: Digest::ZERO.to_string(), size_bytes: 1 };
-            request
-                .tasks
-                .get_mut(*position)
-                .into_iter()
-                .for_each(|task| task.environment_layers = vec![layer.clone()]);
+        for (number, shared) in self.all.values().enumerate() {
+            let layer = BlobRequest { digest: stand_in(number).to_string(), size_bytes: 1 };
+            for position in &shared.tasks {
+                request
+                    .tasks
+                    .get_mut(*position)
+                    .into_iter()
+                    .for_each(|task| task.environment_layers = vec![layer.clone()]);
+            }
         }
+    }
+
+    /// Compares the builds of some layers with the environment that has this stand-in, and returns its file, too. `None`
+    /// for the environment of this machine.
+    pub fn audit(
+        &self,
+        own: &Digest,
+        layers: &[Digest],
+        builds: &[SignedBuild],
+        documents: &BTreeMap<Digest, Vec<u8>>,
+    ) -> Result<Option<(PathBuf, Audit)>, Error> {
+        let found = self.all.iter().enumerate().find(|(number, _)| stand_in(*number) == *own);
+        let Some((_, ((wanted, _), Shared { source: Some(source), walk, .. }))) = found else {
+            return Ok(None);
+        };
+        Ok(Some((source.file.clone(), recipe::audit(source, wanted, walk, layers, builds, documents)?)))
     }
 
     /// Builds the environments that the cluster lacks, and gives the tasks their layers. Images must have been sent.
@@ -214,6 +232,10 @@ impl Environments {
         }
         Ok(all)
     }
+}
+
+fn stand_in(number: usize) -> Digest {
+    Digest::of(&number.to_le_bytes())
 }
 
 fn wants_gpu(task: &TaskRequest) -> bool {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use grey_files::Walk;
-use grey_inputs::{Inputs, LocalSettings};
+use grey_inputs::{Checkout, Inputs, LocalSettings};
 
 use super::object_storage::remote_inputs;
 use crate::Reporter;
@@ -52,7 +52,17 @@ impl Reading {
 }
 
 /// Empty inputs for a verifier. It reads every file, and no setting of its user changes which ones.
-pub fn for_verification(results: Option<&Path>, reporter: &dyn Reporter) -> Inputs {
-    let walk = Walk { results: real(results), skips_private_rules: true, ..Walk::default() };
+pub fn for_verification(
+    results: Option<&Path>,
+    checkout: Option<&Checkout>,
+    reporter: &dyn Reporter,
+) -> Inputs {
+    let walk = Walk {
+        results: real(results)
+            .and_then(|results| checkout.map_or(Some(results.clone()), |one| one.path_of(&results))),
+        skips_private_rules: true,
+        borrows_from: checkout.map(|checkout| checkout.work_tree.clone()),
+        ..Walk::default()
+    };
     remote_inputs(reporter).reading(LocalSettings { walk, ..LocalSettings::default() })
 }

@@ -1,4 +1,4 @@
-//! The attachments of a bundle: the commit of its job, and the documents of its images.
+//! The attachments of a bundle: the commit of its job, and the documents of its images and builds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +13,13 @@ use crate::files::commit::{Claim, Files};
 use crate::files::registry::documents;
 use crate::{NoticeKind, Reporter, harmless};
 
+/// A line of a bundle has 16 MiB, and JSON may double each byte of a document.
+const MAX_DOCUMENT_BYTES: usize = 7 << 20;
+
 /// The line with a job's commit, if it has one. Warns if a clean clone lacks files of the job.
-pub(super) async fn of_commit(client: &Client, job: u64, reporter: &dyn Reporter) -> Result<Vec<u8>, Error> {
-    let (labels, mut line) = (client.call(calls::get_job(&format!("j{job}"))).await?.labels, Vec::new());
-    let Some((claim, differences)) = Claim::of_labels(&labels) else { return Ok(line) };
+pub(super) fn of_commit(labels: &BTreeMap<String, String>, reporter: &dyn Reporter) -> Vec<u8> {
+    let mut line = Vec::new();
+    let Some((claim, differences)) = Claim::of_labels(labels) else { return line };
     let commit = &claim.commit;
     match claim.files {
         Files::Same => reporter.note(&format!("the job's files are those of commit {commit}")),
@@ -28,22 +31,55 @@ pub(super) async fn of_commit(client: &Client, job: u64, reporter: &dyn Reporter
         )),
     }
     BundleWriter::attachment(commit::ATTACHMENT, &claim.to_string(), &mut line);
-    Ok(line)
+    line
 }
 
-/// The documents in the cluster's copy of an image's archive, if that stands for an image of a registry.
-async fn stored_documents(client: &Client, archive: Digest) -> Result<Option<Vec<String>>, Error> {
-    let Some(mut body) = if_known(client.open(calls::get_blob(&archive.to_string())).await)? else {
-        return Ok(Some(Vec::new()));
+/// A blob of at most `max_bytes`. The inner `None` stands for a larger one.
+async fn stored(client: &Client, digest: Digest, max_bytes: usize) -> Result<Option<Option<Vec<u8>>>, Error> {
+    let Some(mut body) = if_known(client.open(calls::get_blob(&digest.to_string())).await)? else {
+        return Ok(None);
     };
     let mut bytes = Vec::new();
     while let Some(piece) = body.next().await? {
         bytes.extend_from_slice(&piece);
-        if bytes.len() > documents::MAX_ARCHIVE_BYTES {
-            return Ok(None);
+        if bytes.len() > max_bytes {
+            return Ok(Some(None));
         }
     }
-    Ok(documents::of_archive(&bytes))
+    Ok(Some(Some(bytes)))
+}
+
+/// The lines with the settings and the reports of builds.
+pub(super) async fn of_builds(
+    client: &Client,
+    digests: &BTreeSet<Digest>,
+    reporter: &dyn Reporter,
+) -> Result<Vec<u8>, Error> {
+    let mut lines = Vec::new();
+    for digest in digests {
+        match stored(client, *digest, MAX_DOCUMENT_BYTES)
+            .await?
+            .flatten()
+            .and_then(|bytes| String::from_utf8(bytes).ok())
+        {
+            Some(text) => BundleWriter::attachment(&documents::name_of(*digest), &text, &mut lines),
+            None => {
+                reporter.notify(
+                    NoticeKind::WeakEvidence,
+                    "warning: the settings of a build have expired or are too large, so a reader cannot check the \
+                     packages; submit the job again, and export that",
+                );
+                break;
+            }
+        }
+    }
+    Ok(lines)
+}
+
+/// The documents in the cluster's copy of an image's archive, if that stands for an image of a registry.
+async fn stored_documents(client: &Client, archive: Digest) -> Result<Option<Vec<String>>, Error> {
+    let found = stored(client, archive, documents::MAX_ARCHIVE_BYTES).await?;
+    Ok(found.map_or(Some(Vec::new()), |bytes| documents::of_archive(&bytes?)))
 }
 
 /// The lines with the documents of the images that have these archives.

@@ -1,17 +1,20 @@
-//! Fetches the bundle of a job or a task, with the earlier tasks from which they got files, and those that
-//! have reproduced their results.
+//! Fetches the bundle of a job or a task, with the earlier tasks from which they got files, the builds of their
+//! environments, and the tasks that have reproduced their results.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::Write;
 use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use grey_api::{Client, ErrorCode, calls};
+use grey_environment::{DISCLOSED_INPUTS, REPORT_FILE};
 use grey_proof::provenance::{BundleEntry, BundleHeader, BundleReader, InputKind};
 use grey_proof::{Digest, Flag};
+use grey_request::BUILDS_LABEL;
 
 use super::attachments;
+use super::producer::if_known;
 use super::reexecutions::Reexecutions;
 use crate::error::Error;
 use crate::files::atomic_file::AtomicFile;
@@ -69,6 +72,9 @@ struct Contents {
     reexecutions: Reexecutions,
     /// The archives of images.
     images: BTreeSet<Digest>,
+    /// The tasks that have built the job's environments, and the files of those that a reader needs.
+    builds: BTreeSet<u64>,
+    documents: BTreeSet<Digest>,
 }
 
 impl Contents {
@@ -90,6 +96,15 @@ impl Contents {
                 self.first_entered = self.first_entered.or(proof.has(Flag::Entered).then_some(task.id));
             }
             let Some(inputs) = task.inputs else { continue };
+            if self.builds.contains(&task.id) {
+                let disclosed =
+                    inputs.given.files.iter().filter(|file| DISCLOSED_INPUTS.contains(&file.path.as_str()));
+                let outputs = task.proof.iter().flat_map(|proof| &proof.result().files);
+                let reports =
+                    outputs.filter(|file| file.path == REPORT_FILE.as_bytes() && file.size_bytes > 0);
+                self.documents
+                    .extend(disclosed.map(|file| file.digest).chain(reports.map(|file| file.digest)));
+            }
             if given.as_ref() != Some(&inputs.given) {
                 let images = inputs
                     .given
@@ -166,18 +181,35 @@ pub async fn save_bundle(
     let mut contents = Contents::default();
     tasks.into_iter().for_each(|run| contents.ask_for(run));
     contents.fetch(client, has_commands, &mut write, reporter).await?;
+    let labels = match contents.job {
+        Some(job) => client.call(calls::get_job(&format!("j{job}"))).await?.labels,
+        None => BTreeMap::new(),
+    };
+    // Anybody can set this label, so it may name tasks that the caller cannot see. Without commands, a build shows nothing.
+    for build in labels
+        .get(BUILDS_LABEL)
+        .filter(|_| has_commands)
+        .into_iter()
+        .flat_map(|tasks| tasks.split(' '))
+        .flat_map(number_of)
+    {
+        if if_known(client.call(calls::get_task(&format!("t{build}"))).await)?.is_some() {
+            contents.builds.insert(build);
+            contents.ask_for((build, 1));
+        }
+    }
+    contents.fetch(client, has_commands, &mut write, reporter).await?;
     let noted = core::mem::take(&mut contents.reexecutions);
     for run in reporter.during("finding re-executions", noted.find(client, reporter)).await? {
         contents.ask_for(run);
     }
     contents.fetch(client, has_commands, &mut write, reporter).await?;
-    let Contents { job, written, sealed, first_entered, images, .. } = contents;
-    if let Some(job) = job {
-        write(&attachments::of_commit(client, job, reporter).await?)?;
-    }
+    let Contents { written, sealed, first_entered, images, documents, .. } = contents;
+    write(&attachments::of_commit(&labels, reporter))?;
     // The configuration of an image has variables and commands, too.
     if has_commands {
         write(&attachments::of_images(client, &images, reporter).await?)?;
+        write(&attachments::of_builds(client, &documents, reporter).await?)?;
     }
     file.write(&packed.finish().map_err(unwritable)?)?;
     file.finish()?;

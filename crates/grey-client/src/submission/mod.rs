@@ -3,6 +3,7 @@
 pub mod advice;
 pub mod dry_run;
 pub mod env_file;
+mod evidence;
 mod file_times;
 pub mod not_sent;
 pub mod outputs;
@@ -25,7 +26,6 @@ use crate::connection::session::{Target, connect};
 use crate::connection::submit::{note_duplicate, submit_job, warn_of, without_unknown_default};
 use crate::environment::{BuildSettings, Environments};
 use crate::error::Error;
-use crate::files::commit::record_commit;
 use crate::files::local_inputs::Reading;
 use crate::files::upload;
 use crate::results::cache::restrict_cache;
@@ -72,7 +72,7 @@ impl<'a> Submission<'a> {
         let JobRequest { tenant, tasks, .. } = &mut self.request;
         *tenant = tenant.take().or_else(|| target.tenant());
         let project =
-            tasks.iter().find_map(|task| self.inputs.project_of(task)).unwrap_or_else(|| ".".into());
+            tasks.iter().find_map(|task| Some(self.inputs.project_of(task)?.0)).unwrap_or_else(|| ".".into());
         let env_file =
             self.env_file.as_ref().map(|file| file.apply(tasks, &project, reporter)).transpose()?;
         match self.results {
@@ -114,14 +114,17 @@ impl<'a> Submission<'a> {
         let not_sent = NotSent::of(&request.tasks, &inputs, env_file.as_deref());
         not_sent.report(reporter);
         warn_of_file_times(&request.tasks, reporter);
-        record_commit(&mut request, &inputs, reporter);
         if let Some(results) = results {
             results.check().await?;
         }
         let client = connect(target, reporter).await?;
         client.act_for(request.tenant.as_deref());
         upload::send(&inputs, &client, reporter).await?;
-        environments.provide(&mut request, build, target, &client, reporter).await?;
+        let built = environments.provide(&mut request, build, target, &client, reporter).await?;
+        let gaps = evidence::record(&mut request, &inputs, &built, reporter);
+        if origin == Origin::Submit {
+            evidence::report(&request, gaps, reporter);
+        }
         // The tenant of a schedule can get a storage quota at any time.
         let is_chosen =
             |task: &TaskRequest| origin == Origin::Map || (has_project(task) && origin != Origin::Schedule);

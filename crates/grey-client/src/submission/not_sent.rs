@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use grey_api::TaskRequest;
 use grey_files::{Exclusions, Unsent};
-use grey_inputs::Inputs;
+use grey_inputs::{Inputs, ProjectPart};
 
 use crate::{NoticeKind, Reporter, harmless};
 
@@ -68,26 +68,28 @@ pub struct NotSent {
 impl NotSent {
     /// `env_file` is the real path of the file whose values the tasks get.
     pub(super) fn of(tasks: &[TaskRequest], inputs: &Inputs, env_file: Option<&Path>) -> NotSent {
-        let mut by_project: BTreeMap<PathBuf, Vec<&TaskRequest>> = BTreeMap::new();
+        let mut by_project: BTreeMap<PathBuf, Vec<(&TaskRequest, ProjectPart)>> = BTreeMap::new();
         // With an absolute `workdir`, the task works on the worker's own files.
         for task in
             tasks.iter().filter(|task| task.workdir.as_ref().is_none_or(|path| !path.starts_with('/')))
         {
-            inputs
-                .project_of(task)
-                .into_iter()
-                .for_each(|project| by_project.entry(project).or_default().push(task));
+            if let Some((project, part)) = inputs.project_of(task) {
+                by_project.entry(project).or_default().push((task, part));
+            }
         }
         let mut found = NotSent::default();
         for (project, tasks) in by_project {
             let behind = inputs.stays_behind(&project);
             let is_missed = |one: &Unsent| {
                 let mut entries = one.entries.iter().filter(|(_, local)| Some(local.as_path()) != env_file);
-                entries.any(|(path, _)| !tasks.iter().all(|task| is_provided(task, path)))
+                entries.any(|(path, _)| {
+                    let name = path.to_string_lossy().replace(std::path::MAIN_SEPARATOR, "/");
+                    tasks.iter().any(|(task, part)| part.has(&name, false) && !is_provided(task, path))
+                })
             };
             found.paths.extend(behind.entries.into_iter().filter(is_missed).map(|one| one.shown));
             let variables = undecided_variables(&project).into_iter().map(|(name, _)| name);
-            found.variables.extend(variables.filter(|name| !tasks.iter().all(|task| sets(task, name))));
+            found.variables.extend(variables.filter(|name| !tasks.iter().all(|(task, _)| sets(task, name))));
             found.has_repository |= behind.has_repository;
         }
         found

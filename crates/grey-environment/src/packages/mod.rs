@@ -10,6 +10,7 @@ mod resolution;
 mod stubs;
 mod uv;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 pub(crate) use stubs::read_metadata;
@@ -17,7 +18,7 @@ pub(crate) use stubs::read_metadata;
 use crate::error::EnvironmentError;
 use crate::installed::Installed;
 use crate::recipe::{Kind, RECIPE_FILE, Recipe};
-use crate::step::REPORT_FILE;
+use crate::step::{REPORT_FILE, Report};
 use crate::text;
 use crate::tools::{BuildTask, read_json, write};
 
@@ -37,6 +38,23 @@ pub(crate) fn build(task: &BuildTask) -> Result<(), EnvironmentError> {
     report.tool_warnings = task.warnings();
     report.installed =
         Installed::at(Path::new(&manifest.prefix)).map(|built| built.packages()).unwrap_or_default();
+    report.built = Some(built(task, &report)?);
     prefix::pack(task, manifest)?;
     write(&task.out.join(REPORT_FILE), text::json(&report)?)
+}
+
+/// The installed packages for which uv has run a build backend. Its cache has their wheels beside the sources.
+fn built(task: &BuildTask, report: &Report) -> Result<Vec<String>, EnvironmentError> {
+    let mut open = files::list(&task.scratch.join("cache"))?;
+    open.extend(files::list(&task.scratch.join("pixi-cache/uv-cache"))?);
+    open.retain(|path| files::name(path).starts_with("sdists"));
+    let mut names = BTreeSet::new();
+    while let Some(path) = open.pop() {
+        match files::name(&path).strip_suffix(".whl").and_then(|stem| stem.split('-').next()) {
+            Some(name) => drop(names.insert(text::package_name(name))),
+            None if path.is_symlink() => {}
+            None => open.extend(files::list(&path)?),
+        }
+    }
+    Ok(names.into_iter().filter(|name| report.installed.contains_key(name)).collect())
 }

@@ -20,6 +20,7 @@ use crate::tools::{BuildTask, numbers, write};
 
 /// The bytecode of a module depends on what its process has compiled before, so this must not depend on the machine.
 const SHARES: usize = 8;
+const MAX_SCRIPT_BYTES: u64 = 1 << 20;
 
 /// A package that a build has installed.
 pub(super) struct Package {
@@ -48,6 +49,7 @@ fn site_packages(prefix: &Path) -> Result<Option<PathBuf>, EnvironmentError> {
 pub(super) fn finish_site(prefix: &Path) -> Result<Vec<Package>, EnvironmentError> {
     let Some(site) = site_packages(prefix)? else { return Ok(Vec::new()) };
     write(&site.join(SITE_HOOK_FILE), SITE_HOOK)?;
+    files::list(&prefix.join("bin"))?.iter().try_for_each(|script| spell_out_python(script))?;
     let mut packages = Vec::new();
     for path in files::list(&site)? {
         let Some((name, version)) =
@@ -69,6 +71,25 @@ pub(super) fn finish_site(prefix: &Path) -> Result<Vec<Package>, EnvironmentErro
         }
     }
     Ok(packages)
+}
+
+/// For a script that declares its encoding, uv writes the path of Python in octal escapes, where no worker finds the prefix.
+fn spell_out_python(script: &Path) -> Result<(), EnvironmentError> {
+    const START: &[u8] = b"\"$(printf %b ";
+    let is_small =
+        script.symlink_metadata().is_ok_and(|facts| facts.is_file() && facts.len() < MAX_SCRIPT_BYTES);
+    let bytes = if is_small { fs::read(script).map_err(EnvironmentError::io(script))? } else { Vec::new() };
+    let spelled_out = || {
+        let start = bytes
+            .strip_prefix(b"#!/bin/sh\n# coding")
+            .and(bytes.windows(START.len()).position(|part| part == START))?;
+        let (before, rest) = bytes.split_at(start);
+        let (escapes, after) = rest.split_at(rest.iter().position(|byte| *byte == b')')?);
+        let escapes = core::str::from_utf8(escapes.get(START.len()..)?).ok()?.split(' ');
+        let path = escapes.map(|escape| u8::from_str_radix(escape.strip_prefix("'\\'")?, 8).ok());
+        Some([before, b"'", &path.collect::<Option<Vec<u8>>>()?, b"'", after.strip_prefix(b")\"")?].concat())
+    };
+    spelled_out().map_or(Ok(()), |bytes| write(script, bytes))
 }
 
 /// Removes the paths and times of this build from a `.dist-info` directory.

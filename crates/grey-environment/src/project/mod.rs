@@ -22,4 +22,5 @@ mod version;
 #[cfg(feature = "hosting")]
 pub(crate) use install::{build, with_sources};
 pub use order::NEEDS;
+pub(crate) use order::ORDER_FILE;
 pub use plan::ProjectBuild;

@@ -7,9 +7,13 @@ use serde::{Deserialize, Serialize};
 /// The output with the stand-ins that the build has opened, separated by NUL. The other outputs count only if it is empty.
 pub const NEEDS: &str = "needs";
 /// The input with the [`Order`].
-pub(super) const ORDER_FILE: &str = "order.json";
+pub(crate) const ORDER_FILE: &str = "order.json";
 /// The input with the content of all [`Item::Packed`], in their order. A task has too few inputs to give each its own.
 pub(super) const PACK_FILE: &str = "sources";
+/// The names in [`VersionFacts`].
+pub(super) const SCM_FILE: &str = ".git_archival.txt";
+pub(super) const DUNAMAI_FILE: &str = ".git_archival.json";
+pub(super) const PDM_VARIABLE: &str = "PDM_BUILD_SCM_VERSION";
 
 /// Paths are relative to the project, which is itself the empty path.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -28,6 +32,23 @@ pub(super) struct Order {
     pub(super) items: Vec<(String, Item)>,
 }
 
+impl Order {
+    /// Whether an author's order asks for the same work. The version from Git's tags stays the author's word.
+    pub(super) fn is_like(&self, signed: &Order) -> bool {
+        let is_version = |facts: &VersionFacts| {
+            facts.files.keys().all(|name| [SCM_FILE, DUNAMAI_FILE].contains(&name.as_str()))
+                && facts.variables.keys().all(|name| name == PDM_VARIABLE)
+        };
+        let place = |package: &Package| (package.path.clone(), package.editable);
+        self.packages.iter().map(place).eq(signed.packages.iter().map(place))
+            && signed.packages.iter().all(|package| is_version(&package.version))
+            && (&self.directory, &self.arguments, &self.outputs)
+                == (&signed.directory, &signed.arguments, &signed.outputs)
+            && !signed.place.starts_with('/')
+            && signed.place.split('/').all(|name| name != "..")
+    }
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Package {
     pub(super) path: String,
@@ -43,7 +64,7 @@ pub(super) struct VersionFacts {
     pub(super) variables: BTreeMap<String, String>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Item {
     Directory,
     Link(String),

@@ -1,13 +1,13 @@
 //! The client's side: the step that installs the project, and its repetitions with more files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use grey_files::{Walk, portable};
 use grey_proof::Digest;
 
-use super::order::{NEEDS, ORDER_FILE, Order, Package};
+use super::order::{Item, NEEDS, ORDER_FILE, Order, Package};
 use super::sources::{Sources, suffix};
 use super::version::Repository;
 use crate::error::EnvironmentError;
@@ -112,6 +112,41 @@ impl ProjectBuild {
         step.outputs = order.outputs;
         step.outputs.push(NEEDS.to_owned());
         Ok(step)
+    }
+
+    /// The local files whose content the step gets.
+    pub fn files(&self) -> Vec<PathBuf> {
+        self.sources.read(&self.needs)
+    }
+
+    /// The inputs of the step if it follows an author's order, and a way in which that order contradicts these files.
+    pub(crate) fn repeat(
+        &mut self,
+        text: &[u8],
+    ) -> Result<(BTreeMap<String, Content>, Option<String>), EnvironmentError> {
+        let signed: Order = serde_json::from_slice(text).unwrap_or_default();
+        let items = BTreeMap::from_iter(signed.items.iter().map(|(path, item)| (path, item)));
+        let paths: Vec<&str> = self.order.packages.iter().map(|package| package.path.as_str()).collect();
+        self.needs = self.sources.follow_author(&paths, &items);
+        let mut inputs = self.base.inputs.clone();
+        let own = self.sources.items(&self.needs, &mut inputs)?;
+        inputs.insert(ORDER_FILE.to_owned(), Content::Bytes(text.to_vec()));
+        // A stand-in is empty, and a build that opens one has no result.
+        let is_empty = |item: &Item| matches!(item, Item::Directory | Item::StandIn { .. });
+        let unseen =
+            own.iter().find(|(path, item)| *item != Item::Directory && items.get(path) != Some(&item));
+        let [own, got] = [&own, &signed.items]
+            .map(|items| Vec::from_iter(items.iter().filter(|(_, item)| !is_empty(item))));
+        let other =
+            got.iter().enumerate().find(|(at, item)| own.get(*at) != Some(item)).map(|(_, item)| *item);
+        let difference = match unseen.or(other) {
+            Some((path, _)) => {
+                Some(format!("the project's own packages were built with another `{path}`, or without it"))
+            }
+            None => (items.len() != signed.items.len() || !self.order.is_like(&signed))
+                .then(|| "the project's own packages were built with other options".to_owned()),
+        };
+        Ok((inputs, difference))
     }
 
     /// Takes the output [`NEEDS`] of the last step. A worker can thus get only files that the project sends anyway.

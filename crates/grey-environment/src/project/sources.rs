@@ -148,6 +148,35 @@ impl Sources {
         }
     }
 
+    /// Leaves the entries that the author had, too, and shows only those that a build may depend on.
+    /// Returns the paths that the author's build got beyond the likely ones.
+    pub(super) fn follow_author(
+        &mut self,
+        packages: &[&str],
+        signed: &BTreeMap<&String, &Item>,
+    ) -> BTreeSet<String> {
+        self.entries.retain(|path, entry| !entry.is_untracked || signed.contains_key(path));
+        let is_needed = |(path, entry): &(&String, &Entry)| {
+            !entry.is_likely && matches!(signed.get(path), Some(Item::Packed { .. } | Item::Input { .. }))
+        };
+        let needs = self.entries.iter().filter(is_needed).map(|(path, _)| path.clone()).collect();
+        // A later commit may add any other file.
+        self.is_in_repository = false;
+        self.show_related(packages, &needs);
+        for (path, entry) in &mut self.entries {
+            entry.is_shown |= signed.contains_key(path);
+        }
+        needs
+    }
+
+    /// The files whose content the build gets.
+    pub(super) fn read(&self, needs: &BTreeSet<String>) -> Vec<PathBuf> {
+        let read = self.entries.iter().filter(|(path, entry)| entry.is_likely || needs.contains(*path));
+        read.filter(|(_, entry)| matches!(entry.found, Found::File(_)))
+            .map(|(_, entry)| entry.local.clone())
+            .collect()
+    }
+
     /// Returns whether the build then sees another file.
     pub(super) fn show_all(&mut self) -> bool {
         let is_hidden = |entry: &Entry| !entry.is_shown && !matches!(entry.found, Found::Directory);

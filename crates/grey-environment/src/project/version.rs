@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use super::order::VersionFacts;
+use super::order::{DUNAMAI_FILE, PDM_VARIABLE, SCM_FILE, VersionFacts};
 
 /// The libraries that ask Git.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -94,16 +94,14 @@ impl<'a> Repository<'a> {
         match reader {
             Reader::SetuptoolsScm => {
                 let text = format!("node: {commit}\ndescribe-name: {described}\n");
-                facts.files.insert(".git_archival.txt".to_owned(), text);
+                facts.files.insert(SCM_FILE.to_owned(), text);
             }
             Reader::Dunamai => {
                 let text = json!({ "hash-full": commit, "hash-short": short, "describe": described });
-                facts.files.insert(".git_archival.json".to_owned(), text.to_string());
+                facts.files.insert(DUNAMAI_FILE.to_owned(), text.to_string());
             }
             Reader::Pdm => {
-                facts
-                    .variables
-                    .insert("PDM_BUILD_SCM_VERSION".to_owned(), pdm_version(tag, &distance, short));
+                facts.variables.insert(PDM_VARIABLE.to_owned(), pdm_version(tag, &distance, short));
             }
             Reader::Other => {}
         }

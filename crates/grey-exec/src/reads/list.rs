@@ -95,8 +95,13 @@ impl ReadList {
 
     /// Whether the task has got anything from these paths.
     pub(super) fn has_undeclared_reads(&self) -> bool {
-        let is_absent = |entry: &Entry| matches!(entry.state, State::Missing | State::Unreachable(_));
-        !self.0.iter().all(|(path, entry)| is_absent(entry) || entry.is_of_search(path))
+        let gave_nothing = |entry: &Entry| {
+            matches!(
+                entry.state,
+                State::Missing | State::Unreachable(_) | State::Directory { names: None, modified: None, .. }
+            )
+        };
+        !self.0.iter().all(|(path, entry)| gave_nothing(entry) || entry.is_of_search(path))
     }
 
     /// Whether it has only the paths that nearly every task passes on the way to the distribution's programs.

@@ -20,7 +20,7 @@ type Entry = (Vec<u8>, u32);
 
 /// The tracked paths, sorted. The path of a submodule ends with `/`.
 #[derive(Debug, Default)]
-pub(crate) struct Tracked {
+pub struct Tracked {
     paths: Vec<Vec<u8>>,
     ignores_case: bool,
 }
@@ -61,7 +61,7 @@ impl Tracked {
     }
 
     /// Whether a file is tracked or, if the path ends with `/`, a submodule.
-    pub(crate) fn has(&self, path: &[u8]) -> bool {
+    pub fn has(&self, path: &[u8]) -> bool {
         self.paths.binary_search(&self.key(path)).is_ok()
     }
 
@@ -71,6 +71,20 @@ impl Tracked {
         let next = self.paths.get(self.paths.partition_point(|path| *path <= start));
         next.is_some_and(|path| path.starts_with(&start))
     }
+}
+
+/// An index of version 2 with files whose stamps and hashes are zero.
+pub(super) fn encode(paths: Vec<Vec<u8>>) -> Vec<u8> {
+    const HASH: [u8; 20] = [0; 20];
+    let count = u32::try_from(paths.len()).unwrap_or(u32::MAX);
+    let mut bytes = [*b"DIRC", 2u32.to_be_bytes(), count.to_be_bytes()].concat();
+    for path in paths {
+        let length = u16::try_from(path.len().min(0xfff)).unwrap_or(0xfff).to_be_bytes();
+        let entry = [&[0; 24][..], &0o100_644u32.to_be_bytes(), &[0; 12], &HASH, &length, &path].concat();
+        bytes.extend(entry.iter().chain(&[0; 8][entry.len() % 8..]));
+    }
+    bytes.extend(HASH);
+    bytes
 }
 
 fn fixed<const LENGTH: usize>(rest: &mut &[u8]) -> Option<[u8; LENGTH]> {

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use config::Config;
-pub(crate) use index::Tracked;
+pub use index::Tracked;
 
 use crate::error::FilesError;
 use crate::paths::{local, read_optional};
@@ -41,6 +41,27 @@ fn line_of(path: &Path) -> Option<Vec<u8>> {
 /// Whether the working tree of a repository begins at this directory.
 pub fn is_work_tree(directory: &Path) -> bool {
     Repository::at(directory).is_some()
+}
+
+/// Makes a directory a work tree that tracks these files, as far as a walk can tell. It has no objects.
+///
+/// # Errors
+/// The errors of the system.
+pub fn write_repository(top: &Path, tracked: Vec<Vec<u8>>) -> std::io::Result<()> {
+    let own = top.join(GIT);
+    ["objects", "refs"].iter().try_for_each(|name| std::fs::create_dir_all(own.join(name)))?;
+    std::fs::write(own.join("HEAD"), "ref: refs/heads/main\n")?;
+    std::fs::write(own.join("index"), index::encode(tracked))
+}
+
+impl Tracked {
+    /// The paths that the work tree at `top` tracks.
+    ///
+    /// # Errors
+    /// Its index cannot be read.
+    pub fn of(top: &Path) -> Result<Tracked, FilesError> {
+        Repository::at(top).map_or_else(|| Ok(Tracked::default()), |repository| repository.tracked(false))
+    }
 }
 
 impl Repository {

@@ -40,6 +40,8 @@ pub struct Walk {
     pub skips_private_rules: bool,
     /// Whether symlinks bring no files from elsewhere, because the user has not named this directory.
     pub is_confined: bool,
+    /// The work tree whose untracked files this directory has as symlinks, because it is a copy of a commit.
+    pub borrows_from: Option<PathBuf>,
 }
 
 #[derive(Debug)]
@@ -353,8 +355,10 @@ impl<E: From<FilesError>> Walker<'_, E> {
         let is_own = |path: Vec<u8>| {
             path.starts_with(b".git/annex/") || names(&path).all(|name| name != GIT.as_bytes())
         };
+        let is_borrowed = |top: &PathBuf| link.local.read_link().is_ok_and(|target| target.starts_with(top));
         match destination {
             Destination::Directory(_) => !self.settings.keeps_links,
+            Destination::File(_) if self.settings.borrows_from.as_ref().is_some_and(is_borrowed) => false,
             Destination::File(_) => !link
                 .local
                 .canonicalize()

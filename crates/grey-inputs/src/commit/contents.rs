@@ -21,13 +21,16 @@ pub(super) struct Pair {
     pub(super) id: Id,
 }
 
+/// The text that a commit has in place of a file in Git LFS.
+pub(super) fn pointer(Blob { digest, size_bytes }: Blob) -> String {
+    format!("version https://git-lfs.github.com/spec/v1\noid sha256:{digest}\nsize {size_bytes}\n")
+}
+
 impl Pair {
     /// `None` if the file differs from the one that the task got.
     fn is_same(&self, piece: &mut [u8]) -> Option<bool> {
         let Blob { digest, size_bytes } = self.blob;
-        let pointer =
-            format!("version https://git-lfs.github.com/spec/v1\noid sha256:{digest}\nsize {size_bytes}\n");
-        if self.id.names("blob", pointer.as_bytes()) {
+        if self.id.names("blob", pointer(self.blob).as_bytes()) {
             return Some(true);
         }
         // A pipe would block.

@@ -3,6 +3,7 @@
 //! It looks at the content that tasks get, and not at Git's index or status: those depend on settings, and can run
 //! programs of the repository.
 
+mod checkout;
 mod contents;
 mod objects;
 mod trees;
@@ -11,6 +12,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+pub use checkout::Checkout;
 use contents::Pair;
 use glob::Pattern;
 use grey_directory::Blob;
@@ -254,13 +256,7 @@ impl Comparer {
     }
 
     fn inputs(&mut self, used: &Used) -> Compared {
-        for (key, own) in &used.directories {
-            let others = used.got.get(key);
-            let own = (others.is_none() || used.got_unchanged.contains(key)).then_some(own);
-            for entries in others.into_iter().flatten().chain(own) {
-                self.whole(key, entries)?;
-            }
-        }
+        used.sent_entries().try_for_each(|(sent, entries)| self.whole(sent, entries))?;
         for path in &used.listed {
             self.directory(&absolute(path), &mut |name, _| path.join(local_path(name)).exists())?;
         }

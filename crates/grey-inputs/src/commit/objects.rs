@@ -12,6 +12,8 @@ use super::CommitError;
 
 const MAX_OBJECT_BYTES: u64 = 128 << 20;
 const MAX_HEADER_BYTES: u64 = 256;
+/// Git prints no shorter ids.
+const MIN_ID_DIGITS: usize = 7;
 
 /// The id of an object: its SHA-1 or SHA-256.
 #[derive(Clone)]
@@ -89,23 +91,71 @@ impl Objects {
         Ok(Objects { git, answers })
     }
 
+    /// The id and the size of an object, whose content follows. The inner `None` means that the repository lacks it.
+    fn ask(&mut self, name: &str) -> Option<Option<(Id, u64)>> {
+        let mut header = String::new();
+        self.git.stdin.as_mut()?.write_all(format!("{name}\n").as_bytes()).ok()?;
+        self.answers.by_ref().take(MAX_HEADER_BYTES + name.len() as u64).read_line(&mut header).ok()?;
+        match header.split_whitespace().collect::<Vec<_>>()[..] {
+            [.., "missing" | "ambiguous"] => Some(None),
+            [id, _, size] if name == id || Id::parse(name).is_none() => {
+                Some(Some((Id::parse(id)?, size.parse().ok()?)))
+            }
+            _ => None,
+        }
+    }
+
     /// `None` if the repository lacks the object.
     fn read(&mut self, kind: &str, name: &str) -> Result<Option<(Id, Vec<u8>)>, CommitError> {
-        let mut ask = || {
-            let (mut header, mut content) = (String::new(), Vec::new());
-            self.git.stdin.as_mut()?.write_all(format!("{name}\n").as_bytes()).ok()?;
-            self.answers.by_ref().take(MAX_HEADER_BYTES).read_line(&mut header).ok()?;
-            let (id, size) = match header.split_whitespace().collect::<Vec<_>>()[..] {
-                [_, "missing"] => return Some(None),
-                [id, _, size] if name == id || name == "HEAD" => (Id::parse(id)?, size.parse::<u64>().ok()?),
-                _ => return None,
-            };
+        let mut read = || {
+            let Some((id, size_bytes)) = self.ask(name)? else { return Some(None) };
+            let mut content = Vec::new();
             // A newline follows the content.
-            self.answers.by_ref().take(size.min(MAX_OBJECT_BYTES) + 1).read_to_end(&mut content).ok()?;
+            self.answers
+                .by_ref()
+                .take(size_bytes.min(MAX_OBJECT_BYTES) + 1)
+                .read_to_end(&mut content)
+                .ok()?;
             content.pop();
             id.names(kind, &content).then_some(Some((id, content)))
         };
-        ask().ok_or_else(|| damaged(name))
+        read().ok_or_else(|| damaged(name))
+    }
+
+    /// Writes a blob of at most `room_bytes`, and returns its size.
+    pub(super) fn copy(
+        &mut self,
+        id: &Id,
+        file: &mut impl Write,
+        room_bytes: u64,
+    ) -> Result<u64, CommitError> {
+        let name = id.text();
+        let (_, size_bytes) = self.ask(&name).flatten().ok_or_else(|| damaged(&name))?;
+        if size_bytes > room_bytes {
+            return Err(CommitError::Unreadable("the commit is too large for a copy".to_owned()));
+        }
+        let mut hash = id.hash("blob", size_bytes);
+        let mut content = self.answers.by_ref().take(size_bytes);
+        while let piece @ [_, ..] = content.fill_buf().map_err(|_| damaged(&name))? {
+            hash.update(piece);
+            file.write_all(piece)
+                .map_err(|error| CommitError::Unreadable(format!("cannot copy the commit: {error}")))?;
+            let length = piece.len();
+            content.consume(length);
+        }
+        let is_whole = self.answers.read_exact(&mut [0]).is_ok() && hash.finish().as_ref() == id.0;
+        is_whole.then_some(size_bytes).ok_or_else(|| damaged(&name))
+    }
+
+    /// Like [`Objects::commit`], for any name that Git knows. The repository may be the author's, where a branch can have
+    /// the name of an id.
+    pub(super) fn revision(&mut self, name: &str) -> Result<Option<(Id, Id)>, CommitError> {
+        if name.is_empty() || name.contains(char::is_control) {
+            return Ok(None);
+        }
+        let is_id = name.len() >= MIN_ID_DIGITS && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let found = self.commit(&format!("{name}^{{commit}}"))?;
+        Ok(found.filter(|(id, _)| !is_id || id.text().starts_with(&name.to_ascii_lowercase())))
     }
 
     /// The ids of a commit and of its tree. `name` is a whole id, or `HEAD`.

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::ffi::OsString;
+use std::fs::File;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -47,6 +48,17 @@ impl Trees {
             return Err(CommitError::Unreadable(format!("the commit has more than {MAX_ENTRIES} entries")));
         }
         Ok(Rc::new(Tree { entries, repository }))
+    }
+
+    /// Writes a file of a directory, and returns its size.
+    pub(super) fn copy(
+        &mut self,
+        tree: &Tree,
+        id: &Id,
+        file: &mut File,
+        room_bytes: u64,
+    ) -> Result<u64, CommitError> {
+        self.objects(&tree.repository)?.copy(id, file, room_bytes)
     }
 
     /// The directory at a path without symlinks.

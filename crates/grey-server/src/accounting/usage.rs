@@ -44,7 +44,9 @@ impl Grouping {
                 let labels: Vec<String> = labels
                     .iter()
                     .filter(|(key, value)| {
-                        !names_task(key, value) && !grey_request::COMMIT_LABELS.contains(&key.as_str())
+                        !names_task(key, value)
+                            && key != grey_request::BUILDS_LABEL
+                            && !grey_request::COMMIT_LABELS.contains(&key.as_str())
                     })
                     .map(|(key, value)| format!("{key}={value}"))
                     .collect();

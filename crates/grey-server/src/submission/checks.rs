@@ -269,7 +269,14 @@ pub(crate) async fn check_blob(
         return Ok(());
     }
     if let (Some(job), None) = (again, found) {
-        return Err(node.retention.not_retained(format!("an input of job {job}"), Class::Inputs));
+        let problem = node.retention.not_retained(format!("an input of job {job}"), Class::Inputs);
+        let detail = format!("{}, and environments until they are pruned", problem.detail);
+        let is_layer = field.contains("environment_layers");
+        return Err(if is_layer {
+            Problem { detail, ..problem.hint("submit the job again") }
+        } else {
+            problem
+        });
     }
     let detail = match found {
         None => format!("`{field}` names blob {digest}, which was not sent"),

@@ -76,9 +76,9 @@ fn defaults_count_for_the_size_of_each_task() {
 }
 
 #[test]
-fn pattern_without_files_names_directories_and_braces() {
+fn pattern_without_files_names_skipped_directories() {
     for (pattern, said) in
-        [("?", "skipped 1 directory(ies) that `?` matches, first d"), ("d/{a,b}", "braces")]
+        [("?", "skipped 1 directory(ies) that `?` matches, first d"), ("d/{x,y}", "no items")]
     {
         let message =
             problems(&format!("version: 1\ntask: {{ command: [x], each: {{ files: '{pattern}' }} }}"))

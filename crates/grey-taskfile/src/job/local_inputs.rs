@@ -37,7 +37,7 @@ fn has_wildcards(path: &str) -> bool {
 
 /// A value of `inputs` that names local files or objects.
 pub(super) struct LocalInput<'a> {
-    /// That of the task file.
+    /// The directory of the task file.
     pub(super) directory: &'a Path,
     pub(super) path: &'a str,
     pub(super) to: Option<&'a str>,

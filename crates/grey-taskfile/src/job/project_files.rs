@@ -8,8 +8,9 @@ use glob::Pattern;
 use grey_document::problems::shown;
 use grey_inputs::{Inputs, ProjectPart, read_bounded};
 
-use super::file::MAX_FILE_BYTES;
 use super::file_search::alternatives;
+
+const MAX_MANIFEST_BYTES: u64 = 16 << 20;
 
 /// The paths of a project, each with whether it is a directory.
 pub(super) type Listing = Rc<BTreeMap<String, bool>>;
@@ -77,7 +78,7 @@ pub(super) fn selected(top: &Path, listing: &Listing, entry: &str) -> Result<Vec
 /// The directories that an installation of the project's own packages imports from.
 pub(super) fn own_packages(top: &Path, listing: &Listing) -> Vec<Pattern> {
     let is_installed = |directory: &&Path| {
-        let manifest = read_bounded(&top.join(directory).join("pyproject.toml"), MAX_FILE_BYTES);
+        let manifest = read_bounded(&top.join(directory).join("pyproject.toml"), MAX_MANIFEST_BYTES);
         top.join(directory).join("setup.py").is_file()
             || manifest.is_ok_and(|text| String::from_utf8_lossy(&text).contains("build-system"))
     };

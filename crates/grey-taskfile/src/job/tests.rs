@@ -403,7 +403,7 @@ fn all_problems_are_reported_with_line_field_and_replacement() {
         "line 6, task 1 `a`, `each.files`: it has no items",
         "line 9, task 2, `after[0]`: it names `b`, and no task has that name",
         "line 10, task 2, `inputs[0]`: ",
-        "name the directory",
+        "no file matches `*.csv`",
     ] {
         assert!(message.contains(said), "{message}");
     }

@@ -77,6 +77,11 @@ pub struct ProjectDefaults {
 }
 
 impl ProjectDefaults {
+    /// The value of the key `environment`. A path is relative to the directory from which the project is seen.
+    pub fn environment(&self) -> Option<&str> {
+        self.options.get("environment")?.as_str()
+    }
+
     /// Reads the defaults of the project whose real path is `root`, for the directory `start` in it.
     ///
     /// # Errors

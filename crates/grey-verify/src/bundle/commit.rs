@@ -1,79 +1,107 @@
-//! Checks the commit that a bundle names against the reader's clone.
+//! The commit of the files that a job was compared with. The reader chooses it, and never the author.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
-use grey_client::files::commit::{ATTACHMENT, Claim, Files, listed};
-use grey_inputs::{CommitComparison, CommitError, Inputs};
+use grey_client::Reporter;
+use grey_client::error::Error;
+use grey_client::files::commit::{ATTACHMENT, Claim, listed};
+use grey_inputs::{Checkout, CommitError, Difference, Inputs};
+use serde::Serialize;
 
-use crate::verdict::{Findings, Gap};
+use super::chain::Chain;
+use crate::verdict::Findings;
 
-const MAX_LIST_BYTES: usize = 500;
+const CHECK: &str = "commit";
+const MAX_LIST_BYTES: usize = 300;
+
+/// The relation of the compared files to a commit.
+#[derive(Default, Serialize)]
+pub(super) struct Commit {
+    /// The named commit, or else `HEAD`.
+    pub(super) id: Option<String>,
+    /// Whether the reader has named it, so that the tracked files are its own.
+    pub(super) named: bool,
+    /// The paths that differ from it, or that it lacks.
+    pub(super) differences: Vec<String>,
+    /// The same for people.
+    #[serde(skip)]
+    pub(super) text: String,
+}
 
 pub(super) fn is_attachment(name: &str) -> bool {
     name == ATTACHMENT
 }
 
-/// It follows the other checks, which show that the reader's files are those that the tasks got.
-pub(super) fn check(
-    attachments: &BTreeMap<String, String>,
-    task_file: Option<(&Path, &Inputs)>,
-    findings: &mut Findings,
-) {
-    let Some(text) = attachments.get(ATTACHMENT) else { return };
-    let Some(claim) = Claim::of_attachment(text) else {
-        return findings.refuse("commit", "the bundle's line about its commit is malformed".to_owned());
-    };
-    let relation = if claim.files == Files::Differ { "differed from" } else { "are those of" };
-    let said = format!("The author says that the job's files {relation} commit {}.", claim.commit);
-    let Some((path, inputs)) = task_file else {
-        return findings.not_checked(format!("{said} To check that, give the task file of a clone."));
-    };
-    let is_clone = || inputs.compare_with_commit(None).is_ok_and(|found| found.tracked > 0);
-    let (is_gap, why) = match inputs.compare_with_commit(Some(&claim.commit)) {
-        Ok(found) => return judge(&claim, &said, path, found, findings),
-        Err(CommitError::NoCommit) if is_clone() => {
-            (true, format!("this clone lacks it; run `git fetch origin {}`, and check it out", claim.commit))
+pub(super) fn check_out(task_file: &Path, revision: &str) -> Result<Checkout, Error> {
+    Checkout::of(task_file, revision).map_err(|error| {
+        let failure = Error::usage(format!("--commit {}: {error}", revision.escape_debug()));
+        match error {
+            CommitError::NoCommit => {
+                failure.hint("`git fetch --unshallow`, or `git fetch origin ID`, may bring it")
+            }
+            CommitError::NoWorkTree => failure.hint("give the task file of a clone, or leave out --commit"),
+            _ => failure,
         }
-        Err(CommitError::NoCommit | CommitError::NoWorkTree) => {
-            (false, format!("{} is in no clone", path.display()))
-        }
-        Err(error @ CommitError::NoGit) => (false, error.to_string()),
-        Err(CommitError::Unreadable(why)) => (true, why),
-    };
-    let sentence = format!("{said} The commit was not compared: {why}.");
-    if is_gap && claim.files != Files::Differ {
-        findings.gap(Gap::TaskFile, sentence);
-    } else {
-        findings.not_checked(sentence);
-    }
+    })
 }
 
-fn judge(claim: &Claim, said: &str, task_file: &Path, found: CommitComparison, findings: &mut Findings) {
-    let CommitComparison { commit, head, inputs: mut differences, task_file: of_task_file, .. } = found;
-    differences.extend(of_task_file.filter(|_| claim.files != Files::SameInputs).into_iter().flatten());
-    let advice = head
-        .filter(|head| *head != commit)
-        .map(|head| format!(" This clone is at {head}: run `git checkout {commit}`."));
-    let (advice, list) = (advice.unwrap_or_default(), listed(&differences, MAX_LIST_BYTES));
-    match (claim.files, differences.is_empty()) {
-        // The reader's files may not be the job's, so they neither confirm the claim nor refute it.
-        _ if findings.has_refusals() => findings.not_checked(format!("{said}{advice}")),
-        (Files::Differ, true) => findings.not_checked(said.to_owned()),
-        (Files::Differ, false) => findings.not_checked(format!("{said} The differences are {list}.")),
-        (_, false) => findings.refuse(
-            "commit",
-            format!("the bundle names commit {commit}, but the files differ from it: {list}.{advice}"),
-        ),
-        (Files::Same, true) => findings.end(
-            "commit",
-            1,
-            format!("{} and its local inputs are those of commit {commit}", task_file.display()),
-        ),
-        (Files::SameInputs, true) => {
-            findings.end("commit", 1, format!("the local inputs are those of commit {commit}"));
-            findings
-                .not_checked("The task file was not compared with the commit: the job had none.".to_owned());
+/// It follows the other checks, which show that the reader's files are those that the tasks got.
+pub(super) fn check(
+    task_file: &Path,
+    inputs: &Inputs,
+    checkout: Option<&Checkout>,
+    findings: &mut Findings,
+) -> Commit {
+    let found = match checkout {
+        Some(checkout) => {
+            let untracked =
+                inputs.untracked(checkout).into_iter().map(|path| (path, Difference::Uncommitted));
+            Ok((checkout.commit.clone(), untracked.collect()))
         }
+        None => inputs.compare_with_commit(None).map(|found| {
+            let mut differences = found.inputs;
+            differences.extend(found.task_file.into_iter().flatten());
+            (found.commit, differences)
+        }),
+    };
+    let (id, differences) = match found {
+        Ok(found) => found,
+        Err(error) => {
+            findings.not_checked(format!("No commit was compared: {error}."));
+            return Commit { text: format!("none: {error}"), ..Commit::default() };
+        }
+    };
+    let list = listed(&differences, MAX_LIST_BYTES);
+    let text = match (checkout.is_some(), differences.is_empty()) {
+        (true, true) => id.clone(),
+        (true, false) => format!("{id}, with your {list}"),
+        (false, true) => format!("{id}, your HEAD; --commit names another one"),
+        (false, false) => {
+            format!("none: your files differ from HEAD by {list}; --commit REV compares a commit instead")
+        }
+    };
+    let has_own_files = differences.is_empty();
+    if !has_own_files {
+        findings.not_checked(format!("The compared files differ from commit {id}: {list}."));
+    }
+    let holds = has_own_files && !findings.has_refusals();
+    findings.end(
+        CHECK,
+        holds.into(),
+        format!("{} and its local inputs are those of commit {id}", task_file.display()),
+    );
+    let differences = differences.keys().map(|path| path.display().to_string()).collect();
+    Commit { id: Some(id), named: checkout.is_some(), differences, text }
+}
+
+/// Passes on the author's word, if that is about another commit. Nobody has signed it, so it is no part of a verdict.
+pub(super) fn note_claim(chain: &Chain, compared: &Commit, findings: &mut Findings, reporter: &dyn Reporter) {
+    match chain.attachments.get(ATTACHMENT).map(|text| Claim::of_attachment(text)) {
+        Some(None) => findings.refuse(CHECK, "the bundle's line about its commit is malformed".to_owned()),
+        Some(Some(Claim { commit, .. })) if compared.id.as_ref() != Some(&commit) => {
+            reporter
+                .note(&format!("the author says that the job ran at commit {commit}; --commit checks that"));
+        }
+        _ => {}
     }
 }

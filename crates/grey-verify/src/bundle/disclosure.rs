@@ -1,5 +1,7 @@
 //! The things that a bundle leaves open: failures, undisclosed parts, and influences that no digest covers.
 
+use std::collections::BTreeSet;
+
 use grey_proof::provenance::{GivenInputs, InputKind, Program};
 
 use super::chain::{Chain, ForLast};
@@ -29,8 +31,14 @@ fn has_secret(program: &Program) -> bool {
     has_variables || !program.secrets.is_empty() || !program.secret_files.is_empty()
 }
 
-/// Notes the gaps and the open doors of all tasks, and holds each to the reader's requirements.
-pub(super) fn check(chain: &Chain, requirements: &Requirements, findings: &mut Findings) {
+/// Notes the gaps and the open doors of all tasks, and holds each to the reader's requirements. The network of
+/// `builds` is no door, because their own check says which packages no hash covers.
+pub(super) fn check(
+    chain: &Chain,
+    builds: &BTreeSet<u64>,
+    requirements: &Requirements,
+    findings: &mut Findings,
+) {
     let (mut given, mut programs) = (ForLast::new(), ForLast::new());
     for (&id, task) in &chain.tasks {
         let Some(attempt) = &task.attempt else {
@@ -50,6 +58,7 @@ pub(super) fn check(chain: &Chain, requirements: &Requirements, findings: &mut F
         match task.inputs() {
             Some(inputs) => {
                 let doors = given.get(&inputs.given, || doors_of(&inputs.given)).iter().flatten();
+                let doors = doors.filter(|(door, _)| *door != Door::Network || !builds.contains(&id));
                 doors.for_each(|(door, predicate)| findings.door(*door, id, predicate));
             }
             None => findings.gap_of_task(Gap::Inputs, id, "had inputs that the bundle does not have"),

@@ -45,6 +45,11 @@ impl Images {
         Images(Rc::new(RefCell::new(known)))
     }
 
+    /// The attachments that have the digest in their name. Builds have such documents, too.
+    pub(super) fn documents(&self) -> BTreeMap<Digest, Vec<u8>> {
+        self.0.borrow().documents.clone()
+    }
+
     /// Lets the inputs take their images from here.
     pub(super) fn serve(&self, inputs: Inputs) -> Inputs {
         inputs.pulling_from(Images(self.0.clone()))
@@ -58,7 +63,7 @@ impl Images {
     pub(super) fn finish(self, findings: &mut Findings) {
         let Known { damaged, unknown, .. } = self.0.take();
         for name in damaged {
-            findings.refuse("inputs", format!("the image document {name} in the bundle has another digest"));
+            findings.refuse("inputs", format!("the document {name} in the bundle has another digest"));
         }
         for name in unknown.values() {
             let why = match name.digest {
@@ -68,7 +73,7 @@ impl Images {
                 }
             };
             findings.gap(
-                Gap::TaskFile,
+                Gap::Image,
                 format!(
                     "The image {name} was not compared: {why}, or ask its registry with --resolve-images."
                 ),

@@ -5,6 +5,7 @@ mod commit;
 mod companions;
 mod disclosure;
 mod images;
+mod overview;
 mod reading;
 mod reproduced;
 mod results;
@@ -12,7 +13,6 @@ mod stages;
 mod summary;
 mod task_file;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use grey_client::environment::{Environments, directory_of, find_defaults};
@@ -20,22 +20,26 @@ use grey_client::error::Error;
 use grey_client::files::local_inputs::{Reading, for_verification};
 use grey_client::files::registry::Pulls;
 use grey_client::{Progress, Reporter};
+use grey_inputs::{Checkout, Inputs};
 use grey_proof::RootFile;
 pub use reading::is_bundle;
 
 use crate::statements::Requirements;
-use crate::verdict::{Findings, Gap, Report};
+use crate::verdict::{Findings, Gap, Report, Strictness};
 
 /// The reader's files and requirements.
 pub struct Comparisons<'a> {
     pub task_file: Option<&'a Path>,
+    /// The commit that has the task file and its inputs. Without one, they are read as they lie here.
+    pub commit: Option<&'a str>,
     pub results: Option<&'a Path>,
     /// The real paths of the bundle and of the root file, which may lie among the inputs or the results.
     pub evidence: Vec<PathBuf>,
     pub quorum: Option<u32>,
     pub requirements: &'a Requirements,
     /// Without a flag, the task file decides.
-    pub is_strict: Option<bool>,
+    pub strictness: Option<Strictness>,
+    pub is_verbose: bool,
     pub resolves_images: bool,
     pub no_defaults: bool,
 }
@@ -58,35 +62,38 @@ pub fn verify(
     if chain.attachments.keys().any(|name| !commit::is_attachment(name) && !images::is_attachment(name)) {
         findings.gap(Gap::TaskFile, "The bundle has an attachment that this version of Grey does not know.");
     }
-    let (mut expected, mut empty_arrays, mut is_strict) = (chain.own_tasks(), BTreeSet::new(), false);
     let images = images::Images::new(&chain.attachments, given.resolves_images.then(|| Pulls::new(reporter)));
-    let mut inputs = None;
-    if let Some(path) = given.task_file {
-        let defaults = find_defaults(directory_of(path), given.no_defaults, reporter)?;
-        let read = || {
-            grey_taskfile::read_in_project(
-                path,
-                images.serve(for_verification(given.results, reporter)),
-                defaults.as_ref(),
-            )
-        };
-        let mut prepared = reporter.during_blocking("hashing the inputs", read)?;
-        Environments::of_file(&prepared, &Reading::default())?.stand_in(&mut prepared.request);
-        // The flag wins, as it does at a submission.
-        prepared.request.tenant.take_if(|_| given.requirements.tenant.is_some());
-        let files = task_file::Files::new(&chain, &prepared.inputs, &images, &given.evidence);
-        let matched = task_file::compare(path, prepared.request, files, &mut findings)?;
-        images.finish(&mut findings);
-        matched.end(path, &mut findings);
-        (expected, empty_arrays) = (matched.tasks, matched.empty_arrays);
-        (inputs, is_strict) = (Some(prepared.inputs), prepared.strict_verify);
-    } else {
-        images.finish(&mut findings);
-        findings.gap(Gap::TaskFile, "Commands, input files and the names of tasks were not compared: give them with --task-file FILE.");
-    }
-    chain.tasks.retain(|id, _| !empty_arrays.contains(id));
-    let tasks = Vec::from_iter(expected.into_iter().filter_map(|id| Some((id, chain.tasks.get(&id)?))));
-    let signed = results::Signed { chain: &chain, tasks, evidence: &given.evidence };
+    let checkout = given.task_file.zip(given.commit).map(|(path, revision)| {
+        reporter.during_blocking("reading the commit", || commit::check_out(path, revision))
+    });
+    let checkout = checkout.transpose()?;
+    let compared = given
+        .task_file
+        .map(|path| compare(path, checkout.as_ref(), &chain, &images, given, &mut findings, reporter));
+    // The user knows the files of a commit by their paths in the work tree.
+    let renamed = |error: Error| match &checkout {
+        Some(Checkout { top, commit, .. }) => Error {
+            message: error.message.replace(&format!("{}/", top.display()), &format!("{commit:.7}:")),
+            ..error
+        },
+        None => error,
+    };
+    let compared = compared.transpose().map_err(renamed)?;
+    images.finish(&mut findings);
+    let (matched, inputs, is_strict) = match given.task_file.zip(compared) {
+        Some((path, Compared { matched, inputs, is_strict })) => {
+            matched.end(path, &mut findings);
+            (matched, Some(inputs), is_strict)
+        }
+        None => {
+            findings.gap(Gap::TaskFile, "Commands, input files and the names of tasks were not compared: give them with --task-file FILE.");
+            (task_file::Matched::of_tasks(chain.own_tasks()), None, false)
+        }
+    };
+    chain.tasks.retain(|id, _| !matched.empty_arrays.contains(id));
+    let tasks = Vec::from_iter(matched.tasks.iter().filter_map(|id| Some((*id, chain.tasks.get(id)?))));
+    let signed =
+        results::Signed { chain: &chain, tasks, evidence: &given.evidence, accepts_crlf: checkout.is_some() };
     match given.results {
         Some(path) => {
             reporter.during_blocking("hashing the results", || match stages::is_layout_of(&signed, path) {
@@ -98,29 +105,76 @@ pub fn verify(
             findings.gap(Gap::Results, "Results were not compared: give their directory with --results DIR.")
         }
     }
-    disclosure::check(&chain, given.requirements, &mut findings);
+    disclosure::check(&chain, &matched.builds, given.requirements, &mut findings);
     reproduced::check(&chain, given.requirements, &mut findings);
-    commit::check(&chain.attachments, given.task_file.zip(inputs.as_ref()), &mut findings);
-    let fails_by_default = is_strict && given.is_strict.is_none() && !findings.has_refusals();
-    let (steps, verdict) = (summary::steps(&chain), findings.finish(given.is_strict.unwrap_or(is_strict)));
-    if fails_by_default && verdict.partial {
-        reporter
-            .note("a task file of version 2 is checked strictly; --allow-partial accepts a partial check");
-    }
-    let (class, tenant) = (root.class.name(), chain.tenants.get(&chain.job));
-    let report = serde_json::json!({ "root_class": class, "job": format!("j{}", chain.job), "tenant": tenant, "steps": steps });
-
-    let holds = format!("The compared parts hold, under a {class} root.");
-    let last = match (verdict.holds, verdict.partial) {
-        (true, false) => format!("{holds} Everything was compared."),
-        (true, true) => format!("{holds} The check was partial{}.", verdict.caveat()),
-        (false, _) => format!("The provenance does not hold, under a {class} root."),
+    let commit = match given.task_file.zip(inputs) {
+        Some((path, inputs)) => commit::check(path, &inputs, checkout.as_ref(), &mut findings),
+        None => commit::Commit { text: "none without --task-file".to_owned(), ..commit::Commit::default() },
     };
+    commit::note_claim(&chain, &commit, &mut findings, reporter);
+    let fails_by_default = is_strict && given.strictness.is_none() && !findings.has_refusals();
+    let verdict = findings
+        .finish(&given.strictness.clone().unwrap_or(Strictness { is_strict, ..Strictness::default() }));
+    if fails_by_default && verdict.partial {
+        reporter.note(
+            "a task file of version 2 is checked strictly; --allow NAME accepts the gap with that name",
+        );
+    }
+    let steps = summary::steps(&chain, &matched.builds);
+    let report = serde_json::json!({
+        "root_class": root.class.name(),
+        "root_keys": overview::fingerprints(root),
+        "job": format!("j{}", chain.job),
+        "tenant": chain.tenants.get(&chain.job),
+        "commit": commit,
+        "environments": matched.environments,
+        "steps": Vec::from_iter(steps.iter().filter(|step| !step.is_build)),
+    });
     let text = format!(
-        "{}{}{}\n{last}\n",
-        summary::text(&chain, &steps),
-        verdict.shown_checks(9),
-        verdict.shown_limits()
+        "{}{}{}\n{}\n",
+        overview::heading(&chain, root, &commit),
+        if given.is_verbose {
+            summary::text(&steps)
+        } else {
+            overview::stages(&steps, &matched.environments)
+        },
+        verdict.shown(9, given.is_verbose),
+        overview::last_line(&verdict, &commit)
     );
     Ok(Report { holds: verdict.holds, document: verdict.added_to(report), text })
+}
+
+/// The result of the comparison with a task file.
+struct Compared {
+    matched: task_file::Matched,
+    inputs: Inputs,
+    /// Whether the file asks for a strict check.
+    is_strict: bool,
+}
+
+fn compare(
+    name: &Path,
+    checkout: Option<&Checkout>,
+    chain: &chain::Chain,
+    images: &images::Images,
+    given: &Comparisons<'_>,
+    findings: &mut Findings,
+    reporter: &dyn Reporter,
+) -> Result<Compared, Error> {
+    let in_commit = |path: &Path| checkout?.path_of(path);
+    let path = in_commit(name).unwrap_or_else(|| name.to_owned());
+    let defaults = find_defaults(directory_of(&path), given.no_defaults, reporter)?;
+    let inputs = images.serve(for_verification(given.results, checkout, reporter));
+    let read = || grey_taskfile::read_in_project(&path, inputs, defaults.as_ref());
+    let mut prepared = reporter.during_blocking("hashing the inputs", read)?;
+    let environments = Environments::of_file(&prepared, &Reading::default())?;
+    environments.stand_in(&mut prepared.request);
+    // The flag wins, as it does at a submission.
+    prepared.request.tenant.take_if(|_| given.requirements.tenant.is_some());
+    let copies = given.evidence.iter().filter_map(|path| in_commit(path));
+    let evidence = Vec::from_iter(given.evidence.iter().cloned().chain(copies));
+    let files = task_file::Files::new(chain, &prepared.inputs, images, &evidence);
+    let wanted = task_file::Wanted { environments: &environments, documents: &images.documents() };
+    let matched = task_file::compare(name, prepared.request, files, &wanted, findings)?;
+    Ok(Compared { matched, inputs: prepared.inputs, is_strict: prepared.strict_verify })
 }

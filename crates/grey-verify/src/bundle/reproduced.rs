@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use grey_proof::CheckedResult;
 
 use super::chain::Chain;
-use crate::statements::{Circumstances, Requirements};
+use crate::statements::{Circumstances, OWNERS, Requirements};
 use crate::verdict::Findings;
-
-const OWNERS: &str = "owners";
 
 /// Whether a re-execution meets the requirements, and `accepts` it. A verdict has neither its tier nor its isolation level,
 /// so a reader who demands them needs its proof.

@@ -1,18 +1,21 @@
 //! Compares the reader's results with the signed ones.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use grey_client::error::Error;
 use grey_client::files::reading::{digest_of, unreadable};
 use grey_directory::WHOLE_RESULT;
-use grey_proof::{DIRECTORY_MARK, EvidenceFile, ResultFile};
+use grey_proof::{DIRECTORY_MARK, Digest, EvidenceFile, ResultFile, StreamDigest};
 
 use super::chain::{Chain, Task};
 use super::companions::is_companion;
-use crate::saved_files::files_below;
+use crate::saved_files::{files_below, is_of_file_manager};
 use crate::verdict::{Findings, Gap};
 
+const MAX_LINE_BYTES: u64 = 16 << 20;
 pub(super) const CHECK: &str = "results";
 pub(super) const WITHOUT_STDOUT: &str = "The results have no standard output, so it was not compared.";
 
@@ -23,6 +26,8 @@ pub(super) struct Signed<'a> {
     pub(super) tasks: Vec<(u64, &'a Task)>,
     /// The bundle and the root file, which may lie beside the results.
     pub(super) evidence: &'a [PathBuf],
+    /// Whether Git may have checked the results out with the line ends of Windows.
+    pub(super) accepts_crlf: bool,
 }
 
 /// Whether a path is one of these real ones, and no symlink to it.
@@ -42,7 +47,9 @@ pub(super) fn other_paths(
     let mut paths = BTreeSet::new();
     for entry in std::fs::read_dir(directory).map_err(|error| unreadable(directory, &error))? {
         let entry = entry.map_err(|error| unreadable(directory, &error))?;
-        if !is_expected(&entry.file_name().to_string_lossy(), &entry.path()) {
+        if !is_expected(&entry.file_name().to_string_lossy(), &entry.path())
+            && !is_of_file_manager(&entry.path())
+        {
             paths.insert(entry.path());
         }
     }
@@ -66,9 +73,32 @@ impl Signed<'_> {
     }
 }
 
-/// The way in which a file differs from a signed one.
-fn difference(own: &EvidenceFile, signed: &ResultFile) -> Option<&'static str> {
-    if (own.size_bytes, own.digest) != (signed.size_bytes, signed.digest) {
+/// The size and the digest of a file after each CRLF has become LF.
+fn with_unix_lines(path: &Path) -> Option<(u64, Digest)> {
+    let mut lines = BufReader::new(path.is_file().then(|| File::open(path))?.ok()?);
+    let mut hash = StreamDigest::new();
+    let mut line = Vec::new();
+    while lines.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).ok()? > 0 {
+        match line.strip_suffix(b"\r\n") {
+            Some(text) => [text, b"\n"].into_iter().for_each(|piece| hash.update(piece)),
+            None => hash.update(&line),
+        }
+        line.clear();
+    }
+    Some(hash.finish())
+}
+
+/// The way in which a file below a directory differs from a signed one.
+fn difference(
+    of: &Signed<'_>,
+    directory: &Path,
+    own: &EvidenceFile,
+    signed: &ResultFile,
+) -> Option<&'static str> {
+    let content = (signed.size_bytes, signed.digest);
+    let is_converted =
+        || of.accepts_crlf && with_unix_lines(Path::new(&shown(directory, &own.path))) == Some(content);
+    if (own.size_bytes, own.digest) != content && !is_converted() {
         return Some("differs from the signed file");
     }
     (own.executable != signed.executable)
@@ -80,7 +110,11 @@ fn shown(directory: &Path, path: &[u8]) -> String {
 }
 
 /// The differences between a directory and all output files of a task.
-pub(super) fn differences(directory: &Path, signed: &[ResultFile]) -> Result<Vec<String>, Error> {
+pub(super) fn differences(
+    of: &Signed<'_>,
+    directory: &Path,
+    signed: &[ResultFile],
+) -> Result<Vec<String>, Error> {
     let paths: BTreeSet<&[u8]> = signed.iter().map(|file| file.path.as_slice()).collect();
     let own = if directory.is_dir() { files_below(directory, &paths)? } else { Vec::new() };
     let mut own: BTreeMap<&[u8], &EvidenceFile> =
@@ -91,7 +125,9 @@ pub(super) fn differences(directory: &Path, signed: &[ResultFile]) -> Result<Vec
             Some(parent) if parent.ends_with(b"/") => (parent, "is missing; it is an empty directory"),
             _ => (file.path.as_slice(), "is missing"),
         };
-        let problem = own.remove(file.path.as_slice()).map_or(Some(missing), |own| difference(own, file));
+        let problem = own
+            .remove(file.path.as_slice())
+            .map_or(Some(missing), |own| difference(of, directory, own, file));
         found.extend(problem.map(|problem| format!("`{}` {problem}", shown(directory, path))));
     }
     found.extend(
@@ -102,16 +138,16 @@ pub(super) fn differences(directory: &Path, signed: &[ResultFile]) -> Result<Vec
 
 /// Like [`differences`]. It names single files also if the result has them as one directory.
 pub(super) fn differences_of_task(
-    chain: &Chain,
+    of: &Signed<'_>,
     task: u64,
     directory: &Path,
     signed: &[ResultFile],
 ) -> Result<Vec<String>, Error> {
-    let found = differences(directory, signed)?;
+    let found = differences(of, directory, signed)?;
     if found.is_empty() || signed.iter().all(|file| file.path != WHOLE_RESULT) {
         return Ok(found);
     }
-    let named = chain.files_of(task).map(|files| differences(directory, &files)).transpose()?;
+    let named = of.chain.files_of(task).map(|files| differences(of, directory, &files)).transpose()?;
     Ok(named.filter(|named| !named.is_empty()).unwrap_or(found))
 }
 
@@ -132,7 +168,7 @@ fn compare_tasks(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Re
             }
             continue;
         };
-        let mut found = differences_of_task(chain, *id, &out, &result.files)?;
+        let mut found = differences_of_task(signed, *id, &out, &result.files)?;
         match stdout.is_file().then(|| digest_of(&stdout)).transpose()? {
             None => found.push(format!("`{}` is missing", stdout.display())),
             Some(own) if own == (result.stdout_size_bytes, result.stdout_digest) => {}
@@ -190,7 +226,7 @@ fn compare_files(signed: &Signed<'_>, top: &Path, findings: &mut Findings) -> Re
                     usize::from(!(path.ends_with(DIRECTORY_MARK) && path.parent().is_some_and(Path::is_dir)));
                 continue;
             };
-            let now = difference(own, &file);
+            let now = difference(signed, top, own, &file);
             *problem = if step.replace(&task.name) == Some(&task.name) { now.min(*problem) } else { now };
             absent += usize::from(now.is_some());
         }

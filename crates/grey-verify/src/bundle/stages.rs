@@ -8,7 +8,7 @@ use grey_client::results::stages::layout::{first_clash, item_directories, stage_
 use grey_directory::WHOLE_RESULT;
 use grey_proof::ResultFile;
 
-use super::chain::{Chain, Task};
+use super::chain::Task;
 use super::results::{CHECK, Signed, WITHOUT_STDOUT, differences, differences_of_task, other_paths};
 use crate::verdict::{Findings, Gap};
 
@@ -36,7 +36,7 @@ pub(super) fn is_layout_of(signed: &Signed<'_>, top: &Path) -> bool {
 }
 
 fn differences_of_stage(
-    chain: &Chain,
+    signed: &Signed<'_>,
     directory: &Path,
     tasks: &[(u64, &Task)],
 ) -> Result<Vec<String>, Error> {
@@ -53,7 +53,7 @@ fn differences_of_stage(
             others.iter().map(|path| format!("`{}` is not part of the signed result", path.display())),
         );
         for (name, (id, task)) in keyed().filter_map(|(key, task)| Some((names.get(key)?, task))) {
-            found.extend(differences_of_task(chain, *id, &directory.join(name), signed_files(task))?);
+            found.extend(differences_of_task(signed, *id, &directory.join(name), signed_files(task))?);
         }
         Ok::<_, Error>(found)
     };
@@ -61,7 +61,7 @@ fn differences_of_stage(
         || keyed().flat_map(|(key, (_, task))| signed_files(task).iter().map(move |file| (key, file)));
     let paths = files().map(|(key, file)| (key, String::from_utf8_lossy(&file.path).into_owned()));
     let found = match tasks {
-        [(id, task)] => differences_of_task(chain, *id, directory, signed_files(task))?,
+        [(id, task)] => differences_of_task(signed, *id, directory, signed_files(task))?,
         _ if files().any(|(_, file)| file.path == WHOLE_RESULT) || first_clash(paths).is_some() => {
             return apart();
         }
@@ -69,11 +69,11 @@ fn differences_of_stage(
             // Tasks may have the same empty directory.
             let distinct: BTreeMap<_, _> =
                 files().map(|(_, file)| ((&file.path, file.digest), file.clone())).collect();
-            differences(directory, &Vec::from_iter(distinct.into_values()))?
+            differences(signed, directory, &Vec::from_iter(distinct.into_values()))?
         }
     };
     // A stage keeps the directories of its items while some tasks of the job have no result.
-    let is_incomplete = || chain.tasks.values().any(|task| task.success().is_none());
+    let is_incomplete = || signed.chain.tasks.values().any(|task| task.success().is_none());
     Ok(if !found.is_empty() && is_incomplete() {
         core::cmp::min_by_key(found, apart()?, Vec::len)
     } else {
@@ -91,7 +91,7 @@ pub(super) fn compare(signed: &Signed<'_>, top: &Path, findings: &mut Findings) 
         };
         let count: usize = tasks.iter().map(count).sum();
         if top.join(stage).is_dir() {
-            let found = differences_of_stage(chain, &top.join(stage), tasks)?;
+            let found = differences_of_stage(signed, &top.join(stage), tasks)?;
             found.into_iter().for_each(|problem| findings.refuse(CHECK, problem));
             (compared, files) = (compared + 1, files + count);
         } else if count > 0 {

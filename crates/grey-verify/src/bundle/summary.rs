@@ -35,7 +35,7 @@ pub(super) struct Step {
     inputs: BTreeSet<String>,
     /// The steps whose files it got.
     from: BTreeSet<String>,
-    outputs: BTreeSet<String>,
+    pub(super) outputs: BTreeSet<String>,
     /// The Unix users of mapped submitters.
     users: BTreeSet<String>,
     workers: BTreeSet<String>,
@@ -43,6 +43,31 @@ pub(super) struct Step {
     owners: BTreeSet<String>,
     /// The owners of the workers that reproduced results.
     reproduced_by: BTreeSet<String>,
+    /// Whether it has built an environment of the task file.
+    #[serde(skip)]
+    pub(super) is_build: bool,
+    #[serde(skip)]
+    is_of_other_job: bool,
+}
+
+impl Step {
+    pub(super) fn title(&self) -> String {
+        let name = if self.name.is_empty() { "without a name".to_owned() } else { harmless(&self.name) };
+        if self.is_of_other_job { format!("{name} of {}", self.job) } else { name }
+    }
+
+    pub(super) fn counts(&self) -> String {
+        let counts = [
+            (self.cached, "from the cache"),
+            (self.reproduced, "reproduced"),
+            (self.entered, "entered"),
+            (self.undeclared_reads, "with undeclared reads"),
+            (self.tasks - self.succeeded, "without success"),
+        ];
+        let counts =
+            counts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!(", {count} {what}"));
+        format!("{} task(s){}", self.tasks, String::from_iter(counts))
+    }
 }
 
 /// The tasks with a name, as the subject of a sentence.
@@ -55,7 +80,7 @@ fn name_of(input: &Input) -> &str {
     grey_request::input_role(input.kind, &input.path).unwrap_or(&input.path)
 }
 
-pub(super) fn steps(chain: &Chain) -> Vec<Step> {
+pub(super) fn steps(chain: &Chain, builds: &BTreeSet<u64>) -> Vec<Step> {
     let (mut steps, mut numbers) = (Vec::<Step>::new(), BTreeMap::new());
     let (mut programs, mut given, mut sources) = (ForLast::new(), ForLast::new(), ForLast::new());
     let mut room_bytes = MAX_SHARED_BYTES;
@@ -70,7 +95,13 @@ pub(super) fn steps(chain: &Chain) -> Vec<Step> {
         }
         let number = *numbers.entry((task.job, &task.name)).or_insert(steps.len());
         if number == steps.len() {
-            steps.push(Step { job: format!("j{}", task.job), name: task.name.clone(), ..Step::default() });
+            steps.push(Step {
+                job: format!("j{}", task.job),
+                name: task.name.clone(),
+                is_build: builds.contains(id),
+                is_of_other_job: task.job != chain.job,
+                ..Step::default()
+            });
             (programs, given, sources) = (ForLast::new(), ForLast::new(), ForLast::new());
         }
         let step = &mut steps[number];
@@ -119,33 +150,17 @@ pub(super) fn steps(chain: &Chain) -> Vec<Step> {
     steps
 }
 
-fn listed<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> String {
+pub(super) fn listed<'a>(names: impl ExactSizeIterator<Item = &'a String>) -> String {
     let more = names.len().saturating_sub(MAX_NAMES);
     let shown: Vec<String> =
         names.take(MAX_NAMES).map(|name| harmless(name).chars().take(100).collect()).collect();
     shown.join(", ") + &if more > 0 { format!(" and {more} more") } else { String::new() }
 }
 
-pub(super) fn text(chain: &Chain, steps: &[Step]) -> String {
-    let tenant = chain.tenants.get(&chain.job).map(|tenant| format!(" of tenant {}", harmless(tenant)));
-    let mut text = format!("job j{}{}, as the bundle has it:\n", chain.job, tenant.unwrap_or_default());
+pub(super) fn text(steps: &[Step]) -> String {
+    let mut text = String::new();
     for step in steps.iter().take(MAX_STEPS) {
-        let of_job =
-            if step.job == format!("j{}", chain.job) { String::new() } else { format!(" of {}", step.job) };
-        let counts = [
-            (step.cached, "from the cache"),
-            (step.reproduced, "reproduced"),
-            (step.entered, "entered"),
-            (step.undeclared_reads, "with undeclared reads"),
-            (step.tasks - step.succeeded, "without success"),
-        ];
-        let counts: String = counts
-            .iter()
-            .filter(|(count, _)| *count > 0)
-            .map(|(count, what)| format!(", {count} {what}"))
-            .collect();
-        let name = if step.name.is_empty() { "without a name".to_owned() } else { harmless(&step.name) };
-        text.push_str(&format!("\n  {name}{of_job}: {} task(s){counts}\n", step.tasks));
+        text.push_str(&format!("  {}: {}\n", step.title(), step.counts()));
         let lines = [
             ("command", &step.commands),
             ("inputs", &step.inputs),
@@ -159,9 +174,10 @@ pub(super) fn text(chain: &Chain, steps: &[Step]) -> String {
         for (word, names) in lines.into_iter().filter(|(_, names)| !names.is_empty()) {
             text.push_str(&format!("    {word:9} {}\n", listed(names.iter())));
         }
+        text.push('\n');
     }
     if steps.len() > MAX_STEPS {
-        text.push_str(&format!("\n  and {} more steps\n", steps.len() - MAX_STEPS));
+        text.push_str(&format!("  and {} more steps\n\n", steps.len() - MAX_STEPS));
     }
-    text + "\n"
+    text
 }

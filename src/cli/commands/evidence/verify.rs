@@ -1,4 +1,4 @@
-//! `grey verify`: the offline check of a proof.
+//! `grey verify`: the offline check of a proof or a bundle.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ use grey_client::error::{ANSWER_IS_NO, Error};
 use grey_client::files::root;
 use grey_proof::{Digest, ExecutionEvidence, RootFile, Salt};
 use grey_request::{SandboxLevel, Tier};
-use grey_verify::{PipeCopy, Report, Requirements, bundle, proof, usage};
+use grey_verify::{Gap, PipeCopy, Report, Requirements, Strictness, bundle, proof, usage};
 
 use crate::cli::commands::operate::{prices, tenant_usage};
 use crate::cli::output::Output;
@@ -26,7 +26,7 @@ Examples:
   grey verify --root root.json proof.json             anywhere, without a network
   grey verify --root root.json --stdout out.txt --results plots proof.json
   grey verify --root root.json --quorum 2 proof.json  at least two servers must have signed the log's root
-  grey verify --strict --root root.json job.bundle --task-file job.toml --results results
+  grey verify --strict --root root.json job.bundle --task-file job.toml --results results --commit v1
   grey verify --root root.json --reproduced 2 job.bundle
   grey verify --root root.json bill.jsonl             a bill of `grey tenant usage --bill`: its sums and its cost
 
@@ -61,15 +61,25 @@ pub struct VerifyArguments {
     /// [default: on for a task file of version 2]
     #[arg(long, help_heading = COMPARE_SUBJECT)]
     strict: bool,
-    /// Accept a partial check, also for a task file of version 2
-    #[arg(long, conflicts_with = "strict", help_heading = COMPARE_SUBJECT)]
+    /// Check strictly, but accept the gap that the verdict calls by this name
+    #[arg(long, value_name = "GAP", value_delimiter = ',', hide_possible_values = true, help_heading = COMPARE_SUBJECT)]
+    #[arg(value_parser = PossibleValuesParser::new(Gap::NAMES.map(|(_, name)| name)))]
+    allow: Vec<String>,
+    /// Accept every gap, also those behind which an author can hide a false result
+    #[arg(long, conflicts_with_all = ["strict", "allow"], help_heading = COMPARE_SUBJECT)]
     allow_partial: bool,
+    /// Also print each stage's command, inputs and workers, and the limits of every proof
+    #[arg(long, short)]
+    verbose: bool,
     /// Standard output to compare with the signed digest
     #[arg(long, value_name = "FILE", help_heading = COMPARE_SUBJECT)]
     stdout: Option<PathBuf>,
     /// Task file whose commands and files to compare with those of a bundle
     #[arg(long, value_name = "FILE", help_heading = COMPARE_SUBJECT)]
     task_file: Option<PathBuf>,
+    /// Read the task file and the tracked inputs from this commit of its repository
+    #[arg(long, value_name = "REV", requires = "task_file", help_heading = COMPARE_SUBJECT)]
+    commit: Option<String>,
     /// Look up the task file's images in their registries. Without this option, no registry is contacted
     #[arg(long, requires = "task_file", help_heading = COMPARE_SUBJECT)]
     resolve_images: bool,
@@ -138,6 +148,10 @@ fn check(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) 
         isolation: arguments.isolation.clone(),
         reproduced: arguments.reproduced,
     };
+    let allowed =
+        Gap::NAMES.into_iter().filter(|(_, name)| arguments.allow.iter().any(|given| given == name));
+    let is_strict = arguments.strict || !arguments.allow.is_empty();
+    let strictness = Strictness { is_strict, allowed: allowed.map(|(gap, _)| gap).collect() };
     if bundle::is_bundle(path)? {
         if arguments.stdout.is_some() || arguments.exec_key.is_some() {
             return Err(Error::usage("--stdout and --exec-key compare a single proof")
@@ -152,7 +166,9 @@ fn check(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) 
                 .collect(),
             quorum: arguments.quorum,
             requirements,
-            is_strict: (arguments.strict || arguments.allow_partial).then_some(arguments.strict),
+            strictness: (is_strict || arguments.allow_partial).then_some(strictness),
+            commit: arguments.commit.as_deref(),
+            is_verbose: arguments.verbose,
             resolves_images: arguments.resolve_images,
             no_defaults: arguments.no_defaults,
         };
@@ -168,7 +184,7 @@ fn check(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) 
     let compares = arguments.stdout.is_some()
         || arguments.results.is_some()
         || arguments.exec_key.is_some()
-        || arguments.strict
+        || is_strict
         || !requirements.is_empty();
     let has_several = usage::has_bill_header(path)? || usage::has_several_proofs(path)?;
     if has_several || (!compares && usage::is_bill(&arguments.proof) && !usage::is_indented(path)?) {
@@ -189,7 +205,8 @@ fn check(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) 
             .map(|exec_key| ExecutionEvidence { exec_key, salt: arguments.exec_salt }),
         quorum: arguments.quorum,
         requirements,
-        is_strict: arguments.strict,
+        strictness,
+        is_verbose: arguments.verbose,
     };
     proof::verify(path, &arguments.proof, &root, comparisons)
 }

@@ -196,7 +196,14 @@ fn prepared(arguments: &CreateArguments, output: &Output) -> Result<Prepared, Er
     }
     let task = TaskRequest { command: arguments.command.clone(), ..TaskRequest::default() };
     let request = JobRequest { tasks: vec![task], ..JobRequest::default() };
-    let notes = unsent_program(&arguments.command).into_iter().collect();
+    let mut notes = Vec::from_iter(unsent_program(&arguments.command));
+    if arguments.setting.defaults(std::path::Path::new("."), output).is_ok_and(|defaults| defaults.is_some())
+    {
+        notes.push(
+            "the runs get neither the project nor its environment; for those, schedule a task file"
+                .to_owned(),
+        );
+    }
     Ok(Prepared { request, notes, ..Prepared::default() })
 }
 

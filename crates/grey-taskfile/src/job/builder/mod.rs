@@ -563,6 +563,7 @@ impl<'a> Builder<'a> {
             };
             if alone.items_from.take().is_some() || !core::mem::take(&mut alone.items_after).is_empty() {
                 alone.first_item = Some(0);
+                alone.item_inputs.truncate(1);
             }
             let job = JobRequest { tasks: vec![alone], ..JobRequest::default() };
             found.extend(check_job(job).err().map(|problem| refused(&problem, |_| place(number))));

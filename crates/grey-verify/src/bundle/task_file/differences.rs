@@ -5,6 +5,7 @@ use grey_proof::provenance::{Item, Program};
 use grey_request::{ProgramDifference, RUN_AS_VARIABLE, TaskSpec, program_differences};
 
 use crate::statements::Circumstances;
+use crate::verdict::Gap;
 
 /// No task file names a user. The statement does, and `--user` compares it.
 fn beside_the_user(own: &Program, signed: &Program) -> impl Iterator<Item = ProgramDifference> + use<> {
@@ -70,10 +71,9 @@ pub(super) fn of_circumstances(spec: &TaskSpec, signed: &Circumstances) -> Optio
 }
 
 /// The reason why no attempt can be compared with the whole of a task, as the rest of a sentence about the attempt.
-pub(super) fn unsigned_part(spec: &TaskSpec) -> Option<&'static str> {
-    let gang = spec.options.gang.map(|_| "should have run in a gang, whose members no signature lists");
-    gang.or(spec
-        .options
-        .secret_env
-        .map(|_| "got `secret_env`, which can have any variable; `secrets` has signed names"))
+pub(super) fn unsigned_part(spec: &TaskSpec) -> impl Iterator<Item = (Gap, &'static str)> {
+    let gang =
+        spec.options.gang.map(|_| (Gap::Gang, "should have run in a gang, whose members no signature lists"));
+    let secrets = (Gap::Secrets, "got `secret_env`, which can have any variable; `secrets` has signed names");
+    gang.into_iter().chain(spec.options.secret_env.map(|_| secrets))
 }

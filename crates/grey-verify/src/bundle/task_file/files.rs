@@ -21,14 +21,12 @@ const MAX_NAMED: usize = 10;
 /// The reader's files.
 pub(in super::super) struct Files<'a> {
     pub(super) chain: &'a Chain,
-    inputs: &'a Inputs,
+    pub(super) inputs: &'a Inputs,
     images: &'a Images,
     /// The bundle and the root file.
     evidence: &'a [PathBuf],
     /// The comparisons of directories, by the reader's digest and the signed one. Many tasks have the same.
     compared: BTreeMap<[Digest; 2], Result<Option<Comparison>, String>>,
-    /// The signed layers of the environments that the task file asks for.
-    layers: BTreeSet<Digest>,
 }
 
 impl<'a> Files<'a> {
@@ -38,7 +36,7 @@ impl<'a> Files<'a> {
         images: &'a Images,
         evidence: &'a [PathBuf],
     ) -> Files<'a> {
-        Files { chain, inputs, images, evidence, compared: BTreeMap::new(), layers: BTreeSet::new() }
+        Files { chain, inputs, images, evidence, compared: BTreeMap::new() }
     }
 
     pub(super) fn blob(&self, digest: Digest) -> Option<Vec<u8>> {
@@ -80,11 +78,10 @@ impl<'a> Files<'a> {
         let mut signed =
             if spec.options.resume.is_some() { without_checkpoint(signed) } else { signed.clone() };
         let (name, mut found, mut own) = (step_name(&spec.name), Vec::new(), own.clone());
+        // Their builds are compared instead.
         if [&own, &signed].iter().all(|given| given.files.iter().any(is_environment_layer)) {
             own.files.retain(|input| !is_environment_layer(input));
-            self.layers.extend(
-                signed.files.extract_if(.., |input| is_environment_layer(input)).map(|layer| layer.digest),
-            );
+            signed.files.retain(|input| !is_environment_layer(input));
         }
         // An input that is compared or reported in another way takes the signed digest.
         for input in own
@@ -129,28 +126,16 @@ impl<'a> Files<'a> {
         found.into_iter().chain(input_differences(&own, &signed, &|_, _| None)).filter_map(said).collect()
     }
 
-    /// Names environments, and the entries of directories that only one side has for a reason that may be harmless.
+    /// Names the entries of directories that only one side has for a reason that may be harmless.
     pub(super) fn note_uncompared(&self, findings: &mut Findings) {
         let compared = &self.compared;
         compared
             .values()
             .filter_map(|one| one.as_ref().err())
             .for_each(|why| findings.refuse("inputs", why.clone()));
-        if !self.layers.is_empty() {
-            let digests =
-                Vec::from_iter(self.layers.iter().take(MAX_NAMED).map(Digest::to_string)).join(", ");
-            let count = self.layers.len();
-            findings.gap(
-                Gap::TaskFile,
-                format!(
-                    "The environment was not compared with its lock file, because the bundle does not show its build. \
-                     It has {count} signed layer(s): {digests}."
-                ),
-            );
-        }
         for file in self.inputs.unsent_rules() {
             findings.gap(
-                Gap::TaskFile,
+                Gap::Files,
                 format!(
                     "The files that {} names were not compared, and it is not among the tasks' files itself.",
                     file.display()
@@ -172,7 +157,7 @@ impl<'a> Files<'a> {
             let names: Vec<String> = paths.iter().take(MAX_NAMED).map(|path| format!("`{path}`")).collect();
             let more = if paths.len() > MAX_NAMED { " and others" } else { "" };
             if !paths.is_empty() {
-                findings.gap(Gap::TaskFile, format!("{} {what}: {}{more}.", paths.len(), names.join(", ")));
+                findings.gap(Gap::Files, format!("{} {what}: {}{more}.", paths.len(), names.join(", ")));
             }
         }
     }

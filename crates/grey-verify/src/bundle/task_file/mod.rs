@@ -6,6 +6,7 @@
 mod candidates;
 mod dependencies;
 mod differences;
+mod environments;
 mod files;
 mod others;
 
@@ -14,6 +15,8 @@ use std::path::Path;
 
 use candidates::Candidates;
 use dependencies::{Dependencies, Stage};
+use environments::Use;
+pub(super) use environments::{Checked, Wanted};
 pub(super) use files::Files;
 use grey_api::JobRequest;
 use grey_client::error::Error;
@@ -36,11 +39,18 @@ pub(super) struct Matched {
     pub(super) tasks: Vec<u64>,
     /// Those that stand for an array that may be empty, and is. They have succeeded without a proof.
     pub(super) empty_arrays: BTreeSet<u64>,
+    pub(super) environments: Vec<Checked>,
+    /// The tasks that have built them.
+    pub(super) builds: BTreeSet<u64>,
     with_inputs: usize,
     with_commands: usize,
 }
 
 impl Matched {
+    pub(super) fn of_tasks(tasks: Vec<u64>) -> Matched {
+        Matched { tasks, ..Matched::default() }
+    }
+
     /// Ends the checks of the task file at `path`.
     pub(super) fn end(&self, path: &Path, findings: &mut Findings) {
         let (file, Matched { with_inputs, with_commands, .. }) = (path.display(), self);
@@ -76,6 +86,7 @@ pub(super) fn compare(
     path: &Path,
     request: JobRequest,
     files: Files<'_>,
+    wanted: &Wanted<'_>,
     findings: &mut Findings,
 ) -> Result<Matched, Error> {
     let (chain, foreign) = (files.chain, foreign_inputs(&request));
@@ -84,7 +95,7 @@ pub(super) fn compare(
         .map_err(|problem| Error::usage(format!("{}: {}", path.display(), problem.detail)))?;
     for (name, _) in &foreign {
         findings.gap(
-            Gap::TaskFile,
+            Gap::EarlierJobs,
             format!(
                 "The tasks of earlier jobs whose files {} got were not compared with a task file.",
                 step_name(name)
@@ -105,6 +116,7 @@ pub(super) fn compare(
         candidates: Candidates::of(chain),
         others: Others::of(chain),
         matched: Matched::default(),
+        uses: BTreeMap::new(),
         findings,
     };
     let mut earlier = BTreeMap::new();
@@ -113,16 +125,19 @@ pub(super) fn compare(
             continue;
         };
         let mut found = Stage::default();
-        for group in groups {
-            let dependencies =
-                Dependencies { chain, spec: &group.spec, stage, earlier: &earlier, foreign: &foreign };
-            walk.group(&dependencies, group.count, &mut found);
+        let with = |spec| Dependencies { chain, spec, stage, earlier: &earlier, foreign: &foreign };
+        // The tasks of an array whose items have their own inputs are a group each.
+        for array in groups.chunk_by(|_, next| next.spec.options.array_part.is_some()) {
+            let parts = Vec::from_iter(array.iter().map(|group| with(&group.spec)));
+            walk.array(&parts, array.iter().map(|group| group.count).sum(), &mut found);
         }
         earlier.insert(number, found);
     }
-    let Walk { files, others, matched, findings, .. } = walk;
+    let Walk { files, others, mut matched, uses, findings, .. } = walk;
     files.note_uncompared(findings);
-    others.report_extra(chain, &matched.tasks.iter().copied().collect(), findings);
+    (matched.environments, matched.builds) =
+        environments::check(chain, &uses, wanted, files.inputs, findings)?;
+    others.report_extra(chain, &matched.tasks.iter().chain(&matched.builds).copied().collect(), findings);
     Ok(matched)
 }
 
@@ -134,6 +149,8 @@ struct Walk<'a, 'b> {
     candidates: Candidates<'a>,
     others: Others<'a>,
     matched: Matched,
+    /// The environments that tasks have got, each with the requirements of those.
+    uses: BTreeMap<Use, Vec<Requirements>>,
     findings: &'b mut Findings,
 }
 
@@ -157,8 +174,9 @@ impl Walk<'_, '_> {
         })
     }
 
-    /// Compares a group, and adds it to its stage.
-    fn group(&mut self, group: &Dependencies<'_>, count: u32, stage: &mut Stage) {
+    /// Compares an array, and adds it to its stage. It has 1 group, or 1 for each task.
+    fn array(&mut self, groups: &[Dependencies<'_>], count: u32, stage: &mut Stage) {
+        let Some(group) = groups.first() else { return };
         let (spec, chain) = (group.spec, group.chain);
         (stage.name, stage.lacks_items) = (step_name(&spec.name), group.lacks_items());
         let items = match self.items(group, count) {
@@ -183,7 +201,8 @@ impl Walk<'_, '_> {
             }
             stage.items = items.iter().flatten().map(|item| item.text.clone()).collect();
         }
-        let tasks = self.tasks(group, &items);
+        let parts = (0..).zip(groups.iter().zip(items.chunks(items.len().div_ceil(groups.len()).max(1))));
+        let tasks = Vec::from_iter(parts.flat_map(|(first, (group, items))| self.tasks(group, first, items)));
         let found = || tasks.iter().flatten().filter_map(|id| Some((*id, chain.tasks.get(id)?)));
         // The directories of results have these numbers.
         if !found().filter(|(_, task)| task.job == chain.job).is_sorted_by_key(|(id, _)| id) {
@@ -203,8 +222,8 @@ impl Walk<'_, '_> {
         stage.tasks.extend(tasks);
     }
 
-    /// Finds and compares the task for each item.
-    fn tasks(&mut self, group: &Dependencies<'_>, items: &[Option<Item>]) -> Vec<Option<u64>> {
+    /// Finds and compares the task for each item, from the index `first` on.
+    fn tasks(&mut self, group: &Dependencies<'_>, first: u32, items: &[Option<Item>]) -> Vec<Option<u64>> {
         let (spec, name) = (group.spec, step_name(&group.spec.name));
         let (definition, requirements) = (
             Definition::of(spec, group.stage.items.is_some()),
@@ -212,7 +231,7 @@ impl Walk<'_, '_> {
         );
         let (mut programs, mut given, mut sources) = (ForLast::new(), ForLast::new(), ForLast::new());
         let mut tasks = Vec::new();
-        for (index, item) in (0_u32..).zip(items) {
+        for (index, item) in (first..).zip(items) {
             let (position, place) = (index as usize, definition.place(index, item.as_ref()));
             let fit = |task: &Task| {
                 let Some(inputs) = task.inputs() else { return 0 };
@@ -247,6 +266,10 @@ impl Walk<'_, '_> {
             if let Some(inputs) = &attempt.inputs {
                 self.matched.with_inputs += 1;
                 given.get(&inputs.given, || {
+                    if let Some(used) = Use::of(&definition.given, &inputs.given) {
+                        let known = self.uses.entry(used).or_default();
+                        known.extend((!known.contains(&requirements)).then(|| requirements.clone()));
+                    }
                     self.files
                         .differences(spec, &definition.given, &inputs.given)
                         .into_iter()
@@ -295,7 +318,7 @@ impl Walk<'_, '_> {
         };
         if origin != id && spec.options.cache.is_none() {
             self.findings.gap_of_task(
-                Gap::TaskFile,
+                Gap::Cache,
                 id,
                 "took the result of another run, and the task file asks for no cache",
             );
@@ -306,8 +329,8 @@ impl Walk<'_, '_> {
                 format!("t{id} has the proof of t{origin}, which the job cannot have used"),
             );
         }
-        if let Some(reason) = differences::unsigned_part(spec) {
-            self.findings.gap_of_task(Gap::TaskFile, id, reason);
+        for (gap, reason) in differences::unsigned_part(spec) {
+            self.findings.gap_of_task(gap, id, reason);
         }
         if let Some(reason) = differences::of_circumstances(spec, &attempt.circumstances) {
             self.findings.refuse("commands", format!("t{id} `{}` {reason}", spec.name));

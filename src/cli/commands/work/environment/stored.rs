@@ -38,7 +38,7 @@ Examples:
   grey environment prune --unused-for 7d
   grey environment prune 3f9a1c
 
-The next run builds its environment again. Finished jobs keep their results, but cannot be rerun until then.")]
+The next run builds its environment again. Finished jobs keep their results, but a rerun needs that build.")]
 pub struct PruneArguments {
     /// Ids from `grey environment list`, or their first digits [default: all]
     #[arg(value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]

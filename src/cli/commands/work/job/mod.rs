@@ -270,7 +270,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
         let job = selection.job.as_str();
         match command {
             JobCommand::Status { .. } if !selection.is_whole() => {
-                result(&client, selection, &ResultArguments::default(), output).await
+                result(&client, selection, &ResultArguments::default(), output).await.map(|_| 0)
             }
             JobCommand::Status { .. } => show(&client, job, output).await,
             JobCommand::List(arguments) => {

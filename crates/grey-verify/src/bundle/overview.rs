@@ -1,0 +1,98 @@
+//! The verdict about a bundle on one screen.
+
+use std::collections::BTreeSet;
+
+use grey_client::clock::minute;
+use grey_client::harmless;
+use grey_proof::{RootClass, RootFile};
+
+use super::chain::Chain;
+use super::commit::Commit;
+use super::summary::{Step, listed};
+use super::task_file::Checked;
+use crate::verdict::{Outcome, Verdict};
+
+const MAX_STAGES: usize = 12;
+const MAX_NAME_CHARS: usize = 24;
+
+/// The identities of all keys, because a root file can have more than that of its cluster.
+pub(super) fn fingerprints(root: &RootFile) -> Vec<String> {
+    root.verifying_keys().unwrap_or_default().iter().map(|key| key.id().to_string()).collect()
+}
+
+/// The days on which the tasks ran, in UTC. A cache hit counts with the run that has computed it.
+fn days(chain: &Chain) -> String {
+    let own = chain.own_tasks().into_iter().filter_map(|id| chain.tasks.get(&id)?.attempt.as_ref());
+    let starts = Vec::from_iter(own.map(|attempt| attempt.circumstances.usage[0]));
+    let day = |at_ms: &u64| minute(*at_ms).split(' ').next().unwrap_or_default().to_owned();
+    let days = BTreeSet::from_iter(starts.iter().min().into_iter().chain(starts.iter().max()).map(day));
+    Vec::from_iter(days).join(" to ")
+}
+
+pub(super) fn heading(chain: &Chain, root: &RootFile, commit: &Commit) -> String {
+    let tenant = chain.tenants.get(&chain.job).map_or("unknown", String::as_str);
+    let class = match root.class {
+        RootClass::Local => "local, so its owner could sign anything",
+        other => other.name(),
+    };
+    format!(
+        "job     j{} of tenant {}, run on {}\ncommit  {}\nroot    {} ({class})\n\n",
+        chain.job,
+        harmless(tenant),
+        days(chain),
+        harmless(&commit.text),
+        fingerprints(root).join(" and ")
+    )
+}
+
+pub(super) fn stages(steps: &[Step], environments: &[Checked]) -> String {
+    let of_environments = environments.iter().map(|one| {
+        let python =
+            one.python.as_ref().map(|version| format!("Python {}, ", harmless(version))).unwrap_or_default();
+        (one.source.clone(), format!("{python}{} package(s)", one.packages.len()))
+    });
+    let of_steps = steps.iter().filter(|step| !step.is_build).map(|step| {
+        let outputs = if step.outputs.is_empty() {
+            String::new()
+        } else {
+            format!(": {}", listed(step.outputs.iter()))
+        };
+        (step.title(), format!("{}{outputs}", step.counts()))
+    });
+    let rows = Vec::from_iter(of_environments.chain(of_steps));
+    let width = rows
+        .iter()
+        .take(MAX_STAGES)
+        .map(|(name, _)| name.chars().count())
+        .max()
+        .unwrap_or(0)
+        .min(MAX_NAME_CHARS);
+    let mut text = String::from_iter(
+        rows.iter().take(MAX_STAGES).map(|(name, rest)| format!("  {name:width$}  {rest}\n")),
+    );
+    if rows.len() > MAX_STAGES {
+        text += &format!("  and {} more stages\n", rows.len() - MAX_STAGES);
+    }
+    text + "\n"
+}
+
+pub(super) fn last_line(verdict: &Verdict, commit: &Commit) -> String {
+    match verdict.outcome {
+        Outcome::Verified if commit.differences.is_empty() && commit.id.is_some() => {
+            "The study is verified.".to_owned()
+        }
+        Outcome::Verified if commit.named => {
+            "The study is verified, with files that its commit lacks.".to_owned()
+        }
+        Outcome::Verified => {
+            "The study is verified against your files, which are not those of a commit.".to_owned()
+        }
+        Outcome::Incomplete if verdict.holds => {
+            let why =
+                if verdict.strict { "You have allowed its gaps" } else { "With --strict, this check fails" };
+            format!("The study is incomplete{}. {why}.", verdict.caveat())
+        }
+        Outcome::Incomplete => format!("The study is incomplete{}.", verdict.caveat()),
+        Outcome::Contradicted => "The study is contradicted.".to_owned(),
+    }
+}
