@@ -31,13 +31,25 @@ fn stage_gets_new_files_where_they_were_written_and_no_old_output() {
     write_stages(&home, &stages);
     home.runs("mkdir p/data; seq 3 > p/data/raw; (cd p; sh ../all.sh); seq 7 8 > p/data/raw");
     home.runs("mkdir -p fresh/data; cp p/data/raw fresh/data; cd fresh; sh ../all.sh");
-    // The first stage has no `from`, so it gets the old parts, as in a shell.
-    home.runs("rm -r p/data/parts; cd p; grey submit job.toml --wait --results ../r; cmp ../r/s2/report ../fresh/report");
+    home.runs("cd p; grey submit job.toml --wait --results ../r; cmp ../r/s2/report ../fresh/report");
     assert_has(&home.runs(&format!("cd p; {VERIFY}")), &["The study is verified"]);
 
     let old_form =
         "cd p; sed \"s/to = '.'/to = 'in'/g\" job.toml > old.toml; grey submit old.toml --dry-run 2>&1";
     assert_has(&home.runs(old_form), &["`s2` gets the project's old `data/all`"]);
+}
+
+#[test]
+fn source_that_an_output_matches_is_named_and_arrives_if_the_stage_names_it() {
+    let home = Home::new();
+    write_stages(&home, &[("echo new > x.csv", "*.csv"), ("cat *.csv > all", "all")]);
+    let submit = "cd p; grey submit job.toml --wait --results ../r 2>&1";
+    assert_has(
+        &home.runs(&format!("echo source > p/a.csv; {submit}")),
+        &["do not get the project's `a.csv`"],
+    );
+    home.runs(&format!("echo \"project_files = ['a.csv']\" >> p/job.toml; {submit}"));
+    assert_eq!(home.runs("cat r/s1/all"), "source\nnew\n");
 }
 
 #[test]

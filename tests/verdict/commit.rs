@@ -98,11 +98,9 @@ fn each_difference_from_the_commit_is_named_to_both_sides_and_refused_under_that
         assert_has(&verdict, &[named.trim_end_matches(" and "), "--commit", "not those of a commit"]);
         edit_bundle(&home, "s/ differ\"/ same\"/");
         assert_eq!(home.runs(&verify), verdict);
-        let named = home.tries(&format!("{verify} --commit HEAD"));
-        // Untracked data may come from the reader, but an empty directory is none.
-        let has_only_new_files = change.starts_with("for");
-        assert_eq!(named.status, i32::from(!has_only_new_files), "{change}: {}", named.text);
-        assert_eq!(named.text.contains("with files that its commit lacks"), has_only_new_files);
+        home.fails(&format!("{verify} --commit HEAD"));
+        let allowed = home.tries(&format!("{verify} --commit HEAD --allow uncommitted"));
+        assert_eq!(allowed.status, i32::from(!change.starts_with("for")), "{change}: {}", allowed.text);
     }
 }
 
@@ -139,6 +137,21 @@ fn reader_checks_the_commit_in_any_clone_that_has_it_and_runs_none_of_its_progra
     edit_bundle(&home, "s/1* same\"/HEAD same\"/");
     assert_has(&home.fails(&format!("cd clone; {VERIFY}")), &["malformed"]);
     assert!(!home.path("ran").exists());
+}
+
+#[test]
+fn untracked_data_that_the_task_file_names_comes_from_the_reader() {
+    if !require("git") {
+        return;
+    }
+    let home = committed("");
+    home.runs("mkdir own/settings/new; touch own/settings/new/.meta own/data/c.txt");
+    export(&home, "own");
+    let verdict = home.runs(&format!("cd own; {VERIFY} --commit HEAD"));
+    assert_has(
+        &verdict,
+        &["`data/c.txt`", "`settings/new/.meta`", "verified, with files that its commit lacks"],
+    );
 }
 
 #[test]

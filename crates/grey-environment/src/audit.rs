@@ -182,6 +182,8 @@ impl Plan {
         };
         let mut doubts = self.doubts_of(settings, Some(report));
         doubts.extend(has_project.then(|| self.doubts_of(settings, None)).into_iter().flatten());
+        doubts.sort();
+        doubts.dedup();
         doubts
     }
 }

@@ -107,7 +107,11 @@ impl fmt::Display for Remark {
                 directory.display()
             ),
             Remark::ResultsLeftOut { directory } => {
-                write!(to, "{} is the directory of --results, so its files are not sent", directory.display())
+                write!(
+                    to,
+                    "{} is the directory of --results, so its untracked files are not sent",
+                    directory.display()
+                )
             }
         }
     }

@@ -277,8 +277,8 @@ impl Inputs {
         commit::compare(&self.local.used.borrow(), &self.local.digest_cache, commit)
     }
 
-    /// The local inputs that lie outside of the copy of a commit.
-    pub fn untracked(&self, checkout: &Checkout) -> BTreeSet<PathBuf> {
+    /// The local inputs that lie outside of the copy of a commit, each with whether it came with a project.
+    pub fn untracked(&self, checkout: &Checkout) -> BTreeMap<PathBuf, bool> {
         checkout.untracked(&self.local.used.borrow())
     }
 

@@ -13,7 +13,8 @@ const LIKE_OUTPUTS: MatchOptions = MatchOptions { require_literal_leading_dot: f
 pub struct ProjectPart {
     /// The only paths that it has, if there is such a list.
     pub only: Option<Vec<Pattern>>,
-    /// The paths that tasks write. Such a directory stays without its content, because scripts expect it.
+    /// The paths that tasks write. Such a directory stays without its content, because scripts expect it. A file that
+    /// `only` names exactly is none.
     pub outputs: Vec<Pattern>,
 }
 
@@ -37,7 +38,8 @@ impl ProjectPart {
     pub fn has(&self, path: &str, is_directory: bool) -> bool {
         let is_selected =
             |only: &Vec<Pattern>| only.iter().any(|pattern| ProjectPart::selects(pattern, path));
-        self.only.as_ref().is_none_or(is_selected) && !self.is_output(path, is_directory)
+        let is_named = || self.only.iter().flatten().any(|pattern| pattern.as_str() == Pattern::escape(path));
+        self.only.as_ref().is_none_or(is_selected) && (!self.is_output(path, is_directory) || is_named())
     }
 
     /// Passes on those entries of a walk that it has, with the directories above them.

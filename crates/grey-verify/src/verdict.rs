@@ -31,6 +31,7 @@ pub enum Gap {
     Packages,
     Image,
     Files,
+    Uncommitted,
     EarlierJobs,
     Cache,
     Gang,
@@ -39,7 +40,7 @@ pub enum Gap {
 }
 
 impl Gap {
-    pub const NAMES: [(Gap, &str); 17] = [
+    pub const NAMES: [(Gap, &str); 18] = [
         (Gap::Entered, "entered"),
         (Gap::Unsuccessful, "unsuccessful"),
         (Gap::Channel, "channel"),
@@ -52,6 +53,7 @@ impl Gap {
         (Gap::Packages, "packages"),
         (Gap::Image, "image"),
         (Gap::Files, "files"),
+        (Gap::Uncommitted, "uncommitted"),
         (Gap::EarlierJobs, "earlier-jobs"),
         (Gap::Cache, "cache"),
         (Gap::Gang, "gang"),

@@ -2,12 +2,12 @@
 //!
 //! Data is often not in Git, so the copy *borrows* the untracked files of the work tree through symlinks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use grey_files::{REBUILDABLE_MARKS, Tracked, is_work_tree, local_path, portable};
+use grey_files::{Purpose, REBUILDABLE_MARKS, Tracked, is_work_tree, local_path, portable};
 use tempfile::TempDir;
 
 use super::objects::{Mode, Objects};
@@ -20,8 +20,8 @@ use crate::used::{Used, UsedEntry};
 const MAX_BYTES: u64 = 256 << 30;
 /// The size of the largest symlink, and of the largest pointer of Git LFS.
 const MAX_POINTER_BYTES: u64 = 4_096;
-/// Like hidden files, these are no data. Some could change which files of the commit count.
-const NOT_BORROWED: [&str; 2] = ["__pycache__", "grey-project.toml"];
+/// These are no data, like the hidden files beside those of the commit. Some could change which files count.
+const NOT_BORROWED: [&str; 5] = ["__pycache__", "grey-project.toml", ".git", ".gitignore", ".greyignore"];
 
 pub struct Checkout {
     pub commit: String,
@@ -139,16 +139,15 @@ impl Checkout {
 
     /// Adds the files of the work tree that Git does not track. Those of later commits stay out.
     fn borrow(&self, tracked: &Tracked) -> io::Result<()> {
-        let mut open = vec![PathBuf::new()];
-        while let Some(directory) = open.pop() {
+        let mut open = vec![(PathBuf::new(), true)];
+        while let Some((directory, is_of_commit)) = open.pop() {
             // A task that has got its files then lacks them here.
             let Ok(entries) = self.work_tree.join(&directory).read_dir() else { continue };
             for entry in entries {
                 let entry = entry?;
                 let name = entry.file_name();
-                if name.as_encoded_bytes().starts_with(b".")
-                    || NOT_BORROWED.iter().any(|other| name == *other)
-                {
+                let is_hidden = name.as_encoded_bytes().starts_with(b".");
+                if (is_hidden && is_of_commit) || NOT_BORROWED.iter().any(|other| name == *other) {
                     continue;
                 }
                 let path = directory.join(name);
@@ -156,9 +155,9 @@ impl Checkout {
                 if entry.file_type()?.is_dir() {
                     let is_rebuildable =
                         REBUILDABLE_MARKS.iter().any(|mark| entry.path().join(mark).exists());
-                    open.extend(
-                        (!is_rebuildable && in_commit.is_none_or(|facts| facts.is_dir())).then_some(path),
-                    );
+                    if !is_rebuildable && in_commit.as_ref().is_none_or(|facts| facts.is_dir()) {
+                        open.push((path, in_commit.is_some()));
+                    }
                 } else if in_commit.is_none() && !tracked.has(&portable(&path)) {
                     fs::create_dir_all(self.top.join(&directory))?;
                     symlink(&entry.path(), &self.top.join(&path))?;
@@ -168,16 +167,23 @@ impl Checkout {
         Ok(())
     }
 
-    /// The files of a job that are not those of the commit, by their paths in the work tree if they lie there.
-    pub(crate) fn untracked(&self, used: &Used) -> BTreeSet<PathBuf> {
+    /// The files of a job that are not those of the commit, by their paths in the work tree if they lie there. Each
+    /// has whether it came with a project, and so without being named by the task file.
+    pub(crate) fn untracked(&self, used: &Used) -> BTreeMap<PathBuf, bool> {
         let in_directories = used.sent_entries().flat_map(|(sent, entries)| {
             let files = entries.iter().filter(|(_, entry)| matches!(entry, UsedEntry::File { .. }));
-            files.map(|(path, _)| sent.top.join(local_path(path)))
+            files.map(|(path, _)| (sent.top.join(local_path(path)), sent.purpose == Purpose::Project))
         });
-        let all = used.files.keys().chain(&used.packed).cloned().chain(in_directories);
-        let real = all.filter_map(|path| path.canonicalize().ok());
-        let foreign = real.filter(|path| !path.starts_with(&self.top) && !self.pointed_to.contains(path));
-        foreign.map(|path| path.strip_prefix(&self.work_tree).unwrap_or(&path).to_owned()).collect()
+        let named = used.files.keys().chain(&used.packed).map(|path| (path.clone(), false));
+        let mut all = BTreeMap::new();
+        for (path, is_unnamed) in named.chain(in_directories) {
+            let Ok(path) = path.canonicalize() else { continue };
+            if !path.starts_with(&self.top) && !self.pointed_to.contains(&path) {
+                *all.entry(path.strip_prefix(&self.work_tree).unwrap_or(&path).to_owned()).or_default() |=
+                    is_unnamed;
+            }
+        }
+        all
     }
 }
 

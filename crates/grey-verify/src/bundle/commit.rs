@@ -1,5 +1,6 @@
 //! The commit of the files that a job was compared with. The reader chooses it, and never the author.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use grey_client::Reporter;
@@ -9,7 +10,7 @@ use grey_inputs::{Checkout, CommitError, Difference, Inputs};
 use serde::Serialize;
 
 use super::chain::Chain;
-use crate::verdict::Findings;
+use crate::verdict::{Findings, Gap};
 
 const CHECK: &str = "commit";
 const MAX_LIST_BYTES: usize = 300;
@@ -54,9 +55,22 @@ pub(super) fn check(
 ) -> Commit {
     let found = match checkout {
         Some(checkout) => {
-            let untracked =
-                inputs.untracked(checkout).into_iter().map(|path| (path, Difference::Uncommitted));
-            Ok((checkout.commit.clone(), untracked.collect()))
+            let untracked = inputs.untracked(checkout);
+            let unnamed = untracked.iter().filter(|(_, is_unnamed)| **is_unnamed);
+            let unnamed =
+                BTreeMap::from_iter(unnamed.map(|(path, _)| (path.clone(), Difference::Uncommitted)));
+            // A script beside the data could replace a module, and neither the commit nor its task file would show it.
+            if !unnamed.is_empty() {
+                let list = listed(&unnamed, MAX_LIST_BYTES);
+                findings.gap(
+                    Gap::Uncommitted,
+                    format!("The project had files that neither the commit nor `inputs` names: {list}."),
+                );
+            }
+            Ok((
+                checkout.commit.clone(),
+                untracked.into_keys().map(|path| (path, Difference::Uncommitted)).collect(),
+            ))
         }
         None => inputs.compare_with_commit(None).map(|found| {
             let mut differences = found.inputs;

@@ -35,7 +35,7 @@ It lists the files that Git ignores, which tasks do not get. On a terminal it as
 .greyignore. Run it again whenever a command prints \"not sent\".
 
 Every task then has the whole project as its input, so any edit makes all cached tasks run again. To cache the stages of
-a pipeline separately, list the files of each in `inputs`, and submit with --no-defaults.")]
+a pipeline separately, list the files of each in `project_files`.")]
 pub struct InitArguments {
     /// The top directory of the project
     #[arg(default_value = ".", value_name = "DIR")]

@@ -1,5 +1,6 @@
 //! The files of a task: its inputs, those of its items, and its part of the project.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use grey_api::{OutputsRequest, TaskRequest};
@@ -18,6 +19,10 @@ use crate::project::WantedEnvironment;
 impl Input {
     fn local<'a>(&'a self, directory: &'a Path) -> Option<LocalInput<'a>> {
         Some(LocalInput { directory, path: self.path.as_deref()?, to: self.to.as_deref() })
+    }
+
+    pub(super) fn is_in_place(&self) -> bool {
+        self.from.is_some() && self.to.as_deref().is_some_and(|to| plain(to).is_empty())
     }
 
     /// Whether it has to wait for the items, because only they tell a placeholder from other braces.
@@ -130,7 +135,7 @@ impl Builder<'_> {
                     }
                 }
             }
-            self.settle_old_outputs(top, &entry.name, inputs_from, &mut part);
+            self.settle_old_outputs(top, entry, inputs_from, &mut part);
             if let Err(error) = inputs.add_project(top, part) {
                 self.problems.note(&at(position, &["project".into()]), said(error));
             }
@@ -138,41 +143,46 @@ impl Builder<'_> {
         (options, environment)
     }
 
-    /// Keeps a stage from reading the project's copy of a file that another stage has just written, or warns of that.
+    /// Keeps a stage from reading the project's copy of a file that a stage writes, or warns of that.
     fn settle_old_outputs(
         &mut self,
         top: &Path,
-        name: &str,
+        entry: &Entry,
         inputs_from: &[OutputsRequest],
         part: &mut ProjectPart,
     ) {
-        if inputs_from.is_empty() {
+        let of_items = entry.each.iter().flat_map(|each| each.from.iter().chain(&each.after));
+        let earlier = inputs_from.iter().map(|input| &input.task).chain(&entry.after).chain(&entry.after_any);
+        let earlier = BTreeSet::from_iter(earlier.chain(of_items));
+        // A stage's own old outputs count too, because it would pass them on with the new ones.
+        let is_in_place = self.has_files_in_place;
+        let outputs = self.outputs.iter().filter(|(stage, _)| is_in_place || earlier.contains(stage));
+        let outputs = Vec::from_iter(outputs.flat_map(|(_, patterns)| patterns).cloned());
+        if outputs.is_empty() {
             return;
         }
-        let is_in_place = inputs_from.iter().any(|input| input.path == IN_PLACE);
-        let is_source = |stage: &String| is_in_place || inputs_from.iter().any(|input| input.task == *stage);
-        let outputs =
-            self.outputs.iter().filter(|(stage, _)| is_source(stage)).flat_map(|(_, patterns)| patterns);
-        let outputs = Vec::from_iter(outputs.cloned());
         let listing = self.projects.listing(top, &self.prepared.inputs);
         // A pattern such as `*.csv` may also match files that no stage writes, which its author has to hear.
-        let is_broad = |pattern: &&glob::Pattern| pattern.as_str().starts_with('*');
-        let doubtful = outputs.iter().filter(|pattern| !is_in_place || is_broad(pattern));
-        let old = old_outputs(&listing, part, doubtful.cloned().collect());
+        let doubtful = outputs.iter().filter(|pattern| !is_in_place || pattern.as_str().contains('*'));
+        let mut old = old_outputs(&listing, part, doubtful.cloned().collect());
+        if is_in_place {
+            part.outputs = outputs;
+            old.retain(|path| !part.has(path, false));
+        }
         let more = if old.len() > 1 { format!(" and {} more", old.len() - 1) } else { String::new() };
         let to = written(self.format, "to", &IN_PLACE.into());
         let note = old.first().map(|first| match is_in_place {
-            true => format!("stages with {to} do not get the project's `{}`{more}, because an output matches; `inputs` can send a file anyway", shown(first)),
+            true => format!(
+                "stages do not get the project's `{}`{more}, because an output matches; name a source file in `project_files`",
+                shown(first)
+            ),
             false => format!(
-                "warning: `{}` gets the project's old `{}`{more} beside the new files, which have other paths; {to} replaces them",
-                shown(name),
+                "warning: `{}` gets the project's old `{}`{more}, not the one that an earlier stage writes; `from` with {to} replaces it",
+                shown(&entry.name),
                 shown(first)
             ),
         });
         let notes = &mut self.prepared.notes;
         notes.extend(note.filter(|note| !notes.contains(note)));
-        if is_in_place {
-            part.outputs = outputs;
-        }
     }
 }

@@ -166,6 +166,8 @@ struct Builder<'a> {
     projects: Projects,
     /// The outputs that the tasks of each name declare.
     outputs: BTreeMap<String, BTreeSet<glob::Pattern>>,
+    /// Whether any stage takes files with `to = "."`.
+    has_files_in_place: bool,
 }
 
 /// The path of a key of a task.
@@ -192,6 +194,7 @@ impl<'a> Builder<'a> {
             arrays,
             projects: Projects::default(),
             outputs: BTreeMap::new(),
+            has_files_in_place: false,
         }
     }
 
@@ -220,6 +223,7 @@ impl<'a> Builder<'a> {
             let outputs =
                 entry.outputs.iter().chain(&entry.optional_outputs).map(String::as_str).chain(paths);
             self.outputs.entry(entry.name.clone()).or_default().extend(outputs.filter_map(declared));
+            self.has_files_in_place |= entry.inputs.iter().any(Input::is_in_place);
         }
         for (position, entry) in job.task.into_iter().enumerate() {
             self.check_names(position, &entry, &names);
