@@ -9,7 +9,7 @@ use grey_testkit::{Home, Ran, free_port, missing, wait_until};
 
 /// Pages that lead one cluster from its setup through every loss. Each continues the one before it.
 const LIFE_OF_A_CLUSTER: [&str; 11] = [
-    "cluster",
+    "by-hand",
     "access",
     "workers",
     "audit",

@@ -11,6 +11,7 @@ mod completions;
 mod environments;
 mod object_storage;
 mod operations;
+mod over_ssh;
 mod package;
 mod proofs;
 mod registries;

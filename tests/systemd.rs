@@ -264,3 +264,30 @@ fn server_restarts_under_systemd_and_acknowledged_tasks_end_once() {
     machine.until_it_answers();
     assert_eq!(machine.done("grey run -- echo back"), "back");
 }
+
+#[test]
+fn cluster_up_runs_nodes_as_units_and_restarts_them_without_losing_a_task() {
+    let Some(machine) = require("sshd").then(Machine::boot).flatten() else { return };
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let run = |line: &str| machine.done(&format!("export HOME=/root; cd; {line}"));
+    run("rm -rf /etc/systemd/system .ssh .config/grey; ln -s /etc/grey-units /etc/systemd/system
+        mkdir .ssh /run/sshd; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; cd .ssh
+        cp id_ed25519.pub authorized_keys; echo \"127.0.0.1 $(cat id_ed25519.pub)\" >known_hosts
+        /usr/sbin/sshd -f /dev/null -h $PWD/id_ed25519 -oStrictModes=no -oListenAddress=127.0.0.1");
+    wait_until("sshd answers", || machine.run("ssh 127.0.0.1 true").status == 0);
+    assert!(!run("grey cluster up 127.0.0.1 2>&1").contains("will not survive"));
+    let worker = "grey-cluster-127.0.0.1-worker";
+    assert_eq!(run("ls /etc/systemd/system/multi-user.target.wants | grep -c grey-cluster"), "2");
+    assert_eq!(run("grey run --no-defaults id -un"), "grey");
+
+    let task = "echo run >>/tmp/runs; until [ -e /tmp/go ]; do sleep 0.1; done";
+    run(&format!("grey run --no-defaults --detach sh -c '{task}'"));
+    wait_until("it has begun", || machine.file("/tmp/runs").exists());
+    let before = machine.property(worker, "MainPID");
+    run("echo 'worker.labels.new = \"yes\"' >new.toml; grey cluster up --config new.toml");
+    assert_ne!(machine.property(worker, "MainPID"), before);
+    assert_eq!(run("touch /tmp/go; grey job wait >&2; cat /tmp/runs"), "run");
+
+    run("grey cluster down --delete-data");
+    assert_eq!(run("ls /etc/grey-units | grep grey-cluster; pgrep -x grey; true"), "");
+}

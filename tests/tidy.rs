@@ -141,6 +141,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "store", "trust", "worker",
         ],
     ),
+    ("deploy", &["api", "client", "core", "document", "inputs", "node", "proof", "request", "trust"]),
     (
         "fuzz",
         &[
@@ -253,7 +254,7 @@ fn worker_and_server_reach_neither_each_other_nor_the_reader_of_task_files() {
 }
 
 /// Crates that run a cluster, which the client-only build must not have.
-const CLUSTER: [&str; 21] = [
+const CLUSTER: [&str; 20] = [
     "grey-agent",
     "grey-attest",
     "grey-blob",
@@ -267,7 +268,6 @@ const CLUSTER: [&str; 21] = [
     "grey-replica",
     "grey-sim",
     "grey-store",
-    "grey-trust",
     "grey-image",
     "grey-ui",
     "grey-wire",

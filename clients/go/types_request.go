@@ -112,6 +112,8 @@ type TaskRequest struct {
 	APIAccess bool `json:"api_access,omitempty"`
 	// The CPU architecture that the worker must have, such as `x86_64` or `aarch64`.
 	Architecture string `json:"architecture,omitempty"`
+	// Whether a lost worker or an expired lease fails the task, instead of starting it again. It excludes `retries`.
+	AtMostOnce bool `json:"at_most_once,omitempty"`
 	// Whether files of `optional_outputs` that cannot be kept are dropped with a note, instead of failing the task. It
 	// has no effect beside `outputs`.
 	BestEffortOutputs bool `json:"best_effort_outputs,omitempty"`

@@ -83,6 +83,8 @@ type ClusterStatus struct {
 	CommitTimes *CommitTimes `json:"commit_times"`
 	// How long tasks keep running on a disconnected worker, if a default or a maximum is set.
 	Disconnect *DisconnectSetting `json:"disconnect"`
+	// Whether its own setting lets only the owner of a job and the administrators change it.
+	EnforcesOwnership bool `json:"enforces_ownership"`
 	// The feature level in force, which limits the formats that servers write.
 	FeatureLevel uint32 `json:"feature_level"`
 	// Number of further servers that can be lost without the loss of a file. Only the leader has it. Absent while no
@@ -108,6 +110,8 @@ type ClusterStatus struct {
 	Preemption *Preemption `json:"preemption"`
 	// Pressure level of this server's admission control: `normal`, `warning`, `critical` or `blocked`.
 	Pressure string `json:"pressure"`
+	// Whether every tenant sees the outlines of all unfinished jobs.
+	PublicQueue bool `json:"public_queue"`
 	// The reason why this server refuses new work; absent when it accepts work.
 	Refusing string `json:"refusing"`
 	// The state of sampling, while it is on or a worker is suspected.
@@ -203,6 +207,8 @@ type TaskStatus struct {
 	Command []string `json:"command"`
 	// Whether `kept` is still to come, because the cancelled attempt has not stopped or its files are on their way.
 	AwaitsFiles bool `json:"awaits_files"`
+	// The person who has cancelled the task, and how far it had got.
+	Cancellation *Cancellation `json:"cancellation"`
 	// Present while the cluster waits for an attempt whose worker has lost contact.
 	Disconnected *DisconnectedAttempt `json:"disconnected"`
 	// Names the latest attempt whose last checkpoint did not reach the cluster, and the reason. Lists of tasks do not
@@ -538,6 +544,16 @@ type WebhookStatus struct {
 	SentAtMS *uint64 `json:"sent_at_ms"`
 }
 
+// Cancellation is the facts about a cancelled task.
+type Cancellation struct {
+	// The name of the token that has cancelled it, if a person did.
+	By string `json:"by"`
+	// The Unix user to whom that token was mapped.
+	ByUid *uint32 `json:"by_uid"`
+	// The attempt that was stopped, once its worker has reported it.
+	Stopped *StoppedAttempt `json:"stopped"`
+}
+
 // DisconnectedAttempt is an attempt that may still run on a worker without contact. It continues if the worker
 // returns in time.
 type DisconnectedAttempt struct {
@@ -729,6 +745,20 @@ type TallyPart struct {
 	Completed uint64 `json:"completed"`
 	// Units that have failed.
 	Failed uint64 `json:"failed"`
+}
+
+// StoppedAttempt is an attempt that ran when its task was cancelled.
+type StoppedAttempt struct {
+	// Its start, in milliseconds since 1970.
+	StartedAtMS uint64 `json:"started_at_ms"`
+	// Its run time in microseconds.
+	DurationUS uint64 `json:"duration_us"`
+	// Its CPU time in microseconds.
+	CPUTimeUS uint64 `json:"cpu_time_us"`
+	// Its peak memory in bytes.
+	PeakMemoryBytes uint64 `json:"peak_memory_bytes"`
+	// The name of its worker.
+	Node string `json:"node"`
 }
 
 // File is an output file.

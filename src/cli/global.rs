@@ -53,6 +53,14 @@ impl Global {
         Target::of(&self.said()?, start)
     }
 
+    /// Like [`Global::target`], but renews the keys of a cluster that this machine has set up, if it is time.
+    pub fn renewed_target(&self, reporter: &dyn grey_client::Reporter) -> Result<Target, Error> {
+        let target = self.target()?;
+        let has_changed =
+            target.context().is_some_and(|name| grey_deploy::keys::renew_if_due(name, reporter));
+        if has_changed { self.target() } else { Ok(target) }
+    }
+
     pub fn local(&self) -> Result<Target, Error> {
         Target::local(&self.said()?, start)
     }

@@ -53,6 +53,10 @@ pub fn main() -> ExitCode {
     if let Some(status) = grey_terminal::run_if_requested(&words) {
         return ExitCode::from(status);
     }
+    #[cfg(feature = "hosting")]
+    if let Some(status) = grey_deploy::serve_if_requested(&words) {
+        return status;
+    }
     let arguments =
         match parse(&words).or_else(|error| parse_with_terminal(error, &words)).or_else(parse_short_form) {
             Ok(arguments) => arguments,
@@ -136,7 +140,7 @@ fn with_argument_advice(mut error: clap::Error) -> clap::Error {
 
 fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, Error> {
     let Arguments { global, command } = arguments;
-    let target = || global.target();
+    let target = || global.renewed_target(output);
     let local = || global.local();
     match command {
         Command::Run(run) | Command::Shell(run) => {
@@ -155,9 +159,13 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, Error> {
         Command::Down => hosting::down(&local()?, output),
         Command::Task(command) => task::task(&command, &target()?, output),
         Command::Job(command) => job::job(&command, &target()?, output),
-        Command::Verify(verify) => verify::verify(&verify, target().ok().as_ref(), output),
+        Command::Verify(verify) => verify::verify(&verify, global.target().ok().as_ref(), output),
         Command::Server(server) => hosting::server(&server, node_directory(&global).as_deref()),
         Command::Worker(worker) => hosting::worker(&worker, node_directory(&global).as_deref()),
+        Command::Cluster(cluster::ClusterCommand::Up(arguments)) => cluster::deploy::up(&arguments, output),
+        Command::Cluster(cluster::ClusterCommand::Down(arguments)) => {
+            cluster::deploy::down(&arguments, output)
+        }
         Command::Cluster(cluster::ClusterCommand::Init(arguments)) => {
             hosting::init(&arguments, node_directory(&global).as_deref(), output)
         }
@@ -217,7 +225,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, Error> {
             let Ok(Arguments { global, .. }) = Arguments::try_parse_from(options) else { return Ok(0) };
             completions::live(what, global.target(), output)
         }
-        Command::Complete { what, .. } => completions::live(what, target(), output),
+        Command::Complete { what, .. } => completions::live(what, global.target(), output),
         Command::Local(arguments) => Ok(hosting::local(&arguments, local()?.directory()?.to_path_buf())),
     }
 }

@@ -285,7 +285,11 @@ fn rekey_that_another_one_has_overtaken_says_so() {
     let cluster = TestCluster::founded(1);
     let (client, runtime, nothing) = (cluster.client(1), grey_testkit::runtime(), serde_json::json!({}));
     let asked = runtime.block_on(client.post("/v1/cluster/authority/request", &nothing, None)).unwrap();
-    let certified = grey_node::credentials::certify(&cluster.path("root.key"), &asked).unwrap();
+    let certified = grey_deploy::keys::certify(
+        &grey_deploy::keys::root_key_in(&cluster.path("root.key")).unwrap(),
+        &asked,
+    )
+    .unwrap();
     rekeyed(&cluster, 2);
     let late =
         runtime.block_on(client.post::<_, Value>("/v1/cluster/authority", &certified, None)).unwrap_err();

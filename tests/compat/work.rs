@@ -202,7 +202,7 @@ fn bundles_of_a_release_verify_with_watched_reads_and_with_an_environment() {
         let machine = Work::unpack(&release, "work").machine;
         let verify = |words: &[&str]| machine.text(&[&["verify", "--root", "root.json"], words].concat());
         verify(&["watched.bundle", "--strict", "--task-file", "watched.yaml", "--results", "watched"]);
-        let verified = verify(&["environment.bundle"]);
+        let verified = verify(&["environment.bundle", "--verbose"]);
         assert!(verified.contains("inputs    the environment"), "{verified}");
     }
 }

@@ -10,7 +10,10 @@ fn lab(name: &str) -> PathBuf {
 }
 
 fn run(script: &str, results: &Path, words: &[PathBuf]) {
-    if !["network-namespaces", "pip", "slurmctld", "mpich", "openmpi", "libpmi2"].into_iter().all(require) {
+    if !["network-namespaces", "sshd", "jq", "pip", "slurmctld", "mpich", "openmpi", "libpmi2"]
+        .into_iter()
+        .all(require)
+    {
         return;
     }
     let mut python = Command::new("python3");
@@ -54,4 +57,23 @@ fn slurm_tests_of_executorlib_pass_as_a_mapped_user() {
 #[test]
 fn snakemake_runs_as_a_job_that_submits_jobs() {
     run("suite.py", &results("snakemake"), &["snakemake".into()]);
+}
+
+#[test]
+fn lab_of_the_manual_treats_its_people_as_slurm_does() {
+    if require("conda-forge") {
+        run("over_ssh.py", &results("people"), &["lab".into()]);
+    }
+}
+
+#[test]
+fn root_sets_up_upgrades_and_removes_a_cluster() {
+    run("over_ssh.py", &results("as_root"), &["as_root".into()]);
+}
+
+#[test]
+fn keys_are_renewed_in_time_and_repaired_after_their_end() {
+    if require("libfaketime") {
+        run("over_ssh.py", &results("old_keys"), &["old_keys".into()]);
+    }
 }

@@ -137,6 +137,12 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("SaveState", &[Call("Work")]),
     ("KeyboardInterrupt", &[Endpoint("post /v1/tasks/{id}/interrupt")]),
     ("SetTally", &[Endpoint("post /v1/jobs/{id}/tally")]),
+    ("CancelBy", &[Endpoint("post /v1/jobs/{id}/cancel"), Endpoint("post /v1/tasks/{id}/cancel")]),
+    ("SetPublicQueue", &[Endpoint("post /v1/cluster/queue")]),
+    (
+        "SetOwnership",
+        &[Endpoint("post /v1/cluster/ownership"), Endpoint("post /v1/tenants/{name}/ownership")],
+    ),
     ("Requeue", &[Endpoint("post /v1/tasks/{id}/requeue")]),
     ("DeclareOff", &[Endpoint("post /v1/nodes/{id}/declare-off")]),
     ("ExtendLease", &[Call("Work")]),

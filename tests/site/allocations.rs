@@ -59,7 +59,7 @@ fn interrupt_while_waiting_and_hang_up_free_the_allocation() {
     // A shell that ignored its stop would hold the worker for 30 s.
     assert_eq!(
         shell("sacct -nXP -o state; salloc --exclusive -I25 echo free"),
-        "CANCELLED\nCANCELLED\nfree\n"
+        "CANCELLED by owner\nCANCELLED by owner\nfree\n"
     );
     let mut third = open("srun tr a-z A-Z");
     third.type_keys(b"typed\n\x04");

@@ -129,7 +129,7 @@ fn cancelled_job_is_completing_until_it_has_stopped() {
         done"#;
     let home = Home::new();
     let log = with_slurm_commands(&mut home.command_of(Path::new("bash"), &[]), script);
-    assert_eq!(log, "COMPLETING\nCANCELLED\n".repeat(2));
+    assert_eq!(log, "COMPLETING\nCANCELLED by owner\n".repeat(2));
 }
 
 #[test]

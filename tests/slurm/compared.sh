@@ -13,7 +13,7 @@ cat >job.sh <<'END'
 echo "$* $MARK ${PWD##*/} ${SLURM_SUBMIT_DIR##*/} $(umask)"
 for name in JOB_NAME NTASKS NNODES JOB_NUM_NODES CPUS_PER_TASK CPUS_ON_NODE TASKS_PER_NODE JOB_CPUS_PER_NODE \
   MEM_PER_NODE JOB_PARTITION PROCID NODEID RESTART_COUNT ARRAY_TASK_ID; do echo "$name=$(printenv SLURM_$name)"; done
-echo "unset: $RANK$OMP_NUM_THREADS"
+echo "unset: $RANK$OPENBLAS_NUM_THREADS"
 #SBATCH --ignored
 srun -l sh -c 'echo $SLURM_PROCID $SLURM_LOCALID $SLURM_NTASKS $SLURM_STEP_ID' | sort
 echo piped | srun cat

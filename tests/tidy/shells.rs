@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{files, is_test, root, sources};
 
 /// The only production files that start a process.
-const START_PROCESSES: [&str; 23] = [
+const START_PROCESSES: [&str; 27] = [
     // The operator's commands for machines.
     "crates/grey-autoscale/src/provider.rs",
     // The credential helper of the user's Docker.
@@ -16,6 +16,12 @@ const START_PROCESSES: [&str; 23] = [
     // The user's browser, and `getent` with a number.
     "crates/grey-client/src/system/unix.rs",
     "crates/grey-client/src/system/windows.rs",
+    // `id`, `useradd`, this binary and systemd's tools, on a host that is being set up.
+    "crates/grey-deploy/src/host/account.rs",
+    "crates/grey-deploy/src/host/mod.rs",
+    "crates/grey-deploy/src/host/service.rs",
+    // `ssh`, with fixed scripts and a checked name.
+    "crates/grey-deploy/src/ssh.rs",
     // The activation scripts of the user's installed conda environment.
     "crates/grey-environment/src/local/activation.rs",
     // Python with fixed scripts, and `ldd`, inside of a build task.

@@ -31,6 +31,7 @@ WITHOUT_OPTION = {
     "image_layers",
     "input_times",
     "inputs_from",
+    "item_inputs",
     "items",
     "items_after",
     "items_from",

@@ -583,7 +583,10 @@ impl Agent {
         self.started.remove(&attempt);
         self.free(&mut held);
         self.prefetch.completed(1);
-        let mut is_returned = held.phase == HeldPhase::GivenBack && result.outcome == Outcome::Infrastructure;
+        // The leader may not have heard of its start yet.
+        let is_spent = held.context.spec.options.at_most_once.is_some() && usage.duration_us > 0;
+        let mut is_returned =
+            held.phase == HeldPhase::GivenBack && result.outcome == Outcome::Infrastructure && !is_spent;
         if is_returned && self.may_return && result.dropped_checkpoint().is_some() {
             // Only a result reaches the task's history.
             result.message.insert_str(0, AttemptResult::RETURNED);

@@ -15,6 +15,8 @@ pub struct Surroundings {
     pub layers: Vec<ShownLayer>,
     /// Device nodes.
     pub devices: Vec<ShownDevice>,
+    /// Device nodes of the machine that it must not see at the level `limits`.
+    pub hidden_nodes: Vec<PathBuf>,
     /// Files and directories of the devices' drivers, read-only.
     pub files: Vec<ShownFile>,
     /// The directory in which the program starts; unset, it is the attempt's own.

@@ -86,6 +86,9 @@ pub use types::jobs::cache::{
 pub use types::jobs::environments::{EnvironmentList, PruneRequest, StoredEnvironment};
 pub use types::jobs::notes::{NoteKind, ResultNote};
 pub use types::jobs::overview::{JobTally, JobTimeline, JobWarnings, TallyPart, TimelineSpan};
+pub use types::jobs::queue::{
+    Cancellation, OwnershipSetting, Queue, QueueSetting, QueuedJob, RunningTask, StoppedAttempt,
+};
 pub use types::jobs::resources::TaskResources;
 pub use types::jobs::verification::{
     Contradiction, ContradictionList, SignedResult, SignedResultList, TaskVerification, VERIFIES_LABEL,

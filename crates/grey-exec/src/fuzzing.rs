@@ -47,6 +47,7 @@ pub fn examples() -> Vec<Vec<u8>> {
     let input =
         PlannedInput { source: PathBuf::from("/blobs/b"), path: PathBuf::from("in/a"), executable: true };
     let plan = Plan {
+        allotment: None,
         login: None,
         layers: Vec::new(),
         is_watched: false,

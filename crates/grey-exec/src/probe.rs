@@ -85,6 +85,7 @@ pub(crate) fn probe(shim_client: &ShimClient, highest: SandboxLevel) -> Result<P
 /// A plan that only tries a fence.
 pub(crate) fn plan(fence: Fence, directory: &Path) -> Plan {
     Plan {
+        allotment: None,
         login: None,
         layers: Vec::new(),
         is_watched: false,

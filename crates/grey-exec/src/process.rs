@@ -77,6 +77,8 @@ pub struct ProcessOptions {
     pub network: NetworkOptions,
     /// Attempts that would run below this level are refused.
     pub least_isolation: SandboxLevel,
+    /// Whether tasks from the level `limits` on are kept to their own cores and devices.
+    pub confines: bool,
     /// The size of all download caches that no task uses. They lie beside `work_dir`.
     pub download_cache_bytes: u64,
 }
@@ -458,7 +460,8 @@ fn limits(
     if trial.shim_client.takes_limits() {
         trial.limits(&groups)?;
     }
-    Ok(Limits::new(groups, options.default_limits, options.resources))
+    let core_locks = options.confines.then(|| std::path::absolute(options.work_dir.with_file_name("cores")));
+    Ok(Limits::new(groups, options.default_limits, options.resources, core_locks.and_then(Result::ok)))
 }
 
 impl State {

@@ -222,6 +222,10 @@ pub(crate) fn next(state: &State, bytes: &mut Bytes<'_>) -> Entry {
             (tenant, Target::Task(task), wall_ms) if wall_ms % 2 == 1 => {
                 Command::KeyboardInterrupt(grey_core::KeyboardInterrupt { tenant, task, wall_ms })
             }
+            (tenant, target, wall_ms) if wall_ms % 4 == 2 => {
+                let by = grey_core::Canceller { name: (wall_ms % 3).to_string(), uid: None };
+                Command::CancelBy(grey_core::CancelBy { cancel: Cancel { tenant, target, wall_ms }, by })
+            }
             (tenant, target, wall_ms) => Command::Cancel(Cancel { tenant, target, wall_ms }),
         },
         6 => revoked(state, bytes),

@@ -401,6 +401,13 @@ fn tenant_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
             tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),
             widest: bytes.pick(&TaskNetwork::ALL).filter(|_| bytes.chance(2)),
         }),
+        38 if seed % 14 == 1 => {
+            Command::SetPublicQueue(grey_core::SetPublicQueue { is_public: bytes.chance(2) })
+        }
+        38 if seed % 14 == 5 => Command::SetOwnership(grey_core::SetOwnership {
+            tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),
+            is_enforced: bytes.chance(2),
+        }),
         38 if seed.is_multiple_of(3) => owners_or_user(bytes),
         38 if seed.is_multiple_of(2) => Command::SetEntering(SetEntering {
             tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),

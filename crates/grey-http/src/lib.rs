@@ -28,7 +28,8 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use cluster::{audit, authority, join_tokens, nodes, retention, snapshot, transfer, trust, upgrade};
 use grey_api::{
-    DisconnectSetting, EnteringSetting, ErrorCode, LeastIsolation, Problem, Reason, WidestNetwork,
+    DisconnectSetting, EnteringSetting, ErrorCode, LeastIsolation, OwnershipSetting, Problem, QueueSetting,
+    Reason, WidestNetwork,
 };
 use grey_server::auth::Entrance;
 use grey_server::node::Node;
@@ -135,6 +136,7 @@ fn content_routes(router: Routes) -> Routes {
 /// Tenants, and what they use.
 fn tenant_routes(router: Routes) -> Routes {
     router
+        .route("/v1/queue", get(jobs::queue::show))
         .route("/v1/capacity", get(tenants::capacity::show))
         .route("/v1/metrics", get(metrics::show))
         .route("/v1/tenants", get(tenants::list).merge(post(tenants::create)))
@@ -161,6 +163,7 @@ fn tenant_routes(router: Routes) -> Routes {
         .route("/v1/users/unmap", post(tenants::people::unmap))
         .route("/v1/users/requirement", post(tenants::people::require))
         .route("/v1/tenants/{name}/entering", post(task_bounds::of_tenant::<EnteringSetting>))
+        .route("/v1/tenants/{name}/ownership", post(task_bounds::of_tenant::<OwnershipSetting>))
 }
 
 /// Logins, tokens and the audit log.
@@ -215,6 +218,8 @@ fn cluster_routes(router: Routes) -> Routes {
         .route("/v1/cluster/preemption", post(cluster::set_preemption))
         .route("/v1/cluster/disconnect", post(task_bounds::of_cluster::<DisconnectSetting>))
         .route("/v1/cluster/entering", post(task_bounds::of_cluster::<EnteringSetting>))
+        .route("/v1/cluster/ownership", post(task_bounds::of_cluster::<OwnershipSetting>))
+        .route("/v1/cluster/queue", post(task_bounds::of_cluster::<QueueSetting>))
         .route("/v1/cluster/demand", get(cluster::demand::list).merge(post(cluster::demand::report_pools)))
         .route("/v1/cluster/load", get(cluster::load))
         .route("/v1/cluster/trust-policy", get(trust::show).merge(post(trust::change)))

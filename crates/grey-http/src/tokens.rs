@@ -234,6 +234,7 @@ mod tests {
             least_isolation: grey_core::SandboxLevel::None,
             weight_milli: 1,
             suspended: false,
+            enforces_ownership: false,
         };
         let mut membership = MembershipView::default();
         membership.tenants.insert("own".to_owned(), entry(2));

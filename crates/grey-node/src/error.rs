@@ -3,6 +3,10 @@
 /// An error that ends a node.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
+    #[error(
+        "`confine` needs the device nodes of each GPU, but {0}, as with `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml`"
+    )]
+    UnknownGpuNodes(String),
     #[error(transparent)]
     Store(#[from] grey_store::StoreError),
     #[error(transparent)]

@@ -179,6 +179,18 @@ fn founded_before(config: &ServerConfig, class: RootClass) -> Result<Option<Foun
 /// When the directory belongs to another node or cannot be written, or when the cluster exists with another class, or
 /// its first server has another name or address than `config`.
 pub fn found(config: &ServerConfig, class: RootClass) -> Result<Founded, NodeError> {
+    found_with(config, class, None)
+}
+
+/// Like [`found`]. A root key that is given is written nowhere.
+///
+/// # Errors
+/// As [`found`].
+pub fn found_with(
+    config: &ServerConfig,
+    class: RootClass,
+    root_key: Option<SigningKey>,
+) -> Result<Founded, NodeError> {
     let directory = config.data_dir.as_path();
     // Checked without the lock: nothing is written, and the server may be running.
     if let Some(before) = founded_before(config, class)? {
@@ -190,7 +202,8 @@ pub fn found(config: &ServerConfig, class: RootClass) -> Result<Founded, NodeErr
     if let Some(before) = founded_before(config, class)? {
         return Ok(before);
     }
-    let root_key = SigningKey::from_seed(secret(directory, ROOT_KEY_FILE)?);
+    let root_key =
+        root_key.map_or_else(|| secret(directory, ROOT_KEY_FILE).map(SigningKey::from_seed), Ok)?;
     let authority = Authority::found_as(class, &root_key, random()?, wall_ms())?;
     let cluster = authority.cluster();
     let origin = Origin {

@@ -33,6 +33,7 @@ pub struct TenantEntry {
     pub weight_milli: u32,
     /// Whether submissions of the tenant are refused.
     pub suspended: bool,
+    pub enforces_ownership: bool,
 }
 
 /// The address and the key of another server.
@@ -58,6 +59,7 @@ pub struct RenewalCall {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MembershipView {
     pub feature_level: u16,
+    pub has_public_queue: bool,
     /// Tenants by name.
     pub tenants: BTreeMap<String, TenantEntry>,
     /// Tokens of the client API by the digests of their secrets; some may have expired.
@@ -105,6 +107,7 @@ impl MembershipView {
                 least_isolation: state.least_isolation(*id),
                 weight_milli: tenant.weight_milli,
                 suspended: tenant.suspended,
+                enforces_ownership: state.enforces_ownership(None) || state.enforces_ownership(Some(*id)),
             };
             (tenant.name.as_ref().to_owned(), entry)
         };
@@ -128,6 +131,7 @@ impl MembershipView {
             issuers: state.issuers().map(<[u8]>::to_vec).collect(),
             authority: state.issuing_authority().cloned(),
             feature_level: state.feature_level(),
+            has_public_queue: state.has_public_queue(),
             partitions: state.partitions().cloned().collect(),
             secrets_key: state.secrets_key().copied(),
             next_secrets_key: state.next_secrets_key().copied(),
@@ -150,6 +154,12 @@ impl MembershipView {
             let aliased = self.aliases.get(&name).and_then(|id| self.tenant_names.get(id));
             self.tenants.get(aliased.map_or(name.as_str(), |name| &**name))
         })
+    }
+
+    /// Whether only its owner and the administrators may change a job of a tenant.
+    pub fn enforces_ownership(&self, tenant: TenantId) -> bool {
+        let entry = self.tenant_names.get(&tenant).and_then(|name| self.tenants.get(&**name));
+        entry.is_some_and(|entry| entry.enforces_ownership)
     }
 
     /// The tenants of which the bearer of a token is a member.

@@ -23,10 +23,10 @@ pub mod units;
 pub use calendar::Calendar;
 pub use devices::devices;
 pub use grey_core::{
-    Change, DOWNLOAD_CACHE_MOUNT, Definition, GpuNeeds, IN_PLACE, InputDifference, InputRole, Items,
-    NEWEST_FEATURE_LEVEL, ProgramDifference, RUN_AS_VARIABLE, SandboxLevel, Source, StageSubmission, Submit,
-    TaskSpec, Tier, amount, input_differences, input_role, is_environment_layer, is_place, limits,
-    program_differences,
+    Change, DOWNLOAD_CACHE_MOUNT, Definition, GPU_MODEL_LABEL, GpuNeeds, IN_PLACE, InputDifference,
+    InputRole, Items, NEWEST_FEATURE_LEVEL, ProgramDifference, RUN_AS_VARIABLE, SandboxLevel, Source,
+    StageSubmission, Submit, TaskSpec, Tier, amount, input_differences, input_role, is_environment_layer,
+    is_place, limits, program_differences,
 };
 pub use items::{INDEX_VARIABLE, ListedItem, MAX_ITEM_LINE_BYTES, UnusablePath, names_index, parse_item};
 pub use parse::{named, ranges, refuse, value};

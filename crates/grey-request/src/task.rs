@@ -300,6 +300,7 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
         placement,
         non_preemptible: (request.preemptible == Some(false)).then_some(()),
         preempts: request.preempt.then_some(()),
+        at_most_once: request.at_most_once.then_some(()),
         card_part,
         gpu_model: request.gpu_model,
         gpu_memory_bytes: request.gpu_memory_bytes,
@@ -310,6 +311,8 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
         own_binary,
         ..others
     };
+    let usual_retries =
+        if request.at_most_once { Retries { failure: 0, infrastructure: 0 } } else { Retries::default() };
     let mut spec = TaskSpec {
         name: request.name.unwrap_or_default(),
         executor,
@@ -326,7 +329,7 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
         devices,
         constraints,
         priority: request.priority.unwrap_or(defaults.priority),
-        retries: request.retries.map_or_else(Retries::default, |retries| Retries {
+        retries: request.retries.map_or(usual_retries, |retries| Retries {
             failure: retries.failure,
             infrastructure: retries.infrastructure,
         }),

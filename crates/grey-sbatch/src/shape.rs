@@ -61,7 +61,8 @@ impl JobOptions {
 
     /// The CPUs of a node with a number of GPUs, however few tasks it gets.
     pub fn least_cpus(&self, gpus: u32) -> u32 {
-        let most_tasks = self.tasks.filter(|_| self.nodes.is_none()).unwrap_or(u32::MAX);
+        // With `--nodes`, Slurm reserves CPUs for all of `--ntasks-per-node`, unless the job has a single task.
+        let most_tasks = self.tasks.filter(|tasks| self.nodes.is_none() || *tasks == 1).unwrap_or(u32::MAX);
         let for_tasks =
             self.tasks_per_node.unwrap_or(1).min(most_tasks).saturating_mul(self.cpus_per_task.unwrap_or(1));
         for_tasks.max(self.cpus_per_gpu.unwrap_or(0).saturating_mul(gpus)).max(self.min_cpus)
@@ -134,6 +135,7 @@ mod tests {
             ("-N4 -n2 -G3", (2, 2, 1, None, 2)),
             ("-n6 --ntasks-per-node=2", (3, 6, 2, None, 0)),
             ("-N1 -n2 --ntasks-per-node=4", (1, 2, 4, None, 0)),
+            ("-N1 -n1 --ntasks-per-node=48", (1, 1, 1, None, 0)),
             ("-n2 --ntasks-per-node=4 --gres=shard:30", (1, 2, 2, None, 1)),
             ("-w n[1-3],n1", (3, 3, 1, None, 0)),
             ("-G2 --gpus-per-task=1", (1, 2, 2, None, 2)),

@@ -44,6 +44,7 @@ impl Inspection {
         let machine = machine_resources(work_dir)?;
         let least_isolation = worker.map_or(SandboxLevel::None, |worker| worker.least_isolation);
         let options = ProcessOptions {
+            confines: false,
             work_dir: work_dir.to_path_buf(),
             launcher: launcher.to_path_buf(),
             shim_socket: None,

@@ -56,6 +56,7 @@ pub fn process_options(data_dir: &Path, launcher: PathBuf) -> Result<ProcessOpti
         default_limits: TaskLimits::default(),
         network: NetworkOptions::default(),
         least_isolation: SandboxLevel::None,
+        confines: false,
         download_cache_bytes: grey_store::total_bytes(data_dir)? / DOWNLOAD_CACHE_PART,
     })
 }

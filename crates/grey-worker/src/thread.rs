@@ -619,6 +619,8 @@ fn execution(start: Start, gpus: &Gpus) -> Execution {
     if spec.timeout_ms != start.timeout_ms {
         Arc::make_mut(&mut spec).timeout_ms = start.timeout_ms;
     }
+    let own_gpus = start.devices.iter().find(|(kind, _)| kind == GPU).map(|(_, numbers)| numbers.as_slice());
+    let hidden_nodes = gpus.hidden_nodes(&spec, own_gpus.unwrap_or_default());
     for (kind, numbers) in start.devices {
         if kind == GPU {
             gpus.show(Arc::make_mut(&mut spec), &numbers);
@@ -631,7 +633,7 @@ fn execution(start: Start, gpus: &Gpus) -> Execution {
     let (attempt, tenant, job) = (start.attempt, start.tenant, start.job);
     let (index, record) = (start.index, start.record);
     let secrets = SecretValues::default();
-    let (surroundings, held) = (Surroundings::default(), Vec::new());
+    let surroundings = Surroundings { hidden_nodes, ..Surroundings::default() };
     Execution {
         attempt,
         tenant,
@@ -643,7 +645,7 @@ fn execution(start: Start, gpus: &Gpus) -> Execution {
         blobs: BTreeMap::new(),
         secrets,
         surroundings,
-        held,
+        held: Vec::new(),
         record,
     }
 }

@@ -325,6 +325,9 @@ pub struct WorkerArguments {
         help_heading = "Resources for tasks"
     )]
     cdi_dirs: Vec<PathBuf>,
+    /// Let a task at the isolation level `limits` see only its own cores and GPUs
+    #[arg(long, env = "GREY_CONFINE", value_parser = clap::builder::BoolishValueParser::new(), help_heading = "Resources for tasks")]
+    confine: bool,
     /// Maximum CPU cores for tasks [default: all of the machine's or the container's]
     #[arg(long, env = "GREY_WORKER_CPUS", value_name = "COUNT", help_heading = "Resources for tasks")]
     cpus: Option<u32>,
@@ -572,6 +575,9 @@ impl WorkerArguments {
         }
         if let Some(cpus) = self.cpus {
             configuration.set(&["worker", "cpus"], i64::from(cpus));
+        }
+        if self.confine {
+            configuration.set(&["worker", "confine"], true);
         }
         if self.ephemeral {
             configuration.set(&["worker", "ephemeral"], true);

@@ -1,4 +1,4 @@
-"""Grey on the hosts of a lab: a server on the login host, workers that run as root, and mapped users."""
+"""Grey on the hosts of a lab, set up by the commands of docs/operate/lab.md."""
 
 import json
 import re
@@ -6,34 +6,56 @@ import subprocess
 
 from hosts import FIRST_JOB, HERE, INSIDE, USERS, Hosts, Site, wait_until
 
-SERVER = "login:7654"
-DATA = f"{INSIDE}/hosts/login/grey"
-OPERATOR = f"""#!/bin/sh
-GREY_ADDR=https://{SERVER} GREY_CA={DATA}/ca.pem GREY_TOKEN=$(cat {DATA}/operator.token) exec grey "$@"
+MANUAL = HERE.parents[2] / "docs"
+
+# Gives a host a /dev of its own, with further device nodes.
+OWN_DEVICES = """
+mkdir /tmp/dev; mount -t tmpfs -o mode=755 none /tmp/dev; cd /dev
+cp -a null zero full random urandom tty ptmx fd stdin stdout stderr /tmp/dev
+for below in pts shm; do mkdir /tmp/dev/$below; mount --bind $below /tmp/dev/$below; done
+mount --move /tmp/dev /dev; rmdir /tmp/dev
+for node; do mknod -m 666 $node c 1 5; done
 """
 
 
-def operator(hosts: Hosts, *words: str) -> str:
-    return hosts.run("root", "operator", *words).strip()
+def grey(hosts: Hosts, *words: str) -> str:
+    return hosts.run("root", "grey", *words).strip()
 
 
-def start(hosts: Hosts, site: Site) -> None:
-    hosts.write("bin/operator", OPERATOR, 0o700)
-    flags = ["--data-dir", DATA, "--name", "login", "--listen", "0.0.0.0:7654", "--advertise", SERVER]
-    hosts.run("root", "grey", "cluster", "init", *flags)
-    hosts.daemon("login", "grey", "server", *flags)
-    # A worker offers no more than its machine has, so the machine must seem larger.
+def recipe(heading: str) -> str:
+    """The first block of commands below a heading."""
+    section = (MANUAL / "operate/lab.md").read_text().split(f"\n## {heading}\n")[1]
+    return section.split("```bash\n")[1].split("```")[0]
+
+
+def equip(hosts: Hosts, site: Site) -> None:
+    """Lets the nodes seem to have the CPUs, the memory and the GPUs of the site."""
     library = hosts.directory / "cpus.so"
     subprocess.run(["cc", "-shared", "-fPIC", f"-DCPUS={site.cpus}", "-o", library, HERE / "cpus.c"], check=True)
     hosts.write("meminfo", "".join(f"{key}: {site.memory_mib * 1024} kB\n" for key in ["MemTotal", "MemAvailable"]))
-    wait_until("the server answers", lambda: hosts.attempt("root", "operator", "tenant", "list").returncode == 0)
-    operator(hosts, "tenant", "create", "setup")
-    hosts.write("ids.toml", f"version = 1\n[[task]]\ncommand = ['true']\ncount = {FIRST_JOB - 1}\n")
-    operator(hosts, "submit", "--tenant=setup", "ids.toml")
-    operator(hosts, "job", "cancel", "j1")
     for node in site.nodes:
-        start_worker(hosts, site, node)
-    admit_users(hosts, site)
+        hosts.run("root", "mount", "--bind", "meminfo", "/proc/meminfo", host=node)
+    nodes = [f"/dev/nvidia{number}" for number in range(site.gpus)]
+    devices = [{"name": path[11:], "containerEdits": {"deviceNodes": [{"path": path}]}} for path in nodes]
+    hosts.write("cdi.json", json.dumps({"kind": "nvidia.com/gpu", "devices": devices}))
+    hosts.run(
+        "root", "sh", "-ec", f"mkdir -p /etc/cdi; cp cdi.json /etc/cdi; echo {INSIDE}/cpus.so >/etc/ld.so.preload"
+    )
+    for host in ["login", *site.nodes]:
+        hosts.run("root", "sh", "-ec", OWN_DEVICES, "-", *nodes, host=host)
+
+
+def start(hosts: Hosts, site: Site) -> None:
+    equip(hosts, site)
+    hosts.start_sshd(site)
+    hosts.run("root", "bash", "-ec", recipe("Start the cluster").replace("n1 n2 n3 n4", " ".join(site.nodes)))
+    grey(hosts, "tenant", "create", "setup")
+    hosts.write("ids.toml", f"version = 1\n[[task]]\ncommand = ['true']\ncount = {FIRST_JOB - 1}\ngpu = 99\n")
+    grey(hosts, "submit", "--tenant=setup", "ids.toml")
+    grey(hosts, "job", "cancel", "j1")
+    hosts.run("root", "bash", "-ec", recipe("Set the rules") + recipe("Add people"))
+    describe_nodes(hosts, site)
+    create_accounts(hosts, site)
     wait_until(
         "all nodes are idle",
         lambda: hosts.attempt("ada", "sinfo", "-ho", "%t %D").stdout == f"idle {len(site.nodes)}\n",
@@ -41,15 +63,12 @@ def start(hosts: Hosts, site: Site) -> None:
     set_partitions(hosts, site)
 
 
-def start_worker(hosts: Hosts, site: Site, node: str) -> None:
-    subprocess.run(hosts.command("root", node, "mount", "--bind", "meminfo", "/proc/meminfo"), check=True)
-    token = operator(hosts, "cluster", "token", "-q", "--role", "worker")
-    # A worker names its cgroup after this path, and all labs share the cgroups.
-    data = f"{INSIDE}/hosts/{node}/grey-{hosts.directory.stat().st_ino}"
-    words = ["env", f"LD_PRELOAD={INSIDE}/cpus.so", "TOKIO_WORKER_THREADS=2", f"GREY_JOIN_TOKEN={token}"]
-    words += ["grey", "worker", "--data-dir", data, "--join", SERVER, "--device=auto"]
-    words += [f"--device={kind}={count}" for kind, count in site.devices.items()]
-    hosts.daemon(node, *words, *(f"--label={feature}=true" for feature in site.features_of(node)))
+def describe_nodes(hosts: Hosts, site: Site) -> None:
+    for node in (node for node in site.nodes if site.devices or site.features_of(node)):
+        keys = [f'labels."{feature}" = "true"' for feature in site.features_of(node)]
+        keys += [f'devices."{kind}" = {count}' for kind, count in site.devices.items()]
+        hosts.write("node.toml", "\n".join(["[worker]", *keys]))
+        grey(hosts, "cluster", "up", "--config", "node.toml", node)
 
 
 def set_partitions(hosts: Hosts, site: Site) -> None:
@@ -57,24 +76,16 @@ def set_partitions(hosts: Hosts, site: Site) -> None:
         flags = [f"--workers={','.join(partition['nodes'])}" if "nodes" in partition else "--all"]
         flags += [f"--max-timeout={partition['minutes']}m"] if "minutes" in partition else []
         # If Grey refuses the name, only the cases with that partition fail.
-        hosts.attempt("root", "operator", "partition", "set", name, *flags, *([] if at else ["--default"]))
+        hosts.attempt("root", "grey", "partition", "set", name, *flags, *([] if at else ["--default"]))
 
 
-def admit_users(hosts: Hosts, site: Site) -> None:
-    hosts.run("root", "grey", "slurm", "install", "/usr/local/bin")
-    hosts.run("root", "grey", "context", "add", "lab", f"https://{SERVER}", f"--ca={DATA}/ca.pem", "--machine")
-    operator(hosts, "tenant", "create", "lab")
-    members = []
-    for user, uid in USERS.items():
-        token = json.loads(operator(hosts, "token", "create", user, "--role=submitter", "--tenant=lab", "--json"))
-        members.append(f"--token={token['id']}")
-        operator(hosts, "user", "map", user, members[-1], f"--uid={uid}")
-        hosts.run(user, "sh", "-c", 'echo "$0" | grey context token', token["token"])
+def create_accounts(hosts: Hosts, site: Site) -> None:
+    tokens = [json.loads(line) for line in grey(hosts, "token", "list", "-o", "jsonl").splitlines()]
     for at, account in enumerate(site.accounts):
         tenant = account if re.fullmatch("[a-z]+", account) else f"project-{at}"
-        operator(hosts, "tenant", "create", tenant)
+        grey(hosts, "tenant", "create", tenant)
         if tenant != account:
             # If Grey refuses the name, only the cases with that account fail.
-            hosts.attempt("root", "operator", "tenant", "aliases", tenant, account)
-        for member in members:
-            operator(hosts, "tenant", "members", tenant, member)
+            hosts.attempt("root", "grey", "tenant", "aliases", tenant, account)
+        for token in (token for token in tokens if token["name"] in USERS):
+            grey(hosts, "tenant", "members", tenant, f"--token={token['id']}")

@@ -23,6 +23,8 @@ USERS = {"ada": 2001, "bob": 2002}
 # Ids from here on look like no other number, so a comparison can find them in names and in text.
 FIRST_JOB = 7301
 PATH = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin"
+# The login host also has the binary with which a cluster is set up.
+CLIENT_PATH = f"{INSIDE}/client:{PATH}"
 
 BOOT = r"""
 set -e
@@ -35,16 +37,21 @@ mkdir -m 1777 probes
 cp -a etc/. /run/etc
 mount -t overlay -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/etc-work none /etc
 mount --bind home /home
-mount --rbind bin /usr/local/bin
 ip link add switch type bridge
 ip link set switch up
 while read -r address name; do
   mkdir -pm 1777 "hosts/$name/tmp"
+  cp -a bin "hosts/$name/bin"
+  # A worker names its cgroup after the real path of its data, and all labs share the cgroups.
+  mkdir -p "hosts/$name/lib/$(stat -c %i .)"
+  ln -s "$(stat -c %i .)" "hosts/$name/lib/grey-lab"
   mkfifo "hosts/$name/ready"
   unshare --net --uts --ipc --mount sh -ec '
     exec 3>"hosts/$1/ready"
     hostname "$1"
     mount --bind "hosts/$1/tmp" /tmp
+    mount --bind "hosts/$1/bin" /usr/local/bin
+    mount --bind "hosts/$1/lib" /var/lib
     mount -t tmpfs none /dev/shm
     ip link add eth0 type veth peer name "port$$" netns 1
     ip address add "$0/24" dev eth0
@@ -63,6 +70,16 @@ while read -r address name; do
 done < <(grep '^10\.' /etc/hosts)
 echo ready
 wait
+"""
+
+KEYS = r"""
+mkdir -p /run/sshd .ssh
+ssh-keygen -qt ed25519 -N '' -f host_key
+ssh-keygen -qt ed25519 -N '' -f .ssh/id_ed25519
+cp .ssh/id_ed25519.pub .ssh/authorized_keys
+echo "* $(cat host_key.pub)" >.ssh/known_hosts
+printf 'BatchMode yes\nConnectTimeout 5\n' >.ssh/config
+for user; do cp -r .ssh "/home/$user"; chown -R "$user:" "/home/$user/.ssh"; done
 """
 
 
@@ -148,7 +165,8 @@ class Hosts:
         self.write("pid", subprocess.check_output(["pgrep", "-P", str(parent.pid)], text=True))
 
     def _write_etc(self, site: Site) -> None:
-        passwd = "root:x:0:0::/root:/bin/bash\nnobody:x:65534:65534::/nonexistent:/bin/false\n"
+        passwd = f"root:x:0:0::{INSIDE}:/bin/bash\nnobody:x:65534:65534::/nonexistent:/bin/false\n"
+        passwd += "sshd:x:100:65534::/run/sshd:/bin/false\n"
         group = "root:x:0:\ntty:x:5:\nnogroup:x:65534:\nlab:x:3000:ada,bob\noptics:x:3001:ada\n"
         for name, uid in USERS.items():
             passwd += f"{name}:x:{uid}:{uid}::/home/{name}:/bin/bash\n"
@@ -161,11 +179,13 @@ class Hosts:
         addresses = "".join(f"10.77.0.{10 + at} {name}\n" for at, name in enumerate(["login", *site.nodes]))
         self.write("etc/hosts", f"127.0.0.1 localhost\n{addresses}")
         self.write("etc/nsswitch.conf", "passwd: files\ngroup: files\nshadow: files\nhosts: files\n")
+        self.write("etc/gshadow", "", 0o600)
         self.write("etc/environment", "")
         # The hosts share a kernel, so UCX would try shared memory between them.
         self.write(
             "etc/profile",
             f"export PATH={PATH} UCX_TLS=tcp,self\n"
+            f"command -v grey >/dev/null || [ ! -e {INSIDE}/client ] || PATH={CLIENT_PATH}\n"
             'module() { export LOADEDMODULES="${LOADEDMODULES:-}:${2:-}"; }\n'
             '[ -z "${BASH:-}" ] || export -f module\n',
         )
@@ -186,20 +206,20 @@ class Hosts:
             *(f"--{kind}={spaces}/{kind}" for kind in ["pid", "net", "uts", "ipc"]),
         ]
         home = INSIDE if user == "root" else f"/home/{user}"
-        line += ["/usr/bin/env", "-i", "-C", home, f"PATH={PATH}", f"HOME={home}", "LANG=C.UTF-8"]
+        line += ["/usr/bin/env", "-i", "-C", home, f"PATH={CLIENT_PATH}", f"HOME={home}", "LANG=C.UTF-8"]
         if user != "root":
             line += [f"USER={user}", f"LOGNAME={user}", "SHELL=/bin/bash", "TERM=xterm"]
             line += ["setpriv", f"--reuid={user}", f"--regid={user}", "--init-groups", "bash", "-lc", 'exec "$@"', "-"]
         return [*line, *words]
 
-    def attempt(self, user: str, *words: str) -> subprocess.CompletedProcess[str]:
-        line = self.command(user, "login", *words)
+    def attempt(self, user: str, *words: str, host: str = "login") -> subprocess.CompletedProcess[str]:
+        line = self.command(user, host, *words)
         return subprocess.run(
             line, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=False
         )
 
-    def run(self, user: str, *words: str) -> str:
-        ran = self.attempt(user, *words)
+    def run(self, user: str, *words: str, host: str = "login") -> str:
+        ran = self.attempt(user, *words, host=host)
         if ran.returncode != 0:
             raise RuntimeError(f"{' '.join(words)} exited with {ran.returncode}: {ran.stdout}{ran.stderr}")
         return ran.stdout
@@ -211,13 +231,24 @@ class Hosts:
             )
             subprocess.run(line, stdin=subprocess.DEVNULL, stdout=log, stderr=log, check=True)
 
+    def start_sshd(self, site: Site) -> None:
+        """Lets everybody log in to all hosts, with a key and with the usual check of the host's."""
+        self.run("root", "sh", "-ec", KEYS, "-", *USERS)
+        settings = [f"HostKey {INSIDE}/host_key", "StrictModes no", "UsePAM no", "PidFile none", "LogLevel ERROR"]
+        self.write("sshd_config", "\n".join(settings))
+        for host in ["login", *site.nodes]:
+            self.daemon(host, "/usr/sbin/sshd", "-D", "-e", "-f", f"{INSIDE}/sshd_config")
+        for host in ["login", *site.nodes]:
+            wait_until("sshd answers", lambda host=host: self.attempt("root", "ssh", host, "true").returncode == 0)
+
     def halt(self) -> None:
         try:
             first = os.pidfd_open(self._first_process())
         except FileNotFoundError:
             return
         # Workers remove their cgroups at SIGTERM. These ids are those of the lab's PID namespace.
-        stop = "for pid in $(tac daemons); do kill $pid; tail -f -s 0.1 --pid=$pid /dev/null; done"
+        processes = "$(pgrep -f '[g]rey worker --config') $(tac daemons)"
+        stop = f"for pid in {processes}; do kill $pid; tail -f -s 0.1 --pid=$pid /dev/null; done"
         self.attempt("root", "timeout", "15", "sh", "-c", stop)
         signal.pidfd_send_signal(first, signal.SIGKILL)
         select.select([first], [], [], 60)

@@ -3,7 +3,7 @@
 
 lab.py DIR up slurm [SITE.json]    DIR must be new; it gets the logs, and DIR/home is the shared /home
 lab.py DIR up GREY [SITE.json]     GREY is the path of the binary
-lab.py DIR USER[@HOST] COMMAND...  as ada, bob or root; root's `operator` is `grey` with the operator's token
+lab.py DIR USER[@HOST] COMMAND...  as ada, bob or root, who is Grey's operator
 lab.py DIR down
 """
 
@@ -21,7 +21,7 @@ from hosts import Hosts, Site
 
 def start(hosts: Hosts, system: str, site: Site, shared: dict[str, Path], *, outlives_caller: bool) -> None:
     is_slurm = system == "slurm"
-    hosts.boot(site, shared if is_slurm else {**shared, "bin/grey": Path(system)}, outlives_caller=outlives_caller)
+    hosts.boot(site, shared if is_slurm else {**shared, "client/grey": Path(system)}, outlives_caller=outlives_caller)
     try:
         (real_slurm.start if is_slurm else grey_cluster.start)(hosts, site)
     except BaseException:

@@ -10,13 +10,15 @@ JOB_FIELDS = ["JobName", "ArrayTaskId", "JobState", "ExitCode", "Partition", "Nu
 # Variables that are not compared, as patterns of NAME=VALUE.
 IGNORED = {
     r"GREY_\w+=.*|TRACEPARENT=.*": "Grey's own names",
+    r"(OMP_NUM_THREADS|RAYON_NUM_THREADS|LOKY_MAX_CPU_COUNT|GOMAXPROCS)=\d+": "Grey limits threads, as the manual says",
+    r"BASH_ENV=.*/bash-env": "it keeps Grey's commands in the PATH of a login shell",
     r"(GLOO_SOCKET_IFNAME|NCCL_SOCKET_IFNAME|CUDA_DEVICE_ORDER)=.*": "Grey adds them on purpose, as the manual says",
     r"SLURM_(CONF|WORKING_CLUSTER|NODE_ALIASES|SRUN_COMM_\w+|STEP_LAUNCHER_PORT|PRIO_PROCESS|UMASK|GET_USER_ENV)=.*"
     r"|(SRUN_DEBUG|SLURMD_TRES_BIND)=.*|SLURM_TOPOLOGY_ADDR\w*=.*": "messages between Slurm's own programs",
     r"(OMPI_(?!COMM_WORLD|UNIVERSE)|PMIX_|ORTE_)\w+=.*": "mpirun's ports, keys and directories, new in each run",
     r"(_|SHLVL|OLDPWD)=.*": "the shell's bookkeeping",
     r"SLURM_MEM_PER_CPU=256": "the lab's DefMemPerCPU, which no script has asked for",
-    r"SLURM_JOB_ACCOUNT=lab": "the default account, which Slurm lacks without its database",
+    r"SLURM_JOB_(ACCOUNT=(ada|bob)|QOS=normal)": "defaults that Slurm lacks without its database",
     r"SLURM_JOB_CPUS_PER_NODE_PACK_GROUP_0=.*": "Slurm's internal copy of SLURM_JOB_CPUS_PER_NODE",
 }
 # Variables that must exist on both sides, with any value.
@@ -28,7 +30,7 @@ IGNORED_PATTERN = re.compile("|".join(IGNORED), re.DOTALL)
 ANY_VALUE_PATTERN = re.compile("|".join(ANY_VALUE))
 # Each system words its messages itself. For the same reason, a case's standard error is not compared.
 MESSAGE = re.compile(r"(srun|sbatch|salloc|slurmstepd[\w-]*): ")
-ATTEMPT = r"/run/lab/hosts/[^:]*/attempts/[^:]*"
+ATTEMPT = r"/var/lib/[^:]*/attempts/[^:]*"
 NODE_LIST = re.compile(r"\bn\[([\d,-]+)\]")
 
 

@@ -71,6 +71,7 @@ if TYPE_CHECKING:
         NodeList,
         NodeStatus,
         OutputBlobs,
+        OwnershipSetting,
         PartitionList,
         PartitionSettings,
         PartitionStatus,
@@ -80,6 +81,8 @@ if TYPE_CHECKING:
         PriceLists,
         Producer,
         PruneRequest,
+        Queue,
+        QueueSetting,
         QuotaCaps,
         QuotaLimits,
         QuotaRequest,
@@ -602,6 +605,10 @@ class AsyncClient:
         """Set the widest network of tenants without a setting of their own."""
         return await self._run(self.client.set_network, body)
 
+    async def set_ownership(self, body: OwnershipSetting) -> OwnershipSetting:
+        """Set whether only its owner and the administrators may change a job, in all tenants."""
+        return await self._run(self.client.set_ownership, body)
+
     async def list_partitions(self) -> PartitionList:
         """List the partitions with their definitions."""
         return await self._run(self.client.list_partitions)
@@ -620,6 +627,10 @@ class AsyncClient:
         Omitted times are unchanged.
         """
         return await self._run(self.client.set_preemption, body)
+
+    async def set_queue(self, body: QueueSetting) -> QueueSetting:
+        """Set whether every tenant sees the outlines of all unfinished jobs, and which devices are free."""
+        return await self._run(self.client.set_queue, body)
 
     async def get_default_quota(self) -> QuotaLimits:
         """Get the limits of tenants that have none of their own."""
@@ -852,6 +863,13 @@ class AsyncClient:
         """Find the task that has produced a file."""
         return await self._run(self.client.find_producer, producer, before=before)
 
+    async def get_queue(self, *, from_: str | None = None, others: bool | None = None) -> Queue:
+        """List the outlines of unfinished jobs, oldest first.
+
+        If the queue is public, it has those of all tenants.
+        """
+        return await self._run(self.client.get_queue, from_=from_, others=others)
+
     async def list_reputations(self) -> ReputationList:
         """List how often each worker is checked, and the evidence against it."""
         return await self._run(self.client.list_reputations)
@@ -988,6 +1006,10 @@ class AsyncClient:
     async def set_tenant_owners(self, tenant: str, body: PermittedOwners) -> TenantStatus:
         """Restrict a tenant's tasks to the workers of certain owners."""
         return await self._run(self.client.set_tenant_owners, tenant, body)
+
+    async def set_tenant_ownership(self, tenant: str, body: OwnershipSetting) -> TenantStatus:
+        """Set whether only its owner and the administrators may change a job of a tenant."""
+        return await self._run(self.client.set_tenant_ownership, tenant, body)
 
     async def set_tenant_quota(self, tenant: str, body: QuotaRequest) -> TenantStatus:
         """Change a tenant's quota and weight."""

@@ -53,6 +53,7 @@ if TYPE_CHECKING:
         NodeList,
         NodeStatus,
         OutputBlobs,
+        OwnershipSetting,
         PartitionList,
         PartitionSettings,
         PartitionStatus,
@@ -62,6 +63,8 @@ if TYPE_CHECKING:
         PriceLists,
         Producer,
         PruneRequest,
+        Queue,
+        QueueSetting,
         QuotaCaps,
         QuotaLimits,
         QuotaRequest,
@@ -270,6 +273,10 @@ class Operations:
         """Set the widest network of tenants without a setting of their own."""
         return cast("WidestNetwork", self.request("POST", "/v1/cluster/network", json=body, repeatable=True))
 
+    def set_ownership(self, body: OwnershipSetting) -> OwnershipSetting:
+        """Set whether only its owner and the administrators may change a job, in all tenants."""
+        return cast("OwnershipSetting", self.request("POST", "/v1/cluster/ownership", json=body, repeatable=True))
+
     def list_partitions(self) -> PartitionList:
         """List the partitions with their definitions."""
         return cast("PartitionList", self.request("GET", "/v1/cluster/partitions"))
@@ -291,6 +298,10 @@ class Operations:
         Omitted times are unchanged.
         """
         return cast("Preemption", self.request("POST", "/v1/cluster/preemption", json=body, repeatable=True))
+
+    def set_queue(self, body: QueueSetting) -> QueueSetting:
+        """Set whether every tenant sees the outlines of all unfinished jobs, and which devices are free."""
+        return cast("QueueSetting", self.request("POST", "/v1/cluster/queue", json=body, repeatable=True))
 
     def get_default_quota(self) -> QuotaLimits:
         """Get the limits of tenants that have none of their own."""
@@ -541,6 +552,13 @@ class Operations:
             "Producer", self.request("GET", f"/v1/producers/{quote(producer, safe='')}", query={"before": before})
         )
 
+    def get_queue(self, *, from_: str | None = None, others: bool | None = None) -> Queue:
+        """List the outlines of unfinished jobs, oldest first.
+
+        If the queue is public, it has those of all tenants.
+        """
+        return cast("Queue", self.request("GET", "/v1/queue", query={"from": from_, "others": others}))
+
     def list_reputations(self) -> ReputationList:
         """List how often each worker is checked, and the evidence against it."""
         return cast("ReputationList", self.request("GET", "/v1/reputations"))
@@ -746,6 +764,13 @@ class Operations:
         return cast(
             "TenantStatus",
             self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/owners", json=body, repeatable=True),
+        )
+
+    def set_tenant_ownership(self, tenant: str, body: OwnershipSetting) -> TenantStatus:
+        """Set whether only its owner and the administrators may change a job of a tenant."""
+        return cast(
+            "TenantStatus",
+            self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/ownership", json=body, repeatable=True),
         )
 
     def set_tenant_quota(self, tenant: str, body: QuotaRequest) -> TenantStatus:

@@ -149,6 +149,8 @@ class Options:
     """With True, the call runs only on a worker whose CPU it reserves in full."""
     download_cache: bool | None = None
     """With True, each worker keeps `~/.cache` for your next calls. A call with `cache` gets an empty one."""
+    at_most_once: bool | None = None
+    """With True, the call fails instead of starting again if its worker is lost."""
 
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written."""

@@ -11,6 +11,7 @@ TASK_MEMBERS: dict[str, type] = {
     "allow_empty": bool,
     "api_access": bool,
     "architecture": str,
+    "at_most_once": bool,
     "best_effort_outputs": bool,
     "cache": str,
     "channel": bool,
@@ -139,3 +140,4 @@ if TYPE_CHECKING:
         any_labels: Sequence[Mapping[str, str]] | None
         whole_worker: bool | None
         download_cache: bool | None
+        at_most_once: bool | None

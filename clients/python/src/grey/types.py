@@ -294,6 +294,16 @@ class CancelResponse(TypedDict):
     cancelled: int
 
 
+class Cancellation(TypedDict, total=False):
+    """The facts about a cancelled task."""
+
+    # The name of the token that has cancelled it, if a person did.
+    by: str | None
+    # The Unix user to whom that token was mapped.
+    by_uid: int | None
+    stopped: StoppedAttempt | None
+
+
 class _Capacity(TypedDict):
     # Whether no further worker can join, as in a local cluster.
     fixed: bool
@@ -310,6 +320,10 @@ class Capacity(_Capacity, total=False):
 
     # Whether its tasks may have `api_access`.
     api_access: bool
+    # Whether its tasks may have `at_most_once`.
+    at_most_once: bool
+    # Whether only its owner and the administrators may change a job.
+    enforces_ownership: bool
     # The partitions, sorted by name, including those that only the label `partition` of its workers names.
     partitions: list[PartitionTerms]
     # Whether tasks can have all `constraints`. Until an upgrade from Grey 0.3.0, only `labels`, `tier` and `sandbox`
@@ -404,6 +418,8 @@ class ClusterStatus(_ClusterStatus, total=False):
     backup: BackupStatus | None
     commit_times: CommitTimes | None
     disconnect: DisconnectSetting | None
+    # Whether its own setting lets only the owner of a job and the administrators change it.
+    enforces_ownership: bool
     # The feature level in force, which limits the formats that servers write.
     feature_level: int
     # Number of further servers that can be lost without the loss of a file. Only the leader has it. Absent while no
@@ -425,6 +441,8 @@ class ClusterStatus(_ClusterStatus, total=False):
     preemption: Preemption | None
     # Pressure level of this server's admission control: `normal`, `warning`, `critical` or `blocked`.
     pressure: PressureLevel
+    # Whether every tenant sees the outlines of all unfinished jobs.
+    public_queue: bool
     # The reason why this server refuses new work; absent when it accepts work.
     refusing: str | None
     sampling: SamplingStatus | None
@@ -736,6 +754,10 @@ class EqualWorkers(_EqualWorkers, total=False):
 
     # The architecture of their CPUs, such as `x86_64`.
     architecture: str | None
+    # The devices that tasks have reserved, if the caller may see the jobs of all tenants.
+    held_devices: dict[str, int] | None
+    # The part of the memory that tasks have reserved, if the caller may see the jobs of all tenants.
+    held_memory_bytes: int | None
     # Their owner.
     owner: str | None
     # The names of their partitions, sorted.
@@ -1621,6 +1643,13 @@ class OutvotedTask(TypedDict):
     tenant: str
 
 
+class OwnershipSetting(TypedDict):
+    """The rule for changing the jobs of colleagues."""
+
+    # Whether only its submitter and the administrators may. It is enough that the tenant or the cluster says so.
+    enforced: bool
+
+
 class PartitionList(TypedDict):
     """The partitions of a cluster."""
 
@@ -1822,6 +1851,59 @@ class PruneRequest(TypedDict):
 
     # The `id` of each.
     ids: list[str]
+
+
+class _Queue(TypedDict):
+    # The jobs.
+    jobs: list[QueuedJob]
+
+
+class Queue(_Queue, total=False):
+    """A page of unfinished jobs, oldest first."""
+
+    # The value of `from` for the next page, if there is one.
+    next: str | None
+
+
+class QueueSetting(TypedDict):
+    """The visibility of the queue."""
+
+    # Whether every tenant sees the outlines of all unfinished jobs, and which devices are free.
+    public: bool
+
+
+class _QueuedJob(TypedDict):
+    # Its tasks by state.
+    counts: JobCounts
+    # CPU in thousandths of a core.
+    cpu_millicores: int
+    # The time of its submission, in milliseconds since 1970.
+    created_at_ms: int
+    # The number of devices of each kind.
+    devices: dict[str, int]
+    # The id of its first task.
+    first_task: str
+    # Its id.
+    id: str
+    # Those of its labels that have the size, the partition and the indexes of a job of `sbatch`.
+    labels: dict[str, str]
+    # Memory in bytes.
+    memory_bytes: int
+    # Up to 10,000 of its running tasks.
+    running: list[RunningTask]
+    # Maximum run time of an attempt in milliseconds.
+    timeout_ms: int
+    # The Unix user as whom it runs, or else its submitter.
+    user: str
+    # Its waiting tasks, as up to 1,000 ranges such as `t9..t12`.
+    waiting: list[str]
+
+
+class QueuedJob(_QueuedJob, total=False):
+    """The outline of a job, without its name, commands or files. Resources are those of its first task."""
+
+    # The number of earlier jobs for which it still waits.
+    awaited_jobs: int | None
 
 
 class QuotaCaps(TypedDict):
@@ -2038,6 +2120,17 @@ class RootLoginRequest(TypedDict):
     time_ms: int
     # Lifetime of the token, in milliseconds.
     valid_ms: int
+
+
+class RunningTask(TypedDict):
+    """A task in the queue that runs."""
+
+    # Its id.
+    id: str
+    # The name of its worker.
+    node: str
+    # The time since the start of its attempt, in milliseconds.
+    running_ms: int
 
 
 class _SamplingRequest(TypedDict):
@@ -2326,6 +2419,24 @@ class StageStatus(_StageStatus, total=False):
     completed: int | None
 
 
+class _StoppedAttempt(TypedDict):
+    # Its CPU time in microseconds.
+    cpu_time_us: int
+    # Its run time in microseconds.
+    duration_us: int
+    # Its peak memory in bytes.
+    peak_memory_bytes: int
+    # Its start, in milliseconds since 1970.
+    started_at_ms: int
+
+
+class StoppedAttempt(_StoppedAttempt, total=False):
+    """An attempt that ran when its task was cancelled."""
+
+    # The name of its worker.
+    node: str | None
+
+
 class StorageCheck(TypedDict):
     """The progress and the findings of a check of the stored data."""
 
@@ -2520,6 +2631,8 @@ class TaskRequest(TypedDict, total=False):
     api_access: bool
     # The CPU architecture that the worker must have, such as `x86_64` or `aarch64`.
     architecture: str | None
+    # Whether a lost worker or an expired lease fails the task, instead of starting it again. It excludes `retries`.
+    at_most_once: bool
     # Whether files of `optional_outputs` that cannot be kept are dropped with a note, instead of failing the task. It
     # has no effect beside `outputs`.
     best_effort_outputs: bool
@@ -2773,6 +2886,7 @@ class TaskStatus(_TaskStatus, total=False):
 
     # Whether `kept` is still to come, because the cancelled attempt has not stopped or its files are on their way.
     awaits_files: bool
+    cancellation: Cancellation | None
     disconnected: DisconnectedAttempt | None
     # Names the latest attempt whose last checkpoint did not reach the cluster, and the reason. Lists of tasks do not
     # have it.
@@ -2992,6 +3106,8 @@ class TenantStatus(_TenantStatus, total=False):
     # Its aliases. Requests can use them in any letter case.
     aliases: list[str]
     disconnect: DisconnectSetting | None
+    # Whether its own setting lets only the owner of a job and the administrators change it.
+    enforces_ownership: bool
     # Whether its own setting forbids entering running tasks.
     forbids_entering: bool
     least_isolation: SandboxName | None

@@ -241,6 +241,8 @@ endpoints! {
         "Change the timeout of a task, also while it runs";
     requeue_task(id: &str) = post "/v1/tasks/{id}/requeue", ChangeWork, gives TaskStatus,
         "Stop a running task, and return it to the queue";
+    get_queue() = get "/v1/queue", ReadWork, query QueuePage, gives Queue,
+        "List the outlines of unfinished jobs, oldest first. If the queue is public, it has those of all tenants";
     get_capacity() = get "/v1/capacity", ReadWork, query Tenant, gives Capacity,
         "List the workers that a tenant can use";
     keep_outputs_as_blobs(id: &str) = post "/v1/tasks/{id}/blobs",
@@ -321,6 +323,9 @@ endpoints! {
     set_tenant_entering(name: &str) = post "/v1/tenants/{name}/entering",
         ChangeTenants, takes EnteringSetting, gives TenantStatus, repeat Always,
         "Allow or forbid programs and port connections in a tenant's running tasks";
+    set_tenant_ownership(name: &str) = post "/v1/tenants/{name}/ownership",
+        ChangeTenants, takes OwnershipSetting, gives TenantStatus, repeat Always,
+        "Set whether only its owner and the administrators may change a job of a tenant";
     set_tenant_aliases(name: &str) = post "/v1/tenants/{name}/aliases",
         ChangeTenants, takes TenantAliases, gives TenantStatus, repeat Always,
         "Set the aliases of a tenant";
@@ -469,6 +474,12 @@ endpoints! {
     set_entering() = post "/v1/cluster/entering",
         ChangeNodes, takes EnteringSetting, gives EnteringSetting, repeat Always,
         "Allow or forbid programs and port connections in all running tasks";
+    set_ownership() = post "/v1/cluster/ownership",
+        ChangeNodes, takes OwnershipSetting, gives OwnershipSetting, repeat Always,
+        "Set whether only its owner and the administrators may change a job, in all tenants";
+    set_queue() = post "/v1/cluster/queue",
+        ChangeNodes, takes QueueSetting, gives QueueSetting, repeat Always,
+        "Set whether every tenant sees the outlines of all unfinished jobs, and which devices are free";
     set_preemption() = post "/v1/cluster/preemption",
         ChangeNodes, takes Preemption, gives Preemption, repeat Always,
         "Turn preemption on or off. Omitted times are unchanged";

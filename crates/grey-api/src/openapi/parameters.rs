@@ -49,6 +49,7 @@ pub(crate) fn in_query(path: &str, name: &str) -> Option<Value> {
             json!({ "type": "integer", "minimum": 1, "maximum": 10_000, "default": 10_000 })
         }
         "before" | "from" if of_audit || path.starts_with("/v1/producers") => number(0, None),
+        "from" if path == "/v1/queue" => text("^j(0|[1-9][0-9]*)$"),
         "since_ms" | "until_ms" | "from_ms" => number(0, None),
         "over_ms" => {
             json!({ "type": "integer", "format": "int64", "minimum": 1_000, "maximum": 2_678_400_000_u64, "default": 3_600_000 })
@@ -65,7 +66,7 @@ pub(crate) fn in_query(path: &str, name: &str) -> Option<Value> {
         "after" if path == "/v1/usage/proofs" => text("^[0-9]+\\.[0-9]+$"),
         "after" => number(0, Some(u32::MAX.into())),
         "lines_before" | "jobs_before" => number(0, Some(MAX_BEFORE)),
-        "follow" | "stale" | "commands" => json!({ "type": "boolean", "default": false }),
+        "follow" | "stale" | "commands" | "others" => json!({ "type": "boolean", "default": false }),
         "stream" => one_of("StreamName"),
         "state" if of_jobs => one_of("JobState"),
         "state" => one_of("TaskState"),

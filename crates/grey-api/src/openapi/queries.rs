@@ -60,6 +60,11 @@ queries! {
         since_ms: u64 = "only active jobs, and those that finished from this time on, in milliseconds since 1970",
         search: str = "only the job with this id, and jobs whose name, `command`, submitter or labels contain this text, in any letter case",
     }
+    /// A page of the queue.
+    QueuePage {
+        from: str = "only jobs from this one on",
+        others: bool = "only jobs of tenants that the caller does not belong to",
+    }
     /// A wait for the end of a job or a task.
     Wait {
         wait_ms: u64 = "long poll: respond when it has finished, or after this time in milliseconds, at most 60000",

@@ -37,6 +37,9 @@ use crate::types::jobs::cache::{
 };
 use crate::types::jobs::environments::{EnvironmentList, PruneRequest, StoredEnvironment};
 use crate::types::jobs::overview::{JobTally, JobTimeline, JobWarnings, TallyPart, TimelineSpan};
+use crate::types::jobs::queue::{
+    Cancellation, OwnershipSetting, Queue, QueueSetting, QueuedJob, RunningTask, StoppedAttempt,
+};
 use crate::types::jobs::resources::TaskResources;
 use crate::types::jobs::verification::{
     Contradiction, ContradictionList, SignedResult, SignedResultList, TaskVerification, VerdictCounts,
@@ -185,6 +188,13 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     QuotaLimits,
     DisconnectSetting,
     EnteringSetting,
+    Cancellation,
+    OwnershipSetting,
+    Queue,
+    QueueSetting,
+    QueuedJob,
+    RunningTask,
+    StoppedAttempt,
     PermittedOwners,
     TenantUser,
     TenantUserRequest,

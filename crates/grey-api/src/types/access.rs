@@ -152,6 +152,9 @@ pub struct TenantStatus {
     /// Whether its own setting forbids entering running tasks.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub forbids_entering: bool,
+    /// Whether its own setting lets only the owner of a job and the administrators change it.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub enforces_ownership: bool,
     /// The only owners whose workers run its tasks; all workers if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub owners: Vec<String>,

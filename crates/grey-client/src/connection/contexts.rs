@@ -142,7 +142,7 @@ pub fn check_name(name: &str) -> Result<(), Error> {
 }
 
 /// Replaces a file atomically by one that only this user can read.
-fn write_private(path: &Path, text: &str) -> Result<(), Error> {
+pub fn write_private(path: &Path, text: &str) -> Result<(), Error> {
     let temporary = path.with_added_extension("new");
     let write = || -> std::io::Result<()> {
         if let Some(directory) = path.parent() {

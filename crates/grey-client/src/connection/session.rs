@@ -126,6 +126,14 @@ impl Target {
         })
     }
 
+    /// The name of the context that has chosen the cluster.
+    pub fn context(&self) -> Option<&str> {
+        match self {
+            Target::Remote(remote) => remote.context.as_deref(),
+            Target::Local(_, _) => None,
+        }
+    }
+
     /// The token for a remote cluster.
     pub fn token(&self) -> Option<&str> {
         match self {

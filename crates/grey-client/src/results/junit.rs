@@ -222,6 +222,7 @@ mod tests {
                 awaits_files: false,
                 stopping: false,
                 verification: None,
+                cancellation: None,
                 resources: None,
                 running_ms: None,
                 item: None,

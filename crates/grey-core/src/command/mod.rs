@@ -76,6 +76,8 @@ declare_commands! {
         DeletePartition = 135, since SITE_LEVEL => delete_partition;
         PlanRetention = 137, since MAINTENANCE_LEVEL => plan_retention;
         PruneInputs = 139, since MAINTENANCE_LEVEL => prune_inputs;
+        SetPublicQueue = 141, since LAB_LEVEL => set_public_queue;
+        SetOwnership = 142, since LAB_LEVEL => set_ownership;
     }
     unaudited {
         Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;
@@ -119,6 +121,7 @@ declare_commands! {
         RewindSchedule = 120, since RESILIENCE_LEVEL => rewind_schedule;
         SetTally = 126, since PROJECT_LEVEL => set_tally;
         KeyboardInterrupt = 136, since SHELL_LEVEL => keyboard_interrupt;
+        CancelBy = 140, since LAB_LEVEL => cancel_by;
         ApplyRetentionPlan = 138, since MAINTENANCE_LEVEL => apply_retention_plan;
     }
 }

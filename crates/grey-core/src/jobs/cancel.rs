@@ -1,11 +1,19 @@
 //! Cancels. They are final once committed.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::rows::{Job, Phase};
 use super::transitions::{CANCELLED, End, PENDING, held_count};
-use crate::model::{Ability, Answer, AttemptId, Effect, JobId, Rejection, TaskId, TaskRange, TenantId};
-use crate::state::{Stop, Transaction};
+use crate::model::{
+    Ability, Answer, AttemptId, Cancellation, Canceller, Effect, JobId, Rejection, TaskId, TaskRange,
+    TenantId, limits,
+};
+use crate::state::{Stop, Transaction, refuse};
+
+/// The most cancellations that a group of tasks remembers. Further ones take effect without a name.
+const MAX_CANCELLATIONS: usize = 256;
 
 /// The job or task that a command changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +30,13 @@ pub struct Cancel {
     pub target: Target,
     /// Wall clock of the receiving server, milliseconds since 1970.
     pub wall_ms: u64,
+}
+
+/// A [`Cancel`] that records who has asked for it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CancelBy {
+    pub cancel: Cancel,
+    pub by: Canceller,
 }
 
 /// Cancels a task as Ctrl-C does: its program gets `SIGINT`, and time to save its work until a [`Cancel`] follows.
@@ -55,6 +70,36 @@ impl Transaction<'_> {
     }
 
     pub(crate) fn cancel(&mut self, body: Cancel) -> Result<Answer, Stop> {
+        self.cancel_for(&body, None)
+    }
+
+    pub(crate) fn cancel_by(&mut self, body: CancelBy) -> Result<Answer, Stop> {
+        if body.by.name.len() > limits::NAME_BYTES {
+            return refuse("by", "is too long", limits::NAME_BYTES as u64);
+        }
+        self.cancel_for(&body.cancel, Some(&body.by))
+    }
+
+    fn note_canceller(&mut self, tasks: TaskRange, by: &Canceller) {
+        let begin = self.rows.base.group_of(tasks.first).map_or(tasks.first, |(first, _)| first);
+        for first in Vec::from_iter(self.rows.base.groups.range(begin..tasks.end()).map(|(first, _)| *first))
+        {
+            let Some(spec) = self.rows.specs.get_mut(&first) else { continue };
+            let mut all = spec.options.cancellations.as_deref().unwrap_or_default().to_vec();
+            let adjoins = |last: &mut Cancellation| {
+                last.by == *by && (last.tasks.end() == tasks.first || tasks.end() == last.tasks.first)
+            };
+            let joined = all.pop_if(adjoins).and_then(|last| {
+                TaskRange::between(last.tasks.first.min(tasks.first), last.tasks.end().max(tasks.end()))
+            });
+            if all.len() < MAX_CANCELLATIONS {
+                all.push(Cancellation { tasks: joined.unwrap_or(tasks), by: by.clone() });
+                Arc::make_mut(spec).options.cancellations = Some(all.into());
+            }
+        }
+    }
+
+    fn cancel_for(&mut self, body: &Cancel, by: Option<&Canceller>) -> Result<Answer, Stop> {
         let (job, row, tasks) = self.target(body.tenant, body.target)?;
         self.rows.meta.wall_ms = body.wall_ms;
         #[cfg(feature = "mutants")]
@@ -62,6 +107,9 @@ impl Transaction<'_> {
             return Ok(Answer::Cancelled { cancelled: u64::from(tasks.count), already_ended: 0 });
         }
         let cancelled = self.cancel_tasks(job, &row, tasks)?;
+        if let Some(by) = by.filter(|_| cancelled > 0) {
+            self.note_canceller(tasks, by);
+        }
         self.event_cancelled(job, cancelled);
         self.end_job_if_done(job, row.info.created_at_ms)?;
         Ok(Answer::Cancelled {

@@ -163,8 +163,21 @@ impl Transaction<'_> {
             return Ok(());
         }
         let is_victim = self.interruption_of(attempt).is_some_and(|order| order.is_preemption());
-        let setback = if is_victim || was_fetching { Setback::Returned } else { Setback::Lost };
+        // A worker starts an attempt when its inputs have arrived, also without contact.
+        let setback = match (is_victim, was_fetching) {
+            (true, _) => Setback::Returned,
+            (_, true) => self.return_of_started(live.group),
+            _ => Setback::Lost,
+        };
         self.after_attempt((job, attempt), &live, outcome, Some((setback, waiting)))
+    }
+
+    /// The setback of an attempt that may have started, and has ended through no fault of its task.
+    pub(crate) fn return_of_started(&self, group: TaskId) -> Setback {
+        match self.rows.specs.get(&group).and_then(|spec| spec.options.at_most_once) {
+            Some(()) => Setback::Lost,
+            None => Setback::Returned,
+        }
     }
 
     /// Moves on the task of an attempt that is released. After a setback it waits in the given phase, unless it has no

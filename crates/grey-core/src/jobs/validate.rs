@@ -239,13 +239,11 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     if spec.options.cached_tasks.is_some() {
         return refuse("cache", "has a result, which only the cluster may set", 0);
     }
-    let has_note = spec.options.was_empty.or(spec.options.retimed).is_some()
-        || spec.options.entered.is_some()
-        || spec.options.worker_name.is_some()
-        || spec.options.tally.is_some()
-        || spec.options.user.is_some();
-    if spec.is_of_one_attempt() || spec.options.gang_end.is_some() || has_note {
+    if spec.is_of_one_attempt() || spec.options.gang_end.is_some() || has_note(&spec.options) {
         return refuse("options", "have a value that only the cluster sets", 0);
+    }
+    if spec.options.at_most_once.is_some() && (spec.retries.failure, spec.retries.infrastructure) != (0, 0) {
+        return refuse("at_most_once", "cannot be combined with `retries`; leave one out", 0);
     }
     if spec.options.api_access.is_some()
         && (spec.options.cache.is_some() || spec.options.reexecutions.is_some())
@@ -266,6 +264,16 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
         return refuse("network", "is both `internet` and `host`", 0);
     }
     spec.options.limits.map_or(Ok(()), |caps| caps.check())
+}
+
+/// Whether the options have a fact that the cluster notes about a task.
+fn has_note(options: &TaskOptions) -> bool {
+    options.was_empty.or(options.retimed).is_some()
+        || options.entered.is_some()
+        || options.worker_name.is_some()
+        || options.tally.is_some()
+        || options.cancellations.is_some()
+        || options.user.is_some()
 }
 
 /// Checks the inputs that have no digest in a proof.

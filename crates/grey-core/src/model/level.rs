@@ -182,3 +182,6 @@ pub const SHELL_LEVEL: u16 = OPEN_LEVEL;
 
 /// Introduces planned retention times, and any number of deleted jobs.
 pub const MAINTENANCE_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces tasks that run at most once, the names of those who cancel, the public queue, and the ownership of jobs.
+pub const LAB_LEVEL: u16 = OPEN_LEVEL;

@@ -171,6 +171,10 @@ declare::declare_state! {
         gang_names: Table<TaskId, Arc<[Arc<str>]>> = 102;
         /// The time at which each input was pruned.
         pruned: KeyedTable<Digest, u64> = 103;
+        /// Only the cluster has a row, with the number 0.
+        public_queue: Table<TenantId, bool> = 104;
+        /// The tenants in which only its owner may change a job. Number 0 is the cluster.
+        ownership: Table<TenantId, bool> = 105;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

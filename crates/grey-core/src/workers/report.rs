@@ -332,7 +332,11 @@ impl Transaction<'_> {
         } else if (result.is_lease_expiry() && !self.old_rules().blames_expired_leases())
             || (result.is_return() && !self.old_rules().blames_transfers())
         {
-            (Ran::Not, returned)
+            let has_started = duration_us > 0 || matches!(live.phase, Phase::Running { .. });
+            (
+                Ran::Not,
+                if has_started { Some((self.return_of_started(live.group), Phase::Ready)) } else { returned },
+            )
         } else {
             self.executor_ended(worker, executor, live, outcome)?;
             if outcome == Outcome::Infrastructure {

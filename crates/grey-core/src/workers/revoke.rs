@@ -54,8 +54,14 @@ impl Transaction<'_> {
             self.release(worker, attempt.task, live.group, self.ran_in_vain(&live))?;
             let (job, _) = self.job_and_tenant(live.group)?;
             // Only a worker that leaves returns a started attempt.
-            if matches!(live.phase, Phase::Running { .. }) || self.is_gang(live.group) {
-                self.after_attempt((job, attempt), &live, None, Some((Setback::Returned, Phase::Ready)))?;
+            let has_started = matches!(live.phase, Phase::Running { .. });
+            if has_started || self.is_gang(live.group) {
+                let setback =
+                    if has_started { self.return_of_started(live.group) } else { Setback::Returned };
+                self.after_attempt((job, attempt), &live, None, Some((setback, Phase::Ready)))?;
+                if setback == Setback::Lost {
+                    self.end_jobs_after_loss([job].into())?;
+                }
             } else {
                 self.wait_again(attempt.task, live.group, ASSIGNED, |live| live.phase = Phase::Ready)?;
             }

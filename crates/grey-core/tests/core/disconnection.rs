@@ -207,6 +207,31 @@ fn attempts_that_end_while_the_servers_are_away_use_no_retry() {
 }
 
 #[test]
+fn task_that_runs_at_most_once_fails_however_its_started_attempt_is_lost() {
+    let expire: fn(&mut State) = |state| {
+        let mut run = finished(TaskRange::single(ATTEMPT.task), ATTEMPT.epoch, Outcome::Infrastructure);
+        run.result.message = "the worker's lease expired".to_owned();
+        let ended = report(state, WORKER, vec![], vec![run]);
+        applied(state, Command::Report(ended)).answer.unwrap();
+    };
+    let leave: fn(&mut State) = |state| {
+        let revoked = grey_core::Revoked { worker: WORKER, incarnation: 1, attempts: vec![ATTEMPT] };
+        applied(state, Command::Revoked(revoked)).answer.unwrap();
+    };
+    let reboot: fn(&mut State) = |state| drop(register(state, (2, 1), &[], &[Ability::Successor]));
+    for (name, end) in [("expire", expire), ("leave", leave), ("reboot", reboot), ("lose", lose)] {
+        let mut state = founded_at_newest().0;
+        register(&mut state, (1, 1), &[], &[]);
+        let mut once = spec("a");
+        once.options.at_most_once = Some(());
+        assert!(applied(&mut state, Command::Submit(submit(vec![(once.clone(), 1)]))).answer.is_err());
+        start(&mut state, TaskSpec { retries: grey_core::Retries { failure: 0, infrastructure: 0 }, ..once });
+        end(&mut state);
+        assert_eq!(phase(&state, 1), None, "{name}");
+    }
+}
+
+#[test]
 fn result_uses_a_retry_by_its_notes_and_only_without_them_by_its_words() {
     let of = |kind| Some(vec![Note::new(kind, "other words")]);
     for (message, notes, is_spared) in [

@@ -42,6 +42,8 @@ const OPTIONS: TaskOptions = TaskOptions {
     input_times: None,
     list_changes: None,
     best_effort_outputs: None,
+    at_most_once: None,
+    cancellations: None,
     placement: None,
     worker_name: None,
     gang_names: None,
@@ -315,7 +317,7 @@ fn published_options_keep_their_form() {
         Abilities::for_all_options().numbers(),
         [
             1, 2, 5, 6, 8, 9, 13, 14, 20, 22, 23, 24, 27, 28, 31, 32, 33, 34, 35, 36, 42, 43, 44, 45, 46, 47,
-            50, 53, 54, 68, 76, 90, 256, 257, 258, 259, 260, 264, 268, 270, 271, 280, 281, 282, 283
+            50, 53, 54, 68, 76, 90, 256, 257, 258, 259, 260, 264, 268, 270, 271, 280, 281, 282, 283, 284
         ]
     );
     assert_eq!(OPTIONS.required().iter().collect::<Vec<_>>(), [("stop_grace_ms", Ability::StopGrace)]);

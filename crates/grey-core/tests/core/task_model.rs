@@ -77,7 +77,6 @@ const WARNING: TimeoutWarning = TimeoutWarning::DEFAULT;
 fn cases() -> Vec<Case> {
     let (text, digest, set) = (|| "x".to_owned(), Digest([7; 32]), Some(()));
     let directory = DirectoryReference { digest, files: 1, size_bytes: 1, index: blob(1, 1) };
-    let mount = TaskMount { name: text(), place: None, writable: false };
     let mut part = ArrayPart::default();
     part.push(0, 5);
     cases! {
@@ -106,7 +105,7 @@ fn cases() -> Vec<Case> {
         directories = Some(vec![InputDirectory { path: text(), content: directory }]) => Miss, Keeps;
         trees = Some(vec![TaskTree { place: "/".to_owned(), blob: blob(1, 1) }]) => Miss, Keeps;
         environment_layers = Some(vec![blob(1, 1)]) => Miss, Keeps;
-        mounts = Some(TaskMounts { tenant: text(), mounts: vec![mount] }) => Miss, Keeps;
+        mounts = Some(TaskMounts { tenant: text(), mounts: vec![TaskMount { name: text(), place: None, writable: false }] }) => Miss, Keeps;
         internet = set => Miss, Keeps;
         host_network = set => Miss, Keeps;
         secrets = Some(TaskSecrets { variables: vec![text()], files: Vec::new() }) => Miss, Keeps;
@@ -145,6 +144,7 @@ fn cases() -> Vec<Case> {
         stop_grace_ms = Some(1) => Hit, Keeps;
         disconnect_ms = Some(1) => Hit, Keeps;
         requeue = set => Hit, Keeps;
+        at_most_once = set => Hit, Keeps;
         resume = set => Hit, Keeps;
         allow_empty = set => Hit, Keeps;
         keep_going = set => Hit, Keeps;
@@ -171,6 +171,7 @@ fn cases() -> Vec<Case> {
         cached_tasks = Some(1) => Hit, Drops;
         was_empty = set => Hit, Drops;
         retimed = set => Hit, Drops;
+        cancellations = Some([].into()) => Hit, Drops;
         tally = Some(Box::default()) => Hit, Drops;
         partial_rerun = Some(grey_core::PartialRerun { of: JobId(1), lacks_tasks: true }) => Hit, Drops;
         // An attempt. One that began with a checkpoint had another input.

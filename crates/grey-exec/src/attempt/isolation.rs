@@ -7,7 +7,7 @@ use grey_core::{Outcome, UnixUser};
 
 use super::limits::Capped;
 use super::{Ground, NotStarted};
-use crate::protocol::plan::Plan;
+use crate::protocol::plan::{Allotment, Plan};
 use crate::sandbox::network::spec::Network;
 use crate::sandbox::prepare::{Confined, Sees, show_account};
 use crate::sandbox::private_root::{SHARED_MEMORY, TEMPORARY_FILES};
@@ -28,6 +28,12 @@ pub(super) fn cap<'a>(
         .reserve(&execution.spec, named)
         .map_err(|error| NotStarted::failed("the attempt's cgroup cannot be prepared", error))?;
     plan.resource_caps = Some(resource_caps.clone());
+    plan.allotment = limits.core_locks.clone().map(|core_locks| Allotment {
+        core_locks,
+        millicores: execution.spec.resources.cpu_millicores.max(named.cpu_millicores.unwrap_or(0)),
+        turn: execution.attempt.task.0 as u32,
+        hidden_nodes: execution.surroundings.hidden_nodes.clone(),
+    });
     Ok(Some(Capped::new(limits, resource_caps)))
 }
 

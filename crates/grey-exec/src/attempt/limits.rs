@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::fd::BorrowedFd;
+use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -53,11 +54,18 @@ pub(crate) struct Limits {
     resources: Resources,
     /// Held during a measurement of many files, so that many tasks together do not slow down the disk.
     measuring: Mutex<()>,
+    /// The directory with the locks of cores, if tasks are kept to their own cores and devices.
+    pub(crate) core_locks: Option<PathBuf>,
 }
 
 impl Limits {
-    pub(crate) fn new(groups: Groups, defaults: TaskLimits, resources: Resources) -> Limits {
-        Limits { groups, defaults, resources, measuring: Mutex::default() }
+    pub(crate) fn new(
+        groups: Groups,
+        defaults: TaskLimits,
+        resources: Resources,
+        core_locks: Option<PathBuf>,
+    ) -> Limits {
+        Limits { groups, defaults, resources, measuring: Mutex::default(), core_locks }
     }
 
     pub(crate) fn groups(&self) -> &Groups {

@@ -40,6 +40,7 @@ pub(crate) fn plan(
         environment: environment(execution, &directory.path),
         is_watched: false,
         has_channel: false,
+        allotment: None,
         login: None,
         layers: crate::environment::on_machine(execution),
         workdir: spec.options.workdir.as_ref().map(Into::into),

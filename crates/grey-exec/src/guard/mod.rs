@@ -1,6 +1,7 @@
 //! The guard of one attempt. The shim forks it. It isolates the task and supervises it. In a pid namespace, it is the
 //! first process.
 
+mod allotment;
 pub(crate) mod enter_sandbox;
 mod exec;
 mod inspect;
@@ -156,6 +157,8 @@ fn guard(
     // The lock shows the next worker that this attempt may still have processes.
     let _lock =
         if plan.probe { None } else { Some(lock(&plan.directory).map_err(Failure::at(Stage::Process))?) };
+    let _cores =
+        plan.allotment.as_ref().map(allotment::take_cores).transpose().map_err(Failure::at(Stage::Fence))?;
     lay_inputs(channel, &plan)?;
     if fence == Fence::Namespaces && !plan.probe {
         Layers::of(&plan.directory).mount(thread, plan.propagation()).map_err(Failure::at(Stage::Process))?;
@@ -309,6 +312,7 @@ fn raise_fence(thread: &SingleThread, fence: Fence, plan: &Plan) -> io::Result<O
     // Without this, a mount for the task would appear on the machine.
     rustix::mount::mount_change("/", plan.propagation() | MountPropagationFlags::REC)?;
     plan.layers.iter().try_for_each(|layer| crate::environment::protect(layer))?;
+    plan.allotment.iter().try_for_each(|own| allotment::hide(&own.hidden_nodes))?;
     plan.login.iter().try_for_each(passage::open)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     // A container may forbid it. The task then sees the worker's `/proc`, and its processes are still killed together.

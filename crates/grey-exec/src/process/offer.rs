@@ -68,7 +68,10 @@ pub(super) fn abilities(
         Ability::Internet => matches!(internet.get(), Some(Ok(()))),
         Ability::HostNetwork => shim_client.takes_networks(),
         Ability::Trees => matches!(images.get(), Some(Ok(()))),
-        Ability::Limits => shim_client.takes_limits() && limits.is_ok(),
+        Ability::Limits => {
+            let is_known = |limits: &Limits| limits.core_locks.is_none() || shim_client.takes_allotments();
+            shim_client.takes_limits() && limits.as_ref().is_ok_and(is_known)
+        }
         Ability::Secrets | Ability::ApiAccess => shim_client.takes_secrets(),
         Ability::ArrayPart => true,
         Ability::DownloadCache => shim_client.takes_mounts(),

@@ -197,6 +197,8 @@ pub(crate) const USERS_TAG: u8 = b'u';
 pub(crate) const ENVIRONMENT_TAG: u8 = b'e';
 /// Listed by a shim whose guards run a task as a mapped user.
 pub(crate) const LOGIN_TAG: u8 = b'r';
+/// Listed by a shim whose guards keep a task to its own cores and devices.
+pub(crate) const ALLOTMENT_TAG: u8 = b'a';
 
 /// Tags of the messages that this version's shim accepts beyond those of [`PROTOCOL`]. The shim lists them in a file
 /// that it sends with its first message. A shim that sends no file accepts none.
@@ -223,6 +225,7 @@ pub(crate) const ADDED_TAGS: &[u8] = &[
     ENVIRONMENT_TAG,
     LOGIN_TAG,
     INTERRUPT_TAG,
+    ALLOTMENT_TAG,
 ];
 
 struct Writer(Vec<u8>);

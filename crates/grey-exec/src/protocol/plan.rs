@@ -12,7 +12,7 @@ use grey_core::UnixUser;
 use rustix::mount::MountPropagationFlags;
 
 use crate::cgroup::{Caps, Counters, Group};
-use crate::encoding::{path, put, put_length, take, take_byte, take_list, take_u64};
+use crate::encoding::{path, put, put_length, take, take_byte, take_list, take_u32, take_u64};
 use crate::os::fence::Fence;
 use crate::os::system::Consumed;
 use crate::sandbox::network::spec::Network;
@@ -47,6 +47,8 @@ const CHANNEL_MARK: [u8; 4] = [0xfc; 4];
 const LAYERS_MARK: [u8; 4] = [0xf0; 4];
 /// Precedes the mapped user of a plan, before [`LAYERS_MARK`].
 const LOGIN_MARK: [u8; 4] = [0xef; 4];
+/// Precedes the allotment of a plan, before [`LOGIN_MARK`].
+const ALLOTMENT_MARK: [u8; 4] = [0xee; 4];
 /// With the number of a signal added, asks a guard whose task runs to send it to the main process.
 pub(crate) const CONTROL_SIGNAL: u8 = 0x80;
 /// Asks a guard whose task runs for another program inside of the attempt, with its descriptors. Only for a shim that
@@ -130,6 +132,37 @@ impl ResourceCaps {
     }
 }
 
+/// The part of the machine to which an attempt is kept.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Allotment {
+    /// The directory with a lock file for each core.
+    pub(crate) core_locks: PathBuf,
+    pub(crate) millicores: u64,
+    /// Spreads the attempts that have to share cores.
+    pub(crate) turn: u32,
+    /// The device nodes of other attempts.
+    pub(crate) hidden_nodes: Vec<PathBuf>,
+}
+
+impl Allotment {
+    fn encode(&self, bytes: &mut Vec<u8>) {
+        put(bytes, self.core_locks.as_os_str().as_bytes());
+        bytes.extend_from_slice(&self.millicores.to_le_bytes());
+        bytes.extend_from_slice(&self.turn.to_le_bytes());
+        put_length(bytes, self.hidden_nodes.len());
+        self.hidden_nodes.iter().for_each(|node| put(bytes, node.as_os_str().as_bytes()));
+    }
+
+    fn decode(rest: &mut &[u8]) -> Option<Allotment> {
+        Some(Allotment {
+            core_locks: path(take(rest)?),
+            millicores: take_u64(rest)?,
+            turn: take_u32(rest)?,
+            hidden_nodes: take_list(rest, |rest| take(rest).map(path))?,
+        })
+    }
+}
+
 /// The guard's instructions for one attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Plan {
@@ -145,6 +178,8 @@ pub(crate) struct Plan {
     pub(crate) command: Vec<Vec<u8>>,
     /// The whole environment, each `NAME=value`.
     pub(crate) environment: Vec<Vec<u8>>,
+    /// Shims that do not list [`crate::protocol::message::ALLOTMENT_TAG`] refuse it.
+    pub(crate) allotment: Option<Allotment>,
     /// The mapped user of the task. Shims that do not list [`crate::protocol::message::LOGIN_TAG`] refuse it.
     pub(crate) login: Option<Login>,
     /// The layers of the task's environment below the isolation level `full`, without symlinks in their paths. Shims
@@ -186,6 +221,10 @@ impl Plan {
         for list in [&self.command, &self.environment] {
             put_length(&mut bytes, list.len());
             list.iter().for_each(|item| put(&mut bytes, item));
+        }
+        if let Some(allotment) = &self.allotment {
+            bytes.extend_from_slice(&ALLOTMENT_MARK);
+            allotment.encode(&mut bytes);
         }
         if let Some(login) = &self.login {
             bytes.extend_from_slice(&LOGIN_MARK);
@@ -244,6 +283,13 @@ impl Plan {
         })?;
         let command = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
         let environment = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
+        let allotment = match rest.strip_prefix(&ALLOTMENT_MARK) {
+            None => None,
+            Some(named) => {
+                rest = named;
+                Some(Allotment::decode(&mut rest)?)
+            }
+        };
         let login = match rest.strip_prefix(&LOGIN_MARK) {
             None => None,
             Some(named) => {
@@ -291,6 +337,7 @@ impl Plan {
             inputs,
             command,
             environment,
+            allotment,
             login,
             layers,
             is_watched,
@@ -475,6 +522,7 @@ mod tests {
 
     fn plan() -> Plan {
         Plan {
+            allotment: None,
             login: None,
             layers: Vec::new(),
             is_watched: false,

@@ -147,6 +147,10 @@ impl ShimClient {
         self.added_tags().contains(&IMAGES_TAG)
     }
 
+    pub(crate) fn takes_allotments(&self) -> bool {
+        self.added_tags().contains(&crate::protocol::message::ALLOTMENT_TAG)
+    }
+
     /// Whether the shim's guards give tasks device nodes.
     pub(crate) fn takes_devices(&self) -> bool {
         self.added_tags().contains(&DEVICES_TAG)

@@ -79,7 +79,10 @@ pub fn run_worker(
 ) -> Result<(), NodeError> {
     crate::startup::signals::exit_until_started()?;
     let deadline = config.deadline.map(|time| Instant::now() + time);
-    let offered = offer(&config.labels, &config.devices, config.finds_cards)?;
+    let mut offered = offer(&config.labels, &config.devices, config.finds_cards)?;
+    if config.confines {
+        offered.confine(&config.cdi_dirs)?;
+    }
     validate::worker(&grey_node::config::all_labels(&config.mounts, &offered.labels), &offered.devices)
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
     let directory = config.data_dir.as_path();
@@ -147,6 +150,7 @@ async fn start_executors(
         );
     }
     options.least_isolation = config.least_isolation;
+    options.confines = config.confines;
     options.shim_socket = Some(config.data_dir.join(SHIM_SOCKET_FILE));
     options.default_limits = config.default_limits;
     options.network = NetworkOptions {

@@ -41,13 +41,13 @@ fn devices(kind: &WorkerDevices) -> (String, DeviceStatus) {
     (kind.name.clone(), DeviceStatus { count: kind.count, asked_for: kind.charged })
 }
 
-/// The number of tenants that share workers without the level `full`.
+/// The number of tenants that share workers without the level `full`, and without Unix users of their own.
 fn unisolated_tenants(state: &grey_core::State) -> Option<u64> {
     // The tenant `system` is the cluster's own.
     let tenants = || state.tenants().iter().filter(|(_, tenant)| *tenant.name != *"system");
     let below = |tenant: &TenantId| state.least_isolation(*tenant) < SandboxLevel::Full;
     let count = tenants().filter(|(tenant, _)| below(tenant)).count() as u64;
-    Some(count).filter(|count| *count > 0 && tenants().nth(1).is_some())
+    Some(count).filter(|count| *count > 0 && tenants().nth(1).is_some() && !state.requires_users())
 }
 
 fn worker_status(state: &grey_core::State, id: WorkerId, worker: &Worker) -> WorkerStatus {
@@ -128,6 +128,8 @@ pub(crate) async fn status(node: &Node, scope: Scope, stale: bool) -> Result<Clu
             widest_network: state.network_setting(None).map(|widest| widest.name().to_owned()),
             disconnect: grey_server::views::disconnect::setting(state, None),
             forbids_entering: state.forbids_entering(None),
+            enforces_ownership: state.enforces_ownership(None),
+            public_queue: state.has_public_queue(),
             preemption: Some(sharing::preemption(state.preemption())).filter(|setting| setting.on),
             guarantee_warning: sharing::guarantee_warning(state),
             sampling: Some(sampling_status(state)).filter(|status| status.on || status.suspected > 0),

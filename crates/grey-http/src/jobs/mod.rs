@@ -5,6 +5,7 @@ pub(crate) mod content;
 pub(crate) mod environments;
 pub(crate) mod events;
 mod filter;
+pub(crate) mod queue;
 pub(crate) mod rerun;
 mod rerun_selection;
 mod rerun_stages;
@@ -27,7 +28,9 @@ use grey_api::{
     CancelResponse, ErrorCode, JobList, JobState, Problem, TaskList, TaskState, TaskStatus, TimeoutChanged,
     TimeoutRequest, WaitingTasks,
 };
-use grey_core::{Answer, Cancel, ChangeTimeout, Command, JobId, Target, TaskId, TenantId};
+use grey_core::{
+    Answer, Cancel, CancelBy, ChangeTimeout, Command, JobId, LAB_LEVEL, Target, TaskId, TaskRange, TenantId,
+};
 use grey_node::clock::wall_ms;
 use grey_server::auth::{Principal, Scope};
 use grey_server::history::reports::LastReport;
@@ -124,10 +127,12 @@ pub(crate) async fn waiting(
         // This fails if the job is unknown.
         views::job(&node, id).await?;
     }
-    let [tasks, stopping] = ranges.unwrap_or_default().map(|ranges| {
-        ranges.iter().map(|range| format!("{}..{}", range.first, TaskId(range.end().0 - 1))).collect()
-    });
+    let [tasks, stopping] = ranges.unwrap_or_default().map(|ranges| ranges.iter().map(range_text).collect());
     json(&WaitingTasks { tasks, stopping })
+}
+
+fn range_text(range: &TaskRange) -> String {
+    format!("{}..{}", range.first, TaskId(range.end().0 - 1))
 }
 
 /// The request's `state` of tasks.
@@ -178,6 +183,7 @@ pub(crate) async fn task_page(
 /// `POST /v1/jobs/{id}/cancel`.
 pub(crate) async fn cancel(
     State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let id: JobId = value("id", &id)?;
@@ -187,8 +193,24 @@ pub(crate) async fn cancel(
         let already_ended = u64::from(job.tasks);
         return json(&CancelResponse { cancelled: 0, already_ended });
     };
-    propose_cancel(&node, Command::Cancel(Cancel { tenant, target: Target::Job(id), wall_ms: wall_ms() }))
-        .await
+    propose_cancel(&node, cancel_command(&node, &principal, tenant, Target::Job(id))).await
+}
+
+/// A cancel that records its sender, if the cluster can.
+pub(crate) fn cancel_command(
+    node: &Node,
+    principal: &Principal,
+    tenant: TenantId,
+    target: Target,
+) -> Command {
+    let cancel = Cancel { tenant, target, wall_ms: wall_ms() };
+    match node.membership().feature_level >= LAB_LEVEL {
+        true => Command::CancelBy(CancelBy {
+            cancel,
+            by: grey_server::submission::ownership::canceller(node, principal),
+        }),
+        false => Command::Cancel(cancel),
+    }
 }
 
 /// `POST /v1/jobs/{id}/timeout`.

@@ -448,7 +448,9 @@ async fn must_own(
     };
     *principal = core::mem::replace(principal, Principal::Nobody).acting_for(owner);
     match owner {
-        Some(tenant) if principal.scope().has(tenant) => Ok(()),
+        Some(tenant) if principal.scope().has(tenant) => {
+            grey_server::submission::ownership::may_change(node, principal, endpoint, shown).await
+        }
         Some(_) => {
             // The client learns nothing about the other tenant, but the audit log does.
             let requester = facts.requester(principal);

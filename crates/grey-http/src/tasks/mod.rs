@@ -26,8 +26,7 @@ use grey_api::{
     CancelResponse, ErrorCode, ExecutionKey, Problem, RetriesRequest, TaskExplanation, TaskResources,
 };
 use grey_core::{
-    Cancel, Command, Content, KeyboardInterrupt, Requeue, StatementVersion, Target, TaskId, TaskSpec,
-    TenantId,
+    Command, Content, KeyboardInterrupt, Requeue, StatementVersion, Target, TaskId, TaskSpec, TenantId,
 };
 use grey_node::blobs::BlobsError;
 use grey_node::clock::wall_ms;
@@ -44,7 +43,7 @@ use grey_server::views;
 use grey_server::views::task_item::TaskItems;
 use grey_server::views::verdicts;
 
-use super::jobs::{change_timeout, has_ended, propose_cancel, task_page, task_state};
+use super::jobs::{cancel_command, change_timeout, has_ended, propose_cancel, task_page, task_state};
 use super::query::{Parameters, page, wait};
 use super::reply::{Refusal, json, parse, typed, value, whole};
 
@@ -293,10 +292,10 @@ pub(crate) async fn exec_key(
 /// `POST /v1/tasks/{id}/cancel`.
 pub(crate) async fn cancel(
     State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
-    let cancel =
-        |tenant, task| Command::Cancel(Cancel { tenant, target: Target::Task(task), wall_ms: wall_ms() });
+    let cancel = |tenant, task| cancel_command(&node, &principal, tenant, Target::Task(task));
     cancel_by(&node, value("id", &id)?, cancel).await
 }
 
@@ -313,7 +312,7 @@ pub(crate) async fn interrupt(
 async fn cancel_by(
     node: &Node,
     task: TaskId,
-    command: fn(TenantId, TaskId) -> Command,
+    command: impl Fn(TenantId, TaskId) -> Command,
 ) -> Result<Response, Refusal> {
     let facts = views::facts(node, task).await?;
     if views::task_status(node, &facts, &mut LastReport::default())?.ended() && !facts.is_stopping() {

@@ -1,4 +1,4 @@
-//! The workers that a tenant can use. The answer says nothing about other tenants.
+//! The workers that a tenant can use. The answer names no other tenant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use grey_api::{Capacity, EqualWorkers, PartitionTerms};
-use grey_core::{Partition, Presence, SandboxLevel, TaskNetwork, Worker};
+use grey_core::{Partition, Presence, SandboxLevel, TaskNetwork, Worker, WorkerDevices};
 use grey_server::auth;
 use grey_server::auth::Principal;
 use grey_server::node::Node;
@@ -18,7 +18,10 @@ use crate::reply::{Refusal, json};
 /// Grey's own labels begin with this. Those of mounts name tenants.
 const OWN_LABELS: &str = "grey.";
 
-fn without_name(worker: &Worker) -> EqualWorkers {
+fn without_name(worker: &Worker, sees_all_jobs: bool) -> EqualWorkers {
+    let held = |kind: &WorkerDevices| {
+        (kind.name.clone(), kind.count.min(kind.charged.try_into().unwrap_or(u32::MAX)))
+    };
     EqualWorkers {
         names: Vec::new(),
         present: worker.presence == Presence::Present,
@@ -28,6 +31,9 @@ fn without_name(worker: &Worker) -> EqualWorkers {
         architecture: worker.architecture().and_then(|own| own.name()).map(str::to_owned),
         memory_bytes: worker.capacity.memory_bytes,
         devices: worker.devices.iter().map(|kind| (kind.name.clone(), kind.count)).collect(),
+        held_memory_bytes: sees_all_jobs
+            .then(|| worker.charged.memory_bytes.min(worker.capacity.memory_bytes)),
+        held_devices: sees_all_jobs.then(|| worker.devices.iter().map(held).collect()),
         sandbox: Some(worker.isolation().name().to_owned()),
         owner: worker.owner().map(str::to_owned),
         partitions: BTreeSet::from_iter(worker.partitions()).into_iter().map(str::to_owned).collect(),
@@ -62,11 +68,12 @@ pub(crate) async fn show(
     let named = query.get("tenant").map(String::as_str);
     let (user, _) = auth::submitter_and_suspension(&node.membership(), &principal, named)?;
     let tenant = user.id;
+    let sees_all_jobs = node.membership().has_public_queue || principal.scope() == auth::Scope::All;
     let read = node.control.read_linearizable(move |replica| {
         let (state, mut groups) = (replica.state(), BTreeMap::<EqualWorkers, Vec<String>>::new());
         for (id, worker) in state.workers().iter() {
             if state.serves(*id, tenant) {
-                groups.entry(without_name(worker)).or_default().push(worker.name.to_string());
+                groups.entry(without_name(worker, sees_all_jobs)).or_default().push(worker.name.to_string());
             }
         }
         (groups, state.widest_network(tenant))
@@ -79,6 +86,8 @@ pub(crate) async fn show(
         placement: node.membership().feature_level >= grey_core::SITE_LEVEL,
         partitions: partitions(&node.membership().partitions, groups.keys()),
         api_access: node.membership().feature_level >= grey_core::SITE_LEVEL,
+        at_most_once: node.membership().feature_level >= grey_core::LAB_LEVEL,
+        enforces_ownership: node.membership().enforces_ownership(tenant),
         sandbox: Some(user.least_isolation.name().to_owned()),
         host_network: user.least_isolation < SandboxLevel::Full || widest == TaskNetwork::Host,
         workers: groups.into_iter().map(|(equal, names)| EqualWorkers { names, ..equal }).collect(),

@@ -73,6 +73,7 @@ fn status(
         widest_network: state.network_setting(Some(id)).map(|widest| widest.name().to_owned()),
         disconnect: grey_server::views::disconnect::setting(state, Some(id)),
         forbids_entering: state.forbids_entering(Some(id)),
+        enforces_ownership: state.enforces_ownership(Some(id)),
         owners: state.permitted_owners(id).to_vec(),
         user: state.user_of(id).map(|user| grey_api::TenantUser {
             uid: user.uid,

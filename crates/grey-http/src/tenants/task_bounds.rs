@@ -1,5 +1,5 @@
-//! The least isolation of tasks, their widest network, their tolerance for lost contact, and the permission to enter them.
-//! The cluster has one of each, and a tenant can have its own.
+//! The least isolation of tasks, their widest network, their tolerance for lost contact, and who may enter or change them.
+//! The cluster has one of each, and a tenant can have its own. Only the cluster decides who sees its queue.
 
 use std::sync::Arc;
 
@@ -7,9 +7,13 @@ use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Path, State};
 use axum::response::Response;
-use grey_api::{DisconnectSetting, EnteringSetting, LeastIsolation, Problem, WidestNetwork};
+use grey_api::{
+    DisconnectSetting, EnteringSetting, LeastIsolation, OwnershipSetting, Problem, QueueSetting,
+    WidestNetwork,
+};
 use grey_core::{
-    Command, SandboxLevel, SetDisconnect, SetEntering, SetIsolation, SetNetwork, TaskNetwork, TenantId,
+    Command, SandboxLevel, SetDisconnect, SetEntering, SetIsolation, SetNetwork, SetOwnership,
+    SetPublicQueue, TaskNetwork, TenantId,
 };
 use grey_request::named;
 use grey_server::auth::Principal;
@@ -64,7 +68,23 @@ impl TaskBound for EnteringSetting {
     }
 }
 
-/// `POST /v1/cluster/isolation`, `/network`, `/disconnect` and `/entering`.
+impl TaskBound for OwnershipSetting {
+    const NAME: &'static str = "the setting";
+
+    fn command(&self, tenant: Option<TenantId>) -> Result<Command, Problem> {
+        Ok(Command::SetOwnership(SetOwnership { tenant, is_enforced: self.enforced }))
+    }
+}
+
+impl TaskBound for QueueSetting {
+    const NAME: &'static str = "the setting";
+
+    fn command(&self, _: Option<TenantId>) -> Result<Command, Problem> {
+        Ok(Command::SetPublicQueue(SetPublicQueue { is_public: self.public }))
+    }
+}
+
+/// `POST /v1/cluster/isolation`, `/network`, `/disconnect`, `/entering`, `/ownership` and `/queue`.
 pub(crate) async fn of_cluster<B: TaskBound>(
     State(node): State<Arc<Node>>,
     body: Result<Bytes, BytesRejection>,
@@ -74,7 +94,7 @@ pub(crate) async fn of_cluster<B: TaskBound>(
     json(&wanted)
 }
 
-/// `POST /v1/tenants/{name}/isolation`, `/network`, `/disconnect` and `/entering`.
+/// `POST /v1/tenants/{name}/isolation`, `/network`, `/disconnect`, `/entering` and `/ownership`.
 pub(crate) async fn of_tenant<B: TaskBound>(
     State(node): State<Arc<Node>>,
     Extension(principal): Extension<Principal>,

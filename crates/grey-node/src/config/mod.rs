@@ -203,6 +203,8 @@ pub struct WorkerConfig {
     pub mounts: Vec<MountConfig>,
     /// Directories with files about devices; empty for the usual ones.
     pub cdi_dirs: Vec<PathBuf>,
+    /// Whether tasks from the level `limits` on are kept to their own cores and GPUs.
+    pub confines: bool,
     /// The most bytes of unpacked archives and images; unset, a part of the disk.
     pub trees_bytes: Option<u64>,
     /// The same for the download caches of all users.
@@ -571,6 +573,7 @@ fn worker(
         counts.into_iter().filter_map(|(kind, count)| Some((kind, count?))).collect();
     let mounts = mounts::mounts(section.section("mounts"), &[data_dir.as_deref(), server_data_dir]);
     let cdi_dirs = section.list("cdi_dirs", directory);
+    let confines = section.flag("confine").unwrap_or(false);
     let trees_bytes = section.parsed("trees_size", size_bytes);
     let download_cache_bytes = section.parsed("download_cache_size", size_bytes);
     let allotment = limits::allotment(&mut section);
@@ -604,6 +607,7 @@ fn worker(
         finds_cards,
         mounts,
         cdi_dirs,
+        confines,
         trees_bytes,
         download_cache_bytes,
         allotment,

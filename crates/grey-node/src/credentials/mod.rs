@@ -5,7 +5,6 @@ mod client_roots;
 mod issuing;
 mod local_identity;
 mod node_credentials;
-mod rekey;
 mod renewal;
 mod renewal_limit;
 #[cfg(test)]
@@ -18,6 +17,5 @@ pub use local_identity::{Identity, Signing};
 pub use node_credentials::{
     CA_FILE, NODE_FILE, NODE_KEY_FILE, NodeCredentials, node_secret, proof_key, tls_seed,
 };
-pub use rekey::certify;
 pub use renewal::{FirstRenewal, Renewal};
 pub use renewal_limit::RenewalLimit;

@@ -79,6 +79,11 @@ impl Scope {
 }
 
 impl Principal {
+    /// The name under which jobs record it.
+    pub(crate) fn recorded_name(&self) -> String {
+        self.name().chars().take(limits::NAME_BYTES / 4).collect()
+    }
+
     pub(crate) fn may(&self, right: Right) -> bool {
         match self {
             Principal::Nobody => right == Right::None,
@@ -348,7 +353,7 @@ pub fn submitter_and_suspension(
     let (name, entry) = found.ok_or_else(|| unknown_tenant(membership, principal, named))?;
     let (tenant, id, defaults, scope) = (name.clone(), entry.id, entry.defaults, principal.scope());
     let least_isolation = entry.least_isolation;
-    let name = principal.name().chars().take(limits::NAME_BYTES / 4).collect();
+    let name = principal.recorded_name();
     let grantor = principal.token().unwrap_or(grey_core::OWNER_GRANTOR);
     let run_as = membership.run_as_of(&grantor);
     Ok((Submitter { tenant, id, defaults, least_isolation, name, scope, run_as, grantor }, entry.suspended))

@@ -21,6 +21,7 @@ fn membership() -> MembershipView {
         defaults,
         least_isolation: SandboxLevel::None,
         weight_milli: 1_000,
+        enforces_ownership: false,
         suspended,
     };
     let row = |number, name: &str, role, tenant, expires_wall_ms| TokenRow {
@@ -121,6 +122,7 @@ const ROLE_TABLE: &[(&str, &[&str])] = &[
             "get /v1/usage",
             "get /v1/jobs/{id}/waiting",
             "get /v1/capacity",
+            "get /v1/queue",
             "get /v1/producers/{digest}",
             "get /v1/cache",
             "get /v1/cache/lookups",
@@ -248,6 +250,9 @@ const ROLE_TABLE: &[(&str, &[&str])] = &[
             "post /v1/nodes/{id}/clear",
             "post /v1/tenants/{name}/disconnect",
             "post /v1/cluster/entering",
+            "post /v1/cluster/ownership",
+            "post /v1/cluster/queue",
+            "post /v1/tenants/{name}/ownership",
             "post /v1/tenants/{name}/entering",
             "post /v1/tenants/{name}/user",
             "post /v1/users",

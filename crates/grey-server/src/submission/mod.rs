@@ -6,6 +6,7 @@ pub mod claims;
 pub mod flow;
 mod local_worker;
 pub mod outputs;
+pub mod ownership;
 mod placement;
 pub mod rerun_spec;
 pub mod run_as;

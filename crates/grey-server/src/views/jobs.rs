@@ -42,7 +42,7 @@ fn shown_tally(WorkTally { unit, parts, spare_tasks }: WorkTally) -> JobTally {
     JobTally { unit, parts: parts.collect(), spare_tasks }
 }
 
-fn counts(counts: &Counts) -> JobCounts {
+pub fn counts(counts: &Counts) -> JobCounts {
     JobCounts {
         pending: counts.pending,
         assigned: counts.assigned,

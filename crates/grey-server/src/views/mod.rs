@@ -27,7 +27,7 @@ pub mod webhook;
 
 pub use explanation::explanation;
 pub use jobs::{
-    Produced, TaskIds, ended_job, flow, groups, job, job_command, job_state, job_status, jobs_of,
+    Produced, TaskIds, counts, ended_job, flow, groups, job, job_command, job_state, job_status, jobs_of,
     mapped_user, no_such, tasks_of_job, tenant_of_ended_job, tenant_of_job, tenant_of_task,
 };
 pub use results::{

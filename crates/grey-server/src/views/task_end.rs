@@ -122,9 +122,11 @@ pub(crate) fn ended_reason(facts: &TaskFacts, end: End, result: Option<&TaskResu
             } else {
                 ""
             };
-            Some(format!(
-                "it lost its worker{tier}, and `retries.infrastructure` ({retries}) allows no further attempt{earlier}"
-            ))
+            let rule = match facts.spec.options.at_most_once {
+                Some(()) => "`at_most_once`".to_owned(),
+                None => format!("`retries.infrastructure` ({retries})"),
+            };
+            Some(format!("it lost its worker{tier}, and {rule} allows no further attempt{earlier}"))
         }
     }
 }

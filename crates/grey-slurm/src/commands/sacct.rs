@@ -71,6 +71,12 @@ static FIELDS: &[Field] = &[
     ("Cluster", 10, |_| "grey".to_owned()),
     ("State", 10, |line| match line.row.state {
         State::Timeout if line.is_step => State::Cancelled.words().1.to_owned(),
+        State::Cancelled
+            if !line.is_step
+                && let Some(user) = &line.row.cancelled_by =>
+        {
+            format!("CANCELLED by {user}")
+        }
         state => state.words().1.to_owned(),
     }),
     ("ExitCode", 8, |line| {

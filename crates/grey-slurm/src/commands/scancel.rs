@@ -1,7 +1,7 @@
 //! `scancel`.
 
-use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
-use grey_api::calls;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use grey_api::{ClientError, ErrorCode, calls};
 use grey_sbatch::{Parsed, values};
 
 use crate::cluster::{Cluster, Connect};
@@ -53,9 +53,18 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     }
     let cluster = connect()?;
     let mut selection = Selection::of(given, ids, &cluster)?;
+    let names_others = !selection.ids.is_empty() || !selection.users.is_empty();
+    let is_denied = std::cell::Cell::new(false);
     // Under Slurm, a filter such as a name never reaches the jobs of colleagues.
     if selection.ids.is_empty() && selection.users.is_empty() {
         selection.users.extend(cluster.mapped_user()?);
+    }
+    let deny = |id: &dyn std::fmt::Display| {
+        note(&format!("scancel: error: Kill job error on job id {id}: Access/permission denied"));
+        is_denied.set(true);
+    };
+    if names_others {
+        selection.rows_of_others(&cluster)?.iter().for_each(|row| deny(&row.id()));
     }
     let tell = |line: String| {
         if given.has("verbose") {
@@ -65,7 +74,8 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     if let Some(signal) = signal {
         let running = selection.rows(&cluster)?.into_iter().filter(|row| row.state == State::Running);
         let running = running.inspect(|row| tell(format!("Signal {signal} to job {}", row.id())));
-        return all(&cluster, running.map(|row| send_signal(&cluster, row.raw_id(), signal, flag)));
+        all(&cluster, running.map(|row| send_signal(&cluster, row.raw_id(), signal, flag)))?;
+        return Ok(is_denied.get().into());
     }
     for id in selection.ids.iter().filter(|_| given.has("verbose")) {
         if Selection::of_id(id).jobs(&cluster)?.is_empty() {
@@ -91,14 +101,20 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     }
     cancels.sort_by_key(|(id, _)| *id);
     // The newest go first, or they would start in the room of the others.
-    all(
-        &cluster,
-        cancels.into_iter().rev().map(|(_, cancel)| cluster.client.call(cancel).map_ok(drop).err_into()),
-    )
+    let send = async |(id, cancel)| match cluster.client.call(cancel).await {
+        // The other jobs may be the caller's own.
+        Err(ClientError::Refused(problem)) if problem.code == ErrorCode::Forbidden => {
+            deny(&id);
+            Ok(())
+        }
+        answer => Ok(answer.map(drop)?),
+    };
+    all(&cluster, cancels.into_iter().rev().map(|cancel| send(cancel)))?;
+    Ok(is_denied.get().into())
 }
 
-fn all(cluster: &Cluster, requests: impl Iterator<Item = impl Future<Output = Result<()>>>) -> Result<u8> {
-    cluster.block_on(stream::iter(requests).buffered(CONCURRENT_REQUESTS).try_collect::<()>()).map(|()| 0)
+fn all(cluster: &Cluster, requests: impl Iterator<Item = impl Future<Output = Result<()>>>) -> Result<()> {
+    cluster.block_on(stream::iter(requests).buffered(CONCURRENT_REQUESTS).try_collect())
 }
 
 /// Runs `scancel` inside of a job, where it reaches the runners.

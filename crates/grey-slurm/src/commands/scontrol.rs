@@ -1,11 +1,13 @@
 //! `scontrol`.
 
+use std::collections::BTreeMap;
+
 use grey_api::calls;
 use grey_request::limits;
 use grey_sbatch::{Given, JobOptions, Parsed, values};
 
 use super::SLURM_VERSION;
-use super::sinfo::{Nodes, features, generic_resources, single_nodes, state};
+use super::sinfo::{Nodes, features, generic_resources, single_nodes, state, used_memory};
 use super::squeue::MIN_JOB_AGE_SECONDS;
 use crate::cluster::Connect;
 use crate::error::{Result, SlurmError, refuse};
@@ -204,8 +206,26 @@ fn node(node: &grey_api::EqualWorkers) -> Vec<String> {
         ),
         format!("AvailableFeatures={}", features(node)),
         format!("Gres={}", generic_resources(node)),
-        format!("RealMemory={}", node.memory_bytes >> 20),
+        format!("RealMemory={} AllocMem={}", node.memory_bytes >> 20, used_memory(node)),
         format!("State={}", state(node).1.to_ascii_uppercase()),
         format!("Partitions={}", node.partitions.join(",")),
+        format!("CfgTRES={}", resources(node.cpu_millicores, node.memory_bytes, Some(&node.devices))),
+        format!(
+            "AllocTRES={}",
+            resources(
+                node.held_cpu_millicores,
+                node.held_memory_bytes.unwrap_or(0),
+                node.held_devices.as_ref()
+            )
+        ),
     ]
+}
+
+/// Amounts as Slurm lists them, without those that are 0.
+fn resources(cpu_millicores: u64, memory_bytes: u64, devices: Option<&BTreeMap<String, u32>>) -> String {
+    let cpus = (cpu_millicores > 0).then(|| format!("cpu={}", cpu_millicores.div_ceil(1_000)));
+    let memory = (memory_bytes > 0).then(|| format!("mem={}", memory(memory_bytes >> 20)));
+    let devices = devices.into_iter().flatten().filter(|(_, count)| **count > 0);
+    let devices = devices.map(|(kind, count)| format!("gres/{kind}={count}"));
+    Vec::from_iter(cpus.into_iter().chain(memory).chain(devices)).join(",")
 }

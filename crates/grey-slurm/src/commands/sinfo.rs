@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use grey_api::{Capacity, EqualWorkers, PartitionTerms};
+use grey_request::GPU_MODEL_LABEL;
 use grey_sbatch::{Parsed, values};
 
 use crate::cluster::Connect;
@@ -15,6 +16,9 @@ use crate::text::{print, variable};
 pub(super) const OPTIONS: &str = "p,partitions/partition= n,nodes= t,states= d,dead r,responding R,list-reasons \
     o,format= O,Format= N,Node s,summarize l,long h,noheader a,all hide e,exact";
 pub(super) const REFUSED: &str = "i,iterate= S,sort= T,reservation json yaml";
+
+/// Stands for an amount that only a public queue shows.
+const UNKNOWN: &str = "N/A";
 
 /// Nodes of a partition that look alike. Each has 1 name.
 pub(super) struct Nodes {
@@ -38,8 +42,26 @@ fn listed(entries: impl Iterator<Item = String>) -> String {
     entries.reduce(|all, next| format!("{all},{next}")).unwrap_or("(null)".to_owned())
 }
 
+/// Amounts of a node's devices. GPUs have their model as their type, spelled as Slurm detects it.
+fn typed(node: &EqualWorkers, devices: &BTreeMap<String, u32>) -> String {
+    let model =
+        node.labels.get(GPU_MODEL_LABEL).map(|model| model.to_lowercase().replace([' ', ':', ','], "_"));
+    listed(devices.iter().map(|(kind, count)| match &model {
+        Some(model) if kind == "gpu" => format!("{kind}:{model}:{count}"),
+        _ => format!("{kind}:{count}"),
+    }))
+}
+
 pub(super) fn generic_resources(node: &EqualWorkers) -> String {
-    listed(node.devices.iter().map(|(kind, count)| format!("{kind}:{count}")))
+    typed(node, &node.devices)
+}
+
+pub(super) fn used_resources(node: &EqualWorkers) -> String {
+    node.held_devices.as_ref().map_or(UNKNOWN.to_owned(), |held| typed(node, held))
+}
+
+pub(super) fn used_memory(node: &EqualWorkers) -> String {
+    node.held_memory_bytes.map_or(UNKNOWN.to_owned(), |bytes| (bytes >> 20).to_string())
 }
 
 pub(super) fn features(node: &EqualWorkers) -> String {
@@ -128,6 +150,8 @@ static FIELDS: &[Field<Nodes>] = &[
     Field('c', "CPUs", "CPUS", |line| line.each(|node| node.cpu_millicores / 1_000)),
     Field('m', "Memory", "MEMORY", |line| line.each(|node| node.memory_bytes >> 20)),
     Field('G', "Gres", "GRES", |line| line.each(generic_resources)),
+    Field(' ', "GresUsed", "GRES_USED", |line| line.each(used_resources)),
+    Field(' ', "AllocMem", "ALLOCMEM", |line| line.each(used_memory)),
     Field('f', "Features", "AVAIL_FEATURES", |line| line.each(features)),
     Field('b', "features_act", "ACTIVE_FEATURES", |line| line.each(features)),
     Field('F', "NodeAIOT", "NODES(A/I/O/T)", |line| line.sums(|node| (node.held_cpu_millicores, 1))),

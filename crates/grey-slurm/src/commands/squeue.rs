@@ -74,8 +74,9 @@ static FIELDS: &[Field<Row>] = &[
     Field('E', "Dependency", "DEPENDENCY", |row| {
         row.planned("(null)", |plan| row.job.status.awaited_jobs.and(plan.dependency.clone()))
     }),
-    Field('b', "tres-per-node", "TRES_PER_NODE", |row| {
-        row.planned("N/A", |plan| (plan.shape.gpus > 0).then(|| format!("gres:gpu:{}", plan.shape.gpus)))
+    Field('b', "tres-per-node", "TRES_PER_NODE", |row| match row.job.gpus() {
+        0 => "N/A".to_owned(),
+        gpus => format!("gres:gpu:{gpus}"),
     }),
     Field(' ', "NumTasks", "TASKS", |row| row.planned("", |plan| Some(plan.shape.tasks.to_string()))),
     Field(' ', "StdOut", "STDOUT", |row| row.log_file(false)),
@@ -165,6 +166,10 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
         selection.span = Span::Since(now_ms().saturating_sub(MIN_JOB_AGE_SECONDS * 1_000));
     }
     let mut rows = selection.rows(&cluster)?;
+    if !given.has("me") && (selection.ids.is_empty() || rows.len() < selection.ids.len()) {
+        rows.extend(selection.rows_of_others(&cluster)?);
+        rows.sort_by_key(|row| row.job.id);
+    }
     if let [id] = selection.ids.as_slice()
         && rows.is_empty()
         && Selection::of_id(id).jobs(&cluster)?.is_empty()

@@ -15,6 +15,7 @@ use rustix::process::Signal;
 use super::channel::{Channel, Message, ROSTER_VARIABLE, Receivers, Roster, random_key};
 use super::node::{Node, POLL_INTERVAL};
 use super::rank::is_of_rank;
+use super::startup::StartupFile;
 use super::variables::{self, count};
 use super::{login, node_names, signals, task};
 use crate::error::{Result, SlurmError, io, refuse};
@@ -97,6 +98,7 @@ fn run(plan: JobPlan) -> Result<ExitStatus> {
             path.split(':').filter(|entry| !entry.ends_with(&format!("/tmp/{RUNNER_DIRECTORY}"))).collect();
         *path = format!("{}:{}", directory.display(), kept.join(":"));
     });
+    let startup = StartupFile::add_to(&mut variables, &directory);
     let files =
         if rank == 0 { task::files(&plan.streams, &plan.workdir, &variables) } else { Streams::default() };
     let node =
@@ -104,6 +106,7 @@ fn run(plan: JobPlan) -> Result<ExitStatus> {
     watch_signals(node.clone(), &plan)?;
     DirBuilder::new().mode(0o700).create(&directory).map_err(io("create", directory.display()))?;
     install(&required("GREY_BIN")?, &directory)?;
+    startup.write()?;
     rustix::process::umask(Mode::from_bits_truncate(plan.umask.into()));
     task::raise_descriptors();
 

@@ -12,7 +12,7 @@ use crate::text::variable;
 pub(super) type Variables = BTreeMap<String, String>;
 
 const CARDS: &str = "CUDA_VISIBLE_DEVICES";
-/// Variables that Grey gives every task. Those that size thread pools or name a rank would mislead programs of Slurm.
+/// Variables that Grey gives every task. Those that name a rank would mislead programs of Slurm.
 pub(super) const DEFAULTS: [&str; 10] = [
     "PATH",
     "HOME",
@@ -25,6 +25,34 @@ pub(super) const DEFAULTS: [&str; 10] = [
     INTERFACE_VARIABLES[0].0,
     INTERFACE_VARIABLES[1].0,
 ];
+
+/// Variables by which the worker limits threads. The numeric libraries also read the first, so it is the only one of theirs,
+/// and a script's own `export OMP_NUM_THREADS` still counts.
+const THREAD_LIMITS: [&str; 4] = ["OMP_NUM_THREADS", "LOKY_MAX_CPU_COUNT", "GOMAXPROCS", "RAYON_NUM_THREADS"];
+/// The limits that a job has by default, as `NAME=VALUE` between spaces. They tell these from a script's own.
+const DEFAULT_LIMITS: &str = "GREY_THREAD_LIMITS";
+
+/// Gives the variables that limit threads the value `cpus`, except those that the user has set.
+pub(super) fn limit_threads(variables: &mut Variables, cpus: u32) {
+    let defaults = variables.remove(DEFAULT_LIMITS);
+    let mut own = Vec::new();
+    for name in THREAD_LIMITS {
+        let is_default = match (&defaults, variables.get(name)) {
+            (Some(defaults), Some(value)) => defaults.split(' ').any(|one| one == format!("{name}={value}")),
+            (defaults, value) => defaults.is_none() && value.is_none(),
+        };
+        if is_default {
+            variables.insert(name.to_owned(), cpus.to_string());
+            own.push(format!("{name}={cpus}"));
+        }
+    }
+    variables.insert(DEFAULT_LIMITS.to_owned(), own.join(" "));
+}
+
+/// Whether a variable of this process has a value that its job has only by default.
+pub(crate) fn is_default_limit(name: &str, value: &str) -> bool {
+    variable(DEFAULT_LIMITS).is_some_and(|all| all.split(' ').any(|one| one == format!("{name}={value}")))
+}
 
 pub(super) fn count(name: &str) -> Option<u32> {
     // A number of GPUs may follow their model.
@@ -112,6 +140,7 @@ pub(super) fn of_job(plan: &JobPlan, rank: u32, names: &[String]) -> Variables {
             ("TASKS_PER_NODE", &per_node((0..shape.nodes).map(tasks_on))),
         ],
     );
+    limit_threads(&mut variables, plan.cpus_on(rank));
     if let Some(cards) = variable("GREY_DEVICE_GPU") {
         set(&mut variables, [("JOB_GPUS", &cards), ("GPUS_ON_NODE", &shape.gpus)]);
     }
@@ -151,7 +180,7 @@ pub(super) fn move_to_node(variables: &mut Variables, own: &Variables, cards: Op
         }
         variables.extend(
             own.iter()
-                .filter(|(name, _)| is_of_node(name))
+                .filter(|(name, _)| is_of_node(name) && *name != DEFAULT_LIMITS)
                 .map(|(name, value)| (name.clone(), value.clone())),
         );
     }

@@ -2,11 +2,14 @@
 
 use std::cell::OnceCell;
 
-use grey_api::{JobCounts, MappedUser};
+use grey_api::{JobCounts, MappedUser, QueuedJob};
 use grey_sbatch::Array;
 use serde::Deserialize;
 
 use crate::plan::{JobPlan, Labels};
+
+/// Stands for the name and the account of another tenant's job.
+const HIDDEN: &str = "(hidden)";
 
 /// The number in an id such as `t42`.
 pub(crate) fn number(id: &str) -> u64 {
@@ -56,6 +59,8 @@ pub(crate) struct Job {
     labelled_array: Option<Array>,
     /// Set once one of its tasks was read.
     pub(crate) plan: OnceCell<Box<JobPlan>>,
+    /// The GPUs of each node of another tenant's job, whose plan is hidden.
+    outlined_gpus: u32,
 }
 
 impl Job {
@@ -63,7 +68,44 @@ impl Job {
         let [nodes, cpus, memory_mib, minutes] = status.labels.size()?;
         let (id, labelled_array) =
             (number(&status.first_task), status.labels.array.as_deref().and_then(Array::parse));
-        Some(Job { status, id, nodes, cpus, memory_mib, minutes, labelled_array, plan: OnceCell::new() })
+        Some(Job {
+            status,
+            id,
+            nodes,
+            cpus,
+            memory_mib,
+            minutes,
+            labelled_array,
+            plan: OnceCell::new(),
+            outlined_gpus: 0,
+        })
+    }
+
+    /// A job of another tenant.
+    pub(super) fn of_outline(outline: &QueuedJob) -> Option<Job> {
+        let mut labels: Labels =
+            serde_json::to_value(&outline.labels).and_then(serde_json::from_value).ok()?;
+        labels.user.clone_from(&outline.user);
+        let JobCounts { pending, assigned, running, completed, failed, cancelled } = outline.counts;
+        let job = Job::of(Status {
+            id: outline.id.clone(),
+            name: HIDDEN.to_owned(),
+            tenant: HIDDEN.to_owned(),
+            labels,
+            user: None,
+            counts: outline.counts,
+            first_task: outline.first_task.clone(),
+            tasks: (pending + assigned + running + completed + failed + cancelled).try_into().ok()?,
+            created_at_ms: outline.created_at_ms,
+            ended_at_ms: None,
+            awaited_jobs: outline.awaited_jobs,
+        })?;
+        Some(Job { outlined_gpus: outline.devices.get("gpu").copied().unwrap_or(0), ..job })
+    }
+
+    /// The GPUs of each node, once its plan was read.
+    pub(crate) fn gpus(&self) -> u32 {
+        self.plan.get().map_or(self.outlined_gpus, |plan| plan.shape.gpus)
     }
 
     pub(crate) fn array(&self) -> Option<&Array> {

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use grey_api::{StreamName, TaskStatus, calls};
+use grey_api::{RunningTask, StreamName, TaskStatus, calls};
 use grey_sbatch::ranges_text;
 use grey_sbatch::values::host_list;
 
@@ -37,6 +37,8 @@ pub(crate) struct Row {
     pub(crate) hosts: Vec<String>,
     /// Grey's own explanation of the state.
     pub(crate) because: Option<String>,
+    /// The id of the user who has cancelled it, or else the name of their token.
+    pub(crate) cancelled_by: Option<String>,
     /// Whether a task has written more than it may.
     pub(crate) has_overflowed: bool,
     /// The task whose runner has failed, and has told why.
@@ -57,6 +59,7 @@ impl Row {
             peak_memory_bytes: 0,
             hosts: Vec::new(),
             because: None,
+            cancelled_by: None,
             has_overflowed: false,
             complaining_task: None,
         }
@@ -77,7 +80,17 @@ impl Row {
         if state == State::Cancelled && tasks.iter().any(|task| task.attempt > 0) {
             row.exit = (0, 15);
         }
-        for result in tasks.iter().filter_map(TaskStatus::last_result).filter(|_| state.has_ended()) {
+        for cancellation in tasks.iter().filter_map(|task| task.cancellation.as_deref()) {
+            row.cancelled_by = cancellation.by_uid.map(|uid| uid.to_string()).or(cancellation.by.clone());
+            let Some(stopped) = &cancellation.stopped else { continue };
+            row.started_at_ms.get_or_insert(stopped.started_at_ms);
+            row.elapsed_ms = row.elapsed_ms.max(stopped.duration_us / 1_000);
+            row.cpu_time_us += stopped.cpu_time_us;
+            row.peak_memory_bytes = row.peak_memory_bytes.max(stopped.peak_memory_bytes);
+            row.hosts.extend(stopped.node.clone());
+        }
+        let has_results = state.has_ended() && row.started_at_ms.is_none();
+        for result in tasks.iter().filter_map(TaskStatus::last_result).filter(|_| has_results) {
             if row.started_at_ms.is_none() {
                 (row.started_at_ms, row.elapsed_ms) =
                     (Some(result.started_at_ms), result.duration_us / 1_000);
@@ -104,6 +117,18 @@ impl Row {
             }
         }
         row
+    }
+
+    /// The row of a running element of another tenant's job.
+    pub(super) fn of_outline(job: &Rc<Job>, position: u32, tasks: &[RunningTask]) -> Row {
+        let elapsed_ms = tasks.iter().map(|task| task.running_ms).max().unwrap_or(0);
+        Row {
+            state: State::Running,
+            elapsed_ms,
+            started_at_ms: Some(now_ms().saturating_sub(elapsed_ms)),
+            hosts: tasks.iter().map(|task| task.node.clone()).collect(),
+            ..Row::waiting(job, vec![position])
+        }
     }
 
     /// The reason for the state. For a job that could not start, such as one that cannot write its log, it asks the cluster.
@@ -136,7 +161,7 @@ impl Row {
 
     /// The GPUs of the whole job, once its plan was read.
     pub(crate) fn gpus(&self) -> u64 {
-        self.job.plan.get().map_or(0, |plan| u64::from(plan.shape.gpus) * self.job.nodes)
+        u64::from(self.job.gpus()) * self.job.nodes
     }
 
     /// Its resources as Slurm lists them, with this text for its memory.

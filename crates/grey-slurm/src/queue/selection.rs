@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::{TaskStatus, WaitingTasks, calls};
+use grey_api::{RunningTask, TaskStatus, WaitingTasks, calls};
 use grey_sbatch::{Array, Parsed, values};
 use serde::Deserialize;
 
@@ -184,12 +184,48 @@ impl Selection {
         for row in rows.iter_mut().filter(|row| self.shows_completing && row.is_stopping) {
             row.state = State::Completing;
         }
+        Ok(self.filtered(rows))
+    }
+
+    /// The selected rows of other tenants, if the operator lets everybody see them.
+    pub(crate) fn rows_of_others(&self, cluster: &Cluster) -> Result<Vec<Row>> {
+        let mut rows = Vec::new();
+        let mut from = Some("j0".to_owned()).filter(|_| self.names.is_empty() && self.accounts.is_empty());
+        while let Some(first) = from.take() {
+            let call = calls::get_queue().others(true).from(first.as_str());
+            let Some(page) = cluster.block_on(cluster.find(call))? else { break };
+            from = page.next;
+            for outline in page.jobs {
+                let Some(job) = Job::of_outline(&outline).filter(|job| self.matches(&job.status)) else {
+                    continue;
+                };
+                let job = Rc::new(job);
+                let position = |task: &RunningTask| job.position_of(number(&task.id));
+                let mut waiting =
+                    BTreeSet::from_iter(numbers(&outline.waiting).map(|task| job.position_of(task)));
+                for nodes in outline.running.chunk_by(|one, next| position(one) == position(next)) {
+                    let Some(own) = nodes.first().map(position) else { continue };
+                    waiting.remove(&own);
+                    rows.push(Row::of_outline(&job, own, nodes));
+                }
+                rows.extend((!waiting.is_empty()).then(|| Row::waiting(&job, waiting.into_iter().collect())));
+            }
+        }
+        let ids = BTreeSet::from_iter(&self.ids);
+        let is_named = |row: &Row| {
+            [row.job.id.to_string(), row.raw_id().to_string(), row.id()].iter().any(|id| ids.contains(id))
+        };
+        rows.retain(|row| ids.is_empty() || is_named(row));
+        Ok(self.filtered(rows))
+    }
+
+    fn filtered(&self, mut rows: Vec<Row>) -> Vec<Row> {
         rows.retain(|row| self.span != Span::Live || !row.state.has_ended());
         rows.retain(|row| self.states.as_ref().is_none_or(|states| states.contains(&row.state)));
         let nodes = BTreeSet::from_iter(&self.nodes);
         rows.retain(|row| nodes.is_empty() || row.hosts.iter().any(|host| nodes.contains(host)));
         rows.sort_by_cached_key(|row| (row.job.id, row.positions.first().copied()));
-        Ok(rows)
+        rows
     }
 
     fn lacks_plan(&self, job: &Job) -> bool {

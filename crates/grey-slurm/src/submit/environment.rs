@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use grey_sbatch::{JobOptions, Memory, Shape};
 
+use crate::inside::{is_default_limit, restore_startup_file};
 use crate::plan::{EXPORT_PREFIX, INTERFACE_VARIABLES};
 use crate::text::variable;
 
@@ -79,6 +80,7 @@ fn is_of_outer_job(name: &str, value: &str) -> bool {
     name.starts_with("SLURM")
         || name.starts_with("PMI_")
         || name == "TMPDIR"
+        || is_default_limit(name, value)
         || INTERFACE_VARIABLES.iter().any(is_interface)
 }
 
@@ -95,6 +97,7 @@ pub(super) fn secret_env(
         (!is_mapped && OF_LOGIN.contains(&name)) || LOCATIONS.contains(&name) || name.starts_with("SLURM_")
     });
     variables.retain(|name, value| !(is_nested && is_of_outer_job(name, value)));
+    restore_startup_file(&mut variables);
     // The default of `srun --export`. It may have values, so it is as secret as they are.
     if let Some(list) = selection(options).filter(|_| is_batch) {
         variables.entry("SLURM_EXPORT_ENV".to_owned()).or_insert_with(|| list.to_owned());

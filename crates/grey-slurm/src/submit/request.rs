@@ -54,7 +54,7 @@ fn umask() -> u16 {
     u16::try_from(u64::from(mask.bits())).unwrap_or(0o22)
 }
 
-fn task(options: &JobOptions, plan: &JobPlan, placement: &Placement) -> TaskRequest {
+fn task(options: &JobOptions, plan: &JobPlan, placement: &Placement, capacity: &Capacity) -> TaskRequest {
     let (shape, may_requeue) = (plan.shape, options.may_requeue.unwrap_or(true));
     // The limit of a partition need not be whole minutes.
     let most_ms = placement.partition.max_timeout_ms.unwrap_or(limits::TIMEOUT_MS);
@@ -81,6 +81,7 @@ fn task(options: &JobOptions, plan: &JobPlan, placement: &Placement) -> TaskRequ
         warn_before_ms: before_seconds.map(|seconds| seconds * 1_000),
         stop_grace_ms: Some(KILL_WAIT_SECONDS * 1_000),
         requeue: may_requeue,
+        at_most_once: !may_requeue && capacity.at_most_once,
         retries: (!may_requeue).then_some(RetriesRequest { failure: 0, infrastructure: 0 }),
         ..TaskRequest::default()
     }
@@ -175,6 +176,11 @@ impl Submission {
         let account = options.text("account").filter(|name| !name.is_empty());
         let capacity = capacity_of_account(cluster, account)?;
         cluster.client.act_for(account);
+        if capacity.enforces_ownership && options.nice.is_some_and(|nice| nice < 0) {
+            return refuse(
+                "Invalid --nice value: a negative one would put the job before those of your colleagues",
+            );
+        }
         let alias = account.map(str::to_ascii_lowercase).filter(|alias| *alias != capacity.tenant);
         let (logs_in, soft_limits) =
             (program.is_batch() && environment::logs_in(options), Limits::of(options)?);
@@ -206,12 +212,13 @@ impl Submission {
         };
         let name = options.text("job-name").unwrap_or(name);
         let user = capacity.user.as_ref().map_or_else(user_name, |user| user.name.clone());
-        let mut task = task(options, &plan, &placement);
+        let mut task = task(options, &plan, &placement, &capacity);
         let variables = [
             ("JOB_NAME", name.to_owned()),
             ("JOB_USER", user.clone()),
             ("JOB_ACCOUNT", alias.as_ref().unwrap_or(&capacity.tenant).clone()),
             ("JOB_PARTITION", placement.partition.name.clone()),
+            ("JOB_QOS", options.text("qos").unwrap_or("normal").to_owned()),
             ("SUBMIT_DIR", current.display().to_string()),
             ("SUBMIT_HOST", host_name()),
         ];

@@ -203,6 +203,12 @@ pub static OPTIONS: &[Field] = &[
         .flag(flag("api-access", "false", PLACEMENT)),
     field("resume", "Give the next attempt the last complete checkpoint that the task wrote to `$GREY_STATE`.", Shape::Flag)
         .flag(flag("resume", "false", TIME)),
+    field(
+        "at_most_once",
+        "Fail the task instead of starting it again if its worker is lost. Only a preemption or a requeue repeats it.",
+        Shape::Flag,
+    )
+    .flag(flag("at-most-once", "false", TIME)),
     field("retries", "Maximum number of retries.", Shape::Table(&RETRIES)),
     field(
         "devices",

@@ -209,6 +209,44 @@ fn find(
     Ok(declared)
 }
 
+/// The device nodes of all GPUs of the machine, and those that each GPU of the worker needs.
+#[derive(Debug, Default)]
+pub(crate) struct GpuNodes {
+    all: BTreeSet<PathBuf>,
+    by_number: Vec<BTreeSet<PathBuf>>,
+}
+
+impl GpuNodes {
+    /// # Errors
+    /// The files do not declare one of the GPUs.
+    pub(super) fn find(
+        own_directories: &[PathBuf],
+        gpus: &Gpus,
+        count: u32,
+    ) -> Result<GpuNodes, GatherError> {
+        let specifications = specifications(&directories(own_directories));
+        let files =
+            Vec::from_iter(specifications.iter().filter(|one| one.kind.rsplit('/').next() == Some(GPU)));
+        let nodes = |edits: &Edits| {
+            let paths = edits.device_nodes.iter().map(|node| node.host_path.as_ref().unwrap_or(&node.path));
+            Vec::from_iter(paths.filter_map(|path| path.canonicalize().ok()))
+        };
+        let devices = files.iter().flat_map(|file| &file.devices);
+        let of_number =
+            |number| Ok(edits_of(&files, (GPU, number), gpus)?.into_iter().flat_map(nodes).collect());
+        Ok(GpuNodes {
+            all: devices.flat_map(|device| nodes(&device.container_edits)).collect(),
+            by_number: (0..count).map(of_number).collect::<Result<_, GatherError>>()?,
+        })
+    }
+
+    /// The nodes that a task with these GPUs does not need.
+    pub(super) fn except(&self, numbers: &[u32]) -> Vec<PathBuf> {
+        let own = Vec::from_iter(numbers.iter().filter_map(|number| self.by_number.get(*number as usize)));
+        self.all.iter().filter(|node| !own.iter().any(|own| own.contains(*node))).cloned().collect()
+    }
+}
+
 fn apply(edits: &[&Edits], declared: &mut Declared) {
     let (mut devices, mut files, mut environment) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for edits in edits {

@@ -1,10 +1,12 @@
 //! The GPUs that this worker hands out. The agent counts them from 0, and only [`Gpus`] knows which ones they are.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use grey_core::{Devices, GPU, GPU_MEMORY_LABEL, GPU_MODEL_LABEL, TaskSpec, limits};
 use grey_node::error::NodeError;
 
+use super::cdi::GpuNodes;
 pub use super::selection::Gpu;
 use super::selection::{entries, is_uuid, select};
 use super::{amd, nvidia};
@@ -47,6 +49,8 @@ pub(crate) struct Gpus {
     list: Vec<Gpu>,
     order: Option<String>,
     rocr: Option<String>,
+    /// Set if tasks at the level `limits` see only their own GPUs.
+    nodes: Option<GpuNodes>,
 }
 
 impl Gpus {
@@ -68,7 +72,12 @@ impl Gpus {
                  GPUs differently; name them by UUID, or set {ORDER_VARIABLE}={BUS_ORDER}"
             );
         }
-        Gpus { list: select(all, visible.cuda.as_deref()), order: Some(BUS_ORDER.to_owned()), rocr: None }
+        Gpus {
+            list: select(all, visible.cuda.as_deref()),
+            order: Some(BUS_ORDER.to_owned()),
+            rocr: None,
+            nodes: None,
+        }
     }
 
     fn of_amd(all: Vec<Gpu>, visible: &Visible) -> Gpus {
@@ -81,7 +90,7 @@ impl Gpus {
                 (gpu.number, gpu.entry) = (number, number.to_string());
             }
         }
-        Gpus { list: select(all, inner), order: None, rocr }
+        Gpus { list: select(all, inner), order: None, rocr, nodes: None }
     }
 
     /// GPUs that the operator has only counted. No tool is asked, so the variables are all that is known of them.
@@ -111,6 +120,7 @@ impl Gpus {
             list: own.into_iter().map(gpu).collect(),
             order: visible.order.clone(),
             rocr: outer.map(str::to_owned),
+            nodes: None,
         }
     }
 
@@ -118,22 +128,31 @@ impl Gpus {
         self.list.get(number as usize)
     }
 
+    fn nodes_for(&self, spec: &TaskSpec) -> Option<&GpuNodes> {
+        self.nodes.as_ref().filter(|_| spec.options.limits.is_some() && spec.options.full_isolation.is_none())
+    }
+
+    /// The device nodes that a task with these GPUs must not see.
+    pub(crate) fn hidden_nodes(&self, spec: &TaskSpec, numbers: &[u32]) -> Vec<PathBuf> {
+        self.nodes_for(spec).map(|nodes| nodes.except(numbers)).unwrap_or_default()
+    }
+
     /// Tells a task its GPUs, unless it names them itself. It gets numbers wherever they are unambiguous, because
     /// vLLM, DeepSpeed and many scripts fail on UUIDs.
     pub(crate) fn show(&self, spec: &mut TaskSpec, numbers: &[u32]) {
         let gpus: Vec<&Gpu> = numbers.iter().filter_map(|number| self.get(*number)).collect();
-        let is_full = spec.options.full_isolation.is_some();
+        let is_confined = spec.options.full_isolation.is_some() || self.nodes_for(spec).is_some();
         let has = |name: &str| spec.environment.iter().any(|(own, _)| own == name);
         let mut variables = Vec::new();
         if !gpus.is_empty() && gpus.iter().all(|gpu| !gpu.uuid.is_empty()) {
             variables.push(("GREY_GPU_UUIDS", joined(gpus.iter().map(|gpu| &gpu.uuid))));
         }
-        if !is_full && !has(ROCR_VARIABLE) {
+        if !is_confined && !has(ROCR_VARIABLE) {
             variables.extend(self.rocr.clone().map(|list| (ROCR_VARIABLE, list)));
         }
         if !has(CUDA_VARIABLE) {
             // In a sandbox, the driver counts only the GPUs whose device files are there.
-            let list = match is_full && !gpus.iter().any(|gpu| gpu.uuid.starts_with("MIG-")) {
+            let list = match is_confined && !gpus.iter().any(|gpu| gpu.uuid.starts_with("MIG-")) {
                 true => joined(0..gpus.len()),
                 false => joined(gpus.iter().map(|gpu| &gpu.entry)),
             };
@@ -163,6 +182,20 @@ pub struct Offer {
     pub labels: Vec<(String, String)>,
     pub devices: Vec<Devices>,
     pub(crate) gpus: Gpus,
+}
+
+impl Offer {
+    /// Lets tasks at the level `limits` see only their own GPUs.
+    ///
+    /// # Errors
+    /// No CDI file in these directories declares one of the GPUs.
+    pub fn confine(&mut self, cdi_dirs: &[PathBuf]) -> Result<(), NodeError> {
+        let count = self.devices.iter().find(|kind| kind.name == GPU).map_or(0, |kind| kind.count);
+        let nodes = GpuNodes::find(cdi_dirs, &self.gpus, count)
+            .map_err(|error| NodeError::UnknownGpuNodes(error.to_string()))?;
+        self.gpus.nodes = Some(nodes);
+        Ok(())
+    }
 }
 
 /// The configured labels and devices. With `finds_gpus`, it adds the GPUs of the machine.

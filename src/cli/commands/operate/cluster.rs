@@ -1,13 +1,14 @@
 //! `grey cluster`.
 
+pub mod deploy;
 mod retention;
 
 use std::ops::RangeInclusive;
 
 use clap::builder::PossibleValuesParser;
 use grey_api::{
-    Client, JoinTokenCreated, JoinTokenRequest, LeastIsolation, NodeList, QuotaCaps, SandboxName,
-    ServiceHalfLife, TransferRequest, WidestNetwork, WorkerTokenRequest, calls,
+    Client, JoinTokenCreated, JoinTokenRequest, LeastIsolation, NodeList, OwnershipSetting, QueueSetting,
+    QuotaCaps, SandboxName, ServiceHalfLife, TransferRequest, WidestNetwork, WorkerTokenRequest, calls,
 };
 use grey_client::connection::session::{Target, connect};
 use grey_client::error::Error;
@@ -17,10 +18,11 @@ use grey_client::system::block_on;
 use grey_client::{Reporter, harmless, units};
 use grey_request::NEWEST_FEATURE_LEVEL;
 
+use self::deploy::{DOWN_EXAMPLES, DownArguments, UP_EXAMPLES, UpArguments};
 use self::retention::{RetentionArguments, retention};
 use super::clock::{ClockArguments, clock};
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
-use super::entering::{Permission, entering_line};
+use super::permissions::{Permission, entering_line, ownership_line, queue_line};
 use super::preemption::{PREEMPTION_EXAMPLES, PreemptionArguments, preemption_text};
 use super::prices::{PRICES_HELP, PriceArguments, prices};
 use super::sampling::{SamplingArguments, sampling};
@@ -175,6 +177,12 @@ fn half_life(text: &str) -> Result<HalfLife, String> {
 /// Subcommands of `grey cluster`.
 #[derive(clap::Subcommand)]
 pub enum ClusterCommand {
+    /// Set up a cluster on machines that you reach by SSH, or extend, repair or upgrade it
+    #[command(after_help = UP_EXAMPLES)]
+    Up(Box<UpArguments>),
+    /// Remove hosts from a cluster of `grey cluster up`, or stop all of it. The data stays unless you say otherwise
+    #[command(after_help = DOWN_EXAMPLES)]
+    Down(DownArguments),
     /// Create a new cluster in the data directory: its keys and its first token. Start it with `grey server`
     #[command(after_help = INIT_EXAMPLES, hide = IS_ABSENT)]
     Init(Box<InitArguments>),
@@ -224,6 +232,18 @@ pub enum ClusterCommand {
     Entering {
         /// The setting; `allow` leaves it to tenants and tasks, which is the default
         permission: Permission,
+    },
+    /// Set whether only its owner and the administrators may cancel or change a job, in all tenants
+    Ownership {
+        /// The setting; `off` leaves it to each tenant, which is the default
+        #[arg(value_parser = ["on", "off"])]
+        setting: String,
+    },
+    /// Set whether everybody sees the user, state, resources and time of all jobs, and which GPUs are free
+    Queue {
+        /// The setting; with `private`, the default, people see only the jobs of their own tenants
+        #[arg(value_parser = ["public", "private"])]
+        setting: String,
     },
     /// Show or set whether waiting tasks may preempt the tasks of tenants that use more than their share
     #[command(after_help = PREEMPTION_EXAMPLES)]
@@ -350,6 +370,25 @@ impl ClusterCommand {
     }
 }
 
+async fn disconnect(client: &Client, arguments: &DisconnectArguments, output: &Output) -> Result<(), Error> {
+    let before = client.call(calls::get_cluster()).await?.disconnect;
+    let now = match arguments.applied_to(before) {
+        Some(wanted) => client.call(calls::set_disconnect(&wanted)).await?,
+        None => before.unwrap_or_default(),
+    };
+    output.result(&now, || format!("{}\n", tolerated(now, "as long as they have run, up to 10 min")))
+}
+
+async fn default_quota(client: &Client, arguments: &LimitArguments, output: &Output) -> Result<(), Error> {
+    let request = arguments.request()?;
+    let now = if request.is_empty() {
+        client.call(calls::get_default_quota()).await?
+    } else {
+        client.call(calls::set_default_quota(&request)).await?
+    };
+    output.result(&now, || format!("{}\n", limits_text(&now)))
+}
+
 /// Runs a subcommand of `grey cluster`.
 pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Result<u8, Error> {
     if command.prints_setting() {
@@ -359,7 +398,9 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
         let client = connect(target, output).await?;
         match command {
             // `dispatch` in `cli/mod.rs` handles these subcommands.
-            ClusterCommand::Init(_)
+            ClusterCommand::Up(_)
+            | ClusterCommand::Down(_)
+            | ClusterCommand::Init(_)
             | ClusterCommand::Check(_)
             | ClusterCommand::Snapshot(_)
             | ClusterCommand::Restore(_)
@@ -395,19 +436,21 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                 let now = client.call(calls::set_network(&widest_network(network))).await?;
                 output.result(&now, || format!("{}\n", networked(now.widest.as_deref())))?;
             }
-            ClusterCommand::Disconnect(arguments) => {
-                let before = client.call(calls::get_cluster()).await?.disconnect;
-                let now = match arguments.applied_to(before) {
-                    Some(wanted) => client.call(calls::set_disconnect(&wanted)).await?,
-                    None => before.unwrap_or_default(),
-                };
-                output.result(&now, || {
-                    format!("{}\n", tolerated(now, "as long as they have run, up to 10 min"))
-                })?;
-            }
+            ClusterCommand::Disconnect(arguments) => disconnect(&client, arguments, output).await?,
             ClusterCommand::Entering { permission } => {
                 let now = client.call(calls::set_entering(&permission.setting())).await?;
                 output.result(&now, || entering_line(now.allowed).to_owned())?;
+            }
+            ClusterCommand::Ownership { setting } => {
+                let now = client
+                    .call(calls::set_ownership(&OwnershipSetting { enforced: setting == "on" }))
+                    .await?;
+                output.result(&now, || ownership_line(now.enforced).to_owned())?;
+            }
+            ClusterCommand::Queue { setting } => {
+                let now =
+                    client.call(calls::set_queue(&QueueSetting { public: setting == "public" })).await?;
+                output.result(&now, || queue_line(now.public).to_owned())?;
             }
             ClusterCommand::Preemption(arguments) => {
                 let now = match arguments.request()? {
@@ -419,15 +462,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
             ClusterCommand::Sampling(arguments) => sampling(&client, arguments, output).await?,
             ClusterCommand::Clock(arguments) => clock(&client, arguments, output).await?,
             ClusterCommand::Retention(arguments) => retention(&client, arguments, output).await?,
-            ClusterCommand::Quota(arguments) => {
-                let request = arguments.request()?;
-                let now = if request.is_empty() {
-                    client.call(calls::get_default_quota()).await?
-                } else {
-                    client.call(calls::set_default_quota(&request)).await?
-                };
-                output.result(&now, || format!("{}\n", limits_text(&now)))?;
-            }
+            ClusterCommand::Quota(arguments) => default_quota(&client, arguments, output).await?,
             ClusterCommand::Caps { setting } => {
                 let now = client.call(calls::set_quota_caps(&QuotaCaps { on: setting == "on" })).await?;
                 let effect = if now.on {

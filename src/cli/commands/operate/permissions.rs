@@ -1,4 +1,4 @@
-//! `grey cluster entering` and `grey tenant entering`: the permission to enter running tasks.
+//! The settings for who may see, change and enter other people's work.
 
 use grey_api::EnteringSetting;
 
@@ -20,5 +20,21 @@ pub fn entering_line(is_allowed: bool) -> &'static str {
         "entering  allowed, unless the tenant or the task forbids it\n"
     } else {
         "entering  forbidden: no `grey task exec` or `grey task port`\n"
+    }
+}
+
+pub fn ownership_line(is_enforced: bool) -> &'static str {
+    if is_enforced {
+        "changes   only by the owner of a job, and by administrators\n"
+    } else {
+        "changes   by every submitter of a job's tenant, unless the tenant has `ownership`\n"
+    }
+}
+
+pub fn queue_line(is_public: bool) -> &'static str {
+    if is_public {
+        "queue     public: everybody sees the outlines of all jobs\n"
+    } else {
+        "queue     private: people see the jobs of their own tenants\n"
     }
 }

@@ -15,7 +15,7 @@ use grey_client::{Reporter, harmless, units};
 use self::members::{ALIASES_EXAMPLES, AliasesArguments, MEMBERS_EXAMPLES, MembersArguments};
 use super::cluster::{NETWORKS, least_isolation, widest_network};
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
-use super::entering::{Permission, entering_line};
+use super::permissions::{Permission, entering_line, ownership_line};
 use super::status::{isolated, networked};
 use super::tenant_quota::{
     LimitArguments, QUOTA_EXAMPLES, QuotaArguments, guarantee_text, limits_text, parts_text,
@@ -79,6 +79,14 @@ pub enum TenantCommand {
         name: String,
         /// The setting; `allow` leaves it to the cluster and to each task
         permission: Permission,
+    },
+    /// Set whether only its owner and the administrators may cancel or change a job of a tenant
+    Ownership {
+        /// Name of the tenant
+        name: String,
+        /// The setting; `off` leaves it to the cluster, which is the default
+        #[arg(value_parser = ["on", "off"])]
+        setting: String,
     },
     /// Show or set other names for a tenant, such as the account names in Slurm scripts
     #[command(after_help = ALIASES_EXAMPLES)]
@@ -177,7 +185,8 @@ fn described(tenant: &TenantStatus) -> String {
         tenant.disconnect.map(|setting| format!("outages   {}\n", tolerated(setting, "as the cluster says")));
     let widest = widest
         + &tolerance.unwrap_or_default()
-        + if tenant.forbids_entering { entering_line(false) } else { "" };
+        + if tenant.forbids_entering { entering_line(false) } else { "" }
+        + if tenant.enforces_ownership { ownership_line(true) } else { "" };
     let stored = tenant.stored.unwrap_or_default();
     let unused =
         stored.unused_uploads_bytes.map(|bytes| format!(" ({} in unused uploads)", units::shown_size(bytes)));
@@ -308,6 +317,10 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
             }
             TenantCommand::Entering { name, permission } => {
                 client.call(calls::set_tenant_entering(tenant_name(name)?, &permission.setting())).await?
+            }
+            TenantCommand::Ownership { name, setting } => {
+                let setting = grey_api::OwnershipSetting { enforced: setting == "on" };
+                client.call(calls::set_tenant_ownership(tenant_name(name)?, &setting)).await?
             }
             TenantCommand::Aliases(arguments) => arguments.apply(&client).await?,
             TenantCommand::Members(arguments) => return arguments.apply(&client, output).await,

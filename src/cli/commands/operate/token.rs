@@ -1,7 +1,5 @@
 //! `grey token`: manages access tokens.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use grey_api::{
@@ -13,15 +11,13 @@ use grey_client::connection::session::{Target, connect};
 use grey_client::error::Error;
 use grey_client::system::block_on;
 use grey_client::{Reporter, harmless, units};
-use grey_proof::{Digest, SigningKey};
+use grey_proof::SigningKey;
 
 use super::node::pairs;
 use crate::cli::output::{Output, table};
 
 /// Number of digits of a token's identity in a table, enough to revoke it.
 const SHOWN_DIGITS: usize = 12;
-/// The most bytes that are read of a key file.
-const MAX_KEY_BYTES: u64 = 256;
 
 /// Subcommands of `grey token`.
 #[derive(clap::Subcommand)]
@@ -83,15 +79,7 @@ fn root_login(arguments: &CreateArguments, file: &Path) -> Result<RootLoginReque
         let error = Error::usage("`--root-key` creates only a token of the role operator");
         return Err(error.hint("write `--role operator`, and create other tokens with that one"));
     }
-    let mut bytes = Vec::new();
-    let read = File::open(file)
-        .and_then(|opened| grey_client::files::reading::as_utf8(opened.take(MAX_KEY_BYTES)))
-        .and_then(|mut text| text.read_to_end(&mut bytes));
-    read.map_err(|error| Error::io("read", file.display(), &error))?;
-    let seed: Digest = String::from_utf8_lossy(&bytes).trim().parse().map_err(|_| {
-        Error::usage(format!("{} is not a root key: a key has 64 hexadecimal digits", file.display()))
-            .hint("name the file `root.key` of `grey cluster init`")
-    })?;
+    let seed = grey_deploy::keys::root_key_in(file)?;
     Ok(RootLoginRequest::signed(
         &SigningKey::from_seed(seed.0),
         arguments.name.clone(),

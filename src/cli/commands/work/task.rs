@@ -316,6 +316,13 @@ fn status_text(status: &TaskStatus) -> String {
         let left = units::shown_time(wait.given_up_at_ms.saturating_sub(wall_ms()).saturating_mul(1_000));
         text.push_str(&format!("contact   lost; the cluster waits another {left} for the attempt\n"));
     }
+    if let Some(cancellation) = &status.cancellation {
+        let by = cancellation.by.iter().map(|by| format!("by {}", harmless(by)));
+        let after =
+            cancellation.stopped.iter().map(|ran| format!("after {}", units::shown_time(ran.duration_us)));
+        let told = Vec::from_iter(by.chain(after));
+        text.extend((!told.is_empty()).then(|| format!("cancelled {}\n", told.join(", "))));
+    }
     if let Some(verification) = &status.verification {
         text.push_str(&format!("verified  {}\n", task_verify::summary(verification)));
     }

@@ -22,6 +22,12 @@ pub struct Capacity {
     /// Whether its tasks may have `api_access`.
     #[serde(default)]
     pub api_access: bool,
+    /// Whether its tasks may have `at_most_once`.
+    #[serde(default)]
+    pub at_most_once: bool,
+    /// Whether only its owner and the administrators may change a job.
+    #[serde(default)]
+    pub enforces_ownership: bool,
     /// The lowest isolation level at which its tasks run. Grey 0.3.0 does not state it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sandbox: Option<String>,
@@ -61,6 +67,12 @@ pub struct EqualWorkers {
     pub memory_bytes: u64,
     /// The number of devices of each kind.
     pub devices: BTreeMap<String, u32>,
+    /// The part of the memory that tasks have reserved, if the caller may see the jobs of all tenants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_memory_bytes: Option<u64>,
+    /// The devices that tasks have reserved, if the caller may see the jobs of all tenants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_devices: Option<BTreeMap<String, u32>>,
     /// The labels that their operator has given them.
     pub labels: BTreeMap<String, String>,
     /// The highest isolation level that they offer.

@@ -162,6 +162,12 @@ pub struct ClusterStatus {
     /// Whether its own setting forbids entering running tasks.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub forbids_entering: bool,
+    /// Whether its own setting lets only the owner of a job and the administrators change it.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub enforces_ownership: bool,
+    /// Whether every tenant sees the outlines of all unfinished jobs.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub public_queue: bool,
     /// The times of preemption; absent while it is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preemption: Option<Preemption>,

@@ -3,8 +3,10 @@
 pub(crate) mod cache;
 mod constraints;
 pub(crate) mod environments;
+mod events;
 pub(crate) mod notes;
 pub(crate) mod overview;
+pub(crate) mod queue;
 pub(crate) mod resources;
 mod results;
 pub(crate) mod verification;
@@ -15,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use self::constraints::ConstraintsRequest;
+pub use self::events::EventMessage;
 use self::overview::JobTally;
 use self::resources::TaskResources;
 pub use self::results::{ContentStatus, FileStatus, StreamName, TaskResult};
@@ -26,8 +29,7 @@ use super::surroundings::{MountRequest, TreeRequest};
 use super::tenant_trust::MappedUser;
 use super::webhooks::WebhookStatus;
 use super::words::{
-    AttemptOutcome, CachePolicy, EstimateSource, EventName, ExecutorName, JobState, NetworkName, TaskState,
-    VerdictName, VerifyPolicy, WarningSignal,
+    CachePolicy, EstimateSource, ExecutorName, JobState, NetworkName, TaskState, VerifyPolicy, WarningSignal,
 };
 use crate::problem::Problem;
 
@@ -278,6 +280,9 @@ pub struct TaskRequest {
     /// Whether other tasks may preempt it; true when left out. False needs a guarantee or an allowance of the tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preemptible: Option<bool>,
+    /// Whether a lost worker or an expired lease fails the task, instead of starting it again. It excludes `retries`.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub at_most_once: bool,
     /// Whether it may preempt tasks of its own tenant that have a lower priority.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub preempt: bool,
@@ -654,6 +659,9 @@ pub struct TaskStatus {
     /// Whether the task is cancelled, and its processes may still run.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub stopping: bool,
+    /// The person who has cancelled the task, and how far it had got.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancellation: Option<Box<queue::Cancellation>>,
     /// The verification of its result by re-execution, if there is one. Lists of tasks do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<TaskVerification>,
@@ -749,51 +757,4 @@ pub struct CancelResponse {
     pub cancelled: u64,
     /// Tasks that had already finished.
     pub already_ended: u64,
-}
-
-/// An event: the `data` of a server-sent event.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct EventMessage {
-    /// Index of the log entry that caused the event.
-    pub index: u64,
-    /// The job.
-    #[schema(pattern = "^j(0|[1-9][0-9]*)$")]
-    pub job: String,
-    /// `submitted`, `attempt_started`, `attempt_ended`, `preempted`, `cancelled`, `job_ended` or `verified`.
-    #[schema(value_type = EventName)]
-    pub kind: String,
-    /// The task, if the event is about one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(pattern = "^t(0|[1-9][0-9]*)$")]
-    pub task: Option<String>,
-    /// Number of the attempt that started, or was preempted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub attempt: Option<u32>,
-    /// How an attempt ended.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<AttemptOutcome>)]
-    pub outcome: Option<String>,
-    /// The exit code of an attempt that has finished; absent when its worker was lost.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub exit_code: Option<u8>,
-    /// Whether the task is retried.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub retry: Option<bool>,
-    /// Number of tasks, if the event is about several.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tasks: Option<u64>,
-    /// How many tasks of a job that has finished have failed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub failed: Option<u64>,
-    /// The verdict of a verification.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<VerdictName>)]
-    pub verdict: Option<String>,
-    /// The task that gets the room of a preempted attempt. It may belong to another tenant.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(pattern = "^t(0|[1-9][0-9]*)$")]
-    pub for_task: Option<String>,
-    /// The run time of a preempted attempt since its last checkpoint, in milliseconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lost_ms: Option<u64>,
 }

@@ -91,6 +91,7 @@ abilities! {
     ListChanges = 281,
     BestEffortOutputs = 282,
     InputsInPlace = 283,
+    AtMostOnce = 284,
 
     /// It signs statements of version 2.
     SignVersion2 = 0xf101,

@@ -27,6 +27,22 @@ pub struct PartialRerun {
     pub lacks_tasks: bool,
 }
 
+/// A person who cancels tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Canceller {
+    /// The name of the token.
+    pub name: String,
+    /// The Unix user to whom it is mapped.
+    pub uid: Option<u32>,
+}
+
+/// The tasks that a person has named in a cancel. Some of them may have ended before.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cancellation {
+    pub tasks: crate::model::ids::TaskRange,
+    pub by: Canceller,
+}
+
 /// The work that the tasks of a job have done for their submitter, by the submitter's own count.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct WorkTally {

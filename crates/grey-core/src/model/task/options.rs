@@ -16,7 +16,7 @@ use super::directories::{DirectoryReference, InputDirectory};
 use super::download_cache::DownloadCache;
 use super::gang::{GangEnd, Rendezvous};
 use super::gpu::CardPart;
-use super::job_options::{AfterJob, JobWebhook, PartialRerun, WorkTally};
+use super::job_options::{AfterJob, Cancellation, JobWebhook, PartialRerun, WorkTally};
 use super::links::{Placeholders, StageLinks};
 use super::mounts::TaskMounts;
 use super::placement::PlacementRules;
@@ -30,10 +30,10 @@ use crate::model::entering::Entered;
 use crate::model::ids::{AttemptId, JobId};
 use crate::model::level::{
     ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, BUILD_LEVEL, DIRECTORY_LEVEL, ENTERING_LEVEL,
-    FULL_ISOLATION_LEVEL, INPUTS_LEVEL, ITEM_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL,
-    OPTIONS_LEVEL, PIPELINE_LEVEL, PROJECT_LEVEL, SECRETS_LEVEL, SHARING_LEVEL, SHELL_LEVEL, SITE_LEVEL,
-    TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, TRUST_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL,
-    WATCH_LEVEL,
+    FULL_ISOLATION_LEVEL, INPUTS_LEVEL, ITEM_LEVEL, LAB_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL,
+    NETWORK_LEVEL, OPTIONS_LEVEL, PIPELINE_LEVEL, PROJECT_LEVEL, SECRETS_LEVEL, SHARING_LEVEL, SHELL_LEVEL,
+    SITE_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, TRUST_LEVEL, USAGE_LEVEL,
+    VERIFICATION_LEVEL, WATCH_LEVEL,
 };
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
@@ -194,6 +194,8 @@ task_options! {
         best_effort_outputs: () = BestEffortOutputs, since SHELL_LEVEL;
         /// An input of its stage has the path [`IN_PLACE`](crate::IN_PLACE).
         inputs_in_place: () = InputsInPlace, since SHELL_LEVEL;
+        /// An attempt that may have started is not repeated, unless it was preempted or its user has requeued it.
+        at_most_once: () = AtMostOnce, since LAB_LEVEL;
     }
     cluster: {
         /// Nodes and owners on which the task must not run, as ascending digests of parties. The re-executions of one
@@ -264,6 +266,8 @@ task_options! {
         architecture: Architecture = 69, since PROJECT_LEVEL;
         /// Further rules for its worker, and for those of its gang.
         placement: Arc<PlacementRules> = 81, since SITE_LEVEL;
+        /// The people who have cancelled tasks of this group, earliest first. The state sets it.
+        cancellations: Arc<[Cancellation]> = 91, since LAB_LEVEL;
     }
 }
 

@@ -16,7 +16,7 @@ use super::directories::{DirectoryReference, InputDirectory};
 use super::download_cache::DownloadCache;
 use super::gang::{GangEnd, Rendezvous};
 use super::gpu::GpuNeeds;
-use super::job_options::{AfterJob, JobWebhook, PartialRerun, WorkTally};
+use super::job_options::{AfterJob, Cancellation, JobWebhook, PartialRerun, WorkTally};
 use super::links::{Placeholders, StageLinks};
 use super::mounts::TaskMounts;
 use super::network::TaskNetwork;
@@ -115,6 +115,7 @@ pub struct Policy {
     pub stop_grace_ms: Option<u64>,
     pub disconnect_ms: Option<u64>,
     pub retries: Retries,
+    pub is_at_most_once: bool,
     pub requeues: bool,
     pub resumes: bool,
     pub allows_empty: bool,
@@ -164,6 +165,7 @@ pub struct JobFacts<'a> {
     pub was_empty: bool,
     pub was_retimed: bool,
     pub tally: Option<&'a WorkTally>,
+    pub cancellations: Option<&'a [Cancellation]>,
     pub partial_rerun: Option<PartialRerun>,
     pub grantor: Option<Digest>,
 }
@@ -262,6 +264,7 @@ impl TaskSpec {
             stop_grace_ms: options.stop_grace_ms,
             disconnect_ms: options.disconnect_ms,
             retries: self.retries,
+            is_at_most_once: options.at_most_once.is_some(),
             requeues: options.requeue.is_some(),
             resumes: options.resume.is_some(),
             allows_empty: options.allow_empty.is_some(),
@@ -303,6 +306,7 @@ impl TaskSpec {
             was_empty: options.was_empty.is_some(),
             was_retimed: options.retimed.is_some(),
             tally: options.tally.as_deref(),
+            cancellations: options.cancellations.as_deref(),
             partial_rerun: options.partial_rerun,
             grantor: options.grantor.as_deref().copied(),
         }
@@ -421,6 +425,7 @@ impl Task<'_> {
             preempts: flag(policy.preempts),
             stop_grace_ms: policy.stop_grace_ms,
             disconnect_ms: policy.disconnect_ms,
+            at_most_once: flag(policy.is_at_most_once),
             requeue: flag(policy.requeues),
             resume: flag(policy.resumes),
             allow_empty: flag(policy.allows_empty),
@@ -449,6 +454,7 @@ impl Task<'_> {
             was_empty: flag(facts.was_empty),
             retimed: flag(facts.was_retimed),
             tally: facts.tally.cloned().map(Box::new),
+            cancellations: facts.cancellations.map(Arc::from),
             partial_rerun: facts.partial_rerun,
             grantor: facts.grantor.map(Box::new),
 

@@ -40,6 +40,7 @@ pub fn log_of_tour() -> Vec<Vec<u8>> {
     tour.run_with_files();
     tour.run_as_a_person();
     tour.run_like_a_shell();
+    tour.run_in_a_lab();
     tour.plan_retention();
     tour.run_build_actions();
     tour.run_on_gpus();
@@ -298,6 +299,19 @@ impl Tour {
         let interrupt = grey_core::KeyboardInterrupt { tenant: TENANT, task: interrupted.task, wall_ms: NOW };
         self.accept(Command::KeyboardInterrupt(interrupt));
         self.finish(interrupted, Outcome::Cancelled);
+    }
+
+    fn run_in_a_lab(&mut self) {
+        use grey_core::{Cancel, CancelBy, Canceller, Retries, SetOwnership, SetPublicQueue};
+        self.accept(Command::SetPublicQueue(SetPublicQueue { is_public: true }));
+        self.accept(Command::SetOwnership(SetOwnership { tenant: Some(TENANT), is_enforced: true }));
+        let spec = task(|options| options.at_most_once = Some(()));
+        self.submit(TaskSpec { retries: Retries { failure: 0, infrastructure: 0 }, ..spec }, 1);
+        let [attempt] = self.start()[..] else { panic!() };
+        let cancel = Cancel { tenant: TENANT, target: Target::Task(attempt.task), wall_ms: NOW };
+        let by = Canceller { name: "ada".to_owned(), uid: Some(1_501) };
+        self.accept(Command::CancelBy(CancelBy { cancel, by }));
+        self.finish(attempt, Outcome::Cancelled);
     }
 
     fn plan_retention(&mut self) {

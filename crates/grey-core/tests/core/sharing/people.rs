@@ -183,3 +183,22 @@ fn commands_of_mappings_keep_their_bytes() {
         assert_eq!(bytes, [&[36, 0, kind, 0][..], &[0; 8], body].concat());
     }
 }
+
+#[test]
+fn cancel_remembers_who_asked_and_joins_adjoining_tasks_of_one_person() {
+    use grey_core::{Cancel, CancelBy, Canceller, Target, TaskId};
+    let mut state = crate::support::founded_at_newest().0;
+    let submitted = crate::support::submit(vec![(crate::support::spec("a"), 5)]);
+    crate::support::applied(&mut state, Command::Submit(submitted)).answer.unwrap();
+    // The last one has ended already.
+    for (task, name) in [(2, "ada"), (3, "ada"), (1, "ada"), (4, "bob"), (1, "eve")] {
+        let cancel =
+            Cancel { tenant: crate::support::TENANT, target: Target::Task(TaskId(task)), wall_ms: 9_000 };
+        let by = Canceller { name: name.to_owned(), uid: None };
+        crate::support::applied(&mut state, Command::CancelBy(CancelBy { cancel, by })).answer.unwrap();
+    }
+    let noted = state.spec(TaskId(1)).unwrap().options.cancellations.clone().unwrap();
+    let noted =
+        Vec::from_iter(noted.iter().map(|one| (one.tasks.first.0, one.tasks.count, one.by.name.as_str())));
+    assert_eq!(noted, [(1, 3, "ada"), (4, 1, "bob")]);
+}

@@ -112,11 +112,15 @@ pub fn entry_for(state: &State, step: &Step, number: u64) -> Entry {
             }],
         }),
         Step::Report { .. } => random_report(state, step),
-        Step::Cancel { job, number, tenant } => Command::Cancel(Cancel {
-            tenant: TenantId(*tenant),
-            target: target(state, *job, *number),
-            wall_ms: 1_800_000_000_000,
-        }),
+        Step::Cancel { job, number, tenant } => {
+            let target = target(state, *job, *number);
+            let cancel = Cancel { tenant: TenantId(*tenant), target, wall_ms: 1_800_000_000_000 };
+            let by = grey_core::Canceller { name: (number / 200).to_string(), uid: None };
+            match *number >= 128 && state.feature_level() >= grey_core::LAB_LEVEL {
+                true => Command::CancelBy(grey_core::CancelBy { cancel, by }),
+                false => Command::Cancel(cancel),
+            }
+        }
         Step::Revoke { worker, chance } => {
             let workers: Vec<WorkerId> = state.workers().keys().copied().collect();
             let Some(worker) = pick(&workers, *worker) else {

@@ -61,6 +61,11 @@ pub fn command(state: &State, kind: u8, number: u8, ms: u64) -> Command {
             person: grey_core::Person::Login("corp:ada".to_owned()),
             is_member: !ms.is_multiple_of(5),
         }),
+        12 if ms % 48 == 10 => Command::SetPublicQueue(grey_core::SetPublicQueue { is_public: number > 0 }),
+        12 if ms % 48 == 34 => Command::SetOwnership(grey_core::SetOwnership {
+            tenant: (number > 0).then_some(TenantId(number.into())),
+            is_enforced: !ms.is_multiple_of(5),
+        }),
         12 => Command::SetQuotaCaps(SetQuotaCaps { is_on: number > 0 }),
         13 => {
             let micros = [("storage_gib_month".to_owned(), u64::from(number))].into();

@@ -44,6 +44,10 @@ pub fn command(state: &State, kind: u8, number: u8) -> Command {
             spec.options.preempts = number.is_multiple_of(5).then_some(());
             spec.options.non_preemptible = number.is_multiple_of(11).then_some(());
             spec.options.requeue = number.is_multiple_of(2).then_some(());
+            if number % 13 < 3 {
+                spec.options.at_most_once = Some(());
+                spec.retries = grey_core::Retries { failure: 0, infrastructure: 0 };
+            }
             if number % 7 < 3 {
                 let key = state.secrets_key().map_or(blob(1, 0).digest, |row| row.id);
                 spec.options.secret_env = Some(blob(number % 2, 0).digest);

@@ -4,7 +4,8 @@ mod notes;
 pub mod successes;
 
 use grey_api::{
-    ContentStatus, ErrorCode, FileStatus, OutputDirectory, Problem, ResultNote, TaskResult, TaskStatus,
+    Cancellation, ContentStatus, ErrorCode, FileStatus, OutputDirectory, Problem, ResultNote, StoppedAttempt,
+    TaskResult, TaskStatus,
 };
 use grey_core::{Architecture, AttemptId, Content, Epoch, JobId, Outcome, TaskId, Usage};
 
@@ -80,6 +81,34 @@ fn kept_attempt(
     let usage = attempt.run().and_then(|(run, offset)| run.finished.usage.get(offset as usize));
     let has_run = usage.is_some_and(|usage| usage.duration_us > 0);
     Ok((has_run && attempt.was_cancelled()).then_some(attempt))
+}
+
+/// The facts about a cancelled task, if there are any.
+fn cancellation(
+    node: &Node,
+    facts: &TaskFacts,
+    reports: &mut LastReport,
+) -> Result<Option<Box<Cancellation>>, Problem> {
+    let mut named = facts.spec.job_facts().cancellations.into_iter().flatten();
+    let by = named.find(|one| one.tasks.contains(facts.task)).filter(|_| facts.cancelled_because.is_none());
+    let attempt = stopped_attempt(node, facts.task, None)?.map(|found| reports.attempt(&node.records, found));
+    let stopped = attempt.transpose()?.filter(Attempt::was_cancelled).and_then(|attempt| {
+        let (run, offset) = attempt.run()?;
+        let usage = run.finished.usage.get(offset as usize).filter(|usage| usage.duration_us > 0)?;
+        Some(StoppedAttempt {
+            node: node.worker_name(&attempt.report.node),
+            started_at_ms: usage.started_at_ms,
+            duration_us: usage.duration_us,
+            cpu_time_us: usage.cpu_time_us,
+            peak_memory_bytes: usage.peak_memory_bytes,
+        })
+    });
+    let found = Cancellation {
+        by: by.map(|one| one.by.name.clone()),
+        by_uid: by.and_then(|one| one.by.uid),
+        stopped,
+    };
+    Ok((found != Cancellation::default()).then(|| Box::new(found)))
 }
 
 fn accepted_attempt(
@@ -185,6 +214,7 @@ pub fn status_and_attempt(
         kept: kept.and_then(|kept| task_result(node, facts.task, facts.job, &kept)).map(Box::new),
         awaits_files: awaits_files(facts),
         stopping: facts.is_stopping(),
+        cancellation: if state == "cancelled" { cancellation(node, facts, reports)? } else { None },
         verification: None,
         resources: None,
         running_ms: None,

@@ -11,7 +11,7 @@ use crate::inside::allocation::Slot;
 use crate::inside::channel::{Launch, Services};
 use crate::inside::rank::is_of_rank;
 use crate::inside::task;
-use crate::inside::variables::{Variables, count, per_node, set};
+use crate::inside::variables::{Variables, count, limit_threads, per_node, set};
 use crate::limits::Limits;
 use crate::plan::Streams;
 use crate::text::variable;
@@ -95,6 +95,10 @@ impl Step<'_> {
         let is_exact = self.own_cpus().is_some()
             || options.has("exclusive")
             || setting(options, "exact", "EXACT").is_some();
+        // The tasks of a step that names no number of CPUs share those of their node.
+        let share =
+            cpus.filter(|_| !is_exact).map(|cpus| cpus / u32::try_from(ranks.len().max(1)).unwrap_or(1));
+        limit_threads(variables, share.unwrap_or(layout.cpus_per_task).max(1));
         match ranks.len() * layout.cpus_per_task as usize {
             own @ 1.. if is_exact && !options.has("whole") => set(variables, [("CPUS_ON_NODE", &own)]),
             _ => cpus.iter().for_each(|cpus| set(variables, [("CPUS_ON_NODE", cpus)])),

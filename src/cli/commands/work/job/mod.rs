@@ -1,5 +1,6 @@
 //! `grey job`: tasks that were submitted together.
 
+mod queue;
 mod waiting;
 
 use std::path::PathBuf;
@@ -48,6 +49,8 @@ pub enum JobCommand {
     },
     /// List jobs, newest first
     List(ListArguments),
+    /// Show who runs and waits for which resources, in all tenants if the queue is public
+    Queue,
     /// Print what the tasks of a job wrote to stdout and stderr, one task after another
     Logs {
         /// The job, such as j17 or its name, or some of its tasks as JOB/STAGE [default: your latest job]
@@ -242,7 +245,7 @@ fn webhook(status: &JobStatus) -> String {
 /// The job that a subcommand is about; it has no id if the subcommand is about several.
 async fn subject(command: &JobCommand, names: Names<'_>) -> Result<Selection, Error> {
     let (name, purpose) = match command {
-        JobCommand::List(_) | JobCommand::Delete { .. } | JobCommand::Cancel { .. } => {
+        JobCommand::List(_) | JobCommand::Queue | JobCommand::Delete { .. } | JobCommand::Cancel { .. } => {
             return Ok(Selection::whole(""));
         }
         JobCommand::Status { job }
@@ -273,6 +276,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 result(&client, selection, &ResultArguments::default(), output).await.map(|_| 0)
             }
             JobCommand::Status { .. } => show(&client, job, output).await,
+            JobCommand::Queue => queue::show(&client, output).await,
             JobCommand::List(arguments) => {
                 arguments.before.as_deref().map(segment).transpose()?;
                 let next = paging::print(&client, arguments.jobs(), arguments.limit, output).await?;

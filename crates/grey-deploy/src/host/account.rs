@@ -1,0 +1,86 @@
+//! The Unix user of a node, and its files.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown};
+use std::path::Path;
+use std::process::Command;
+
+use super::error::HostError;
+use super::service::run;
+
+pub(super) const USER: &str = "grey";
+
+/// The user and the group that root gives a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Account {
+    pub(super) uid: u32,
+    pub(super) gid: u32,
+}
+
+impl Account {
+    /// `None` for an ordinary user, whose nodes are their own. Root gets the user `grey`, which is created if need be.
+    pub(super) fn of_node(keeps_root: bool) -> Result<Option<Account>, HostError> {
+        if !rustix::process::geteuid().is_root() {
+            return Ok(None);
+        } else if keeps_root {
+            return Ok(Some(Account { uid: 0, gid: 0 }));
+        }
+        let id = |flag| run(Command::new("id").args([flag, USER]));
+        if id("-u").is_err() {
+            let options =
+                ["--system", "--user-group", "--home-dir", "/var/lib/grey", "--shell", "/bin/false", USER];
+            run(Command::new("useradd").args(options).env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"))?;
+        }
+        let number = |flag| {
+            let said = id(flag)?;
+            said.trim().parse().map_err(|_| HostError::Command { command: format!("id {flag} {USER}"), said })
+        };
+        Ok(Some(Account { uid: number("-u")?, gid: number("-g")? }))
+    }
+
+    /// Gives it a directory with everything in it. The top comes last, so it shows whether the rest is done.
+    pub(super) fn take(self, path: &Path) -> io::Result<()> {
+        if path.symlink_metadata()?.is_dir() {
+            fs::read_dir(path)?.try_for_each(|entry| self.take(&entry?.path()))?;
+        }
+        lchown(path, Some(self.uid), Some(self.gid))
+    }
+
+    pub(super) fn owns(self, path: &Path) -> bool {
+        path.symlink_metadata().is_ok_and(|facts| facts.uid() == self.uid)
+    }
+}
+
+/// Replaces a file atomically.
+pub(super) fn write(path: &Path, text: &str, mode: u32, owner: Option<Account>) -> Result<(), HostError> {
+    let temporary = path.with_added_extension("new");
+    let write = || {
+        // An interrupted command may have left one.
+        drop(fs::remove_file(&temporary));
+        let mut file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
+        owner.iter().try_for_each(|owner| fchown(&file, Some(owner.uid), Some(owner.gid)))?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)
+    };
+    write().map_err(HostError::io("write", path))
+}
+
+/// Removes a directory, in which unpacked images may have left others that are read-only.
+pub(super) fn remove_tree(path: &Path) -> io::Result<()> {
+    fn open_up(path: &Path) -> io::Result<()> {
+        if !path.symlink_metadata()?.is_dir() {
+            return Ok(());
+        }
+        fs::set_permissions(path, Permissions::from_mode(0o700))?;
+        fs::read_dir(path)?.try_for_each(|entry| open_up(&entry?.path()))
+    }
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            open_up(path).and_then(|()| fs::remove_dir_all(path))
+        }
+        removed => removed,
+    }
+}

@@ -1,0 +1,177 @@
+//! The files of a node on its host, and the steps that bring it to what the user wants.
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use grey_core::NodeRole;
+use grey_node::config::Configuration;
+use grey_node::credentials::NodeCredentials;
+use grey_proof::{Digest, DigestBuilder, RootClass, SigningKey};
+use toml::{Table, Value};
+
+use super::account::{self, Account};
+use super::error::HostError;
+use super::service::Service;
+use crate::protocol::{Change, Identity, NodeSpec, Role, Site, Started};
+
+pub(super) struct Node<'a> {
+    site: &'a Site,
+    role: Role,
+    /// Its other files lie beside it, with extensions.
+    data: PathBuf,
+}
+
+fn merge(all: &mut Table, later: Table) {
+    for (key, value) in later {
+        match (all.get_mut(&key), value) {
+            (Some(Value::Table(earlier)), Value::Table(later)) => merge(earlier, later),
+            (_, value) => drop(all.insert(key, value)),
+        }
+    }
+}
+
+fn table<'a>(outer: &'a mut Table, key: &str) -> Result<&'a mut Table, HostError> {
+    let value = outer.entry(key).or_insert_with(|| Table::new().into());
+    value.as_table_mut().ok_or_else(|| HostError::Config(format!("`{key}` must be a table")))
+}
+
+impl<'a> Node<'a> {
+    pub(super) fn of(site: &'a Site, role: Role) -> Node<'a> {
+        Node { site, role, data: Path::new(&site.directory).join(role.name()) }
+    }
+
+    fn file(&self, extension: &str) -> PathBuf {
+        self.data.with_extension(extension)
+    }
+
+    pub(super) fn service(&self) -> Service<'a> {
+        Service::of(self.site, self.role, self.data.clone())
+    }
+
+    pub(super) fn identity(&self) -> Result<Option<Identity>, HostError> {
+        let role = if self.role == Role::Server { NodeRole::Server } else { NodeRole::Worker };
+        Ok(NodeCredentials::open(&self.data, role)?.map(|own| Identity {
+            role: self.role,
+            cluster: own.cluster(),
+            node: own.proof_key().verifying_key().id(),
+        }))
+    }
+
+    /// The user's configuration, with the keys that place the node in its cluster.
+    fn config_text(&self, spec: &NodeSpec) -> Result<String, HostError> {
+        let mut all = Table::new();
+        for text in &spec.configs {
+            merge(
+                &mut all,
+                text.parse().map_err(|error: toml::de::Error| HostError::Config(error.to_string()))?,
+            );
+        }
+        all.retain(|key, _| Role::ALL.iter().all(|role| *role == self.role || role.name() != key));
+        let text = |path: PathBuf| Value::from(path.display().to_string());
+        let joining = [("servers", spec.servers.clone().into()), ("token_file", text(self.file("token")))];
+        let joining = joining.map(|(key, value): (&str, Value)| (key.to_owned(), value));
+        let own = table(&mut all, self.role.name())?;
+        own.insert("name".to_owned(), self.site.node_name(self.role).into());
+        own.insert("data_dir".to_owned(), text(self.data.clone()));
+        if self.role == Role::Worker {
+            own.extend(joining);
+            table(own, "devices")?.entry("gpu").or_insert("auto".into());
+        } else {
+            let any = if spec.endpoint.starts_with('[') { "[::]" } else { "0.0.0.0" };
+            own.entry("listen").or_insert(format!("{any}:{}", spec.port).into());
+            own.insert("advertise".to_owned(), spec.endpoint.clone().into());
+            if self.file("token").exists() && !spec.servers.is_empty() {
+                table(own, "join")?.extend(joining);
+            }
+        }
+        Ok(all.to_string())
+    }
+
+    /// Writes the configuration. One that is wrong does not replace the last.
+    fn configure(
+        &self,
+        spec: &NodeSpec,
+        account: Option<Account>,
+    ) -> Result<(String, Configuration), HostError> {
+        let text = self.config_text(spec)?;
+        let candidate = self.file("next.toml");
+        account::write(&candidate, &text, 0o600, account)?;
+        let wrong = |error: grey_node::config::ConfigError| HostError::Config(error.to_string());
+        let configuration = Configuration::read(&candidate).map_err(wrong)?;
+        match self.role {
+            Role::Server => configuration.server().map(drop).map_err(wrong)?,
+            Role::Worker => configuration.worker().map(drop).map_err(wrong)?,
+        }
+        fs::rename(&candidate, self.file("toml")).map_err(HostError::io("write", &candidate))?;
+        Ok((text, configuration))
+    }
+
+    fn create_directory(&self) -> Result<(), HostError> {
+        let created = fs::create_dir_all(&self.site.directory);
+        created
+            .and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&self.data))
+            .map_err(HostError::io("create", &self.data))
+    }
+
+    /// Founds a cluster, unless that was done, and returns its root certificate.
+    pub(super) fn found(&self, spec: &NodeSpec, root_key: &Digest) -> Result<String, HostError> {
+        self.create_directory()?;
+        let (_, configuration) = self.configure(spec, None)?;
+        let config = configuration.server().map_err(|error| HostError::Config(error.to_string()))?;
+        let founded = grey_node::found::found_with(
+            &config,
+            RootClass::Production,
+            Some(SigningKey::from_seed(root_key.0)),
+        )?;
+        // The user makes a token with the root key. Tasks on this host could read this one.
+        drop(fs::remove_file(&founded.token_file));
+        fs::read_to_string(&founded.ca_file).map_err(HostError::io("read", &founded.ca_file))
+    }
+
+    pub(super) fn start(
+        &self,
+        spec: &NodeSpec,
+        join_token: Option<&str>,
+        may_restart: bool,
+    ) -> Result<Started, HostError> {
+        let account = Account::of_node(spec.keeps_root)?;
+        let service = self.service();
+        if join_token.is_some() {
+            service.stop()?;
+            if self.identity()?.is_some() {
+                // The cluster has removed that node, and never takes it back.
+                let aside = self.file(&format!("removed-{}", grey_client::clock::wall_ms()));
+                fs::rename(&self.data, aside).map_err(HostError::io("move", &self.data))?;
+            }
+        }
+        self.create_directory()?;
+        join_token.iter().try_for_each(|token| account::write(&self.file("token"), token, 0o600, account))?;
+        let (text, _) = self.configure(spec, account)?;
+        let has_systemd = service.can_use_systemd();
+        let mut stamp = DigestBuilder::domain("grey/deployed-node/v1");
+        stamp.field(&super::digest_of(Path::new(&self.site.binary))?.0);
+        stamp.field(format!("{text}{account:?}{has_systemd}").as_bytes());
+        let stamp = stamp.finish().to_string();
+        let is_current = fs::read_to_string(self.file("started")).is_ok_and(|earlier| earlier == stamp);
+        let change = match (service.is_running(), is_current) {
+            (false, _) => Change::Started,
+            (true, false) if may_restart => Change::Restarted,
+            (true, false) => return Ok(Started { change: Change::Outdated, has_systemd }),
+            (true, true) => return Ok(Started { change: Change::Unchanged, has_systemd }),
+        };
+        service.stop()?;
+        if let Some(account) = account.filter(|account| !account.owns(&self.data)) {
+            account.take(&self.data).map_err(HostError::io("change the owner of", &self.data))?;
+        }
+        service.start(account, has_systemd)?;
+        account::write(&self.file("started"), &stamp, 0o600, None)?;
+        Ok(Started { change, has_systemd })
+    }
+
+    pub(super) fn remove(&self) -> Result<(), HostError> {
+        let service = self.service();
+        service.stop()?;
+        service.remove_unit()
+    }
+}

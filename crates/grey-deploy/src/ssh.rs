@@ -1,0 +1,165 @@
+//! Runs fixed scripts on a host with the system's `ssh`. Paths reach them as lines of their standard input.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use grey_client::error::Error;
+use grey_client::harmless;
+use serde::de::DeserializeOwned;
+
+use crate::protocol::{ARGUMENT, Action, MARK, Request, Site};
+
+/// A login shell of any kind passes these on, because they have no line break, backslash, `!` or single quote.
+const PROBE: &str = r#"echo; echo "grey-host $(uname -s) $(uname -m) $(id -u) $(cat /proc/sys/kernel/random/boot_id)$(readlink /proc/self/ns/net) $HOME""#;
+const SERVE: &str = r#"read -r program; exec "$program""#;
+const UPLOAD: &str = r#"read -r file; umask 022; mkdir -p "${file%/*}" && rm -f "$file" && cat >"$file" && chmod 755 "$file" || { rm -f "$file"; exit 1; }"#;
+const REMOVE: &str = r#"read -r file; rm -f "$file""#;
+/// Settings that end the wait for a dead host, each with its value if the user has not set it.
+const TIMEOUTS: [(&str, &str, &str); 2] =
+    [("connecttimeout", "none", "20"), ("serveraliveinterval", "0", "15")];
+/// The most output of a script, and the lines of its errors that a message has.
+const MAX_OUTPUT_BYTES: u64 = 1 << 20;
+const ERROR_LINES: usize = 4;
+
+pub(crate) struct Ssh {
+    destination: String,
+    uses_sudo: bool,
+    /// The user's configuration for this host, with keys in lower case.
+    settings: BTreeMap<String, String>,
+}
+
+/// The facts about a host that are known before it has a binary.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Machine {
+    pub(crate) system: String,
+    pub(crate) architecture: String,
+    pub(crate) is_root: bool,
+    /// Equal for all names of one machine.
+    pub(crate) identity: String,
+    pub(crate) home: String,
+}
+
+impl Machine {
+    fn of(line: &str) -> Option<Machine> {
+        let mut words = line.splitn(5, ' ').map(str::to_owned);
+        Some(Machine {
+            system: words.next()?,
+            architecture: words.next()?,
+            is_root: words.next()? == "0",
+            identity: words.next()?,
+            home: words.next()?,
+        })
+    }
+}
+
+fn text_of(stream: Option<impl Read>) -> String {
+    let mut bytes = Vec::new();
+    // A broken stream shows in the exit status.
+    drop(stream.map(|stream| stream.take(MAX_OUTPUT_BYTES).read_to_end(&mut bytes)));
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// Returns the standard output of `ssh`.
+fn run(command: &mut Command, mut input: impl Read + Send) -> Result<String, Error> {
+    let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let mut child =
+        spawned.map_err(|error| Error::io("run", "ssh", &error).hint("install OpenSSH's client"))?;
+    let stdin = child.stdin.take();
+    let stderr = child.stderr.take();
+    let (output, errors) = std::thread::scope(|scope| {
+        // A script that stops reading says why.
+        scope.spawn(move || drop(stdin.map(|mut stdin| io::copy(&mut input, &mut stdin))));
+        let errors = scope.spawn(|| text_of(stderr));
+        (text_of(child.stdout.take()), errors.join().unwrap_or_default())
+    });
+    let status = child.wait().map_err(|error| Error::io("wait for", "ssh", &error))?;
+    if status.success() {
+        return Ok(output);
+    }
+    let lines = Vec::from_iter(errors.lines().map(str::trim).filter(|line| !line.is_empty()).map(harmless));
+    let last = lines.get(lines.len().saturating_sub(ERROR_LINES)..).unwrap_or_default().join("; ");
+    Err(Error::failed(if last.is_empty() { format!("ssh ended with {status}") } else { last }))
+}
+
+fn answer_in(output: &str) -> Result<&str, Error> {
+    output.lines().rev().find_map(|line| line.strip_prefix(MARK)).ok_or_else(|| {
+        Error::failed("the host did not answer").hint("check that `ssh HOST echo hello` prints hello")
+    })
+}
+
+impl Ssh {
+    pub(crate) fn to(destination: &str, uses_sudo: bool) -> Result<Ssh, Error> {
+        let listed = run(Command::new("ssh").args(["-G", "--", destination]), io::empty())?;
+        let pairs = listed.lines().filter_map(|line| line.split_once(' '));
+        let settings = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        Ok(Ssh { destination: destination.to_owned(), uses_sudo, settings })
+    }
+
+    /// The name or address behind an alias.
+    pub(crate) fn host_name(&self) -> &str {
+        self.settings.get("hostname").unwrap_or(&self.destination)
+    }
+
+    fn script(&self, script: &str, input: impl Read + Send) -> Result<String, Error> {
+        let mut command = Command::new("ssh");
+        command.args(["-T", "-oRemoteCommand=none", "-oClearAllForwardings=yes"]);
+        for (key, unset, value) in TIMEOUTS {
+            let is_unset = self.settings.get(key).is_none_or(|own| own == unset);
+            command.args(is_unset.then(|| format!("-o{key}={value}")));
+        }
+        let sudo = if self.uses_sudo { "sudo -n " } else { "" };
+        run(command.args(["--", &self.destination, &format!("{sudo}sh -c '{script}'")]), input)
+    }
+
+    pub(crate) fn probe(&self) -> Result<Machine, Error> {
+        let output = self.script(PROBE, io::empty())?;
+        Machine::of(answer_in(&output)?).ok_or_else(|| Error::failed("the host did not say what it is"))
+    }
+
+    pub(crate) fn upload(&self, file: &Path, place: &str) -> Result<(), Error> {
+        let file = File::open(file).map_err(|error| Error::io("read", file.display(), &error))?;
+        self.script(UPLOAD, format!("{place}\n").as_bytes().chain(file)).map(drop)
+    }
+
+    pub(crate) fn remove(&self, place: &str) -> Result<(), Error> {
+        self.script(REMOVE, format!("{place}\n").as_bytes()).map(drop)
+    }
+
+    /// Lets the binary at `program` serve a request.
+    pub(crate) fn ask<T: DeserializeOwned>(
+        &self,
+        program: &str,
+        site: &Site,
+        action: Action,
+    ) -> Result<T, Error> {
+        let request = serde_json::to_string(&Request { site: site.clone(), action }).unwrap_or_default();
+        let output =
+            self.script(&format!("{SERVE} {ARGUMENT}"), format!("{program}\n{request}").as_bytes())?;
+        let answer: Result<T, String> = serde_json::from_str(answer_in(&output)?).map_err(|error| {
+            Error::failed(format!("the answer of {program} is that of another version: {error}"))
+        })?;
+        answer.map_err(|message| Error::failed(Vec::from_iter(message.lines().map(harmless)).join("\n    ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scripts_have_nothing_that_a_login_shell_would_change() {
+        assert!(
+            [PROBE, SERVE, UPLOAD, REMOVE].iter().all(|script| !script.contains(['\'', '!', '\\', '\n']))
+        );
+    }
+
+    #[test]
+    fn probe_is_read_among_the_lines_of_a_login_script() {
+        let output = "Welcome\ngrey-host Linux x86_64 1000 7net:[4] /home/a b\nBye\n";
+        let machine = Machine::of(answer_in(output).unwrap()).unwrap();
+        assert_eq!((machine.is_root, machine.home.as_str()), (false, "/home/a b"));
+    }
+}

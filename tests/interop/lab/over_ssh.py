@@ -1,0 +1,204 @@
+#!/usr/bin/env python3
+"""Tries `grey cluster up` with Debian's sshd on the hosts of a lab: `over_ssh.py GREY DIRECTORY SCENARIO`."""
+
+import json
+import platform
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import grey_cluster
+from hosts import HERE, Hosts, Site, wait_until
+
+# Runs until the file `finish` exists, and counts its starts.
+LONG_TASK = "cd /home/shared; echo run >>runs; until [ -e finish ]; do sleep 0.2; done"
+
+
+class Person:
+    def __init__(self, hosts: Hosts, name: str) -> None:
+        self.hosts = hosts
+        self.name = name
+
+    def says(self, script: str, *parts: str, status: int = 0, host: str = "login") -> str:
+        """Runs a script, whose streams must have all parts. Returns its standard output."""
+        ran = self.hosts.attempt(self.name, "bash", "-ec", script, host=host)
+        said = ran.stdout + ran.stderr
+        assert ran.returncode == status and all(part in said for part in parts), (script, ran.returncode, said)
+        return ran.stdout
+
+    def changes(self, arguments: str = "", *parts: str, status: int = 0) -> dict[str, str]:
+        nodes = json.loads(self.says(f"grey cluster up --json {arguments}", *parts, status=status))["nodes"]
+        return {node["name"]: node["change"] for node in nodes if node["change"] != "unchanged"}
+
+    def awaits(self, script: str) -> None:
+        wait_until(script, lambda: self.hosts.attempt(self.name, "bash", "-ec", script).returncode == 0)
+
+    def nodes(self) -> list[str]:
+        return sorted(node["name"] for node in json.loads(self.says("grey node list --json")))
+
+
+def life(user: Person, node_user: str) -> None:
+    """From the first command to the last."""
+    assert len(user.changes("--servers 3 n1 n2 n3", "will not survive a reboot")) == 6
+    if user.name != "root":
+        assert user.changes("--root-workers n3", "need root", status=1) == {}
+    assert user.changes("n4") == {"n4": "started"}
+    assert user.says("ps -o user= -p $(pgrep -d, -f 'grey (server|worker) --config')").split() == [node_user] * 7
+    key = user.says("cat ~/.config/grey/clusters/cluster/root.key").strip()
+    found = Person(user.hosts, "root").says(f"grep -rlsI {key} hosts home .config || true")
+    assert found.endswith(".config/grey/clusters/cluster/root.key\n") and found.count("\n") == 1, found
+
+    blocks = re.findall(r"```sh\n(.*?)```", (grey_cluster.MANUAL / "start/tutorial.md").read_text(), re.DOTALL)
+    tutorial = "".join(block for block in blocks if "GREY_DATA" not in block)
+    user.says(f"mkdir tutorial; cd tutorial\n{tutorial}", "The study is verified", "The study is contradicted")
+
+    user.says(f"grey run --detach sh -c '{LONG_TASK}'")
+    user.awaits("test -e /home/shared/runs")
+    user.says("cp $(command -v grey) newer; echo >>newer")
+    assert list(user.changes("--binary newer").values()) == ["restarted"] * 7
+    user.says("grey cluster down", "still have 1 task", status=1)
+    user.says("touch /home/shared/finish; grey job wait; test $(wc -l </home/shared/runs) = 1")
+
+    user.says("grey cluster down n4; grey cluster down; ! pgrep -f 'grey (server|worker) --config'")
+    assert len(user.changes("--binary newer")) == 6
+    user.says("grey job list", "errors")
+    assert user.changes("--binary newer n4") == {"n4": "started"}
+    user.says("grey cluster down --delete-data; ! pgrep -f 'grey (server|worker) --config'")
+    assert Person(user.hosts, "root").says("find . -name node.key -o -name root.key") == ""
+
+
+def as_root(hosts: Hosts) -> None:
+    life(Person(hosts, "root"), "grey")
+
+
+def as_user(hosts: Hosts) -> None:
+    life(Person(hosts, "ada"), "ada")
+
+
+def troubles(hosts: Hosts) -> None:
+    root = Person(hosts, "root")
+    root.says("grey cluster up -- '-oProxyCommand=touch x' 'n1;id'", "is not a host", status=2)
+    root.says("grey cluster up nowhere n1", "nowhere was to be a server", status=1)
+    # Ctrl-C reaches the command and its ssh at once.
+    for seconds in [0.5, 1.5, 2.5, 3.5, 4.5]:
+        root.says(f"timeout --signal=INT {seconds} grey cluster up n1 n2 || true")
+    root.changes("n1 n2")
+    assert root.nodes() == ["n1", "n1-server", "n2"]
+
+    root.says("printf '#!/bin/sh\\n/bin/uname $1 | sed s/%s/riscv64/' $(uname -m) >hosts/n3/bin/uname")
+    root.says("chmod +x hosts/n3/bin/uname; mount -t tmpfs -o size=1m none /usr/local/bin", host="n4")
+    expected = ["n3: it needs a binary for Linux on riscv64", "No space left", "10.77.0.99", "same machine as n2"]
+    assert root.changes("n3 n4 10.77.0.99 10.77.0.12", *expected, status=1) == {}
+    root.says("rm hosts/n3/bin/uname; test -z $(ls /usr/local/bin); umount /usr/local/bin", host="n4")
+    root.says("mount -t tmpfs -o size=4k none /var/lib", host="n4")
+    assert root.changes("n3 n4", "n4: ", "No space left", status=1) == {"n3": "started"}
+    root.says("umount /var/lib", host="n4")
+
+    # A host has lost its disk, and a key of another has changed.
+    root.says("kill -9 $(cat /var/lib/grey-cluster/n2/worker.pid); rm -r /var/lib/grey-cluster/n2", host="n2")
+    root.says("cp .ssh/known_hosts known; sed -i 's/^[^ ]*/n1,n2,n4/' .ssh/known_hosts")
+    assert root.changes("", "Host key verification failed", status=1) == {"n2": "started", "n4": "started"}
+    root.says("cp known .ssh/known_hosts")
+
+    root.says("echo 'worker.cpus = \"many\"' >wrong.toml; echo 'this is no program' >text")
+    root.says("grey cluster up --binary text", "not a program for Linux", status=2)
+    root.says("head -c 100000 $(command -v grey) >cut; grey cluster up --binary cut", "does not work there", status=1)
+    assert root.changes("--config wrong.toml n2", "cpus", status=1) == {}
+    root.says("grey run true; grey doctor")
+
+
+def old_keys(hosts: Hosts) -> None:
+    ada = Person(hosts, "ada")
+
+    def set_date(days: int) -> None:
+        hosts.write("clock.new", f"+{days}d\n")
+        (hosts.directory / "clock.new").rename(hosts.directory / "clock")
+
+    set_date(0)
+    library = f"/usr/lib/{platform.machine()}-linux-gnu/faketime/libfaketimeMT.so.1"
+    clock = f"export LD_PRELOAD={library} FAKETIME_TIMESTAMP_FILE=/run/lab/clock FAKETIME_DONT_FAKE_MONOTONIC=1"
+    for file in [".bashrc", ".bash_profile"]:
+        hosts.write(f"home/ada/{file}", f"{clock} FAKETIME_CACHE_DURATION=1 NO_FAKE_STAT=1; echo Welcome >&2\n")
+    ada.changes("n1 n2")
+    ada.says("pkill -u ada -f 'grey (server|worker) --config'; until ! pgrep -f 'grey (server|worker) --c'; do :; done")
+    set_date(400)
+    assert len(ada.changes("", "renewed your operator's token", "renewed the cluster's issuing key")) == 3
+    ada.says("grey run true")
+    # The jump outdates the server's certificate, which it renews within a minute. A copy of the context waits for
+    # that, because it has no root key and so tries no renewal.
+    ada.says("cp -r .config copy; rm -r copy/grey/clusters")
+    set_date(450)
+    ada.awaits("XDG_CONFIG_HOME=$PWD/copy grey node list")
+    ada.says("grey run true", "renewed the cluster's issuing key")
+
+
+def lab(hosts: Hosts) -> None:
+    """A lab that follows the manual treats its people as Slurm does."""
+    root, ada, bob = (Person(hosts, name) for name in ["root", "ada", "bob"])
+    ada.says(grey_cluster.recipe("Try it") + "cat slurm-*.out", "ada\n", " R ")
+
+    # Jobs outlive the server, and one with --no-requeue never runs twice.
+    job = ada.says(f"sbatch --parsable --no-requeue -w n1 --gres=gpu:2 --wrap '{LONG_TASK}'").strip()
+    ada.awaits(f"test -e /home/shared/runs; squeue -h -j {job} -t R | grep .")
+    root.says("kill -9 $(cat /var/lib/grey-lab/login/server.pid); sleep 15")
+    assert root.changes() == {"login-server": "started"}
+
+    # Colleagues see the outline of a job, and can neither change nor read it.
+    assert bob.says("squeue -h -o '%i %u %T %b %N %j'") == f"{job} ada RUNNING gres:gpu:2 n1 (hidden)\n"
+    bob.says("sinfo -h -n n1 -O GresUsed:40; scontrol show node n1", "gpu:nvidia_a100:2", "AllocTRES=cpu=1,")
+    bob.says("scancel -u ada", "Access/permission denied", status=1)
+    bob.says(f"grey task timeout t{job} 1s || grey task logs t{job} || sbatch --nice=-100 --wrap true", status=1)
+    shared = ada.says("sbatch --parsable -A physics --wrap 'sleep 600'").strip()
+    ada.awaits(f"squeue -h -j {shared} -t R | grep .")
+    bob.says(f"scancel {shared}", "Access/permission denied", status=1)
+    bob.says(f"grey task timeout t{shared} 1s", "belongs to ada", status=3)
+    ada.says(f"sleep 1; scancel {shared}")
+    ada.awaits(f"sacct -nPX -j {shared} -o State,ElapsedRaw,NodeList | grep -x 'CANCELLED by 2001|[1-9][0-9]*|n.'")
+    ada.says(f"grey task status t{shared}", "cancelled by ada, after ")
+
+    # A job sees only its own GPUs and cores, also in Apptainer.
+    root.says("mkdir -p home/shared/box/{usr,tmp,dev,proc,sys,etc}; cp -P /bin /lib /lib64 home/shared/box")
+    look = "ls /dev | grep nvidia; echo $CUDA_VISIBLE_DEVICES $(nproc) $OMP_NUM_THREADS"
+    apptainer = subprocess.check_output([HERE.parents[2] / ".ci/conda", "apptainer", "1.4", "apptainer"], text=True)
+    inside = f"{apptainer.split()[-1]} -q exec --no-mount bind-paths -B /usr /home/shared/box sh -c '{look}'"
+    for command in [f"bash -c '{look}'", inside]:
+        assert bob.says(f"srun -w n1 -c1 --gres=gpu:1 {command}") == "nvidia2\n0 1 1\n"
+    bob.says("srun python3 -c 'import pty; pty.openpty()'")
+    bob.says("srun --mem=100M python3 -c 'bytearray(600 << 20)' || sacct -n -o State%20 | grep OUT_OF_MEMORY")
+    root.says("rm /usr/local/bin/srun", host="n2")
+    bob.says("printf '#!/bin/bash -l\\nsrun hostname' | sbatch --wait -w n2 -o log; grep -x n2 log")
+
+    root.says("pkill -9 --ns $(cat hosts/n1/pid) --nslist net -f grey")
+    root.awaits("grey node declare-off n1")
+    ada.awaits(f"sacct -nPX -j {job} -o State | grep -x NODE_FAIL")
+    ada.says("test $(wc -l </home/shared/runs) = 1")
+
+    # Bob does not wait for all of Ada's jobs.
+    turn = "sbatch -w n2 -c8 -o /dev/null --wrap 'echo $USER >>/home/shared/turns; sleep 1'"
+    ada.says("touch /home/shared/turns; chmod 666 /home/shared/turns; " + f"{turn}\n" * 15)
+    bob.says(f"{turn} --wait")
+    assert bob.says("cat /home/shared/turns").split().index("bob") < 10
+
+
+def main() -> None:
+    binary, directory, name = sys.argv[1:]
+    scenario = {one.__name__: one for one in [as_root, as_user, troubles, old_keys, lab]}[name]
+    shutil.rmtree(directory, ignore_errors=True)
+    hosts = Hosts(Path(directory))
+    hosts.boot(Site(), {"client/grey": Path(binary)}, outlives_caller=False)
+    try:
+        hosts.run("root", "mkdir", "-m", "777", "/home/shared")
+        if scenario is lab:
+            grey_cluster.start(hosts, Site())
+        else:
+            hosts.start_sshd(Site())
+        scenario(hosts)
+    finally:
+        hosts.halt()
+    shutil.rmtree(directory)
+
+
+if __name__ == "__main__":
+    main()
