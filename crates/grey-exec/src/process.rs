@@ -262,9 +262,10 @@ impl ProcessExecutor {
         state.found.values().map(adoptable).collect()
     }
 
-    /// Removes the download caches that no attempt uses, in the background.
-    pub fn evict_download_caches(&self) {
+    /// Removes the kept inputs of earlier attempts, and in the background the download caches that no attempt uses.
+    pub fn evict_caches(&self) {
         self.shared.download_caches.make_room();
+        self.shared.inputs.kept.evict_all(&self.shared.work);
     }
 }
 
@@ -395,6 +396,7 @@ impl Executor for ProcessExecutor {
             );
             self.shared.work.wait_for_guard(attempt)
         });
+        self.shared.inputs.kept.keep(&self.shared.work, attempt);
         if let Err(error) = ended.and_then(|()| self.shared.work.remove(attempt)) {
             tracing::warn!(task = %attempt.task, epoch = %attempt.epoch, %error, "the work directory of an attempt was not removed");
         } else if is_entered {
@@ -417,7 +419,7 @@ impl Executor for ProcessExecutor {
     }
 }
 
-/// Reports samples of the running attempts, until the executor is gone.
+/// Reports samples of the running attempts, and trims the kept inputs, until the executor is gone.
 fn sample(shared: &Weak<Shared>) {
     let mut pause = MIN_PAUSE;
     loop {
@@ -427,6 +429,7 @@ fn sample(shared: &Weak<Shared>) {
         if !samples.is_empty() {
             (shared.sink)(ExecutorEvent::Sampled(samples));
         }
+        shared.inputs.kept.trim(&shared.work);
         pause = next;
     }
 }
@@ -719,6 +722,7 @@ impl Shared {
             // Remove what was prepared, then prepare it again.
             while let Some(error) = lacked.take() {
                 self.shortages.note(&error);
+                self.inputs.kept.evict_all(&self.work);
                 waits.wait();
                 if let Err(reason) = pending_control.begin_again() {
                     return Ran::Ended(Box::new(stopped_early(attempt, level, reason)));

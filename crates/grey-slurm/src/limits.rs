@@ -1,6 +1,8 @@
 //! The soft limits of `ulimit`, which a job gets from `sbatch` and a step from `srun`.
 
-use std::ffi::{OsStr, OsString};
+use std::collections::BTreeMap;
+use std::ffi::{CString, OsStr, OsString, c_char};
+use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -18,6 +20,7 @@ pub const LIMITS_ARGUMENT: &str = "__slurm-limits";
 const NOT_STARTED: u8 = 2;
 /// The size of the stack on Linux, unless somebody changes it.
 const USUAL_STACK_BYTES: u64 = 8 << 20;
+const PID_VARIABLE: &str = "SLURM_TASK_PID";
 
 const RESOURCES: &[(&str, Resource)] = &[
     ("CORE", Resource::Core),
@@ -87,18 +90,68 @@ impl Limits {
         command
     }
 
+    /// Each limit with its resource and the value that it can have here.
+    fn within_hard_limits(&self) -> impl Iterator<Item = (&(String, Option<u64>), Resource, Rlimit)> {
+        self.soft.iter().filter_map(|limit| {
+            let (_, resource) = RESOURCES.iter().find(|(known, _)| *known == limit.0)?;
+            let maximum = getrlimit(*resource).maximum;
+            Some((
+                limit,
+                *resource,
+                Rlimit { current: [limit.1, maximum].into_iter().flatten().min(), maximum },
+            ))
+        })
+    }
+
+    /// A command with these limits and variables that saves the second start of this binary, which is a fifth of a short
+    /// job. `None` if there is something to report, which [`Limits::command`] does.
+    #[allow(unsafe_code, reason = "only code between fork and exec knows the id of the process")]
+    pub(crate) fn direct_command(
+        &self,
+        program: &OsStr,
+        variables: &BTreeMap<String, String>,
+    ) -> Option<Command> {
+        unsafe extern "C" {
+            static mut environ: *const *const c_char;
+        }
+        let mut limits = Vec::new();
+        for (limit, resource, possible) in self.within_hard_limits() {
+            (possible.current == limit.1 || !self.is_relied_on(limit)).then_some(())?;
+            limits.push((resource, possible));
+        }
+        let others = variables.iter().filter(|(name, _)| *name != PID_VARIABLE);
+        let others = others.map(|(name, value)| CString::new(format!("{name}={value}")).ok());
+        let others: Vec<CString> = others.collect::<Option<_>>()?;
+        let mut own = [0; 32];
+        // Unlike pointers, addresses may move into the closure.
+        let mut addresses = vec![0; others.len() + 2];
+        let mask = self.umask;
+        let prepare = move || {
+            mask.map(|mask| rustix::process::umask(Mode::from_bits_truncate(mask.into())));
+            limits.iter().try_for_each(|(resource, limit)| setrlimit(*resource, *limit))?;
+            write!(own.as_mut_slice(), "{PID_VARIABLE}={}", std::process::id())?;
+            let texts = others.iter().map(|text| text.as_ptr()).chain([own.as_ptr().cast()]);
+            addresses.iter_mut().zip(texts).for_each(|(address, text)| *address = text.expose_provenance());
+            // SAFETY: the new process has one thread. The list ends with 0, and it and its texts live in this closure,
+            // which the command keeps until the exec.
+            unsafe { environ = addresses.as_ptr().cast() };
+            Ok(())
+        };
+        let mut command = Command::new(program);
+        // SAFETY: the closure makes only system calls, and neither allocates nor takes a lock.
+        unsafe { command.pre_exec(prepare) };
+        Some(command)
+    }
+
     /// Sets each limit, up to the worker's hard one.
     fn apply(&self) {
         if let Some(mask) = self.umask {
             rustix::process::umask(Mode::from_bits_truncate(mask.into()));
         }
-        for limit @ (name, wanted) in &self.soft {
-            let Some((_, resource)) = RESOURCES.iter().find(|(known, _)| known == name) else { continue };
-            let maximum = getrlimit(*resource).maximum;
-            let current = [*wanted, maximum].into_iter().flatten().min();
-            let holds = setrlimit(*resource, Rlimit { current, maximum }).is_ok() && current == *wanted;
+        for (limit @ (name, wanted), resource, possible) in self.within_hard_limits() {
+            let holds = setrlimit(resource, possible).is_ok() && possible.current == *wanted;
             if !holds && self.is_relied_on(limit) {
-                let [wanted, maximum] = [*wanted, maximum]
+                let [wanted, maximum] = [*wanted, possible.maximum]
                     .map(|value| value.map_or("unlimited".to_owned(), |value| value.to_string()));
                 note(&format!(
                     "slurmstepd: error: Can't propagate RLIMIT_{name} of {wanted}: the hard limit here is {maximum}"
@@ -116,7 +169,7 @@ pub fn run_limited(words: &[OsString]) -> u8 {
         return NOT_STARTED;
     };
     let mut command = Command::new(program);
-    command.args(arguments).env("SLURM_TASK_PID", std::process::id().to_string());
+    command.args(arguments).env(PID_VARIABLE, std::process::id().to_string());
     limits.apply();
     let error = command.exec();
     note(&format!("slurmstepd: error: execve(): {}: {error}", program.display()));

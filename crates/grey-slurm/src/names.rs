@@ -27,7 +27,13 @@ pub fn install(binary: &Path, directory: &Path) -> Result<()> {
     }
     std::fs::create_dir_all(directory).map_err(io("create", directory.display()))?;
     present.iter().try_for_each(|link| std::fs::remove_file(link).map_err(io("replace", link.display())))?;
-    links
-        .iter()
-        .try_for_each(|link| std::os::unix::fs::symlink(binary, link).map_err(io("create", link.display())))
+    let [first, ..] = &links;
+    links.iter().try_for_each(|link| {
+        // Each job installs them, and a further name of a symlink costs far less than a new one.
+        let named = (cfg!(target_os = "linux") && link != first).then(|| std::fs::hard_link(first, link));
+        match named {
+            Some(Ok(())) => Ok(()),
+            _ => std::os::unix::fs::symlink(binary, link).map_err(io("create", link.display())),
+        }
+    })
 }

@@ -148,9 +148,7 @@ pub fn start_worker(
     };
     let executor = Arc::downgrade(&process);
     let mut inputs = Inputs {
-        evict_downloads: Arc::new(move || {
-            executor.upgrade().iter().for_each(|one| one.evict_download_caches())
-        }),
+        evict_caches: Arc::new(move || executor.upgrade().iter().for_each(|one| one.evict_caches())),
         blobs: options.blobs,
         items: options.items,
         mounts,

@@ -3,19 +3,23 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
 
 use bytes::{Buf, Bytes};
 use grey_api::{Body, OutputDirectory};
 use grey_directory::{Blob, Entry, Kind, Merkle, Order, link_stays_inside};
-use grey_proof::StreamDigest;
+use grey_proof::{Digest, StreamDigest};
 use tar::EntryType;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::landing::Landing;
+use super::local_files::Part;
 use crate::error::Error;
 use crate::system::{path_of, plain_path};
 
 const PIECES_WAITING: usize = 64;
+/// The most files that are written, and wait for their names.
+const PARTS_WAITING: usize = 32;
 pub const BUFFER_BYTES: usize = 256 << 10;
 
 /// A body, for a thread that may block.
@@ -75,6 +79,16 @@ pub fn land_member(
     path: &Path,
     executable: bool,
 ) -> Result<Blob, Error> {
+    let (part, blob) = write_member(member, buffer, landing, path)?;
+    landing.land(path, part, blob.digest, executable).map(|()| blob)
+}
+
+fn write_member(
+    member: &mut dyn Read,
+    buffer: &mut [u8],
+    landing: &Landing,
+    path: &Path,
+) -> Result<(Part, Blob), Error> {
     let (mut part, mut hash) = (landing.begin(path)?, StreamDigest::new());
     while let length @ 1.. = member.read(buffer).map_err(damaged)? {
         let piece = buffer.get(..length).unwrap_or_default();
@@ -82,14 +96,41 @@ pub fn land_member(
         part.write(piece).map_err(|error| Error::io("write", landing.top().join(path).display(), &error))?;
     }
     let (size_bytes, digest) = hash.finish();
-    landing.land(path, part, digest, executable).map(|()| Blob { digest, size_bytes })
+    Ok((part, Blob { digest, size_bytes }))
 }
 
+/// A file that has no name yet.
+struct Written {
+    path: PathBuf,
+    part: Part,
+    digest: Digest,
+    executable: bool,
+}
+
+/// Naming a small file takes as long as writing it, so another thread does that.
 fn write(
     archive: impl Read,
     expected: &OutputDirectory,
     landing: &Landing,
     below: &Path,
+) -> Result<Vec<PathBuf>, Error> {
+    let (written, waiting) = sync_channel(PARTS_WAITING);
+    let land = |Written { path, part, digest, executable }| landing.land(&path, part, digest, executable);
+    std::thread::scope(|scope| {
+        let naming =
+            std::thread::Builder::new().spawn_scoped(scope, move || waiting.into_iter().try_for_each(land));
+        let naming = naming.map_err(|error| Error::io("start", "a thread", &error))?;
+        let files = write_members(archive, expected, landing, below, written);
+        naming.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(files)
+    })
+}
+
+fn write_members(
+    archive: impl Read,
+    expected: &OutputDirectory,
+    landing: &Landing,
+    below: &Path,
+    written: SyncSender<Written>,
 ) -> Result<Vec<PathBuf>, Error> {
     landing.create_directory(below)?;
     let (mut order, mut merkle, mut files) = (Order::default(), Merkle::default(), Vec::new());
@@ -121,7 +162,10 @@ fn write(
             }
             Kind::Link(_) => landing.land_link(&path, &path_of(target.clone()).ok_or_else(unusable)?)?,
             Kind::Small { .. } | Kind::Named { .. } => {
-                let blob = land_member(&mut member, &mut buffer, landing, &path, executable)?;
+                let (part, blob) = write_member(&mut member, &mut buffer, landing, &path)?;
+                // The other thread has the reason.
+                let sent = written.send(Written { path, part, digest: blob.digest, executable });
+                sent.map_err(|_| unusable())?;
                 kind = Kind::Named { executable, blob };
                 files.push(relative);
             }

@@ -213,6 +213,8 @@ fn start_and_run(
     let placement = Placement {
         user: plan.user(),
         may_mount: ground.fence == Fence::Namespaces && ground.shim_client.takes_layers(),
+        work: ground.work,
+        owner: (ground.fence.level() >= SandboxLevel::PidNamespace).then(|| user::directory_owner(execution)),
         is_stopped: &|| pending_control.stop_reason().is_some(),
     };
     match ground.inputs.place(execution, &directory, &placement) {
@@ -443,6 +445,7 @@ impl<'a> Running<'a> {
             let usage = Usage { started_at_ms, duration_us, ..Usage::default() };
             return Ran::Ended(Box::new(self.finish((Outcome::Infrastructure, message), Vec::new(), usage)));
         };
+        self.ground.inputs.kept.ended(self.execution.attempt);
         let measured = self.capped.as_mut().and_then(|capped| match capped.usage() {
             Ok(usage) => Some(usage),
             Err(error) => {

@@ -108,6 +108,11 @@ fn name_of(attempt: AttemptId) -> String {
     format!("{}-{}", attempt.task, attempt.epoch)
 }
 
+/// The name of a directory that is set aside, for its removal or its reuse.
+pub(crate) fn name_aside(number: u64) -> String {
+    format!("{REMOVING}{number}")
+}
+
 fn is_ours(name: &[u8]) -> bool {
     let Ok(name) = std::str::from_utf8(name) else { return false };
     if name.strip_prefix(REMOVING).is_some_and(|number| number.parse::<u64>().is_ok()) {
@@ -145,6 +150,31 @@ impl WorkDirectory {
         &self.path
     }
 
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
+        std::os::fd::AsFd::as_fd(&self.descriptor)
+    }
+
+    pub(crate) fn free_bytes(&self) -> u64 {
+        rustix::fs::fstatvfs(&self.descriptor).map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
+    /// Creates an empty directory that is set aside.
+    pub(crate) fn create_aside(&self) -> io::Result<(u64, OwnedFd)> {
+        let number = self.removals.fetch_add(1, Ordering::Relaxed);
+        rustix::fs::mkdirat(&self.descriptor, name_aside(number), Mode::RWXU)?;
+        Ok((number, rustix::fs::openat(&self.descriptor, name_aside(number), OPEN_DIRECTORY, Mode::empty())?))
+    }
+
+    /// Sets the working directory of an attempt aside, and returns its number.
+    pub(crate) fn set_inputs_aside(&self, attempt: AttemptId) -> io::Result<u64> {
+        self.move_up(&self.reopen(attempt)?.descriptor, &CString::new(WORK)?)
+    }
+
+    pub(crate) fn remove_aside(&self, number: u64) {
+        // Otherwise the next sweep removes it.
+        drop(CString::new(name_aside(number)).map(|name| self.remove_entry(&name)));
+    }
+
     /// Removes what earlier workers left, except for attempts that go on. Entries whose names are not Grey's stay.
     pub(crate) fn sweep(&self, going_on: &[AttemptId]) -> Result<(), ExecError> {
         let kept: BTreeSet<Vec<u8>> = going_on
@@ -180,7 +210,7 @@ impl WorkDirectory {
 
     fn use_again(&self, name: &str, tenant: &str) -> io::Result<Option<OwnedFd>> {
         let Some(number) = self.spares.take(tenant) else { return Ok(None) };
-        self.rename(&self.descriptor, &CString::new(format!("{REMOVING}{number}"))?, name)?;
+        self.rename(&self.descriptor, &CString::new(name_aside(number))?, name)?;
         Ok(Some(rustix::fs::openat(&self.descriptor, name, OPEN_DIRECTORY, Mode::empty())?))
     }
 
@@ -259,7 +289,7 @@ impl WorkDirectory {
     fn keep(&self, name: &CStr, tenant: Arc<str>) -> io::Result<()> {
         let number = self.move_up(&self.descriptor, name)?;
         match self.spares.keep(tenant, number) {
-            Some(oldest) => self.remove_whole(&CString::new(format!("{REMOVING}{oldest}"))?),
+            Some(oldest) => self.remove_whole(&CString::new(name_aside(oldest))?),
             None => Ok(()),
         }
     }
@@ -330,7 +360,7 @@ impl WorkDirectory {
         }
         let mut waiting = vec![self.move_up(&self.descriptor, name)?];
         while let Some(number) = waiting.pop() {
-            let name = CString::new(format!("{REMOVING}{number}"))?;
+            let name = CString::new(name_aside(number))?;
             self.empty(&name, &mut waiting)?;
             match rustix::fs::unlinkat(&self.descriptor, &name, AtFlags::REMOVEDIR) {
                 Err(Errno::NOTEMPTY | Errno::EXIST) => self.postponed().extend([name]),
@@ -343,9 +373,7 @@ impl WorkDirectory {
     /// Removes a file or a tree from a directory of an attempt. A missing one is no error.
     pub(crate) fn remove_from(&self, parent: &OwnedFd, name: &CStr) -> io::Result<()> {
         match self.remove_simple(parent, name) {
-            Ok(false) => {
-                self.remove_entry(&CString::new(format!("{REMOVING}{}", self.move_up(parent, name)?))?)
-            }
+            Ok(false) => self.remove_entry(&CString::new(name_aside(self.move_up(parent, name)?))?),
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
@@ -402,12 +430,13 @@ impl WorkDirectory {
         self.postponed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn move_up(&self, parent: &OwnedFd, name: &CStr) -> io::Result<u64> {
+    /// Sets a directory aside, and returns its number.
+    pub(crate) fn move_up(&self, parent: &OwnedFd, name: &CStr) -> io::Result<u64> {
         // Moving a directory changes its `..`, so it must be writable.
         drop(open_writable(parent, name)?);
         loop {
             let number = self.removals.fetch_add(1, Ordering::Relaxed);
-            let target = format!("{REMOVING}{number}");
+            let target = name_aside(number);
             match self.rename(parent, name, &target) {
                 Err(Errno::EXIST) => {}
                 result => return result.map(|()| number).map_err(io::Error::from),

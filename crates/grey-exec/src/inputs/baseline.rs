@@ -6,7 +6,7 @@
 
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant, SystemTime};
 
 use grey_directory::{Blob, LARGE_FILE_BYTES};
@@ -76,7 +76,7 @@ fn mark(path: &[u8], stat: &Stat) -> Word {
     hash.finish().0.first_chunk().copied().unwrap_or_default()
 }
 
-fn changed_ns(stat: &Stat) -> i64 {
+pub(super) fn changed_ns(stat: &Stat) -> i64 {
     stat.st_ctime.saturating_mul(1_000_000_000).saturating_add(stat.st_ctime_nsec as i64)
 }
 
@@ -87,7 +87,7 @@ fn is_executable(stat: &Stat) -> bool {
 /// A baseline while the inputs are placed.
 pub(super) struct NewBaseline {
     time: SystemTime,
-    /// Whether the task can have output files. Otherwise its changes only appear in a note, which is not worth hashing.
+    /// Whether the task can have output files. Otherwise its changes only appear in a note, for which no file is read.
     is_exact: bool,
     records: Vec<u8>,
     project_paths: Vec<u8>,
@@ -131,8 +131,8 @@ impl NewBaseline {
         }
     }
 
-    pub(super) fn add_file(&mut self, path: &[u8], stat: &Stat, blob: impl FnOnce() -> Blob) {
-        let (blob, changed_ns) = (self.is_exact.then(blob), changed_ns(stat));
+    pub(super) fn add_file(&mut self, path: &[u8], stat: &Stat, blob: Blob) {
+        let (blob, changed_ns) = (self.is_exact.then_some(blob), changed_ns(stat));
         if blob.is_some_and(|blob| blob.size_bytes >= LARGE_FILE_BYTES) {
             self.large_changed_ns = changed_ns;
         }
@@ -142,8 +142,9 @@ impl NewBaseline {
     }
 
     /// The file's own time shows which inputs are from an earlier tick of the clock. Small ones from the same tick are
-    /// quickly compared; for large ones it is cheaper to wait for the next tick.
-    pub(super) fn write(self, attempt: &AttemptDirectory) -> io::Result<()> {
+    /// quickly compared; for large ones it is cheaper to wait for the next tick. It also waits for the tick after
+    /// `awaited_ns`, and returns whether that has come.
+    pub(super) fn write(self, attempt: &AttemptDirectory, awaited_ns: i64) -> io::Result<bool> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let create = |name| rustix::fs::openat(attempt.descriptor(), name, flags, Mode::RUSR).map(File::from);
         if !self.project_paths.is_empty() {
@@ -152,13 +153,14 @@ impl NewBaseline {
         let mut file = create(BASELINE)?;
         file.write_all(&self.records)?;
         let begun = Instant::now();
-        while changed_ns(&rustix::fs::fstat(&file)?) <= self.large_changed_ns
-            && begun.elapsed() < TICK_TIMEOUT
-        {
+        while changed_ns(&rustix::fs::fstat(&file)?) <= self.large_changed_ns.max(awaited_ns) {
+            if begun.elapsed() >= TICK_TIMEOUT {
+                return Ok(false);
+            }
             std::thread::sleep(TICK_INTERVAL);
             file.set_modified(SystemTime::now())?;
         }
-        Ok(())
+        Ok(true)
     }
 }
 
@@ -172,12 +174,18 @@ pub(crate) fn removed_from_project(attempt: &AttemptDirectory) -> Vec<Vec<u8>> {
     };
     drop(File::from(list).take(MAX_BYTES).read_to_end(&mut paths));
     // If something else has replaced a directory above the path, the result has that.
+    let mut last: Option<(Vec<u8>, rustix::io::Result<OwnedFd>)> = None;
     let is_gone = |path: &&[u8]| {
         let mut parts = path.strip_suffix(b"/").unwrap_or(path).rsplitn(2, |byte| *byte == b'/');
         let (name, above) = (parts.next().unwrap_or_default(), parts.next().unwrap_or(b"."));
-        let found = open(work.as_fd(), above, OFlags::DIRECTORY)
-            .and_then(|above| rustix::fs::statat(above, name, AtFlags::SYMLINK_NOFOLLOW));
-        matches!(found, Err(Errno::NOENT))
+        last.take_if(|(opened, _)| opened != above);
+        let (_, opened) =
+            last.get_or_insert_with(|| (above.to_vec(), open(work.as_fd(), above, OFlags::DIRECTORY)));
+        let found = opened.as_ref().map_err(|error| *error);
+        matches!(
+            found.and_then(|above| rustix::fs::statat(above, name, AtFlags::SYMLINK_NOFOLLOW)),
+            Err(Errno::NOENT)
+        )
     };
     paths
         .split(|byte| *byte == 0)

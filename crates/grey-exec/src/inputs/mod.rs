@@ -1,28 +1,33 @@
 //! Places the inputs of an attempt into its working directory.
 
 pub(crate) mod baseline;
+mod inventory;
+pub(crate) mod kept;
+mod listing;
 mod modes;
 pub(crate) mod overlay;
 mod placer;
 mod times;
 
+use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use grey_agent::Execution;
 use grey_core::{DirectoryReference, InputDirectory, TaskSpec, UnixUser};
-use grey_directory::{
-    Blob, DirectoryError, Entry, Index, LARGE_FILE_BYTES, Merkle, Order, Summary, entries_of,
-};
+use grey_directory::{Blob, DirectoryError, Entry, Index, Kind, LARGE_FILE_BYTES, Merkle, Order, Summary};
+use grey_files::FileSystem;
 use grey_image_manifest::layer::PROJECT_DIRECTORY;
+use kept::{KeptTrees, Owner, Sketch, Tree};
+use listing::{Listing, Listings};
 use overlay::Layers;
-use placer::Placer;
+use placer::{Content, Placer, Source};
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
 use times::InputTimes;
 
-use crate::directory::{AttemptDirectory, LACKS_OUTPUTS, OUT, STATE, WORK};
+use crate::directory::{AttemptDirectory, LACKS_OUTPUTS, OUT, STATE, WORK, WorkDirectory};
 
 /// An overlay costs a mount, and slows the task's own file operations a little. Fewer bytes are copied.
 const SHARED_FROM_BYTES: u64 = 32 << 20;
@@ -61,6 +66,9 @@ pub(crate) struct Placement<'a> {
     pub(crate) user: Option<UnixUser>,
     /// Whether its guard can mount an overlay, if the file system supports one.
     pub(crate) may_mount: bool,
+    pub(crate) work: &'a WorkDirectory,
+    /// The name of those whose inputs it may use again; `None` if a process of a task could outlive it.
+    pub(crate) owner: Option<Arc<str>>,
     pub(crate) is_stopped: &'a dyn Fn() -> bool,
 }
 
@@ -69,10 +77,35 @@ pub(crate) struct Placement<'a> {
 pub(crate) struct Inputs {
     has_overlays: OnceLock<bool>,
     checked: Mutex<VecDeque<DirectoryReference>>,
+    listings: Listings,
+    pub(crate) kept: KeptTrees,
 }
 
-/// Finds the file of a blob.
-type Source<'a, 'e> = &'a dyn Fn(Blob) -> Result<&'e Path, NotPlaced>;
+/// A pack that is read at its first use.
+struct LazyPack<'a> {
+    blob: Blob,
+    path: &'a Path,
+    bytes: OnceCell<Vec<u8>>,
+}
+
+impl<'a> LazyPack<'a> {
+    fn of(execution: &'a Execution, blob: Blob) -> Result<LazyPack<'a>, NotPlaced> {
+        Ok(LazyPack { blob, path: source(execution, blob)?, bytes: OnceCell::new() })
+    }
+
+    fn bytes(&self) -> io::Result<&[u8]> {
+        match self.bytes.get() {
+            Some(bytes) => Ok(bytes),
+            None => std::fs::read(self.path).map(|bytes| self.bytes.get_or_init(|| bytes).as_slice()),
+        }
+    }
+
+    fn content(&self, start: usize, file: Blob) -> Result<Content<'_>, NotPlaced> {
+        let bytes =
+            self.bytes()?.get(start..).and_then(|rest| rest.get(..usize::try_from(file.size_bytes).ok()?));
+        Ok(Content::Bytes(bytes.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?))
+    }
+}
 
 /// Whether a task's result can have files.
 pub(crate) fn wants_outputs(spec: &TaskSpec) -> bool {
@@ -108,7 +141,7 @@ impl Inputs {
         attempt: &AttemptDirectory,
         placement: &Placement<'_>,
     ) -> Result<(), NotPlaced> {
-        self.place_inputs(execution, attempt, placement)?;
+        self.kept.placed(execution.attempt, self.place_inputs(execution, attempt, placement)?);
         match execution.spec.options.resume {
             Some(()) => self.place_state(execution, attempt, placement),
             None => Ok(()),
@@ -120,7 +153,7 @@ impl Inputs {
         execution: &Execution,
         attempt: &AttemptDirectory,
         placement: &Placement<'_>,
-    ) -> Result<(), NotPlaced> {
+    ) -> Result<Option<Tree>, NotPlaced> {
         let files = &execution.spec.inputs;
         let mut times = InputTimes::of(execution)?;
         let file_times = times.next_list();
@@ -129,7 +162,7 @@ impl Inputs {
         let outputs = execution.spec.options.output_paths.as_deref().unwrap_or_default();
         let environment = &execution.surroundings.layers;
         if files.is_empty() && directories.is_empty() && outputs.is_empty() && environment.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         if files.len() != execution.inputs.len() {
             return Err(io::Error::other("the input files do not match the task").into());
@@ -142,14 +175,23 @@ impl Inputs {
         let mut large_bytes = files.iter().map(|file| &file.blob).fold(0, add_large);
         // Only the index that is needed first stays in memory: each can name 1,000,000 blobs.
         let mut first = None;
+        let mut sketch = Sketch::default();
+        files.iter().for_each(|file| sketch.add(file.blob.digest));
         for (directory, _) in directories.iter().rev() {
-            large_bytes =
-                first.insert(index_of(execution, directory)?).files.iter().fold(large_bytes, add_large);
+            let index = first.insert(index_of(execution, directory)?);
+            large_bytes = index.files.iter().fold(large_bytes, add_large);
+            self.add_to_sketch(execution, directory, index, &mut sketch)?;
         }
         let shares = large_bytes >= SHARED_FROM_BYTES && placement.may_mount && self.has_overlays(attempt);
         let (layers, has_outputs) =
             (shares.then(|| Layers::of(&attempt.path)), wants_outputs(&execution.spec));
         let mut placer = Placer::new((attempt, WORK), placement, layers, files, has_outputs)?;
+        // On other file systems, a change may not show in the times of a file.
+        let name = placement.owner.clone().filter(|_| FileSystem::of(&placer.root) == FileSystem::Local);
+        let owner = name.map(|name| Owner { name, user: placement.user });
+        if let Some(owner) = &owner {
+            placer.reuse(self.kept.take(placement.work, owner, &sketch, &placer.root)?);
+        }
         for ((file, source), time) in files.iter().zip(&execution.inputs).zip(file_times) {
             placer.listed(file, source, time).map_err(|fault| fault.at(&file.path))?;
         }
@@ -171,7 +213,32 @@ impl Inputs {
             .iter()
             .filter_map(|path| path.rsplit_once('/'))
             .try_for_each(|(above, _)| placer.directories(above))?;
-        Ok(placer.finish()?)
+        Ok(placer.finish()?.zip(owner).map(|(inventory, owner)| Tree { owner, sketch, inventory }))
+    }
+
+    fn listing(&self, directory: &InputDirectory, pack: &LazyPack<'_>) -> Result<Arc<Listing>, NotPlaced> {
+        match self.listings.get(&pack.blob) {
+            Some(known) => Ok(known),
+            None => Ok(self.listings.add(pack.blob, Listing::of(pack.bytes()?).map_err(refused(directory))?)),
+        }
+    }
+
+    /// An edit may change the only pack of a small project, so the files of the first pack count too.
+    fn add_to_sketch(
+        &self,
+        execution: &Execution,
+        directory: &InputDirectory,
+        index: &Index,
+        sketch: &mut Sketch,
+    ) -> Result<(), NotPlaced> {
+        index.blobs().for_each(|blob| sketch.add(blob.digest));
+        let Some(first) = index.packs.first() else { return Ok(()) };
+        for (entry, _) in self.listing(directory, &LazyPack::of(execution, *first)?)?.entries() {
+            if let Kind::Named { blob, .. } = entry.kind {
+                sketch.add(blob.digest);
+            }
+        }
+        Ok(())
     }
 
     /// Creates the directory of a task's states, with the last one in it. The output files in that state return to their
@@ -232,12 +299,12 @@ impl Inputs {
     }
 
     /// Passes the checked entries of a directory to `place`.
-    fn each_entry<'e>(
+    fn each_entry(
         &self,
-        execution: &'e Execution,
+        execution: &Execution,
         directory: &InputDirectory,
         index: &Index,
-        place: &mut dyn FnMut(&Entry<'_>, Source<'_, 'e>) -> Result<(), NotPlaced>,
+        place: &mut dyn FnMut(&Entry<'_>, Source<'_, '_>) -> Result<(), NotPlaced>,
     ) -> Result<(), NotPlaced> {
         let checked = || self.checked.lock().unwrap_or_else(PoisonError::into_inner);
         let (content, refused) = (directory.content, refused(directory));
@@ -246,17 +313,22 @@ impl Inputs {
         let mut order = Order::default();
         let wrong = || refused(DirectoryError::Malformed("digest or size"));
         for pack in &index.packs {
-            for entry in entries_of(&std::fs::read(source(execution, *pack)?)?) {
-                let entry = entry.map_err(&refused)?;
+            let pack = LazyPack::of(execution, *pack)?;
+            for (entry, start) in self.listing(directory, &pack)?.entries() {
                 order.add(&entry).map_err(&refused)?;
                 merkle.iter_mut().try_for_each(|merkle| merkle.add(&entry)).map_err(&refused)?;
                 if order.size_bytes() > content.size_bytes {
                     return Err(wrong());
                 }
-                place(&entry, &|blob| match index.files.contains(&blob) {
-                    true => source(execution, blob),
-                    false => Err(refused(DirectoryError::Malformed("index"))),
-                })?;
+                match (entry.kind, start) {
+                    (Kind::Named { blob, .. }, Some(start)) => place(&entry, &|| pack.content(start, blob))?,
+                    (Kind::Named { blob, .. }, None) if index.files.contains(&blob) => {
+                        let path = source(execution, blob)?;
+                        place(&entry, &|| Ok(Content::Stored(path)))?;
+                    }
+                    (Kind::Named { .. }, None) => return Err(refused(DirectoryError::Malformed("index"))),
+                    _ => place(&entry, &|| Ok(Content::Bytes(&[])))?,
+                }
             }
         }
         if let Some(merkle) = merkle {

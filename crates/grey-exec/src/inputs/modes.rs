@@ -2,9 +2,12 @@
 //! programs such as `tar` record what they would in a shell. Other users still cannot reach the inputs, because only the
 //! task's user can enter the directory that they are placed in.
 
-use rustix::fs::Mode;
+use std::os::fd::OwnedFd;
 
-pub(super) const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);
+use grey_core::UnixUser;
+use rustix::fs::{AtFlags, Gid, Mode, Uid};
+
+const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);
 /// The number of bytes at the start of a file that decide its mode.
 pub(super) const HEAD_BYTES: usize = 64;
 
@@ -17,6 +20,29 @@ fn is_credential(path: &[u8], head: &[u8]) -> bool {
 pub(super) fn file_mode(path: &[u8], executable: bool, head: &[u8]) -> Mode {
     let usual = Mode::from_raw_mode(if executable { 0o755 } else { 0o644 });
     if is_credential(path, head) { usual & Mode::RWXU } else { usual }
+}
+
+/// Gives an entry to the task's user, if it has one.
+pub(super) fn hand_over(root: &OwnedFd, path: &[u8], user: Option<UnixUser>) -> rustix::io::Result<()> {
+    let Some(UnixUser { uid, gid }) = user else { return Ok(()) };
+    rustix::fs::chownat(
+        root,
+        path,
+        Some(Uid::from_raw(uid)),
+        Some(Gid::from_raw(gid)),
+        AtFlags::SYMLINK_NOFOLLOW,
+    )
+}
+
+pub(super) fn create_directory(
+    root: &OwnedFd,
+    path: &[u8],
+    user: Option<UnixUser>,
+) -> rustix::io::Result<()> {
+    rustix::fs::mkdirat(root, path, DIRECTORY_MODE)?;
+    // The worker's umask must not decide the mode.
+    rustix::fs::chmodat(root, path, DIRECTORY_MODE, AtFlags::empty())?;
+    hand_over(root, path, user)
 }
 
 #[cfg(test)]

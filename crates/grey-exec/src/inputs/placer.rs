@@ -13,13 +13,15 @@ use grey_core::{IN_PLACE, InputDirectory, InputFile};
 use grey_directory::{Blob, Entry, Kind, LARGE_FILE_BYTES};
 use grey_image_manifest::layer::ENVIRONMENT_VARIABLE;
 use grey_proof::{DIRECTORY_MARK, Digest};
-use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid};
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Stat, Uid};
 use rustix::io::Errno;
 
 use super::baseline::NewBaseline;
-use super::modes::{DIRECTORY_MODE, HEAD_BYTES, file_mode};
+use super::inventory::{Inventory, Placed};
+use super::kept::{MAX_MEMORY_BYTES, is_worth_keeping};
+use super::modes::{HEAD_BYTES, create_directory, file_mode, hand_over};
 use super::overlay::Layers;
-use super::times::{in_ns, modified_at};
+use super::times::{TOUCHED, in_ns, modified_at};
 use super::{NotPlaced, Placement};
 use crate::directory::{AttemptDirectory, OPEN_DIRECTORY};
 use crate::reading::digest_of;
@@ -31,20 +33,23 @@ const MAX_GENERATED_BYTES: u64 = 4 << 30;
 
 /// The content of a file.
 #[derive(Clone, Copy)]
-enum Content<'a> {
+pub(super) enum Content<'a> {
     Bytes(&'a [u8]),
-    /// A blob, and its place on this machine.
-    Stored(Blob, &'a Path),
+    /// The place of a blob on this machine.
+    Stored(&'a Path),
     /// A file that is no blob of the cluster, and so is never shared.
-    Copied(Blob, &'a Path),
+    Copied(&'a Path),
 }
+
+/// Finds the content of a file, if it has to be written.
+pub(super) type Source<'a, 'c> = &'a dyn Fn() -> Result<Content<'c>, NotPlaced>;
 
 impl Content<'_> {
     fn mode(self, path: &[u8], executable: bool) -> io::Result<Mode> {
         let mut head = [0; HEAD_BYTES];
         let length = match self {
             Content::Bytes(mut bytes) => bytes.read(&mut head)?,
-            Content::Stored(_, source) | Content::Copied(_, source) => File::open(source)?.read(&mut head)?,
+            Content::Stored(source) | Content::Copied(source) => File::open(source)?.read(&mut head)?,
         };
         Ok(file_mode(path, executable, head.get(..length).unwrap_or_default()))
     }
@@ -52,7 +57,7 @@ impl Content<'_> {
 
 pub(super) struct Placer<'a> {
     attempt: &'a AttemptDirectory,
-    root: OwnedFd,
+    pub(super) root: OwnedFd,
     placement: &'a Placement<'a>,
     /// The place of shared files; `None` if all are copied.
     layers: Option<Layers>,
@@ -62,6 +67,10 @@ pub(super) struct Placer<'a> {
     replaced: Option<Vec<u8>>,
     /// Directories get their times last, because each new entry changes them.
     directory_times: Vec<(Vec<u8>, i64)>,
+    /// The entries of an earlier attempt that no input has needed so far.
+    unclaimed: Inventory,
+    /// The placed entries, if a later attempt may use them.
+    inventory: Option<Inventory>,
 }
 
 fn failure(path: &[u8], error: Errno) -> NotPlaced {
@@ -92,7 +101,15 @@ impl<'a> Placer<'a> {
             baseline: NewBaseline::new(has_outputs),
             replaced: None,
             directory_times: Vec::new(),
+            unclaimed: Inventory::default(),
+            inventory: None,
         })
+    }
+
+    /// Uses the entries that the directory has from an earlier attempt, and notes all for a later one.
+    pub(super) fn reuse(&mut self, present: Inventory) {
+        self.unclaimed = present;
+        self.inventory = Some(Inventory::default());
     }
 
     pub(super) fn listed(
@@ -110,7 +127,7 @@ impl<'a> Placer<'a> {
             return Ok(());
         }
         let blob = Blob { digest: file.blob.digest, size_bytes: file.blob.size_bytes };
-        self.file(file.path.as_bytes(), file.executable, time_ns, Content::Stored(blob, source))?
+        self.file(file.path.as_bytes(), blob, file.executable, time_ns, &|| Ok(Content::Stored(source)))?
             .map_err(|error| failure(file.path.as_bytes(), error))
     }
 
@@ -118,13 +135,13 @@ impl<'a> Placer<'a> {
         self.directories(&directory.path)
     }
 
-    /// Places an entry whose directory is in place.
-    pub(super) fn entry<'s>(
+    /// Places an entry of a listing, whose directory is in place.
+    pub(super) fn entry(
         &mut self,
         of: &InputDirectory,
         entry: &Entry<'_>,
         time_ns: Option<i64>,
-        source: impl FnOnce(Blob) -> Result<&'s Path, NotPlaced>,
+        source: Source<'_, '_>,
     ) -> Result<(), NotPlaced> {
         let path = match of.is_project() || of.path == IN_PLACE {
             true => entry.path.to_vec(),
@@ -137,15 +154,9 @@ impl<'a> Placer<'a> {
             Kind::Directory => self.directory(&path).map(|()| {
                 self.directory_times.extend(time_ns.map(|time_ns| (path.clone(), time_ns)));
             }),
-            Kind::Link(target) => rustix::fs::symlinkat(target, &self.root, &path)
-                .and_then(|()| time_ns.map_or(Ok(()), |time_ns| self.set_time(&path, time_ns)))
-                .and_then(|()| self.adopt(&path)),
-            Kind::Small { executable, bytes } => {
-                self.file(&path, executable, time_ns, Content::Bytes(bytes))?
-            }
-            Kind::Named { executable, blob } => {
-                self.file(&path, executable, time_ns, Content::Stored(blob, source(blob)?))?
-            }
+            Kind::Link(target) => self.link(&path, target, time_ns),
+            Kind::Small { .. } => return Err(io::Error::other("a listing has the content of a file").into()),
+            Kind::Named { executable, blob } => self.file(&path, blob, executable, time_ns, source)?,
         };
         if of.is_project() {
             self.baseline.add_project_path(&path, entry.kind == Kind::Directory);
@@ -154,7 +165,6 @@ impl<'a> Placer<'a> {
         let is_listed = |digest: Digest| self.listed.get(&path[..]) == Some(&digest);
         match (placed, entry.kind) {
             (Err(Errno::EXIST), _) if of.is_project() => self.replaced = Some([&path[..], b"/"].concat()),
-            (Err(Errno::EXIST), Kind::Small { bytes, .. }) if is_listed(Digest::of(bytes)) => {}
             (Err(Errno::EXIST), Kind::Named { blob, .. }) if is_listed(blob.digest) => {}
             (placed, _) => placed.map_err(|error| failure(&path, error))?,
         }
@@ -191,10 +201,10 @@ impl<'a> Placer<'a> {
                     let variable = target.to_str().and_then(|target| target.strip_prefix('$'));
                     let target =
                         first_layer.filter(|_| variable == Some(ENVIRONMENT_VARIABLE)).unwrap_or(&target);
-                    rustix::fs::symlinkat(target, &self.root, path).and_then(|()| self.adopt(path))
+                    self.link(path, target.as_os_str().as_bytes(), None)
                 } else {
                     let blob = digest_of(File::open(&source)?, io::sink())?;
-                    self.file(path, facts.mode() & 0o100 != 0, None, Content::Copied(blob, &source))?
+                    self.file(path, blob, facts.mode() & 0o100 != 0, None, &|| Ok(Content::Copied(&source)))?
                 };
                 match placed {
                     Ok(()) | Err(Errno::EXIST) => {}
@@ -222,9 +232,14 @@ impl<'a> Placer<'a> {
         }
     }
 
-    pub(super) fn finish(self) -> io::Result<()> {
+    /// Returns the inventory, if the inputs are worth keeping and every change of them is bound to show.
+    pub(super) fn finish(mut self) -> io::Result<Option<Inventory>> {
+        std::mem::take(&mut self.unclaimed).remove_all(&self.root)?;
         self.directory_times.iter().try_for_each(|(path, time_ns)| self.set_time(path, *time_ns))?;
-        self.baseline.write(self.attempt)
+        let mut inventory = self.inventory.filter(is_worth_keeping);
+        let latest_ns = inventory.as_mut().map_or(Ok(0), |inventory| inventory.complete(&self.root))?;
+        let is_reliable = self.baseline.write(self.attempt, latest_ns)?;
+        Ok(inventory.filter(|_| is_reliable))
     }
 
     fn set_time(&self, path: &[u8], time_ns: i64) -> rustix::io::Result<()> {
@@ -242,83 +257,106 @@ impl<'a> Placer<'a> {
 
     /// Creates a directory, unless it is there.
     fn directory(&mut self, path: &[u8]) -> rustix::io::Result<()> {
-        match rustix::fs::mkdirat(&self.root, path, DIRECTORY_MODE) {
-            Err(Errno::EXIST) => {
-                let found = rustix::fs::statat(&self.root, path, AtFlags::SYMLINK_NOFOLLOW)?;
-                if FileType::from_raw_mode(found.st_mode).is_dir() { Ok(()) } else { Err(Errno::EXIST) }
+        let placed = match self.unclaimed.claim(&self.root, path, Placed::Directory)? {
+            true => rustix::fs::utimensat(&self.root, path, &TOUCHED, AtFlags::SYMLINK_NOFOLLOW),
+            false => create_directory(&self.root, path, self.placement.user),
+        };
+        match placed {
+            Err(Errno::EXIST) if FileType::from_raw_mode(self.stat(path)?.st_mode).is_dir() => Ok(()),
+            placed => {
+                placed.and_then(|()| self.stat(path)).map(|stat| self.note(path, Placed::Directory, &stat))
             }
-            // The worker's umask must not decide the mode.
-            created => created
-                .and_then(|()| rustix::fs::chmodat(&self.root, path, DIRECTORY_MODE, AtFlags::empty()))
-                .and_then(|()| self.adopt(path)),
         }
     }
 
-    fn owner(&self) -> Option<(Option<Uid>, Option<Gid>)> {
-        self.placement.user.map(|user| (Some(Uid::from_raw(user.uid)), Some(Gid::from_raw(user.gid))))
-    }
-
-    /// Gives a new directory or link to the task's user, and notes it.
-    fn adopt(&mut self, path: &[u8]) -> rustix::io::Result<()> {
-        if let Some((user, group)) = self.owner() {
-            rustix::fs::chownat(&self.root, path, user, group, AtFlags::SYMLINK_NOFOLLOW)?;
-        }
-        self.baseline.add(path, &rustix::fs::statat(&self.root, path, AtFlags::SYMLINK_NOFOLLOW)?);
+    fn link(&mut self, path: &[u8], target: &[u8], time_ns: Option<i64>) -> rustix::io::Result<()> {
+        self.unclaimed.claim(&self.root, path, Placed::Other)?;
+        rustix::fs::symlinkat(target, &self.root, path)?;
+        time_ns.map_or(Ok(()), |time_ns| self.set_time(path, time_ns))?;
+        hand_over(&self.root, path, self.placement.user)?;
+        self.note(path, Placed::Other, &self.stat(path)?);
         Ok(())
+    }
+
+    fn stat(&self, path: &[u8]) -> rustix::io::Result<Stat> {
+        rustix::fs::statat(&self.root, path, AtFlags::SYMLINK_NOFOLLOW)
+    }
+
+    /// Notes a directory or a symlink.
+    fn note(&mut self, path: &[u8], placed: Placed, stat: &Stat) {
+        self.baseline.add(path, stat);
+        self.add_to_inventory(path, placed, stat);
+    }
+
+    fn add_to_inventory(&mut self, path: &[u8], placed: Placed, stat: &Stat) {
+        self.inventory.iter_mut().for_each(|inventory| inventory.add(path, placed, stat));
+        self.inventory.take_if(|inventory| inventory.memory_bytes > MAX_MEMORY_BYTES);
     }
 
     /// The inner error is that of the file's name.
     fn file(
         &mut self,
         path: &[u8],
+        blob: Blob,
         executable: bool,
         time_ns: Option<i64>,
-        content: Content<'_>,
+        source: Source<'_, '_>,
     ) -> Result<rustix::io::Result<()>, NotPlaced> {
         if (self.placement.is_stopped)() {
             return Err(NotPlaced::Stopped);
         }
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let mode = content.mode(path, executable)?;
-        let mut file = match rustix::fs::openat(&self.root, path, flags, mode) {
-            Ok(file) => File::from(file),
-            Err(error) => return Ok(Err(error)),
-        };
-        match content {
-            Content::Bytes(bytes) => file.write_all(bytes)?,
-            Content::Stored(blob, source) => self.fill(&mut file, blob, source)?,
-            Content::Copied(_, source) => io::copy(&mut File::open(source)?, &mut file).map(drop)?,
-        }
-        if let Some((user, group)) = self.owner() {
-            rustix::fs::fchown(&file, user, group).map_err(io::Error::from)?;
-        }
         let time_ns = time_ns.unwrap_or_else(|| in_ns(self.baseline.time()));
-        rustix::fs::futimens(&file, &modified_at(time_ns)).map_err(io::Error::from)?;
-        let mut stat = rustix::fs::fstat(&file).map_err(io::Error::from)?;
-        // Only a worker with a strict umask pays for these calls.
-        if Mode::from_raw_mode(stat.st_mode) != mode {
-            stat = rustix::fs::fchmod(&file, mode)
-                .and_then(|()| rustix::fs::fstat(&file))
-                .map_err(io::Error::from)?;
-        }
-        self.baseline.add_file(path, &stat, || match content {
-            Content::Bytes(bytes) => Blob::of(bytes),
-            Content::Stored(blob, _) | Content::Copied(blob, _) => blob,
-        });
+        let mut placed = Placed::File { blob, executable };
+        let stat = if self.unclaimed.claim(&self.root, path, placed).map_err(io::Error::from)? {
+            // All its times are then those of a new copy, so none tells whether the last task has read it.
+            self.set_time(path, time_ns).and_then(|()| self.stat(path))
+        } else {
+            let content = source()?;
+            let mode = content.mode(path, executable)?;
+            let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+            let mut file = match rustix::fs::openat(&self.root, path, flags, mode) {
+                Ok(file) => File::from(file),
+                Err(error) => return Ok(Err(error)),
+            };
+            match content {
+                Content::Bytes(bytes) => file.write_all(bytes)?,
+                Content::Stored(source) if self.fill(&mut file, blob, source)? => {}
+                Content::Stored(_) => placed = Placed::Other,
+                Content::Copied(source) => io::copy(&mut File::open(source)?, &mut file).map(drop)?,
+            }
+            self.set_attributes(&file, mode, time_ns)
+        };
+        let stat = stat.map_err(io::Error::from)?;
+        self.baseline.add_file(path, &stat, blob);
+        self.add_to_inventory(path, placed, &stat);
         Ok(Ok(()))
     }
 
-    /// Gives a file the content of a blob, in the cheapest way with which no change of the file reaches the blob.
-    fn fill(&mut self, file: &mut File, blob: Blob, source: &Path) -> Result<(), NotPlaced> {
+    fn set_attributes(&self, file: &File, mode: Mode, time_ns: i64) -> rustix::io::Result<Stat> {
+        if let Some(user) = self.placement.user {
+            rustix::fs::fchown(file, Some(Uid::from_raw(user.uid)), Some(Gid::from_raw(user.gid)))?;
+        }
+        rustix::fs::futimens(file, &modified_at(time_ns))?;
+        let stat = rustix::fs::fstat(file)?;
+        // Only a worker with a strict umask pays for further calls.
+        if Mode::from_raw_mode(stat.st_mode) == mode {
+            return Ok(stat);
+        }
+        rustix::fs::fchmod(file, mode).and_then(|()| rustix::fs::fstat(file))
+    }
+
+    /// Gives a file the content of a blob, in the cheapest way with which no change of the file reaches the blob. Returns
+    /// whether the file has that content without an overlay.
+    fn fill(&mut self, file: &mut File, blob: Blob, source: &Path) -> Result<bool, NotPlaced> {
         let stored = File::open(source)?;
         if blob.size_bytes >= LARGE_FILE_BYTES {
             if rustix::fs::ioctl_ficlone(&*file, &stored).is_ok() {
-                return Ok(());
+                return Ok(true);
             }
             if let Some(layers) = &self.layers
                 && layers.share(blob, source, file)?
             {
-                return Ok(());
+                return Ok(false);
             }
         }
         while io::copy(&mut (&stored).take(COPY_BYTES), file)? == COPY_BYTES {
@@ -326,6 +364,6 @@ impl<'a> Placer<'a> {
                 return Err(NotPlaced::Stopped);
             }
         }
-        Ok(())
+        Ok(true)
     }
 }

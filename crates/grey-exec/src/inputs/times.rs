@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use grey_agent::Execution;
 use grey_directory::decode_times;
-use rustix::fs::{Timespec, Timestamps, UTIME_OMIT};
+use rustix::fs::{Timespec, Timestamps, UTIME_NOW};
 
 use super::{NotPlaced, source};
 
@@ -18,9 +18,12 @@ pub(super) fn in_ns(time: SystemTime) -> i64 {
     i64::try_from(since_1970.as_nanos()).unwrap_or(i64::MAX)
 }
 
+const NOW: Timespec = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+pub(super) const TOUCHED: Timestamps = Timestamps { last_access: NOW, last_modification: NOW };
+
 pub(super) fn modified_at(time_ns: i64) -> Timestamps {
     Timestamps {
-        last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
+        last_access: NOW,
         last_modification: Timespec {
             tv_sec: time_ns.div_euclid(NS_PER_SECOND),
             tv_nsec: time_ns.rem_euclid(NS_PER_SECOND),

@@ -358,12 +358,24 @@ fn change_mount(mount: BorrowedFd<'_>, attributes: &MountAttributes, recursive: 
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Before Linux 5.16, a filter by default also forces the CPU's mitigations of speculation on, which slows computation.
+#[derive(Debug, Clone, Copy)]
+#[repr(u32)]
+pub(crate) enum Speculation {
+    /// The machine's own setting for filtered processes applies.
+    AsForSandboxes = 0,
+    /// `SECCOMP_FILTER_FLAG_SPEC_ALLOW`: the filter changes nothing about it.
+    Unchanged = 4,
+}
+
 /// Applies a filter to the system calls of this thread and its descendants. It needs `no_new_privs`.
-pub(crate) fn filter_calls(filter: &[libc::sock_filter]) -> io::Result<()> {
+pub(crate) fn filter_calls(filter: &[libc::sock_filter], speculation: Speculation) -> io::Result<()> {
     let length = libc::c_ushort::try_from(filter.len()).map_err(io::Error::other)?;
     let program = libc::sock_fprog { len: length, filter: filter.as_ptr().cast_mut() };
+    let flags = speculation as libc::c_uint;
     // SAFETY: the kernel copies the filter, which lives through the call, and does not write to it.
-    let result = unsafe { libc::syscall(libc::SYS_seccomp, SECCOMP_SET_MODE_FILTER, 0, &raw const program) };
+    let result =
+        unsafe { libc::syscall(libc::SYS_seccomp, SECCOMP_SET_MODE_FILTER, flags, &raw const program) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 

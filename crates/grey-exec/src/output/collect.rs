@@ -220,7 +220,7 @@ pub(crate) fn collect(
     let is_over_limit = !too_large.is_empty();
     left_out.splice(..0, too_large.into_iter().chain(cut.clone().map(|why| (why, Vec::new()))));
     let without_file = spec.outputs.iter().enumerate().find(|(number, _)| !found.contains(number));
-    let new = if is_exact { Vec::new() } else { new_files(directory, &baseline) };
+    let new = if is_exact { Vec::new() } else { new_files(directory, spec, &baseline, &places) };
     let dropped = dropped(&new, &chosen);
     let missing =
         cut.or_else(|| without_file.map(|one| missing(one, &left_out, dropped.as_deref(), directory)));
@@ -342,16 +342,29 @@ fn missing(
     }
 }
 
-fn new_files(directory: &AttemptDirectory, baseline: &Baseline) -> NewFiles {
+fn new_files(
+    directory: &AttemptDirectory,
+    spec: &TaskSpec,
+    baseline: &Baseline,
+    places: &[Place<'_>],
+) -> NewFiles {
     let mut new = Vec::new();
     for (name, baseline) in [(OUT, None), (WORK, Some(baseline))] {
-        let Ok(root) = open(directory.descriptor(), name.as_bytes(), OFlags::DIRECTORY) else { continue };
-        let mut search = Search::new(root, &[EVERYTHING], baseline);
-        (search.skips_rebuildable, search.trusts_stamps) = (true, true);
-        // A part of the files is enough for a note.
-        drop(search.walk(ENTRIES));
-        let files = search.wanted.into_iter().filter(|one| one.kind == FileType::RegularFile);
-        new.extend(files.map(|one| (name, one.path)));
+        let mut add = |search: &Search<'_>| {
+            let files = search.wanted.iter().filter(|one| one.kind == FileType::RegularFile);
+            new.extend(files.map(|one| (name, one.path.clone())));
+        };
+        // The search for the outputs of a project is usually this very one.
+        let is_same = |place: &&Place<'_>| place.name == name && place.search.skips_rebuildable;
+        if let Some(place) = places.iter().find(is_same).filter(|_| patterns(spec) == [EVERYTHING]) {
+            add(&place.search);
+        } else if let Ok(root) = open(directory.descriptor(), name.as_bytes(), OFlags::DIRECTORY) {
+            let mut search = Search::new(root, &[EVERYTHING], baseline);
+            (search.skips_rebuildable, search.trusts_stamps) = (true, true);
+            // A part of the files is enough for a note.
+            drop(search.walk(ENTRIES));
+            add(&search);
+        }
     }
     new
 }

@@ -61,7 +61,10 @@ impl Tracer {
         let _ = rustix::process::set_ptracer(PTracer::ProcessID(self.pid));
         socket.write_all(&rustix::process::getpid().as_raw_nonzero().get().to_le_bytes())?;
         socket.read_exact(&mut [0])?;
-        system::filter_calls(&calls::filter().ok_or(io::ErrorKind::Unsupported)?)
+        system::filter_calls(
+            &calls::filter().ok_or(io::ErrorKind::Unsupported)?,
+            system::Speculation::Unchanged,
+        )
     }
 }
 

@@ -27,7 +27,10 @@ pub(crate) fn give_up(
 }
 
 fn filter(sockets: Sockets) -> io::Result<()> {
-    system::filter_calls(seccomp::with_sockets(sockets).ok_or(Errno::NOSYS)?)
+    system::filter_calls(
+        seccomp::with_sockets(sockets).ok_or(Errno::NOSYS)?,
+        system::Speculation::AsForSandboxes,
+    )
 }
 
 /// Leaves this process, the gateway of a task, without capabilities and files.

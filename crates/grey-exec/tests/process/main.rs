@@ -17,6 +17,7 @@ mod limits;
 mod many;
 mod network;
 mod outlive;
+mod reuse;
 mod rig;
 mod secrets;
 mod shim;
@@ -53,6 +54,7 @@ fn main() {
         files::TESTS,
         full::TESTS,
         limits::TESTS,
+        reuse::TESTS,
         tree::TESTS,
         shim::TESTS,
         outlive::TESTS,

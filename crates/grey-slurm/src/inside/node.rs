@@ -111,7 +111,7 @@ impl Node {
 
     pub(super) fn start_script(&self, mut command: Command) -> Result<Child> {
         self.wait_for(Duration::MAX, |state| {
-            let spawned = task::spawn(&mut command, &self.variables, &self.files);
+            let spawned = task::spawn(&mut command, &self.files);
             state.script = spawned.as_ref().ok().map(Pid::from_child);
             Some(spawned)
         })?
@@ -331,7 +331,7 @@ impl Node {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let mut state = self.state();
-        let mut spawn = || task::spawn(&mut command, &variables, files);
+        let mut spawn = || task::spawn(command.env_clear().envs(&variables), files);
         let child = match &rank {
             // Every process starts under the lock of `state`.
             Some(rank) => rank.bequeath(spawn).map_err(io("pass on", "the socket of PMI"))?,

@@ -197,10 +197,24 @@ fn run_script(node: &Node, plan: &JobPlan, commands: &Path) -> Result<ExitStatus
             (required("GREY_BIN")?, [&[task::JOB_TERMINAL_ARGUMENT.to_owned()], words.as_slice()].concat())
         }
     };
-    let mut command = plan.limits.command(program);
-    command.args(arguments);
-    if variable(LIVE_INPUT_VARIABLE).is_some() {
-        command.stdin(super::live_input::open(commands)?);
-    }
-    node.start_script(command)?.wait().map_err(io("wait for", "the script"))
+    let input = variable(LIVE_INPUT_VARIABLE).map(|_| super::live_input::open(commands)).transpose()?;
+    let start = |mut command: Command| {
+        if let Some(input) = &input {
+            command.stdin(input.try_clone().map_err(io("open", "the input"))?);
+        }
+        command.args(&arguments);
+        node.start_script(command)
+    };
+    let direct = plan.limits.direct_command(program.as_os_str(), &node.variables);
+    // The slower way reports a failure as Slurm does.
+    let mut script = match direct.map(start) {
+        Some(Ok(script)) => script,
+        _ => {
+            let mut command = plan.limits.command(&program);
+            command.env_clear().envs(&node.variables);
+            start(command)?
+        }
+    };
+    drop(input);
+    script.wait().map_err(io("wait for", "the script"))
 }

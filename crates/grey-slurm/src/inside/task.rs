@@ -88,7 +88,7 @@ pub(super) fn prepare_log(path: &str, truncates: bool) -> Result<()> {
 }
 
 /// Starts a command in a process group of its own. Streams without a file stay as the command has them.
-pub(super) fn spawn(command: &mut Command, variables: &Variables, files: &Streams) -> Result<Child> {
+pub(super) fn spawn(command: &mut Command, files: &Streams) -> Result<Child> {
     if let Some(path) = &files.output {
         command.stdout(open_log(path, false)?);
     }
@@ -98,7 +98,7 @@ pub(super) fn spawn(command: &mut Command, variables: &Variables, files: &Stream
     if let Some(path) = &files.input {
         command.stdin(File::open(path).map_err(io("open", path))?);
     }
-    let spawned = command.env_clear().envs(variables).process_group(0).spawn();
+    let spawned = command.process_group(0).spawn();
     spawned.map_err(io("execute", command.get_program().display()))
 }
 

@@ -12,7 +12,7 @@ A task file describes a job in TOML, YAML or JSON. `grey submit FILE` submits it
 all of its problems. `grey run --print-task-file` turns a command line into one.
 
 ```toml
-version = 1
+version = 2
 name = "compress"
 
 [defaults]

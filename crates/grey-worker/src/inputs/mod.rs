@@ -49,7 +49,7 @@ pub(crate) struct Inputs {
     /// Archives that tasks see unpacked.
     pub(crate) trees: Arc<Trees>,
     /// Removes the download caches that no attempt uses.
-    pub(crate) evict_downloads: Arc<dyn Fn() + Send + Sync>,
+    pub(crate) evict_caches: Arc<dyn Fn() + Send + Sync>,
     /// The directories with files about devices.
     pub(crate) cdi_directories: Arc<[PathBuf]>,
     pub(crate) gpus: Arc<Gpus>,

@@ -62,7 +62,8 @@ impl Inputs {
             }
             // The cache of blobs shrinks at its next sweep.
             waits_for_room(&reason);
-            (self.evict_downloads)();
+            let evict_caches = self.evict_caches.clone();
+            drop(spawn_blocking(move || evict_caches()).await);
             let trees = self.trees.clone();
             drop(spawn_blocking(move || trees.evict_unused(needed_bytes - free_bytes)).await);
             tokio::time::sleep(ROOM_RETRY_INTERVAL).await;

@@ -1,0 +1,190 @@
+//! A worker uses the inputs of an earlier attempt again, and nothing that the earlier one did shows.
+
+use std::collections::BTreeMap;
+
+use grey_agent::{Execution, Executor};
+use grey_core::{DirectoryReference, InputDirectory, Outcome, SandboxLevel, TaskSpec};
+use grey_directory::{Blob, Builder, Kind, LARGE_FILE_BYTES, encode_times, walk_order};
+use grey_testkit::require;
+use proptest::prelude::RngExt;
+use proptest::test_runner::{RngAlgorithm, TestRng};
+
+use crate::Test;
+use crate::rig::{Rig, execution, fresh_attempt, script, text};
+
+pub(crate) const TESTS: &[Test] = &[
+    (
+        "task_after_random_changes_sees_what_a_fresh_worker_shows",
+        task_after_random_changes_sees_what_a_fresh_worker_shows,
+    ),
+    (
+        "inputs_are_reused_only_by_their_tenant_in_a_namespace",
+        inputs_are_reused_only_by_their_tenant_in_a_namespace,
+    ),
+    ("kept_inputs_are_checked_again_and_can_be_evicted", kept_inputs_are_checked_again_and_can_be_evicted),
+];
+
+const ROUNDS: u32 = 25;
+/// Prints how many files are older than the attempt.
+const COUNT_REUSED: &str =
+    "find . -type f -exec stat -c %.9W {} + | awk -v t=$(stat -c %.9W ~) '$1 < t' | wc -l";
+
+#[derive(Clone, Copy)]
+enum Thing {
+    File(u8),
+    Link,
+    Directory,
+}
+
+#[derive(Default)]
+struct Project(BTreeMap<String, Thing>);
+
+impl Project {
+    fn of_files() -> Project {
+        Project(
+            (0..150)
+                .map(|number| {
+                    (format!("{}/{}/{}", number % 3, number / 3 % 5, number / 15), Thing::File(number))
+                })
+                .collect(),
+        )
+    }
+
+    /// Puts something at a random path, in the place of everything that is in its way.
+    fn edit(&mut self, random: &mut TestRng) {
+        let depth = [1, 2, 3, 3, 3, 3, 3, 4][random.random_range(0..8)];
+        let path = Vec::from_iter((0..depth).map(|_| random.random_range(0..6).to_string())).join("/");
+        self.0.retain(|other, _| {
+            !format!("{other}/").starts_with(&format!("{path}/")) && !path.starts_with(other)
+        });
+        let things = [Thing::File(random.random()), Thing::File(255), Thing::Link, Thing::Directory];
+        self.0.extend(things.get(random.random_range(0..5)).map(|thing| (path, *thing)));
+    }
+
+    fn execution(&self, rig: &Rig, mut spec: TaskSpec, has_times: bool) -> Execution {
+        let mut blobs = Vec::new();
+        let mut builder = Builder::default();
+        let mut things = Vec::from_iter(&self.0);
+        things.sort_by(|left, right| walk_order(left.0.as_bytes(), right.0.as_bytes()));
+        for (path, thing) in things {
+            let kind = match thing {
+                Thing::File(255) => {
+                    let large = vec![7; LARGE_FILE_BYTES as usize];
+                    let blob = Blob::of(&large);
+                    blobs.push((blob, large));
+                    Kind::Named { executable: false, blob }
+                }
+                Thing::File(byte) => {
+                    Kind::Small { executable: byte % 7 == 0, bytes: std::slice::from_ref(byte) }
+                }
+                Thing::Link => Kind::Link(b"0"),
+                Thing::Directory => Kind::Directory,
+            };
+            builder.add(path.as_bytes(), kind).unwrap();
+        }
+        let (summary, index) = builder.finish();
+        let content = DirectoryReference {
+            digest: summary.digest,
+            files: summary.files,
+            size_bytes: summary.size_bytes,
+            index,
+        };
+        spec.options.directories = Some(vec![InputDirectory { path: String::new(), content }]);
+        let times = encode_times([&[][..], &Vec::from_iter(1_000..2_000)]);
+        spec.options.input_times = has_times.then(|| Blob::of(&times).into());
+        blobs.extend(builder.take_blobs().into_iter().chain([(Blob::of(&times), times)]));
+        let stored =
+            blobs.iter().map(|(blob, bytes)| (blob.digest, rig.file(&blob.digest.to_string(), bytes)));
+        Execution { blobs: stored.collect(), ..execution(fresh_attempt(), spec) }
+    }
+}
+
+fn output_of(rig: &Rig, execution: Execution) -> String {
+    let executed = rig.run_execution(execution);
+    assert_eq!(executed.outcome, Outcome::Exited(0), "{} {}", executed.message, text(&executed.stderr));
+    let output = text(&executed.stdout);
+    rig.executor.release(executed.attempt);
+    output
+}
+
+fn reused(rig: &Rig, tenant: &str) -> String {
+    let execution = Project::of_files().execution(rig, script(COUNT_REUSED), false);
+    output_of(rig, Execution { tenant: tenant.into(), ..execution })
+}
+
+/// `GREY_TEST_SEED` chooses other changes.
+fn task_after_random_changes_sees_what_a_fresh_worker_shows() {
+    if !require("temporary-disk") || !require("python3") {
+        return;
+    }
+    let seed: u8 = std::env::var("GREY_TEST_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let mut random = TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]);
+    let full = crate::full::rig();
+    let levels: &[bool] = if full.is_some() { &[false, true] } else { &[false] };
+    let rig = full.unwrap_or_else(Rig::new);
+    for is_full in levels {
+        let mut project = Project::default();
+        let mut reused_files = 0;
+        for round in 0..ROUNDS {
+            if project.0.len() < 120 {
+                project = Project::of_files();
+            }
+            (0..random.random_range(0..4)).for_each(|_| project.edit(&mut random));
+            let has_times = random.random();
+            let run = |tenant: String, changes: u32| {
+                let line =
+                    format!("{COUNT_REUSED} >&2; exec /usr/bin/python3 -c \"$0\" {seed}-{round} {changes}");
+                let mut spec = script(&line);
+                spec.command.push(include_str!("reuse.py").to_owned());
+                let mut spec = if *is_full { crate::full::full(spec) } else { spec };
+                spec.options.user = is_full.then_some(grey_core::UnixUser { uid: 70_000, gid: 70_000 });
+                let executed = rig.run_execution(Execution {
+                    tenant: tenant.into(),
+                    ..project.execution(&rig, spec, has_times)
+                });
+                assert_eq!(
+                    executed.outcome,
+                    Outcome::Exited(0),
+                    "{} {}",
+                    executed.message,
+                    text(&executed.stderr)
+                );
+                let seen = (text(&executed.stdout), text(&executed.stderr).trim().parse::<u32>().unwrap());
+                rig.executor.release(executed.attempt);
+                seen
+            };
+            let (expected, of_others) = run(format!("new-{is_full}-{round}"), 0);
+            let (seen, own) = run("t".to_owned(), random.random_range(0..12));
+            let different = seen.lines().zip(expected.lines()).find(|(seen, expected)| seen != expected);
+            assert!(seen == expected && of_others == 0, "seed {seed}, round {round}: {different:?}");
+            reused_files += own;
+        }
+        assert!(reused_files > ROUNDS * 40, "only {reused_files} files were used again");
+    }
+}
+
+fn inputs_are_reused_only_by_their_tenant_in_a_namespace() {
+    if !require("temporary-disk") {
+        return;
+    }
+    for (level, again) in [(SandboxLevel::PidNamespace, "150\n"), (SandboxLevel::ProcessGroup, "0\n")] {
+        let rig = Rig::with(level, 1);
+        assert_eq!(["a", "b", "a"].map(|tenant| reused(&rig, tenant)), ["0\n", "0\n", again]);
+    }
+}
+
+fn kept_inputs_are_checked_again_and_can_be_evicted() {
+    if !require("temporary-disk") {
+        return;
+    }
+    let rig = Rig::new();
+    reused(&rig, "a");
+    let kept = || {
+        let entries = rig.root.path().join("work").read_dir().unwrap();
+        Vec::from_iter(entries.map(|entry| entry.unwrap().path().join("0/0/0")).filter(|file| file.exists()))
+    };
+    std::fs::write(&kept()[0], "x").unwrap();
+    assert_eq!(reused(&rig, "a"), "149\n");
+    rig.executor.evict_caches();
+    assert_eq!((kept().len(), reused(&rig, "a").as_str()), (0, "0\n"));
+}
