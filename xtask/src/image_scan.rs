@@ -24,7 +24,7 @@ fn build() -> Result<(), String> {
 }
 
 /// A line of text for each finding of a report, and whether it blocks: a secret does, and a high or critical
-/// vulnerability, also without a fix.
+/// vulnerability that has a fix. No update removes the others, and Debian's base image always has some.
 fn findings(report: &Value, ignored: &[&str]) -> Result<Vec<(String, bool)>, String> {
     let targets = report["Results"].as_array().ok_or("Trivy found no packages in the image")?;
     let all = targets.iter().filter_map(|target| target["Vulnerabilities"].as_array()).flatten();
@@ -33,7 +33,8 @@ fn findings(report: &Value, ignored: &[&str]) -> Result<Vec<(String, bool)>, Str
         let (id, severity, fixed) = (text("VulnerabilityID"), text("Severity"), text("FixedVersion"));
         let fix = if fixed.is_empty() { "no fix".to_owned() } else { format!("fixed in {fixed}") };
         let line = format!("{id}, {severity}: {}: {fix}", text("PkgName"));
-        (!ignored.contains(&id)).then_some((line, matches!(severity, "HIGH" | "CRITICAL")))
+        let blocks = matches!(severity, "HIGH" | "CRITICAL") && !fixed.is_empty();
+        (!ignored.contains(&id)).then_some((line, blocks))
     });
     let secrets = targets.iter().flat_map(|target| {
         let (file, found) = (target["Target"].as_str().unwrap_or_default(), target["Secrets"].as_array());
@@ -82,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn high_and_critical_findings_block_even_without_a_fix_unless_they_are_ignored() {
+    fn high_and_critical_findings_block_if_they_have_a_fix_and_others_are_reported() {
         let report = json!({"Results": [{"Target": "clean"}, {"Vulnerabilities": [
             {"VulnerabilityID": "A", "PkgName": "p", "Severity": "CRITICAL", "FixedVersion": "2"},
             {"VulnerabilityID": "B", "PkgName": "p", "Severity": "CRITICAL"},
@@ -94,9 +95,10 @@ mod tests {
         let found = findings(&report, &["D"]).unwrap();
         assert_eq!(
             found.iter().map(|(_, blocks)| *blocks).collect::<Vec<_>>(),
-            [true, true, true, true, false]
+            [true, false, true, false, false]
         );
         assert_eq!(found[0].0, "A, CRITICAL: p: fixed in 2");
+        assert_eq!(found[1].0, "B, CRITICAL: p: no fix");
         assert!(findings(&json!({}), &[]).is_err(), "an image that was not understood is not clean");
         let leaked = json!({"Results": [{"Target": "/key", "Secrets": [{"Title": "a key"}]}]});
         assert_eq!(findings(&leaked, &[]).unwrap(), [("/key has a secret: \"a key\"".to_owned(), true)]);
