@@ -40,7 +40,7 @@ jobs:
       - run: cargo xtask bench --check "$FIGURE"
         env:
           FIGURE: ${{ matrix.figure }}
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: benchmark-${{ matrix.figure }}
@@ -59,7 +59,7 @@ jobs:
         with:
           cache: benchmark
       - run: cargo xtask bench --compare origin/main
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: benchmark-compare
@@ -76,13 +76,13 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: benchmark
-      - uses: actions/cache@0057852bfaa89a56745cba8c7296529d2fc39830 # v4.3.0
+      - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
           path: target/trends
           key: trends-${{ github.run_id }}
           restore-keys: trends-
       - run: cargo xtask bench --report
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: performance-report

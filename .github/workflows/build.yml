@@ -30,7 +30,7 @@ jobs:
       - run: cargo xtask build --stage "$STAGE"
         env:
           STAGE: ${{ matrix.stage }}
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: build-${{ matrix.stage }}

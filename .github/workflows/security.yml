@@ -40,7 +40,7 @@ jobs:
         env:
           DEEP: ${{ (github.event_name == 'schedule' || inputs.deep_scan) && 'yes' || '' }}
           SCAN: ${{ matrix.scan }}
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: security-${{ matrix.scan }}
@@ -65,7 +65,7 @@ jobs:
       - run: .ci/as-root cargo xtask test --suite "$SUITE"
         env:
           SUITE: ${{ matrix.suite }}
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: security-${{ matrix.suite }}
@@ -82,13 +82,13 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: fuzz
-      - uses: actions/cache@0057852bfaa89a56745cba8c7296529d2fc39830 # v4.3.0
+      - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
           path: target/fuzz-corpus
           key: fuzz-corpus-${{ github.run_id }}
           restore-keys: fuzz-corpus-
       - run: cargo xtask fuzz
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: fuzz

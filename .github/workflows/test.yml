@@ -48,7 +48,7 @@ jobs:
         env:
           SUITE: ${{ matrix.suite }}
       - name: Keep the output and the cluster's logs
-        uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: test-${{ matrix.suite }}
@@ -73,7 +73,7 @@ jobs:
       - run: .ci/as-root cargo xtask test --client "$CLIENT"
         env:
           CLIENT: ${{ matrix.client }}
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: test-${{ matrix.client }}
@@ -92,7 +92,7 @@ jobs:
           tests: true
       - run: .ci/client
       - run: .ci/as-root cargo xtask coverage
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: coverage
@@ -123,7 +123,7 @@ jobs:
         env:
           PART: ${{ matrix.part }}
           TEST_CLUSTER_BACKEND: kind
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: nightly-${{ matrix.part }}
@@ -154,7 +154,7 @@ jobs:
       - run: .ci/as-root cargo xtask nightly "$PART"
         env:
           PART: ${{ matrix.part }}
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: nightly-${{ matrix.part }}

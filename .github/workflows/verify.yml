@@ -30,7 +30,7 @@ jobs:
         with:
           cache: verify
       - run: cargo xtask verify
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: verify
@@ -55,7 +55,7 @@ jobs:
       - run: cargo xtask verify --extended "$PART"
         env:
           PART: ${{ matrix.part }}
-      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
           name: verify-${{ matrix.part }}

@@ -28,7 +28,7 @@ runs:
       if: inputs.tests == 'true' && runner.environment == 'github-hosted'
       run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
       shell: bash
-    - uses: actions/cache@0057852bfaa89a56745cba8c7296529d2fc39830 # v4.3.0
+    - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
       with:
         path: |
           ~/.cargo/registry/cache
