@@ -13,6 +13,7 @@ use axum::http::{Method, Request, Response, StatusCode, header};
 use grey_api::BackupStatus;
 use grey_node::attempts::messages::WorkerMessage;
 use grey_node::error::NodeError;
+use grey_node::listening::bindable;
 use grey_node::metrics::{Exposition, Meters, encoded_for, process};
 use grey_node::node_client::{RECEIVED, SENT};
 use grey_server::messages::Message;
@@ -62,8 +63,8 @@ pub async fn listen_if_configured(
 }
 
 async fn listen(address: SocketAddr, source: Source) -> Result<MetricsListener, NodeError> {
-    let listener =
-        TcpListener::bind(address).await.map_err(NodeError::listening(address, "--metrics-listen"))?;
+    let bound = TcpListener::bind(bindable(address)).await;
+    let listener = bound.map_err(NodeError::listening(address, "--metrics-listen"))?;
     let address = listener.local_addr().map_err(NodeError::io("listen on", address))?;
     let mut tasks = JoinSet::new();
     tasks.spawn(accept(listener, Arc::new(Scrapes { source, last: Mutex::default() })));

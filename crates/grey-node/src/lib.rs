@@ -12,6 +12,7 @@ pub mod error;
 pub mod files;
 pub mod format;
 pub mod found;
+pub mod listening;
 pub mod membership;
 pub mod memory;
 pub mod metrics;

@@ -101,7 +101,8 @@ spec:
             - name: GREY_NODE_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: GREY_DATA, value: /var/lib/grey/node }
-            - { name: GREY_LISTEN, value: "0.0.0.0:7654" }
+            # IPv6 and IPv4, or only IPv4 in a pod without IPv6.
+            - { name: GREY_LISTEN, value: "[::]:7654" }
             # The cluster stores this address, so it cannot change. Clients do not need it.
             - { name: GREY_ADVERTISE, value: "$(GREY_NODE_NAME).grey-server:7654" }
             - name: NAMESPACE
@@ -116,7 +117,7 @@ spec:
             - name: GREY_JOIN
               valueFrom: { configMapKeyRef: { name: grey-servers, key: join } }
             - { name: GREY_JOIN_TOKEN_FILE, value: /run/grey/join.token }
-            - { name: GREY_METRICS_LISTEN, value: "0.0.0.0:7655" }
+            - { name: GREY_METRICS_LISTEN, value: "[::]:7655" }
             - { name: GREY_LOG_FORMAT, value: json }
           ports:
             - { name: api, containerPort: 7654 }

@@ -58,7 +58,7 @@ spec:
             - { name: GREY_WORKER_MEMORY_REQUEST, value: "$(MEMORY_REQUEST)MiB" }
             # The worker cannot see the sizeLimit of `data`. The rest of that volume is for unpacked images.
             - { name: GREY_WORKER_DISK, value: 16GiB }
-            - { name: GREY_METRICS_LISTEN, value: "0.0.0.0:7656" }
+            - { name: GREY_METRICS_LISTEN, value: "[::]:7656" }
             - { name: GREY_LOG_FORMAT, value: json }
           ports:
             - { name: metrics, containerPort: 7656 }

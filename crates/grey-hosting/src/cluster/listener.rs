@@ -10,6 +10,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, Response, header};
 use grey_node::clock::wall_ms;
+use grey_node::listening::canonical;
 use grey_node::memory::{ConnectionMemory, MeteredStream};
 use grey_node::node_client::{KEEP_ALIVE, exporter, prepare};
 use grey_node::spawn::spawn_future;
@@ -79,7 +80,7 @@ pub(crate) async fn listen(
             () = told(&mut stopping) => break,
         };
         let (stream, remote) = match accepted {
-            Ok(accepted) => accepted,
+            Ok((stream, remote)) => (stream, canonical(remote)),
             Err(error) => {
                 // File descriptors may have run out; other connections end meanwhile.
                 tracing::warn!(%error, "accepting a connection failed");

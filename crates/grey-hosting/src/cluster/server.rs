@@ -20,6 +20,7 @@ use grey_node::error::NodeError;
 use grey_node::files::lock_after_predecessor;
 use grey_node::format::check_node_directory;
 use grey_node::found::Founding;
+use grey_node::listening::bindable;
 use grey_node::membership::{FOUNDER, MembershipView, RenewalCall, ServerPlace};
 use grey_node::node_client::{Asker, ClusterLink, Dialler, Joining, RemovalCheck};
 use grey_node::spawn::spawn_task;
@@ -77,7 +78,7 @@ pub struct ServerReady {
 
 /// Refuses an address on which another program listens.
 pub(super) fn must_be_free(address: SocketAddr, flag: &'static str) -> Result<(), NodeError> {
-    match std::net::TcpListener::bind(address) {
+    match std::net::TcpListener::bind(bindable(address)) {
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
             Err(NodeError::AddressInUse { address: address.to_string(), flag })
         }
@@ -283,8 +284,8 @@ async fn serve(
     let (cluster, own) = (credentials.cluster(), credentials.number());
     let (itself, tls_key) = (joining.key.verifying_key().id(), tls_key_of_seed(&joining.tls_seed));
     let (link, found) = ClusterLink::new(cluster, &credentials.tls, credentials.servers())?;
-    let listener =
-        TcpListener::bind(config.listen).await.map_err(NodeError::listening(config.listen, "--listen"))?;
+    let bound = TcpListener::bind(bindable(config.listen)).await;
+    let listener = bound.map_err(NodeError::listening(config.listen, "--listen"))?;
     let listening = listener.local_addr().map_err(NodeError::io("listen on", config.listen))?;
     spawn_task("follow-places", follow_places(threads.membership.clone(), link.trust.clone(), found));
     let (hello, doubt) =
