@@ -26,6 +26,8 @@ concurrency:
   group: deploy-${{ inputs.rollback && github.run_id || github.ref }}
   cancel-in-progress: false
 env:
+  # A private repository can sign only with Enterprise Cloud.
+  ATTEST: ${{ !github.event.repository.private || vars.GREY_ATTEST == 'true' }}
   GREY_CI_USD_PER_MINUTE: ${{ vars.GREY_CI_USD_PER_MINUTE }}
 jobs:
   gate:
@@ -55,7 +57,7 @@ jobs:
           [ "$newest" = "$GITHUB_SHA" ] || echo superseded=true >>"$GITHUB_OUTPUT"
         env:
           GH_TOKEN: ${{ github.token }}
-  dev:
+  release:
     needs: gate
     runs-on: ubuntu-24.04
     timeout-minutes: 120
@@ -63,10 +65,6 @@ jobs:
       attestations: write
       contents: read
       id-token: write
-      packages: write
-    env:
-      # A private repository can sign only with Enterprise Cloud.
-      ATTEST: ${{ !github.event.repository.private || vars.GREY_ATTEST == 'true' }}
     outputs:
       version: ${{ steps.build.outputs.version }}
     steps:
@@ -85,17 +83,83 @@ jobs:
             *) version=${GITHUB_SHA::12} ; cargo xtask release ;;
           esac
           echo "version=$version" >>"$GITHUB_OUTPUT"
-          GREY_TAG=$version deploy/image/build target/artifacts/grey/bin/grey
-      - run: cargo xtask deploy dev "$VERSION"
+      # Every commit is packed, so that a mistake shows before a tag needs these files.
+      - run: |
+          cargo xtask static --client
+          .ci/downloads target/artifacts/grey target/static/grey-client/grey target/downloads "$TAG"
         env:
-          VERSION: ${{ steps.build.outputs.version }}
+          TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
+      - name: Sign the origin of the artifacts
+        if: env.ATTEST == 'true'
+        uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
+        with:
+          subject-checksums: target/artifacts/grey/SHA256SUMS
+      - name: Sign the origin of the downloads
+        if: env.ATTEST == 'true'
+        uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
+        with:
+          subject-checksums: target/downloads/SHA256SUMS
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: release
+          path: target/artifacts/grey
+          retention-days: 90
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: downloads
+          path: target/downloads
+          retention-days: 7
+  publish:
+    # This job may write to the repository, so it runs none of its code. It needs neither a registry nor a cluster.
+    needs: release
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: downloads
+      - run: |
+          sha256sum --check --strict SHA256SUMS
+          pages=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME
+          gh release create "$GITHUB_REF_NAME" ./* --repo "$GITHUB_REPOSITORY" --verify-tag \
+            --title "Grey ${GITHUB_REF_NAME#v}" \
+            --notes "See [how to install it]($pages/docs/start/install.md), and [the changes]($pages/CHANGELOG.md)."
+        env:
+          GH_TOKEN: ${{ github.token }}
+  dev:
+    needs: release
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    permissions:
+      attestations: write
+      contents: read
+      id-token: write
+      packages: write
+    env:
+      VERSION: ${{ needs.release.outputs.version }}
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      # This job pushes and signs the images, so it takes no cache either.
+      - run: |
+          rustup toolchain install 1.95 --profile minimal
+          rustup default 1.95
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: release
+          path: target/artifacts/grey
+      - run: GREY_TAG=$VERSION deploy/image/build target/artifacts/grey/bin/grey
+      - run: cargo xtask deploy dev "$VERSION"
       - run: deploy/image/push "$VERSION"
         env:
           GREY_REGISTRY: ${{ vars.GREY_REGISTRY }}
           # No other registry may get this token.
           REGISTRY_TOKEN: ${{ startsWith(vars.GREY_REGISTRY, 'ghcr.io/') && github.token || '' }}
           REGISTRY_USER: ${{ github.actor }}
-          VERSION: ${{ steps.build.outputs.version }}
       - name: Sign the origin of the images
         if: env.ATTEST == 'true'
         uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
@@ -107,16 +171,6 @@ jobs:
         with:
           subject-checksums: target/ci/images.txt
           sbom-path: target/artifacts/grey/sbom.json
-      - name: Sign the origin of the other artifacts
-        if: env.ATTEST == 'true'
-        uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
-        with:
-          subject-checksums: target/artifacts/grey/SHA256SUMS
-      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
-        with:
-          name: release
-          path: target/artifacts/grey
-          retention-days: 90
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: always()
         with:
@@ -124,7 +178,7 @@ jobs:
           path: target/ci
           retention-days: 30
   staging:
-    needs: dev
+    needs: [release, dev]
     if: github.event_name == 'push' || inputs.environment != 'dev'
     runs-on: ubuntu-24.04
     timeout-minutes: 60
@@ -146,10 +200,10 @@ jobs:
           ACCESS: ${{ secrets.KUBECONFIG }}
           GREY_DEPLOYS_WEBHOOK: ${{ secrets.SLACK_DEPLOYS_WEBHOOK }}
           KUBECONFIG: ${{ runner.temp }}/kubeconfig
-          VERSION: ${{ needs.dev.outputs.version }}
+          VERSION: ${{ needs.release.outputs.version }}
   production:
     # The environment's reviewers approve this job. A push to main ends in staging.
-    needs: [dev, staging]
+    needs: [release, staging]
     if: inputs.environment == 'production' || github.event_name == 'push' && github.ref_type == 'tag'
     runs-on: ubuntu-24.04
     timeout-minutes: 180
@@ -172,7 +226,7 @@ jobs:
           GREY_DEPLOYS_WEBHOOK: ${{ secrets.SLACK_DEPLOYS_WEBHOOK }}
           KUBECONFIG: ${{ runner.temp }}/kubeconfig
           URGENT: ${{ inputs.urgent && 'yes' || '' }}
-          VERSION: ${{ needs.dev.outputs.version }}
+          VERSION: ${{ needs.release.outputs.version }}
   rollback:
     if: inputs.rollback && inputs.environment != 'dev'
     runs-on: ubuntu-24.04
@@ -198,7 +252,7 @@ jobs:
           GREY_DEPLOYS_WEBHOOK: ${{ secrets.SLACK_DEPLOYS_WEBHOOK }}
           KUBECONFIG: ${{ runner.temp }}/kubeconfig
   notify:
-    needs: [gate, dev, staging, production, rollback]
+    needs: [gate, release, publish, dev, staging, production, rollback]
     if: failure() && (github.ref == 'refs/heads/main' || github.ref_type == 'tag') && !needs.gate.outputs.superseded
     uses: ./.github/workflows/notify.yml
     secrets:
