@@ -2,6 +2,7 @@
 
 mod configuration;
 mod limits;
+mod specification;
 mod structure;
 
 use grey_api::{ErrorCode, Problem};
