@@ -283,6 +283,8 @@ impl Drop for ProcessExecutor {
             state.take_all_queued()
         };
         self.shared.queued.notify_all();
+        // No later worker uses them.
+        self.shared.inputs.kept.evict_all(&self.shared.work);
         if self.shared.shim_client.outlives() {
             return self.shared.shim_client.leave();
         }

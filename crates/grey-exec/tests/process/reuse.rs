@@ -187,4 +187,6 @@ fn kept_inputs_are_checked_again_and_can_be_evicted() {
     assert_eq!(reused(&rig, "a"), "149\n");
     rig.executor.evict_caches();
     assert_eq!((kept().len(), reused(&rig, "a").as_str()), (0, "0\n"));
+    drop(rig.executor);
+    assert!(kept().is_empty());
 }
