@@ -4,6 +4,7 @@ mod configuration;
 mod limits;
 mod specification;
 mod structure;
+mod variables;
 
 use grey_api::{ErrorCode, Problem};
 use grey_testkit::manual::{assert_generated, pages, read};

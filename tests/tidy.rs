@@ -17,6 +17,7 @@ use std::process::Command;
 /// The workspace crates that each crate may import. A crate that is not listed may not exist.
 const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("sha256", &[]),
+    ("variables", &[]),
     ("proof", &["sha256"]),
     ("core", &["proof"]),
     ("fixtures", &["core"]),
@@ -220,13 +221,14 @@ fn crates_import_only_allowed_crates() {
         let name = folder.strip_prefix("grey-").unwrap_or(&folder);
         let may = allowed.get(name).unwrap_or_else(|| panic!("{folder} is not in the list of the house"));
         let manifest = fs::read_to_string(entry.path().join("Cargo.toml")).unwrap();
-        let dependencies = manifest.split("[dependencies]").nth(1).unwrap();
+        let dependencies = manifest.split("[dependencies]").nth(1).unwrap_or_default();
         let dependencies = dependencies.split("\n[").next().unwrap();
         for line in dependencies.lines() {
             if let Some(import) =
                 line.split(['.', ' ', '=']).next().and_then(|name| name.strip_prefix("grey-"))
             {
-                assert!(may.contains(&import), "{folder} imports grey-{import}");
+                // `grey-variables` has only the names of environment variables.
+                assert!(import == "variables" || may.contains(&import), "{folder} imports grey-{import}");
             }
         }
     }

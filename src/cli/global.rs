@@ -75,5 +75,5 @@ pub fn node_directory(global: &Global) -> Option<PathBuf> {
     global
         .data_dir
         .clone()
-        .or_else(|| std::env::var_os("GREY_DATA").filter(|path| !path.is_empty()).map(PathBuf::from))
+        .or_else(|| std::env::var_os(grey_variables::DATA).filter(|path| !path.is_empty()).map(PathBuf::from))
 }

@@ -137,7 +137,7 @@ fn run(words: &[String], machine: &str, input: &str) -> Result<String, String> {
     for (name, _) in std::env::vars_os().filter(|(name, _)| is_removed(&name.to_string_lossy())) {
         command.env_remove(name);
     }
-    command.args(arguments).env("GREY_MACHINE", machine).stdin(stdin);
+    command.args(arguments).env(grey_variables::MACHINE, machine).stdin(stdin);
     command.stdout(output.try_clone().map_err(failed)?).stderr(output.try_clone().map_err(failed)?);
     let (mut child, begun) = (command.spawn().map_err(failed)?, Instant::now());
     let status = loop {

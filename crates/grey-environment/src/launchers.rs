@@ -55,8 +55,8 @@ pub fn launchers(
     }
     let variables = [
         ("BASH_ENV", format!("{PREFIX}/{PROFILE}")),
-        ("GREY_UV_OPTIONS", harmless_options(selection)),
-        ("GREY_UV_SOURCES", built.join(":")),
+        (grey_variables::UV_OPTIONS, harmless_options(selection)),
+        (grey_variables::UV_SOURCES, built.join(":")),
     ];
     packer.finish(LayerManifest {
         variables: variables.map(|(name, value)| (name.to_owned(), value)).into(),

@@ -12,7 +12,7 @@ use tar::{EntryType, Header};
 use crate::error::EnvironmentError;
 
 /// The variable with which the project's layer names its site directory.
-pub const SITE_VARIABLE: &str = "GREY_PROJECT_SITE";
+pub const SITE_VARIABLE: &str = grey_variables::PROJECT_SITE;
 /// The name of [`SITE_HOOK`] in `site-packages` of the first layer.
 pub const SITE_HOOK_FILE: &str = "grey-project.pth";
 /// Lets Python find the project's layer.

@@ -15,9 +15,9 @@ pub const MANIFEST: &str = "grey-layer.json";
 /// A symlink in it whose target is `$GREY_ENVIRONMENT` leads to the first layer.
 pub const PROJECT_DIRECTORY: &str = "project";
 /// The variable with the root of an attempt's inputs.
-pub const PROJECT_VARIABLE: &str = "GREY_PROJECT";
+pub const PROJECT_VARIABLE: &str = grey_variables::PROJECT;
 /// The variable with the path of the first layer.
-pub const ENVIRONMENT_VARIABLE: &str = "GREY_ENVIRONMENT";
+pub const ENVIRONMENT_VARIABLE: &str = grey_variables::ENVIRONMENT;
 /// The length of a prefix that leaves room for the path of any usual worker in binary files. Conda uses the same.
 pub const PREFIX_BYTES: usize = 255;
 

@@ -6,7 +6,7 @@ use grey_proof::provenance::{Item, ListedEntry, ListedKind};
 use grey_proof::{DIRECTORY_MARK, Digest};
 
 /// The variable with the position of a task in its array.
-pub const INDEX_VARIABLE: &str = "GREY_INDEX";
+pub const INDEX_VARIABLE: &str = grey_variables::INDEX;
 
 /// The longest line of a list. The longest item fits even if JSON escapes each of its bytes.
 pub const MAX_ITEM_LINE_BYTES: usize = 8 * limits::COMMAND_BYTES;

@@ -222,7 +222,8 @@ fn values<'a>(
 pub fn fill_in(spec: &mut TaskSpec) -> Result<(), PlaceholderError> {
     let placeholders = &spec.options.placeholders.clone().unwrap_or_default();
     let is_everywhere = spec.options.placeholders_everywhere.is_some();
-    let item = spec.environment.iter().rfind(|(name, _)| name == "GREY_ITEM").map(|(_, item)| item.clone());
+    let item =
+        spec.environment.iter().rfind(|(name, _)| name == grey_variables::ITEM).map(|(_, item)| item.clone());
     let item = &item.unwrap_or_default();
     let is_like_option = item.starts_with('-') && spec.inputs.iter().any(|file| file.path == *item);
     let columns = values(item, &placeholders.columns, is_everywhere)?;
@@ -231,7 +232,7 @@ pub fn fill_in(spec: &mut TaskSpec) -> Result<(), PlaceholderError> {
         *word = filling.text(word, Place::Word)?;
     }
     if is_everywhere {
-        for (_, value) in spec.environment.iter_mut().filter(|(name, _)| name != "GREY_ITEM") {
+        for (_, value) in spec.environment.iter_mut().filter(|(name, _)| name != grey_variables::ITEM) {
             *value = filling.text(value, Place::Word)?;
         }
         for pattern in spec.outputs.iter_mut().chain(spec.options.optional_outputs.iter_mut().flatten()) {
@@ -246,7 +247,7 @@ pub fn fill_in(spec: &mut TaskSpec) -> Result<(), PlaceholderError> {
     let of_columns = variables(&placeholders.columns)
         .filter_map(|(column, variable)| Some((variable, filling.columns.remove(column)?)));
     spec.environment.extend(of_columns);
-    spec.environment.extend(is_like_option.then(|| ("GREY_ITEM".to_owned(), format!("./{item}"))));
+    spec.environment.extend(is_like_option.then(|| (grey_variables::ITEM.to_owned(), format!("./{item}"))));
     Ok(())
 }
 
@@ -254,7 +255,7 @@ pub fn fill_in(spec: &mut TaskSpec) -> Result<(), PlaceholderError> {
 pub(crate) fn as_code(command: &[String], placeholders: &Placeholders) -> Option<String> {
     let variable = |name: &str| {
         let own = variables(&placeholders.columns).find(|(column, _)| *column == name);
-        own.map_or_else(|| "GREY_ITEM".to_owned(), |(_, variable)| variable)
+        own.map_or_else(|| grey_variables::ITEM.to_owned(), |(_, variable)| variable)
     };
     if let Some(name) = command.first().and_then(|program| first_in(program, placeholders)) {
         let variable = variable(name);

@@ -278,7 +278,7 @@ fn check_placeholders(TaskGroup { request, position, .. }: &TaskGroup) -> Result
         let field = format!("tasks[{position}].{name}");
         Err(refuse(&field, format!("`{field}` {problem}")))
     };
-    if !has_items(request) && !request.env.contains_key("GREY_ITEM") {
+    if !has_items(request) && !request.env.contains_key(grey_variables::ITEM) {
         return wrong(
             if request.placeholders { "placeholders" } else { "columns" },
             "needs items".to_owned(),

@@ -28,6 +28,6 @@ pub(crate) fn provide(execution: &mut Execution) -> Result<(), GatherError> {
     if let Some(program) = spec.command.first_mut() {
         program.clone_from(&path);
     }
-    spec.environment.push(("GREY_BIN".to_owned(), path));
+    spec.environment.push((grey_variables::BIN.to_owned(), path));
     Ok(())
 }

@@ -692,11 +692,11 @@ async fn prepare(
         if let Some(item) = item {
             received.item = Some(item.manifest_entry());
             spec.add_file_of_item(item.file);
-            spec.environment.push(("GREY_ITEM".to_owned(), item.text));
+            spec.environment.push((grey_variables::ITEM.to_owned(), item.text));
         }
     }
     if execution.spec.options.placeholders.is_some()
-        || execution.spec.environment.iter().any(|(name, _)| name == "GREY_ITEM")
+        || execution.spec.environment.iter().any(|(name, _)| name == grey_variables::ITEM)
     {
         fill_in(Arc::make_mut(&mut execution.spec))
             .map_err(|error| GatherError::Refused(error.to_string()))?;

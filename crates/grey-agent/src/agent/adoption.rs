@@ -140,7 +140,7 @@ impl Agent {
         self.free_devices.take_these(&context.spec, &recovered.devices);
         let mut spec = context.spec.clone();
         if let Some(item) = recovered.item {
-            Arc::make_mut(&mut spec).environment.push(("GREY_ITEM".to_owned(), item));
+            Arc::make_mut(&mut spec).environment.push((grey_variables::ITEM.to_owned(), item));
         }
         self.outputs.push_back(Output::Adopt(Start {
             attempt,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 /// The variable of a task with `api_access` that names a JSON file with `addresses`, `ca` and `token`.
-pub const TASK_CONTEXT: &str = "GREY_TASK_CONTEXT";
+pub const TASK_CONTEXT: &str = grey_variables::TASK_CONTEXT;
 /// The header by which a member of several tenants chooses the tenant of a request that names none, such as an upload.
 pub const TENANT_HEADER: &str = "grey-tenant";
 

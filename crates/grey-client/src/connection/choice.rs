@@ -49,13 +49,13 @@ impl Said {
             Err(std::env::VarError::NotPresent) => Ok(None),
             Err(std::env::VarError::NotUnicode(_)) => Err(Error::usage(format!("{name} is not UTF-8 text"))),
         };
-        let data = std::env::var_os("GREY_DATA").filter(|value: &OsString| !value.is_empty());
+        let data = std::env::var_os(grey_variables::DATA).filter(|value: &OsString| !value.is_empty());
         Ok(Said {
             flag_address,
             flag_context,
             flag_data: flag_data.filter(|directory| !directory.as_os_str().is_empty()),
-            address: text("GREY_ADDR")?,
-            context: text("GREY_CONTEXT")?,
+            address: text(grey_variables::ADDR)?,
+            context: text(grey_variables::CONTEXT)?,
             data: data.map(PathBuf::from),
         })
     }

@@ -11,7 +11,7 @@ use crate::system::{home, home_of_account, is_open_to_others};
 
 const MACHINE_FILE: &str = "/etc/grey/context.json";
 /// Names another file than [`MACHINE_FILE`], or none if it is empty.
-const MACHINE_VARIABLE: &str = "GREY_MACHINE_CONTEXT";
+const MACHINE_VARIABLE: &str = grey_variables::MACHINE_CONTEXT;
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
 /// The content of such a file. Workers and clients can have different versions, so unknown fields are ignored.

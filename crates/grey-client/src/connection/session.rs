@@ -119,7 +119,7 @@ impl Target {
 
     /// Default tenant for submissions, if neither the command nor the task file names one.
     pub fn tenant(&self) -> Option<String> {
-        let set = std::env::var("GREY_TENANT").ok().filter(|tenant| !tenant.is_empty());
+        let set = std::env::var(grey_variables::TENANT).ok().filter(|tenant| !tenant.is_empty());
         set.or_else(|| match self {
             Target::Remote(remote) => remote.tenant.clone(),
             Target::Local(_, _) => None,
@@ -241,7 +241,8 @@ impl Remote {
                  NAME ADDRESS --ca FILE",
             ));
         }
-        let accepts_expired = std::env::var("GREY_ACCEPT_EXPIRED").is_ok_and(|value| value == "true");
+        let accepts_expired =
+            std::env::var(grey_variables::ACCEPT_EXPIRED).is_ok_and(|value| value == "true");
         let trust = if accepts_expired { trust.map(Trust::accepting_expired) } else { trust };
         let mut addresses = addresses.into_iter();
         let address = addresses.next().ok_or_else(|| Error::usage("no address is given"))?;
@@ -269,7 +270,7 @@ fn first<T>(
 }
 
 fn environment_token() -> Result<Option<String>, Error> {
-    let Ok(given) = std::env::var("GREY_TOKEN") else { return Ok(None) };
+    let Ok(given) = std::env::var(grey_variables::TOKEN) else { return Ok(None) };
     // An empty value is often that of a failed `$(cat FILE)`. The token of a context must not replace it unnoticed.
     if given.trim().is_empty() {
         return Err(Error::usage("GREY_TOKEN is empty; set it to a token, or unset it"));
@@ -281,7 +282,9 @@ fn environment_token() -> Result<Option<String>, Error> {
 }
 
 fn environment_trust() -> Result<Option<Trust>, Error> {
-    let Some(path) = std::env::var_os("GREY_CA").filter(|value| !value.is_empty()) else { return Ok(None) };
+    let Some(path) = std::env::var_os(grey_variables::CA).filter(|value| !value.is_empty()) else {
+        return Ok(None);
+    };
     let (_, trust) = contexts::read_trust(Path::new(&path)).map_err(|mut error| {
         error.message = format!("GREY_CA: {}", error.message);
         error
@@ -308,7 +311,7 @@ fn data_dir(said: &Said) -> Result<PathBuf, Error> {
 /// Warns of a cluster that a task has started in the default directory. A refusal would break tasks that want one, such
 /// as test suites.
 fn warn_inside_task(directory: &Path, reporter: &dyn Reporter) {
-    let lacks_access = std::env::var_os("GREY_TASK").is_some() && provided::task_file().is_none();
+    let lacks_access = std::env::var_os(grey_variables::TASK).is_some() && provided::task_file().is_none();
     if lacks_access && data_dir(&Said::default()).is_ok_and(|default| default == directory) {
         reporter.notify(
             NoticeKind::UnexpectedCluster,

@@ -20,7 +20,7 @@ pub fn find_defaults(
     is_disabled: bool,
     reporter: &dyn Reporter,
 ) -> Result<Option<ProjectDefaults>, Error> {
-    if is_disabled || is_set("GREY_NO_DEFAULTS") {
+    if is_disabled || is_set(grey_variables::NO_DEFAULTS) {
         return Ok(None);
     }
     // A command without files also works in a directory that was removed.

@@ -30,13 +30,13 @@ fn real(results: Option<&Path>) -> Option<std::path::PathBuf> {
 
 impl Reading {
     pub fn rehashes(&self) -> bool {
-        self.rehash || is_set("GREY_REHASH")
+        self.rehash || is_set(grey_variables::REHASH)
     }
 
     pub fn walk(&self, results: Option<&Path>) -> Walk {
         Walk {
             results: real(results),
-            keeps_links: self.keep_links || is_set("GREY_KEEP_LINKS"),
+            keeps_links: self.keep_links || is_set(grey_variables::KEEP_LINKS),
             ..Walk::default()
         }
     }

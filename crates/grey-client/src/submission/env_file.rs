@@ -11,7 +11,7 @@ use super::not_sent::sets;
 use crate::error::Error;
 use crate::{NoticeKind, Reporter, harmless};
 
-const VARIABLE: &str = "GREY_ENV_FILE";
+const VARIABLE: &str = grey_variables::ENV_FILE;
 /// The limit of the file, and of its values after their references are replaced.
 const MAX_BYTES: usize = 1 << 20;
 

@@ -10,7 +10,7 @@ use crate::model::{
 
 /// Variables that mark a task of an array or of a scheduled run. A submission may set them if its task was taken from
 /// there.
-const TAKEN_VARIABLES: [&str; 3] = ["GREY_INDEX", "GREY_ITEM", DUE_VARIABLE];
+const TAKEN_VARIABLES: [&str; 3] = [grey_variables::INDEX, grey_variables::ITEM, DUE_VARIABLE];
 
 fn at_most(field: &str, size: usize, limit: usize) -> Result<(), Rejection> {
     if size > limit { refuse(field, "is too long", limit as u64) } else { Ok(()) }

@@ -16,7 +16,7 @@ use super::relocation::placeholder;
 
 /// The directory of the layer with the copies, each below its path on this machine.
 const COPIES: &str = "editable";
-const COPIES_VARIABLE: &str = "GREY_EDITABLE";
+const COPIES_VARIABLE: &str = grey_variables::EDITABLE;
 
 /// Rewrites the paths in the environment at `root`. Returns the layer with the files that they need, and remarks.
 pub(super) fn redirect(

@@ -13,7 +13,7 @@ use crate::text;
 use crate::tools::{BuildTask, read_json, write};
 
 /// The file in a `.dist-info` directory by which `grey_stub.py` marks its wheels.
-pub(super) const STUB_MARK: &str = "GREY_STUB";
+pub(super) const STUB_MARK: &str = grey_variables::STUB;
 
 /// Copies the inputs to `root`, and completes the stubs there.
 pub(super) fn lay_out(task: &BuildTask, recipe: &Recipe, root: &Path) -> Result<(), EnvironmentError> {

@@ -160,10 +160,10 @@ impl Settings {
             .unknown_of_uv
             .extend(unknown.filter(|key| may_change_packages(key)).map(|key| format!("uv's {key}")));
         settings.take_pip(&user.pip_settings()?, is_local);
-        let hosts = user.get("GREY_INDEX_HOSTS").unwrap_or_default().split([',', ' ']);
+        let hosts = user.get(grey_variables::INDEX_HOSTS).unwrap_or_default().split([',', ' ']);
         settings.trusted.extend(hosts.filter(|host| !host.is_empty()).map(urls::host_of));
         settings.urls.hosts.extend(settings.trusted.iter().cloned());
-        let directories = user.get("GREY_BUILD_PATH").unwrap_or_default().split(':');
+        let directories = user.get(grey_variables::BUILD_PATH).unwrap_or_default().split(':');
         settings.tools.search_path.extend(directories.filter(|path| path.starts_with('/')).map(Into::into));
         if is_local {
             user.add_programs(&mut settings.tools);

@@ -56,7 +56,7 @@ impl Tool {
 impl BuildTask {
     pub fn of_process() -> Result<BuildTask, EnvironmentError> {
         let unsupported = |problem: &str| EnvironmentError::Unsupported(problem.to_owned());
-        let out = std::env::var_os("GREY_OUT")
+        let out = std::env::var_os(grey_variables::OUT)
             .ok_or_else(|| unsupported("this command runs only inside of a task"))?;
         let inputs = std::env::current_dir().map_err(EnvironmentError::io(Path::new(".")))?;
         let scratch = tempfile::Builder::new()

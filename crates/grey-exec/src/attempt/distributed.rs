@@ -61,7 +61,8 @@ pub(super) fn variables(spec: &TaskSpec, rendezvous: &Rendezvous, rank: u32) -> 
     // By itself, Gloo listens at the address of the host's name, which Debian and Ubuntu set to 127.0.1.1.
     if let Some(name) = interface(rendezvous, rank) {
         variables.extend(
-            ["GREY_GANG_INTERFACE", "GLOO_SOCKET_IFNAME"].map(|key| (key, name.clone().into_bytes())),
+            [grey_variables::GANG_INTERFACE, "GLOO_SOCKET_IFNAME"]
+                .map(|key| (key, name.clone().into_bytes())),
         );
         if !has_nccl_settings(spec) {
             // Without `=`, `eth1` would also mean `eth10`.

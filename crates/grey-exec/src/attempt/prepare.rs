@@ -68,7 +68,8 @@ fn secrets(execution: &Execution) -> Result<Vec<PlannedSecret>, String> {
 /// The variables that tell a task its size.
 fn size(spec: &TaskSpec) -> Vec<(&'static str, u64)> {
     let cpus = spec.resources.cpu_millicores.div_ceil(1_000).max(1);
-    let mut variables = vec![("GREY_CPUS", cpus), ("GREY_MEMORY_BYTES", spec.resources.memory_bytes)];
+    let mut variables =
+        vec![(grey_variables::CPUS, cpus), (grey_variables::MEMORY_BYTES, spec.resources.memory_bytes)];
     if spec.options.sized_pools.is_some() {
         variables.extend(POOL_SIZES.map(|name| (name, cpus)));
         if spec.environment.iter().all(|(name, _)| name != OPENMP_THREADS) {
@@ -83,10 +84,10 @@ fn size(spec: &TaskSpec) -> Vec<(&'static str, u64)> {
 /// The variables that tell a member of a gang its place, also under the names of `torchrun` and `torch.distributed`.
 fn place_in_gang(Rendezvous { hosts, port }: &Rendezvous, rank: u32) -> Vec<(&'static str, Vec<u8>)> {
     let values: [(&[&str], String); 5] = [
-        (&["GREY_RANK", "PET_NODE_RANK", "NODE_RANK", "RANK"], rank.to_string()),
-        (&["GREY_GANG_SIZE", "PET_NNODES", "WORLD_SIZE"], hosts.len().to_string()),
-        (&["GREY_GANG_HOSTS"], hosts.join(",")),
-        (&["GREY_GANG_PORT", "PET_MASTER_PORT", "MASTER_PORT"], port.to_string()),
+        (&[grey_variables::RANK, "PET_NODE_RANK", "NODE_RANK", "RANK"], rank.to_string()),
+        (&[grey_variables::GANG_SIZE, "PET_NNODES", "WORLD_SIZE"], hosts.len().to_string()),
+        (&[grey_variables::GANG_HOSTS], hosts.join(",")),
+        (&[grey_variables::GANG_PORT, "PET_MASTER_PORT", "MASTER_PORT"], port.to_string()),
         (&["PET_MASTER_ADDR", "MASTER_ADDR"], hosts.first().cloned().unwrap_or_default()),
     ];
     values
@@ -104,7 +105,7 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
         ("TMPDIR", below(TEMPORARY)),
         ("LANG", b"C.UTF-8".to_vec()),
         // A task that was taken from an array keeps the position that it had there.
-        ("GREY_INDEX", execution.index.to_string().into_bytes()),
+        (grey_variables::INDEX, execution.index.to_string().into_bytes()),
     ]);
     variables.extend(
         size(&execution.spec).into_iter().map(|(name, amount)| (name, amount.to_string().into_bytes())),
@@ -121,32 +122,37 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
         variables.insert(name, value.clone().into_bytes());
     }
     if execution.spec.options.no_index.is_some() {
-        variables.remove("GREY_INDEX");
+        variables.remove(grey_variables::INDEX);
     }
     for (name, value) in &execution.secrets.variables {
         variables.insert(name, value.clone());
     }
     crate::environment::add_variables(&execution.surroundings.layers, &below(WORK), &mut variables);
     if execution.spec.options.api_access.is_some() {
-        variables.insert("GREY_TASK_CONTEXT", below(&format!("{SECRETS}/{}", grey_agent::CONTEXT_FILE)));
+        variables
+            .insert(grey_variables::TASK_CONTEXT, below(&format!("{SECRETS}/{}", grey_agent::CONTEXT_FILE)));
     }
     if !execution.secrets.files.is_empty() {
-        variables.insert("GREY_SECRETS", below(SECRETS));
+        variables.insert(grey_variables::SECRETS, below(SECRETS));
     }
-    variables.extend(execution.spec.options.resume.map(|()| ("GREY_STATE", below(STATE))));
-    variables.extend(execution.spec.options.workdir.as_ref().map(|_| ("GREY_INPUTS", below(WORK))));
+    variables.extend(execution.spec.options.resume.map(|()| (grey_variables::STATE, below(STATE))));
+    variables.extend(execution.spec.options.workdir.as_ref().map(|_| (grey_variables::INPUTS, below(WORK))));
     let facts = execution.spec.attempt_facts();
-    variables.extend(facts.worker_name.map(|name| ("GREY_WORKER", name.as_bytes().to_vec())));
-    variables.extend(facts.gang_names.map(|names| ("GREY_GANG_NAMES", names.join(",").into_bytes())));
+    variables.extend(facts.worker_name.map(|name| (grey_variables::WORKER, name.as_bytes().to_vec())));
+    variables
+        .extend(facts.gang_names.map(|names| (grey_variables::GANG_NAMES, names.join(",").into_bytes())));
     if execution.spec.options.requeue.is_some() {
         let restarts = execution.spec.attempt_facts().restarts.unwrap_or(0).to_string();
-        variables.extend([("GREY_REQUEUE", below(REQUEUE)), ("GREY_RESTARTS", restarts.into_bytes())]);
+        variables.extend([
+            (grey_variables::REQUEUE, below(REQUEUE)),
+            (grey_variables::RESTARTS, restarts.into_bytes()),
+        ]);
     }
     variables.extend([
-        ("GREY_TASK", execution.attempt.task.to_string().into_bytes()),
-        ("GREY_JOB", execution.job.clone().into_bytes()),
-        ("GREY_ATTEMPT", execution.attempt.epoch.0.to_string().into_bytes()),
-        ("GREY_OUT", below(OUT)),
+        (grey_variables::TASK, execution.attempt.task.to_string().into_bytes()),
+        (grey_variables::JOB, execution.job.clone().into_bytes()),
+        (grey_variables::ATTEMPT, execution.attempt.epoch.0.to_string().into_bytes()),
+        (grey_variables::OUT, below(OUT)),
     ]);
     variables.into_iter().map(|(name, value)| [name.as_bytes(), b"=", value.as_slice()].concat()).collect()
 }

@@ -22,7 +22,7 @@ use crate::user::Login;
 /// The argument that turns the binary into a launcher.
 pub(crate) const LAUNCH_ARGUMENT: &str = "__grey-launch";
 /// The environment variable with the soft descriptor limit of tasks, if the worker has raised its own.
-pub(crate) const DESCRIPTORS_VARIABLE: &str = "GREY_TASK_DESCRIPTORS";
+pub(crate) const DESCRIPTORS_VARIABLE: &str = grey_variables::TASK_DESCRIPTORS;
 /// The search path for programs, unless the task sets its own.
 pub(crate) const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The most bytes of an encoded plan: command, environment and the paths of every input fit several times.

@@ -17,20 +17,20 @@ pub async fn for_single_rerun(
     spec.options.array_part = None;
     let mut set = |name: &str, value: String| {
         // The item replaces a variable of its name, as on the worker.
-        spec.environment.retain(|(other, _)| name != "GREY_ITEM" || other != name);
+        spec.environment.retain(|(other, _)| name != grey_variables::ITEM || other != name);
         if let Err(place) = spec.environment.binary_search_by(|(other, _)| other.as_str().cmp(name)) {
             spec.environment.insert(place, (name.to_owned(), value));
         }
     };
     if let Some(index) = facts.index {
-        set("GREY_INDEX", index.to_string());
+        set(grey_variables::INDEX, index.to_string());
     }
     let stage = flow.and_then(|flow| flow.stage_of(facts.task));
     let index = facts.index.unwrap_or(0);
     match stage.and_then(|(_, stage)| stage.items) {
         None | Some(Items::Outputs(None)) => {}
         Some(Items::Numbers(first)) => {
-            set("GREY_ITEM", first.saturating_add(index.into()).to_string());
+            set(grey_variables::ITEM, first.saturating_add(index.into()).to_string());
         }
         Some(Items::Listed(list) | Items::Outputs(Some(list))) => {
             drop(node.blobs.ensure(&list.digest).await);
@@ -45,7 +45,7 @@ pub async fn for_single_rerun(
                 }
                 Err(error) => return Err(Problem::new(ErrorCode::Internal, error.to_string())),
             };
-            set("GREY_ITEM", item.text);
+            set(grey_variables::ITEM, item.text);
             spec.add_file_of_item(item.file);
         }
     }

@@ -20,7 +20,7 @@ impl TaskItems {
         let stage = self.0.as_ref()?.1.as_ref().and_then(|flow| flow.stage_of(facts.task));
         let Some(items) = stage.and_then(|(_, stage)| stage.items) else {
             // A task of a rerun has its item as a variable.
-            let variable = facts.spec.environment.iter().find(|(name, _)| name == "GREY_ITEM");
+            let variable = facts.spec.environment.iter().find(|(name, _)| name == grey_variables::ITEM);
             return variable.map(|(_, item)| item.clone());
         };
         let position = facts.index.unwrap_or(0);
@@ -42,7 +42,7 @@ pub fn filled_command(spec: &TaskSpec, item: Option<&str>) -> Option<Vec<String>
     // An item such as `-r` becomes `./-r` only if it is a file, which its text does not tell.
     let item = item.filter(|item| spec.options.placeholders.is_some() && !item.starts_with('-'))?;
     let mut filled = spec.clone();
-    filled.environment.push(("GREY_ITEM".to_owned(), item.to_owned()));
+    filled.environment.push((grey_variables::ITEM.to_owned(), item.to_owned()));
     grey_request::fill_in(&mut filled).ok()?;
     Some(filled.command).filter(|command| *command != spec.command)
 }

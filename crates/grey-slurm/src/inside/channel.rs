@@ -17,7 +17,7 @@ use crate::plan::Streams;
 use crate::text::variable;
 
 /// The variable with the path of the file that has the [`Roster`]. Scripts often print their variables.
-pub(crate) const ROSTER_VARIABLE: &str = "GREY_SLURM_ROSTER";
+pub(crate) const ROSTER_VARIABLE: &str = grey_variables::SLURM_ROSTER;
 /// The most bytes of a message: a command and an environment fit.
 const MAX_MESSAGE_BYTES: usize = 8 << 20;
 /// The time in which a peer has to prove that it has the key.

@@ -318,7 +318,7 @@ impl Node {
             .map(|entry| std::path::Path::new(directory).join(entry).join(program));
         let program = places.find(|path| path.is_file()).unwrap_or_else(|| program.into());
         let mut command = if services.has_terminal {
-            let mut holder = services.limits.command(variable("GREY_BIN").unwrap_or_default());
+            let mut holder = services.limits.command(variable(grey_variables::BIN).unwrap_or_default());
             holder.arg(task::STEP_TERMINAL_ARGUMENT).arg(program);
             holder
         } else {
@@ -347,7 +347,7 @@ impl Node {
     }
 
     fn requeue(&self, channel: &mut Channel) -> Result<()> {
-        let Some(marker) = variable("GREY_REQUEUE") else {
+        let Some(marker) = variable(grey_variables::REQUEUE) else {
             return refuse(
                 "Requested operation is presently disabled: the job was submitted with --no-requeue",
             );

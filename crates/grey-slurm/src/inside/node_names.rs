@@ -11,7 +11,7 @@ pub(super) fn of_job(addresses: &[String]) -> (Vec<String>, Option<String>) {
     if addresses.is_empty() {
         return (vec![host_name()], None);
     }
-    let Some(workers) = variable("GREY_GANG_NAMES") else { return (addresses.to_vec(), None) };
+    let Some(workers) = variable(grey_variables::GANG_NAMES) else { return (addresses.to_vec(), None) };
     choose(workers.split(',').map(str::to_owned).collect(), addresses, |name| {
         (name, 0).to_socket_addrs().is_ok()
     })

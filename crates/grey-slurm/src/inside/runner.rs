@@ -81,11 +81,15 @@ fn watch_signals(node: Arc<Node>, plan: &JobPlan) -> Result<()> {
 }
 
 fn run(plan: JobPlan) -> Result<ExitStatus> {
-    let hosts: Vec<String> =
-        variable("GREY_GANG_HOSTS").iter().flat_map(|hosts| hosts.split(',')).map(str::to_owned).collect();
+    let hosts: Vec<String> = variable(grey_variables::GANG_HOSTS)
+        .iter()
+        .flat_map(|hosts| hosts.split(','))
+        .map(str::to_owned)
+        .collect();
     let (names, remark) = node_names::of_job(&hosts);
     let remark = remark.into_iter().chain(plan.lost_group()).reduce(|one, next| format!("{one}; {next}"));
-    let (rank, directory) = (count("GREY_RANK").unwrap_or(0), required("TMPDIR")?.join(RUNNER_DIRECTORY));
+    let (rank, directory) =
+        (count(grey_variables::RANK).unwrap_or(0), required("TMPDIR")?.join(RUNNER_DIRECTORY));
     let roster_file = directory.join("roster");
     let mut variables = variables::of_job(&plan, rank, &names);
     let login = if rank == 0 { login::add(&plan, &mut variables) } else { Ok(()) };
@@ -105,13 +109,13 @@ fn run(plan: JobPlan) -> Result<ExitStatus> {
         Arc::new(Node::new(variable(KEY_VARIABLE).map_or_else(random_key, Ok)?, variables, files, &plan));
     watch_signals(node.clone(), &plan)?;
     DirBuilder::new().mode(0o700).create(&directory).map_err(io("create", directory.display()))?;
-    install(&required("GREY_BIN")?, &directory)?;
+    install(&required(grey_variables::BIN)?, &directory)?;
     startup.write()?;
     rustix::process::umask(Mode::from_bits_truncate(plan.umask.into()));
     task::raise_descriptors();
 
     let host = |rank: u32| hosts.get(rank as usize).map_or("127.0.0.1", String::as_str);
-    let first_port = count("GREY_GANG_PORT").and_then(|port| port.try_into().ok()).unwrap_or(0);
+    let first_port = count(grey_variables::GANG_PORT).and_then(|port| port.try_into().ok()).unwrap_or(0);
     let (listener, address) =
         listen(host(rank), if rank == 0 { first_port } else { 0 }).map_err(io("listen at", host(rank)))?;
     let server = node.clone();
@@ -165,7 +169,7 @@ fn join(node: &Node, first: (&str, u16), message: &Message) -> Result<(Roster, C
 
 fn begin_logs(node: &Node, plan: &JobPlan, remark: Option<&str>) -> Result<()> {
     for path in node.files.output.iter().chain(&node.files.error) {
-        let is_sandboxed = variable("GREY_BIN").is_some_and(|binary| binary == BINARY_IN_SANDBOX);
+        let is_sandboxed = variable(grey_variables::BIN).is_some_and(|binary| binary == BINARY_IN_SANDBOX);
         if let Some(own) =
             PRIVATE_DIRECTORIES.iter().find(|own| is_sandboxed && Path::new(path).starts_with(own))
         {
@@ -185,7 +189,7 @@ fn begin_logs(node: &Node, plan: &JobPlan, remark: Option<&str>) -> Result<()> {
 
 fn run_script(node: &Node, plan: &JobPlan, commands: &Path) -> Result<ExitStatus> {
     let (program, arguments) = match &plan.program {
-        Program::Script(_, arguments) => (required("GREY_INPUTS")?.join(SCRIPT), arguments.clone()),
+        Program::Script(_, arguments) => (required(grey_variables::INPUTS)?.join(SCRIPT), arguments.clone()),
         Program::Wrap(line) => ("/bin/sh".into(), vec!["-c".to_owned(), line.clone()]),
         Program::Srun(arguments) => (commands.join("srun"), arguments.clone()),
         Program::Command(words) => match words.split_first() {
@@ -193,9 +197,10 @@ fn run_script(node: &Node, plan: &JobPlan, commands: &Path) -> Result<ExitStatus
             None => return refuse("no program is named"),
         },
         // It inherits the task's channel.
-        Program::Terminal(words) => {
-            (required("GREY_BIN")?, [&[task::JOB_TERMINAL_ARGUMENT.to_owned()], words.as_slice()].concat())
-        }
+        Program::Terminal(words) => (
+            required(grey_variables::BIN)?,
+            [&[task::JOB_TERMINAL_ARGUMENT.to_owned()], words.as_slice()].concat(),
+        ),
     };
     let input = variable(LIVE_INPUT_VARIABLE).map(|_| super::live_input::open(commands)).transpose()?;
     let start = |mut command: Command| {

@@ -11,7 +11,7 @@ use crate::text::variable;
 /// A shell that runs a script reads the file in this variable after its profile.
 const VARIABLE: &str = "BASH_ENV";
 /// The user's own value of it. Lmod defines its command `module` in that way.
-const USERS_OWN: &str = "GREY_BASH_ENV";
+const USERS_OWN: &str = grey_variables::BASH_ENV;
 const FILE: &str = "bash-env";
 
 pub(super) struct StartupFile {

@@ -30,7 +30,7 @@ pub(super) const DEFAULTS: [&str; 10] = [
 /// and a script's own `export OMP_NUM_THREADS` still counts.
 const THREAD_LIMITS: [&str; 4] = ["OMP_NUM_THREADS", "LOKY_MAX_CPU_COUNT", "GOMAXPROCS", "RAYON_NUM_THREADS"];
 /// The limits that a job has by default, as `NAME=VALUE` between spaces. They tell these from a script's own.
-const DEFAULT_LIMITS: &str = "GREY_THREAD_LIMITS";
+const DEFAULT_LIMITS: &str = grey_variables::THREAD_LIMITS;
 
 /// Gives the variables that limit threads the value `cpus`, except those that the user has set.
 pub(super) fn limit_threads(variables: &mut Variables, cpus: u32) {
@@ -96,7 +96,7 @@ pub(super) fn of_job(plan: &JobPlan, rank: u32, names: &[String]) -> Variables {
     variables.extend(exported.filter(|(name, value)| name != "TMPDIR" || Path::new(value).is_dir()));
     // The submitter's way to the cluster has no token here, and would win over the job's own.
     if variable(grey_api::TASK_CONTEXT).is_some() {
-        variables.retain(|name, _| !name.starts_with("GREY_") || name == "GREY_CA");
+        variables.retain(|name, _| !name.starts_with("GREY_") || name == grey_variables::CA);
     }
     variables.extend(own().filter(|(name, _)| {
         !name.starts_with(EXPORT_PREFIX) && (is_of_node(name) || name.starts_with("SLURM_"))
@@ -109,7 +109,8 @@ pub(super) fn of_job(plan: &JobPlan, rank: u32, names: &[String]) -> Variables {
             .extend([("HOSTNAME".to_owned(), name.clone()), ("ENVIRONMENT".to_owned(), "BATCH".to_owned())]);
     }
     // Open MPI names its shared memory after the host, so the ranks of 2 nodes there would overwrite each other's.
-    if variable("GREY_GANG_NAMES").is_some_and(|all| BTreeSet::from_iter(all.split(',')).len() < names.len())
+    if variable(grey_variables::GANG_NAMES)
+        .is_some_and(|all| BTreeSet::from_iter(all.split(',')).len() < names.len())
     {
         variables.entry("OMPI_MCA_btl".to_owned()).or_insert_with(|| "self,tcp".to_owned());
     }
@@ -121,7 +122,7 @@ pub(super) fn of_job(plan: &JobPlan, rank: u32, names: &[String]) -> Variables {
         None => plan.cpus_on(node) / plan.shape.cpus_per_task.max(1),
     };
     let (id, shape) =
-        (number(&variable("GREY_TASK").unwrap_or_default()).saturating_sub(rank.into()), plan.shape);
+        (number(&variable(grey_variables::TASK).unwrap_or_default()).saturating_sub(rank.into()), plan.shape);
     set(
         &mut variables,
         [
@@ -141,16 +142,16 @@ pub(super) fn of_job(plan: &JobPlan, rank: u32, names: &[String]) -> Variables {
         ],
     );
     limit_threads(&mut variables, plan.cpus_on(rank));
-    if let Some(cards) = variable("GREY_DEVICE_GPU") {
+    if let Some(cards) = variable(grey_variables::DEVICE_GPU) {
         set(&mut variables, [("JOB_GPUS", &cards), ("GPUS_ON_NODE", &shape.gpus)]);
     }
-    if let Some(restarts @ 1..) = count("GREY_RESTARTS") {
+    if let Some(restarts @ 1..) = count(grey_variables::RESTARTS) {
         set(&mut variables, [("RESTART_COUNT", &restarts)]);
     }
     if let Some(array) = &plan.array
         && let (Some(lowest), Some(highest)) = (array.parts().first(), array.parts().last())
     {
-        let position = count(POSITION_VARIABLE).or_else(|| count("GREY_INDEX")).unwrap_or(0);
+        let position = count(POSITION_VARIABLE).or_else(|| count(grey_variables::INDEX)).unwrap_or(0);
         set(
             &mut variables,
             [
@@ -168,11 +169,13 @@ pub(super) fn of_job(plan: &JobPlan, rank: u32, names: &[String]) -> Variables {
 
 /// Moves the variables of a task to the node that has `own`, and shows it only the GPUs at the positions `cards`.
 pub(super) fn move_to_node(variables: &mut Variables, own: &Variables, cards: Option<&[u32]>) {
-    let attempt = |variables: &Variables| Some(variables.get("GREY_OUT")?.rsplit_once('/')?.0.to_owned());
+    let attempt =
+        |variables: &Variables| Some(variables.get(grey_variables::OUT)?.rsplit_once('/')?.0.to_owned());
     if let Some((there, here)) = attempt(variables).zip(attempt(own)).filter(|(there, here)| there != here) {
         variables.values_mut().for_each(|value| *value = value.replace(&there, &here));
         for (name, prefix) in INTERFACE_VARIABLES {
-            let default = |of: &Variables| Some(format!("{prefix}{}", of.get("GREY_GANG_INTERFACE")?));
+            let default =
+                |of: &Variables| Some(format!("{prefix}{}", of.get(grey_variables::GANG_INTERFACE)?));
             if default(variables).is_some_and(|value| variables.get(name) == Some(&value)) {
                 variables.remove(name);
                 variables.extend(default(own).map(|value| (name.to_owned(), value)));

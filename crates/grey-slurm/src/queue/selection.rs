@@ -272,7 +272,7 @@ impl Selection {
 /// A worker reports a start only after the script has begun. Until then, a job would find itself pending, and
 /// `scancel --state=PENDING` would cancel it.
 async fn wait_for_own_start(cluster: &Cluster) {
-    let Some(own) = variable("GREY_TASK") else { return };
+    let Some(own) = variable(grey_variables::TASK) else { return };
     // With other credentials, the task may be hidden. Any other error shows in the command's own requests.
     drop(cluster.client.task_after_start(&own, START_LIMIT).await);
 }

@@ -9,7 +9,13 @@ use crate::plan::{EXPORT_PREFIX, INTERFACE_VARIABLES};
 use crate::text::variable;
 
 /// Variables of Grey that only say where the cluster is.
-const LOCATIONS: [&str; 5] = ["GREY_DATA", "GREY_ADDR", "GREY_CA", "GREY_CONTEXT", "GREY_TENANT"];
+const LOCATIONS: [&str; 5] = [
+    grey_variables::DATA,
+    grey_variables::ADDR,
+    grey_variables::CA,
+    grey_variables::CONTEXT,
+    grey_variables::TENANT,
+];
 /// Variables that a login would set. A job that runs as its submitter has them from its worker.
 const OF_LOGIN: [&str; 4] = ["HOME", "USER", "LOGNAME", "SHELL"];
 /// Options that a job finds as they are written, each with the end of its variable's name.
@@ -75,7 +81,8 @@ pub(super) fn logs_in(options: &JobOptions) -> bool {
 /// Whether a variable describes the job from which this one is submitted.
 fn is_of_outer_job(name: &str, value: &str) -> bool {
     let is_interface = |(known, prefix): &(&str, &str)| {
-        *known == name && variable("GREY_GANG_INTERFACE").is_some_and(|own| value == format!("{prefix}{own}"))
+        *known == name
+            && variable(grey_variables::GANG_INTERFACE).is_some_and(|own| value == format!("{prefix}{own}"))
     };
     name.starts_with("SLURM")
         || name.starts_with("PMI_")
@@ -92,7 +99,7 @@ pub(super) fn secret_env(
     is_batch: bool,
 ) -> BTreeMap<String, String> {
     // Snakemake deletes the variables of Slurm when it runs as a job.
-    let is_nested = variable("SLURM_JOB_ID").or_else(|| variable("GREY_TASK")).is_some();
+    let is_nested = variable("SLURM_JOB_ID").or_else(|| variable(grey_variables::TASK)).is_some();
     let mut variables = exported(options.text("export"), |name| {
         (!is_mapped && OF_LOGIN.contains(&name)) || LOCATIONS.contains(&name) || name.starts_with("SLURM_")
     });

@@ -76,7 +76,7 @@ impl Array<'_> {
     pub(super) fn unreplaced(&self) -> Option<String> {
         // Bare braces are also JSON and code. A command that gets its item in another way means those.
         let has_other_braces = !self.columns.is_empty()
-            || self.task.command.iter().any(|word| word.contains("GREY_ITEM"))
+            || self.task.command.iter().any(|word| word.contains(grey_variables::ITEM))
             || self.runs(&WITH_OWN_BRACES).is_some();
         let of_name = |key: &str, before: &str, name: &str| {
             let is_column = self.columns.iter().any(|column| column == name);

@@ -296,7 +296,7 @@ fn dropped_zeros(range: &str) -> Option<String> {
 pub fn unexpanded_variable(command: &[String]) -> Option<String> {
     let is_variable = |word: &&String| {
         let name = word.strip_prefix('$').map(|name| name.trim_matches(['{', '}', '(', ')']));
-        matches!(name, Some("GREY_ITEM" | "GREY_INDEX"))
+        matches!(name, Some(grey_variables::ITEM | grey_variables::INDEX))
     };
     // After `-c`, the variable is the script of a shell.
     let word = command.iter().take_while(|word| *word != "-c").find(is_variable)?;
@@ -329,10 +329,17 @@ pub fn variable_in_output(pattern: &str) -> Option<String> {
         return None;
     }
     let mut repaired = pattern.to_owned();
-    for name in ["GREY_OUT", "GREY_INDEX", "GREY_ITEM", "GREY_TASK", "GREY_JOB", "GREY_ATTEMPT"] {
+    for name in [
+        grey_variables::OUT,
+        grey_variables::INDEX,
+        grey_variables::ITEM,
+        grey_variables::TASK,
+        grey_variables::JOB,
+        grey_variables::ATTEMPT,
+    ] {
         for variable in [format!("${name}"), format!("${{{name}}}"), format!("$({name})")] {
             repaired = match name {
-                "GREY_OUT" => repaired.replace(&format!("{variable}/"), ""),
+                grey_variables::OUT => repaired.replace(&format!("{variable}/"), ""),
                 _ => repaired.replace(&variable, "*"),
             };
         }

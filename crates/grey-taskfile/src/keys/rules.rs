@@ -6,7 +6,7 @@ use serde_json::json;
 use super::shape::Rule;
 
 /// The variables of a task that a file may set although they begin with `GREY_`.
-const ARRAY_VARIABLES: [&str; 2] = ["GREY_INDEX", "GREY_ITEM"];
+const ARRAY_VARIABLES: [&str; 2] = [grey_variables::INDEX, grey_variables::ITEM];
 const MAX_PATH_BYTES: usize = 1_024;
 
 /// Anything that a process can get as an argument or a variable.

@@ -27,7 +27,7 @@ fn doors_of(given: &GivenInputs) -> [Option<(Door, &'static str)>; 3] {
 }
 
 fn has_secret(program: &Program) -> bool {
-    let has_variables = program.environment.iter().any(|(name, _)| name == "GREY_SECRET_ENV");
+    let has_variables = program.environment.iter().any(|(name, _)| name == grey_variables::SECRET_ENV);
     has_variables || !program.secrets.is_empty() || !program.secret_files.is_empty()
 }
 

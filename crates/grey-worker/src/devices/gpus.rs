@@ -145,7 +145,7 @@ impl Gpus {
         let has = |name: &str| spec.environment.iter().any(|(own, _)| own == name);
         let mut variables = Vec::new();
         if !gpus.is_empty() && gpus.iter().all(|gpu| !gpu.uuid.is_empty()) {
-            variables.push(("GREY_GPU_UUIDS", joined(gpus.iter().map(|gpu| &gpu.uuid))));
+            variables.push((grey_variables::GPU_UUIDS, joined(gpus.iter().map(|gpu| &gpu.uuid))));
         }
         if !is_confined && !has(ROCR_VARIABLE) {
             variables.extend(self.rocr.clone().map(|list| (ROCR_VARIABLE, list)));

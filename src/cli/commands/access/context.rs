@@ -288,10 +288,12 @@ fn add(arguments: &AddArguments, mut contexts: Contexts, output: &Output) -> Res
 /// Notes a variable that takes precedence over the default context `name`.
 pub fn note_override(name: &str, output: &Output) {
     let overrides = |variable: &&str| {
-        let is_same = *variable == "GREY_DATA" && name == LOCAL;
+        let is_same = *variable == grey_variables::DATA && name == LOCAL;
         !is_same && std::env::var_os(variable).is_some_and(|value| !value.is_empty() && value != name)
     };
-    if let Some(variable) = ["GREY_ADDR", "GREY_CONTEXT", "GREY_DATA"].into_iter().find(overrides) {
+    if let Some(variable) =
+        [grey_variables::ADDR, grey_variables::CONTEXT, grey_variables::DATA].into_iter().find(overrides)
+    {
         output.note(&format!("{variable} is set and takes precedence; unset it to use `{name}`"));
     }
 }

@@ -102,7 +102,7 @@ fn context(arguments: &LoginArguments, said: &Said, contexts: &Contexts) -> Resu
     if let Some(path) = &arguments.ca {
         context.ca = Some(read_trust(path)?.0);
     } else if let (None, Some(path)) =
-        (&context.ca, std::env::var_os("GREY_CA").filter(|path| !path.is_empty()))
+        (&context.ca, std::env::var_os(grey_variables::CA).filter(|path| !path.is_empty()))
     {
         context.ca = Some(read_trust(path.as_ref())?.0);
     }
@@ -158,7 +158,7 @@ pub fn login(arguments: &LoginArguments, said: &Said, output: &Output) -> Result
     output.note(&format!("logged in as {}, {}{tenant}", harmless(&status.name), status.role_name()));
     let until = grey_proof::utc(status.expires_at_ms).unwrap_or_default();
     output.note(&format!("the token in the context `{name}` is valid until {until}"));
-    if std::env::var_os("GREY_TOKEN").is_some() {
+    if std::env::var_os(grey_variables::TOKEN).is_some() {
         output.note("GREY_TOKEN is set and takes precedence; unset it to use this login");
     }
     if arguments.and_use {

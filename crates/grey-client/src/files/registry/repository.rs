@@ -92,7 +92,7 @@ impl Repository {
         let address = if host == DEFAULT_REGISTRY { "registry-1.docker.io" } else { &host };
         let mut origins = vec![format!("https://{address}")];
         if is_loopback(&host)
-            || variable("GREY_INSECURE_REGISTRIES").split(',').any(|other| other.trim() == host)
+            || variable(grey_variables::INSECURE_REGISTRIES).split(',').any(|other| other.trim() == host)
         {
             origins.push(format!("http://{address}"));
         }

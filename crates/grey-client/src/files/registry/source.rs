@@ -40,8 +40,11 @@ pub(super) struct Hosts {
 impl Hosts {
     /// Sends nothing.
     pub(super) fn of(name: &ImageName) -> Result<Hosts, Error> {
-        let (first, fallback) =
-            hosts(&name.registry, &variable("GREY_REGISTRY_MIRROR"), &variable("GREY_REGISTRY_FALLBACK"));
+        let (first, fallback) = hosts(
+            &name.registry,
+            &variable(grey_variables::REGISTRY_MIRROR),
+            &variable(grey_variables::REGISTRY_FALLBACK),
+        );
         Ok(Hosts { current: Repository::open(first, &name.repository)?, fallback })
     }
 }

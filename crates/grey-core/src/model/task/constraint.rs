@@ -91,7 +91,7 @@ impl Items {
     /// The name and value that stand for the items in an execution key.
     pub(crate) fn key_part(&self) -> (String, String) {
         match self {
-            Items::Numbers(first) => ("GREY_ITEM".to_owned(), format!("{first}..")),
+            Items::Numbers(first) => (grey_variables::ITEM.to_owned(), format!("{first}..")),
             // No environment variable can have this name, so nothing else leads to the same key.
             listed => (
                 "GREY_ITEM=".to_owned(),

@@ -9,13 +9,13 @@ use super::spec::TaskSpec;
 use super::trees::{ENVIRONMENT_LAYER_NAMES, TaskTree};
 use crate::model::unix_user::RunAs;
 
-const SECRET_ENV: &str = "GREY_SECRET_ENV";
-const OUTPUT_PATHS: &str = "GREY_OUTPUT_PATHS";
-const WORKDIR: &str = "GREY_WORKDIR";
-const NO_INDEX: &str = "GREY_NO_INDEX";
-const PLACEHOLDERS: &str = "GREY_PLACEHOLDERS";
+const SECRET_ENV: &str = grey_variables::SECRET_ENV;
+const OUTPUT_PATHS: &str = grey_variables::OUTPUT_PATHS;
+const WORKDIR: &str = grey_variables::WORKDIR;
+const NO_INDEX: &str = grey_variables::NO_INDEX;
+const PLACEHOLDERS: &str = grey_variables::PLACEHOLDERS;
 /// The variable with the Unix user of a mapped person, in the form of [`RunAs::as_variable`].
-pub const RUN_AS_VARIABLE: &str = "GREY_RUN_AS";
+pub const RUN_AS_VARIABLE: &str = grey_variables::RUN_AS;
 
 /// The options that execution keys and manifests both state as variables, under names that no task can set. Secret
 /// variables count only by their presence.

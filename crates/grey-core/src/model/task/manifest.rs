@@ -84,14 +84,16 @@ impl Definition {
         } = spec.work();
         let variable =
             |name: &str| environment.iter().find(|(other, _)| other == name).map(|(_, value)| value);
-        let index = variable("GREY_INDEX")
+        let index = variable(grey_variables::INDEX)
             .and_then(|text| text.parse().ok().filter(|index: &u32| index.to_string() == *text));
         let mut files: Vec<Input> = files.iter().map(InputFile::manifest_entry).collect();
-        let item = variable("GREY_ITEM").filter(|_| !has_items);
+        let item = variable(grey_variables::ITEM).filter(|_| !has_items);
         let item =
             item.map(|text| Item { text: text.clone(), file: files.pop_if(|file| file.path == *text) });
-        let is_taken =
-            |name: &str| (name == "GREY_INDEX" && index.is_some()) || (name == "GREY_ITEM" && item.is_some());
+        let is_taken = |name: &str| {
+            (name == grey_variables::INDEX && index.is_some())
+                || (name == grey_variables::ITEM && item.is_some())
+        };
         let own = environment.iter().filter(|(name, _)| !is_taken(name)).cloned();
         let mut environment: Vec<_> = own
             .chain(as_variables(secret_env, output_paths, workdir, run_as, no_index, placeholders_everywhere))

@@ -200,7 +200,7 @@ pub struct TaskDefaults {
 }
 
 /// The variable with the due time of a run, in UTC.
-pub(crate) const DUE_VARIABLE: &str = "GREY_DUE";
+pub(crate) const DUE_VARIABLE: &str = grey_variables::DUE;
 
 impl TaskSpec {
     /// The feature level that must be in force for the task. Earlier versions refuse the variable of scheduled runs.

@@ -189,7 +189,8 @@ pub fn status_and_attempt(
         }
     };
     // A task of a small rerun is no part of an array, and has its index as a variable.
-    let kept_index = || facts.spec.environment.iter().find(|(name, _)| name == "GREY_INDEX")?.1.parse().ok();
+    let kept_index =
+        || facts.spec.environment.iter().find(|(name, _)| name == grey_variables::INDEX)?.1.parse().ok();
     let is_heard = state == "running" && facts.disconnected.is_none();
     let usage = is_heard
         .then(|| node.samples.latest(AttemptId { task: facts.task, epoch: Epoch(attempt) }))

@@ -92,7 +92,7 @@ fn doubts_of(task: &Task) -> Vec<Doubt> {
         doubts.extend(
             names.filter(|name| ![SPARE_KEY_VARIABLE, RUN_AS_VARIABLE].contains(&name.as_str())).map(
                 |name| match name.as_str() {
-                    "GREY_SECRET_ENV" => {
+                    grey_variables::SECRET_ENV => {
                         "its build had credentials or a proxy, which can hide any variable".to_owned()
                     }
                     name => format!("its build had the variable `{name}`"),
