@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use grey_testkit::{grey_binary, missing, repository, require, target_directory};
+use grey_testkit::{conda_program, grey_binary, missing, repository, require, target_directory};
 
 fn lab(name: &str) -> PathBuf {
     repository().join("tests/interop/lab").join(name)
@@ -61,7 +61,7 @@ fn snakemake_runs_as_a_job_that_submits_jobs() {
 
 #[test]
 fn lab_of_the_manual_treats_its_people_as_slurm_does() {
-    if require("conda-forge") {
+    if conda_program("apptainer", "1.4", "apptainer").is_some() {
         run("over_ssh.py", &results("people"), &["lab".into()]);
     }
 }
@@ -75,5 +75,12 @@ fn root_sets_up_upgrades_and_removes_a_cluster() {
 fn keys_are_renewed_in_time_and_repaired_after_their_end() {
     if require("libfaketime") {
         run("over_ssh.py", &results("old_keys"), &["old_keys".into()]);
+    }
+}
+
+#[test]
+fn new_user_gets_from_bare_hosts_to_a_verified_study() {
+    if conda_program("uv", "0.12", "uv").is_some() {
+        run("day.py", &results("day"), &[]);
     }
 }
