@@ -163,3 +163,30 @@ fn packages_without_hashes_are_a_gap_that_the_author_hears_of_and_the_reader_can
     assert!(status == 1 && verdict.contains("GAP      packages"), "{verdict}");
     assert_has(&author.home.runs(&format!("{VERIFY} --allow packages")), &["is incomplete"]);
 }
+
+#[test]
+fn data_outside_of_git_verifies_and_only_text_may_change_its_line_endings() {
+    let author = Author::new();
+    author.write(
+        "job.toml",
+        r#"version = 2
+        [[task]]
+        name = "fit"
+        inputs = ["data"]
+        command = ["sh", "-c", 'cp data text; printf "\0\n" > model']"#,
+    );
+    author.exits(
+        0,
+        &format!(
+            "rmdir sub; echo 1 > data; echo data > .gitignore; echo '!data' > .greyignore; git init -q; grey init
+            git add .; git -c user.name=A -c user.email=a@example.com commit -qm 1
+            mkdir .cache; echo '*' > .cache/.gitignore; touch .cache/CACHEDIR.TAG; {SUBMIT}"
+        ),
+    );
+    assert_has(&review(&author, EXPORT).1, &["put it into your clone"]);
+    let verdict =
+        author.home.runs(&format!("cp app/data clone; sed -i 's/$/\\r/' results/fit/text; {VERIFY}"));
+    assert_has(&verdict, &["newlines  1 text file(s)", "The study is verified, with files"]);
+    let verdict = author.home.fails(&format!("sed -i 's/$/\\r/' results/fit/model; {VERIFY}"));
+    assert_has(&verdict, &["model` differs", "is contradicted"]);
+}

@@ -68,6 +68,11 @@ def test_ignore_file_of_powershell_counts(tmp_path):
     assert set(walked(tmp_path)[0]) == {".gitignore"}
 
 
+def test_directory_that_a_tool_has_hidden_from_git_is_not_sent_empty(tmp_path):
+    write(tmp_path, {f"{name}/.gitignore": "*" for name in [".venv", "grey-kept", "logs"]} | {".venv/pyvenv.cfg": ""})
+    assert set(walked(tmp_path)[0]) == {"logs"}
+
+
 def test_project_that_its_repository_ignores_has_its_files_or_names_the_rule(tmp_path):
     write(tmp_path, {**REPOSITORY, ".gitignore": "own/", "own/a": ""})
     assert walked(tmp_path / "own") == ({"a": True}, "")

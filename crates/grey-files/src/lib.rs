@@ -23,7 +23,9 @@ pub use ignore::{MAX_RULES_BYTES, Rule, text_of_rules};
 pub use layer_stamp::stamp_of_layer;
 pub use paths::{local as local_path, portable};
 pub use remark::Remark;
-pub use selection::{GIT_IGNORE, GREY_IGNORE, REBUILDABLE_MARKS, is_ignored};
+pub use selection::{
+    GIT_IGNORE, GREY_IGNORE, KEPT, REBUILDABLE_MARKS, is_ignored, is_of_tool, is_rebuildable,
+};
 pub use stamp::{FileSystem, Stamp, read_stamped};
-pub use unsent::{KEPT, Unsent, unsent};
+pub use unsent::{Unsent, unsent};
 pub use walk::{Entry, Found, LeftOut, Purpose, Report, Walk};

@@ -10,9 +10,20 @@ use crate::paths::{names, portable, read_optional};
 
 pub const GIT_IGNORE: &str = ".gitignore";
 pub const GREY_IGNORE: &str = ".greyignore";
+/// The directory among the results for the versions that cannot have their own path.
+pub const KEPT: &str = "grey-kept";
 /// The entries by which a directory says that a tool can build it again: a virtual environment, a conda environment, or
 /// a cache.
 pub const REBUILDABLE_MARKS: [&str; 3] = ["pyvenv.cfg", "conda-meta", "CACHEDIR.TAG"];
+
+pub fn is_rebuildable(directory: &Path) -> bool {
+    REBUILDABLE_MARKS.iter().any(|mark| directory.join(mark).exists())
+}
+
+/// Whether a tool has made a directory for itself, so that no task needs an empty copy of it.
+pub fn is_of_tool(directory: &Path) -> bool {
+    directory.ends_with(KEPT) || is_rebuildable(directory)
+}
 
 /// The verdict of the rules about an entry. The entries of a directory inherit it.
 #[derive(Debug, Clone, Default)]

@@ -4,11 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::paths::names;
-use crate::selection::{GREY_IGNORE, REBUILDABLE_MARKS};
+use crate::selection::{GREY_IGNORE, KEPT, is_rebuildable};
 use crate::walk::{LeftOut, Report};
 
-/// The directory among the results for the versions that cannot have their own path.
-pub const KEPT: &str = "grey-kept";
 /// The names of environments and caches that have no mark, and the endings of such names.
 const NEEDLESS: [&str; 10] = [
     "__pycache__",
@@ -46,10 +44,8 @@ fn is_needless(one: &LeftOut, marked: &mut BTreeMap<PathBuf, bool>) -> bool {
     let mut directories =
         one.local.ancestors().take(names(&one.path).count()).skip(usize::from(!one.is_directory));
     has_needless_name
-        || directories.any(|directory| {
-            let has_mark = || REBUILDABLE_MARKS.iter().any(|mark| directory.join(mark).exists());
-            *marked.entry(directory.to_owned()).or_insert_with(has_mark)
-        })
+        || directories
+            .any(|directory| *marked.entry(directory.to_owned()).or_insert_with(|| is_rebuildable(directory)))
 }
 
 /// The end of a pattern for all entries like this one: `/` for a directory, or else the extension.

@@ -48,6 +48,8 @@ pub(crate) fn compare(sent: &SentDirectory, local: &Local, got: &[ListedEntry]) 
         let is_own = match (kind, entry.map(|entry| entry.found)) {
             (ListedKind::Directory, Some(Found::Directory))
             | (ListedKind::File { .. }, Some(Found::File(_))) => true,
+            // Earlier releases sent it, without its files.
+            (ListedKind::Directory, None) => grey_files::is_of_tool(&file),
             (ListedKind::Link(target), Some(Found::Link(sent))) => sent == target.as_bytes(),
             _ => false,
         };

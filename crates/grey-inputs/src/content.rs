@@ -277,7 +277,7 @@ impl Inputs {
         commit::compare(&self.local.used.borrow(), &self.local.digest_cache, commit)
     }
 
-    /// The local inputs that lie outside of the copy of a commit, each with whether it came with a project.
+    /// The local inputs that lie outside of the copy of a commit, each with whether the task file does not name it.
     pub fn untracked(&self, checkout: &Checkout) -> BTreeMap<PathBuf, bool> {
         checkout.untracked(&self.local.used.borrow())
     }
@@ -286,7 +286,12 @@ impl Inputs {
     pub fn note_read(&self, path: &Path) {
         let blob =
             path.metadata().ok().and_then(|facts| blob_of(path, &facts, &self.local.digest_cache).ok());
-        self.local.used.borrow_mut().files.extend(blob.map(|blob| (path.to_owned(), blob)));
+        let used = &mut self.local.used.borrow_mut();
+        if let Some(blob) = blob
+            && used.files.insert(path.to_owned(), blob).is_none()
+        {
+            used.implied.insert(path.to_owned());
+        }
     }
 
     pub fn note_task_file(&self, path: &Path, bytes: &[u8]) {

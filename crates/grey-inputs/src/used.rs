@@ -39,6 +39,8 @@ pub(crate) struct Used {
     pub(crate) task_file: Option<(PathBuf, Blob)>,
     /// Single inputs, and lists of items.
     pub(crate) files: BTreeMap<PathBuf, Blob>,
+    /// Those of them that the task file does not name, such as lock files.
+    pub(crate) implied: BTreeSet<PathBuf>,
     /// Directories that are sent as a whole.
     pub(crate) directories: BTreeMap<SentDirectory, UsedEntries>,
     /// For a reader: the entries that tasks got in place of those, and the directories that a task got as they are.

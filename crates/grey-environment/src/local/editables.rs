@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use grey_files::{LeftOut, Purpose, REBUILDABLE_MARKS, Walk};
+use grey_files::{LeftOut, Purpose, Walk, is_rebuildable};
 use grey_image_manifest::layer::{PROJECT_DIRECTORY, PROJECT_VARIABLE};
 
 use super::error::{LocalError, failed};
@@ -205,7 +205,7 @@ fn is_importable(source: &Path, below: &Path) -> bool {
     name.chars().all(|letter| letter.is_alphanumeric() || letter == '_')
         && name != "node_modules"
         && path.read_dir().is_ok()
-        && !REBUILDABLE_MARKS.iter().any(|mark| path.join(mark).exists())
+        && !is_rebuildable(&path)
 }
 
 /// Some versions of Python read `.pth` files in the encoding of the locale, so this is ASCII.

@@ -9,7 +9,7 @@ use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use grey_files::{REBUILDABLE_MARKS, Stamp};
+use grey_files::{Stamp, is_rebuildable};
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
 
@@ -44,9 +44,7 @@ pub(super) fn files_in(top: &Path) -> Result<BTreeSet<String>, EnvironmentError>
             let path = format!("{start}{}", entry.file_name().to_string_lossy());
             if !entry.file_type().map_err(EnvironmentError::io(&directory))?.is_dir() {
                 files.insert(path);
-            } else if entry.file_name() != "__pycache__"
-                && !REBUILDABLE_MARKS.iter().any(|mark| entry.path().join(mark).exists())
-            {
+            } else if entry.file_name() != "__pycache__" && !is_rebuildable(&entry.path()) {
                 waiting.push(path + "/");
             }
         }

@@ -12,7 +12,7 @@ use crate::git::{GIT, Variables};
 use crate::links::{Destination, Root, destination, path_inside};
 use crate::paths::{local, names, portable};
 use crate::remark::Remark;
-use crate::selection::{GREY_IGNORE, Reason, RuleReader, Scope, Standing};
+use crate::selection::{GIT_IGNORE, GREY_IGNORE, Reason, RuleReader, Scope, Standing, is_of_tool};
 
 const RESULTS: &str = "the directory of --results";
 const LEAVES: &str =
@@ -269,12 +269,18 @@ impl<E: From<FilesError>> Walker<'_, E> {
         let (local, path, left_out) =
             (candidate.local.clone(), candidate.path.clone(), self.report.left_out.len());
         let entry = Entry { local, path, found: Found::Directory, is_untracked };
-        let reason = if let Standing::Ignored(reason) = standing { Some(reason) } else { None };
+        let is_ignored = matches!(standing, Standing::Ignored(_));
+        let reason = match (standing, scope.standing_of(GIT_IGNORE.as_bytes(), false)) {
+            (Standing::Ignored(reason), _) => Some(reason),
+            // Tools hide their directories with an ignore file inside, so a clone has none of them.
+            (Standing::Shown, Standing::Ignored(reason)) if is_of_tool(&directory) => Some(reason),
+            _ => None,
+        };
         match reason {
             Some(_) => self.waiting.push(entry),
             None => self.send(entry)?,
         }
-        if reason.is_none() || scope.has_tracked() || scope.may_include() {
+        if !is_ignored || scope.has_tracked() || scope.may_include() {
             let prefix = [&candidate.path, &b"/"[..]].concat();
             if target.is_none() {
                 self.directory(&directory, &prefix, &scope)?;

@@ -57,6 +57,16 @@ fn project_leaves_out_what_git_would_also_by_files_in_other_encodings() {
 }
 
 #[test]
+fn directory_that_a_tool_has_hidden_from_git_is_not_sent_empty() {
+    let top = tempfile::tempdir().unwrap();
+    empty(top.path(), ".venv/pyvenv.cfg .ruff_cache/CACHEDIR.TAG grey-kept/1/a logs/a");
+    let rules = [".venv/.gitignore", "grey-kept/.gitignore", "logs/.gitignore"];
+    create(top.path(), &rules.map(|file| (file, "*")));
+    create(top.path(), &[(".ruff_cache/.gitignore", "*\n!wanted"), (".ruff_cache/wanted", "")]);
+    assert_eq!(sent(top.path()), ".ruff_cache/ .ruff_cache/wanted logs/");
+}
+
+#[test]
 fn greyignore_wins_over_every_rule_of_git() {
     for git in ["*.csv", "data/", "data/*", "/data/**"] {
         for (grey, expected) in

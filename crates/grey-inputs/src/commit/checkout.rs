@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use grey_files::{Purpose, REBUILDABLE_MARKS, Tracked, is_work_tree, local_path, portable};
+use grey_files::{Purpose, Tracked, is_rebuildable, is_work_tree, local_path, portable};
 use tempfile::TempDir;
 
 use super::objects::{Mode, Objects};
@@ -153,9 +153,8 @@ impl Checkout {
                 let path = directory.join(name);
                 let in_commit = self.top.join(&path).symlink_metadata().ok();
                 if entry.file_type()?.is_dir() {
-                    let is_rebuildable =
-                        REBUILDABLE_MARKS.iter().any(|mark| entry.path().join(mark).exists());
-                    if !is_rebuildable && in_commit.as_ref().is_none_or(|facts| facts.is_dir()) {
+                    if !is_rebuildable(&entry.path()) && in_commit.as_ref().is_none_or(|facts| facts.is_dir())
+                    {
                         open.push((path, in_commit.is_some()));
                     }
                 } else if in_commit.is_none() && !tracked.has(&portable(&path)) {
@@ -168,18 +167,19 @@ impl Checkout {
     }
 
     /// The files of a job that are not those of the commit, by their paths in the work tree if they lie there. Each
-    /// has whether it came with a project, and so without being named by the task file.
+    /// has whether the task file does not name it, because it came only with a project or an environment.
     pub(crate) fn untracked(&self, used: &Used) -> BTreeMap<PathBuf, bool> {
         let in_directories = used.sent_entries().flat_map(|(sent, entries)| {
             let files = entries.iter().filter(|(_, entry)| matches!(entry, UsedEntry::File { .. }));
             files.map(|(path, _)| (sent.top.join(local_path(path)), sent.purpose == Purpose::Project))
         });
-        let named = used.files.keys().chain(&used.packed).map(|path| (path.clone(), false));
+        let single =
+            used.files.keys().chain(&used.packed).map(|path| (path.clone(), used.implied.contains(path)));
         let mut all = BTreeMap::new();
-        for (path, is_unnamed) in named.chain(in_directories) {
+        for (path, is_unnamed) in single.chain(in_directories) {
             let Ok(path) = path.canonicalize() else { continue };
             if !path.starts_with(&self.top) && !self.pointed_to.contains(&path) {
-                *all.entry(path.strip_prefix(&self.work_tree).unwrap_or(&path).to_owned()).or_default() |=
+                *all.entry(path.strip_prefix(&self.work_tree).unwrap_or(&path).to_owned()).or_insert(true) &=
                     is_unnamed;
             }
         }

@@ -74,6 +74,9 @@ pub fn verify(
     let renamed = |error: Error| match &checkout {
         Some(Checkout { top, commit, .. }) => Error {
             message: error.message.replace(&format!("{}/", top.display()), &format!("{commit:.7}:")),
+            hint: error.hint.or_else(|| {
+                Some("if the study has data that is not in Git, put it into your clone".to_owned())
+            }),
             ..error
         },
         None => error,
@@ -92,8 +95,13 @@ pub fn verify(
     };
     chain.tasks.retain(|id, _| !matched.empty_arrays.contains(id));
     let tasks = Vec::from_iter(matched.tasks.iter().filter_map(|id| Some((*id, chain.tasks.get(id)?))));
-    let signed =
-        results::Signed { chain: &chain, tasks, evidence: &given.evidence, accepts_crlf: checkout.is_some() };
+    let signed = results::Signed {
+        chain: &chain,
+        tasks,
+        evidence: &given.evidence,
+        accepts_crlf: checkout.is_some(),
+        with_crlf: Default::default(),
+    };
     match given.results {
         Some(path) => {
             reporter.during_blocking("hashing the results", || match stages::is_layout_of(&signed, path) {
@@ -105,6 +113,7 @@ pub fn verify(
             findings.gap(Gap::Results, "Results were not compared: give their directory with --results DIR.")
         }
     }
+    signed.note_line_endings(&mut findings);
     disclosure::check(&chain, &matched.builds, given.requirements, &mut findings);
     reproduced::check(&chain, given.requirements, &mut findings);
     let commit = match given.task_file.zip(inputs) {

@@ -1,5 +1,6 @@
 //! Compares the reader's results with the signed ones.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -28,6 +29,8 @@ pub(super) struct Signed<'a> {
     pub(super) evidence: &'a [PathBuf],
     /// Whether Git may have checked the results out with the line ends of Windows.
     pub(super) accepts_crlf: bool,
+    /// The results that have them.
+    pub(super) with_crlf: RefCell<BTreeSet<String>>,
 }
 
 /// Whether a path is one of these real ones, and no symlink to it.
@@ -57,6 +60,15 @@ pub(super) fn other_paths(
 }
 
 impl Signed<'_> {
+    pub(super) fn note_line_endings(&self, findings: &mut Findings) {
+        let files = self.with_crlf.borrow().len();
+        findings.end(
+            "newlines",
+            files,
+            format!("{files} text file(s) among them have CRLF where the signed ones have LF"),
+        );
+    }
+
     /// Notes the paths that lie beside the results. A directory often has those of earlier runs.
     pub(super) fn note_others(&self, mut paths: BTreeSet<PathBuf>, findings: &mut Findings) {
         paths.retain(|path| !is_among(self.evidence, path));
@@ -73,12 +85,14 @@ impl Signed<'_> {
     }
 }
 
-/// The size and the digest of a file after each CRLF has become LF.
+/// The size and the digest of a text file after each CRLF has become LF. In any other file, these bytes are data.
 fn with_unix_lines(path: &Path) -> Option<(u64, Digest)> {
     let mut lines = BufReader::new(path.is_file().then(|| File::open(path))?.ok()?);
     let mut hash = StreamDigest::new();
     let mut line = Vec::new();
     while lines.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).ok()? > 0 {
+        let is_binary = |one: char| one.is_control() && !"\t\n\x0c\r\x1b".contains(one);
+        str::from_utf8(&line).ok().filter(|text| !text.contains(is_binary))?;
         match line.strip_suffix(b"\r\n") {
             Some(text) => [text, b"\n"].into_iter().for_each(|piece| hash.update(piece)),
             None => hash.update(&line),
@@ -96,10 +110,12 @@ fn difference(
     signed: &ResultFile,
 ) -> Option<&'static str> {
     let content = (signed.size_bytes, signed.digest);
-    let is_converted =
-        || of.accepts_crlf && with_unix_lines(Path::new(&shown(directory, &own.path))) == Some(content);
-    if (own.size_bytes, own.digest) != content && !is_converted() {
-        return Some("differs from the signed file");
+    if (own.size_bytes, own.digest) != content {
+        let path = shown(directory, &own.path);
+        if !of.accepts_crlf || with_unix_lines(Path::new(&path)) != Some(content) {
+            return Some("differs from the signed file");
+        }
+        of.with_crlf.borrow_mut().insert(path);
     }
     (own.executable != signed.executable)
         .then_some("differs from the signed file in whether it is executable")

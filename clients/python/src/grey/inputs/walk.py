@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from grey.errors import ConfigurationError
 from grey.files.evidence import Evidence, target_of
+from grey.files.landing import KEPT, REBUILDABLE_MARKS
 
 from . import remarks
 from .git_index import MAX_PATH_BYTES
 from .git_repository import GIT
 from .links import Destination, Leads, Root, destination_of, path_inside
-from .selection import GREY_IGNORE, SHOWN, RuleReader, Scope, Standing, Verdict
+from .selection import GIT_IGNORE, GREY_IGNORE, SHOWN, RuleReader, Scope, Standing, Verdict
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -143,12 +144,16 @@ class Walk:
             scope = self._rules.follow(scope, target)
         elif self._rules:
             scope = self._rules.enter(scope, directory, [GREY_IGNORE] if is_ignored else {one.name for one in listing})
-        if not is_ignored:
-            self._send(entry)
-        else:
+        if is_ignored and (scope.has_tracked() or scope.grey.may_include()):
+            listing = self._listing(directory, entry.path)
+        # Tools hide their directories with an ignore file inside, so a clone has none of them.
+        inner = scope.standing_of(GIT_IGNORE, is_directory=False)
+        if standing is SHOWN and inner.verdict is Verdict.IGNORED and _is_of_tool(directory, listing):
+            is_ignored, standing = True, inner
+        if is_ignored:
             self._waiting.append(entry)
-            if scope.has_tracked() or scope.grey.may_include():
-                listing = self._listing(directory, entry.path)
+        else:
+            self._send(entry)
         files, prefix = self._files, entry.path + b"/"
         yield self._root(Root(target, prefix), listing, scope) if target else self._directory(listing, prefix, scope)
         if target and self._files > files:
@@ -221,3 +226,9 @@ class Walk:
             ways = (b"/".join(names[: length + 1]) for length in range(len(names)))
             if reason := next((reasons[way] for way in ways if way in reasons), None):
                 self.remarks.append(remarks.target_left_out(self._shown(link), self._shown(end), reason))
+
+
+def _is_of_tool(directory: bytes, listing: list[os.DirEntry[bytes]]) -> bool:
+    """Whether a tool has made a directory for itself, so that no task needs an empty copy of it."""
+    has_mark = any(os.fsdecode(one.name) in REBUILDABLE_MARKS for one in listing)
+    return has_mark or os.fsdecode(os.path.basename(directory)) == KEPT

@@ -19,7 +19,7 @@ use std::time::{Duration, SystemTime};
 
 use action::{Action, Local, Versions, content_of};
 pub use grey_files::KEPT;
-use grey_files::{GIT_IGNORE, REBUILDABLE_MARKS, Stamp, portable};
+use grey_files::{GIT_IGNORE, Stamp, is_rebuildable, portable};
 use grey_inputs::{Originals, PathContent};
 use grey_proof::Digest;
 pub use handover::{Handover, StoredContent};
@@ -338,7 +338,7 @@ impl Landing {
 fn is_users_own(state: &State, path: &Path, place: &Path) -> bool {
     state.spares_rebuildable
         && path.ancestors().any(|above| state.originals.ignored.contains(above))
-        && REBUILDABLE_MARKS.iter().any(|mark| place.join(mark).exists())
+        && is_rebuildable(place)
 }
 
 /// Makes sure that a path is a directory, and no symlink to one.
