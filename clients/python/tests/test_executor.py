@@ -175,6 +175,8 @@ def test_cancel_ends_a_running_call(client, retries):
     assert future.cancel()
     assert future.cancelled()
     assert not future.cancel()
+    # The end of its process can give the call back before or after this point.
+    future.accepted(None)
     assert client.wait_task(future.task, 60)["state"] == "cancelled"
     with pytest.raises(futures.CancelledError):
         future.result()

@@ -187,8 +187,9 @@ class Future(futures.Future[T]):
         return self._executor.client.proof(self._task)
 
     def accepted(self, task: str | None) -> None:
-        """Set the task of the call, or none if it waits again."""
-        self._task, self.output = task, NO_OUTPUT
+        """Set the task of the call, or none if it waits again. A cancelled call keeps its task."""
+        if task is not None or not self.done():
+            self._task, self.output = task, NO_OUTPUT
 
     def settle(self, outcome: Outcome, content: bytes | Value, place: Place) -> None:
         """Set the value or exception of an ended call."""
