@@ -37,6 +37,10 @@ impl<'a> LongTasks<'a> {
         let task = json!({ "command": ["sh", "-c", SCRIPT, end], "cpu": "10m", "disconnect": "10m" });
         std::fs::write(cluster.path("long.json"), json!({ "version": 1, "task": [task] }).to_string())
             .unwrap();
+        // The faults of earlier rounds can earn a worker a quarantine of minutes.
+        for worker in ["w1", "w2"] {
+            succeeds(cluster, &["node", "release", worker]);
+        }
         let tasks = ["w2", "w1"].map(|other| {
             succeeds(cluster, &["node", "cordon", other]);
             let job = cluster.json(&["submit", "-t", TENANT, "long.json"]).unwrap();
