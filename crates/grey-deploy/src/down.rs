@@ -76,7 +76,7 @@ fn remove_hosts(
     let mut failed = Vec::new();
     for host in &hosts {
         block_on(async { leave(&access.client(&record.urls())?, record, host, reporter).await })?;
-        // The cluster no longer takes its nodes, so a host that is dead can be forgotten.
+        // Its nodes have left the cluster, so it is safe to forget a host that does not answer.
         if let Err(error) = stop(record, host, deletes_data) {
             report(reporter, &host.destination, &error.hint("it has left the cluster, but its files stay"));
             failed.push(host.destination.clone());

@@ -124,7 +124,8 @@ pub fn submission(
     for stage in &mut flow.stages {
         stage.groups = sizes.by_ref().take(stage.groups as usize).sum();
     }
-    let (after, after_failure) = (after_jobs(&fields)?, failing_jobs(&fields)?);
+    let after = after_jobs(&fields)?;
+    let after_failure = failing_jobs(&fields)?;
     let mut groups = specs(groups, links, settings)?;
     if let Some(first) = groups.first_mut() {
         first.spec.options.after_jobs = after;

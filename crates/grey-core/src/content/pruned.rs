@@ -1,6 +1,6 @@
 //! Inputs that a tenant has given up before their retention time was over, such as the layers of an old environment.
 //!
-//! Ended jobs still name such a blob in their records. The time of pruning tells servers that these jobs no longer keep it.
+//! The records of ended jobs still name such a blob. Servers ignore those of jobs that ended before it was pruned.
 
 use std::collections::BTreeSet;
 

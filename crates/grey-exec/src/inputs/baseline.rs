@@ -132,7 +132,8 @@ impl NewBaseline {
     }
 
     pub(super) fn add_file(&mut self, path: &[u8], stat: &Stat, blob: Blob) {
-        let (blob, changed_ns) = (self.is_exact.then_some(blob), changed_ns(stat));
+        let blob = self.is_exact.then_some(blob);
+        let changed_ns = changed_ns(stat);
         if blob.is_some_and(|blob| blob.size_bytes >= LARGE_FILE_BYTES) {
             self.large_changed_ns = changed_ns;
         }

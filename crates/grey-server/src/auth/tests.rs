@@ -363,8 +363,10 @@ fn unknown_revoked_expired_or_malformed_token_is_unauthorized() {
 
 #[test]
 fn request_uses_token_tenant_unless_operator_names_another() {
-    let (membership, all) = (membership(), everybody());
-    let (submitter, operator) = (&all[1], &all[3]);
+    let membership = membership();
+    let all = everybody();
+    let submitter = &all[1];
+    let operator = &all[3];
     for (principal, named, expected) in [
         (submitter, None, Ok("own")),
         (submitter, Some("own"), Ok("own")),
@@ -382,7 +384,8 @@ fn request_uses_token_tenant_unless_operator_names_another() {
     assert_eq!(submitter_of(&membership, submitter, None).unwrap().name, "s");
     // Another tenant's name and an unknown name get the same error.
     let told = |named| submitter_of(&membership, submitter, Some(named)).unwrap_err();
-    let (other, none) = (told("other"), told("nobody"));
+    let other = told("other");
+    let none = told("nobody");
     assert_eq!(other.detail.replace("other", "nobody"), none.detail);
     assert_eq!(other.hint, none.hint);
     assert!(!none.hint.unwrap().contains("other"));
@@ -390,7 +393,8 @@ fn request_uses_token_tenant_unless_operator_names_another() {
 
 #[test]
 fn listing_is_limited_to_tenants_of_principal() {
-    let (membership, all) = (membership(), everybody());
+    let membership = membership();
+    let all = everybody();
     let (viewer, auditor) = (&all[0], &all[4]);
     assert_eq!(listed(&membership, viewer, None), Ok(Scope::Only(OWN)));
     assert_eq!(listed(&membership, auditor, None), Ok(Scope::All));

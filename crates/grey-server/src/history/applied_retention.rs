@@ -32,7 +32,7 @@ pub struct RetentionView {
     pub(crate) deleted: BTreeSet<JobId>,
     /// The time at which this server applied each deletion. [`AppliedRetention::publish`] sets it.
     pub(crate) deleted_at: BTreeMap<JobId, SystemTime>,
-    /// Inputs that the jobs which ended until a time no longer keep: wall clock, milliseconds since 1970.
+    /// When each input was pruned, in milliseconds since 1970. Jobs that ended by then do not keep it.
     pub(crate) pruned: BTreeMap<Digest, u64>,
     /// The time of the latest deletion of blobs that the state knows: wall clock, milliseconds since 1970.
     pub(crate) last_discard_ms: Option<u64>,
