@@ -61,6 +61,14 @@ impl Stamp {
         self.changed.or(self.modified).is_none_or(|changed| changed >= time)
     }
 
+    /// Whether the time of modification is earlier, also if the file system has rounded it down to 2 s.
+    pub fn was_modified_before(self, time: SystemTime) -> bool {
+        // Programs set that time to whole seconds too, so only the time of the last change shows the rounding.
+        let is_coarse = self.changed.or(self.modified).is_some_and(|own| tick(own) == COARSE_TICK);
+        let rounding = if is_coarse { COARSE_TICK } else { Duration::ZERO };
+        self.modified.and_then(|own| own.checked_add(rounding)).is_some_and(|latest| latest < time)
+    }
+
     /// The time for which a further write may still set the same time as the last one.
     pub fn rest_of_tick(self) -> Duration {
         self.changed.and_then(|time| tick(time).checked_sub(time.elapsed().ok()?)).unwrap_or_default()
@@ -169,6 +177,19 @@ mod tests {
     use std::io::Write;
 
     use super::*;
+
+    #[test]
+    fn whole_second_counts_as_rounded_only_if_the_last_change_has_one_too() {
+        let at = |ms| SystemTime::UNIX_EPOCH + Duration::from_millis(ms);
+        let stamp =
+            |changed| Stamp { device: 0, inode: 0, size_bytes: 0, modified: Some(at(4_000)), changed };
+        assert!(stamp(Some(at(4_020))).was_modified_before(at(4_100)));
+        assert!(!stamp(Some(at(4_020))).was_modified_before(at(4_000)));
+        for changed in [Some(at(4_000)), None] {
+            assert!(!stamp(changed).was_modified_before(at(5_900)));
+            assert!(stamp(changed).was_modified_before(at(6_100)));
+        }
+    }
 
     #[test]
     fn stamp_is_reliable_only_after_its_tick_without_a_writer_and_without_a_change_while_it_is_read() {

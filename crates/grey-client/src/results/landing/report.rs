@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
+use grey_files::Stamp;
 use grey_inputs::{Originals, PathContent};
 
 use super::history::History;
@@ -146,7 +147,7 @@ impl Landing {
         reporter: &dyn Reporter,
     ) {
         self.note_files(
-            &older_files((&self.top, directories), self.begun, &self.state().originals, is_known),
+            &older_files(&self.top, directories, self.begun, &self.state().originals, is_known),
             reporter,
         );
     }
@@ -158,7 +159,7 @@ impl Landing {
             return;
         }
         self.note_files(
-            &older_files((&self.top, vec![PathBuf::new()]), self.begun, originals, |_| false),
+            &older_files(&self.top, vec![PathBuf::new()], self.begun, originals, |_| false),
             reporter,
         );
     }
@@ -181,17 +182,12 @@ impl Landing {
 
 /// The files below directories of `top` that were last written before a time, and are neither known nor inputs.
 fn older_files(
-    (top, mut waiting): (&Path, Vec<PathBuf>),
+    top: &Path,
+    mut waiting: Vec<PathBuf>,
     time: SystemTime,
     originals: &Originals,
     is_known: impl Fn(&Path) -> bool,
 ) -> BTreeSet<PathBuf> {
-    let is_older = |written: SystemTime| {
-        // Some file systems round times down to 2 s.
-        let is_coarse =
-            written.duration_since(SystemTime::UNIX_EPOCH).is_ok_and(|time| time.subsec_nanos() == 0);
-        written + Duration::from_secs(if is_coarse { 2 } else { 0 }) < time
-    };
     let mut found = BTreeSet::new();
     while let Some(directory) = waiting.pop() {
         for entry in std::fs::read_dir(top.join(&directory)).into_iter().flatten().flatten() {
@@ -199,7 +195,7 @@ fn older_files(
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 waiting.extend(Some(path).filter(|path| path != Path::new(KEPT)));
             } else if !is_known(&path)
-                && entry.metadata().and_then(|facts| facts.modified()).is_ok_and(is_older)
+                && entry.metadata().is_ok_and(|facts| Stamp::of(&facts).was_modified_before(time))
                 && !originals.sent.contains_key(&path)
                 && !originals.sent_elsewhere.contains_key(&path)
             {
