@@ -2,7 +2,7 @@
 
 mod lines;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,6 +19,9 @@ use crate::tools::from_conda;
 const TABLE: &str = ".ci/coverage";
 /// Instrumented tests take about twice as long as others.
 const LIMIT: Duration = Duration::from_secs(90 * 60);
+
+/// The stages of a whole run, with their arguments of `cargo test`. Beside `--tests`, Cargo ignores `--test`.
+const ALL_TESTS: [(&str, &[&str]); 2] = [("tests", &["--tests"]), ("system", &["--test", "system"])];
 
 /// A workflow's modules.
 struct Workflow {
@@ -103,10 +106,7 @@ fn binaries(selection: &[&str]) -> Result<Vec<PathBuf>, String> {
         let message: Value = serde_json::from_str(line).ok()?;
         message["executable"].as_str().map(PathBuf::from)
     };
-    let mut found: Vec<PathBuf> = messages.lines().filter_map(executable).collect();
-    found.sort();
-    found.dedup();
-    Ok(found)
+    Ok(messages.lines().filter_map(executable).collect())
 }
 
 fn profiles() -> PathBuf {
@@ -124,7 +124,7 @@ fn instrumented() -> Command {
 }
 
 /// Writes the report of llvm-cov about the present profiles.
-fn report(binaries: &[PathBuf]) -> Result<String, String> {
+fn report(binaries: &BTreeSet<PathBuf>) -> Result<String, String> {
     let merged = results().join("coverage.profdata");
     let entries = fs::read_dir(profiles()).map_err(|error| format!("the tests wrote no profile: {error}"))?;
     let mut merge = llvm_tool("llvm-profdata")?;
@@ -148,21 +148,22 @@ fn report(binaries: &[PathBuf]) -> Result<String, String> {
 /// run without them.
 pub fn coverage(selection: &[&str]) -> Result<(), String> {
     let workflows = parse(&read_text(&root().join(TABLE))?)?;
-    let selection = if selection.is_empty() { &["--tests", "--test", "system"] } else { selection };
+    let runs = if selection.is_empty() { ALL_TESTS.to_vec() } else { vec![("tests", selection)] };
     llvm_tool("llvm-profdata")?;
     let mut pipeline = Pipeline::new("coverage");
-    let mut built = Vec::new();
+    let mut built = BTreeSet::new();
     pipeline.stage("build", || {
         let _ = fs::remove_dir_all(profiles());
-        built = binaries(selection)?;
-        Ok(())
+        runs.iter().try_for_each(|(_, selection)| binaries(selection).map(|found| built.extend(found)))
     });
     if !pipeline.has_failed() {
-        pipeline.stage("tests", || {
-            let mut tests = instrumented();
-            tests.args(["test", "--locked", "--no-fail-fast"]).args(selection);
-            run_logged(&mut tests, &results().join("logs/coverage.log"), LIMIT)
-        });
+        for (name, selection) in runs {
+            pipeline.stage(name, || {
+                let mut tests = instrumented();
+                tests.args(["test", "--locked", "--no-fail-fast"]).args(selection);
+                run_logged(&mut tests, &results().join(format!("logs/coverage-{name}.log")), LIMIT)
+            });
+        }
         pipeline.stage("targets", || {
             let files = lines_by_file(&report(&built)?, &root())?;
             let described: Vec<String> =
