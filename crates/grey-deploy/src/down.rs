@@ -135,7 +135,7 @@ pub fn down(
     let mut failed = Vec::new();
     // Servers come first, so that no further task starts.
     record.hosts.sort_by_key(|host| !host.is_server);
-    for host in &mut record.hosts.clone() {
+    for host in &record.hosts.clone() {
         match stop(&record, host, deletes_data) {
             Ok(()) if deletes_data => record.hosts.retain(|other| other.name != host.name),
             Ok(()) => {}
@@ -161,7 +161,9 @@ pub fn down(
             .map_err(|error| Error::io("remove", directory.display(), &error))?;
         reporter.note(&format!("removed the cluster `{name}` with its data, its context and its root key"));
     } else if failed.is_empty() {
-        reporter.note(&format!("stopped the cluster `{name}`, and removed its context; `grey cluster up` brings it back with its data"));
+        reporter.note(&format!(
+            "stopped the cluster `{name}`, and removed its context; `grey cluster up` brings it back with its data"
+        ));
     }
     Ok(failed)
 }

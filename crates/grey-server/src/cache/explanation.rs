@@ -123,7 +123,10 @@ fn is_unrelated_edit(node: &Node, now: &GroupInputs, then: &GroupInputs) -> bool
             Some([listing(node, now, own)?, listing(node, then, earlier)?])
         })
     });
-    let is_unnamed = |difference: &InputDifference| matches!(difference, InputDifference::Input(_, path, _) if !program.command.iter().any(|word| word.contains(path)));
+    let is_unnamed = |difference: &InputDifference| match difference {
+        InputDifference::Input(_, path, _) => !program.command.iter().any(|word| word.contains(path)),
+        _ => false,
+    };
     !differences.is_empty() && differences.iter().all(is_unnamed)
 }
 

@@ -300,7 +300,8 @@ impl<'a> Lookup<'a> {
             Ok(Some(reads)) => reads,
             decided => return Some(decided.is_ok()),
         };
-        let (task, selection) = ((!is_search(reads)).then_some(one.task), one.group.selections.own);
+        let task = (!is_search(reads)).then_some(one.task);
+        let selection = one.group.selections.own;
         let uid = one.group.spec.options.run_as.as_ref().map(|user| user.uid);
         let asker = Asker { job, task, selection, uid, list: reads.list.digest() };
         self.node

@@ -88,8 +88,8 @@ fn run(plan: JobPlan) -> Result<ExitStatus> {
         .collect();
     let (names, remark) = node_names::of_job(&hosts);
     let remark = remark.into_iter().chain(plan.lost_group()).reduce(|one, next| format!("{one}; {next}"));
-    let (rank, directory) =
-        (count(grey_variables::RANK).unwrap_or(0), required("TMPDIR")?.join(RUNNER_DIRECTORY));
+    let rank = count(grey_variables::RANK).unwrap_or(0);
+    let directory = required("TMPDIR")?.join(RUNNER_DIRECTORY);
     let roster_file = directory.join("roster");
     let mut variables = variables::of_job(&plan, rank, &names);
     let login = if rank == 0 { login::add(&plan, &mut variables) } else { Ok(()) };

@@ -126,7 +126,8 @@ pub fn start_of(pattern: &str) -> &str {
 
 /// The patterns that braces stand for, as in `*.{jpg,png}`.
 pub fn alternatives(pattern: &str) -> Vec<String> {
-    let (mut found, mut rest) = (vec![String::new()], pattern);
+    let mut found = vec![String::new()];
+    let mut rest = pattern;
     while let Some((before, (inner, after))) =
         rest.split_once('{').and_then(|(before, open)| Some((before, open.split_once('}')?)))
     {

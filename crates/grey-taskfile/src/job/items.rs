@@ -309,9 +309,10 @@ pub fn unexpanded_variable(command: &[String]) -> Option<String> {
 pub fn variable_in_value(env: &BTreeMap<String, String>) -> Option<String> {
     let of_grey = env.iter().find(|(_, value)| value.starts_with("$GREY_") || value.starts_with("${GREY_"));
     if let Some((name, value)) = of_grey {
-        let (name, value) = (shown(name), shown(value));
         return Some(format!(
-            "`env` replaces no variables, so {name} is the text `{value}`; set it in a shell command"
+            "`env` replaces no variables, so {} is the text `{}`; set it in a shell command",
+            shown(name),
+            shown(value)
         ));
     }
     let names_itself = |(name, value): &(&String, &String)| {
