@@ -110,8 +110,11 @@ fn server_names_the_rollback_of_its_disk_without_flooding_its_log() {
     cluster.terminate("s3");
     copy(&cluster, "s3", "earlier");
     cluster.start_server("s3");
-    assert_eq!(cluster.grey(&["tenant", "create", "red"]).status, 0);
-    wait_until("all servers have the same state", || cluster.states_agree(3));
+    // The leader may send its last entries again, which would fill a smaller gap.
+    for tenant in ["red", "green", "blue"] {
+        assert_eq!(cluster.grey(&["tenant", "create", tenant]).status, 0);
+        wait_until("all servers have the same state", || cluster.states_agree(3));
+    }
     cluster.terminate("s3");
     std::fs::remove_dir_all(cluster.path("s3")).unwrap();
     std::fs::rename(cluster.path("earlier"), cluster.path("s3")).unwrap();

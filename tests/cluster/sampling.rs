@@ -99,7 +99,10 @@ fn worker_with_wrong_output_is_found_and_blocked_and_its_results_are_checked_aga
     assert_eq!(cluster.runs(&command), "42\n");
     says(&cluster, &format!("{LAB} grey task signed"), 0, &["no worker is blocked"]);
     cluster.runs("grey node block faulty");
-    assert!(scrape(cluster.metrics_port("s1")).contains("grey_outvoted_workers 0\n"));
+    // A scrape may repeat the answer of one shortly before it.
+    wait_until("no worker counts as outvoted", || {
+        scrape(cluster.metrics_port("s1")).contains("grey_outvoted_workers 0\n")
+    });
     tenant_lists_and_rechecks(&cluster);
 
     says(&cluster, "grey node clear w1", 3, &["no evidence"]);
