@@ -395,7 +395,8 @@ fn request_uses_token_tenant_unless_operator_names_another() {
 fn listing_is_limited_to_tenants_of_principal() {
     let membership = membership();
     let all = everybody();
-    let (viewer, auditor) = (&all[0], &all[4]);
+    let viewer = &all[0];
+    let auditor = &all[4];
     assert_eq!(listed(&membership, viewer, None), Ok(Scope::Only(OWN)));
     assert_eq!(listed(&membership, auditor, None), Ok(Scope::All));
     assert_eq!(listed(&membership, auditor, Some("other")), Ok(Scope::Only(OTHER)));
