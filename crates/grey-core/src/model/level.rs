@@ -13,10 +13,10 @@
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
 /// The newest level of the last release. The entries, rows and rules up to it never change.
-pub const RELEASED_LEVEL: u16 = 36;
+pub const RELEASED_LEVEL: u16 = 37;
 
 /// The level of everything that the next release brings. Its entries, rows and rules may still change.
-pub const OPEN_LEVEL: u16 = 37;
+pub const OPEN_LEVEL: u16 = 38;
 
 /// The newest level that this version understands.
 pub const NEWEST_FEATURE_LEVEL: u16 = OPEN_LEVEL;
@@ -29,6 +29,7 @@ pub const fn draft_of(level: u16) -> Option<u32> {
         35 => Some(4),
         36 => Some(6),
         37 => Some(1),
+        38 => Some(1),
         _ => None,
     }
 }
@@ -175,13 +176,13 @@ pub const PROJECT_LEVEL: u16 = 36;
 pub const SITE_LEVEL: u16 = 36;
 
 /// Introduces the notes of results.
-pub const NOTES_LEVEL: u16 = OPEN_LEVEL;
+pub const NOTES_LEVEL: u16 = 37;
 
 /// Introduces the times of inputs, lists of changes, keyboard interrupts, best-effort outputs and download caches.
-pub const SHELL_LEVEL: u16 = OPEN_LEVEL;
+pub const SHELL_LEVEL: u16 = 37;
 
 /// Introduces planned retention times, and any number of deleted jobs.
-pub const MAINTENANCE_LEVEL: u16 = OPEN_LEVEL;
+pub const MAINTENANCE_LEVEL: u16 = 37;
 
 /// Introduces tasks that run at most once, the names of those who cancel, the public queue, and the ownership of jobs.
-pub const LAB_LEVEL: u16 = OPEN_LEVEL;
+pub const LAB_LEVEL: u16 = 37;

@@ -7,8 +7,8 @@ resources:
 components:
   - ../../components/gangs
 images:
-  - { name: grey, newTag: 0.5.0 }
-  - { name: grey-worker, newTag: 0.5.0 }
+  - { name: grey, newTag: 0.6.0 }
+  - { name: grey-worker, newTag: 0.6.0 }
 replicas:
   - { name: grey-server, count: 1 }
   - { name: grey-worker, count: 1 }

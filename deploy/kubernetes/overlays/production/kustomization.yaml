@@ -10,8 +10,8 @@ components:
   - ../../components/gangs
   # With the Prometheus operator, add ../../components/monitoring.
 images:
-  - { name: grey, newTag: 0.5.0 }
-  - { name: grey-worker, newTag: 0.5.0 }
+  - { name: grey, newTag: 0.6.0 }
+  - { name: grey-worker, newTag: 0.6.0 }
 replicas:
   - { name: grey-worker, count: 10 }
 patches:
