@@ -38,6 +38,8 @@ const OPTIONS: TaskOptions = TaskOptions {
     environment_layers: None,
     architecture: None,
     run_as: None,
+    separated: None,
+    person: None,
     download_cache: None,
     input_times: None,
     list_changes: None,

@@ -138,6 +138,7 @@ fn cases() -> Vec<Case> {
         warning = Some(WARNING) => Miss, Keeps;
         reexecutions = Some(1) => Miss, Keeps;
         avoided_nodes = Some(vec![digest]) => Miss, Drops;
+        separated = set => Miss, Keeps;
         // Policy. The last 3 decide whether the key is looked up.
         non_preemptible = set => Hit, Keeps;
         preempts = set => Hit, Keeps;
@@ -163,6 +164,7 @@ fn cases() -> Vec<Case> {
         after_failure = Some(vec![JobId(1)]) => Hit, Drops;
         sealed_env = Some(Box::new(SealedVariables { key: digest, nonce: [0; 12], sealed: vec![1] })) => Hit, Drops;
         grantor = Some(Box::new(digest)) => Hit, Drops;
+        person = Some(Box::new(digest)) => Hit, Drops;
         listed_bytes = Some(1) => Hit, Drops;
         listed_blobs = Some(Arc::from([blob(1, 1)])) => Hit, Drops;
         unmet_job = Some(JobId(1)) => Hit, Drops;
@@ -277,6 +279,7 @@ fn selection_differs_from_the_released_one_only_where_that_lacked_a_field() {
         "gang",
         "warning",
         "avoided_nodes",
+        "separated",
     ];
     assert_eq!(fields, corrected);
 }

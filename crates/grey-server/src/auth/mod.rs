@@ -307,6 +307,10 @@ pub struct Submitter {
     pub scope: Scope,
     /// The Unix user to whom an operator has mapped the principal.
     pub run_as: Option<RunAs>,
+    /// Whether the principal is an operator, or the owner of a local cluster.
+    pub is_operator: bool,
+    /// The feature level in force.
+    pub feature_level: u16,
     /// The token from which tasks with `api_access` get their right.
     grantor: Digest,
 }
@@ -356,7 +360,19 @@ pub fn submitter_and_suspension(
     let name = principal.recorded_name();
     let grantor = principal.token().unwrap_or(grey_core::OWNER_GRANTOR);
     let run_as = membership.run_as_of(&grantor);
-    Ok((Submitter { tenant, id, defaults, least_isolation, name, scope, run_as, grantor }, entry.suspended))
+    let submitter = Submitter {
+        tenant,
+        id,
+        defaults,
+        least_isolation,
+        name,
+        scope,
+        run_as,
+        is_operator: principal.may(Right::ChangeTenants),
+        feature_level: membership.feature_level,
+        grantor,
+    };
+    Ok((submitter, entry.suspended))
 }
 
 /// The tenants of a listing: all in the principal's scope, or only the named one.

@@ -2,7 +2,7 @@
 //! the rest of its tenant.
 
 use grey_api::{ErrorCode, Problem, Right};
-use grey_core::{RunAs, Submit};
+use grey_core::{ExecutorKind, RunAs, SAFETY_LEVEL, Submit};
 use grey_proof::{Digest, DigestBuilder};
 
 use crate::auth::{Principal, Submitter};
@@ -17,6 +17,9 @@ pub fn of(node: &Node, principal: &Principal) -> Option<RunAs> {
 pub(crate) fn stamp(submitter: &Submitter, submission: &mut Submit) {
     submission.set_run_as(submitter.run_as.as_ref());
     submitter.grant(submission);
+    if submitter.feature_level >= SAFETY_LEVEL {
+        stamp_programs(submitter, submission);
+    }
     for group in submission.groups.iter_mut().filter(|group| group.spec.options.download_cache.is_some()) {
         group.spec.options.download_cache.iter_mut().for_each(|cache| cache.owner = Some(person(submitter)));
     }
@@ -26,6 +29,21 @@ pub(crate) fn stamp(submitter: &Submitter, submission: &mut Submit) {
         body.field(&key.body.0);
         body.field(user.as_variable().as_bytes());
         key.body = body.finish();
+    }
+}
+
+/// Tells workers whose programs they run, and whether to separate them.
+fn stamp_programs(submitter: &Submitter, submission: &mut Submit) {
+    let person = person(submitter);
+    let is_stranger = !submitter.is_operator && submitter.run_as.is_none();
+    for group in &mut submission.groups {
+        if group.spec.executor != ExecutorKind::Process {
+            continue;
+        }
+        group.spec.options.person = Some(Box::new(person));
+        if is_stranger {
+            group.spec.options.separated = Some(());
+        }
     }
 }
 

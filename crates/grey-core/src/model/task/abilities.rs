@@ -78,6 +78,7 @@ abilities! {
     EnvironmentLayers = 68,
     RunAs = 76,
     DownloadCache = 90,
+    Separated = 92,
     SizedPools = 256,
     LargeOutputs = 257,
     ReadCheck = 258,
@@ -92,6 +93,7 @@ abilities! {
     BestEffortOutputs = 282,
     InputsInPlace = 283,
     AtMostOnce = 284,
+    Person = 285,
 
     /// It signs statements of version 2.
     SignVersion2 = 0xf101,

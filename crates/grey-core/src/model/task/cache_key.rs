@@ -41,7 +41,7 @@ pub struct Selection {
     always: [Factor; 6],
     secret_env: Factor,
     /// Each of these counts under its name.
-    if_set: [(&'static str, Factor); 9],
+    if_set: [(&'static str, Factor); 10],
 }
 
 /// The parts of a cluster that select the result of a task.
@@ -66,6 +66,7 @@ impl Selection {
             placement,
             architecture,
             isolation,
+            is_separated,
             gang,
             warning,
             reexecutions,
@@ -80,6 +81,8 @@ impl Selection {
         let warning = warning.map(|warning| (warning, spec.policy().timeout_ms));
         // Models match in any case.
         let model = model.map(str::to_ascii_lowercase);
+        // At `full`, a task sees the same files whoever has submitted it.
+        let separated = (is_separated && !isolation.is_full()).then_some(());
         let isolation = (isolation.limits(), isolation.is_full());
         Selection {
             always: [
@@ -104,6 +107,7 @@ impl Selection {
                 ("placement", Factor::new("it has other constraints", placement)),
                 ("avoided_nodes", Factor::new("it avoids other workers", avoided_nodes)),
                 ("architecture", Factor::new("it asks for another CPU architecture", architecture)),
+                ("separated", Factor::new("only one of them is separated from other tasks", separated)),
             ],
         }
     }

@@ -31,8 +31,8 @@ use crate::model::ids::{AttemptId, JobId};
 use crate::model::level::{
     ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, BUILD_LEVEL, DIRECTORY_LEVEL, ENTERING_LEVEL,
     FULL_ISOLATION_LEVEL, INPUTS_LEVEL, ITEM_LEVEL, LAB_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL,
-    NETWORK_LEVEL, OPTIONS_LEVEL, PIPELINE_LEVEL, PROJECT_LEVEL, SECRETS_LEVEL, SHARING_LEVEL, SHELL_LEVEL,
-    SITE_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, TRUST_LEVEL, USAGE_LEVEL,
+    NETWORK_LEVEL, OPTIONS_LEVEL, PIPELINE_LEVEL, PROJECT_LEVEL, SAFETY_LEVEL, SECRETS_LEVEL, SHARING_LEVEL,
+    SHELL_LEVEL, SITE_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, TRUST_LEVEL, USAGE_LEVEL,
     VERIFICATION_LEVEL, WATCH_LEVEL,
 };
 use crate::model::tagged::tagged_fields;
@@ -166,6 +166,9 @@ task_options! {
         run_as: RunAs = RunAs, since SITE_LEVEL;
         /// Gives the task the `~/.cache` that earlier tasks of its submitter have left on the worker.
         download_cache: Box<DownloadCache> = DownloadCache, since SHELL_LEVEL;
+        /// Keeps the task away from other attempts, from Grey's files and from the worker's account, at every isolation
+        /// level. Only servers set it.
+        separated: () = Separated, since SAFETY_LEVEL;
     }
     hints: {
         /// The task names its CPUs, so the thread pools of its programs get that size.
@@ -196,6 +199,8 @@ task_options! {
         inputs_in_place: () = InputsInPlace, since SHELL_LEVEL;
         /// An attempt that may have started is not repeated, unless it was preempted or its user has requeued it.
         at_most_once: () = AtMostOnce, since LAB_LEVEL;
+        /// The submitter within the tenant. Only servers set it.
+        person: Box<Digest> = Person, since SAFETY_LEVEL;
     }
     cluster: {
         /// Nodes and owners on which the task must not run, as ascending digests of parties. The re-executions of one

@@ -94,6 +94,8 @@ pub struct Needs<'a> {
     pub placement: Option<&'a Arc<PlacementRules>>,
     pub architecture: Option<Architecture>,
     pub isolation: Isolation,
+    /// Whether it is kept away from other attempts, from Grey's files and from the worker's account.
+    pub is_separated: bool,
     /// The number of members of its gang.
     pub gang: Option<u32>,
     /// A program may answer this signal by saving what it has so far, and then exit with 0.
@@ -168,6 +170,7 @@ pub struct JobFacts<'a> {
     pub cancellations: Option<&'a [Cancellation]>,
     pub partial_rerun: Option<PartialRerun>,
     pub grantor: Option<Digest>,
+    pub person: Option<Digest>,
 }
 
 /// The facts that the assignment of one attempt has, and the others of its group do not share.
@@ -245,6 +248,7 @@ impl TaskSpec {
                 (None, Some(limits)) => Isolation::Limits(limits),
                 (None, None) => Isolation::Unlimited,
             },
+            is_separated: options.separated.is_some(),
             gang: options.gang,
             warning: options.warning,
             reexecutions: options.reexecutions,
@@ -309,6 +313,7 @@ impl TaskSpec {
             cancellations: options.cancellations.as_deref(),
             partial_rerun: options.partial_rerun,
             grantor: options.grantor.as_deref().copied(),
+            person: options.person.as_deref().copied(),
         }
     }
 
@@ -415,6 +420,7 @@ impl Task<'_> {
             gpu_memory_bytes: needs.gpu.memory_bytes,
             limits: needs.isolation.limits(),
             full_isolation: flag(needs.isolation.is_full()),
+            separated: flag(needs.is_separated),
             gang: needs.gang,
             placement: needs.placement.cloned(),
             warning: needs.warning,
@@ -457,6 +463,7 @@ impl Task<'_> {
             cancellations: facts.cancellations.map(Arc::from),
             partial_rerun: facts.partial_rerun,
             grantor: facts.grantor.map(Box::new),
+            person: facts.person.map(Box::new),
 
             rendezvous: attempt.rendezvous.cloned(),
             gang_names: attempt.gang_names.map(Arc::from),

@@ -40,6 +40,7 @@ impl TaskSpec {
             resources: _,
             // A worker that has the ability for one of these takes any value.
             isolation: _,
+            is_separated: _,
             gang: _,
             warning: _,
             // These exclude no worker.

@@ -41,6 +41,7 @@ pub fn log_of_tour() -> Vec<Vec<u8>> {
     tour.run_as_a_person();
     tour.run_like_a_shell();
     tour.run_in_a_lab();
+    tour.run_for_a_stranger();
     tour.plan_retention();
     tour.run_build_actions();
     tour.run_on_gpus();
@@ -312,6 +313,16 @@ impl Tour {
         let by = Canceller { name: "ada".to_owned(), uid: Some(1_501) };
         self.accept(Command::CancelBy(CancelBy { cancel, by }));
         self.finish(attempt, Outcome::Cancelled);
+    }
+
+    fn run_for_a_stranger(&mut self) {
+        let spec = task(|options| {
+            options.separated = Some(());
+            options.person = Some(Digest([31; 32]).into());
+        });
+        self.submit(spec, 1);
+        let [attempt] = self.start()[..] else { panic!() };
+        self.finish(attempt, Outcome::Exited(0));
     }
 
     fn plan_retention(&mut self) {
