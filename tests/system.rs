@@ -16,6 +16,7 @@ mod package;
 mod proofs;
 mod registries;
 mod restart;
+mod separation;
 mod site;
 mod slurm;
 mod systemd;

@@ -18,6 +18,8 @@ x-environment: &environment
   GREY_OPERATOR: /founding
   GREY_FOUNDER: server1
   GREY_FOUNDING: /founding
+  # These containers may create no namespaces, so their workers cannot separate the tasks of different people.
+  GREY_TRUSTED_SUBMITTERS: "true"
 x-server: &server
   <<: *node
   entrypoint: ["sh", "-c", "grey-join server && exec grey server"]

@@ -20,7 +20,7 @@ fn cluster_tenant_and_task_can_demand_the_level() {
             serde_json::from_str::<ClusterStatus>(&status).unwrap().unisolated_tenants
         };
         assert_eq!(unisolated(), Some(2));
-        assert!(machine.text(&["cluster", "status"]).contains("grey cluster isolation full"));
+        assert!(machine.text(&["cluster", "status"]).contains("trusted_submitters"));
         machine.text(&["tenant", "isolation", "ada", "full"]);
         assert_eq!((user_of(&["run", "-t", "ada"]).as_str(), unisolated()), ("task\n", Some(1)));
         machine.text(&["cluster", "isolation", "full"]);

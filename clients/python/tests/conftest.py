@@ -32,6 +32,8 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     os.environ["XDG_CACHE_HOME"] = str(directory / "cache")
     # Some tests keep calls waiting by a label that the worker lacks.
     os.environ["GREY_QUEUE_UNPLACEABLE"] = "1"
+    # Tests share files with their tasks, and must pass without root or user namespaces.
+    os.environ["GREY_TRUSTED_SUBMITTERS"] = "1"
     yield directory
     run("down")
 

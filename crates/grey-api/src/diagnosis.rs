@@ -176,6 +176,7 @@ fn of_settings(status: &ClusterStatus) -> Checked {
         (Condition::BackupOld, status.backup.as_ref().and_then(|backup| backup.warning.clone())),
         (Condition::Overloaded, is_pressed.then(|| format!("the pressure level is `{}`", status.pressure))),
         (Condition::GuaranteesUnmet, status.guarantee_warning.clone()),
+        (Condition::IsolationUnavailable, status.isolation_warning.clone()),
         (Condition::QuotasUncapped, of_tenants(status.uncapped_tenants, "can use more than their quota")),
         (
             Condition::TenantsUnisolated,

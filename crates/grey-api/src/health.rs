@@ -215,9 +215,12 @@ conditions! {
     QuotasUncapped = "quotas_uncapped", "quotas", Notice, Cluster, None,
         "Tasks can use more than the quota of their tenant.",
         "`grey tenant show NAME` names the setting to change.";
+    IsolationUnavailable = "isolation_unavailable", "isolation", Warning, Cluster, Some(("GreyIsolationIsUnavailable", 600)),
+        "No worker enforces a minimum isolation level, so the tasks that need it wait.",
+        "`grey doctor` on a worker says why. `grey cluster isolation` and `grey tenant isolation` lower the level.";
     TenantsUnisolated = "tenants_unisolated", "tenants", Notice, Cluster, None,
         "Tasks may read the files of other tenants.",
-        "`grey cluster isolation full` separates them.";
+        "Remove `trusted_submitters` from the workers, and run `grey cluster upgrade` if a newer feature level is pending.";
     UpgradePending = "upgrade_pending", "version", Notice, Cluster, None,
         "All servers understand a newer feature level than the one in force.",
         "`grey cluster upgrade` puts it in force. After that, the servers cannot go back.";

@@ -47,6 +47,9 @@ pub fn examples() -> Vec<Vec<u8>> {
     let input =
         PlannedInput { source: PathBuf::from("/blobs/b"), path: PathBuf::from("in/a"), executable: true };
     let plan = Plan {
+        has_own_network: false,
+        own_files: Vec::new(),
+        separation: None,
         allotment: None,
         login: None,
         layers: Vec::new(),

@@ -85,6 +85,9 @@ pub(crate) fn probe(shim_client: &ShimClient, highest: SandboxLevel) -> Result<P
 /// A plan that only tries a fence.
 pub(crate) fn plan(fence: Fence, directory: &Path) -> Plan {
     Plan {
+        has_own_network: false,
+        own_files: Vec::new(),
+        separation: None,
         allotment: None,
         login: None,
         layers: Vec::new(),
@@ -178,8 +181,8 @@ fn describe(fence: Fence, highest: SandboxLevel, proc_error: Option<io::Error>, 
     notes.extend(
         [
             "Memory and CPU time are not limited below the level `limits`; a task that asks for less can take more.",
-            "Below the level `full`, every task has the network of this machine.",
-            "Below the level `full`, a task runs as the same user as Grey and can read and write whatever Grey can.",
+            "Below the level `full`, a task has the network of this machine, unless its tenant has a network rule.",
+            "Below the level `full`, an operator's task runs as the same user as Grey and can read and write whatever Grey can.",
             "Core dumps are off and set-user-id programs gain nothing; other resource limits are those that Grey runs under.",
             "Usage below the level `limits` is what the kernel accounts to reaped processes; a task that hides its children from it is undercounted.",
         ]

@@ -37,6 +37,7 @@ use crate::probe::{probe, without_earlier_probe};
 use crate::reads::{Inspector, ReadList};
 use crate::sandbox::network::spec::NetworkOptions;
 use crate::sandbox::prepare::Confiner;
+use crate::separation::SeparationOptions;
 use crate::shim_client::connection::Found;
 use crate::shim_client::pending_control::PendingControl;
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
@@ -75,6 +76,7 @@ pub struct ProcessOptions {
     pub default_limits: TaskLimits,
     /// The rules for tasks with the network `internet`.
     pub network: NetworkOptions,
+    pub separation: SeparationOptions,
     /// Attempts that would run below this level are refused.
     pub least_isolation: SandboxLevel,
     /// Whether tasks from the level `limits` on are kept to their own cores and devices.
@@ -185,17 +187,23 @@ impl ProcessExecutor {
         let going_on: Vec<AttemptId> = held.iter().map(|found| found.attempt).collect();
         work.sweep(&going_on)?;
         let probed = probe(&shim_client, highest)?;
-        let (trial, tried) =
-            (Trial { shim_client: &shim_client, fence: probed.fence, work: &work }, Tried::default());
+        let trial = Trial {
+            shim_client: &shim_client,
+            fence: probed.fence,
+            work: &work,
+            separation: &options.separation,
+        };
+        let tried = Tried::default();
+        let submitters = options.separation.submitters;
         let limits = groups.and_then(|groups| limits(&trial, groups, &held, &options));
         let confined: Vec<_> = held.iter().filter_map(|found| found.kept.confinement.as_ref()).collect();
         trial.complete(&tried, limits.as_ref().ok().map(Limits::groups), &confined);
         let mut notes = probed.notes;
-        notes.extend(findings(&limits, &tried).into_iter().map(|(Ok(note) | Err(note))| note));
+        notes.extend(findings(&limits, &tried, submitters).into_iter().map(|(Ok(note) | Err(note))| note));
         let capabilities = Capabilities {
             sandbox: probed.fence.level(),
             resources: options.resources,
-            abilities: abilities(&shim_client, &limits, &tried),
+            abilities: abilities(&shim_client, &limits, &tried, submitters),
             notes,
         };
         let found = held.into_iter().map(|found| (found.attempt, found)).collect();
@@ -241,7 +249,8 @@ impl ProcessExecutor {
 
     /// A sentence about each part of the isolation that does not work here, with the reason.
     pub fn shortcomings(&self) -> Vec<String> {
-        findings(&self.shared.limits, &self.shared.tried).into_iter().filter_map(Result::err).collect()
+        let Shared { limits, tried, options, .. } = &*self.shared;
+        findings(limits, tried, options.separation.submitters).into_iter().filter_map(Result::err).collect()
     }
 
     /// Kills all attempts, so that none is left to the next executor.
@@ -409,8 +418,8 @@ impl Executor for ProcessExecutor {
             Ok(false) => {}
             Ok(true) => {
                 tracing::info!("replaced the shim of an earlier version");
-                let Shared { shim_client, fence, work, limits, tried, .. } = &*self.shared;
-                let trial = Trial { shim_client, fence: *fence, work };
+                let Shared { shim_client, fence, work, limits, tried, options, .. } = &*self.shared;
+                let trial = Trial { shim_client, fence: *fence, work, separation: &options.separation };
                 trial.complete(tried, limits.as_ref().ok().map(Limits::groups), &[]);
                 (self.shared.sink)(ExecutorEvent::Abilities(self.shared.abilities()));
             }
@@ -500,7 +509,7 @@ impl State {
 
 impl Shared {
     fn abilities(&self) -> Abilities {
-        abilities(&self.shim_client, &self.limits, &self.tried)
+        abilities(&self.shim_client, &self.limits, &self.tried, self.options.separation.submitters)
     }
 
     /// The message for a task below the worker's least isolation. The worker cannot raise its level, because the task's
@@ -673,6 +682,7 @@ impl Shared {
             shortages: &self.shortages,
             limits: self.limits.as_ref().map_err(|_| "see `grey doctor`"),
             confiner: self.confiner(),
+            separator: self.tried.separator(self.options.separation.submitters),
             network: &self.options.network,
             sampler: &self.sampler,
             inspector: &self.inspector,

@@ -25,11 +25,13 @@ use crate::sandbox::network::spec::{Gateway, Network};
 use crate::sandbox::prepare::{Confiner, Sees, Unconfinable};
 use crate::sandbox::seccomp::{self, Sockets};
 use crate::sandbox::spec::Confinement;
+use crate::separation::separator::{Inseparable, Needed, Separator};
+use crate::separation::{SeparationOptions, Submitters};
 use crate::shim_client::ShimClient;
 use crate::user::{self, Identity, Login};
 
 const CAPS: Caps = Caps { cpu_millicores: None, memory_bytes: 64 * 1024 * 1024, processes: 8 };
-/// The user that stands in for a mapped one. It needs no account.
+/// The user that stands in for a mapped one, or for that of a tenant. It needs no account.
 const MAPPED_USER: u32 = 60_999;
 
 /// Why tasks cannot have the network `internet` here.
@@ -48,11 +50,25 @@ pub(crate) struct Tried {
     pub(crate) internet: OnceLock<Result<(), Unconnectable>>,
     pub(crate) images: OnceLock<Result<(), String>>,
     pub(crate) mapped_users: OnceLock<Result<(), String>>,
+    pub(crate) separation: OnceLock<Result<Separator, Inseparable>>,
+    /// The network rules `none` and `internet` below the level `full`.
+    pub(crate) closed_network: OnceLock<Result<(), String>>,
+    pub(crate) gateway_network: OnceLock<Result<(), String>>,
 }
 
 impl Tried {
     pub(crate) fn confiner(&self) -> Option<&Confiner> {
         self.full.get()?.as_ref().ok()
+    }
+
+    /// The separator for the tasks of these submitters, or why there is none. `Ok(None)` if they run without one.
+    pub(crate) fn separator(&self, submitters: Submitters) -> Result<Option<&Separator>, &Inseparable> {
+        let tried = self.separation.get().map_or(Err(&Inseparable::EarlierShim), Result::as_ref);
+        match submitters {
+            Submitters::Untrusted => tried.map(Some),
+            Submitters::TrustedIfNeeded => Ok(tried.ok()),
+            Submitters::Trusted => Ok(None),
+        }
     }
 }
 
@@ -65,6 +81,7 @@ pub(crate) struct Trial<'a> {
     pub(crate) shim_client: &'a ShimClient,
     pub(crate) fence: Fence,
     pub(crate) work: &'a WorkDirectory,
+    pub(crate) separation: &'a SeparationOptions,
 }
 
 impl Trial<'_> {
@@ -83,13 +100,48 @@ impl Trial<'_> {
         if self.shim_client.takes_full() {
             tried.full.get_or_init(|| self.full(groups, held));
         }
-        let Some(confiner) = tried.confiner() else { return };
-        if self.shim_client.takes_networks() {
-            tried.internet.get_or_init(|| self.internet(confiner));
+        if let Some(confiner) = tried.confiner() {
+            if self.shim_client.takes_networks() {
+                tried.internet.get_or_init(|| self.internet(confiner));
+            }
+            if self.shim_client.takes_images() {
+                tried.images.get_or_init(|| self.image(confiner).map_err(|why| why.detail));
+            }
         }
-        if self.shim_client.takes_images() {
-            tried.images.get_or_init(|| self.image(confiner).map_err(|why| why.detail));
+        if !self.shim_client.takes_separations() {
+            return;
         }
+        let Ok(separator) = tried.separation.get_or_init(|| self.separation()) else { return };
+        // A new network is slow, and the trial at the level `full` has taken the same steps.
+        let has_networks = matches!(tried.internet.get(), Some(Ok(())));
+        let with_network = |network| {
+            if has_networks {
+                return Ok(());
+            }
+            self.separated(separator, |plan| plan.set_own_network(network)).map_err(|why| why.detail)
+        };
+        tried.closed_network.get_or_init(|| with_network(None));
+        tried.gateway_network.get_or_init(|| with_network(Some(Network::Internet(Gateway::default()))));
+    }
+
+    fn separation(&self) -> Result<Separator, Inseparable> {
+        let mut hidden = self.separation.hidden.clone();
+        hidden.push(self.work.path().to_owned());
+        let separator = Separator::new(self.fence, hidden)?;
+        self.separated(&separator, |_| {}).map_err(|why| Inseparable::Refused(why.detail))?;
+        Ok(separator)
+    }
+
+    /// Runs a separated attempt, whose plan `adapt` prepares.
+    fn separated(&self, separator: &Separator, adapt: impl FnOnce(&mut Plan)) -> Result<(), Unconfinable> {
+        self.in_directory(|directory| {
+            let mut plan = plan(self.fence, directory);
+            adapt(&mut plan);
+            separator
+                .separate(Some(UnixUser::with_own_group(MAPPED_USER)), Needed::default(), &mut plan)
+                .map_err(failed(FullObstacle::NoPrivateRoot, "find the files to hide"))?;
+            self.run(&plan)
+        })
     }
 
     fn full(&self, groups: Option<&Groups>, held: &[&Confinement]) -> Result<Confiner, Unconfinable> {

@@ -9,3 +9,4 @@ pub use cluster::{
     run_server, run_worker,
 };
 pub use local::{LocalOptions, Ready, SOCKET_FILE, run_local};
+pub use startup::keep_from_tasks;

@@ -1,6 +1,10 @@
 //! Starts a node with all of its loops, whether it is a local cluster or one server of several, and waits for its end.
 
+mod private_paths;
 pub(crate) mod signals;
+
+pub use private_paths::keep_from_tasks;
+pub(crate) use private_paths::keep_server_from_tasks;
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;

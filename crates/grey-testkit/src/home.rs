@@ -90,6 +90,8 @@ impl Home {
             .current_dir(self.directory.path())
             .env("GREY_DATA", &self.data)
             .env("NO_COLOR", "1")
+            // Tests share files with their tasks, and must pass without root or user namespaces.
+            .env("GREY_TRUSTED_SUBMITTERS", "1")
             .envs(self.queues_unplaceable.then_some(("GREY_QUEUE_UNPLACEABLE", "1")))
             .env_remove("GREY_ADDR")
             .env_remove("GREY_TOKEN")

@@ -53,6 +53,7 @@ impl Inspection {
             resources: worker.map_or(machine, |worker| worker.allotment.of(machine)),
             default_limits: TaskLimits::default(),
             network: NetworkOptions::default(),
+            separation: worker.map(crate::start::separation_options).unwrap_or_default(),
             least_isolation,
             download_cache_bytes: 0,
         };

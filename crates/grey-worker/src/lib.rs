@@ -31,5 +31,8 @@ pub use leader_link::{Here, follow_renewal_calls, link_to_leader};
 pub use local_logs::LocalLogs;
 pub use local_server::LocalServer;
 pub use server_list::find_servers;
-pub use start::{DOWNLOAD_CACHE_PART, Executors, WorkerKind, WorkerOptions, process_options, start_worker};
+pub use start::{
+    DOWNLOAD_CACHE_PART, Executors, WorkerKind, WorkerOptions, process_options, separation_options,
+    start_worker,
+};
 pub use trouble_reports::report_troubles;

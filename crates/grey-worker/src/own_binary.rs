@@ -20,8 +20,8 @@ pub(crate) fn provide(execution: &mut Execution) -> Result<(), GatherError> {
     if execution.spec.options.full_isolation.is_some() {
         let source = core::mem::replace(&mut path, PLACE.to_owned());
         execution.surroundings.files.push(ShownFile { source: source.into(), place: PLACE.into() });
-    } else if execution.spec.options.run_as.is_some() {
-        // It may lie in a directory that is closed to the user, such as root's home.
+    } else if execution.spec.options.run_as.is_some() || execution.spec.options.separated.is_some() {
+        // It may lie in a directory that the task cannot see, such as the worker's home.
         execution.surroundings.files.push(ShownFile { source: (&path).into(), place: (&path).into() });
     }
     let spec = Arc::make_mut(&mut execution.spec);

@@ -9,12 +9,13 @@ use std::thread::JoinHandle;
 use grey_agent::{Agent, AgentOptions, EventSink, Executor, WorkerLeaseOptions};
 use grey_core::{FromWorker, SandboxLevel, Signer, TaskLimits};
 use grey_exec::{
-    NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, machine_resources, raise_descriptors,
+    NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, SeparationOptions, Submitters,
+    machine_resources, raise_descriptors,
 };
 use grey_node::attempts::items::ItemLists;
 use grey_node::attempts::messages::WorkerMessage;
 use grey_node::blobs::Blobs;
-use grey_node::config::MountConfig;
+use grey_node::config::{MountConfig, WorkerConfig};
 use grey_node::error::NodeError;
 use grey_node::random::random;
 use grey_node::spawn::{spawn, spawn_task};
@@ -55,10 +56,19 @@ pub fn process_options(data_dir: &Path, launcher: PathBuf) -> Result<ProcessOpti
         resources: machine_resources(data_dir)?,
         default_limits: TaskLimits::default(),
         network: NetworkOptions::default(),
+        separation: SeparationOptions { hidden: vec![data_dir.to_owned()], ..SeparationOptions::default() },
         least_isolation: SandboxLevel::None,
         confines: false,
         download_cache_bytes: grey_store::total_bytes(data_dir)? / DOWNLOAD_CACHE_PART,
     })
+}
+
+/// The settings for separated tasks in the configuration of a worker.
+pub fn separation_options(config: &WorkerConfig) -> SeparationOptions {
+    let mut hidden = config.hidden.clone();
+    hidden.push(config.data_dir.clone());
+    let submitters = if config.trusts_submitters { Submitters::Trusted } else { Submitters::Untrusted };
+    SeparationOptions { submitters, hidden }
 }
 
 /// The executors of a worker, and the way to its thread.

@@ -1,5 +1,5 @@
 # Each pod is a new worker. Before it exits, it drains and leaves the cluster.
-# These workers have no privileges, and so cannot keep tenants apart. The component `isolation` changes that.
+# These workers have no privileges, so they run only the tasks of operators. The component `isolation` changes that.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

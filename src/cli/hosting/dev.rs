@@ -9,6 +9,7 @@ use grey_client::Reporter;
 use grey_client::connection::session::Target;
 use grey_client::error::Error;
 use grey_client::system::{block_on, is_locked};
+use grey_exec::Submitters;
 use grey_hosting::{LocalOptions, Ready, run_local};
 use grey_node::config::metrics_listen;
 use grey_node::error::NodeError;
@@ -72,6 +73,7 @@ pub fn dev(arguments: &DevArguments, target: &Target, output: &Output) -> Result
         queues_unplaceable: arguments.worker.queue_unplaceable,
         mounts: arguments.worker.mounts(&data_dir)?,
         network_allow: arguments.worker.network_allow(),
+        submitters: arguments.worker.submitters(Submitters::TrustedIfNeeded),
         cdi_dirs: arguments.worker.cdi_dirs(),
         retention: arguments.retention.retention(),
         given_retention: arguments.retention.given(),

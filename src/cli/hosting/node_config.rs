@@ -328,6 +328,9 @@ pub struct WorkerArguments {
     /// Let a task at the isolation level `limits` see only its own cores and GPUs
     #[arg(long, env = "GREY_CONFINE", value_parser = clap::builder::BoolishValueParser::new(), help_heading = "Resources for tasks")]
     confine: bool,
+    /// Trust all submitters: their tasks are not separated, and can read and write whatever the worker can
+    #[arg(long, env = "GREY_TRUSTED_SUBMITTERS", value_parser = clap::builder::BoolishValueParser::new(), help_heading = "Resources for tasks")]
+    trusted_submitters: bool,
     /// Maximum CPU cores for tasks [default: all of the machine's or the container's]
     #[arg(long, env = "GREY_WORKER_CPUS", value_name = "COUNT", help_heading = "Resources for tasks")]
     cpus: Option<u32>,
@@ -403,7 +406,12 @@ impl NodeArguments {
     /// Reads the file, and overrides it with the arguments common to servers and workers.
     fn configuration(&self, kind: NodeKind, data_dir: Option<&Path>) -> Result<Configuration, Error> {
         let mut configuration = match &self.config {
-            Some(path) => Configuration::read(path).map_err(|error| wrong(path.display(), &error))?,
+            Some(path) => {
+                let read = Configuration::read(path).map_err(|error| wrong(path.display(), &error))?;
+                // It may hold a join token, or the keys of a bucket.
+                grey_hosting::keep_from_tasks(path);
+                read
+            }
             None => Configuration::default(),
         };
         let table = kind.name();
@@ -578,6 +586,9 @@ impl WorkerArguments {
         }
         if self.confine {
             configuration.set(&["worker", "confine"], true);
+        }
+        if self.trusted_submitters {
+            configuration.set(&["worker", "trusted_submitters"], true);
         }
         if self.ephemeral {
             configuration.set(&["worker", "ephemeral"], true);

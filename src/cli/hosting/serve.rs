@@ -9,6 +9,7 @@ use grey_client::error::{ANSWER_IS_NO, Error, REFUSED};
 use grey_client::system::create_private_directory;
 use grey_client::units;
 use grey_exec::AddressRange;
+use grey_exec::Submitters;
 use grey_hosting::{LocalOptions, Ready, run_local, run_server, run_worker};
 use grey_node::config::Retained;
 use grey_node::config::{
@@ -122,11 +123,19 @@ pub struct WorkerArguments {
     /// Queue tasks that the worker cannot run without a warning, also for commands that wait for them
     #[arg(long, env = "GREY_QUEUE_UNPLACEABLE", value_parser = clap::builder::FalseyValueParser::new(), help_heading = "Resources for tasks")]
     pub queue_unplaceable: bool,
+    /// Trust all submitters: the tasks of tokens are not separated, and can read and write whatever you can
+    #[arg(long, env = "GREY_TRUSTED_SUBMITTERS", value_parser = clap::builder::BoolishValueParser::new(), help_heading = "Resources for tasks")]
+    trusted_submitters: bool,
 }
 
 impl WorkerArguments {
     pub fn labels(&self) -> BTreeMap<String, String> {
         self.labels.iter().cloned().collect()
+    }
+
+    /// The trust in submitters, which is `otherwise` without the flag.
+    pub fn submitters(&self, otherwise: Submitters) -> Submitters {
+        if self.trusted_submitters { Submitters::Trusted } else { otherwise }
     }
 
     pub fn network_allow(&self) -> Vec<AddressRange> {
@@ -357,6 +366,7 @@ pub fn local(arguments: &LocalArguments, data_dir: PathBuf) -> u8 {
         queues_unplaceable: arguments.worker.queue_unplaceable,
         mounts,
         network_allow: arguments.worker.network_allow(),
+        submitters: arguments.worker.submitters(Submitters::Untrusted),
         cdi_dirs: arguments.worker.cdi_dirs(),
         retention: arguments.retention.retention(),
         given_retention: arguments.retention.given(),

@@ -21,6 +21,7 @@ impl State {
             Some(capped) => *spec = capped,
             None => spec.demand(least),
         }
+        self.apply_network_rule(tenant, spec);
     }
 
     /// Whether a tenant's idempotency key is stored. A submission with such a key creates no new job.

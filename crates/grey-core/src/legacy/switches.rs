@@ -118,4 +118,8 @@ old_rules! {
     keeps_certificates_in_state: below 36;
     /// An attempt uses a retry if it is lost while it fetches its inputs, or if its result says that it was returned.
     blames_transfers: below 36;
+    /// A network rule binds only tasks at the isolation level `full`.
+    ignores_network_rules_below_full: below crate::SAFETY_LEVEL;
+    /// No run of a schedule is separated.
+    trusts_all_schedules: below crate::SAFETY_LEVEL;
 }

@@ -267,11 +267,16 @@ impl Transaction<'_> {
         }
         progress.unfinished.retain(|job| self.rows.jobs.contains(job));
         let mut run = schedule.definition.run(&key.1, due_ms, wall_ms)?;
+        let is_trusted = self.rows.base.is_decided_or_of_operator(&run);
+        let author_user = run.run_as().cloned();
         if !submitter.is_empty() {
             run.submitter = submitter;
         }
         if due.is_none() {
             run.set_run_as(added.run_as.as_ref());
+        }
+        if !self.old_rules().trusts_all_schedules() {
+            run.decide_separation(is_trusted, author_user.as_ref());
         }
         let waits = due.is_some_and(|due| due.waits);
         if let Some(job) = progress.unfinished.last().copied()

@@ -11,6 +11,7 @@ mod network;
 mod owners;
 mod people;
 mod rows;
+mod separation;
 mod unproved;
 mod users;
 

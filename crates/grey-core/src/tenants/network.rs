@@ -55,10 +55,33 @@ impl State {
 
     /// The widest network of the tasks that a tenant submits now. Its own setting replaces that of the cluster.
     pub fn widest_network(&self, tenant: TenantId) -> TaskNetwork {
-        self.network_setting(Some(tenant)).or_else(|| self.network_setting(None)).unwrap_or(USUAL)
+        self.network_rule(tenant).unwrap_or(USUAL)
     }
 
-    /// Refuses tasks at the isolation level `full` with a network that their tenant may not use.
+    fn network_rule(&self, tenant: TenantId) -> Option<TaskNetwork> {
+        self.network_setting(Some(tenant)).or_else(|| self.network_setting(None))
+    }
+
+    /// The network of a tenant's tasks below the isolation level `full`. Without a rule, they have their worker's.
+    fn network_below_full(&self, tenant: TenantId) -> TaskNetwork {
+        if self.old_rules().ignores_network_rules_below_full() {
+            return TaskNetwork::Host;
+        }
+        self.network_rule(tenant).unwrap_or(TaskNetwork::Host)
+    }
+
+    /// Holds a task below the level `full` to the network rule of its tenant. A rerun may bring an earlier rule along.
+    pub(crate) fn apply_network_rule(&self, tenant: TenantId, spec: &mut TaskSpec) {
+        let is_ruled = spec.executor == ExecutorKind::Process && spec.options.full_isolation.is_none();
+        let rule = if is_ruled { self.network_below_full(tenant) } else { TaskNetwork::Host };
+        // Writing to shared options would copy them.
+        if spec.needs().network_rule != rule {
+            spec.options.closed_network = (rule == TaskNetwork::None).then_some(());
+            spec.options.gateway_network = (rule == TaskNetwork::Internet).then_some(());
+        }
+    }
+
+    /// Refuses tasks with a network that their tenant may not use.
     pub(crate) fn check_networks(&self, body: &Submit) -> Result<(), Rejection> {
         let (widest, least) = (self.widest_network(body.tenant), self.least_isolation(body.tenant));
         let is_full = |spec: &TaskSpec| {
@@ -72,11 +95,17 @@ impl State {
             let field = format!("tasks[{number}].network");
             return Err(Rejection::OutOfBounds { field, problem: problem.to_owned(), limit: 0 });
         }
-        let is_refused = |spec: &TaskSpec| is_full(spec) && spec.network() > widest;
+        let below_full = self.network_below_full(body.tenant);
+        // The members of a gang reach each other only on the network of their workers.
+        let needed = |spec: &TaskSpec| if spec.members() > 1 { TaskNetwork::Host } else { spec.network() };
+        let is_refused = |spec: &TaskSpec| match is_full(spec) {
+            true => spec.network() > widest,
+            false => spec.executor == ExecutorKind::Process && needed(spec) > below_full,
+        };
         let Some(number) = body.groups.iter().position(|group| is_refused(&group.spec)) else {
             return Ok(());
         };
-        let network = body.groups.get(number).map_or(TaskNetwork::None, |group| group.spec.network()).name();
+        let network = body.groups.get(number).map_or(TaskNetwork::None, |group| needed(&group.spec)).name();
         let tenant = self.tenants.get(&body.tenant).map_or_else(String::new, |row| row.name.to_string());
         let problem = format!(
             "is `{network}`, and the widest network of the tenant is `{}`; an operator can allow it: `grey tenant network {tenant} {network}`",

@@ -236,7 +236,8 @@ impl Transaction<'_> {
             options.saved_state = self.saved_state(task, group).and_then(|state| state.began_with);
             options.shared_card = self.rows.shared_cards.get(&worker).and_then(|cards| cards.card_of(task));
         }
-        if spec.options.full_isolation.is_some() && abilities.has(Ability::User) {
+        let has_tenant_user = spec.options.full_isolation.is_some() || spec.options.separated.is_some();
+        if has_tenant_user && abilities.has(Ability::User) {
             let user = self.job_and_tenant(group).ok().and_then(|(_, tenant)| self.rows.base.user_of(tenant));
             Arc::make_mut(&mut spec).options.user = user;
         }

@@ -35,6 +35,7 @@ mod resource_quota;
 mod rows;
 mod schedules;
 mod secrets;
+mod separation;
 mod sharing;
 mod simulation;
 mod spare;

@@ -39,6 +39,8 @@ const OPTIONS: TaskOptions = TaskOptions {
     architecture: None,
     run_as: None,
     separated: None,
+    closed_network: None,
+    gateway_network: None,
     person: None,
     download_cache: None,
     input_times: None,

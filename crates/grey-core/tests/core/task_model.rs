@@ -139,6 +139,9 @@ fn cases() -> Vec<Case> {
         reexecutions = Some(1) => Miss, Keeps;
         avoided_nodes = Some(vec![digest]) => Miss, Drops;
         separated = set => Miss, Keeps;
+        // The state then replaces them by the present rule of the tenant.
+        closed_network = set => Miss, Keeps;
+        gateway_network = set => Miss, Keeps;
         // Policy. The last 3 decide whether the key is looked up.
         non_preemptible = set => Hit, Keeps;
         preempts = set => Hit, Keeps;
@@ -280,6 +283,8 @@ fn selection_differs_from_the_released_one_only_where_that_lacked_a_field() {
         "warning",
         "avoided_nodes",
         "separated",
+        "closed_network",
+        "gateway_network",
     ];
     assert_eq!(fields, corrected);
 }

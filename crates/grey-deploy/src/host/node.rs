@@ -76,6 +76,10 @@ impl<'a> Node<'a> {
         own.insert("data_dir".to_owned(), text(self.data.clone()));
         if self.role == Role::Worker {
             own.extend(joining);
+            // The server's files lie there, and have the same owner.
+            let hidden = own.entry("hide").or_insert_with(|| Value::Array(Vec::new())).as_array_mut();
+            let hidden = hidden.ok_or_else(|| HostError::Config("`hide` must be a list".to_owned()))?;
+            hidden.push(self.site.directory.clone().into());
             table(own, "devices")?.entry("gpu").or_insert("auto".into());
         } else {
             let any = if spec.endpoint.starts_with('[') { "[::]" } else { "0.0.0.0" };

@@ -11,6 +11,7 @@ pub(crate) mod limits;
 mod outcome;
 mod output_files;
 mod prepare;
+mod separation;
 pub(crate) mod shortage;
 mod start_fault;
 mod user;
@@ -47,6 +48,7 @@ use crate::protocol::record::{self, Kept};
 use crate::reads::Inspector;
 use crate::sandbox::network::spec::NetworkOptions;
 use crate::sandbox::prepare::{Confined, Confiner};
+use crate::separation::separator::{Inseparable, Separator};
 use crate::shim_client::connection::{Found, Outgoing};
 use crate::shim_client::mailbox::{Ending, Mailbox};
 use crate::shim_client::pending_control::{NotAsked, PendingControl};
@@ -114,6 +116,8 @@ pub(crate) struct Ground<'a> {
     pub(crate) limits: Result<&'a Limits, &'a str>,
     /// The surroundings of the level `full`; `None` if they cannot be made.
     pub(crate) confiner: Option<&'a Confiner>,
+    /// The separator, or why there is none. `Ok(None)` if the worker trusts its submitters.
+    pub(crate) separator: Result<Option<&'a Separator>, &'a Inseparable>,
     pub(crate) network: &'a NetworkOptions,
     pub(crate) sampler: &'a Sampler,
     pub(crate) inputs: &'a Inputs,
@@ -191,9 +195,15 @@ fn start_and_run(
     let no_home = |error| NotStarted::failed("the task's home cannot be prepared", error);
     let is_full = execution.spec.options.full_isolation.is_some();
     let mapped = account.as_ref().map(|account| account.identity.user);
-    let user = mapped.or(execution.spec.attempt_facts().user.filter(|_| is_full));
+    let separator = separation::separator(ground, execution)?;
+    let has_tenant_user = is_full || separator.is_some();
+    let user = mapped.or(execution.spec.attempt_facts().user.filter(|_| has_tenant_user));
     let shown = cache.as_ref().map(|cache| cache.open(user, is_full)).transpose().map_err(no_home)?;
     account.iter().try_for_each(|account| user::log_in(account, execution, shown.as_ref(), &mut plan))?;
+    separation::follow_network_rule(ground, execution, &mut plan);
+    if let Some(separator) = separator {
+        separation::separate(separator, execution, shown.as_ref(), &mut plan)?;
+    }
     let capped = isolation::cap(ground, execution, &mut plan)?;
     let confined = isolation::confine(
         ground,

@@ -186,8 +186,9 @@ impl Running<'_> {
         let program = self.execution.spec.command.first().map_or("", String::as_str);
         let (work, trees) = (self.directory.path.join(WORK), &self.execution.surroundings.trees[..]);
         let explain = |sees_machine| start_fault::explain(&work, (trees, sees_machine), program, why, error);
-        // Other programs are looked at only among the task's own files.
-        let is_on_machine = self.level < SandboxLevel::Full && program.starts_with('/');
+        // Other programs are looked at only among the task's own files. The worker sees more than a separated task.
+        let is_separated = matches!(super::separation::separator(self.ground, self.execution), Ok(Some(_)));
+        let is_on_machine = self.level < SandboxLevel::Full && !is_separated && program.starts_with('/');
         let user = self.execution.spec.options.run_as.as_ref().filter(|_| is_on_machine);
         let explained = self.ground.accounts.with_rights_of(user, || explain(is_on_machine));
         let mut message = explained.unwrap_or_else(|_| explain(false));

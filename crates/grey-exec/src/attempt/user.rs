@@ -1,9 +1,7 @@
 //! The part of a plan that only the tasks of mapped users have.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use grey_agent::{Execution, SharedDirectory};
@@ -12,7 +10,7 @@ use grey_core::Outcome;
 use super::{Ground, NotStarted};
 use crate::protocol::plan::Plan;
 use crate::user::database::{Account, AccountError};
-use crate::user::{Login, obstacle};
+use crate::user::{Login, closed_above, obstacle};
 
 /// The account that a task runs as, if it names one.
 pub(super) fn account(
@@ -47,12 +45,9 @@ pub(super) fn log_in(
     cache: Option<&SharedDirectory>,
     plan: &mut Plan,
 ) -> Result<(), NotStarted> {
-    for (start, value) in [("USER=", &account.name), ("LOGNAME=", &account.name), ("SHELL=", &account.shell)]
-    {
-        if !plan.environment.iter().any(|variable| variable.starts_with(start.as_bytes())) {
-            plan.environment.push(format!("{start}{value}").into_bytes());
-        }
-    }
+    plan.set_default_variable("USER", &account.name);
+    plan.set_default_variable("LOGNAME", &account.name);
+    plan.set_default_variable("SHELL", &account.shell);
     let default_home = [b"HOME=", plan.directory.as_os_str().as_bytes()].concat();
     let has_default_home = plan.environment.iter().any(|variable| variable.starts_with(&default_home));
     let home = (has_default_home && account.home.is_absolute()).then(|| account.home.clone());
@@ -75,12 +70,4 @@ pub(super) fn log_in(
     }
     plan.login = Some(login);
     Ok(())
-}
-
-/// The first directory on the way to a path that this thread cannot enter.
-fn closed_above(path: &Path) -> Option<PathBuf> {
-    let is_closed = |above: &&Path| {
-        above.join(".").metadata().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
-    };
-    path.ancestors().skip(1).take_while(is_closed).last().map(Path::to_owned)
 }

@@ -1,4 +1,5 @@
-//! The steps of a guard that only an attempt at the isolation level `full`, or one of a mapped user, needs.
+//! The steps of a guard that only an attempt at the isolation level `full` needs, or one that is separated, has a
+//! network rule or runs as a mapped user.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -65,6 +66,18 @@ pub(crate) fn take_stdin(plan: &Plan, directory: &Path) -> Result<File, Failure>
     opened.map_err(Failure::at(Stage::Stdin))
 }
 
+/// Enters the network of an attempt below the level `full`, if it has one. Returns the gateway.
+pub(crate) fn enter_own_network(
+    thread: &SingleThread,
+    plan: &Plan,
+    cgroups: &CgroupHandles,
+) -> Result<Option<Started>, Failure> {
+    if !plan.has_own_network {
+        return Ok(None);
+    }
+    namespace::enter(thread, plan, cgroups).map_err(at(Stage::Fence, NETWORK_REFUSED))
+}
+
 /// Enters the attempt's root file system. Returns standard input, and the gateway.
 pub(crate) fn enter(
     thread: &SingleThread,
@@ -72,7 +85,7 @@ pub(crate) fn enter(
     confinement: &Confinement,
     cgroups: &CgroupHandles,
 ) -> Result<(File, Option<Started>), Failure> {
-    let entered = namespace::enter(thread, confinement, plan.network.as_ref(), cgroups);
+    let entered = namespace::enter(thread, plan, cgroups);
     let gateway = entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
     let groups = control_groups::views(plan.resource_caps.iter().flat_map(|caps| &caps.cgroup_files));
     enter_root(thread, plan, confinement, &groups).map_err(at(Stage::Fence, ROOT_REFUSED))?;

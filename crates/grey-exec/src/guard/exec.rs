@@ -70,7 +70,7 @@ pub(crate) struct Programs<'a> {
 
 impl<'a> Programs<'a> {
     pub(crate) fn new(thread: &'a SingleThread, plan: &'a Plan, opened: &'a Opened) -> Programs<'a> {
-        Programs { thread, plan, opened, running: Vec::new(), has_terminals: false }
+        Programs { thread, plan, opened, running: Vec::new(), has_terminals: plan.separation.is_some() }
     }
 
     /// The sockets that are closed from outside when a program has to end.
@@ -136,7 +136,9 @@ impl<'a> Programs<'a> {
         }
         let is_terminal = has_terminal != HasTerminal::No;
         let mut terminal = None;
-        if has_terminal == HasTerminal::MayBeReplaced && plan.confinement.is_some() {
+        if has_terminal == HasTerminal::MayBeReplaced
+            && (plan.confinement.is_some() || plan.separation.is_some())
+        {
             let [given, ..] = &streams;
             // Without one, the program has the given terminal, which has no name in the attempt.
             if let Ok((ours, theirs)) = terminal::make(given, &mut self.has_terminals) {
@@ -182,7 +184,10 @@ impl<'a> Programs<'a> {
             environment.retain(|variable| !variable.starts_with(b"TERM="));
             environment.push([b"TERM=", kind.as_slice()].concat());
         }
-        Ok((Plan { command, environment, inputs: Vec::new(), ..self.plan.clone() }, has_terminal))
+        Ok((
+            Plan { command, environment, inputs: Vec::new(), is_watched: false, ..self.plan.clone() },
+            has_terminal,
+        ))
     }
 
     /// Reports the end of a program, if the process is one.

@@ -6,10 +6,12 @@ pub(crate) mod enter_sandbox;
 mod exec;
 mod inspect;
 pub(crate) mod lease;
+mod own_files;
 mod passage;
 mod process_ids;
 pub(crate) mod program;
 pub(crate) mod secret_files;
+mod separate;
 pub(crate) mod stand_in;
 mod supervise;
 mod task_channel;
@@ -165,15 +167,19 @@ fn guard(
     }
     let paths = plan.resource_caps.as_ref().map_or(&[][..], |resource_caps| &resource_caps.cgroup_files);
     let cgroups = CgroupHandles::open(paths).map_err(Failure::at(Stage::Process))?;
-    if plan.confinement.is_some() || plan.login.is_some() {
+    if plan.gives_up_rights() {
         enter_sandbox::give_files(&plan, [&stdout, &stderr], |source, target| copy(channel, source, target))?;
     }
     let (mut stdin, gateway) = match &plan.confinement {
-        None if plan.login.is_some() => {
-            raise_fence(thread, fence, &plan).map_err(Failure::at(Stage::Fence))?;
-            (enter_sandbox::take_stdin(&plan, &plan.directory)?, None)
+        None if plan.gives_up_rights() => {
+            let gateway = enter_sandbox::enter_own_network(thread, &plan, &cgroups)?;
+            let refused =
+                |error| Failure { stage: Stage::Fence, error, position: enter_sandbox::ROOT_REFUSED };
+            raise_fence(thread, fence, &plan).map_err(refused)?;
+            (enter_sandbox::take_stdin(&plan, &plan.directory)?, gateway)
         }
         None => {
+            let gateway = enter_sandbox::enter_own_network(thread, &plan, &cgroups)?;
             let stdin = open_stdin(&plan).map_err(Failure::at(Stage::Stdin))?;
             let refused = raise_fence(thread, fence, &plan).map_err(Failure::at(Stage::Fence))?;
             if plan.probe {
@@ -181,7 +187,7 @@ fn guard(
                 send(channel, Report::Probed(refused.map_or(0, Errno::raw_os_error)));
                 return Ok(());
             }
-            (stdin, None)
+            (stdin, gateway)
         }
         Some(confinement) => enter_sandbox::enter(thread, &plan, confinement, &cgroups)?,
     };
@@ -314,7 +320,16 @@ fn raise_fence(thread: &SingleThread, fence: Fence, plan: &Plan) -> io::Result<O
     plan.layers.iter().try_for_each(|layer| crate::environment::protect(layer))?;
     plan.allotment.iter().try_for_each(|own| allotment::hide(&own.hidden_nodes))?;
     plan.login.iter().try_for_each(passage::open)?;
+    if let Some(separation) = &plan.separation {
+        separate::enter(thread, &plan.directory, separation)?;
+    }
+    own_files::place(&plan.own_files)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    let mounted = rustix::mount::mount("proc", "/proc", "proc", flags, None);
+    // The worker's `/proc` would show a separated task the commands and the files of all others.
+    if plan.separation.is_some() || !plan.own_files.is_empty() {
+        mounted?;
+    }
     // A container may forbid it. The task then sees the worker's `/proc`, and its processes are still killed together.
-    Ok(rustix::mount::mount("proc", "/proc", "proc", flags, None).err())
+    Ok(mounted.err())
 }

@@ -45,13 +45,14 @@ pub(super) fn start(
     answer: &OwnedFd,
     tracer: Option<&Tracer>,
 ) -> io::Result<Pid> {
-    if plan.fence != Fence::Subreaper && plan.login.is_none() {
+    if plan.fence != Fence::Subreaper && plan.login.is_none() && plan.separation.is_none() {
         return opened
             .cgroups
             .run_until_exec(thread, |is_inside| run(thread, plan, opened, is_inside, answer, tracer));
     }
     // Without a namespace, only the guard can end the attempt, so it must not block while the program is loaded. A mapped
-    // user can stop or kill the process from outside at any step, so it must not work in the guard's memory.
+    // user can stop or kill the process from outside at any step, so it must not work in the guard's memory. The same
+    // holds for the other processes of a separated task.
     match system::fork(thread)? {
         Forked::Child => run(thread, plan, opened, false, answer, tracer),
         Forked::Parent(pid) => Ok(pid),
@@ -153,7 +154,7 @@ pub(super) fn prepare(
         let taken = rustix::process::ioctl_tiocsctty(&opened.stdin).map_err(io::Error::from);
         taken.map_err(failed(Stage::Process))?;
     }
-    if plan.confinement.is_some() || plan.login.is_some() {
+    if plan.gives_up_rights() {
         // The guard has directories of the machine open. Paths of the task could lead there through `/proc/self/fd`.
         system::close_all_but(thread, kept).map_err(failed(Stage::Process))?;
     }
@@ -165,6 +166,8 @@ pub(super) fn prepare(
         confined.map_err(failed(Stage::Fence))?;
     } else if let Some(login) = &plan.login {
         privileges::become_user(&login.identity).map_err(failed(Stage::Fence))?;
+    } else if plan.separation.is_some() {
+        privileges::become_separated(plan.identity(), plan.is_watched).map_err(failed(Stage::Fence))?;
     }
     // The task or its image chooses this path, so only the task's own rights may follow it.
     std::env::set_current_dir(plan.start()).map_err(failed(Stage::WorkDirectory))?;
@@ -222,7 +225,7 @@ fn become_program(plan: &Plan, variables: &[Vec<u8>]) -> StartError {
             Errno::ACCESS
                 if candidate != *program
                     && !Path::new(OsStr::from_bytes(&candidate)).exists()
-                    && plan.login.is_some() => {}
+                    && plan.identity().is_some() => {}
             // As in a shell, a file that may not be executed does not hide a later one that may.
             Errno::ACCESS => worst = StartError::NotStarted(NotStarted::NotExecutable, error),
             _ => return StartError::NotStarted(NotStarted::NotExecutable, error),

@@ -44,7 +44,7 @@ pub(crate) fn supervise(
     let signals = system::child_signals().map_err(process())?;
     let tracer = plan
         .is_watched
-        .then(|| Tracer::start(thread, &plan.directory, &plan.layers, plan.login.as_ref()))
+        .then(|| Tracer::start(thread, &plan.directory, &plan.given_paths(), plan.login.as_ref()))
         .transpose()
         .map_err(process())?;
     let (verdict, answer) =

@@ -1,4 +1,4 @@
-//! Terminals of an attempt with a private root file system, for programs that users start in it.
+//! Terminals of an attempt that is separated or has a private root file system, for programs that users start in it.
 //!
 //! The terminals of the machine have no name in the attempt, so `tty` and programs that open their terminal by its name
 //! would fail.
@@ -20,13 +20,18 @@ const MAKER: &str = "/dev/pts/ptmx";
 /// The most terminals of an attempt. All attempts of a machine share the kernel's 3,072.
 const MAX_TERMINALS: &str = "32";
 
+/// Replaces the machine's terminals by those of the attempt.
+pub(super) fn mount_own() -> io::Result<()> {
+    let options = [("ptmxmode", "0666"), ("mode", "0620"), ("max", MAX_TERMINALS)];
+    let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NOEXEC;
+    attach(&new_mount(c"devpts", &options, attributes)?, CWD, Path::new(TERMINALS))
+}
+
 /// Makes a terminal with the size of `given`. Returns the end of the user, which does not block, and those of the
 /// program. `is_mounted` says whether this process has mounted the attempt's terminals already.
 pub(crate) fn make(given: &OwnedFd, is_mounted: &mut bool) -> io::Result<(OwnedFd, [OwnedFd; 3])> {
     if !*is_mounted {
-        let options = [("ptmxmode", "0666"), ("mode", "0620"), ("max", MAX_TERMINALS)];
-        let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NOEXEC;
-        attach(&new_mount(c"devpts", &options, attributes)?, CWD, Path::new(TERMINALS))?;
+        mount_own()?;
         *is_mounted = true;
     }
     let flags = OFlags::NOCTTY.bits().cast_signed();

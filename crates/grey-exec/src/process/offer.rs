@@ -6,12 +6,31 @@ use rustix::thread::CapabilitySet;
 use crate::attempt::limits::Limits;
 use crate::cgroup::Unenforceable;
 use crate::os::restrictions::{Restrictions, own_capabilities};
+use crate::separation::Submitters;
 use crate::shim_client::ShimClient;
 use crate::trial::Tried;
 
 /// A sentence about each part of the isolation: `Ok` if it works, and otherwise the reason.
-pub(super) fn findings(limits: &Result<Limits, Unenforceable>, tried: &Tried) -> Vec<Result<String, String>> {
+pub(super) fn findings(
+    limits: &Result<Limits, Unenforceable>,
+    tried: &Tried,
+    submitters: Submitters,
+) -> Vec<Result<String, String>> {
     let mut findings = Vec::new();
+    findings.push(match tried.separator(submitters) {
+        Ok(Some(separator)) => Ok(separator.description()),
+        Ok(None) => {
+            Ok("All submitters are trusted, so their tasks can read and write whatever Grey can.".to_owned())
+        }
+        Err(why) => {
+            Err(format!("Tasks of other people cannot be separated, so they do not run here: {why}."))
+        }
+    });
+    for (network, tried) in [("none", &tried.closed_network), ("internet", &tried.gateway_network)] {
+        if let Some(Err(why)) = tried.get() {
+            findings.push(Err(format!("Tasks under the network rule `{network}` do not run here: {why}.")));
+        }
+    }
     findings.push(match limits {
         Ok(limits) => Ok(format!(
             "The level `limits` caps memory, CPU time, processes, disk and open files, with {}.",
@@ -54,15 +73,29 @@ pub(super) fn abilities(
     shim_client: &ShimClient,
     limits: &Result<Limits, Unenforceable>,
     tried: &Tried,
+    submitters: Submitters,
 ) -> Abilities {
-    let Tried { full: confiner, internet, images, mapped_users } = tried;
+    let Tried {
+        full: confiner,
+        internet,
+        images,
+        mapped_users,
+        separation: _,
+        closed_network,
+        gateway_network,
+    } = tried;
+    let separator = tried.separator(submitters);
     let is_full = matches!(confiner.get(), Some(Ok(_)));
     let is_supported = |ability: &Ability| match ability {
         Ability::FullIsolation => is_full,
         Ability::User => {
-            shim_client.takes_users()
-                && matches!(confiner.get(), Some(Ok(confiner)) if confiner.switches_users())
+            let at_full = matches!(confiner.get(), Some(Ok(confiner)) if confiner.switches_users());
+            let when_separated = matches!(separator, Ok(Some(separator)) if separator.switches_users());
+            shim_client.takes_users() && (at_full || when_separated)
         }
+        Ability::Separated => separator.is_ok(),
+        Ability::ClosedNetwork => matches!(closed_network.get(), Some(Ok(()))),
+        Ability::GatewayNetwork => matches!(gateway_network.get(), Some(Ok(()))),
         Ability::RunAs => matches!(mapped_users.get(), Some(Ok(()))),
         Ability::Mounts => is_full && shim_client.takes_mounts(),
         Ability::Internet => matches!(internet.get(), Some(Ok(()))),
@@ -95,6 +128,7 @@ pub(super) fn abilities(
         .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Return))
         .with(shim_client.takes_grace().then_some(Ability::Interruption))
         .with(shim_client.takes_interrupts().then_some(Ability::KeyboardInterrupt))
+        .with(matches!(separator, Ok(None)).then_some(Ability::TrustsSubmitters))
         .with([Ability::Samples, Ability::Notes])
         .with([Ability::Architecture(Architecture::named(std::env::consts::ARCH))])
 }

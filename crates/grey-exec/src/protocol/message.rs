@@ -199,6 +199,8 @@ pub(crate) const ENVIRONMENT_TAG: u8 = b'e';
 pub(crate) const LOGIN_TAG: u8 = b'r';
 /// Listed by a shim whose guards keep a task to its own cores and devices.
 pub(crate) const ALLOTMENT_TAG: u8 = b'a';
+/// Listed by a shim whose guards separate tasks, and hold them to a network rule below the level `full`.
+pub(crate) const SEPARATION_TAG: u8 = b'b';
 
 /// Tags of the messages that this version's shim accepts beyond those of [`PROTOCOL`]. The shim lists them in a file
 /// that it sends with its first message. A shim that sends no file accepts none.
@@ -226,6 +228,7 @@ pub(crate) const ADDED_TAGS: &[u8] = &[
     LOGIN_TAG,
     INTERRUPT_TAG,
     ALLOTMENT_TAG,
+    SEPARATION_TAG,
 ];
 
 struct Writer(Vec<u8>);

@@ -15,9 +15,10 @@ use crate::cgroup::{Caps, Counters, Group};
 use crate::encoding::{path, put, put_length, take, take_byte, take_list, take_u32, take_u64};
 use crate::os::fence::Fence;
 use crate::os::system::Consumed;
-use crate::sandbox::network::spec::Network;
+use crate::sandbox::network::spec::{Network, RESOLVER_FILE};
 use crate::sandbox::spec::Confinement;
-use crate::user::Login;
+use crate::separation::Separation;
+use crate::user::{Identity, Login};
 
 /// The argument that turns the binary into a launcher.
 pub(crate) const LAUNCH_ARGUMENT: &str = "__grey-launch";
@@ -49,6 +50,12 @@ const LAYERS_MARK: [u8; 4] = [0xf0; 4];
 const LOGIN_MARK: [u8; 4] = [0xef; 4];
 /// Precedes the allotment of a plan, before [`LOGIN_MARK`].
 const ALLOTMENT_MARK: [u8; 4] = [0xee; 4];
+/// Precedes the separation of a plan, before [`ALLOTMENT_MARK`].
+const SEPARATION_MARK: [u8; 4] = [0xed; 4];
+/// Precedes the own files of a plan, before [`SEPARATION_MARK`].
+const OWN_FILES_MARK: [u8; 4] = [0xec; 4];
+/// Precedes the network of a plan below the level `full`, before [`OWN_FILES_MARK`].
+const OWN_NETWORK_MARK: [u8; 4] = [0xeb; 4];
 /// With the number of a signal added, asks a guard whose task runs to send it to the main process.
 pub(crate) const CONTROL_SIGNAL: u8 = 0x80;
 /// Asks a guard whose task runs for another program inside of the attempt, with its descriptors. Only for a shim that
@@ -72,6 +79,13 @@ pub(crate) struct PlannedInput {
     pub(crate) path: PathBuf,
     /// Whether the owner may execute it.
     pub(crate) executable: bool,
+}
+
+/// The version that a task sees of a file of the machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct OwnFile {
+    pub(crate) path: PathBuf,
+    pub(crate) content: Vec<u8>,
 }
 
 /// A secret that the task gets as a file.
@@ -178,6 +192,11 @@ pub(crate) struct Plan {
     pub(crate) command: Vec<Vec<u8>>,
     /// The whole environment, each `NAME=value`.
     pub(crate) environment: Vec<Vec<u8>>,
+    /// Whether a task below the level `full` has a network namespace, with [`Plan::network`] as its way out. Shims that do
+    /// not list [`crate::protocol::message::SEPARATION_TAG`] refuse this field and the next 2.
+    pub(crate) has_own_network: bool,
+    pub(crate) own_files: Vec<OwnFile>,
+    pub(crate) separation: Option<Separation>,
     /// Shims that do not list [`crate::protocol::message::ALLOTMENT_TAG`] refuse it.
     pub(crate) allotment: Option<Allotment>,
     /// The mapped user of the task. Shims that do not list [`crate::protocol::message::LOGIN_TAG`] refuse it.
@@ -200,7 +219,7 @@ pub(crate) struct Plan {
     pub(crate) resource_caps: Option<ResourceCaps>,
     /// The private surroundings of the isolation level `full`, only after limits. A plan without them ends before.
     pub(crate) confinement: Option<Confinement>,
-    /// The network, only after private surroundings. A plan without one ends before.
+    /// The way out of a network namespace. At the level `full`, it follows the private surroundings.
     pub(crate) network: Option<Network>,
 }
 
@@ -221,6 +240,23 @@ impl Plan {
         for list in [&self.command, &self.environment] {
             put_length(&mut bytes, list.len());
             list.iter().for_each(|item| put(&mut bytes, item));
+        }
+        if self.has_own_network {
+            bytes.extend_from_slice(&OWN_NETWORK_MARK);
+            put_length(&mut bytes, self.network.iter().len());
+            self.network.iter().for_each(|network| network.encode(&mut bytes));
+        }
+        if !self.own_files.is_empty() {
+            bytes.extend_from_slice(&OWN_FILES_MARK);
+            put_length(&mut bytes, self.own_files.len());
+            for file in &self.own_files {
+                put(&mut bytes, file.path.as_os_str().as_bytes());
+                put(&mut bytes, &file.content);
+            }
+        }
+        if let Some(separation) = &self.separation {
+            bytes.extend_from_slice(&SEPARATION_MARK);
+            separation.encode(&mut bytes);
         }
         if let Some(allotment) = &self.allotment {
             bytes.extend_from_slice(&ALLOTMENT_MARK);
@@ -283,52 +319,34 @@ impl Plan {
         })?;
         let command = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
         let environment = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
-        let allotment = match rest.strip_prefix(&ALLOTMENT_MARK) {
-            None => None,
-            Some(named) => {
-                rest = named;
-                Some(Allotment::decode(&mut rest)?)
-            }
-        };
-        let login = match rest.strip_prefix(&LOGIN_MARK) {
-            None => None,
-            Some(named) => {
-                rest = named;
-                Some(Login::decode(&mut rest)?)
-            }
-        };
-        let layers = match rest.strip_prefix(&LAYERS_MARK) {
-            None => Vec::new(),
-            Some(listed) => {
-                rest = listed;
-                take_list(&mut rest, |rest| take(rest).map(path)).filter(|layers| !layers.is_empty())?
-            }
-        };
-        let has_channel = rest.starts_with(&CHANNEL_MARK);
-        rest = rest.strip_prefix(&CHANNEL_MARK).unwrap_or(rest);
-        let is_watched = rest.starts_with(&WATCH_MARK);
-        rest = rest.strip_prefix(&WATCH_MARK).unwrap_or(rest);
-        let workdir = match rest.strip_prefix(&WORKDIR_MARK) {
-            None => None,
-            Some(named) => {
-                rest = named;
-                Some(path(take(&mut rest)?))
-            }
-        };
-        let secrets = match rest.strip_prefix(&SECRETS_MARK) {
-            None => Vec::new(),
-            Some(listed) => {
-                rest = listed;
-                let secrets = take_list(&mut rest, |rest| {
-                    let name = String::from_utf8(take(rest)?.to_vec()).ok()?;
-                    Some(PlannedSecret { name, value: take(rest)?.to_vec() })
-                })?;
-                Some(secrets).filter(|secrets| !secrets.is_empty())?
-            }
-        };
+        let own_network = take_marked(&mut rest, OWN_NETWORK_MARK, |rest| {
+            let mut ways_out = take_list(rest, Network::decode)?;
+            (ways_out.len() <= 1).then(|| ways_out.pop())
+        })?;
+        let own_files = take_marked_list(&mut rest, OWN_FILES_MARK, |rest| {
+            Some(OwnFile { path: path(take(rest)?), content: take(rest)?.to_vec() })
+        })?;
+        let separation = take_marked(&mut rest, SEPARATION_MARK, Separation::decode)?;
+        let allotment = take_marked(&mut rest, ALLOTMENT_MARK, Allotment::decode)?;
+        let login = take_marked(&mut rest, LOGIN_MARK, Login::decode)?;
+        let layers = take_marked_list(&mut rest, LAYERS_MARK, |rest| take(rest).map(path))?;
+        let has_channel = take_marked(&mut rest, CHANNEL_MARK, |_| Some(()))?.is_some();
+        let is_watched = take_marked(&mut rest, WATCH_MARK, |_| Some(()))?.is_some();
+        let workdir = take_marked(&mut rest, WORKDIR_MARK, |rest| take(rest).map(path))?;
+        let secrets = take_marked_list(&mut rest, SECRETS_MARK, |rest| {
+            let name = String::from_utf8(take(rest)?.to_vec()).ok()?;
+            Some(PlannedSecret { name, value: take(rest)?.to_vec() })
+        })?;
         let resource_caps = if rest.is_empty() { None } else { Some(ResourceCaps::decode(&mut rest)?) };
         let confinement = if rest.is_empty() { None } else { Some(Confinement::decode(&mut rest)?) };
-        let network = if rest.is_empty() { None } else { Some(Network::decode(&mut rest)?) };
+        let has_own_network = own_network.is_some();
+        let network = match own_network {
+            // A task has its network either by a rule or by the level `full`.
+            Some(_) if confinement.is_some() => return None,
+            Some(network) => network,
+            None if rest.is_empty() => None,
+            None => Some(Network::decode(&mut rest)?),
+        };
         rest.is_empty().then_some(Plan {
             fence,
             probe,
@@ -337,6 +355,9 @@ impl Plan {
             inputs,
             command,
             environment,
+            has_own_network,
+            own_files,
+            separation,
             allotment,
             login,
             layers,
@@ -352,7 +373,46 @@ impl Plan {
 
     /// The user of the task, unless it is Grey's.
     pub(crate) fn user(&self) -> Option<UnixUser> {
-        self.login.as_ref().map(|login| login.identity.user).or_else(|| self.confinement.as_ref()?.user)
+        self.identity().map(|identity| identity.user).or_else(|| self.confinement.as_ref()?.user)
+    }
+
+    /// The user and the groups of a mapped user, or of a separated task that does not keep Grey's.
+    pub(crate) fn identity(&self) -> Option<&Identity> {
+        let separated = self.separation.as_ref().and_then(|separation| separation.identity.as_ref());
+        self.login.as_ref().map(|login| &login.identity).or(separated)
+    }
+
+    /// Whether the task must not have the rights of its guard.
+    pub(crate) fn gives_up_rights(&self) -> bool {
+        self.confinement.is_some() || self.login.is_some() || self.separation.is_some()
+    }
+
+    /// Sets a variable, unless the task has it.
+    pub(crate) fn set_default_variable(&mut self, name: &str, value: &str) {
+        let start = format!("{name}=");
+        if !self.environment.iter().any(|variable| variable.starts_with(start.as_bytes())) {
+            self.environment.push(format!("{start}{value}").into_bytes());
+        }
+    }
+
+    /// Gives a task below the level `full` a network namespace with this way out.
+    pub(crate) fn set_own_network(&mut self, network: Option<Network>) {
+        // A mount needs a file to cover.
+        if let Some(Network::Internet(gateway)) = &network
+            && let Ok(path) = std::fs::canonicalize(RESOLVER_FILE)
+        {
+            self.own_files.push(OwnFile { path, content: gateway.resolver_file().into_bytes() });
+        }
+        self.has_own_network = true;
+        self.network = network;
+    }
+
+    /// The paths beside its directory at which the task finds only what Grey has given it.
+    pub(crate) fn given_paths(&self) -> Vec<PathBuf> {
+        let mut given = self.layers.clone();
+        given.extend(self.separation.iter().flat_map(Separation::covered));
+        given.extend(self.own_files.iter().map(|file| file.path.clone()));
+        given
     }
 
     /// The task's mounts never appear on the machine. A mapped user sees later ones of the machine, because an
@@ -380,6 +440,27 @@ impl Plan {
         let start = self.confinement.as_ref().and_then(Confinement::start);
         start.map_or_else(|| self.work(), PathBuf::from)
     }
+}
+
+/// Reads the part behind a mark. The inner `None` means that the mark is absent, and the outer one that the part is invalid.
+fn take_marked<T>(
+    rest: &mut &[u8],
+    mark: [u8; 4],
+    decode: impl FnOnce(&mut &[u8]) -> Option<T>,
+) -> Option<Option<T>> {
+    let Some(part) = rest.strip_prefix(&mark) else { return Some(None) };
+    *rest = part;
+    decode(rest).map(Some)
+}
+
+/// Reads the list behind a mark. An empty list has no mark.
+fn take_marked_list<T>(
+    rest: &mut &[u8],
+    mark: [u8; 4],
+    item: impl Fn(&mut &[u8]) -> Option<T>,
+) -> Option<Vec<T>> {
+    let list = take_marked(rest, mark, |rest| take_list(rest, item).filter(|list| !list.is_empty()))?;
+    Some(list.unwrap_or_default())
 }
 
 /// The step of an attempt that failed.
@@ -522,6 +603,9 @@ mod tests {
 
     fn plan() -> Plan {
         Plan {
+            has_own_network: false,
+            own_files: Vec::new(),
+            separation: None,
             allotment: None,
             login: None,
             layers: Vec::new(),

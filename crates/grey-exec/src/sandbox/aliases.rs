@@ -18,6 +18,16 @@ impl Aliases {
         Ok(Aliases::among(&std::fs::read(MOUNT_TABLE)?, directory))
     }
 
+    /// The same for several directories or files.
+    pub(crate) fn of_all(paths: &[PathBuf]) -> io::Result<Aliases> {
+        let mountinfo = std::fs::read(MOUNT_TABLE)?;
+        Ok(Aliases(paths.iter().flat_map(|path| Aliases::among(&mountinfo, path).0).collect()))
+    }
+
+    pub(crate) fn into_paths(self) -> Vec<PathBuf> {
+        self.0
+    }
+
     fn among(mountinfo: &[u8], directory: &Path) -> Aliases {
         let mounts: Vec<Mount<'_>> = Mount::all_in(mountinfo).collect();
         let own =

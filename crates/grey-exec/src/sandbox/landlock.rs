@@ -21,6 +21,7 @@ const TRUNCATE: u64 = 1 << 14;
 const CONTROL_DEVICE: u64 = 1 << 15;
 /// Abstract sockets and signals.
 const SCOPES: u64 = 0b11;
+const ABSTRACT_SOCKETS: u64 = 0b1;
 
 /// The rights that a version knows, and how many fields its structure has.
 fn handled(version: u32) -> (Handled, usize) {
@@ -49,6 +50,17 @@ fn rules() -> io::Result<Option<(OwnedFd, u64)>> {
 /// Keeps this thread from opening any file.
 pub(crate) fn forbid_files() -> io::Result<()> {
     rules()?.map_or(Ok(()), |(rules, _)| system::landlock_restrict(&rules))
+}
+
+/// Keeps this thread and its later descendants from the abstract sockets of other processes, from Linux 6.12 on. These
+/// sockets have no file that a mount could hide.
+pub(crate) fn forbid_foreign_sockets() -> io::Result<()> {
+    let (known, fields) = handled(system::landlock_version().unwrap_or(0));
+    if known.scoped & ABSTRACT_SOCKETS == 0 {
+        return Ok(());
+    }
+    let handled = Handled { files: 0, network: 0, scoped: ABSTRACT_SOCKETS };
+    system::landlock_restrict(&system::landlock_rules(handled, fields)?)
 }
 
 /// Restricts this thread to reading files, and to writing below the directories of `writable`.

@@ -6,7 +6,7 @@ pub(crate) mod aliases;
 pub(crate) mod control_groups;
 mod copied_root;
 pub(crate) mod image_root;
-mod landlock;
+pub(crate) mod landlock;
 pub(crate) mod network;
 pub(crate) mod prepare;
 mod prepared_root;

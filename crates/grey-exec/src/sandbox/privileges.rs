@@ -1,4 +1,5 @@
-//! How the first process of an attempt at the isolation level `full`, or of a mapped user, gives up what Grey may do.
+//! How the first process of an attempt at the isolation level `full`, of a separated one, or of a mapped user, gives up
+//! what Grey may do.
 
 use std::io;
 use std::path::Path;
@@ -59,6 +60,20 @@ pub(crate) fn become_user(identity: &Identity) -> io::Result<()> {
     // All processes with the worker's session keyring could read each other's keys, whatever their users.
     system::new_session_keyring()?;
     set_ids(Some(identity.user), &identity.groups)
+}
+
+/// Leaves this process without capabilities, as a separated task below the level `full`. It must have `no_new_privs`.
+pub(crate) fn become_separated(identity: Option<&Identity>, is_watched: bool) -> io::Result<()> {
+    system::new_session_keyring()?;
+    if let Some(identity) = identity {
+        return change_identity(Some(identity.user), &identity.groups);
+    }
+    // Until it becomes the program, this process has a copy of the shim's memory, and the user of the task's other
+    // processes. A watched one is the first of its task, and its tracer could not attach otherwise.
+    if !is_watched {
+        rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+    }
+    change_identity(None, &[])
 }
 
 fn change_identity(user: Option<UnixUser>, groups: &[Gid]) -> io::Result<()> {

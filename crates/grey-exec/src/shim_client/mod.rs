@@ -147,6 +147,10 @@ impl ShimClient {
         self.added_tags().contains(&IMAGES_TAG)
     }
 
+    pub(crate) fn takes_separations(&self) -> bool {
+        self.added_tags().contains(&crate::protocol::message::SEPARATION_TAG)
+    }
+
     pub(crate) fn takes_allotments(&self) -> bool {
         self.added_tags().contains(&crate::protocol::message::ALLOTMENT_TAG)
     }

@@ -120,6 +120,17 @@ impl Accounts {
     }
 }
 
+/// The home of this process's user, which `HOME` need not name.
+pub(crate) fn own_home() -> Option<PathBuf> {
+    static HOME: OnceLock<Option<PathBuf>> = OnceLock::new();
+    let look_up = || {
+        let uid = rustix::process::geteuid().as_raw().to_string();
+        let (_, entry) = ask(&["getent", "passwd", &uid], ANSWER_TIMEOUT).ok()?;
+        entry.lines().next()?.rsplit(':').nth(1).map(PathBuf::from)
+    };
+    HOME.get_or_init(look_up).clone()
+}
+
 fn look_up(
     user: &RunAs,
     ask: impl Fn(&[&str]) -> io::Result<(i32, String)>,

@@ -4,7 +4,7 @@ pub(crate) mod database;
 
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use grey_core::UnixUser;
 use rustix::process::{Gid, Uid};
@@ -34,6 +34,14 @@ pub(crate) fn obstacle(fence: Fence) -> Option<String> {
     let lacking: Vec<_> =
         NEEDED.difference(own_capabilities()).iter_names().map(|(name, _)| format!("CAP_{name}")).collect();
     (!lacking.is_empty()).then(|| format!("the worker lacks {}", lacking.join(", ")))
+}
+
+/// The first directory on the way to a path that this thread cannot enter.
+pub(crate) fn closed_above(path: &Path) -> Option<PathBuf> {
+    let is_closed = |above: &&Path| {
+        above.join(".").metadata().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+    };
+    path.ancestors().skip(1).take_while(is_closed).last().map(Path::to_owned)
 }
 
 fn keep_only(kept: CapabilitySet) -> io::Result<()> {

@@ -180,6 +180,7 @@ pub(crate) fn sink() -> (EventSink, Receiver<ExecutorEvent>) {
 pub(crate) fn options(work_dir: &Path, max_running: usize) -> ProcessOptions {
     ProcessOptions {
         confines: false,
+        separation: Default::default(),
         work_dir: work_dir.to_path_buf(),
         launcher: "/proc/self/exe".into(),
         shim_socket: None,

@@ -156,6 +156,7 @@ pub fn run_server(
     grey_exec::raise_descriptors();
     let directory = config.data_dir.as_path();
     let _lock = lock_after_predecessor(directory)?;
+    crate::startup::keep_server_from_tasks(config);
     check_node_directory(directory)?;
     must_not_have_diverged(directory)?;
     let admission = config.intake.admission()?;

@@ -151,6 +151,8 @@ async fn start_executors(
     }
     options.least_isolation = config.least_isolation;
     options.confines = config.confines;
+    options.separation = grey_worker::separation_options(config);
+    crate::startup::keep_from_tasks(&config.data_dir);
     options.shim_socket = Some(config.data_dir.join(SHIM_SOCKET_FILE));
     options.default_limits = config.default_limits;
     options.network = NetworkOptions {

@@ -69,6 +69,8 @@ pub struct LocalOptions {
     pub traces: Option<TracesConfig>,
     /// The time without requests and work after which the cluster ends.
     pub idle_exit: Option<Duration>,
+    /// Whether the tasks of tokens are separated.
+    pub submitters: grey_exec::Submitters,
     /// Labels of its worker, by which tasks choose it.
     pub labels: BTreeMap<String, String>,
     /// Devices of its worker: how many of each kind tasks may have.
@@ -292,6 +294,8 @@ async fn start(
     let retention = Retention::of(&times);
     retention.check()?;
     let mut processes = process_options(data_dir, options.launcher.clone())?;
+    processes.separation.submitters = options.submitters;
+    crate::startup::keep_from_tasks(data_dir);
     processes.network.allow.clone_from(&options.network_allow);
     let executors = Executors::start(processes, threads.worker.0.clone())?;
     let sandbox = executors.process.capabilities().sandbox.name().to_owned();

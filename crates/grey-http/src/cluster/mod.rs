@@ -24,15 +24,14 @@ use axum::extract::{Extension, Query, State};
 use axum::response::Response;
 use grey_api::{ClusterStatus, DeviceStatus, Preemption, Problem, ServiceHalfLife, WorkerStatus};
 use grey_core::{
-    ADDRESS_LABEL, Command, SandboxLevel, SetPreemption, SetServiceHalfLife, TenantId, Worker, WorkerDevices,
-    WorkerId, label_value,
+    ADDRESS_LABEL, Command, SetPreemption, SetServiceHalfLife, Worker, WorkerDevices, WorkerId, label_value,
 };
 use grey_replica::Replica;
 use grey_server::auth::{Principal, Scope};
 use grey_server::followers;
 use grey_server::metrics::{known_workers, sampling_status};
 use grey_server::node::Node;
-use grey_server::views::sharing;
+use grey_server::views::{isolation, sharing};
 
 use super::query::Parameters;
 use super::reply::{Refusal, json, parse, typed, value, whole};
@@ -41,21 +40,13 @@ fn devices(kind: &WorkerDevices) -> (String, DeviceStatus) {
     (kind.name.clone(), DeviceStatus { count: kind.count, asked_for: kind.charged })
 }
 
-/// The number of tenants that share workers without the level `full`, and without Unix users of their own.
-fn unisolated_tenants(state: &grey_core::State) -> Option<u64> {
-    // The tenant `system` is the cluster's own.
-    let tenants = || state.tenants().iter().filter(|(_, tenant)| *tenant.name != *"system");
-    let below = |tenant: &TenantId| state.least_isolation(*tenant) < SandboxLevel::Full;
-    let count = tenants().filter(|(tenant, _)| below(tenant)).count() as u64;
-    Some(count).filter(|count| *count > 0 && tenants().nth(1).is_some() && !state.requires_users())
-}
-
 fn worker_status(state: &grey_core::State, id: WorkerId, worker: &Worker) -> WorkerStatus {
     WorkerStatus {
         id: id.to_string(),
         node: worker.node.to_string(),
         name: worker.name.as_ref().to_owned(),
         sandbox: worker.isolation().name().to_owned(),
+        takes_separated: worker.abilities.has(grey_core::Ability::Separated),
         presence: worker.presence.name().to_owned(),
         cordoned: worker.cordoned,
         quarantined: matches!(worker.quarantine.standing, grey_core::WorkerHealth::Quarantined { .. }),
@@ -133,7 +124,8 @@ pub(crate) async fn status(node: &Node, scope: Scope, stale: bool) -> Result<Clu
             preemption: Some(sharing::preemption(state.preemption())).filter(|setting| setting.on),
             guarantee_warning: sharing::guarantee_warning(state),
             sampling: Some(sampling_status(state)).filter(|status| status.on || status.suspected > 0),
-            unisolated_tenants: unisolated_tenants(state),
+            isolation_warning: isolation::warning(state),
+            unisolated_tenants: isolation::unisolated_tenants(state),
             uncapped_tenants: grey_server::views::quota::caps::uncapped_tenants(state),
             understood_by_all: state.understood_by_all(),
             service_half_life_ms: state.service_half_life_ms(),

@@ -205,6 +205,10 @@ pub struct WorkerConfig {
     pub cdi_dirs: Vec<PathBuf>,
     /// Whether tasks from the level `limits` on are kept to their own cores and GPUs.
     pub confines: bool,
+    /// Whether the tasks of all submitters run like those of operators, without separation.
+    pub trusts_submitters: bool,
+    /// Files and directories that separated tasks must not see, beside the worker's own.
+    pub hidden: Vec<PathBuf>,
     /// The most bytes of unpacked archives and images; unset, a part of the disk.
     pub trees_bytes: Option<u64>,
     /// The same for the download caches of all users.
@@ -574,6 +578,12 @@ fn worker(
     let mounts = mounts::mounts(section.section("mounts"), &[data_dir.as_deref(), server_data_dir]);
     let cdi_dirs = section.list("cdi_dirs", directory);
     let confines = section.flag("confine").unwrap_or(false);
+    let trusts_submitters = section.flag("trusted_submitters").unwrap_or(false);
+    let mut hidden = section.list("hide", directory);
+    hidden.extend(server_data_dir.map(Path::to_owned));
+    if let Some(TokenSource::File(file)) = &token {
+        hidden.push(file.clone());
+    }
     let trees_bytes = section.parsed("trees_size", size_bytes);
     let download_cache_bytes = section.parsed("download_cache_size", size_bytes);
     let allotment = limits::allotment(&mut section);
@@ -608,6 +618,8 @@ fn worker(
         mounts,
         cdi_dirs,
         confines,
+        trusts_submitters,
+        hidden,
         trees_bytes,
         download_cache_bytes,
         allotment,

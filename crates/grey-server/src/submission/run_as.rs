@@ -15,10 +15,12 @@ pub fn of(node: &Node, principal: &Principal) -> Option<RunAs> {
 
 /// Makes a submission that of its sender. No request can name a user.
 pub(crate) fn stamp(submitter: &Submitter, submission: &mut Submit) {
+    let earlier_user = submission.run_as().cloned();
     submission.set_run_as(submitter.run_as.as_ref());
     submitter.grant(submission);
     if submitter.feature_level >= SAFETY_LEVEL {
         stamp_programs(submitter, submission);
+        submission.decide_separation(submitter.is_operator, earlier_user.as_ref());
     }
     for group in submission.groups.iter_mut().filter(|group| group.spec.options.download_cache.is_some()) {
         group.spec.options.download_cache.iter_mut().for_each(|cache| cache.owner = Some(person(submitter)));
@@ -32,18 +34,14 @@ pub(crate) fn stamp(submitter: &Submitter, submission: &mut Submit) {
     }
 }
 
-/// Tells workers whose programs they run, and whether to separate them.
+/// Tells workers whose programs they run.
 fn stamp_programs(submitter: &Submitter, submission: &mut Submit) {
     let person = person(submitter);
-    let is_stranger = !submitter.is_operator && submitter.run_as.is_none();
     for group in &mut submission.groups {
         if group.spec.executor != ExecutorKind::Process {
             continue;
         }
         group.spec.options.person = Some(Box::new(person));
-        if is_stranger {
-            group.spec.options.separated = Some(());
-        }
     }
 }
 

@@ -295,6 +295,9 @@ pub(crate) fn unmet_need(state: &State, spec: &TaskSpec) -> String {
             );
         }
     }
+    if let Some(reason) = no_separation(state, spec) {
+        return reason;
+    }
     for (name, ability) in spec.options.required().iter() {
         if !any(&|worker| worker.abilities.has(ability)) {
             return format!("no worker understands the option `{name}`; {UPGRADE}");
@@ -302,6 +305,35 @@ pub(crate) fn unmet_need(state: &State, spec: &TaskSpec) -> String {
     }
     let among = spec.partition().map_or_else(String::new, |name| format!(" of the partition `{name}`"));
     format!("no single worker{among} meets all its requirements")
+}
+
+/// Why no worker separates a task or holds it to its network rule, if that alone keeps it waiting.
+fn no_separation(state: &State, spec: &TaskSpec) -> Option<String> {
+    let mut free = spec.clone();
+    free.options.separated = None;
+    free.options.closed_network = None;
+    free.options.gateway_network = None;
+    let suited: Vec<&Worker> = state.workers().values().filter(|worker| worker.suits(&free)).collect();
+    if suited.is_empty() {
+        return None;
+    }
+    let separates = suited.iter().any(|worker| worker.abilities.has(Ability::Separated));
+    if spec.options.separated.is_some() && !separates {
+        return Some(
+            "no worker that could run it can separate it from other people's files; an operator can upgrade the \
+             workers, run them as root or allow them user namespaces (`grey doctor` on a worker says more), or set \
+             `trusted_submitters = true` for workers whose users all trust each other"
+                .to_owned(),
+        );
+    }
+    let rule = spec.needs().network_rule;
+    (rule != grey_core::TaskNetwork::Host).then(|| {
+        format!(
+            "no worker that could run it can enforce the network rule `{}`; `grey doctor` on a worker says why, and \
+             `grey tenant network NAME host` lifts the rule",
+            rule.name()
+        )
+    })
 }
 
 pub(super) fn has_room(state: &State, (id, worker): (&WorkerId, &Worker), spec: &TaskSpec) -> bool {

@@ -14,3 +14,4 @@ replicas:
   - { name: grey-worker, count: 1 }
 patches:
   - path: servers.yaml
+  - path: workers.yaml

@@ -15,13 +15,14 @@ use grey_client::error::Error;
 use grey_client::files::root;
 use grey_client::results::slsa::export_key;
 use grey_client::system::block_on;
-use grey_client::{Reporter, harmless, units};
+use grey_client::{NoticeKind, Reporter, harmless, units};
 use grey_request::NEWEST_FEATURE_LEVEL;
 
 use self::deploy::{DOWN_EXAMPLES, DownArguments, UP_EXAMPLES, UpArguments};
 use self::retention::{RetentionArguments, retention};
 use super::clock::{ClockArguments, clock};
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
+use super::level_changes;
 use super::permissions::{Permission, entering_line, ownership_line, queue_line};
 use super::preemption::{PREEMPTION_EXAMPLES, PreemptionArguments, preemption_text};
 use super::prices::{PRICES_HELP, PriceArguments, prices};
@@ -203,7 +204,11 @@ pub enum ClusterCommand {
         server: Option<String>,
     },
     /// Raise the feature level after all servers run the new version. This cannot be undone
-    Upgrade,
+    Upgrade {
+        /// Only list what the newer level changes
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Set how quickly a tenant's past usage stops counting against its fair share
     #[command(after_help = HALF_LIFE_EXAMPLES)]
     HalfLife {
@@ -218,10 +223,10 @@ pub enum ClusterCommand {
         #[arg(value_parser = PossibleValuesParser::new(SandboxName::ALL))]
         level: String,
     },
-    /// Limit the network access of tasks at the isolation level `full`, unless their tenant has its own setting. It
+    /// Limit the network access of all tasks, unless their tenant has its own setting. It
     /// applies to jobs that are submitted afterwards
     Network {
-        /// The network; `default` is the same as `internet`
+        /// The network; `default` allows `internet` at the isolation level `full`, and the worker's network below it
         #[arg(value_parser = PossibleValuesParser::new(NETWORKS))]
         network: String,
     },
@@ -335,7 +340,25 @@ fn no_newer_level(level: u16, listed: &NodeList) -> String {
     format!("these servers run an earlier version: {}", names.join(", "))
 }
 
-async fn upgrade(client: &Client, output: &Output) -> Result<(), Error> {
+/// Warns if no worker enforces a minimum isolation level.
+pub async fn warn_of_unavailable_isolation(client: &Client, output: &Output) -> Result<(), Error> {
+    if let Some(warning) = client.call(calls::get_cluster()).await?.isolation_warning {
+        output.notify(
+            NoticeKind::UnexpectedCluster,
+            &format!("{}; `grey doctor` on a worker says why", harmless(&warning)),
+        );
+    }
+    Ok(())
+}
+
+async fn upgrade(client: &Client, is_dry_run: bool, output: &Output) -> Result<(), Error> {
+    let changes = level_changes::list(client).await?;
+    if is_dry_run {
+        return output.results(&changes, || level_changes::text(&changes));
+    }
+    if !changes.is_empty() {
+        output.notify(NoticeKind::UnexpectedCluster, level_changes::text(&changes).trim_end());
+    }
     let now = client.call(calls::raise_feature_level()).await?;
     if now.feature_level == now.before {
         let why = no_newer_level(now.feature_level, &client.call(calls::list_nodes()).await?);
@@ -353,7 +376,7 @@ impl ClusterCommand {
         };
         matches!(
             self,
-            Upgrade
+            Upgrade { .. }
                 | HalfLife { .. }
                 | Isolation { .. }
                 | Network { .. }
@@ -422,7 +445,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                 }
                 output.result(&now, || format!("{} leads, server {}\n", harmless(&now.name), now.leader))?;
             }
-            ClusterCommand::Upgrade => upgrade(&client, output).await?,
+            ClusterCommand::Upgrade { dry_run } => upgrade(&client, *dry_run, output).await?,
             ClusterCommand::HalfLife { time } => {
                 let request = ServiceHalfLife { half_life_ms: time.0 };
                 let now = client.call(calls::set_service_half_life(&request)).await?;
@@ -431,6 +454,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
             ClusterCommand::Isolation { level } => {
                 let now = client.call(calls::set_isolation(&least_isolation(level))).await?;
                 output.result(&now, || format!("{}\n", isolated(now.least.as_deref())))?;
+                warn_of_unavailable_isolation(&client, output).await?;
             }
             ClusterCommand::Network { network } => {
                 let now = client.call(calls::set_network(&widest_network(network))).await?;

@@ -333,9 +333,10 @@ pub fn isolated(least: Option<&str>) -> String {
 /// The widest network, for people.
 pub fn networked(widest: Option<&str>) -> String {
     match widest {
-        Some("none") => "tasks at the isolation level full have no network".to_owned(),
-        Some(widest) => format!("tasks at the isolation level full may use the network {}", harmless(widest)),
-        None => "tasks at the isolation level full may use the network internet".to_owned(),
+        Some("none") => "tasks have no network".to_owned(),
+        Some(widest) => format!("tasks may use the network {}", harmless(widest)),
+        None => "tasks at the isolation level full may use the network internet, and others their worker's"
+            .to_owned(),
     }
 }
 

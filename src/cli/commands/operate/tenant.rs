@@ -56,8 +56,7 @@ pub enum TenantCommand {
         #[arg(value_parser = PossibleValuesParser::new(SandboxName::ALL))]
         level: String,
     },
-    /// Limit the network access of a tenant's tasks at the isolation level `full`. It applies to jobs that are
-    /// submitted afterwards
+    /// Limit the network access of a tenant's tasks. It applies to jobs that are submitted afterwards
     Network {
         /// Name of the tenant
         name: String,
@@ -301,7 +300,10 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
             }
             TenantCommand::Show { name } => client.call(calls::get_tenant(tenant_name(name)?)).await?,
             TenantCommand::Isolation { name, level } => {
-                client.call(calls::set_tenant_isolation(tenant_name(name)?, &least_isolation(level))).await?
+                let least = least_isolation(level);
+                let now = client.call(calls::set_tenant_isolation(tenant_name(name)?, &least)).await?;
+                super::cluster::warn_of_unavailable_isolation(&client, output).await?;
+                now
             }
             TenantCommand::Network { name, network } => {
                 client.call(calls::set_tenant_network(tenant_name(name)?, &widest_network(network))).await?

@@ -44,6 +44,10 @@ pub struct WorkerStatus {
     /// The sandbox that the worker can enforce.
     #[schema(value_type = SandboxName)]
     pub sandbox: String,
+    /// Whether it takes the tasks of people who are neither operators nor mapped: it separates them, or it trusts all
+    /// submitters.
+    #[serde(default)]
+    pub takes_separated: bool,
     /// Whether it can be reached: `present` or `lost`.
     #[serde(default)]
     #[schema(value_type = PresenceName)]
@@ -177,7 +181,10 @@ pub struct ClusterStatus {
     /// The state of sampling, while it is on or a worker is suspected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sampling: Option<SamplingStatus>,
-    /// Number of tenants whose tasks may run below the isolation level `full`, and so may read files of other tenants.
+    /// The minimum isolation levels that no worker enforces, and whose tasks wait for that reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub isolation_warning: Option<String>,
+    /// Number of tenants whose tasks may run without separation, and so may read files of other tenants.
     /// Absent if there is none, or only 1 tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unisolated_tenants: Option<u64>,

@@ -79,6 +79,8 @@ abilities! {
     RunAs = 76,
     DownloadCache = 90,
     Separated = 92,
+    ClosedNetwork = 93,
+    GatewayNetwork = 94,
     SizedPools = 256,
     LargeOutputs = 257,
     ReadCheck = 258,
@@ -120,6 +122,8 @@ abilities! {
     Notes = 0xf50b,
     /// It can stop attempts as Ctrl-C does.
     KeyboardInterrupt = 0xf50c,
+    /// It takes separated tasks without separating them, because its operator trusts all submitters.
+    TrustsSubmitters = 0xf50d,
     /// Its statements name the owner that its certificate names.
     SignOwner = 0xf701,
     ;

@@ -41,7 +41,7 @@ pub struct Selection {
     always: [Factor; 6],
     secret_env: Factor,
     /// Each of these counts under its name.
-    if_set: [(&'static str, Factor); 10],
+    if_set: [(&'static str, Factor); 11],
 }
 
 /// The parts of a cluster that select the result of a task.
@@ -67,6 +67,7 @@ impl Selection {
             architecture,
             isolation,
             is_separated,
+            network_rule,
             gang,
             warning,
             reexecutions,
@@ -83,6 +84,7 @@ impl Selection {
         let model = model.map(str::to_ascii_lowercase);
         // At `full`, a task sees the same files whoever has submitted it.
         let separated = (is_separated && !isolation.is_full()).then_some(());
+        let network_rule = Some(network_rule).filter(|rule| *rule != TaskNetwork::Host);
         let isolation = (isolation.limits(), isolation.is_full());
         Selection {
             always: [
@@ -108,6 +110,7 @@ impl Selection {
                 ("avoided_nodes", Factor::new("it avoids other workers", avoided_nodes)),
                 ("architecture", Factor::new("it asks for another CPU architecture", architecture)),
                 ("separated", Factor::new("only one of them is separated from other tasks", separated)),
+                ("network_rule", Factor::new("its tenant has another network rule", network_rule)),
             ],
         }
     }

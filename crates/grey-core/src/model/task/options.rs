@@ -169,6 +169,10 @@ task_options! {
         /// Keeps the task away from other attempts, from Grey's files and from the worker's account, at every isolation
         /// level. Only servers set it.
         separated: () = Separated, since SAFETY_LEVEL;
+        /// Leaves a task below the isolation level `full` only its own loopback interface. The state sets it.
+        closed_network: () = ClosedNetwork, since SAFETY_LEVEL;
+        /// Leaves a task below the isolation level `full` only a gateway to public addresses. The state sets it.
+        gateway_network: () = GatewayNetwork, since SAFETY_LEVEL;
     }
     hints: {
         /// The task names its CPUs, so the thread pools of its programs get that size.
@@ -179,7 +183,7 @@ task_options! {
         read_check: ReadCheck = ReadCheck, since WATCH_LEVEL;
         /// The task's standard input is a socket that brings the connections of its tenant.
         channel: () = Channel, since ENTERING_LEVEL;
-        /// The Unix user of a task at the isolation level `full`. Only assignments have it.
+        /// The Unix user of a task that is separated, or at the isolation level `full`. Only assignments have it.
         user: UnixUser = User, since TRUST_LEVEL;
         /// The report of a cancelled attempt has its output files. The cluster refuses it as a result all the same.
         keep_on_cancel: () = KeepOnCancel, since PROJECT_LEVEL;

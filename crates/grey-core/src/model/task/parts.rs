@@ -96,6 +96,8 @@ pub struct Needs<'a> {
     pub isolation: Isolation,
     /// Whether it is kept away from other attempts, from Grey's files and from the worker's account.
     pub is_separated: bool,
+    /// The network that the rule of its tenant leaves it below the isolation level `full`.
+    pub network_rule: TaskNetwork,
     /// The number of members of its gang.
     pub gang: Option<u32>,
     /// A program may answer this signal by saving what it has so far, and then exit with 0.
@@ -249,6 +251,11 @@ impl TaskSpec {
                 (None, None) => Isolation::Unlimited,
             },
             is_separated: options.separated.is_some(),
+            network_rule: match (options.closed_network, options.gateway_network) {
+                (Some(()), _) => TaskNetwork::None,
+                (None, Some(())) => TaskNetwork::Internet,
+                (None, None) => TaskNetwork::Host,
+            },
             gang: options.gang,
             warning: options.warning,
             reexecutions: options.reexecutions,
@@ -386,7 +393,33 @@ impl Task<'_> {
         attempt: &AttemptFacts<'_>,
     ) -> TaskSpec {
         let Task { name, work, needs, policy } = self;
-        let options = TaskOptions {
+        TaskSpec {
+            name: (*name).to_owned(),
+            executor: work.executor,
+            command: work.command.to_vec(),
+            environment: work.environment.to_vec(),
+            stdin: work.stdin,
+            inputs: work.files.to_vec(),
+            outputs: work.outputs.to_vec(),
+            resources: needs.resources,
+            devices: needs.devices.to_vec(),
+            constraints: needs.constraints.clone(),
+            priority: policy.priority,
+            retries: policy.retries,
+            timeout_ms: policy.timeout_ms,
+            output_limit_bytes: policy.output_limit_bytes,
+            options: self.options(job, facts, attempt).into(),
+        }
+    }
+
+    fn options(
+        &self,
+        job: &JobSettings<'_>,
+        facts: &JobFacts<'_>,
+        attempt: &AttemptFacts<'_>,
+    ) -> TaskOptions {
+        let Task { name: _, work, needs, policy } = self;
+        TaskOptions {
             own_binary: flag(work.own_binary),
             channel: flag(work.channel),
             api_access: flag(work.api_access),
@@ -421,6 +454,8 @@ impl Task<'_> {
             limits: needs.isolation.limits(),
             full_isolation: flag(needs.isolation.is_full()),
             separated: flag(needs.is_separated),
+            closed_network: flag(needs.network_rule == TaskNetwork::None),
+            gateway_network: flag(needs.network_rule == TaskNetwork::Internet),
             gang: needs.gang,
             placement: needs.placement.cloned(),
             warning: needs.warning,
@@ -473,23 +508,6 @@ impl Task<'_> {
             restarts: attempt.restarts,
             entered: attempt.entered,
             user: attempt.user,
-        };
-        TaskSpec {
-            name: (*name).to_owned(),
-            executor: work.executor,
-            command: work.command.to_vec(),
-            environment: work.environment.to_vec(),
-            stdin: work.stdin,
-            inputs: work.files.to_vec(),
-            outputs: work.outputs.to_vec(),
-            resources: needs.resources,
-            devices: needs.devices.to_vec(),
-            constraints: needs.constraints.clone(),
-            priority: policy.priority,
-            retries: policy.retries,
-            timeout_ms: policy.timeout_ms,
-            output_limit_bytes: policy.output_limit_bytes,
-            options: options.into(),
         }
     }
 }

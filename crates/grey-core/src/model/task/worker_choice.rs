@@ -41,6 +41,7 @@ impl TaskSpec {
             // A worker that has the ability for one of these takes any value.
             isolation: _,
             is_separated: _,
+            network_rule: _,
             gang: _,
             warning: _,
             // These exclude no worker.

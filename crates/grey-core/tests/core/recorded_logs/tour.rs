@@ -320,9 +320,12 @@ impl Tour {
             options.separated = Some(());
             options.person = Some(Digest([31; 32]).into());
         });
-        self.submit(spec, 1);
-        let [attempt] = self.start()[..] else { panic!() };
-        self.finish(attempt, Outcome::Exited(0));
+        for widest in [Some(grey_core::TaskNetwork::None), Some(grey_core::TaskNetwork::Internet), None] {
+            self.accept(Command::SetNetwork(grey_core::SetNetwork { tenant: Some(TENANT), widest }));
+            self.submit(spec.clone(), 1);
+            let [attempt] = self.start()[..] else { panic!() };
+            self.finish(attempt, Outcome::Exited(0));
+        }
     }
 
     fn plan_retention(&mut self) {

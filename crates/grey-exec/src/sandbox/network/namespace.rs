@@ -15,7 +15,7 @@ use super::netlink::Netlink;
 use super::spec::{Gateway, Network, PREFIX_V4, PREFIX_V6, TASK_V4, TASK_V6};
 use crate::cgroup::handles::CgroupHandles;
 use crate::os::system::{self, SingleThread};
-use crate::sandbox::spec::Confinement;
+use crate::protocol::plan::Plan;
 
 /// The file that creates network devices for programs.
 const DEVICES: &str = "/dev/net/tun";
@@ -26,13 +26,13 @@ const DEVICE: &str = "grey0";
 /// has one.
 pub(crate) fn enter(
     thread: &SingleThread,
-    confinement: &Confinement,
-    network: Option<&Network>,
+    plan: &Plan,
     cgroups: &CgroupHandles,
 ) -> io::Result<Option<Started>> {
-    match (network, &confinement.network) {
+    let prepared = plan.confinement.as_ref().and_then(|confinement| confinement.network.as_ref());
+    match (&plan.network, prepared) {
         (Some(Network::Host), _) => Ok(None),
-        (Some(Network::Internet(plan)), _) => connect(thread, confinement.user, plan, cgroups).map(Some),
+        (Some(Network::Internet(gateway)), _) => connect(thread, plan.user(), gateway, cgroups).map(Some),
         (None, Some(file)) => file.enter(LinkNameSpaceType::Network).map(|()| None),
         (None, None) => {
             system::unshare(thread, UnshareFlags::NEWNET).and_then(|()| loopback::turn_on()).map(|()| None)

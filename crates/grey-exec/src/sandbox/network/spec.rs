@@ -29,7 +29,7 @@ const RESOLVER_ADDRESSES: [Ipv4Addr; 3] =
     [GATEWAY_V4, Ipv4Addr::new(192, 0, 0, 3), Ipv4Addr::new(192, 0, 0, 4)];
 pub(crate) const RESOLVER_PORT: u16 = 53;
 
-const RESOLVER_FILE: &str = "/etc/resolv.conf";
+pub(crate) const RESOLVER_FILE: &str = "/etc/resolv.conf";
 const HOSTS_FILE: &str = "/etc/hosts";
 const SOURCES_FILE: &str = "/etc/nsswitch.conf";
 /// Names of ports and protocols.
@@ -92,6 +92,13 @@ impl Gateway {
         Gateway { destinations, resolvers: resolvers(&read(RESOLVER_FILE)) }
     }
 
+    /// The task's `resolv.conf`, which names the gateway's addresses for the machine's resolvers.
+    pub(crate) fn resolver_file(&self) -> String {
+        let asked = RESOLVER_ADDRESSES.iter().take(self.resolvers.len());
+        let lines: String = asked.map(|address| format!("nameserver {address}\n")).collect();
+        lines + &other_lines(&read(RESOLVER_FILE))
+    }
+
     /// The resolver behind an address of the gateway. The outer `None` means that the address is not the gateway's.
     pub(crate) fn resolver(&self, asked: SocketAddr) -> Option<Option<SocketAddr>> {
         let mut addresses = RESOLVER_ADDRESSES.iter();
@@ -149,19 +156,16 @@ impl Network {
             path: path.into(),
             content: EntryContent::File(text.into_bytes()),
         };
-        let resolver_file = read(RESOLVER_FILE);
         let sources = "passwd: files\ngroup: files\nhosts: files dns\nservices: files\nprotocols: files\n";
         let mut entries = vec![written(SOURCES_FILE, sources.to_owned())];
         match self {
             Network::Host => {
-                entries.push(written(RESOLVER_FILE, resolver_file));
+                entries.push(written(RESOLVER_FILE, read(RESOLVER_FILE)));
                 entries.push(written(HOSTS_FILE, read(HOSTS_FILE)));
                 entries.extend(sysfs::views());
             }
             Network::Internet(gateway) => {
-                let asked = RESOLVER_ADDRESSES.iter().take(gateway.resolvers.len());
-                let lines: String = asked.map(|address| format!("nameserver {address}\n")).collect();
-                entries.push(written(RESOLVER_FILE, lines + &other_lines(&resolver_file)));
+                entries.push(written(RESOLVER_FILE, gateway.resolver_file()));
             }
         }
         let exists = NAMES.iter().map(PathBuf::from).filter(|path| path.is_file());
