@@ -28,6 +28,12 @@ fn of_safety_level(status: &ClusterStatus, ruled: &str) -> Vec<String> {
          or the /tmp of the worker's account, and cannot write with its rights. Map people whose jobs need that with \
          `grey user map`, or grant them a writable mount. Jobs that were submitted before keep their rights."
             .to_owned(),
+        "Only its owner and the administrators can change or enter a job or a schedule, and only its owner can enter a \
+         task with secret variables. `grey tenant ownership NAME off` undoes the first."
+            .to_owned(),
+        "Each token becomes a person of its own. It keeps the earlier jobs of its name, and starts with an empty \
+         download cache. Create further tokens of a person with `grey token create --same-as`."
+            .to_owned(),
     ];
     let unable =
         names(status.workers.iter().filter(|worker| !worker.takes_separated).map(|worker| &worker.name));
