@@ -111,6 +111,11 @@ task:
   - { name: items, command: [sh, -c, "echo $WORD >$WORD"], each: [a, b], env: { WORD: "{}" }, outputs: "{}" }
   - { name: index, command: [printenv, GREY_INDEX], each: [a, b] }
   - { name: each-from, command: [wc, -c, "{}"], each: { from: items } }
+  - { name: at-most-once, command: [echo, at-most-once], at_most_once: true }
+  - { name: project-files, command: [./run.sh], project: project, project_files: [run.sh] }
+  - { name: in-place, command: [cat, a, b], inputs: [{ from: items, to: . }] }
+  - { name: wildcards, command: [ls, -R], inputs: ["project/src/f{1,2}?"] }
+  - { name: own-input, command: [ls, -R], each: [f1, f2], inputs: ["project/src/{}"] }
 END
   job=$(run_job watched.yaml)
   grey job proof "$job" --bundle watched.bundle --commands
@@ -149,6 +154,12 @@ END
 
   echo '{ version: 2, task: [{ environment: local, command: [sh, -c, "tool; tool"] }] }' >waiting.yaml
   printf 'packed\npacked\n' >"expected/$(CONDA_PREFIX=$PWD/prefix submit waiting.yaml)"
+
+  mkdir shell
+  printf 'version = 2\nlike_shell = true\n[defaults]\nproject = "."\n' >shell/grey-project.toml
+  touch -d @1000000000 shell/old
+  task=$(cd shell && grey run --detach --download-cache --at-most-once -- stat -c %Y old)
+  echo 1000000000 >"expected/$task"
 
   cat >job.sh <<'END'
 #!/bin/sh

@@ -132,6 +132,7 @@ mod tests {
         assert_eq!(commit_of("0.2.0").unwrap(), "dbe23590");
         assert_eq!(commit_of("0.3.0").unwrap(), "d527b96a");
         assert_eq!(commit_of("0.4.0").unwrap(), "25291ed3");
+        assert_eq!(commit_of("0.5.0").unwrap(), "b14e5f33");
         assert_eq!(commit_of("main").unwrap(), "main");
     }
 }
