@@ -20,6 +20,8 @@ use serde_json::Value;
 struct Release {
     version: String,
     commit: String,
+    /// Its newest feature level, which its kept clusters have.
+    level: u16,
     /// 2 minutes after the data was written. A later clock lets records, contents and certificates expire.
     now_s: i64,
     archive_suffix: String,

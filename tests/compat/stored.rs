@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use grey_core::{NEWEST_FEATURE_LEVEL, RELEASED_LEVEL};
+use grey_core::NEWEST_FEATURE_LEVEL;
 use grey_testkit::{Ran, free_port, require, wait_until};
 use serde_json::Value;
 
@@ -80,10 +80,15 @@ fn a_kept_local_directory_opens_with_its_jobs_results_and_proofs_and_goes_on() {
     }
 }
 
+/// The releases whose local clusters this version raises.
+fn releases_of_earlier_levels() -> impl Iterator<Item = Release> {
+    releases().filter(|release| release.level < NEWEST_FEATURE_LEVEL)
+}
+
 #[test]
-fn kept_local_directory_is_copied_once_before_it_rises_to_an_unreleased_level() {
-    let name = format!("before-level-{NEWEST_FEATURE_LEVEL}");
-    for release in releases() {
+fn kept_local_directory_is_copied_once_before_its_level_rises() {
+    for release in releases_of_earlier_levels() {
+        let name = format!("before-level-{}", release.level + 1);
         let machine = Machine::with(&release, "local");
         let (data, moved) = (machine.home.data(), machine.home.path("later"));
         assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
@@ -93,7 +98,7 @@ fn kept_local_directory_is_copied_once_before_it_rises_to_an_unreleased_level() 
         // When: the owner goes back to the copy.
         std::fs::rename(data, &moved).unwrap();
         std::fs::rename(moved.join(&name), data).unwrap();
-        // Then: it has the earlier work and no later one, at a released level, so it is copied again.
+        // Then: it has the earlier work and no later one, at the earlier level, so it is copied again.
         let (jobs, kept) = (machine.json(&["job", "list"]), release.jobs("local"));
         assert_holds(&jobs, &kept, "jobs");
         assert_eq!(jobs["jobs"].as_array().unwrap().len(), kept["jobs"].as_array().unwrap().len());
@@ -102,20 +107,23 @@ fn kept_local_directory_is_copied_once_before_it_rises_to_an_unreleased_level() 
         assert_eq!(std::fs::metadata(results.join("big.txt")).unwrap().len(), release.big_file_bytes);
         machine.text(&["down"]);
         std::fs::remove_dir_all(data.join(&name)).unwrap();
-        // Then: a cluster at the unreleased level makes no copy.
+        // Then: a cluster at the newest level makes no copy.
         machine.text(&["job", "list"]);
-        assert!(!data.join(&name).exists());
+        for entry in std::fs::read_dir(data).unwrap() {
+            let entry = entry.unwrap();
+            assert!(!entry.file_name().to_string_lossy().starts_with("before-level-"), "{entry:?}");
+        }
     }
 }
 
 #[test]
-fn kept_local_directory_stays_at_the_released_level_while_it_cannot_be_copied() {
-    for release in releases() {
+fn kept_local_directory_stays_at_its_level_while_it_cannot_be_copied() {
+    for release in releases_of_earlier_levels() {
         let machine = Machine::with(&release, "local");
-        let obstacle = machine.home.data().join(format!("before-level-{NEWEST_FEATURE_LEVEL}.part"));
+        let obstacle = machine.home.data().join(format!("before-level-{}.part", release.level + 1));
         std::fs::write(&obstacle, "no folder").unwrap();
         assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
-        assert_eq!(machine.json(&["cluster", "status"])["feature_level"], RELEASED_LEVEL);
+        assert_eq!(machine.json(&["cluster", "status"])["feature_level"], release.level);
         assert!(machine.log().contains("cannot be copied"), "{}", machine.log());
         machine.text(&["down"]);
         std::fs::remove_file(obstacle).unwrap();

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use grey_agent::Executor;
 use grey_blob::BlobStore;
-use grey_core::{NEWEST_FEATURE_LEVEL, RELEASED_LEVEL, Worker, validate};
+use grey_core::{NEWEST_FEATURE_LEVEL, Worker, validate};
 use grey_exec::AddressRange;
 use grey_http::metrics_listener::MetricsListener;
 use grey_node::attempts::messages::LoopbackRequests;
@@ -151,10 +151,10 @@ pub fn run_local(options: &LocalOptions, on_ready: Box<dyn FnOnce(&Ready) + '_>)
     let start = || start_server_threads(disk.clone(), &options.data_dir, engine_options());
     let mut threads = start()?;
     let mut level = NEWEST_FEATURE_LEVEL;
-    if runtime.block_on(would_leave_released_levels(&threads)) {
+    if let Some(in_force) = runtime.block_on(level_before_raise(&threads)) {
         // The level is known only once the log is applied, and the files are consistent only while they are closed.
         end(threads)?;
-        level = level_after_rollback_copy(&options.data_dir);
+        level = level_after_rollback_copy(&options.data_dir, in_force);
         threads = start()?;
     }
     let served = runtime.block_on(serve(options, offered, identity, disk, &mut threads, level, on_ready));
@@ -164,35 +164,32 @@ pub fn run_local(options: &LocalOptions, on_ready: Box<dyn FnOnce(&Ready) + '_>)
     if matches!(served, Err(NodeError::ThreadEnded(_))) { ended.and(served) } else { served.and(ended) }
 }
 
-/// Whether the cluster exists, and this version would raise it from a released feature level to an unreleased one.
-async fn would_leave_released_levels(threads: &ServerThreads) -> bool {
-    let level = async {
-        threads.role.clone().wait_for(|role| role.leads).await.ok()?;
-        ask(threads, grey_core::State::feature_level).await.ok()
-    };
+/// The feature level of the cluster, if it exists and this version would raise it.
+async fn level_before_raise(threads: &ServerThreads) -> Option<u16> {
     // A thread that has ended drops its channels, and returns its error when it is joined.
-    let is_released = level.await.is_some_and(|level| (1..=RELEASED_LEVEL).contains(&level));
-    is_released && NEWEST_FEATURE_LEVEL > RELEASED_LEVEL
+    threads.role.clone().wait_for(|role| role.leads).await.ok()?;
+    let level = ask(threads, grey_core::State::feature_level).await.ok()?;
+    (1..NEWEST_FEATURE_LEVEL).contains(&level).then_some(level)
 }
 
 /// Copies the data, and returns the feature level to which the cluster may rise.
-fn level_after_rollback_copy(data_dir: &Path) -> u16 {
-    match rollback_copy::keep_rollback_copy(data_dir, NEWEST_FEATURE_LEVEL) {
+fn level_after_rollback_copy(data_dir: &Path, in_force: u16) -> u16 {
+    match rollback_copy::keep_rollback_copy(data_dir, in_force) {
         Ok(copy) => {
             tracing::warn!(
-                "feature level {NEWEST_FEATURE_LEVEL} is not released; {} is a copy of the data that the last release \
-                 can open; remove it when you will not go back",
+                "the cluster rises from feature level {in_force} to {NEWEST_FEATURE_LEVEL}; {} is a copy of the data \
+                 that the earlier version can open; remove it when you will not go back",
                 copy.display()
             );
             NEWEST_FEATURE_LEVEL
         }
         Err(error) => {
             tracing::warn!(
-                "the cluster stays at feature level {RELEASED_LEVEL}, because its data cannot be copied within {}: \
+                "the cluster stays at feature level {in_force}, because its data cannot be copied within {}: \
                  {error}; the next start tries again",
                 data_dir.display()
             );
-            RELEASED_LEVEL
+            in_force
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The copy of a local cluster's data from before it rises to an unreleased feature level. No release can read that
-//! level, and a later build may refuse it, so the copy is the owner's only way back.
+//! The copy of a local cluster's data from before its feature level rises. Nobody confirms that step, and the earlier
+//! version cannot read the new level, so the copy is the owner's only way back.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -12,9 +12,11 @@ const LEFT_OUT: [&str; 4] = ["lock", grey_store::HOST_FILE, "reserve", "grey.log
 const BLOBS: &str = "blobs";
 
 /// Copies the data into a folder of the directory, which is itself a data directory. No store may be open. The folder
-/// appears only when it is complete, and replaces an earlier one.
-pub(crate) fn keep_rollback_copy(data_dir: &Path, level: u16) -> io::Result<PathBuf> {
-    let copy = data_dir.join(format!("before-level-{level}"));
+/// appears only when it is complete, and replaces an earlier one of the same level.
+pub(crate) fn keep_rollback_copy(data_dir: &Path, in_force: u16) -> io::Result<PathBuf> {
+    // The level rises in steps, and a crash can end them halfway. With the last level in its name, the copy of the next
+    // start would replace the only one that the earlier version can open.
+    let copy = data_dir.join(format!("before-level-{}", in_force + 1));
     let part = copy.with_extension("part");
     let copied = remove(&part).and_then(|()| copy_data(data_dir, &part)).and_then(|()| {
         remove(&copy)?;
@@ -93,7 +95,7 @@ mod tests {
         for file in ["format", "log.redb", "lock", "reserve", "grey.log", "blobs/ab/cd"] {
             fs::write(data.join(file), file).unwrap();
         }
-        let copy = keep_rollback_copy(data, 35).unwrap();
+        let copy = keep_rollback_copy(data, 34).unwrap();
         assert_eq!(copy, data.join("before-level-35"));
         assert_eq!(names(&copy), ["blobs", "format", "log.redb"]);
         assert!(!data.join("before-level-35.part").exists());
@@ -104,12 +106,23 @@ mod tests {
     }
 
     #[test]
+    fn rollback_copy_after_an_interrupted_raise_leaves_the_one_from_before_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path();
+        fs::write(data.join("log.redb"), "level 8").unwrap();
+        let first = keep_rollback_copy(data, 8).unwrap();
+        fs::write(data.join("log.redb"), "level 20").unwrap();
+        keep_rollback_copy(data, 20).unwrap();
+        assert_eq!(fs::read_to_string(first.join("log.redb")).unwrap(), "level 8");
+    }
+
+    #[test]
     fn failed_rollback_copy_leaves_the_earlier_one_and_no_part() {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path();
         fs::create_dir_all(data.join("before-level-35/old")).unwrap();
         fs::write(data.join(BLOBS), "no folder").unwrap();
-        keep_rollback_copy(data, 35).unwrap_err();
+        keep_rollback_copy(data, 34).unwrap_err();
         assert_eq!(names(data), ["before-level-35", BLOBS]);
         assert_eq!(names(&data.join("before-level-35")), ["old"]);
     }
