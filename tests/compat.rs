@@ -2,6 +2,7 @@
 //! work. `tests/compat` has their files.
 
 mod interfaces;
+mod killed;
 mod machine;
 mod schema;
 mod sentences;

@@ -38,15 +38,28 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn with(release: &Release, archive: &str) -> Machine {
-        let home = Home::new();
-        unpack(&release.path(&format!("{archive}.{}", release.archive_suffix)), &home.path(""));
-        let clock = Clock::new(&home.path(""));
-        let machine = Machine { home, clock, network: None, running: Vec::new(), environment: Vec::new() };
+        let machine = Machine::unpacked(&release.path(&format!("{archive}.{}", release.archive_suffix)));
         machine.set_clock(release.now_s);
         machine
     }
 
-    pub(super) fn set_clock(&self, now_s: i64) {
+    /// The same for an archive that has its own time in `recorded.json`. Also returns the content of that file.
+    pub(super) fn recorded(release: &Release, archive: &str) -> (Machine, Value) {
+        let machine = Machine::unpacked(&release.path(&format!("{archive}.tar.zst")));
+        let facts: Value =
+            serde_json::from_slice(&std::fs::read(machine.home.path("recorded.json")).unwrap()).unwrap();
+        machine.set_clock(facts["now_s"].as_i64().unwrap());
+        (machine, facts)
+    }
+
+    fn unpacked(archive: &Path) -> Machine {
+        let home = Home::new();
+        unpack(archive, &home.path(""));
+        let clock = Clock::new(&home.path(""));
+        Machine { home, clock, network: None, running: Vec::new(), environment: Vec::new() }
+    }
+
+    fn set_clock(&self, now_s: i64) {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         self.clock.set("machine", now_s - i64::try_from(since_1970.as_secs()).unwrap());
     }

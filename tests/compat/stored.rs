@@ -29,7 +29,7 @@ impl Machine {
 }
 
 /// Says that everything is still there as it was; more may have come.
-fn assert_holds(now: &Value, kept: &Value, place: &str) {
+pub(super) fn assert_holds(now: &Value, kept: &Value, place: &str) {
     match (now, kept) {
         (Value::Object(now), Value::Object(kept)) => {
             for (name, kept) in kept {

@@ -40,10 +40,7 @@ fn releases_with_watched_work() -> impl Iterator<Item = Release> {
 
 impl Work {
     fn unpack(release: &Release, archive: &str) -> Work {
-        let machine = Machine::with(release, archive);
-        let facts: Value =
-            serde_json::from_slice(&std::fs::read(machine.home.path("recorded.json")).unwrap()).unwrap();
-        machine.set_clock(facts["now_s"].as_i64().unwrap());
+        let (machine, facts) = Machine::recorded(release, archive);
         Work { machine, address: String::new(), facts, is_watched: release.has_watched_work }
     }
 
