@@ -7,6 +7,7 @@ mod machine;
 mod schema;
 mod sentences;
 mod stored;
+mod studies;
 mod work;
 
 use std::collections::BTreeMap;
@@ -47,6 +48,8 @@ struct Release {
     /// Whether it watched the reads of cached tasks. Its archive then also has version 2 of task files, an environment,
     /// and their bundles.
     has_watched_work: bool,
+    /// The studies in `studies.tar.zst`, each with the names of the gaps that the release could not close.
+    studies: BTreeMap<String, Vec<String>>,
     /// Whether its OpenAPI description differed from what it sent and accepted.
     has_loose_description: bool,
 }

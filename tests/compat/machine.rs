@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::Release;
 
-fn unpack(archive: &Path, directory: &Path) {
+pub(super) fn unpack(archive: &Path, directory: &Path) {
     let mut archive = archive.to_owned();
     // `tar` needs a further program for this compression.
     if archive.extension().is_some_and(|extension| extension == "zst") {
