@@ -11,7 +11,7 @@ use super::stored::assert_holds;
 use super::{Release, releases};
 
 /// Each of the 35 acknowledged jobs has an entry of its own, and most have further ones for plans and reports.
-const LEAST_TAIL: u64 = 70;
+const MIN_TAIL_ENTRIES: u64 = 70;
 
 /// The files of a killed cluster, and what its clients had learnt.
 struct Killed {
@@ -108,7 +108,7 @@ fn killed_directories_have_a_long_tail_behind_their_checkpoint() {
             let (_, found) = Storage::open(Arc::new(disk), &StorageOptions::default()).unwrap();
             let tail = found.last_index - found.checkpoint_index;
             println!("{cluster}: {tail} entries behind the checkpoint at {}", found.checkpoint_index);
-            assert!(tail >= LEAST_TAIL);
+            assert!(tail >= MIN_TAIL_ENTRIES);
             // The server has never stopped, so its tail begins with the founding.
             assert_eq!(found.checkpoint_index > 0, cluster == "local");
         }
