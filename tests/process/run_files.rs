@@ -227,6 +227,28 @@ fn reading_slow_inputs_shows_progress_at_terminal() {
 }
 
 #[test]
+fn file_beyond_the_limit_is_refused_before_it_is_read() {
+    let home = Home::new();
+    std::fs::create_dir(home.path("data")).unwrap();
+    std::fs::File::create(home.path("data/huge")).unwrap().set_len((1 << 40) + 1).unwrap();
+    for flags in [
+        ["--in", "data/huge"],
+        ["--in", "data"],
+        ["--project", "data"],
+        ["--stdin", "data/huge"],
+        ["--image", "data"],
+    ] {
+        let refused = home.grey(&[&["run"], &flags[..], &["--", "true"]].concat());
+        let said = "huge has 1099511627777 bytes, and a file can have at most 1 TiB";
+        assert!(refused.status == 2 && refused.errors.contains(said), "{flags:?}: {refused:?}");
+    }
+    let mut command = home.command(&["run", "--stdin", "-", "--", "true"]);
+    let refused =
+        Ran::of(command.stdin(std::fs::File::open(home.path("data/huge")).unwrap()).output().unwrap());
+    assert!(refused.status == 2 && refused.errors.contains("standard input has"), "{refused:?}");
+}
+
+#[test]
 fn run_reads_stdin_from_a_pipe_and_other_inputs_refuse_one() {
     let home = Home::new();
     let pipe = home.path("pipe");

@@ -11,6 +11,7 @@ use tar::{Builder, EntryType, Header};
 
 use crate::error::Error;
 use crate::platform::{hard_link_key, is_executable};
+use crate::reading::check_size;
 
 /// The deepest nesting of directories.
 const MAX_DEPTH: usize = 128;
@@ -47,6 +48,7 @@ impl<W: Write> Packer<W> {
         for name in names {
             let (path, place) = (directory.join(&name), below.join(&name));
             let facts = path.symlink_metadata().map_err(failed(&path))?;
+            check_size(&path, facts.len())?;
             self.add(&path, &place, &facts).map_err(failed(&path))?;
             if facts.is_dir() {
                 self.add_all(&path, &place, depth - 1)?;

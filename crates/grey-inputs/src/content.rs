@@ -26,7 +26,7 @@ use crate::local::{Local, LocalSettings, Originals, PathContent, Previewed, Stay
 use crate::objects::Objects;
 use crate::part::ProjectPart;
 use crate::platform::{is_executable, is_pipe, private};
-use crate::reading::{changed, digest_of, unreadable};
+use crate::reading::{changed, check_size, digest_of, unreadable};
 use crate::times::{Times, modified_ns};
 use crate::used::SentDirectory;
 
@@ -417,7 +417,11 @@ impl Inputs {
             Some(path) if self.is_without_content && (path == Path::new("-") || is_pipe(path)) => {
                 self.local.note_preview(|| Previewed::new(path, "stdin", None));
             }
-            Some(path) if path == Path::new("-") => self.spool(std::io::stdin().lock())?,
+            Some(path) if path == Path::new("-") => {
+                // The shell may have opened a file as standard input.
+                check_size(Path::new("standard input"), size_of_file(Path::new("/dev/stdin")).unwrap_or(0))?;
+                self.spool(std::io::stdin().lock())?;
+            }
             Some(path) if is_pipe(path) => {
                 self.spool(File::open(path).map_err(|error| unreadable(path, &error))?)?
             }
@@ -619,6 +623,7 @@ impl Inputs {
         must_be_no_pipe(path)?;
         let facts =
             File::open(path).and_then(|file| file.metadata()).map_err(|error| unreadable(path, &error))?;
+        check_size(path, facts.len())?;
         let Blob { digest, size_bytes } = match self.digests.borrow_mut().entry(path.to_owned()) {
             _ if self.is_without_content => {
                 Blob { size_bytes: 0, ..Blob::of(path.as_os_str().as_encoded_bytes()) }

@@ -12,7 +12,7 @@ use crate::digest_cache::{DigestCache, new_key};
 use crate::error::Error;
 use crate::local::{Local, PathContent};
 use crate::platform::is_executable;
-use crate::reading::{changed, digest_of, unreadable};
+use crate::reading::{changed, check_size, digest_of, unreadable};
 use crate::times::modified_ns;
 use crate::used::{SentDirectory, UsedEntry};
 
@@ -173,6 +173,7 @@ pub(crate) fn blob_of(path: &Path, facts: &Metadata, digest_cache: &DigestCache)
     if facts.len() < LARGE_FILE_BYTES {
         return Ok(read()?.0);
     }
+    check_size(path, facts.len())?;
     let mut key = new_key();
     let stamp = digest_cache.stamp(path, facts);
     key.field(&stamp.to_bytes());

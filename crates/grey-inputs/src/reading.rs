@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use grey_proof::{Digest, StreamDigest};
+use grey_request::limits::OUTPUT_LIMIT_BYTES;
 
 use crate::error::{Error, Fault};
 
@@ -20,6 +21,19 @@ pub fn is_hidden_from(part: &str, name: &[u8]) -> bool {
 pub(crate) fn changed(file: &Path) -> Error {
     Error::failed(format!("{} changed while it was sent", file.display()))
         .hint("run the command again when the file is complete, or do not send it")
+}
+
+/// Refuses a file that no cluster takes. Reading it for its digest would take hours.
+pub(crate) fn check_size(file: &Path, size_bytes: u64) -> Result<(), Error> {
+    if size_bytes <= OUTPUT_LIMIT_BYTES {
+        return Ok(());
+    }
+    let error = Error::usage(format!(
+        "{} has {size_bytes} bytes, and a file can have at most {} TiB",
+        file.display(),
+        OUTPUT_LIMIT_BYTES >> 40
+    ));
+    Err(error.hint("split it, or keep it on the workers and name its directory with --mount"))
 }
 
 /// Reads a file that must not be larger than `limit_bytes`.

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 PIECE_BYTES = 1 << 20
+MAX_FILE_BYTES = 1 << 40
 
 
 def content_of(descriptor: int, limit_bytes: int) -> bytes:
@@ -25,6 +26,12 @@ def content_of(descriptor: int, limit_bytes: int) -> bytes:
         pieces.append(piece)
         limit_bytes -= len(piece)
     return b"".join(pieces)
+
+
+def check_size(name: str, size_bytes: int) -> None:
+    """Refuse a file that no cluster takes. Reading it for its digest would take hours."""
+    if size_bytes > MAX_FILE_BYTES:
+        raise ConfigurationError(f"{name} has {size_bytes} bytes, and a file can have at most 1 TiB; split it")
 
 
 def hashed(descriptor: int) -> tuple[int, str]:

@@ -7,7 +7,7 @@ import stat
 import struct
 from typing import TYPE_CHECKING
 
-from grey.files.evidence import Evidence, content_of, hashed
+from grey.files.evidence import Evidence, check_size, content_of, hashed
 from grey.files.memory import Memory
 from grey.files.originals import A_DIRECTORY, Content, Sent, is_executable
 from grey.files.stamps import changed, stamp_of
@@ -70,6 +70,7 @@ class Reading:
 
     def large_file(self, path: bytes, status: os.stat_result) -> Reference:
         """Add a file that stays on the disk."""
+        check_size(os.fsdecode(path), status.st_size)
 
         def compute() -> tuple[bytes, bool]:
             size_bytes, digest, is_reliable = self.evidence.read(path, hashed)
