@@ -41,6 +41,13 @@ pub enum StoreError {
         /// The kind of damage.
         what: String,
     },
+    /// The directory has had a log, and has none now.
+    #[error(
+        "log.redb is missing or empty, although this server has run before, so it does not start. Put that file back. If \
+         it is lost, move the data directory aside. Then let the server join the other servers again, or else restore \
+         a backup (docs/operate/backups.md)"
+    )]
+    LostLog,
     /// This server installed a snapshot and lacks older history, which another server has.
     #[error("{file} does not have {what}, because this server later installed a snapshot of another server")]
     Absent {

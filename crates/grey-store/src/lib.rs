@@ -16,6 +16,7 @@ mod incoming;
 mod journal;
 mod lock;
 mod log;
+mod lost_log;
 mod removed_segments;
 mod rewrite;
 mod snapshot;

@@ -236,6 +236,7 @@ impl HistoryStorage {
 pub fn clear(disk: &dyn Disk) -> Result<(), StoreError> {
     let names = disk.list().map_err(|error| StoreError::io("the directory", "list", error))?;
     let fixed = [
+        crate::lost_log::MARK_FILE,
         crate::log::LOG_FILE,
         crate::checkpoint::STATE_FILE,
         crate::incoming::INCOMING_FILE,

@@ -118,7 +118,7 @@ pub fn start_server_threads(
     // There is no log at the first start.
     let log_bytes = std::fs::metadata(data_dir.join(LOG_FILE)).map_or(0, |log| log.len());
     tracing::info!("reading the log, {} MiB", log_bytes.div_ceil(MIB));
-    let (storage, mut recovered) = Storage::open(disk, &StorageOptions::default())?;
+    let (storage, mut recovered) = Storage::open_unless_log_is_lost(disk, &StorageOptions::default())?;
     if recovered.membership.voters.is_empty() {
         recovered.membership.voters = vec![FOUNDER];
     }

@@ -160,6 +160,27 @@ fn truncated_file_has_no_effect_or_error_names_it() {
 }
 
 #[test]
+fn lost_log_is_refused_before_the_first_checkpoint_also_without_the_mark_of_this_version() {
+    let open =
+        |disk: &ForgetfulDisk| Storage::open_unless_log_is_lost(Arc::new(disk.clone()), &OPTIONS).map(drop);
+    let disk = ForgetfulDisk::default();
+    open(&disk).unwrap();
+    open(&disk).unwrap();
+    for lost in [&["log.redb"][..], &["log.redb", "log.created"], &["log.redb", "state.redb", "tree.hashes"]]
+    {
+        let damaged = disk.copy();
+        lost.iter().for_each(|name| grey_store::Disk::remove(&damaged, name).unwrap());
+        for _ in 0..2 {
+            assert!(matches!(open(&damaged), Err(StoreError::LostLog)), "{lost:?}");
+        }
+        grey_store::clear(&damaged).unwrap();
+        open(&damaged).unwrap();
+    }
+    grey_store::Disk::open(&disk, "log.redb").unwrap().set_len(0).unwrap();
+    assert!(matches!(open(&disk), Err(StoreError::LostLog)));
+}
+
+#[test]
 fn directory_lock_admits_one_process_and_names_its_holder() {
     let directory = tempfile::tempdir().unwrap();
     let held = DirectoryLock::take(directory.path()).unwrap();
