@@ -8,7 +8,7 @@ use grey_testkit::manual::{Block, blocks, needs_machines, pages, read};
 use grey_testkit::{Home, Ran, free_port, missing, wait_until};
 
 /// Pages that lead one cluster from its setup through every loss. Each continues the one before it.
-const LIFE_OF_A_CLUSTER: [&str; 11] = [
+const LIFE_OF_A_CLUSTER: [&str; 10] = [
     "by-hand",
     "access",
     "workers",
@@ -18,7 +18,6 @@ const LIFE_OF_A_CLUSTER: [&str; 11] = [
     "maintenance",
     "upgrade",
     "backups",
-    "lost-majority",
     "monitoring",
 ];
 /// Pages that lead another cluster to two teams and their bills.

@@ -24,3 +24,13 @@ fn ordinary_user_with_a_shared_home_sets_up_upgrades_and_removes_a_cluster() {
 fn interrupted_or_failed_setup_is_repaired_by_the_next_command() {
     scenario("troubles");
 }
+
+#[test]
+fn root_restores_a_cluster_whose_only_server_is_lost() {
+    scenario("restore_as_root");
+}
+
+#[test]
+fn ordinary_user_restores_a_cluster_whose_only_server_is_lost() {
+    scenario("restore_as_user");
+}

@@ -288,6 +288,15 @@ fn cluster_up_runs_nodes_as_units_and_restarts_them_without_losing_a_task() {
     assert_ne!(machine.property(worker, "MainPID"), before);
     assert_eq!(run("touch /tmp/go; grey job wait >&2; cat /tmp/runs"), "run");
 
+    // The unit lets the server write its backups, also to a directory that was created after its start.
+    run("echo 'backup.to = \"/srv/all backups\"' >new.toml; grey cluster up --config new.toml");
+    run("install -d -o grey -m 700 '/srv/all backups'; grey cluster up");
+    wait_until("there is a backup", || machine.run("ls /srv/all*/*.snapshot").status == 0);
+    run("rm -r /var/lib/grey-cluster/127.0.0.1/server");
+    wait_until("the server has ended", || machine.run("HOME=/root grey cluster status").status != 0);
+    run("grey cluster up --restore /srv/all*/*.snapshot 127.0.0.1");
+    assert_eq!(run("grey task logs t1; grey run --no-defaults id -un"), "grey\ngrey");
+
     run("grey cluster down --delete-data");
     assert_eq!(run("ls /etc/grey-units | grep grey-cluster; pgrep -x grey; true"), "");
 }

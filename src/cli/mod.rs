@@ -54,7 +54,7 @@ pub fn main() -> ExitCode {
         return ExitCode::from(status);
     }
     #[cfg(feature = "hosting")]
-    if let Some(status) = grey_deploy::serve_if_requested(&words) {
+    if let Some(status) = grey_deploy::serve_if_requested(&words, &hosting::HostRestorer) {
         return status;
     }
     let arguments =

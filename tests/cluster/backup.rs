@@ -45,7 +45,7 @@ fn prefix(cluster: &TestCluster) -> String {
 fn backups(directory: &Path, prefix: &str) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries.map(|entry| entry.file_name().into_string().unwrap()).collect();
-    names.retain(|name| name.starts_with(prefix) && name.ends_with(".snapshot"));
+    names.retain(|name| name.starts_with(prefix) && name.contains(".snapshot"));
     names.sort();
     names.into_iter().map(|name| directory.join(name)).collect()
 }
@@ -170,7 +170,7 @@ fn follower_writes_backup_for_cluster_and_restart_keeps_schedule() {
 }
 
 #[test]
-fn backup_warns_of_lost_blobs_and_not_of_deleted_or_expired_ones() {
+fn backup_fails_for_lost_blobs_and_not_for_deleted_or_expired_ones() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
@@ -185,22 +185,34 @@ fn backup_warns_of_lost_blobs_and_not_of_deleted_or_expired_ones() {
         cluster.path("s1/blobs").join(&digest[..2]).join(digest)
     };
     let counts = |arguments: &[&str]| {
-        let summary = cluster.json(&[&["cluster", "snapshot", "all.snapshot"], arguments].concat()).unwrap();
-        (summary["contents"].as_u64().unwrap(), summary["missing_contents"].as_u64().unwrap())
+        let ran = cluster.grey(&[&["cluster", "snapshot", "--json"], arguments].concat());
+        let summary: Value = serde_json::from_slice(&ran.stdout).unwrap();
+        let missing = summary["missing_contents"].as_u64().unwrap();
+        assert_eq!(ran.status, i32::from(missing > 0), "{ran:?}");
+        (summary["contents"].as_u64().unwrap(), missing)
     };
     let (lost, _) = (log_of("5000", "t1"), log_of("6000", "t2"));
-    assert_eq!(counts(&[]), (2, 0));
+    assert_eq!(counts(&["all.snapshot"]), (2, 0));
     assert_eq!(cluster.grey(&["job", "delete", "j2"]).status, 0);
-    assert_eq!(counts(&[]), (1, 0));
+    assert_eq!(counts(&["all.snapshot"]), (1, 0));
     assert!(!cluster.said("s1").contains("the backup lacks"), "{}", cluster.said("s1"));
 
     std::fs::remove_file(lost).unwrap();
     let refused = cluster.grey(&["task", "logs", "t1"]).errors;
     assert!(refused.contains("the log of task t1 cannot be read") && refused.contains("rerun"), "{refused}");
-    assert_eq!((counts(&[]), counts(&["--check"])), ((0, 1), (0, 1)));
-    let checked = cluster.grey(&["cluster", "snapshot", "--check", "all.snapshot"]);
-    assert!(checked.errors.contains("warning: the backup lacks 1 log"), "{}", checked.errors);
+    assert_eq!(counts(&["all.snapshot"]), (0, 1));
+    assert_eq!(counts(&["--check", "all.snapshot"]), (1, 0), "the earlier backup stays");
+    assert_eq!(counts(&["--check", "--strict", "all.snapshot.incomplete"]), (0, 1));
+    let checked = cluster.grey(&["cluster", "snapshot", "--check", "all.snapshot.incomplete"]);
+    assert!(checked.errors.contains("the backup lacks 1 log"), "{}", checked.errors);
     assert!(cluster.said("s1").contains("the backup lacks"), "{}", cluster.said("s1"));
+
+    // An incomplete backup that has the last copy of a later log stays too.
+    let later = log_of("7000", "t3");
+    assert_eq!(counts(&["all.snapshot"]), (1, 1));
+    std::fs::remove_file(later).unwrap();
+    assert_eq!(counts(&["all.snapshot"]), (0, 2));
+    assert_eq!(counts(&["--check", "all.snapshot.incomplete"]), (1, 1));
 
     // A log that has expired stays expired when the time is raised again.
     assert_eq!(cluster.grey(&["cluster", "retention", "--now", "--logs", "1s"]).status, 0);
@@ -213,19 +225,21 @@ fn backup_warns_of_lost_blobs_and_not_of_deleted_or_expired_ones() {
         wait_until("the collector has scanned", || scanned() != before);
     }
     assert_eq!(cluster.grey(&["cluster", "retention", "--logs", "30d"]).status, 0);
-    assert_eq!(counts(&[]), (0, 0));
+    assert_eq!(counts(&["all.snapshot"]), (0, 0));
 }
 
 #[test]
-fn backup_warns_of_a_lost_file_of_items() {
+fn backup_fails_for_a_lost_file_of_items() {
     let cluster = TestCluster::founded(1);
     std::fs::write(cluster.path("a.png"), "picture").unwrap();
     let task = serde_json::json!({ "command": ["true"], "each": { "files": "*.png" } });
     std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
         .unwrap();
     assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
-    let missing =
-        || cluster.json(&["cluster", "snapshot", "all.snapshot"]).unwrap()["missing_contents"].as_u64();
+    let missing = || {
+        let ran = cluster.grey(&["cluster", "snapshot", "--json", "all.snapshot"]);
+        serde_json::from_slice::<Value>(&ran.stdout).unwrap()["missing_contents"].as_u64()
+    };
     assert_eq!(missing(), Some(0));
     let digest = grey_proof::Digest::of(b"picture").to_string();
     std::fs::remove_file(cluster.path("s1/blobs").join(&digest[..2]).join(&digest)).unwrap();
@@ -371,6 +385,24 @@ fn restore_names_its_obstacles_and_can_keep_an_old_backup() {
     assert!(cluster.grey(&["cluster", "snapshot", "old.snapshot"]).errors.contains("another command writes"));
     unfinished.unlock().unwrap();
     assert_eq!(cluster.grey(&["cluster", "snapshot", "old.snapshot"]).status, 0);
+    // It replaces neither a key nor the backup of another cluster.
+    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/4d711f0/cluster.tar.gz");
+    let mut tar = Command::new("tar");
+    assert!(
+        tar.args(["xzf", released, "kept.snapshot"])
+            .current_dir(cluster.path(""))
+            .status()
+            .unwrap()
+            .success()
+    );
+    for (file, reason) in
+        [("s1/root.key", "cannot be read as a backup"), ("kept.snapshot", "of another cluster")]
+    {
+        let before = std::fs::read(cluster.path(file)).unwrap();
+        let refused = cluster.grey(&["cluster", "snapshot", file]);
+        assert!(refused.status == 1 && refused.errors.contains(reason), "{refused:?}");
+        assert_eq!(std::fs::read(cluster.path(file)).unwrap(), before);
+    }
     cluster.kill_9("s1");
     let listen = cluster.address(2).trim_start_matches("https://").to_owned();
     let grey = |directory: &str, arguments: &str| {
@@ -441,9 +473,15 @@ fn rotation_keeps_the_last_backup_with_a_lost_file_in_both_forms() {
         assert_eq!(cluster.grey(&["job", "delete", "j2"]).status, 0);
         rotate();
         assert!(!shared(&logs[1]).exists(), "the file of the deleted job");
-        let strict =
-            cluster.grey(&["cluster", "snapshot", "--check", "--strict", newest().to_str().unwrap()]);
-        assert_eq!(strict.status, i32::from(!is_incremental), "{strict:?}");
+        let last = newest();
+        let checked = cluster.grey(&["cluster", "snapshot", "--check", last.to_str().unwrap()]);
+        assert_eq!(checked.status, i32::from(!is_incremental), "{checked:?}");
+        if !is_incremental {
+            assert_eq!(last.extension().unwrap(), "incomplete");
+            let status = told(&cluster);
+            assert!(status["warning"].as_str().unwrap().contains("is incomplete"), "{status}");
+            assert!(status["failures"].as_u64() > Some(0), "{status}");
+        }
         let checked = cluster.grey(&["cluster", "check"]);
         assert!(checked.status == 1 && checked.text.contains("damaged jobs: j1\n"), "{checked:?}");
         let repaired = cluster.grey(&["cluster", "check", "--backup", "backups"]);
@@ -461,5 +499,42 @@ fn rotation_keeps_the_last_backup_with_a_lost_file_in_both_forms() {
         let restored = cluster.grey(&Vec::from_iter(line.split(' ')));
         assert_eq!(restored.status, 0, "{restored:?}");
         assert_eq!(std::fs::read(place(cluster.path("s2/blobs"), &logs[0])).unwrap(), logs[0].stdout);
+
+        // A flipped bit in a log costs only that log.
+        let damaged = if is_incremental { shared(&logs[0]) } else { newest() };
+        let mut bytes = std::fs::read(&damaged).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        std::fs::write(damaged, bytes).unwrap();
+        let checked = cluster.grey(&["cluster", "snapshot", "--check", newest().to_str().unwrap()]);
+        assert!(
+            checked.status == 1 && checked.errors.contains("1 file(s) in the backup are damaged"),
+            "{checked:?}"
+        );
+        let line = line.replace("--data-dir s2", "--data-dir above/s2");
+        let restored = cluster.grey(&Vec::from_iter(line.split(' ')));
+        assert!(restored.status == 0 && restored.errors.contains("the backup lacks 1 log"), "{restored:?}");
+        assert!(
+            cluster.path("above/s2/node.json").exists() && !cluster.path("above/s2/restoring.part").exists()
+        );
+        assert!(!place(cluster.path("above/s2/blobs"), &logs[0]).exists());
     }
+}
+
+#[test]
+fn first_server_that_has_lost_its_log_founds_no_second_cluster() {
+    let cluster = TestCluster::founded(1);
+    assert_eq!(cluster.grey(&["tenant", "create", "ada"]).status, 0);
+    cluster.kill_9("s1");
+    let log = cluster.path("s1/log.redb");
+    std::fs::rename(&log, cluster.path("log.redb")).unwrap();
+    for _ in 0..2 {
+        cluster.start_server("s1");
+        wait_until("it has exited", || cluster.status_of("s1").is_some());
+        assert!(cluster.said("s1").contains("log.redb is missing"), "{}", cluster.said("s1"));
+        assert!(!log.exists());
+    }
+    std::fs::rename(cluster.path("log.redb"), log).unwrap();
+    cluster.start_server("s1");
+    wait_until("it has its tenant", || cluster.grey(&["tenant", "list"]).text.contains("ada"));
 }

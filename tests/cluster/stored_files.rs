@@ -216,11 +216,18 @@ impl Model {
 
     fn back_up(&mut self) {
         self.steps += 1;
-        self.done(&format!("cluster snapshot backups/{}.snapshot", self.steps));
-        let path = self.cluster.path(&format!("backups/{}.snapshot", self.steps));
+        let (name, is_complete) =
+            (format!("backups/{}.snapshot", self.steps), self.damaged_jobs().is_empty());
+        let path = self.cluster.path(&if is_complete { name.clone() } else { format!("{name}.incomplete") });
+        wait_until(&format!("{} is written", path.display()), || {
+            let ran = self.grey(&format!("cluster snapshot {name}"));
+            assert!(is_complete || ran.status != 0, "{ran:?}");
+            assert!(!is_complete || !ran.errors.contains("the backup lacks"), "{ran:?}");
+            path.exists()
+        });
         std::fs::copy(path, self.cluster.path("last.snapshot")).unwrap();
-        let strict = self.grey("cluster snapshot --check --strict last.snapshot");
-        assert_eq!(strict.status == 0, self.damaged_jobs().is_empty(), "{}", strict.errors);
+        let checked = self.grey("cluster snapshot --check last.snapshot");
+        assert_eq!(checked.status == 0, is_complete, "{}", checked.errors);
         self.backed_up.extend(self.jobs.values().flat_map(|job| &job.blobs - &self.destroyed));
         self.backup = Some((self.jobs.clone(), self.destroyed.clone()));
     }

@@ -255,6 +255,23 @@ def test_only_its_owner_can_read_a_backup(server, client, tmp_path):
     assert (tmp_path / "backup").stat().st_mode & 0o777 == 0o600
 
 
+def test_backup_that_fails_its_check_leaves_the_earlier_one(server, client, tmp_path):
+    server.answers = [(200, {}, b"no backup")]
+    (tmp_path / "backup").write_text("earlier")
+    with pytest.raises(grey.GreyError, match="has not replaced"):
+        client.save_snapshot(tmp_path / "backup")
+    assert (tmp_path / "backup").read_text() == "earlier"
+    assert [file.read_text() for file in tmp_path.glob("backup.*.incomplete")] == ["no backup"]
+
+
+def test_file_beyond_the_limit_is_refused_before_it_is_read(server, client, tmp_path):
+    with (tmp_path / "huge").open("wb") as file:
+        file.truncate(2**40 + 1)
+    with pytest.raises(grey.ConfigurationError, match="huge has 1099511627777 bytes"):
+        client.upload(tmp_path / "huge")
+    assert server.requests == []
+
+
 def test_schedule_methods_use_the_tenant_of_the_client_unless_they_get_one(server, client):
     client.tenant = "acme"
     named = [client.get_schedule, client.remove_schedule, client.pause_schedule, client.resume_schedule]

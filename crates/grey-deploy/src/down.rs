@@ -9,21 +9,23 @@ use grey_client::system::block_on;
 use grey_client::{NoticeKind, Progress, Reporter};
 
 use crate::keys::Access;
-use crate::protocol::{Action, Role};
+use crate::protocol::{Action, Inspection, Role};
 use crate::record::{Host, Record};
+use crate::secrets_keys;
 use crate::ssh::Ssh;
-use crate::up::{POLL_INTERVAL, report};
-
-/// A cluster that takes longer to answer counts as stopped.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::up::{ANSWER_TIMEOUT, POLL_INTERVAL, report};
 
 fn stop(record: &Record, host: &Host, deletes_data: bool) -> Result<(), Error> {
     let Some(site) = host.site(&record.name) else { return Ok(()) };
-    Ssh::to(&host.destination, host.options.uses_sudo)?.ask(
-        &site.binary,
-        &site,
-        Action::Stop { deletes_data },
-    )
+    let ssh = Ssh::to(&host.destination, host.options.uses_sudo)?;
+    // Backups need these keys. A directory that is too damaged to tell them can be deleted all the same.
+    if deletes_data
+        && host.is_server
+        && let Ok(found) = ssh.ask::<Inspection>(&site.binary, &site, Action::Inspect)
+    {
+        secrets_keys::keep(&Record::directory(&record.name)?, &found.secrets_keys)?;
+    }
+    ssh.ask(&site.binary, &site, Action::Stop { deletes_data })
 }
 
 async fn nodes_of(client: &Client, record: &Record, host: &Host) -> Result<Vec<NodeStatus>, Error> {
@@ -70,7 +72,10 @@ fn remove_hosts(
     let hosts = names.iter().map(|name| record.host(name).cloned()).collect::<Result<Vec<Host>, Error>>()?;
     if record.servers().all(|server| hosts.iter().any(|host| host.name == server.name)) {
         return Err(Error::usage("that would leave no server")
-            .hint("without hosts, `grey cluster down` stops the whole cluster"));
+            .hint(
+            "without hosts, `grey cluster down` stops the whole cluster; `grey cluster up --restore BACKUP HOST` moves \
+             it to another server",
+        ));
     }
     let mut access = Access::of(record)?;
     let mut failed = Vec::new();
@@ -156,10 +161,11 @@ pub fn down(
     }
     if record.hosts.is_empty() {
         drop(lock);
-        let directory = Record::directory(&name)?;
-        std::fs::remove_dir_all(&directory)
-            .map_err(|error| Error::io("remove", directory.display(), &error))?;
-        reporter.note(&format!("removed the cluster `{name}` with its data, its context and its root key"));
+        let aside = record.put_aside()?;
+        reporter.note(&format!(
+            "removed the cluster `{name}` with its data and its context; the keys that its backups need are now in {}",
+            aside.display()
+        ));
     } else if failed.is_empty() {
         reporter.note(&format!(
             "stopped the cluster `{name}`, and removed its context; `grey cluster up` brings it back with its data"

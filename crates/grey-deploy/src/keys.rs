@@ -40,14 +40,18 @@ pub fn root_key_in(file: &Path) -> Result<Digest, Error> {
     })
 }
 
+pub(crate) fn random_key() -> Result<Digest, Error> {
+    let mut key = [0; 32];
+    getrandom::fill(&mut key)
+        .map_err(|error| Error::failed(format!("the system has no random numbers: {error}")))?;
+    Ok(Digest(key))
+}
+
 /// The root key of a cluster. Before the founding, it makes one.
 pub(crate) fn root_key_of(record: &Record) -> Result<Digest, Error> {
     let file = record.root_key_file()?;
     if record.ca.is_none() && !file.exists() {
-        let mut seed = [0; 32];
-        getrandom::fill(&mut seed)
-            .map_err(|error| Error::failed(format!("the system has no random numbers: {error}")))?;
-        write_private(&file, &format!("{}\n", Digest(seed)))?;
+        write_private(&file, &format!("{}\n", random_key()?))?;
     }
     root_key_in(&file)
 }

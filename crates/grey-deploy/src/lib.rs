@@ -9,11 +9,13 @@ mod host;
 pub mod keys;
 mod protocol;
 mod record;
+mod restore;
+mod secrets_keys;
 mod ssh;
 mod up;
 
 pub use down::down;
 #[cfg(feature = "hosting")]
-pub use host::serve_if_requested;
-pub use record::{HostOptions, Wish};
+pub use host::{RestoreOrder, RestoreOutcome, Restorer, serve_if_requested};
+pub use record::{HostOptions, RestoreWish, Wish};
 pub use up::{Summary, up};

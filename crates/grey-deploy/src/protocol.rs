@@ -1,6 +1,9 @@
 //! The requests to the binary on a host. They travel as JSON on the standard input of `ssh`, so no shell reads them, and
 //! no list of processes shows their secrets.
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) const ARGUMENT: &str = "__host";
 /// Begins the line with an answer. Login scripts may print others.
 pub(crate) const MARK: &str = "grey-host ";
+/// The name of a backup in the archive that a host receives.
+pub(crate) const RECEIVED_BACKUP: &str = "backup.snapshot";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Role {
@@ -74,11 +79,29 @@ pub(crate) enum Action {
         node: NodeSpec,
         root_key: Digest,
     },
+    /// A tar archive with a part of a backup follows the request. Answers with the name of the directory that the backup
+    /// needs beside it, if it is incremental.
+    Receive {
+        is_first: bool,
+    },
+    /// Answers with [`Restored`]. The root key stays in memory.
+    Restore {
+        node: NodeSpec,
+        /// A backup on the host, instead of the one that it has received.
+        backup: Option<PathBuf>,
+        root_key: Digest,
+        secrets_keys: BTreeSet<Digest>,
+        extends_retention: bool,
+    },
+    /// Stops the server for good. Answers with the new place of its data, if it had any.
+    RetireServer,
     /// Answers with [`Started`]. With a token, the node joins anew, and any data that it had is put aside.
     Start {
         node: NodeSpec,
         join_token: Option<String>,
         may_restart: bool,
+        /// The key of secrets for a server that has none.
+        secrets_key: Option<Digest>,
     },
     /// Answers with the last lines of a node's log.
     Log(Role),
@@ -106,10 +129,22 @@ pub(crate) struct Identity {
     pub(crate) node: Digest,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Inspection {
     pub(crate) binary: Digest,
     pub(crate) nodes: Vec<Identity>,
+    /// The keys of secrets in its server's data directory.
+    #[serde(default)]
+    pub(crate) secrets_keys: BTreeSet<Digest>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Restored {
+    /// The root certificate.
+    pub(crate) ca: String,
+    /// The new place of the data of the host's earlier server.
+    pub(crate) aside: Option<PathBuf>,
+    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

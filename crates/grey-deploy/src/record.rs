@@ -45,6 +45,17 @@ pub struct Wish {
     pub without_worker: Vec<String>,
     pub binaries: Vec<PathBuf>,
     pub options: HostOptions,
+    pub restore: Option<RestoreWish>,
+}
+
+/// The backup from which the first host brings the cluster back.
+#[derive(Debug)]
+pub struct RestoreWish {
+    /// A file of this machine, or else of that host.
+    pub backup: PathBuf,
+    /// The root key, if this machine has not set up the cluster.
+    pub root_key: Option<PathBuf>,
+    pub extends_retention: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -69,6 +80,8 @@ pub(crate) struct Record {
     pub(crate) port: u16,
     /// The root certificate, once the cluster is founded.
     pub(crate) ca: Option<String>,
+    /// Whether the root key is older than this record. Its cluster has been founded already.
+    pub(crate) has_earlier_key: bool,
     pub(crate) feature_level: Option<u16>,
     pub(crate) token_expires_at_ms: u64,
     /// The time from which a command has to look at the keys.
@@ -132,6 +145,21 @@ impl Record {
 
     pub(crate) fn root_key_file(&self) -> Result<PathBuf, Error> {
         Ok(Record::directory(&self.name)?.join("root.key"))
+    }
+
+    /// Whether the cluster may have data, because somebody has had a token for it.
+    pub(crate) fn has_run(&self) -> bool {
+        self.has_earlier_key || self.token_expires_at_ms > 0
+    }
+
+    /// Moves the record and the keys out of the user's clusters, and returns their new place. Backups need the keys.
+    pub(crate) fn put_aside(&self) -> Result<PathBuf, Error> {
+        let directory = Record::directory(&self.name)?;
+        let removed = contexts::file()?.with_file_name("removed-clusters");
+        let aside = removed.join(format!("{}-{}", self.name, grey_client::clock::wall_ms()));
+        let moved = create_private_directory(&removed).and_then(|()| std::fs::rename(&directory, &aside));
+        moved.map_err(|error| Error::io("move", directory.display(), &error))?;
+        Ok(aside)
     }
 
     /// The given name, or else that of the only cluster. Among several, the default context chooses, unless `must_be_sure`.
@@ -245,7 +273,8 @@ impl Record {
             }
             host.is_worker = false;
         }
-        self.choose_servers(wish.servers)
+        // A restore chooses the servers once it has succeeded.
+        self.choose_servers(wish.servers.filter(|_| wish.restore.is_none()))
     }
 
     /// Takes back the options of a command for a host that has not accepted them, so that they block no later command.

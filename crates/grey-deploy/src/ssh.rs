@@ -135,9 +135,20 @@ impl Ssh {
         site: &Site,
         action: Action,
     ) -> Result<T, Error> {
+        self.ask_with(program, site, action, io::empty())
+    }
+
+    /// Like [`Ssh::ask`], with data that follows the line of the request.
+    pub(crate) fn ask_with<T: DeserializeOwned>(
+        &self,
+        program: &str,
+        site: &Site,
+        action: Action,
+        data: impl Read + Send,
+    ) -> Result<T, Error> {
         let request = serde_json::to_string(&Request { site: site.clone(), action }).unwrap_or_default();
-        let output =
-            self.script(&format!("{SERVE} {ARGUMENT}"), format!("{program}\n{request}").as_bytes())?;
+        let lines = format!("{program}\n{request}\n");
+        let output = self.script(&format!("{SERVE} {ARGUMENT}"), lines.as_bytes().chain(data))?;
         let answer: Result<T, String> = serde_json::from_str(answer_in(&output)?).map_err(|error| {
             Error::failed(format!("the answer of {program} is that of another version: {error}"))
         })?;

@@ -1,9 +1,10 @@
 //! Brings each host to the state that the record describes.
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, JoinTokenRequest, NodeStatus, calls};
+use grey_api::{Client, ClientError, JoinTokenRequest, NodeStatus, calls};
 use grey_client::error::Error;
 use grey_client::system::block_on;
 use grey_client::{NoticeKind, Progress, Reporter};
@@ -11,15 +12,22 @@ use grey_proof::Digest;
 use serde::Serialize;
 
 use crate::binary::Binary;
-use crate::keys::{Access, cluster_of, root_key_of};
+use crate::keys::{Access, cluster_of, random_key, root_key_of};
 use crate::protocol::{Action, Change, Identity, Inspection, Role, Site, Started};
 use crate::record::{Host, Record, Wish};
+use crate::restore::Restore;
+use crate::secrets_keys;
 use crate::ssh::Ssh;
 
 /// After a new issuing key, a node may need a minute for its certificate.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
+/// A server that copies files may spend this long on a single one.
+const COPY_TIMEOUT: Duration = Duration::from_secs(3_600);
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A cluster that takes longer to answer counts as stopped.
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const JOIN_TOKEN_MS: u64 = 3_600_000;
+const RESTORE_HINT: &str = "`grey cluster up --restore BACKUP HOST` brings the cluster back on any host";
 
 /// The outcome of `grey cluster up`.
 #[derive(Debug, Serialize)]
@@ -41,21 +49,28 @@ pub struct NodeSummary {
 }
 
 /// A host that has answered.
-struct Reached<'a> {
-    ssh: Ssh,
-    site: Site,
+pub(crate) struct Reached<'a> {
+    pub(crate) ssh: Ssh,
+    pub(crate) site: Site,
     /// The binary that it should have, unless there is none for its architecture.
     wanted: Option<&'a Binary>,
     /// The digest of the one that it has.
     present: Option<Digest>,
-    nodes: Vec<Identity>,
+    pub(crate) nodes: Vec<Identity>,
+    secrets_keys: BTreeSet<Digest>,
 }
 
-struct Run<'a> {
-    record: Record,
-    reporter: &'a dyn Reporter,
-    reached: BTreeMap<String, Reached<'a>>,
+pub(crate) struct Run<'a> {
+    pub(crate) record: Record,
+    /// The identity of the cluster, once it has a root key.
+    cluster: Option<Digest>,
+    /// The key of secrets for servers that have none.
+    secrets_key: Option<Digest>,
+    pub(crate) reporter: &'a dyn Reporter,
+    pub(crate) reached: BTreeMap<String, Reached<'a>>,
     summary: Summary,
+    /// The servers that did not start. That is a fault only if the cluster has not removed them.
+    exited: Vec<(Host, Error)>,
     /// After a fault, a further restart could cost the majority, or spread a broken binary.
     may_restart: bool,
 }
@@ -66,15 +81,33 @@ pub(crate) fn report(reporter: &dyn Reporter, host: &str, error: &Error) {
     reporter.notify(NoticeKind::Failure, &format!("{host}: {}{hint}", error.message));
 }
 
-/// Repeats a check until it passes. Otherwise, it returns the last objection.
-async fn until<T>(check: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
-    let begun = Instant::now();
+/// Repeats a check until it passes, which may move the deadline. After that, it returns the last objection.
+async fn until<T>(check: impl AsyncFn(&Cell<Instant>) -> Result<T, Error>) -> Result<T, Error> {
+    let deadline = Cell::new(Instant::now() + READY_TIMEOUT);
     loop {
-        match check().await {
-            Err(_) if begun.elapsed() < READY_TIMEOUT => tokio::time::sleep(POLL_INTERVAL).await,
+        match check(&deadline).await {
+            Err(_) if Instant::now() < deadline.get() => tokio::time::sleep(POLL_INTERVAL).await,
             last => return last,
         }
     }
+}
+
+/// The URL of a server that runs, even without a majority.
+pub(crate) fn answering_server(record: &Record) -> Result<Option<String>, Error> {
+    if record.ca.is_none() {
+        return Ok(None);
+    }
+    let access = Access::of(record)?;
+    for url in record.urls() {
+        let answer = block_on(async {
+            let client = access.client(std::slice::from_ref(&url))?.with_retries(None);
+            Ok(tokio::time::timeout(ANSWER_TIMEOUT, client.call(calls::check_ready())).await)
+        })?;
+        if matches!(answer, Ok(Ok(_) | Err(ClientError::Refused(_)))) {
+            return Ok(Some(url));
+        }
+    }
+    Ok(None)
 }
 
 /// The reason why a node does not take part yet.
@@ -89,8 +122,20 @@ fn objection(node: Option<&NodeStatus>) -> Option<String> {
 }
 
 impl Reached<'_> {
-    fn ask<T: serde::de::DeserializeOwned>(&self, action: Action) -> Result<T, Error> {
+    pub(crate) fn ask<T: serde::de::DeserializeOwned>(&self, action: Action) -> Result<T, Error> {
         self.ssh.ask(&self.site.binary, &self.site, action)
+    }
+
+    fn learn(&mut self, found: Inspection) {
+        self.present = Some(found.binary);
+        self.nodes = found.nodes;
+        self.secrets_keys = found.secrets_keys;
+    }
+
+    pub(crate) fn inspect(&mut self) -> Result<(), Error> {
+        let found = self.ask(Action::Inspect)?;
+        self.learn(found);
+        Ok(())
     }
 
     fn identity(&self, role: Role) -> Option<&Identity> {
@@ -98,7 +143,11 @@ impl Reached<'_> {
     }
 
     /// Copies the binary, unless the host has it. The earlier one stays in place until the new one has run.
-    fn install(&mut self, feature_level: Option<u16>, reporter: &dyn Reporter) -> Result<(), Error> {
+    pub(crate) fn install(
+        &mut self,
+        feature_level: Option<u16>,
+        reporter: &dyn Reporter,
+    ) -> Result<(), Error> {
         let Some(binary) = self.wanted.filter(|binary| Some(binary.digest) != self.present) else {
             return Ok(());
         };
@@ -110,14 +159,13 @@ impl Reached<'_> {
         })?;
         let installed =
             self.ssh.ask(&place, &self.site, Action::Install { digest: binary.digest, feature_level });
-        let Inspection { binary, nodes } = installed.map_err(|error| {
+        let found = installed.map_err(|error| {
             // The first error matters more.
             drop(self.ssh.remove(&place));
             let error = Error::failed(format!("the binary does not work there: {}", error.message));
             error.hint("give --binary a full build of this version for that host, such as a static one")
         })?;
-        self.present = Some(binary);
-        self.nodes = nodes;
+        self.learn(found);
         Ok(())
     }
 
@@ -174,14 +222,13 @@ impl<'a> Run<'a> {
             self.reporter
                 .note(&format!("{} keeps its binary, because no --binary is for {architecture}", host.name));
         }
-        let present = found.as_ref().map(|found| found.binary);
         let mut reached =
-            Reached { ssh, site, wanted, present, nodes: found.map(|found| found.nodes).unwrap_or_default() };
-        if present.is_none() {
-            reached.install(self.record.feature_level, self.reporter)?;
+            Reached { ssh, site, wanted, present: None, nodes: Vec::new(), secrets_keys: BTreeSet::new() };
+        match found {
+            Some(found) => reached.learn(found),
+            None => reached.install(self.record.feature_level, self.reporter)?,
         }
-        let own = self.record.root_key_file()?.exists().then(|| root_key_of(&self.record)).transpose()?;
-        if reached.nodes.iter().any(|node| Some(node.cluster) != own.as_ref().map(cluster_of)) {
+        if reached.nodes.iter().any(|node| Some(node.cluster) != self.cluster) {
             let error = Error::failed(format!("{} has a node of another cluster", reached.site.directory));
             return Err(error.hint("use the machine that has set it up, or choose another --name and --port"));
         }
@@ -191,12 +238,21 @@ impl<'a> Run<'a> {
     }
 
     /// Connects to all hosts. A new one that fails is forgotten, because its name may be a mistake.
-    fn reach_all(&mut self, binaries: &'a [Binary], earlier: &Record) -> Result<(), Error> {
+    fn reach_all(
+        &mut self,
+        binaries: &'a [Binary],
+        earlier: &Record,
+        restore: Option<&Restore<'_>>,
+    ) -> Result<(), Error> {
         let mut machines = BTreeMap::new();
         let mut hosts = self.record.hosts.clone();
         for host in &mut hosts {
-            if let Err(error) = self.reach(host, binaries, &mut machines) {
-                self.fail(host, &error);
+            match self.reach(host, binaries, &mut machines) {
+                Ok(()) => {}
+                Err(error) if restore.is_some_and(|restore| restore.gives_up(host)) => {
+                    self.reporter.note(&format!("{}: {}", host.destination, error.message));
+                }
+                Err(error) => self.fail(host, &error),
             }
         }
         if let Some(server) = hosts.iter().find(|host| host.is_server && host.places.is_none()) {
@@ -215,12 +271,57 @@ impl<'a> Run<'a> {
         self.record.write()
     }
 
+    /// Saves the keys of secrets that the servers have shown. A cluster without one gets its first from this machine, so
+    /// that there is a copy before there is a secret.
+    fn keep_secrets_keys(&mut self) -> Result<(), Error> {
+        let directory = Record::directory(&self.record.name)?;
+        let shown = self.reached.values().flat_map(|reached| reached.secrets_keys.iter().copied());
+        if secrets_keys::keep(&directory, &shown.collect())? {
+            let directory = directory.display();
+            self.reporter
+                .note(&format!("saved the key of secrets in {directory}; update your copy of that folder"));
+        }
+        let mut keys = secrets_keys::keys_in(&directory);
+        if keys.is_empty() {
+            keys.insert(random_key()?);
+            secrets_keys::keep(&directory, &keys)?;
+        }
+        // Among several keys, some were replaced. Servers get the present one from each other.
+        self.secrets_key = keys.first().copied().filter(|_| keys.len() == 1);
+        Ok(())
+    }
+
+    /// The error for a cluster of which no server could be started.
+    fn without_server(&self) -> Error {
+        let mut message = "no server of the cluster runs".to_owned();
+        for host in self.record.servers() {
+            let reached = self.reached.get(&host.name);
+            if let Some(empty) = reached.filter(|reached| reached.identity(Role::Server).is_none()) {
+                message.push_str(&format!(
+                    "; {} has no data in {}/server",
+                    host.destination, empty.site.directory
+                ));
+            }
+        }
+        Error::failed(message).hint(if self.record.has_run() {
+            format!("if a disk is not mounted, mount it and run this again. If the data is lost, {RESTORE_HINT}")
+        } else {
+            format!(
+                "it has never run; to begin again, for example with another --port, run `grey cluster down --name {} \
+                 --delete-data`",
+                self.record.name
+            )
+        })
+    }
+
     /// Founds the cluster, or starts those of its servers that are down, so that there is a majority to ask.
     fn wake_servers(&mut self) -> Result<(), Error> {
         let servers = Vec::from_iter(self.record.servers().cloned());
         if self.record.ca.is_none()
             && let Some(first) = servers.first()
             && let Some(reached) = self.reached.get_mut(&first.name)
+            // With an earlier key, a founding would make an empty cluster under the old identity.
+            && (!self.record.has_earlier_key || reached.identity(Role::Server).is_some())
         {
             reached.install(None, self.reporter)?;
             let node = self.record.spec(first, Role::Server);
@@ -230,15 +331,16 @@ impl<'a> Run<'a> {
                     .map_err(|error| Error::failed(format!("{}: {}", first.destination, error.message)))?,
             );
             self.record.write()?;
-            reached.nodes = reached.ask::<Inspection>(Action::Inspect)?.nodes;
-            let file = self.record.root_key_file()?;
+            reached.inspect()?;
+            let folder = Record::directory(&self.record.name)?;
             self.reporter.note(&format!(
-                "founded the cluster `{}`; keep a copy of its root key, {}",
+                "founded the cluster `{}`; keep a copy of {}, which has its root key",
                 self.record.name,
-                file.display()
+                folder.display()
             ));
         }
-        let mut is_awake = false;
+        // One that SSH does not reach may still run.
+        let mut is_awake = servers.iter().any(|host| host.places.is_some() && self.is_unreached(host));
         for host in &servers {
             let Some(reached) =
                 self.reached.get(&host.name).filter(|reached| reached.identity(Role::Server).is_some())
@@ -246,23 +348,27 @@ impl<'a> Run<'a> {
                 continue;
             };
             let node = self.record.spec(host, Role::Server);
-            match reached.ask::<Started>(Action::Start { node, join_token: None, may_restart: false }) {
+            let start =
+                Action::Start { node, join_token: None, may_restart: false, secrets_key: self.secrets_key };
+            match reached.ask::<Started>(start) {
                 Ok(started) => {
                     is_awake = true;
                     self.note(host, Role::Server, &started);
                 }
-                Err(error) => self.fail(host, &error),
+                Err(error) => self.exited.push((host.clone(), error)),
             }
         }
-        // One that SSH does not reach may still run.
-        match is_awake || servers.iter().any(|host| host.places.is_some() && self.is_unreached(host)) {
-            true => Ok(()),
-            false => Err(Error::failed("no server of the cluster runs")
-                .hint(format!(
-                "to begin again, for example with another --port, run `grey cluster down --name {} --delete-data`",
-                self.record.name
-            ))),
+        // A server goes on running if it has only refused a new configuration.
+        if is_awake || answering_server(&self.record)?.is_some() {
+            Ok(())
+        } else {
+            Err(self.without_server())
         }
+    }
+
+    fn is_removed_server(&self, host: &Host, members: &[NodeStatus]) -> bool {
+        let server = self.reached.get(&host.name).and_then(|reached| reached.identity(Role::Server));
+        server.is_some_and(|server| members.iter().all(|member| member.id != server.node.to_string()))
     }
 
     fn is_unreached(&self, host: &Host) -> bool {
@@ -311,18 +417,26 @@ impl<'a> Run<'a> {
         let join_token = Run::invitation(&client, reached, role).await?;
         let node = self.record.spec(host, role);
         let own_url = [format!("https://{}", node.endpoint)];
+        let secrets_key = self.secrets_key.filter(|_| role == Role::Server);
         let mut started: Started =
-            reached.ask(Action::Start { node, join_token, may_restart: self.may_restart })?;
+            reached.ask(Action::Start { node, join_token, may_restart: self.may_restart, secrets_key })?;
         if !is_current {
             started.change = Change::Outdated;
         }
         let name = reached.site.node_name(role);
-        let is_ready = async || {
+        let lacked = Cell::new(0);
+        let is_ready = async |deadline: &Cell<Instant>| {
             let nodes = client.call(calls::list_nodes()).await?.nodes;
             let node = nodes
                 .iter()
                 .filter(|node| node.name == name && node.role == role.name())
                 .max_by_key(|node| node.admitted_at_ms);
+            let files = node.and_then(|node| node.replication.as_ref()?.files.as_ref());
+            let lacking = files.map_or(0, |files| files.lacking);
+            // Copying all files can take hours, and is no fault while it makes progress.
+            if lacked.replace(lacking) != lacking {
+                deadline.set(Instant::now() + if lacking > 0 { COPY_TIMEOUT } else { READY_TIMEOUT });
+            }
             if let Some(objection) = objection(node) {
                 return Err(Error::failed(objection));
             } else if role == Role::Server {
@@ -336,19 +450,41 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    /// Compares the hosts' servers with the cluster's members. A removed one joins anew later if its host is to be a
+    /// server. Otherwise it is retired, like one that was away during a restore.
+    fn settle_servers(&mut self, members: &[NodeStatus]) {
+        for (host, error) in std::mem::take(&mut self.exited) {
+            if !self.is_removed_server(&host, members) {
+                self.fail(&host, &error);
+            }
+        }
+        for host in self.record.hosts.clone().iter().filter(|host| !host.is_server) {
+            if self.is_removed_server(host, members)
+                && let Err(error) = self.retire_server(host)
+            {
+                self.fail(host, &error);
+            }
+        }
+    }
+
     async fn finish(&mut self) -> Result<(), Error> {
         let mut access = Access::of(&self.record)?;
         let renewal = access.renew(&mut self.record, true, self.reporter);
         self.reporter.during("waiting for the servers", renewal).await.map_err(|error| {
-            error.hint(format!(
+            let mut hint = format!(
                 "this machine and all hosts must reach the servers at port {}; --address HOST=ADDRESS names another address",
                 self.record.port
-            ))
+            );
+            if self.record.has_run() {
+                hint.push_str(&format!(". If the servers are lost, {RESTORE_HINT}"));
+            }
+            error.hint(hint)
         })?;
         let client = access.client(&self.record.urls())?;
         self.reporter
-            .during("waiting for the servers", until(async || Ok(client.call(calls::get_cluster()).await?)))
+            .during("waiting for the servers", until(async |_| Ok(client.call(calls::get_cluster()).await?)))
             .await?;
+        self.settle_servers(&client.call(calls::list_nodes()).await?.nodes);
         let hosts = self.record.hosts.clone();
         let servers = hosts.iter().filter(|host| host.is_server).map(|host| (host, Role::Server));
         for (host, role) in
@@ -374,7 +510,8 @@ impl<'a> Run<'a> {
             }
         }
         self.advise();
-        Ok(())
+        // A host that had an earlier version shows its keys only now.
+        self.keep_secrets_keys()
     }
 
     fn advise(&self) {
@@ -400,20 +537,45 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Sets up, extends, repairs or upgrades a cluster.
+/// Sets up, extends, repairs, upgrades or restores a cluster.
 pub fn up(wish: &Wish, reporter: &dyn Reporter) -> Result<Summary, Error> {
     let name = Record::name_of(wish.name.as_deref(), false)?;
     let binaries = Binary::all(&wish.binaries)?;
     let _lock = Record::lock(&name)?;
-    let mut record =
-        Record::read(&name)?.unwrap_or_else(|| Record { name: name.clone(), ..Record::default() });
+    let found = Record::read(&name)?;
+    let is_new = found.is_none();
+    let mut record = found.unwrap_or_else(|| Record { name: name.clone(), ..Record::default() });
+    let has_key = record.root_key_file()?.exists();
+    // A new cluster gets its record before its key.
+    record.has_earlier_key |= is_new && has_key;
     record.context()?;
+    let restore = Restore::prepare(wish, &record)?;
+    let root_key = match &restore {
+        Some(restore) => Some(restore.root_key),
+        None => has_key.then(|| root_key_of(&record)).transpose()?,
+    };
     let earlier = record.clone();
     record.add(wish)?;
-    let summary = Summary { name, nodes: Vec::new(), failed: Vec::new() };
-    let mut run = Run { record, reporter, reached: BTreeMap::new(), summary, may_restart: true };
-    run.reach_all(&binaries, &earlier)?;
-    run.wake_servers()?;
-    block_on(run.finish())?;
+    let mut run = Run {
+        record,
+        cluster: root_key.as_ref().map(cluster_of),
+        secrets_key: None,
+        reporter,
+        reached: BTreeMap::new(),
+        summary: Summary { name, nodes: Vec::new(), failed: Vec::new() },
+        exited: Vec::new(),
+        may_restart: true,
+    };
+    run.reach_all(&binaries, &earlier, restore.as_ref())?;
+    run.keep_secrets_keys()?;
+    if let Some(restore) = &restore {
+        run.restore(restore)?;
+    }
+    let finished = run.wake_servers().and_then(|()| block_on(run.finish()));
+    // These remain if no cluster has answered, and may be the reason.
+    for (host, error) in &run.exited {
+        report(reporter, &host.destination, error);
+    }
+    finished?;
     Ok(run.summary)
 }

@@ -166,9 +166,9 @@ pub enum NodeError {
     },
     /// The node was removed from the cluster while it ran.
     #[error(
-        "this node was removed from the cluster. To join again, empty {directory} and start the node with a \
-         token of `grey cluster token`. If the cause is `grey cluster recover`, keep a copy first: a server can have \
-         jobs that the recovered one lacks"
+        "this node was removed from the cluster. To join again, move {directory} aside and start the node with a \
+         token of `grey cluster token`. Keep the directory of a server: it may have the root key, or jobs that a \
+         recovered cluster lacks"
     )]
     Removed {
         /// The data directory.
@@ -187,8 +187,8 @@ pub enum NodeError {
     #[error(
         "the state in {directory} differs from the state of the majority of servers, first at index {index} \
          or earlier. The cause is a fault of this machine or a defect of Grey. This server answers no \
-         requests. Keep a copy of the directory and report the error. Then remove the server with \
-         `grey node remove`, empty the directory, and start the server with a token of `grey cluster token`"
+         requests. Report the error. Then remove the server with \
+         `grey node remove`, move the directory aside, and start the server with a token of `grey cluster token`"
     )]
     Diverged {
         directory: String,

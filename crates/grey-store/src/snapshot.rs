@@ -279,6 +279,8 @@ pub struct SnapshotReader<R> {
     digest: StreamDigest,
     read_bytes: u64,
     ended: bool,
+    passes_damaged_pieces: bool,
+    has_damaged_piece: bool,
 }
 
 impl<R: Read> SnapshotReader<R> {
@@ -287,7 +289,14 @@ impl<R: Read> SnapshotReader<R> {
     /// # Errors
     /// When it is no snapshot of this version.
     pub fn begin(input: R) -> Result<SnapshotReader<R>, StoreError> {
-        let mut reader = SnapshotReader { input, digest: StreamDigest::new(), read_bytes: 0, ended: false };
+        let mut reader = SnapshotReader {
+            input,
+            digest: StreamDigest::new(),
+            read_bytes: 0,
+            ended: false,
+            passes_damaged_pieces: false,
+            has_damaged_piece: false,
+        };
         let mut magic = [0; 8];
         reader.fill(&mut magic)?;
         if magic != *MAGIC {
@@ -295,6 +304,12 @@ impl<R: Read> SnapshotReader<R> {
         }
         reader.digest.update(&magic);
         Ok(reader)
+    }
+
+    /// Returns a damaged piece of content as it is, for an owner that compares each content with its digest.
+    #[must_use]
+    pub fn passing_damaged_pieces(self) -> SnapshotReader<R> {
+        SnapshotReader { passes_damaged_pieces: true, ..self }
     }
 
     fn damaged(&self, what: &str) -> StoreError {
@@ -332,11 +347,15 @@ impl<R: Read> SnapshotReader<R> {
         let mut body = vec![0; length];
         self.fill(&mut body)?;
         if crc32c::crc32c_append(crc32c::crc32c(&[kind]), &body) != u32::from_le_bytes([c0, c1, c2, c3]) {
-            return Err(self.damaged("a part's checksum does not match"));
+            if kind != PIECE || !self.passes_damaged_pieces {
+                return Err(self.damaged("a part's checksum does not match"));
+            }
+            self.has_damaged_piece = true;
         }
         if kind == END {
             let digest = core::mem::replace(&mut self.digest, StreamDigest::new()).finish().1;
-            if body != digest.0 {
+            // A damaged piece changes the digest of the whole. All other parts have passed their own checksums.
+            if body != digest.0 && !self.has_damaged_piece {
                 return Err(self.damaged("its digest does not match"));
             }
             self.ended = true;

@@ -41,7 +41,11 @@ fn backups_at(path: &Path) -> Result<Vec<PathBuf>, Error> {
     let mut found = Vec::new();
     for entry in path.read_dir().map_err(unreadable)? {
         let entry = entry.map_err(unreadable)?;
-        if entry.path().extension().is_some_and(|extension| extension == "snapshot") {
+        if entry
+            .path()
+            .extension()
+            .is_some_and(|extension| extension == "snapshot" || extension == "incomplete")
+        {
             found.push((entry.metadata().and_then(|facts| facts.modified()).ok(), entry.path()));
         }
     }

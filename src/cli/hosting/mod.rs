@@ -22,7 +22,9 @@ pub use dev::{DevArguments, dev, down};
 pub use found::{InitArguments, init};
 pub use inspection::{OFF, look_at_directory, look_at_sandbox};
 pub use node_config::{ServerArguments, WorkerArguments};
-pub use recovery::{RecoverArguments, RestoreArguments, SnapshotArguments, recover, restore, snapshot};
+pub use recovery::{
+    HostRestorer, RecoverArguments, RestoreArguments, SnapshotArguments, recover, restore, snapshot,
+};
 pub use rekey::{RekeyArguments, rekey};
 pub use serve::{LocalArguments, local, server, worker};
 pub use sim::{SimArguments, sim};

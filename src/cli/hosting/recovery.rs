@@ -7,18 +7,24 @@ use std::path::{Path, PathBuf};
 
 use grey_api::calls;
 use grey_client::connection::session::{Target, connect};
-use grey_client::error::Error;
+use grey_client::error::{ANSWER_IS_NO, Error};
 use grey_client::files::atomic_file::is_replaceable;
 use grey_client::system::block_on;
 use grey_client::{NoticeKind, Reporter, harmless, units};
-use grey_server::backup::SnapshotSummary;
+use grey_deploy::{RestoreOrder, RestoreOutcome, Restorer};
+use grey_hosting::Restored as RestoredServer;
+use grey_proof::{Digest, SigningKey};
+use grey_server::backup::{Header, SnapshotSummary, has_lost_blobs};
+use grey_server::secrets::SecretsKey;
 use serde::Serialize;
 
 use super::node_config::ServerArguments;
 use crate::cli::output::Output;
 
-/// Suffix of an incomplete backup's name.
+/// Suffix of a backup's name while it is written.
 const UNFINISHED: &str = "part";
+/// Suffix of the name of a backup that lacks files or records.
+const INCOMPLETE: &str = "incomplete";
 
 /// Arguments of `grey cluster snapshot`.
 #[derive(clap::Args)]
@@ -28,9 +34,9 @@ pub struct SnapshotArguments {
     /// Check an existing backup in full instead of writing one
     #[arg(long)]
     check: bool,
-    /// Exit with 1 if the backup lacks files or records
-    #[arg(long)]
-    strict: bool,
+    /// The default: exit with 1 if the backup lacks files or records
+    #[arg(long = "strict", hide = true)]
+    _strict: bool,
 }
 
 /// Arguments of `grey cluster restore`.
@@ -69,6 +75,7 @@ struct Summary {
     records: u64,
     contents: u64,
     missing_contents: u64,
+    damaged_contents: u64,
     lacks_history: bool,
     bytes: u64,
 }
@@ -82,6 +89,7 @@ impl Summary {
             records,
             contents,
             missing_contents,
+            damaged_contents,
             lacks_history,
             bytes,
         } = *summary;
@@ -94,6 +102,7 @@ impl Summary {
             records,
             contents,
             missing_contents,
+            damaged_contents,
             lacks_history,
             bytes,
         }
@@ -112,39 +121,71 @@ impl Summary {
     }
 }
 
-fn warn_of_missing_parts(summary: &SnapshotSummary, output: &Output) {
+/// The reasons why a backup is incomplete.
+fn shortcomings(summary: &SnapshotSummary) -> Vec<String> {
+    let mut found = Vec::new();
     if summary.lacks_history {
-        output.notify(
-            NoticeKind::DataLost,
-            "warning: the backup lacks records of finished jobs, which its server had not received",
-        );
+        found.push("the backup lacks records of finished jobs, which its server had not received".to_owned());
     }
     if summary.missing_contents > 0 {
-        output.notify(
-            NoticeKind::DataLost,
-            &format!(
-                "warning: the backup lacks {} log(s), input(s) or output file(s) that its jobs need",
-                summary.missing_contents
-            ),
-        );
+        let count = summary.missing_contents;
+        found.push(format!("the backup lacks {count} log(s), input(s) or output file(s) that its jobs need"));
     }
+    if summary.damaged_contents > 0 {
+        found.push(format!("{} file(s) in the backup are damaged", summary.damaged_contents));
+    }
+    found
 }
 
 fn check(file: &Path) -> Result<SnapshotSummary, Error> {
     grey_server::backup::check_snapshot(file).map_err(|error| Error::failed(error.to_string()))
 }
 
-/// Writes a checked backup of the cluster to a file, atomically.
-async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<SnapshotSummary, Error> {
+/// The cluster whose backup a new one at this path would replace. Refuses to replace anything else, such as a key.
+fn cluster_of_earlier(file: &Path) -> Result<Option<Digest>, Error> {
     if !is_replaceable(file) {
         let error = Error::failed(format!("{} is not a regular file", file.display()));
         return Err(error.hint("name a file for the backup, such as backups/grey.snapshot"));
     }
+    // A script may have reserved the name with `mktemp`.
+    if !file.metadata().is_ok_and(|facts| facts.len() > 0) {
+        return Ok(None);
+    }
+    let header = Header::of_backup(file).map_err(|error| {
+        Error::failed(format!("{} exists, and cannot be read as a backup: {error}", file.display()))
+            .hint("name another file")
+    })?;
+    Ok(Some(header.cluster))
+}
+
+/// The name for a new backup that was asked for as `file`. It never replaces the last copy of anything.
+fn final_name(
+    file: &Path,
+    earlier_cluster: Option<Digest>,
+    unfinished: &Path,
+    summary: &SnapshotSummary,
+) -> Result<PathBuf, Error> {
+    if earlier_cluster.is_some_and(|cluster| cluster != summary.cluster) {
+        let error = Error::failed(format!("{} is the backup of another cluster", file.display()));
+        return Err(error.hint("name another file"));
+    }
+    if summary.is_complete() {
+        return Ok(file.to_owned());
+    }
+    let name = file.with_added_extension(INCOMPLETE);
+    // An earlier incomplete backup may have files that the cluster has lost since. So may one that cannot be read.
+    if name.exists() && has_lost_blobs(&name, unfinished).unwrap_or(true) {
+        return Ok(file.with_added_extension(format!("{}.{INCOMPLETE}", summary.taken_wall_ms)));
+    }
+    Ok(name)
+}
+
+/// Writes a checked backup of the cluster, atomically. Returns its name, which is `file` only if it is complete.
+async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<(PathBuf, SnapshotSummary), Error> {
+    let earlier_cluster = cluster_of_earlier(file)?;
     let client = connect(target, output).await?;
     let mut body = client.open(calls::download_cluster_snapshot()).await?;
-    let mut name = file.as_os_str().to_owned();
-    name.push(format!(".{UNFINISHED}"));
-    let unfinished = PathBuf::from(name);
+    let unfinished = file.with_added_extension(UNFINISHED);
     let failed = |error: std::io::Error| Error::io("write", unfinished.display(), &error);
     // A backup is as confidential as a server's data directory. A leftover unfinished file may have wider permissions.
     let mut options = OpenOptions::new();
@@ -170,26 +211,80 @@ async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<Snapshot
         output.progress("");
         written.sync_all().map_err(failed)
     };
-    let checked = received.await.and_then(|()| check(&unfinished));
-    let summary = checked.inspect_err(|_| drop(std::fs::remove_file(&unfinished)))?;
+    let checked = received.await.and_then(|()| {
+        let summary = check(&unfinished)?;
+        Ok((final_name(file, earlier_cluster, &unfinished, &summary)?, summary))
+    });
+    let (name, summary) = checked.inspect_err(|_| drop(std::fs::remove_file(&unfinished)))?;
     // Sync the directory: a power failure could otherwise lose the new name.
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let renamed = std::fs::rename(&unfinished, file).and_then(|()| File::open(folder)?.sync_all());
-    renamed.map(|()| summary).map_err(failed)
+    let renamed = std::fs::rename(&unfinished, &name).and_then(|()| File::open(folder)?.sync_all());
+    renamed.map(|()| (name, summary)).map_err(failed)
 }
 
-/// Writes a backup, or checks an existing one.
+/// Writes a backup, or checks an existing one. Exits with 1 if it is incomplete.
 pub fn snapshot(arguments: &SnapshotArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     let file = &arguments.file;
     let replaces = !arguments.check && file.is_file();
-    let summary = if arguments.check { check(file)? } else { block_on(fetch(target, output, file))? };
-    warn_of_missing_parts(&summary, output);
-    if replaces {
-        output.note("the backup has replaced an earlier file of this name");
+    let (name, summary) =
+        if arguments.check { (file.clone(), check(file)?) } else { block_on(fetch(target, output, file))? };
+    let shown = Summary::new(&name, &summary);
+    output.result(&shown, || shown.text())?;
+    if summary.is_complete() {
+        if replaces {
+            output.note("the backup has replaced an earlier file of this name");
+        }
+        return Ok(0);
     }
-    let summary = Summary::new(&arguments.file, &summary);
-    output.result(&summary, || summary.text())?;
-    Ok(u8::from(arguments.strict && (summary.missing_contents > 0 || summary.lacks_history)))
+    let hint = if arguments.check {
+        "you can restore the rest; `grey cluster check --backup` then takes lost files from other backups"
+            .to_owned()
+    } else {
+        format!(
+            "the rest is in {}, and {} was not written; `grey cluster check` names the damage",
+            name.display(),
+            file.display()
+        )
+    };
+    output.complain(&Error::failed(shortcomings(&summary).join("; ")).hint(hint));
+    Ok(ANSWER_IS_NO)
+}
+
+/// The things that the operator of a restored cluster has to act on.
+fn warnings(restored: &RestoredServer) -> Vec<String> {
+    let mut warnings = shortcomings(&restored.summary);
+    if restored.is_expiring {
+        warnings.push(
+            "the backup is old, and the server removes what has expired since; to keep that, restore it again with \
+             --extend-retention"
+                .to_owned(),
+        );
+    }
+    warnings
+}
+
+/// Restores backups on a host of `grey cluster up`.
+pub struct HostRestorer;
+
+impl Restorer for HostRestorer {
+    fn shared_directory(&self, backup: &Path) -> Result<Option<String>, String> {
+        Header::of_backup(backup).map(|header| header.files).map_err(|error| error.to_string())
+    }
+
+    fn restore(&self, order: &RestoreOrder<'_>) -> Result<RestoreOutcome, String> {
+        let access = super::content::access(order.config).map_err(|error| error.message)?;
+        let root_key = SigningKey::from_seed(order.root_key.0);
+        let restored =
+            grey_hosting::restore(order.config, access, order.backup, &root_key, order.extends_retention)
+                .map_err(|error| error.to_string())?;
+        let is_needed = |key: &&Digest| SecretsKey::new(key.0).map(|key| key.id) == restored.secrets_key;
+        Ok(RestoreOutcome {
+            warnings: warnings(&restored),
+            has_secrets: restored.secrets_key.is_some(),
+            secrets_key: order.secrets_keys.iter().find(is_needed).copied(),
+            founded: restored.founded,
+        })
+    }
 }
 
 /// Result of `grey cluster restore`.
@@ -205,21 +300,18 @@ struct Restored {
 /// Creates the first server of a cluster from a backup, in the data directory.
 pub fn restore(arguments: &RestoreArguments, data_dir: Option<&Path>, output: &Output) -> Result<u8, Error> {
     let config = arguments.server.config(data_dir)?;
+    let root_key = grey_node::files::root_key_in(&arguments.root_key)
+        .map_err(|error| Error::failed(error.to_string()))?;
     let restored = grey_hosting::restore(
         &config,
         super::content::access(&config)?,
         &arguments.file,
-        &arguments.root_key,
+        &root_key,
         arguments.extend_retention,
     )
     .map_err(|error| Error::failed(error.to_string()))?;
-    warn_of_missing_parts(&restored.summary, output);
-    if restored.is_expiring {
-        output.notify(
-            NoticeKind::DataLost,
-            "warning: the backup is old, and the server removes what has expired since; to keep that, restore into an \
-             empty directory with --extend-retention",
-        );
+    for warning in warnings(&restored) {
+        output.notify(NoticeKind::DataLost, &format!("warning: {warning}"));
     }
     let result = Restored {
         cluster: restored.founded.cluster.to_string(),
@@ -229,8 +321,9 @@ pub fn restore(arguments: &RestoreArguments, data_dir: Option<&Path>, output: &O
         token_file: restored.founded.token_file,
     };
     output.note("changes after the snapshot are lost; tokens that were revoked after it are valid again");
-    output
-        .note("earlier nodes no longer belong to the cluster; they must join again, with empty directories");
+    output.note(
+        "earlier nodes no longer belong to the cluster; they must join again, with new data directories",
+    );
     output.result(&result, || {
         format!(
             "cluster   {}\nserver    {}, as of entry {}\nroot      {} (as before)\ntoken     {} (for an operator: GREY_TOKEN; valid for 365 days)\n",
@@ -275,7 +368,8 @@ pub fn recover(arguments: &RecoverArguments, data_dir: Option<&Path>, output: &O
         forgotten: recovery.forgotten,
     };
     output.note("later entries that only the lost servers had are lost");
-    output.note("other nodes no longer belong to the cluster; they must join again, with empty directories");
+    output
+        .note("other nodes no longer belong to the cluster; they must join again, with new data directories");
     output.result(&result, || {
         let names: Vec<String> = result.forgotten.iter().map(|name| harmless(name)).collect();
         format!(

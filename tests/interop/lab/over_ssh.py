@@ -66,7 +66,9 @@ def life(user: Person, node_user: str) -> None:
     user.says("grey job list", "errors")
     assert user.changes("--binary newer n4") == {"n4": "started"}
     user.says("grey cluster down --delete-data; ! pgrep -f 'grey (server|worker) --config'")
-    assert Person(user.hosts, "root").says("find . -name node.key -o -name root.key") == ""
+    left = Person(user.hosts, "root").says("find . -name node.key -o -name root.key").split()
+    assert len(left) == 1 and "/.config/grey/removed-clusters/cluster-" in left[0], left
+    assert user.says("cat ~/.config/grey/removed-clusters/*/root.key").strip() == key
 
 
 def as_root(hosts: Hosts) -> None:
@@ -75,6 +77,91 @@ def as_root(hosts: Hosts) -> None:
 
 def as_user(hosts: Hosts) -> None:
     life(Person(hosts, "ada"), "ada")
+
+
+def manual(heading: str) -> str:
+    """The first block of commands below a heading of the page on backups."""
+    section = (grey_cluster.MANUAL / "operate/backups.md").read_text().split(f"\n## {heading}\n")[1]
+    return section.split("```bash\n")[1].split("```")[0]
+
+
+def has_its_work(user: Person, nodes: list[str]) -> None:
+    """The restored cluster has these nodes, and the token, the log and the secret of its tenant."""
+    assert user.nodes() == nodes
+    user.says("export GREY_TOKEN=$(cat token); grey task logs t1 | tail -1 | grep -x 50000")
+    for worker in (node for node in nodes if not node.endswith("-server")):
+        user.says(f"GREY_TOKEN=$(cat token) grey run --workers {worker} --secret KEY sh -c 'test $KEY = hush'")
+
+
+def disasters(user: Person, top: str) -> None:
+    """The only server loses its log and its disk, and then its host dies. `top` has the directories of the hosts."""
+    root = Person(user.hosts, "root")
+    user.changes("n1 n2")
+    user.says("grey tenant create lab; grey token create bob --role submitter --tenant lab >token")
+    user.says("printf hush | grey secret set -t lab KEY; GREY_TOKEN=$(cat token) grey run seq 50000 >/dev/null")
+    user.says("grey cluster snapshot monday.snapshot")
+    user.says("grey cluster up --restore monday.snapshot n2", "still runs", status=1)
+
+    def advice(*parts: str) -> None:
+        said = user.says("grey cluster up 2>&1", "--restore BACKUP HOST", *parts, status=1)
+        assert "--delete-data" not in said, said
+
+    root.says(f"kill -9 $(cat {top}/n1/server.pid); rm {top}/n1/server/log.redb", host="n1")
+    advice("log.redb is missing")
+    root.says(f"kill -9 $(cat {top}/n1/worker.pid); rm -r {top}/n1", host="n1")
+    advice("n1 has no data in")
+    user.says("head -c 2000 monday.snapshot >cut; grey cluster up --restore cut n1", "cut short", status=1)
+    user.says(manual("Restore").replace("gpu2", "n1"))
+    has_its_work(user, ["n1", "n1-server", "n2"])
+    assert root.says(f"cd {top}/n1; find . -name operator.token -o -name root.key -o -name received", host="n1") == ""
+
+    # The next backup is automatic and incremental, and one of its files is damaged.
+    user.says("mkdir -m 777 /home/shared/backups; grey run seq 60000 >/dev/null")
+    user.says("""printf '[backup]\nto = "/home/shared/backups"\nincremental = true' >backups.toml""")
+    user.changes("--config backups.toml")
+    user.awaits("ls /home/shared/backups/*.snapshot")
+    user.says("echo >>$(ls /home/shared/backups/*-files/*/$(seq 60000 | sha256sum | cut -c-64))")
+    user.says("cp -r /home/shared/backups copy")
+    root.says("ip link set eth0 down", host="n1")
+    user.changes("--restore copy/*.snapshot n3", "n1 no longer belongs", "1 file(s) in the backup are damaged")
+    has_its_work(user, ["n2", "n3", "n3-server"])
+
+    # The old host comes back, with a server that still runs.
+    root.says("ip link set eth0 up", host="n1")
+    user.changes("n1", "n1: the data of its earlier server is now in")
+    root.says(f"! pgrep -f '[n]1/server.toml'; test -e {top}/n1/server.removed-*/log.redb", host="n1")
+    assert user.nodes() == ["n1", "n2", "n3", "n3-server"]
+
+    # A removed cluster comes back with the keys that were moved aside, from a backup on the host.
+    user.says("grey cluster down --delete-data; cp -r .config/grey/removed-clusters/* safe")
+    user.says("grey cluster up --restore monday.snapshot n2", "--root-key", status=2)
+    root.says(f"cp ~{user.name}/monday.snapshot /tmp; chown {user.name} /tmp/monday.snapshot", host="n2")
+    user.changes("--restore /tmp/monday.snapshot --root-key safe/root.key --servers 3 n2 n3 n4")
+    has_its_work(user, ["n2", "n2-server", "n3", "n3-server", "n4", "n4-server"])
+
+    # A server that the cluster has removed joins anew.
+    user.says("grey node remove n3-server")
+    user.awaits("! pgrep -f '[n]3/server.toml'")
+    assert user.changes() == {"n3-server": "started"}
+
+    # 3 servers that were stopped with their data go back to the backup.
+    user.says("grey tenant create later; grey cluster down")
+    user.changes("--restore monday.snapshot n4")
+    assert "later" not in user.says("grey tenant list")
+    has_its_work(user, ["n2", "n2-server", "n3", "n3-server", "n4", "n4-server"])
+
+    # A root key alone founds no empty cluster under its old identity.
+    user.says("grey cluster down --delete-data; mkdir .config/grey/clusters/cluster")
+    user.says("cp safe/root.key .config/grey/clusters/cluster; grey cluster up n1", "--restore", status=1)
+    advice()
+
+
+def restore_as_root(hosts: Hosts) -> None:
+    disasters(Person(hosts, "root"), "/var/lib/grey-cluster")
+
+
+def restore_as_user(hosts: Hosts) -> None:
+    disasters(Person(hosts, "ada"), "/home/ada/.local/state/grey-cluster")
 
 
 def troubles(hosts: Hosts) -> None:
@@ -106,7 +193,9 @@ def troubles(hosts: Hosts) -> None:
     root.says("grey cluster up --binary text", "not a program for Linux", status=2)
     root.says("head -c 100000 $(command -v grey) >cut; grey cluster up --binary cut", "does not work there", status=1)
     assert root.changes("--config wrong.toml n2", "cpus", status=1) == {}
-    root.says("grey run true; grey doctor")
+    root.says("echo 'server.spare = 7' >wrong.toml; echo >empty.toml")
+    assert "no server" not in root.says("grey cluster up --config wrong.toml n1 2>&1", "spare", status=1)
+    root.says("grey cluster up --config empty.toml n1 n2; grey run true; grey doctor")
 
 
 def old_keys(hosts: Hosts) -> None:
@@ -184,7 +273,8 @@ def lab(hosts: Hosts) -> None:
 
 def main() -> None:
     binary, directory, name = sys.argv[1:]
-    scenario = {one.__name__: one for one in [as_root, as_user, troubles, old_keys, lab]}[name]
+    scenarios = [as_root, as_user, restore_as_root, restore_as_user, troubles, old_keys, lab]
+    scenario = {one.__name__: one for one in scenarios}[name]
     shutil.rmtree(directory, ignore_errors=True)
     hosts = Hosts(Path(directory))
     hosts.boot(Site(), {"client/grey": Path(binary)}, outlives_caller=False)

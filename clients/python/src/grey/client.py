@@ -21,7 +21,7 @@ from os import PathLike
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, cast
 
-from . import builds, cluster, programs
+from . import builds, cluster, local, programs
 from .bucket import Bucket
 from .errors import (
     AttemptEndedError,
@@ -32,6 +32,7 @@ from .errors import (
     UnreachableError,
 )
 from .files.bounded import bounded, change_check
+from .files.evidence import check_size
 from .operations import Operations
 from .output_archive import output_entries
 from .transport import HELD_AFTER, RETRY_DEADLINE, BrokenBodyError, DeadlineError, Response, Transport
@@ -244,6 +245,7 @@ class Client(Operations):
         return self._upload(bounded(content, begin + size), size)
 
     def _upload(self, file: IO[bytes], size_bytes: int) -> BlobCreated:
+        check_size(str(getattr(file, "name", "the file")), size_bytes)
         if direct := self._bucket.upload(file, size_bytes):
             return direct
         headers = {"Content-Length": str(size_bytes), "Content-Type": "application/octet-stream"}
@@ -666,8 +668,20 @@ class Client(Operations):
             path, query = following[1], {}
 
     def save_snapshot(self, path: str | PathLike[str]) -> None:
-        """Write a backup of the whole cluster to a local file, which only its owner can read."""
-        downloaded(lambda: self._save(path, self._transport.request("GET", "/v1/cluster/snapshot").pieces(), 0o600))
+        """Write a backup of the whole cluster to a local file, which only its owner can read.
+
+        It replaces an earlier file only if `grey cluster snapshot --check` finds the new backup complete. Otherwise it
+        saves the new one beside it, and raises `GreyError`.
+        """
+        target = Path(path)
+        is_replaced = target.is_file() and target.stat().st_size > 0
+        saved = target.with_name(f"{target.name}.{time.time_ns() // 10**6}.incomplete") if is_replaced else target
+        downloaded(lambda: self._save(saved, self._transport.request("GET", "/v1/cluster/snapshot").pieces(), 0o600))
+        if not is_replaced:
+            return
+        if objection := local.objection_to_backup(saved):
+            raise GreyError(f"the backup is in {saved}, and has not replaced {target}: {objection}")
+        saved.replace(target)
 
     def tokens(self) -> list[TokenStatus]:
         """The tokens of the tenant, without their secrets."""

@@ -45,3 +45,13 @@ def start(directory: Path) -> None:
         raise GreyError(f"the local cluster cannot start: {error}") from error
     if ran.returncode != 0:
         raise GreyError(f"the local cluster cannot start: {ran.stderr.strip()}")
+
+
+def objection_to_backup(backup: Path) -> str | None:
+    """The reason why a backup is not known to be complete."""
+    try:
+        command = [str(find_binary()), "cluster", "snapshot", "--check", "--", str(backup)]
+        ran = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 - the command is ours
+    except (ConfigurationError, OSError):
+        return "only the `grey` binary can check it; install that, or give each backup a new name"
+    return None if ran.returncode == 0 else ran.stderr.strip() or "its check has failed"

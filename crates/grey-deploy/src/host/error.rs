@@ -19,6 +19,8 @@ pub(super) enum HostError {
     Command { command: String, said: String },
     #[error("its {role} has exited:\n{}", log.join("\n"))]
     Exited { role: &'static str, log: Vec<String> },
+    #[error("{0}")]
+    Restore(String),
     #[error("its {0} does not stop")]
     DoesNotStop(&'static str),
     #[error(transparent)]

@@ -3,11 +3,12 @@
 mod account;
 mod error;
 mod node;
+mod restore;
 mod service;
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{Read, Write};
+use std::io::{BufRead, Read, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -18,6 +19,8 @@ use serde_json::Value;
 
 use self::error::HostError;
 use self::node::Node;
+use self::restore::RestoreRequest;
+pub use self::restore::{RestoreOrder, RestoreOutcome, Restorer};
 use crate::protocol::{ARGUMENT, Action, Inspection, MARK, Request, Role, Site};
 
 const MAX_REQUEST_BYTES: u64 = 16 << 20;
@@ -29,7 +32,11 @@ fn digest_of(binary: &Path) -> Result<Digest, HostError> {
 
 fn inspect(site: &Site) -> Result<Inspection, HostError> {
     let nodes = Role::ALL.into_iter().filter_map(|role| Node::of(site, role).identity().transpose());
-    Ok(Inspection { binary: digest_of(Path::new(&site.binary))?, nodes: nodes.collect::<Result<_, _>>()? })
+    Ok(Inspection {
+        binary: digest_of(Path::new(&site.binary))?,
+        nodes: nodes.collect::<Result<_, _>>()?,
+        secrets_keys: Node::of(site, Role::Server).secrets_keys(),
+    })
 }
 
 fn install(site: &Site, digest: Digest, feature_level: Option<u16>) -> Result<Inspection, HostError> {
@@ -67,7 +74,11 @@ fn stop(site: &Site, deletes_data: bool) -> Result<(), HostError> {
     Ok(())
 }
 
-fn serve(Request { site, action }: Request) -> Result<Value, HostError> {
+fn serve(
+    Request { site, action }: Request,
+    data: impl Read,
+    restorer: &dyn Restorer,
+) -> Result<Value, HostError> {
     fn answer(result: Result<impl Serialize, HostError>) -> Result<Value, HostError> {
         result.map(|value| serde_json::to_value(value).unwrap_or_default())
     }
@@ -81,8 +92,14 @@ fn serve(Request { site, action }: Request) -> Result<Value, HostError> {
         Action::Inspect => answer(inspect(&site)),
         Action::Install { digest, feature_level } => answer(install(&site, digest, feature_level)),
         Action::Found { node, root_key } => answer(Node::of(&site, node.role).found(&node, &root_key)),
-        Action::Start { node, join_token, may_restart } => {
-            answer(Node::of(&site, node.role).start(&node, join_token.as_deref(), may_restart))
+        Action::Receive { is_first } => answer(restore::receive(&site, is_first, data, restorer)),
+        Action::Restore { node, backup, root_key, secrets_keys, extends_retention } => {
+            let request = RestoreRequest { spec: node, backup, root_key, secrets_keys, extends_retention };
+            answer(request.run(&site, restorer))
+        }
+        Action::RetireServer => answer(Node::of(&site, Role::Server).retire()),
+        Action::Start { node, join_token, may_restart, secrets_key } => {
+            answer(Node::of(&site, node.role).start(&node, join_token.as_deref(), may_restart, secrets_key))
         }
         Action::Log(role) => answer(Ok(Node::of(&site, role).service().log())),
         Action::Share { addresses, ca } => answer(share(&site, addresses, ca)),
@@ -91,11 +108,15 @@ fn serve(Request { site, action }: Request) -> Result<Value, HostError> {
 }
 
 /// Serves a request, if the command line asks for that.
-pub fn serve_if_requested(words: &[OsString]) -> Option<ExitCode> {
+pub fn serve_if_requested(words: &[OsString], restorer: &dyn Restorer) -> Option<ExitCode> {
     words.get(1).filter(|word| *word == ARGUMENT)?;
-    let request =
-        serde_json::from_reader(std::io::stdin().take(MAX_REQUEST_BYTES)).map_err(HostError::OtherVersion);
-    let answer = request.and_then(serve).map_err(|error| error.to_string());
+    let mut input = std::io::stdin().lock();
+    let mut line = Vec::new();
+    // A request that is cut short does not parse.
+    drop((&mut input).take(MAX_REQUEST_BYTES).read_until(b'\n', &mut line));
+    let request = serde_json::from_slice(&line).map_err(HostError::OtherVersion);
+    let answer =
+        request.and_then(|request| serve(request, input, restorer)).map_err(|error| error.to_string());
     let written =
         writeln!(std::io::stdout(), "\n{MARK}{}", serde_json::to_string(&answer).unwrap_or_default());
     Some(if written.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -1,11 +1,13 @@
 //! The files of a node on its host, and the steps that bring it to what the user wants.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
+use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use grey_core::NodeRole;
-use grey_node::config::Configuration;
+use grey_node::config::{BackupPlace, Configuration, ServerConfig};
 use grey_node::credentials::NodeCredentials;
 use grey_proof::{Digest, DigestBuilder, RootClass, SigningKey};
 use toml::{Table, Value};
@@ -14,6 +16,7 @@ use super::account::{self, Account};
 use super::error::HostError;
 use super::service::Service;
 use crate::protocol::{Change, Identity, NodeSpec, Role, Site, Started};
+use crate::secrets_keys::{KEY_FILE, keys_in};
 
 pub(super) struct Node<'a> {
     site: &'a Site,
@@ -118,11 +121,63 @@ impl<'a> Node<'a> {
             .map_err(HostError::io("create", &self.data))
     }
 
+    /// Writes the configuration of a server, and returns it.
+    pub(super) fn server_config(&self, spec: &NodeSpec) -> Result<ServerConfig, HostError> {
+        fs::create_dir_all(&self.site.directory).map_err(HostError::io("create", &self.data))?;
+        // An earlier server must still be able to read the file, if the restore fails.
+        let (_, configuration) = self.configure(spec, Account::of_node(false)?)?;
+        configuration.server().map_err(|error| HostError::Config(error.to_string()))
+    }
+
+    pub(super) fn secrets_keys(&self) -> BTreeSet<Digest> {
+        keys_in(&self.data)
+    }
+
+    /// Gives a server a key of secrets, unless it has one.
+    fn offer_secrets_key(&self, key: Digest, account: Option<Account>) -> Result<(), HostError> {
+        let file = self.data.join(KEY_FILE);
+        if file.exists() {
+            return Ok(());
+        }
+        let offered = self.data.join("offered.key");
+        account::write(&offered, &format!("{key}\n"), 0o600, account)?;
+        // Unlike a renaming, this fails if the server has just made a key. A server without one also makes its own.
+        drop(fs::hard_link(&offered, &file));
+        fs::remove_file(&offered).map_err(HostError::io("remove", &offered))
+    }
+
+    /// Moves the data of a stopped node out of the way. Returns its new place, unless there was none.
+    fn put_aside(&self) -> Result<Option<PathBuf>, HostError> {
+        let aside = self.file(&format!("removed-{}", grey_client::clock::wall_ms()));
+        // This removes only an empty directory.
+        drop(fs::remove_dir(&self.data));
+        match fs::rename(&self.data, &aside) {
+            Ok(()) => Ok(Some(aside)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(HostError::io("move", &self.data)(error)),
+        }
+    }
+
+    /// Stops the node for good. Returns the new place of its data.
+    pub(super) fn retire(&self) -> Result<Option<PathBuf>, HostError> {
+        self.remove()?;
+        // A first server has no token.
+        drop(fs::remove_file(self.file("token")));
+        self.put_aside()
+    }
+
+    /// Retires the node, and gives its place to another directory. Returns the new place of the earlier data.
+    pub(super) fn replace_data(&self, directory: &Path) -> Result<Option<PathBuf>, HostError> {
+        let aside = self.retire()?;
+        fs::rename(directory, &self.data).map_err(HostError::io("move", directory))?;
+        grey_node::files::sync_directory(Path::new(&self.site.directory))?;
+        Ok(aside)
+    }
+
     /// Founds a cluster, unless that was done, and returns its root certificate.
     pub(super) fn found(&self, spec: &NodeSpec, root_key: &Digest) -> Result<String, HostError> {
         self.create_directory()?;
-        let (_, configuration) = self.configure(spec, None)?;
-        let config = configuration.server().map_err(|error| HostError::Config(error.to_string()))?;
+        let config = self.server_config(spec)?;
         let founded = grey_node::found::found_with(
             &config,
             RootClass::Production,
@@ -138,6 +193,7 @@ impl<'a> Node<'a> {
         spec: &NodeSpec,
         join_token: Option<&str>,
         may_restart: bool,
+        secrets_key: Option<Digest>,
     ) -> Result<Started, HostError> {
         let account = Account::of_node(spec.keeps_root)?;
         let service = self.service();
@@ -145,17 +201,29 @@ impl<'a> Node<'a> {
             service.stop()?;
             if self.identity()?.is_some() {
                 // The cluster has removed that node, and never takes it back.
-                let aside = self.file(&format!("removed-{}", grey_client::clock::wall_ms()));
-                fs::rename(&self.data, aside).map_err(HostError::io("move", &self.data))?;
+                self.put_aside()?;
             }
         }
         self.create_directory()?;
         join_token.iter().try_for_each(|token| account::write(&self.file("token"), token, 0o600, account))?;
-        let (text, _) = self.configure(spec, account)?;
+        let (text, configuration) = self.configure(spec, account)?;
+        let server = configuration.server().ok().filter(|_| self.role == Role::Server);
+        // An operator with a key file of their own wants no key in the data directory.
+        if let Some(key) = secrets_key
+            && server.as_ref().is_some_and(|server| server.secrets_key_file.is_none())
+        {
+            self.offer_secrets_key(key, account)?;
+        }
+        let backups = server.and_then(|server| server.backup).map(|backup| {
+            let BackupPlace::Directory(directory) = backup.to;
+            directory
+        });
         let has_systemd = service.can_use_systemd();
         let mut stamp = DigestBuilder::domain("grey/deployed-node/v1");
         stamp.field(&super::digest_of(Path::new(&self.site.binary))?.0);
         stamp.field(format!("{text}{account:?}{has_systemd}").as_bytes());
+        // A unit can write only to a directory that existed at its start.
+        stamp.number(u64::from(backups.as_ref().is_some_and(|directory| directory.exists())));
         let stamp = stamp.finish().to_string();
         let is_current = fs::read_to_string(self.file("started")).is_ok_and(|earlier| earlier == stamp);
         let change = match (service.is_running(), is_current) {
@@ -168,7 +236,7 @@ impl<'a> Node<'a> {
         if let Some(account) = account.filter(|account| !account.owns(&self.data)) {
             account.take(&self.data).map_err(HostError::io("change the owner of", &self.data))?;
         }
-        service.start(account, has_systemd)?;
+        service.start(account, has_systemd, backups.as_deref())?;
         account::write(&self.file("started"), &stamp, 0o600, None)?;
         Ok(Started { change, has_systemd })
     }

@@ -95,15 +95,22 @@ impl<'a> Service<'a> {
     }
 
     /// The packaged unit with the paths of this node. Without an account, it is one for a user's manager on `machine`.
-    fn unit_text(&self, account: Option<Account>, machine: &str) -> String {
+    fn unit_text(&self, account: Option<Account>, machine: &str, backups: Option<&Path>) -> String {
         let data = quoted(&self.data);
-        let is_hidden = ["/home", "/root", "/tmp", "/var/tmp"].iter().any(|top| self.data.starts_with(top));
+        let mut writable = data.clone();
+        if let Some(backups) = backups {
+            // With the dash, a server starts although the disk of its backups is away.
+            writable.push_str(&format!(" {}", quoted(Path::new(&format!("-{}", backups.display())))));
+        }
+        let is_needed =
+            |top: &&str| self.data.starts_with(top) || backups.is_some_and(|path| path.starts_with(top));
+        let is_hidden = ["/home", "/root", "/tmp", "/var/tmp"].iter().any(is_needed);
         let line = |line: &str| match (line.split('=').next().unwrap_or_default(), account) {
             (key, _) if key.starts_with('#') || key.starts_with("StateDirectory") => None,
             (key, None) if OF_SYSTEM.contains(&key) => None,
             ("User" | "Group", Some(Account { uid: 0, .. })) => None,
             ("ProtectHome" | "PrivateTmp", _) if is_hidden => None,
-            ("ProtectSystem", _) => Some(format!("{line}\nReadWritePaths={data}")),
+            ("ProtectSystem", _) => Some(format!("{line}\nReadWritePaths={writable}")),
             ("ExecStart", _) => {
                 let config = quoted(&self.data.with_extension("toml")).replace('$', "$$");
                 Some(format!(
@@ -166,11 +173,11 @@ impl<'a> Service<'a> {
         Ok(())
     }
 
-    fn start_unit(&self, account: Option<Account>) -> Result<(), HostError> {
+    fn start_unit(&self, account: Option<Account>, backups: Option<&Path>) -> Result<(), HostError> {
         let file = self.unit_file();
         file.parent().map_or(Ok(()), fs::create_dir_all).map_err(HostError::io("write", &file))?;
         let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        account::write(&file, &self.unit_text(account, &machine), 0o644, None)?;
+        account::write(&file, &self.unit_text(account, &machine, backups), 0o644, None)?;
         run(of_manager("systemctl").arg("daemon-reload"))?;
         run(of_manager("systemctl").args(["enable", "--now", &self.unit])).map(drop)
     }
@@ -205,9 +212,15 @@ impl<'a> Service<'a> {
         })
     }
 
-    pub(super) fn start(&self, account: Option<Account>, has_systemd: bool) -> Result<(), HostError> {
+    /// `backups` is the directory to which a server writes its backups.
+    pub(super) fn start(
+        &self,
+        account: Option<Account>,
+        has_systemd: bool,
+        backups: Option<&Path>,
+    ) -> Result<(), HostError> {
         if has_systemd {
-            self.start_unit(account)?;
+            self.start_unit(account, backups)?;
         } else {
             self.remove_unit()?;
             self.start_process(account)?;

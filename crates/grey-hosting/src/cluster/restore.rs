@@ -12,7 +12,7 @@ use grey_node::clock::wall_ms;
 use grey_node::config::ServerConfig;
 use grey_node::credentials::{NodeCredentials, certificate_id};
 use grey_node::error::NodeError;
-use grey_node::files::{root_key_in, sync_directory, write_new};
+use grey_node::files::{sync_directory, write_new};
 use grey_node::format::{FORMAT_FILE, RESTORING_FILE, check_format, check_restore};
 use grey_node::found::{FirstServer, Founded, Origin};
 use grey_node::random::random;
@@ -39,6 +39,16 @@ pub struct Restored {
     pub summary: SnapshotSummary,
     /// Whether the backup is so old that the server will soon remove much of its content.
     pub is_expiring: bool,
+    /// The id of the key that the cluster's secrets need, if it has any.
+    pub secrets_key: Option<Digest>,
+}
+
+/// The facts about a server that was written.
+struct Written {
+    server: u64,
+    /// The shortest retention time of results in the backup.
+    shortest_retention_ms: u64,
+    secrets_key: Option<Digest>,
 }
 
 /// Restores a backup into a directory.
@@ -87,6 +97,12 @@ impl Visitor for Restores<'_> {
         }
         std::fs::remove_file(&path).map_err(NodeError::io("remove", path.display()))
     }
+
+    fn damaged_content(&mut self) {
+        self.content = None;
+        // If it stays, it only takes space.
+        drop(std::fs::remove_file(self.directory.join(CONTENT_FILE)));
+    }
 }
 
 /// Restores a backup into a directory, as its cluster's first server. It checks the whole backup before it writes.
@@ -98,7 +114,7 @@ pub fn restore(
     config: &ServerConfig,
     access: Option<BucketAccess>,
     snapshot: &Path,
-    root_key: &Path,
+    root_key: &SigningKey,
     extends_retention: bool,
 ) -> Result<Restored, NodeError> {
     let directory = config.data_dir.as_path();
@@ -108,10 +124,13 @@ pub fn restore(
             "{snapshot} is not a regular file; a restore reads the backup twice, so save it first"
         )));
     }
-    let root_key = root_key_in(root_key)?;
     let (header, summary) = walk(snapshot, &mut Inventory::default())?;
     if root_key.verifying_key().id() != header.cluster {
         return Err(NodeError::ForeignRootKey { snapshot: snapshot.display().to_string() });
+    }
+    // Only the directory itself is private. If root restores it, the server's user has to pass the ones above it.
+    if let Some(above) = directory.parent() {
+        std::fs::create_dir_all(above).map_err(NodeError::io("create", above.display()))?;
     }
     let _lock = DirectoryLock::take(directory)?;
     check_restore(directory)?;
@@ -135,7 +154,7 @@ pub fn restore(
         config,
         (&runtime, bucket.as_ref()),
         snapshot,
-        &root_key,
+        root_key,
         &header,
         extends_retention.then_some(age_ms),
     );
@@ -145,12 +164,13 @@ pub fn restore(
             drop(std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path)));
         }
     }
-    let (server, shortest_retention_ms) = written?;
+    let Written { server, shortest_retention_ms, secrets_key } = written?;
     Ok(Restored {
         founded: Founded::in_directory(directory, header.cluster, false),
         server,
         summary,
         is_expiring: !extends_retention && age_ms > shortest_retention_ms / 2,
+        secrets_key,
     })
 }
 
@@ -163,8 +183,7 @@ fn contents(directory: &Path) -> Result<Vec<PathBuf>, NodeError> {
     Ok(held.flatten().filter(is_content).map(|entry| entry.path()).collect())
 }
 
-/// Writes a backup and new credentials into an empty directory. Returns the number of the server, and the shortest
-/// retention time of results in the backup.
+/// Writes a backup and new credentials into an empty directory.
 fn write_server(
     config: &ServerConfig,
     (runtime, bucket): (&tokio::runtime::Runtime, Option<&Bucket>),
@@ -172,7 +191,7 @@ fn write_server(
     root_key: &SigningKey,
     header: &Header,
     extension_ms: Option<u64>,
-) -> Result<(u64, u64), NodeError> {
+) -> Result<Written, NodeError> {
     let directory = config.data_dir.as_path();
     check_format(directory)?;
     write_new(directory, RESTORING_FILE, b"")?;
@@ -230,5 +249,9 @@ fn write_server(
     NodeCredentials::accepted(directory, grey_core::NodeRole::Server, &first.accept)?;
     std::fs::remove_file(directory.join(RESTORING_FILE)).map_err(NodeError::io("remove", RESTORING_FILE))?;
     sync_directory(directory)?;
-    Ok((server, time_ms_of(Retained::Logs).min(time_ms_of(Retained::Results))))
+    Ok(Written {
+        server,
+        shortest_retention_ms: time_ms_of(Retained::Logs).min(time_ms_of(Retained::Results)),
+        secrets_key: state.secrets_key().map(|key| key.id),
+    })
 }

@@ -122,7 +122,7 @@ pub(super) fn open_or_join(
                 cluster = %credentials.cluster(),
                 %other,
                 "the join token belongs to another cluster, and this node stays in its own; \
-                 empty its data directory to join"
+                 to join the other one, start it with a new data directory"
             );
         }
         return Ok(credentials);
@@ -552,7 +552,7 @@ async fn check_address(
     let known = found.node(&itself).map_or("", |node| node.address.as_str());
     if known != advertised {
         let way = if found.servers().count() > 1 {
-            "remove it with `grey node remove` and let it join again with an empty data directory"
+            "remove it with `grey node remove` and let it join again with a new data directory"
         } else {
             "write a backup with `grey cluster snapshot` at the known address (`ip address add ADDRESS dev lo` lends it \
              to this machine), and restore it at the new address. This server cannot renew its certificate: if \

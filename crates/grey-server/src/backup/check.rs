@@ -14,7 +14,7 @@ use grey_proof::{Digest, Envelope, RootClass, StreamDigest};
 use grey_store::{SnapshotFacts, SnapshotPart, SnapshotReader, StoreError};
 use serde::{Deserialize, Serialize};
 
-use super::shared_files::SharedFiles;
+use super::shared_files::{Reading, SharedFiles};
 use crate::history::applied_retention::RetentionView;
 use crate::retention::{Gathered, Needed, required_blobs};
 
@@ -39,7 +39,7 @@ pub struct Header {
     pub lab: bool,
     /// The name of the directory beside an incremental backup that has the content of its blobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) files: Option<String>,
+    pub files: Option<String>,
 }
 
 impl Header {
@@ -55,6 +55,26 @@ impl Header {
             issuers,
             lab,
             files: None,
+        }
+    }
+
+    fn decode(path: &Path, bytes: &[u8]) -> Result<Header, NodeError> {
+        let header: Header = serde_json::from_slice(bytes)
+            .map_err(|error| damaged(path, &format!("its header cannot be read: {error}")))?;
+        if header.version != VERSION {
+            let (found, supported) = (u64::from(header.version), u64::from(VERSION));
+            let file = path.display().to_string();
+            return Err(StoreError::Version { file, found, supported }.into());
+        }
+        Ok(header)
+    }
+
+    /// Reads only the header of a backup.
+    pub fn of_backup(path: &Path) -> Result<Header, NodeError> {
+        let file = File::open(path).map_err(NodeError::io("open", path.display()))?;
+        match SnapshotReader::begin(BufReader::new(file))?.next_part()? {
+            Some(SnapshotPart::Header(bytes)) => Header::decode(path, &bytes),
+            _ => Err(damaged(path, "the header is missing")),
         }
     }
 
@@ -78,10 +98,19 @@ pub struct SnapshotSummary {
     pub contents: u64,
     /// Number of blobs that had not expired, and are not in it.
     pub missing_contents: u64,
+    /// Number of blobs that are in it, and damaged. They count as missing.
+    pub damaged_contents: u64,
     /// Whether its server had not received all records of ended jobs.
     pub lacks_history: bool,
     /// Length of the file, in bytes.
     pub bytes: u64,
+}
+
+impl SnapshotSummary {
+    /// Whether it has all that its jobs need, and no damage.
+    pub fn is_complete(&self) -> bool {
+        self.missing_contents == 0 && self.damaged_contents == 0 && !self.lacks_history
+    }
 }
 
 /// Receives the parts of a backup.
@@ -97,6 +126,8 @@ pub trait Visitor {
     fn part(&mut self, part: &SnapshotPart) -> Result<(), NodeError>;
     /// The current blob is complete, and matches its digest.
     fn content(&mut self, digest: &Digest, size_bytes: u64) -> Result<(), NodeError>;
+    /// The pieces of the current blob do not match its digest.
+    fn damaged_content(&mut self) {}
     /// The number of blobs that the backup lacks, after its last part. Only an [`Inventory`] counts them.
     fn missing_contents(&self, _taken_ms: u64) -> u64 {
         0
@@ -171,6 +202,15 @@ impl Visitor for Inventory {
         Ok(())
     }
 
+    fn damaged_content(&mut self) {
+        // The lines of a damaged list may name files that never existed.
+        if let Some((list, _)) = self.open_list.take()
+            && let Some(listed) = &mut self.listed
+        {
+            listed.insert(list, Vec::new());
+        }
+    }
+
     fn missing_contents(&self, taken_ms: u64) -> u64 {
         self.missing(taken_ms).len() as u64
     }
@@ -202,57 +242,88 @@ fn shared_files(backup: &Path, name: &str) -> Result<SharedFiles, NodeError> {
     directory.map(SharedFiles).ok_or_else(|| damaged(backup, &reason()))
 }
 
-/// Reads a whole backup, and checks all of it.
+/// The blobs that a walk has met.
+#[derive(Default)]
+struct Contents {
+    intact: u64,
+    damaged: u64,
+    /// The blob of a full backup whose pieces are being read.
+    open: Option<(Digest, StreamDigest)>,
+}
+
+impl Contents {
+    fn note(
+        &mut self,
+        digest: &Digest,
+        reading: Reading,
+        visitor: &mut impl Visitor,
+    ) -> Result<(), NodeError> {
+        let Reading::Intact { size_bytes } = reading else {
+            self.damaged += 1;
+            visitor.damaged_content();
+            return Ok(());
+        };
+        self.intact += 1;
+        visitor.content(digest, size_bytes)
+    }
+
+    fn close(&mut self, visitor: &mut impl Visitor) -> Result<(), NodeError> {
+        let Some((digest, hash)) = self.open.take() else { return Ok(()) };
+        let (size_bytes, found) = hash.finish();
+        let reading = if found == digest { Reading::Intact { size_bytes } } else { Reading::Altered };
+        self.note(&digest, reading, visitor)
+    }
+
+    /// Visits a blob of an incremental backup.
+    fn visit_shared(
+        &mut self,
+        shared: &SharedFiles,
+        digest: &Digest,
+        visitor: &mut impl Visitor,
+    ) -> Result<(), NodeError> {
+        visitor.names(digest);
+        if !shared.has(digest)? {
+            return Ok(());
+        }
+        visitor.part(&SnapshotPart::Content(*digest))?;
+        let reading = if visitor.reads(digest) {
+            shared.read(digest, |piece| visitor.part(&SnapshotPart::Piece(piece.to_vec())))?
+        } else {
+            Reading::Intact { size_bytes: 0 }
+        };
+        self.note(digest, reading, visitor)
+    }
+}
+
+/// Reads a whole backup, and checks all of it. A damaged blob counts as a missing one, because the rest is good without
+/// it. Any other damage is an error.
 pub fn walk(path: &Path, visitor: &mut impl Visitor) -> Result<(Header, SnapshotSummary), NodeError> {
     let file = File::open(path).map_err(NodeError::io("open", path.display()))?;
     let bytes = file.metadata().map_err(NodeError::io("read", path.display()))?.len();
-    let mut reader = SnapshotReader::begin(BufReader::with_capacity(READ_BYTES, file))?;
+    let mut reader =
+        SnapshotReader::begin(BufReader::with_capacity(READ_BYTES, file))?.passing_damaged_pieces();
     let (mut header, mut facts): (Option<Header>, Option<SnapshotFacts>) = (None, None);
-    let (mut records, mut contents) = (0, 0);
+    let mut records = 0;
+    let mut contents = Contents::default();
     let mut shared = None;
-    let mut open: Option<(Digest, StreamDigest)> = None;
-    let close = |open: &mut Option<(Digest, StreamDigest)>, visitor: &mut _| -> Result<(), NodeError> {
-        let Some((digest, hash)) = open.take() else { return Ok(()) };
-        let (size_bytes, found) = hash.finish();
-        if found != digest {
-            return Err(damaged(path, &format!("the content of blob {digest} has digest {found}")));
-        }
-        Visitor::content(visitor, &digest, size_bytes)
-    };
     while let Some(part) = reader.next_part()? {
         match &part {
             SnapshotPart::Header(bytes) => {
-                let read: Header = serde_json::from_slice(bytes)
-                    .map_err(|error| damaged(path, &format!("its header cannot be read: {error}")))?;
-                if read.version != VERSION {
-                    let (found, supported) = (u64::from(read.version), u64::from(VERSION));
-                    let file = path.display().to_string();
-                    return Err(StoreError::Version { file, found, supported }.into());
-                }
+                let read = Header::decode(path, bytes)?;
                 shared = read.files.as_deref().map(|name| shared_files(path, name)).transpose()?;
                 header = Some(read);
             }
             SnapshotPart::Facts(found) => facts = Some(found.clone()),
             SnapshotPart::Record(..) => records += 1,
-            SnapshotPart::Content(digest) if shared.is_some() => {
-                let Some(shared) = &shared else { continue };
-                visitor.names(digest);
-                if shared.has(digest)? {
-                    visitor.part(&part)?;
-                    let is_read = visitor.reads(digest);
-                    let each = |piece: &[u8]| visitor.part(&SnapshotPart::Piece(piece.to_vec()));
-                    let size_bytes = if is_read { shared.read(digest, each)? } else { 0 };
-                    visitor.content(digest, size_bytes)?;
-                    contents += 1;
-                }
-                continue;
-            }
             SnapshotPart::Content(digest) => {
-                close(&mut open, visitor)?;
-                open = Some((*digest, StreamDigest::new()));
-                contents += 1;
+                if let Some(shared) = &shared {
+                    contents.visit_shared(shared, digest, visitor)?;
+                    continue;
+                }
+                contents.close(visitor)?;
+                contents.open = Some((*digest, StreamDigest::new()));
             }
-            SnapshotPart::Piece(piece) => match &mut open {
+            SnapshotPart::Piece(piece) => match &mut contents.open {
                 Some((_, hash)) => hash.update(piece),
                 None => return Err(damaged(path, "a part of a file has no header")),
             },
@@ -260,7 +331,7 @@ pub fn walk(path: &Path, visitor: &mut impl Visitor) -> Result<(Header, Snapshot
         }
         visitor.part(&part)?;
     }
-    close(&mut open, visitor)?;
+    contents.close(visitor)?;
     let (Some(header), Some(facts)) = (header, facts) else {
         return Err(damaged(path, "the header is missing"));
     };
@@ -271,8 +342,9 @@ pub fn walk(path: &Path, visitor: &mut impl Visitor) -> Result<(Header, Snapshot
         index,
         taken_wall_ms,
         records,
-        contents,
+        contents: contents.intact,
         missing_contents,
+        damaged_contents: contents.damaged,
         lacks_history: !facts.tree_absent.is_empty(),
         bytes,
     };
@@ -322,6 +394,14 @@ impl<F: FnMut()> Visitor for Survey<F> {
     fn content(&mut self, digest: &Digest, size_bytes: u64) -> Result<(), NodeError> {
         self.inventory.content(digest, size_bytes)
     }
+
+    fn damaged_content(&mut self) {
+        self.inventory.damaged_content();
+    }
+
+    fn missing_contents(&self, taken_ms: u64) -> u64 {
+        self.inventory.missing_contents(taken_ms)
+    }
 }
 
 /// Checks a backup file, and finds its blobs. `goes_on` is called for every part.
@@ -330,6 +410,16 @@ pub(super) fn survey(path: &Path, goes_on: impl FnMut()) -> Result<(SnapshotSumm
     let (_, summary) = walk(path, &mut survey)?;
     let missing = survey.inventory.missing(summary.taken_wall_ms);
     Ok((summary, Holdings { present: survey.inventory.blobs, named: survey.named, missing }))
+}
+
+/// Whether the backup `earlier` has a blob that the jobs of `later` need, and that `later` lacks.
+///
+/// # Errors
+/// When either cannot be read.
+pub fn has_lost_blobs(earlier: &Path, later: &Path) -> Result<bool, NodeError> {
+    let (_, earlier) = survey(earlier, || {})?;
+    let (_, later) = survey(later, || {})?;
+    Ok(!earlier.present.is_disjoint(&later.missing))
 }
 
 /// The shared files that a backup names. Of a full backup, only the header is read.

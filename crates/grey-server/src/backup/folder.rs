@@ -25,6 +25,8 @@ use super::shared_files::{SYNC_INTERVAL_BYTES, SharedFiles};
 
 /// The end of a backup's name.
 const WHOLE: &str = ".snapshot";
+/// Follows it if the backup lacks files or records.
+const INCOMPLETE: &str = ".incomplete";
 /// The end of a file's name until the file is whole.
 const UNFINISHED: &str = ".part";
 /// How many digits of the cluster's identity a name has.
@@ -46,6 +48,7 @@ pub(super) struct Backup {
     /// Index of the last entry in it.
     pub(super) index: u64,
     pub(super) bytes: u64,
+    pub(super) is_complete: bool,
 }
 
 /// The facts about an unfinished file that change while a server writes it.
@@ -145,18 +148,20 @@ impl BackupDirectory {
 
     /// Parses a name that [`BackupDirectory::name`] has made. `None` for any other name.
     fn backup(&self, name: &str, bytes: u64) -> Option<Backup> {
-        let (time, index) = name.strip_prefix(&self.prefix)?.strip_suffix(WHOLE)?.split_once('-')?;
+        let usual = name.strip_suffix(INCOMPLETE).unwrap_or(name);
+        let (time, index) = usual.strip_prefix(&self.prefix)?.strip_suffix(WHOLE)?.split_once('-')?;
         let digits = |from: usize, to: usize| time.get(from..to);
         let (date, clock) = (
             [digits(0, 4)?, digits(4, 6)?, digits(6, 8)?].join("-"),
             [digits(9, 11)?, digits(11, 13)?, digits(13, 15)?].join(":"),
         );
         let (taken_ms, index) = (utc_ms(&format!("{date}T{clock}.000Z"))?, index.parse().ok()?);
-        (self.name(taken_ms, index)? == name).then(|| Backup {
+        (self.name(taken_ms, index)? == usual).then(|| Backup {
             name: name.to_owned(),
             taken_ms,
             index,
             bytes,
+            is_complete: usual == name,
         })
     }
 
@@ -250,7 +255,10 @@ impl BackupDirectory {
         }
         let (summary, holdings) = survey(&unfinished, goes_on)?;
         let _ = rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
-        let name = self.name(taken_ms, summary.index).ok_or(BackupError::Clock)?;
+        let mut name = self.name(taken_ms, summary.index).ok_or(BackupError::Clock)?;
+        if !summary.is_complete() {
+            name.push_str(INCOMPLETE);
+        }
         std::fs::rename(&unfinished, self.path.join(&name))
             .map_err(BackupDirectory::io("rename", &unfinished))?;
         // Without this sync, a power failure can undo the renaming.
@@ -332,8 +340,8 @@ impl BackupDirectory {
         Ok(())
     }
 
-    /// Removes the oldest backups beyond `keep`, except the last ones with a blob that the newest backup lacks.
-    /// `missing` has these blobs if they are known.
+    /// Removes the oldest backups beyond `keep`, except the last complete one, and the last ones with a blob that the
+    /// newest backup lacks. `missing` has these blobs if they are known.
     pub(super) fn keep(
         &self,
         keep: usize,
@@ -343,6 +351,7 @@ impl BackupDirectory {
         let goes_on = || _ = progress.fetch_add(1, Ordering::Relaxed);
         let listing = self.list()?;
         let backups = newest_first(listing.backups, wall_ms().saturating_add(MAX_CLOCK_DIFFERENCE_MS));
+        let last_complete = backups.iter().position(|backup| backup.is_complete);
         let holdings =
             |backup: &Backup| survey(&self.path.join(&backup.name), goes_on).map(|(_, found)| found);
         if let Some((newest, older)) = backups.split_first().filter(|_| backups.len() > keep) {
@@ -359,11 +368,8 @@ impl BackupDirectory {
                 if place < keep {
                     continue;
                 }
-                if missing.len() < before || present.is_err() {
-                    tracing::warn!(
-                        name = backup.name,
-                        "keeping an old backup for files that newer ones lack"
-                    );
+                if last_complete == Some(place) || missing.len() < before || present.is_err() {
+                    tracing::warn!(name = backup.name, "keeping an old backup for data that newer ones lack");
                 } else {
                     self.remove(&backup.name)?;
                     tracing::info!(name = backup.name, "removing a backup beyond `backup.keep`");
@@ -438,7 +444,13 @@ mod tests {
         assert_eq!(name, "grey-abababababababab-20261218T191844Z-1234.snapshot");
         assert_eq!(
             folder.backup(&name, 7),
-            Some(Backup { name: name.clone(), taken_ms: TAKEN_MS, index: 1_234, bytes: 7 })
+            Some(Backup {
+                name: name.clone(),
+                taken_ms: TAKEN_MS,
+                index: 1_234,
+                bytes: 7,
+                is_complete: true
+            })
         );
         assert!(folder.name(TAKEN_MS + 1_000, 9) > Some(name));
         for other in [
@@ -476,6 +488,21 @@ mod tests {
         folder.keep(1, Some(BTreeSet::new()), &AtomicU64::new(0)).unwrap();
         assert_eq!(names(directory.path()).len(), 1 + others.len());
         assert!(others.iter().all(|name| directory.path().join(name).exists()));
+    }
+
+    #[test]
+    fn cleanup_keeps_the_last_complete_backup_among_incomplete_ones() {
+        let directory = tempfile::tempdir().unwrap();
+        let folder = folder(directory.path());
+        let mut own: Vec<String> =
+            (0..5).map(|step| folder.name(TAKEN_MS + step * 1_000, step).unwrap()).collect();
+        own.iter_mut().skip(2).for_each(|name| name.push_str(INCOMPLETE));
+        for name in &own {
+            std::fs::write(directory.path().join(name), "x").unwrap();
+        }
+        // Backups that lack only records miss no blob.
+        folder.keep(2, Some(BTreeSet::new()), &AtomicU64::new(0)).unwrap();
+        assert_eq!(names(directory.path()), [&own[1], &own[3], &own[4]].map(String::clone));
     }
 
     #[test]

@@ -7,10 +7,13 @@
 //! cannot write, and the cluster's log has no entries about backups.
 //!
 //! Two servers may write at the same time, for example after a change of leader. This costs an extra backup
-//! and does no harm: each server writes its own file, which gets a backup's name only when it is complete,
+//! and does no harm: each server writes its own file, which gets a backup's name only when it is whole,
 //! and both remove only backups beyond the newest `keep`. The next server or the next check makes up for a
 //! missed backup. Without a common directory each server sees only its own backups, so each writes them: with
 //! a single writer all backups would be on one machine, and the leader could not see the newest one's age.
+//!
+//! A backup that lacks files or records counts as a failure. It stays under another name, because it has the newest jobs,
+//! and it counts for the schedule, because a repetition would lack the same. It never displaces the last complete one.
 //!
 //! A disk may be slow, full, or never respond. A separate thread waits for it, and there is one such thread
 //! at a time. The task that feeds the thread gives up after [`DISK_TIMEOUT`] and releases the frozen state from
@@ -28,7 +31,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-pub use check::{Header, Inventory, SnapshotSummary, Visitor, check_snapshot, damaged, walk};
+pub use check::{Header, Inventory, SnapshotSummary, Visitor, check_snapshot, damaged, has_lost_blobs, walk};
 pub use cluster_snapshot::ClusterSnapshots;
 use folder::{Backup, BackupDirectory, FileSource, Piece, Written};
 use grey_api::{BackupStatus, Problem};
@@ -37,7 +40,7 @@ use grey_node::config::{BackupConfig, BackupPlace, ServerConfig};
 use grey_node::error::NodeError;
 use grey_node::membership::Role;
 use grey_proof::Digest;
-use schedule::{Cadence, Sight, place};
+use schedule::{Cadence, MAX_CLOCK_DIFFERENCE_MS, Sight, place};
 use series::series_of;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -53,6 +56,8 @@ const MAX_UNAPPLIED_ENTRIES: u64 = 1_000;
 /// The thread that writes gets a third of the CPU time of another one. At the lowest priority, busy tasks on the
 /// same machine would delay a backup a hundredfold.
 const NICENESS: i32 = 5;
+
+const INCOMPLETE_HINT: &str = "`grey cluster check` names the damage, and its --backup repairs files";
 
 /// The reason why a backup failed.
 #[derive(Debug, thiserror::Error)]
@@ -98,6 +103,7 @@ struct Errand<T> {
 #[derive(Debug, Default)]
 struct Known {
     newest: Option<Backup>,
+    last_complete: Option<Backup>,
     /// The age of the newest backup, and the moment at which it had this age.
     age: Option<(Duration, Instant)>,
     failures: u64,
@@ -163,16 +169,20 @@ impl Backups {
             to: self.config.to.to_string(),
             every_ms: self.config.every_ms,
             keep: self.config.keep,
-            last_ms: known.newest.as_ref().map(|newest| newest.taken_ms),
-            last_bytes: known.newest.as_ref().map(|newest| newest.bytes),
+            last_ms: known.last_complete.as_ref().map(|last| last.taken_ms),
+            last_bytes: known.last_complete.as_ref().map(|last| last.bytes),
             failures: known.failures,
             warning: self.warning(&known, Instant::now()),
         }
     }
 
-    /// The warning for operators: the newest backup is more than twice as old as it should be, or there is none.
+    /// The warning for operators: the newest backup is incomplete or more than twice as old as it should be, or there is
+    /// none.
     fn warning(&self, known: &Known, now: Instant) -> Option<String> {
         let (to, every) = (&self.config.to, about(self.cadence.every));
+        if known.newest.as_ref().is_some_and(|newest| !newest.is_complete) && known.trouble.is_none() {
+            return Some(format!("the last backup in {to} is incomplete; {INCOMPLETE_HINT}"));
+        }
         let late = self.cadence.every * 2;
         let says = match known.age {
             Some((age, since)) => {
@@ -329,13 +339,18 @@ impl Backups {
         // The directory may be full after `keep` was lowered, or of the remains of a lost server.
         self.remove_old(None).await?;
         let Written { backup, missing } = self.back_up(snapshots, applied_index).await?;
-        tracing::info!(
-            name = backup.name,
-            bytes = backup.bytes,
-            index = backup.index,
-            "backup written in {}",
-            about(begun.elapsed())
-        );
+        if backup.is_complete {
+            tracing::info!(
+                name = backup.name,
+                bytes = backup.bytes,
+                index = backup.index,
+                "backup written in {}",
+                about(begun.elapsed())
+            );
+        } else {
+            tracing::warn!(name = backup.name, "backup is incomplete; {INCOMPLETE_HINT}");
+            self.known().failures += 1;
+        }
         self.remove_old(Some(missing)).await?;
         self.see(sight).await?;
         // If backups take longer than the interval between them, the server rests for as long as it worked.
@@ -359,10 +374,15 @@ impl Backups {
     /// Reads the directory and updates the view of the backups.
     async fn see(&self, sight: &mut Sight) -> Result<(), BackupError> {
         let listing = self.end(self.begin(|folder, _| folder.list())?).await?;
+        let latest_ms = wall_ms().saturating_add(MAX_CLOCK_DIFFERENCE_MS);
+        let complete =
+            listing.backups.iter().filter(|backup| backup.is_complete && backup.taken_ms <= latest_ms);
+        let last_complete = complete.max_by_key(|backup| backup.taken_ms).cloned();
         let now = Instant::now();
         sight.see(listing, wall_ms(), now);
         let mut known = self.known();
         known.newest = sight.newest().cloned();
+        known.last_complete = last_complete;
         known.age = sight.age(now).map(|age| (age, now));
         Ok(())
     }

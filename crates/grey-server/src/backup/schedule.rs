@@ -132,8 +132,13 @@ mod tests {
     const CADENCE: Cadence = Cadence { every: Duration::from_millis(6 * HOUR_MS) };
 
     fn listing(taken_ms: &[u64], others: &[(&str, u64)]) -> Listing {
-        let backup =
-            |taken_ms: &u64| Backup { name: taken_ms.to_string(), taken_ms: *taken_ms, index: 1, bytes: 1 };
+        let backup = |taken_ms: &u64| Backup {
+            name: taken_ms.to_string(),
+            taken_ms: *taken_ms,
+            index: 1,
+            bytes: 1,
+            is_complete: true,
+        };
         let other =
             |(name, bytes): &(&str, u64)| ((*name).to_owned(), Mark { modified: None, bytes: *bytes });
         Listing { backups: taken_ms.iter().map(backup).collect(), others: others.iter().map(other).collect() }

@@ -27,28 +27,35 @@ pub(super) const SYNC_INTERVAL_BYTES: usize = 8 * 1024 * 1024;
 
 pub(super) struct SharedFiles(pub(super) PathBuf);
 
-/// Calls `each` for the pieces of a file, and checks their digest. Returns their size.
+/// The outcome of reading a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reading {
+    Intact {
+        size_bytes: u64,
+    },
+    /// Its content has another digest.
+    Altered,
+    /// The disk fails within it. It may be good at another time.
+    Unreadable,
+}
+
+/// Calls `each` for the pieces of a file, and checks their digest.
 fn read_checked(
-    mut file: File,
     path: &Path,
     digest: &Digest,
     mut each: impl FnMut(&[u8]) -> Result<(), NodeError>,
-) -> Result<u64, NodeError> {
+) -> Result<Reading, NodeError> {
+    let mut file = File::open(path).map_err(NodeError::io("open", path.display()))?;
     let mut hash = StreamDigest::new();
     let mut buffer = vec![0; READ_BYTES];
     loop {
-        let length = file.read(&mut buffer).map_err(NodeError::io("read", path.display()))?;
+        let Ok(length) = file.read(&mut buffer) else { return Ok(Reading::Unreadable) };
         let Some(piece) = buffer.get(..length).filter(|piece| !piece.is_empty()) else { break };
         hash.update(piece);
         each(piece)?;
     }
-    match hash.finish() {
-        (size_bytes, found) if found == *digest => Ok(size_bytes),
-        _ => Err(damaged(
-            path,
-            "its content has another digest; remove it, and the next backup writes it again",
-        )),
-    }
+    let (size_bytes, found) = hash.finish();
+    Ok(if found == *digest { Reading::Intact { size_bytes } } else { Reading::Altered })
 }
 
 impl SharedFiles {
@@ -65,14 +72,13 @@ impl SharedFiles {
         path.try_exists().map_err(NodeError::io("read", path.display()))
     }
 
-    /// Calls `each` for the pieces of a file, and returns its size.
+    /// Calls `each` for the pieces of a file.
     pub(super) fn read(
         &self,
         digest: &Digest,
         each: impl FnMut(&[u8]) -> Result<(), NodeError>,
-    ) -> Result<u64, NodeError> {
-        let path = self.path_of(digest);
-        read_checked(File::open(&path).map_err(NodeError::io("open", path.display()))?, &path, digest, each)
+    ) -> Result<Reading, NodeError> {
+        read_checked(&self.path_of(digest), digest, each)
     }
 
     /// Writes a file as `unfinished`, reads it back, and only then gives it its name. `goes_on` precedes each step.
@@ -105,11 +111,14 @@ impl SharedFiles {
         file.sync_all().map_err(failed)?;
         // Without the page cache, reading it back tests the disk.
         let _ = rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
-        read_checked(File::open(&unfinished).map_err(failed)?, &unfinished, digest, |_| {
+        let reading = read_checked(&unfinished, digest, |_| {
             // Only writing needs room.
             drop(goes_on());
             Ok(())
         })?;
+        if !matches!(reading, Reading::Intact { .. }) {
+            return Err(damaged(&unfinished, "the disk does not return what was written").into());
+        }
         Ok(std::fs::rename(&unfinished, self.path_of(digest)).map_err(failed)?)
     }
 
@@ -128,8 +137,8 @@ impl SharedFiles {
                 Ok(())
             });
             // Another server may have removed it, and a file that fails to open may be good.
-            if let Err(NodeError::Damaged { file, .. }) = read {
-                tracing::warn!(file, "a file of the backups is damaged, and is written again");
+            if let Ok(Reading::Altered) = read {
+                tracing::warn!(%digest, "a file of the backups is damaged, and is written again");
                 self.remove(digest)?;
             }
         }

@@ -9,6 +9,6 @@ mod rotation;
 pub(crate) mod variable_set;
 mod vault;
 
-pub use key::SecretPlace;
+pub use key::{SecretPlace, SecretsKey};
 pub(crate) use keyring::Keyring;
 pub use vault::Vault;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use grey_client::error::{ANSWER_IS_NO, Error};
 use grey_client::{Reporter, units};
-use grey_deploy::{HostOptions, Wish};
+use grey_deploy::{HostOptions, RestoreWish, Wish};
 
 use crate::cli::commands::access::context::note_override;
 use crate::cli::output::{Output, table};
@@ -18,6 +18,7 @@ Examples:
   grey cluster up --servers 3 --sudo ubuntu@10.0.0.1 ubuntu@10.0.0.2 ubuntu@10.0.0.3
   grey cluster up gpu4
   grey cluster up
+  grey cluster up --restore monday.snapshot gpu2
 
 Run it again to add hosts, to repair the cluster, or to install this version of Grey one node at a time. The options of
 hosts are remembered. They apply to the hosts that you name. If you name all or none, they also apply to later ones.";
@@ -67,6 +68,16 @@ pub struct UpArguments {
     /// Give all users of the hosts this cluster as their default, and Slurm's commands
     #[arg(long, help_heading = "Hosts")]
     all_users: bool,
+    /// Bring the cluster back from a backup, with the first HOST as its server. FILE is on this machine, or else on that
+    /// host
+    #[arg(long, value_name = "FILE", help_heading = "Restore")]
+    restore: Option<PathBuf>,
+    /// Root key of the cluster, if this machine has not set it up
+    #[arg(long, value_name = "FILE", requires = "restore", help_heading = "Restore")]
+    root_key: Option<PathBuf>,
+    /// Add the backup's age to the retention times, so that its logs, files and records do not expire at once
+    #[arg(long, requires = "restore", help_heading = "Restore")]
+    extend_retention: bool,
 }
 
 #[derive(clap::Args)]
@@ -77,7 +88,7 @@ pub struct DownArguments {
     /// Name of the cluster [default: the one that you have]
     #[arg(long)]
     name: Option<String>,
-    /// Also delete the data of the nodes, and for the whole cluster its root key. This cannot be undone
+    /// Also delete the data of the nodes, which cannot be undone. The root key stays on this machine
     #[arg(long)]
     delete_data: bool,
 }
@@ -109,6 +120,11 @@ impl UpArguments {
                 has_root_worker: self.root_workers,
                 is_for_all_users: self.all_users,
             },
+            restore: self.restore.clone().map(|backup| RestoreWish {
+                backup,
+                root_key: self.root_key.clone(),
+                extends_retention: self.extend_retention,
+            }),
         })
     }
 }
