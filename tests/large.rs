@@ -87,7 +87,7 @@ fn chain_holds_for_more_files_than_a_result_or_a_manifest_lists() {
     assert_eq!(home.json(&["submit", "job.toml", "--wait", "--json", "--results", "results"])["cached"], 13);
     assert_eq!(home.grey(&["job", "logs", "j2"]).text, "17400\n");
     std::fs::write(home.path("root.json"), home.grey(&["cluster", "root"]).stdout).unwrap();
-    assert_eq!(home.grey(&["job", "proof", "j2", "--bundle", "job.bundle"]).status, 0);
+    assert_eq!(home.grey(&["job", "proof", "j2", "--bundle", "job.bundle", "--commands"]).status, 0);
     let verify = || {
         home.grey(&["verify", "--root=root.json", "job.bundle", "--task-file=job.toml", "--results=results"])
     };

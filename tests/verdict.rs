@@ -1,8 +1,10 @@
 //! The verdict of `grey verify`, and everything that has to be signed for it.
 
+mod clones;
 mod commit;
 mod entering;
 mod exports;
+mod hashes;
 mod impostors;
 mod mutations;
 mod partial;

@@ -204,7 +204,16 @@ fn kept_bundles_and_bills_verify_offline_under_their_roots() {
         for cluster in ["local", "cluster"] {
             let path = |name: &str| release.path(&format!("{cluster}.{name}")).to_str().unwrap().to_owned();
             let (root, bundle, bill) = (path("root.json"), path("cached.bundle"), path("bill.json"));
-            let verified = machine.text(&["verify", "--root", &root, &bundle, "--task-file", "cached.toml"]);
+            let verified = machine.text(&[
+                "verify",
+                "--root",
+                &root,
+                &bundle,
+                "--task-file",
+                "cached.toml",
+                "--allow-partial",
+            ]);
+            machine.text(&["verify", "--root", &root, &bundle]);
             assert!(verified.contains("holds    proofs"), "{verified}");
             let is_unknown = verified.contains("it is unknown whether somebody entered");
             assert_eq!(is_unknown, release.version == "0.3.0", "{verified}");

@@ -9,7 +9,9 @@ const JOB: &str = "printf 'version = 1\\n[[task]]\\nproject = \".\"\\ncommand = 
 const EXPORT: &str = "grey cluster root > root.json; grey job proof j1 --bundle job.bundle";
 
 fn verify(clone: &str) -> String {
-    format!("grey verify --root root.json job.bundle --task-file {clone}/job.toml")
+    format!(
+        "grey verify --root root.json job.bundle --task-file {clone}/job.toml --allow commands,results,files,unknown"
+    )
 }
 
 fn assert_refused(home: &Home, change: &str, refusal: &str) {

@@ -55,7 +55,10 @@ fn new_first_item_leaves_the_others_cached_and_no_task_sees_an_index() {
     home.runs("sed -i '1a cache = true' job.toml");
     verifies(&home, "j2");
     home.writes("samples/b.txt", "4");
-    assert_has(&home.fails("grey verify j2.b --task-file job.toml"), &["`samples/b.txt` differs"]);
+    assert_has(
+        &home.fails("grey verify j2.b --task-file job.toml --allow results"),
+        &["`samples/b.txt` differs"],
+    );
 }
 
 #[test]

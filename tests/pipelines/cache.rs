@@ -233,7 +233,7 @@ fn new_leader_has_the_cache_and_blocked_or_contradicted_results_are_misses() {
     cluster.kill_9(leader["name"].as_str().unwrap());
     assert!(computed(&cluster).is_empty());
     cluster.runs("grey cluster root > root.json; grey job proof j2 --bundle b --commands");
-    cluster.runs("grey verify --root root.json --quorum 2 b --task-file job.toml");
+    cluster.runs("grey verify --root root.json --quorum 2 b --task-file job.toml --allow results");
 
     let run = || cluster.runs(&format!("grey run --cache -- {RANDOM}"));
     let first = run();

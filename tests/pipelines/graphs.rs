@@ -80,7 +80,8 @@ fn task_after_any_result_gets_the_files_of_those_that_succeeded() {
     );
     home.fails("grey submit job.toml --wait");
     assert_eq!(home.runs("grey task logs t4"), "1\n3\n");
-    home.runs("grey job proof j1 --bundle b --commands; grey verify b --task-file job.toml");
+    home.runs("grey job proof j1 --bundle b --commands");
+    home.runs("grey verify b --task-file job.toml --allow results,unsuccessful");
     assert_has(&home.runs("grey job rerun j1 2>&1"), &["t4 does not run again"]);
 }
 
@@ -92,7 +93,7 @@ fn input_names_the_outputs_of_an_earlier_job() {
     home.writes_job("[[task]]\ninputs = [{ from = 'j1/count', to = 'in' }]\ncommand = ['ls', 'in']");
     home.submits("");
     assert_eq!(home.runs("grey job logs j2"), "part-aa.n\npart-ab.n\n");
-    let said = home.runs("grey job proof j2 --bundle b; grey verify b --task-file job.toml");
+    let said = home.runs("grey job proof j2 --bundle b; grey verify b --task-file job.toml --allow-partial");
     assert_has(&said, &["split of j1", "count of j1"]);
     home.writes_job("[[task]]\ninputs = [{ from = 'j1/cuont', to = 'in' }]\ncommand = ['true']");
     assert_has(&home.fails("grey submit job.toml"), &["cuont"]);

@@ -58,7 +58,7 @@ fn verify_follows_cached_steps_and_names_every_changed_file() {
 fn verify_says_holds_only_of_what_it_compared() {
     let home = exported("");
     assert!(!home.runs("zcat job.bundle").contains("\"command\""));
-    let said = home.runs(VERIFY);
+    let said = home.fails(VERIFY);
     assert!(!said.contains("holds    commands"), "{said}");
     assert_has(&said, &["holds    inputs", "without --commands"]);
     let said = home.runs("grey verify --root root.json job.bundle");

@@ -20,6 +20,7 @@ struct Case {
     edits: Vec<Edit>,
     require: BTreeMap<String, Value>,
     refused: Option<String>,
+    failed: bool,
     gaps: BTreeSet<String>,
     doors: BTreeSet<String>,
 }
@@ -95,7 +96,10 @@ impl Case {
         let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
         self.edits.iter().for_each(|edit| edit.apply(&mut lines));
         std::fs::write(home.path("case"), lines.join("\n")).unwrap();
-        let ran = self.verify(home, &[]);
+        if self.failed && self.verify(home, &[]).status != 1 {
+            return Some(format!("{}: it holds although its job has failed", self.name));
+        }
+        let ran = self.verify(home, if self.failed { &["--allow-partial"] } else { &[] });
         let report: Value = serde_json::from_slice(&ran.stdout).unwrap_or_default();
         let reasons = match report.get("checks") {
             Some(checks) => Vec::from_iter(members(checks, "refusal")).join("; "),

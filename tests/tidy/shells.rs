@@ -37,8 +37,8 @@ const START_PROCESSES: [&str; 27] = [
     "crates/grey-exec/src/shim_client/mod.rs",
     // `getent` and `id`, with the checked name of a mapped user.
     "crates/grey-exec/src/user/database.rs",
-    // `git cat-file`, with fixed arguments.
-    "crates/grey-inputs/src/commit/objects.rs",
+    // `git cat-file` and other commands of Git that only read.
+    "crates/grey-inputs/src/commit/git.rs",
     // `mkfifo`, for the input of a job.
     "crates/grey-slurm/src/inside/live_input.rs",
     // The login shell of a job's user, with a fixed script.

@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 
 use super::EXPORT;
 
-const VERIFY: &str = "grey verify --root root.json job.bundle --task-file job.toml";
+const STRICT: &str = "grey verify --root root.json job.bundle --task-file job.toml";
+/// Only a refusal fails this check.
+const VERIFY: &str = "grey verify --root root.json job.bundle --task-file job.toml --allow-partial";
 
 const JOB: &str = r#"[[task]]
 name = "site"
@@ -69,7 +71,7 @@ fn add_unsigned_task(lines: &mut Vec<Value>) {
 fn job_that_differs_in_one_respect_is_refused() {
     let (home, sum) = (with_job(JOB), "name = \"sum\"");
     run_other(&home, ("", ""));
-    home.runs(&format!("{VERIFY} --strict --results results"));
+    home.runs(&format!("{STRICT} --results results"));
     let with = |key: &str| format!("{sum}\n{key}");
     for (from, to, refusal) in [
         (", \"c\"", "", "no task of `site` with the item `c`"),
@@ -107,7 +109,7 @@ fn unsigned_task_hides_no_item() {
         &home.runs(VERIFY),
         &["Only a part of the files of `site`", "incomplete, and not all tasks succeeded."],
     );
-    assert_has(&home.fails(&format!("{VERIFY} --strict --results results")), &["missing, or hidden"]);
+    assert_has(&home.fails(&format!("{STRICT} --results results")), &["missing, or hidden"]);
 }
 
 #[test]
@@ -164,7 +166,7 @@ fn requirements_of_the_task_file_and_of_the_reader_count() {
         assert_has(&cluster.fails(VERIFY), &[refusal]);
     }
     cluster.runs("grey task verify t1 --wait; grey job result j1 --results r; grey job proof j1 --bundle job.bundle --commands");
-    cluster.runs(&format!("{VERIFY} --strict --results r"));
+    cluster.runs(&format!("{STRICT} --results r"));
 }
 
 #[test]
@@ -195,7 +197,7 @@ fn strict_check_refuses_what_no_signature_can_tell_apart() {
         home.writes_job(&format!("[[task]]\ncommand = ['true']\n{own}"));
         run_other(&home, (own, other));
         assert_has(
-            &home.fails(&format!("rm -rf r; grey job result --results r; {VERIFY} --strict --results r")),
+            &home.fails(&format!("rm -rf r; grey job result --results r; {STRICT} --results r")),
             &[gap],
         );
     }

@@ -6,9 +6,10 @@ use grey_testkit::user::{User, assert_has};
 use super::EXPORT;
 
 const VERIFY: &str = "grey verify --root root.json job.bundle --task-file job.toml --results results";
+const BARE: &str = "grey verify --root root.json job.bundle";
 
 #[test]
-fn partial_check_says_so_and_fails_only_if_it_is_strict() {
+fn each_gap_fails_a_task_file_of_version_1_unless_the_reader_allows_it() {
     let home = Home::new();
     home.writes_pipeline();
     home.runs(&format!("grey submit job.toml --wait --results kept; cp -r kept results; {EXPORT}"));
@@ -24,15 +25,16 @@ fn partial_check_says_so_and_fails_only_if_it_is_strict() {
         ("grey job proof --bundle job.bundle", "commands"),
     ] {
         home.runs(&format!("rm -r results; cp -r kept results; {change}"));
-        assert!(home.runs(VERIFY).ends_with("is incomplete. With --strict, this check fails.\n"), "{change}");
-        let verdict = home.reads(&format!("{VERIFY} --json"));
+        assert_has(&home.fails(VERIFY), &[&format!("GAP      {kind}"), "--allow NAME"]);
+        let allowed = home.runs(&format!("{VERIFY} --allow {kind}"));
+        assert!(allowed.ends_with("is incomplete. You have allowed its gaps.\n"), "{change}: {allowed}");
+        let verdict = home.reads(&format!("{VERIFY} --allow-partial --json"));
         assert!(verdict["partial"] == true && verdict["gaps"][0]["kind"] == kind, "{change}: {verdict}");
-        assert_has(&home.fails(&format!("{VERIFY} --strict")), &[&format!("GAP      {kind}")]);
     }
 }
 
 #[test]
-fn version_2_is_strict_about_a_failure_unless_the_reader_allows_it() {
+fn failed_job_fails_with_and_without_a_task_file_unless_the_reader_allows_it() {
     let home = Home::new();
     home.writes("job.toml", "version = 2\n[[task]]\ncommand = ['false']");
     home.runs(&format!("grey submit job.toml --wait || grey job result --results results; {EXPORT}"));
@@ -41,6 +43,41 @@ fn version_2_is_strict_about_a_failure_unless_the_reader_allows_it() {
         &home.runs(&format!("{VERIFY} --allow-partial")),
         &["incomplete, and not all tasks succeeded"],
     );
+    assert_has(&home.fails(BARE), &["GAP      unsuccessful", "--allow-partial"]);
+    home.runs(&format!("{BARE} --allow-partial"));
+    let proof = home.runs("grey task proof t1 --out proof.json; grey verify --root root.json proof.json");
+    assert!(proof.ends_with("But the task did not succeed.\n"), "{proof}");
+}
+
+#[test]
+fn bundle_without_a_task_file_tells_an_empty_array_from_a_cancelled_task() {
+    let home = Home::new();
+    let first =
+        "version = 2\n[[task]]\nname = 'a'\ncommand = ['true']\n[[task]]\nname = 'b'\ncommand = ['true']";
+    home.writes("job.toml", format!("{first}\neach = {{ from = 'a' }}"));
+    let verdict = home.runs(&format!("grey submit job.toml --wait; {EXPORT}; {BARE}"));
+    assert_has(&verdict, &["Task t2 had no proof", "Only --task-file can verify it."]);
+
+    home.writes("job.toml", format!("{first}\nconstraints = {{ tier = 'hardware' }}"));
+    home.runs("grey submit job.toml; grey task wait j2/a; grey job cancel j2; grey job wait || true");
+    assert_has(&home.fails(&format!("{EXPORT}; {BARE}")), &["GAP      unsuccessful"]);
+}
+
+#[test]
+fn undeclared_read_of_data_is_a_gap_and_the_workers_programs_are_none() {
+    let home = Home::new();
+    home.writes("offset", "100");
+    let run = |script: &str| {
+        let task = format!("name = 'a'\ncommand = ['sh', '-c', '{script} > mean']\noutputs = ['mean']");
+        home.writes("job.toml", format!("version = 2\ncache = true\n[[task]]\n{task}"));
+        home.runs(&format!("grey submit job.toml --wait --results results; {EXPORT} 2>&1"))
+    };
+    run("seq 29 | sort | wc -l");
+    assert_has(&home.runs(VERIFY), &["The study is verified"]);
+    let said = run(&format!("expr 29 + $(cat {})", home.path("offset").display()));
+    assert_has(&said, &["will not verify", "grey task reads t2"]);
+    assert_has(&home.fails(VERIFY), &["GAP      undeclared-reads", "The study is incomplete."]);
+    home.runs(&format!("{VERIFY} --allow undeclared-reads; {BARE}"));
 }
 
 #[test]

@@ -53,9 +53,10 @@ fn verdicts_count_owners_for_a_result_and_its_cache_hits_also_after_a_restart() 
     // The verdicts meet `verify = "always"` without the proofs of the re-executions, which may have expired.
     cluster.writes_job(&format!("{job}verify = 'always'"));
     let cut = r#"zcat job.bundle | sed '/^{"task"/q'"#;
-    cluster.runs(&format!("{cut} | {VERIFY} /dev/stdin --task-file job.toml"));
-    let refused =
-        cluster.fails(&format!("{cut} | grep -v verdict | {VERIFY} /dev/stdin --task-file job.toml"));
+    cluster.runs(&format!("{cut} | {VERIFY} /dev/stdin --task-file job.toml --allow-partial"));
+    let refused = cluster.fails(&format!(
+        "{cut} | grep -v verdict | {VERIFY} /dev/stdin --task-file job.toml --allow-partial"
+    ));
     assert_has(&refused, &["no other worker"]);
 
     // Released verifiers refuse unknown members.

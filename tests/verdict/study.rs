@@ -63,7 +63,7 @@ pub(super) fn author() -> Option<(Author, PackageIndex)> {
 }
 
 pub(super) const SUBMIT: &str = "grey submit job.toml --wait --results ../results";
-const VERIFY: &str = "grey verify --strict --root root.json job.bundle --task-file clone/job.toml \
+const VERIFY: &str = "grey verify --root root.json job.bundle --task-file clone/job.toml \
     --results results --commit v1";
 
 /// Publishes the latest job, and returns the exit status and the verdict of a reader who has none of the author's
@@ -110,6 +110,17 @@ fn honest_study_runs_only_what_changed_and_is_verified_on_one_screen() {
     assert_has(&author.home.runs(&published), &["The study is verified."]);
     assert_has(&author.home.fails(&published.replace("v1", "HEAD")), &["`fit.py`", "is contradicted"]);
     assert_has(&author.home.fails(&published.replace("--commit v1", "")), &["--commit"]);
+}
+
+#[test]
+fn own_packages_verify_if_the_author_had_the_line_endings_of_windows() {
+    let Some((author, _index)) = author() else { return };
+    let convert = r"seq 30000 >> README.md; git commit -qam 2; git config core.autocrlf true
+        sed -i 's/$/\r/' README.md pyproject.toml uv.lock study/__init__.py data/a.csv";
+    let said = author.exits(0, &format!("{convert}; {SUBMIT}")).errors;
+    assert!(!said.contains("could not verify"), "{said}");
+    let (status, verdict) = review(&author, EXPORT);
+    assert!(status == 0 && verdict.contains("holds    newlines"), "{verdict}");
 }
 
 #[test]

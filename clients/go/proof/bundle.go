@@ -56,10 +56,12 @@ type bundleReader struct {
 	// tenants has the tenant of each job.
 	tenants map[uint64]string
 	found   findings
+	// isUnsuccessful says whether the author has noted that the job did not succeed.
+	isUnsuccessful bool
 }
 
 // VerifyBundle is [CheckBundle] with a quorum as its only requirement. It does not report gaps, such as a task that
-// failed or that somebody entered. The error is a [*Refusal].
+// somebody entered. The error is a [*Refusal].
 func VerifyBundle(file io.Reader, root *Root, quorum int) ([]Task, error) {
 	tasks, _, err := CheckBundle(file, root, Requirements{Quorum: quorum})
 	return tasks, err
@@ -69,9 +71,9 @@ func VerifyBundle(file io.Reader, root *Root, quorum int) ([]Task, error) {
 // that its sources wrote, and that the bundle has the form in which Grey writes one. It returns each task once, in the
 // order of the file. The error is a [*Refusal], unless the requirements are invalid.
 //
-// Its verdict is that of `grey verify` without --task-file and --results, leaving out the gaps of the kinds task-file
-// and results. So even after a strict check, the caller must compare the returned programs, inputs and files with the
-// expected ones, and check that no task is missing.
+// It refuses the bundle of a job that has not succeeded. Its verdict is that of `grey verify` without --task-file and
+// --results, with the gaps of the kinds task-file and results in NotChecked. So even after a strict check, the caller
+// must compare the returned programs, inputs and files with the expected ones, and check that no task is missing.
 func CheckBundle(file io.Reader, root *Root, required Requirements) ([]Task, *Verdict, error) {
 	if err := required.validate(); err != nil {
 		return nil, nil, err
@@ -106,7 +108,30 @@ func CheckBundle(file io.Reader, root *Root, required Requirements) ([]Task, *Ve
 	if err != nil {
 		return nil, nil, err
 	}
+	if task := b.firstFailure(); task != nil && !required.AllowUnsuccessful {
+		return nil, nil, refuse("unsuccessful", "t%d did not succeed; AllowUnsuccessful accepts that", task.TaskID)
+	}
 	return tasks, verdict, nil
+}
+
+// firstFailure is nil unless the bundle itself shows that its job has not succeeded. A task without a proof need not:
+// an empty array has one such task.
+func (b *bundleReader) firstFailure() *bundledTask {
+	type array struct {
+		job  uint64
+		name string
+	}
+	sizes := map[array]int{}
+	for _, task := range b.tasks {
+		sizes[array{task.JobID, task.Name}]++
+	}
+	for _, task := range b.tasks {
+		isOfArray := task.Name != "" && sizes[array{task.JobID, task.Name}] > 1
+		if !task.Execution.isSuccess() && (task.Execution != nil || isOfArray || b.isUnsuccessful) {
+			return task
+		}
+	}
+	return nil
 }
 
 // eachLine reads a file that may be compressed.
@@ -159,6 +184,9 @@ func (b *bundleReader) line(text []byte) error {
 		switch kind {
 		case "directory":
 			part := b.listing(content)
+			if b.err == nil && part.isAttachment() && part.entries[0].Path == "unsuccessful" {
+				b.isUnsuccessful = true
+			}
 			if b.err == nil && part.isAttachment() && part.entries[0].Path == "verdict" {
 				return b.addVerdict(part.entries[0].target)
 			} else if b.err == nil {

@@ -17,6 +17,7 @@ type sharedCase struct {
 	Files, Gaps, Doors  []string
 	Edits               []edit
 	Require             Requirements
+	Failed              bool
 }
 
 type edit struct {
@@ -142,6 +143,12 @@ func kinds(remarks []Remark) []string {
 
 func (c sharedCase) run(t *testing.T) {
 	text := c.text(t)
+	if c.Failed {
+		if _, err := c.check(text); checkOf(err) != "unsuccessful" {
+			t.Errorf("the bundle of a failed job gives %v", err)
+		}
+		c.Require.AllowUnsuccessful = true
+	}
 	verdict, err := c.check(text)
 	if c.Refused != "" {
 		if refusal, isRefusal := err.(*Refusal); !isRefusal || !strings.Contains(refusal.Reason, c.Refused) {

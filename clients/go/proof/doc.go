@@ -12,9 +12,10 @@
 //
 // # You must compare the tasks yourself
 //
-// This package reads no task file and no directory of results. Even a strict check accepts a bundle of other commands
-// on other data, and one that leaves out tasks whose files no other task got. So check that the returned tasks are
-// exactly the expected ones, compare each Program and Inputs with your own, and compare your files with
-// [Execution.VerifyFile]. Do not rely on names and numbers of tasks, because no signature covers them.
-// `grey verify --strict --task-file FILE --results DIR` does all of that.
+// This package reads no task file, no lock file and no directory of results, and [Verdict.NotChecked] says so. Even a
+// strict check accepts a bundle of other commands on other data, and one that leaves out tasks whose files no other
+// task got. So check that the returned tasks are exactly the expected ones, compare each Program and Inputs with your
+// own, and compare your files with [Execution.VerifyFile]. Do not rely on names and numbers of tasks, because no
+// signature covers them. `grey verify --task-file FILE --results DIR` does all of that, and also checks the packages of
+// environments.
 package proof

@@ -29,6 +29,8 @@ type Requirements struct {
 	Reproduced int
 	// Strict refuses every gap of the [Verdict].
 	Strict bool
+	// AllowUnsuccessful accepts the bundle of a job that has not succeeded, unless the check is strict.
+	AllowUnsuccessful bool
 	// MaxMemoryBytes limits the estimated memory for a bundle, including the gathered inputs of all returned tasks. With
 	// 0, it is 256 MiB plus 16 times the bytes read so far, and at most 4 GiB. The garbage collector needs room on top.
 	MaxMemoryBytes int64

@@ -12,22 +12,25 @@ var knownFlags = []string{"entered", "not-entered", "channel", "warning", "undec
 
 // Verdict lists what a valid proof or bundle does not show.
 type Verdict struct {
-	// Gaps make the check partial. Their kinds are unsuccessful, inputs, commands, entered, channel, unknown and extra.
-	// An empty array is unsuccessful, because only a task file shows that it needs no proof.
+	// Gaps make the check partial. Their kinds are unsuccessful, inputs, commands, entered, channel, unknown,
+	// undeclared-reads and extra. An empty array is unsuccessful, because only a task file shows that it needs no proof.
 	Gaps []Remark
 	// OpenDoors are influences that no digest covers, and never cause a refusal. Their kinds are isolation, network,
 	// mount, secret, checkpoint, warning and undeclared-reads. A gap of the kind inputs or commands can hide some.
 	OpenDoors []Remark
+	// NotChecked has the comparisons that this package leaves to its caller, even in a strict check. Their kinds are
+	// task-file and results, and packages if a task had an environment.
+	NotChecked []Remark
 }
 
-// Remark is a gap or an open door. Several may have the same kind.
+// Remark is a gap, an open door, or something that was not checked. Several may have the same kind.
 type Remark struct {
 	Kind string
 	// Text is a sentence for people.
 	Text string
 }
 
-// Partial says whether the verdict has a gap.
+// Partial says whether the verdict has a gap. Even without one, nothing in NotChecked was compared.
 func (v *Verdict) Partial() bool { return len(v.Gaps) > 0 }
 
 // tally has, for each thing that is said about tasks, the first of them and the number of further ones.
@@ -62,8 +65,8 @@ func (t *tally) remarks() []Remark {
 }
 
 type findings struct {
-	gaps, doors   tally
-	hasLoneHeader bool
+	gaps, doors, unchecked tally
+	hasLoneHeader          bool
 }
 
 // execution notes the gaps and the open doors that a statement shows.
@@ -78,6 +81,8 @@ func (f *findings) execution(task uint64, e *Execution) {
 		"ran before an upgrade, so it is unknown whether somebody entered")
 	f.gaps.addIf(slices.ContainsFunc(e.Flags, isUnknown), task, "unknown",
 		"had a flag that only a later version of Grey knows")
+	f.gaps.addIf(e.has("undeclared-reads"), task, "undeclared-reads",
+		"had undeclared reads: data of the worker that no hash covers")
 	f.doors.addIf(!e.isNoop() && e.SandboxLevel != "full", task, "isolation",
 		"ran below the isolation level `full`, within reach of the worker's files and other tasks")
 	f.doors.addIf(e.has("undeclared-reads"), task, "undeclared-reads",
@@ -100,6 +105,8 @@ func (f *findings) task(task *bundledTask) {
 		"ran commands that the bundle does not have, as after an export without --commands")
 	f.doors.addIf(task.Program != nil && task.Program.hasSecret(), id, "secret", "got a secret, whose value has no digest")
 	if task.Inputs != nil {
+		f.unchecked.addIf(slices.ContainsFunc(task.Inputs.Files, isEnvironment), id, "packages",
+			"had an environment, whose packages were not compared with a lock file")
 		f.doors.addIf(task.Inputs.Network != "none", id, "network", "could use a network")
 		f.doors.addIf(len(task.Inputs.Mounts) > 0, id, "mount", "had a mount: a directory of the worker, without a digest")
 		f.doors.addIf(task.given.hasCheckpoint, id, "checkpoint",
@@ -107,8 +114,14 @@ func (f *findings) task(task *bundledTask) {
 	}
 }
 
+func isEnvironment(input Input) bool { return input.Kind == "archive" && input.Path == "environment" }
+
 func (f *findings) verdict(isStrict bool) (*Verdict, error) {
 	verdict := &Verdict{Gaps: f.gaps.remarks(), OpenDoors: f.doors.remarks()}
+	verdict.NotChecked = append([]Remark{
+		{"task-file", "Commands, input files and the set of tasks were not compared with the expected ones."},
+		{"results", "No result was compared with the signed digests."},
+	}, f.unchecked.remarks()...)
 	if f.hasLoneHeader {
 		verdict.Gaps = append(verdict.Gaps, Remark{"extra", "The bundle has a header without a task."})
 	}

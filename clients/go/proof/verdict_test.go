@@ -16,6 +16,18 @@ func TestVerifyKeepsFlagsApartFromTheExecutor(t *testing.T) {
 	}
 }
 
+func TestStrictCheckNamesWhatItHasNotCompared(t *testing.T) {
+	_, ofProof, err := Check(recorded("plain.json"), recordedRoot(), Requirements{Strict: true})
+	if err != nil || !slices.Equal(kinds(ofProof.NotChecked), []string{"results", "task-file"}) {
+		t.Errorf("%+v, %v", ofProof, err)
+	}
+	root := must(ParseRoot(recorded("study/root.json")))
+	_, ofStudy, err := CheckBundle(bytes.NewReader(recorded("study/study.bundle")), root, Requirements{Strict: true})
+	if err != nil || !slices.Equal(kinds(ofStudy.NotChecked), []string{"packages", "results", "task-file"}) {
+		t.Errorf("%+v, %v", ofStudy, err)
+	}
+}
+
 func TestFlagWithTheUserIsNoGap(t *testing.T) {
 	found := &findings{}
 	execution := &Execution{Outcome: "exited", ExitCode: new(uint32), Flags: []string{"not-entered", "user=ada:1500"}}

@@ -18,7 +18,7 @@ const (
 type Refusal struct {
 	// Check is the check that failed: format, cluster, issuers, certificate, validity, signature, statement,
 	// acceptance, inclusion, checkpoint, quorum, result, stdout, files, execution, manifest, bundle, chain, verdicts,
-	// required, owners or strict.
+	// required, owners, unsuccessful or strict.
 	Check  string
 	Reason string
 }
@@ -128,9 +128,9 @@ func Verify(file []byte, root *Root, quorum int) (*Execution, error) {
 	return verifyDocument(document, root, quorum)
 }
 
-// Check verifies a proof file and holds it to the requirements. Its verdict is that of `grey verify`, without the gaps
-// of the kinds task-file and results: compare the output with the methods of [Execution]. Only a bundle shows a
-// network, a mount, a secret or a checkpoint. The error is a [*Refusal], unless the requirements are invalid.
+// Check verifies a proof file and holds it to the requirements. Its verdict is that of `grey verify`, with the gaps of
+// the kinds task-file and results in NotChecked: compare the output with the methods of [Execution]. Only a bundle
+// shows a network, a mount, a secret or a checkpoint. The error is a [*Refusal], unless the requirements are invalid.
 func Check(file []byte, root *Root, required Requirements) (*Execution, *Verdict, error) {
 	if err := required.validate(); err != nil {
 		return nil, nil, err

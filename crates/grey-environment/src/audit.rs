@@ -12,6 +12,7 @@ use toml::Value;
 
 use crate::choices::Choices;
 use crate::error::EnvironmentError;
+use crate::hashes::Written;
 use crate::project::{ORDER_FILE, ProjectBuild};
 use crate::recipe::{FILES_DIRECTORY, Kind, METADATA_FILE, RECIPE_FILE, Recipe, SETTINGS_FILE, ToolSettings};
 use crate::settings::Settings;
@@ -61,6 +62,8 @@ pub struct Audit {
     pub report: Option<Report>,
     /// The reader's files that were compared.
     pub files: Vec<PathBuf>,
+    /// Those of them that a build got with other line endings.
+    pub converted: Vec<PathBuf>,
 }
 
 /// An environment of the reader's task file, and the builds of a bundle.
@@ -139,6 +142,24 @@ impl Plan {
         (indexes, others)
     }
 
+    /// The packages whose hashes a build has not enforced. `None` if its worker has not recorded them.
+    fn unchecked(&self, report: &Report) -> Option<BTreeSet<String>> {
+        let mut unchecked = BTreeSet::from_iter(report.unchecked.clone()?);
+        if report.enforces_hashes {
+            return Some(unchecked);
+        }
+        let inputs = &self.packages.inputs;
+        let recipe: Recipe = serde_json::from_str(&inputs.get(RECIPE_FILE)?.text()?).ok()?;
+        let written = Written::of(&recipe, &|path| inputs.get(&format!("{FILES_DIRECTORY}/{path}"))?.text());
+        for package in written.skipped_by_default(&recipe, report) {
+            // The name of a package from Git has its commit, too.
+            if !unchecked.iter().any(|known| known.split('@').next() == Some(&package)) {
+                unchecked.insert(package);
+            }
+        }
+        Some(unchecked)
+    }
+
     /// The doubts about a step that had the settings in this JSON. Only the step that installs packages has a report.
     fn doubts_of(&self, settings: &[u8], report: Option<&Report>) -> Vec<Doubt> {
         let Ok(settings) = serde_json::from_slice::<ToolSettings>(settings) else {
@@ -154,11 +175,11 @@ impl Plan {
                 listed(&others)
             )));
         }
-        match report.map(|report| &report.unchecked) {
+        match report.map(|report| self.unchecked(report)) {
             Some(None) => doubts
                 .push(Doubt::Packages("its worker was too old to check the hashes of packages".to_owned())),
             Some(Some(unchecked)) if !unchecked.is_empty() => {
-                doubts.push(Doubt::Packages(format!("no hash covers {}", listed(unchecked))));
+                doubts.push(Doubt::Packages(format!("no hash covers {}", listed(&unchecked))));
             }
             _ => {}
         }
@@ -202,6 +223,8 @@ impl Recipe {
                 pythons.remove(0);
             }
         }
+        // It follows from the files, and a client of 0.5.0 does not set it.
+        signed.has_skippable_hashes = self.has_skippable_hashes;
         text::json(&self).ok() == text::json(&signed).ok()
     }
 }
@@ -308,7 +331,8 @@ impl Auditor<'_> {
         };
         let Some(order) = self.document(order, audit) else { return Ok(()) };
         let mut project = ProjectBuild::plan(self.source, step, self.walk, None)?;
-        let (inputs, difference) = project.repeat(order)?;
+        let (inputs, difference) = project.repeat(order, &build.inputs)?;
+        audit.converted.extend(project.converted());
         audit.files.extend(project.files());
         match difference {
             Some(difference) => audit.differences.push(difference),
@@ -388,7 +412,8 @@ mod tests {
         plan.packages.inputs.insert(format!("{FILES_DIRECTORY}/uv.lock"), lock);
         let doubts = |settings: serde_json::Value, built: &[&str]| {
             let built = Some(built.iter().map(|name| (*name).to_owned()).collect());
-            let report = Report { unchecked: Some(Vec::new()), built, ..Report::default() };
+            let report =
+                Report { unchecked: Some(Vec::new()), enforces_hashes: true, built, ..Report::default() };
             plan.doubts_of(settings.to_string().as_bytes(), Some(&report)).len()
         };
         let index = |url: &str| json!({ "variables": { "UV_INDEX": url } });

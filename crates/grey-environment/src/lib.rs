@@ -7,6 +7,7 @@
 mod audit;
 mod choices;
 mod error;
+mod hashes;
 pub mod installed;
 mod launchers;
 pub mod layer;

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use crate::choices::Choices;
 use crate::error::EnvironmentError;
+use crate::hashes::Written;
 use crate::recipe::{
     CREDENTIALS_VARIABLE, Credentials, FILES_DIRECTORY, Kind, METADATA_FILE, RECIPE_FILE, Recipe,
     SETTINGS_FILE,
@@ -25,6 +26,7 @@ pub fn plan(source: &Source, choices: &Choices, settings: &Settings) -> Result<P
     if let Some(earlier) = choices.earlier.as_ref().filter(|earlier| earlier.suits(&recipe.pythons)) {
         recipe.pythons.clone_from(&earlier.asked);
     }
+    recipe.has_skippable_hashes = Written::has_skippable(&recipe, &|path| files.get(path)?.text());
     let (credentials, hints) = settings.credentials(&urls);
     let mut common = Step::default();
     let mut tools = settings.tools(recipe.lock.is_some());
@@ -68,7 +70,12 @@ pub fn plan(source: &Source, choices: &Choices, settings: &Settings) -> Result<P
     packages.name =
         format!("packages of {}", source.file.strip_prefix(above).unwrap_or(&source.file).display());
     packages.outputs = [LAYER_FILE, REPORT_FILE, RESOLUTION_FILE].map(str::to_owned).into();
-    let portable = (Recipe { pythons: Vec::new(), ..recipe.clone() }, tools.variables, tools.uv, tools.pixi);
+    let portable = (
+        Recipe { pythons: Vec::new(), has_skippable_hashes: false, ..recipe.clone() },
+        tools.variables,
+        tools.uv,
+        tools.pixi,
+    );
 
     // Only this small step sees the code. While its output stays the same, so does the cache key of the packages.
     let stubs: BTreeMap<_, _> = recipe.stubs.into_iter().filter(|(_, metadata)| metadata.is_none()).collect();

@@ -72,6 +72,17 @@ pub(crate) struct Recipe {
     pub pinned: Vec<String>,
     /// The core metadata of each local package, or `None` if only its build backend knows it.
     pub stubs: BTreeMap<String, Option<String>>,
+    /// Whether the files have hashes that uv skips unless it is told otherwise. A worker of 0.5.0 does not tell it, so
+    /// this keeps its builds from being reused, and it refuses the recipe.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_skippable_hashes: bool,
+}
+
+impl Recipe {
+    /// The path of a file in the directory in which the tool runs.
+    pub fn path_of(&self, name: &str) -> String {
+        format!("{}/{name}", self.directory).trim_start_matches('/').to_owned()
+    }
 }
 
 /// The user's settings of uv and pixi, without credentials.

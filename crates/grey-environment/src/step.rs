@@ -53,6 +53,16 @@ pub enum Content {
     Output(String),
 }
 
+impl Content {
+    /// The text of a file that the client has read.
+    pub(crate) fn text(&self) -> Option<String> {
+        match self {
+            Content::Bytes(bytes) => String::from_utf8(bytes.clone()).ok(),
+            Content::File(_) | Content::Output(_) => None,
+        }
+    }
+}
+
 /// A value that is never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub String);
@@ -114,6 +124,9 @@ pub struct Report {
     pub tool_warnings: Vec<String>,
     /// The packages that were not checked against a hash in the user's files. Released workers do not record them.
     pub unchecked: Option<Vec<String>>,
+    /// Whether `unchecked` has each package whose hash the installer has not enforced. Workers of 0.5.0 count every
+    /// hash that is written down.
+    pub enforces_hashes: bool,
     /// The packages that were built from their sources. Released workers do not record them.
     pub built: Option<Vec<String>>,
     /// The versions of the Python packages.

@@ -61,11 +61,10 @@ pub(crate) fn compare(sent: &SentDirectory, local: &Local, got: &[ListedEntry]) 
                 is_own || file.read_link().is_ok_and(|written| portable(&written) == target.as_bytes())
             }
             ListedKind::File { executable, size_bytes, digest } => match file.metadata() {
-                Ok(facts)
-                    if facts.is_file()
-                        && (is_executable(&facts), facts.len()) == (*executable, *size_bytes) =>
-                {
-                    blob_of(&file, &facts, &local.digest_cache)?.digest == *digest
+                Ok(facts) if facts.is_file() && is_executable(&facts) == *executable => {
+                    let has_size = facts.len() == *size_bytes;
+                    (has_size && blob_of(&file, &facts, &local.digest_cache)?.digest == *digest)
+                        || local.converts_to(&file, *digest)
                 }
                 _ => false,
             },

@@ -51,7 +51,7 @@ pub struct Inputs {
     digests: Rc<RefCell<BTreeMap<PathBuf, Blob>>>,
     /// The same for directories.
     scanned: Rc<RefCell<BTreeMap<SentDirectory, Directory>>>,
-    local: Rc<Local>,
+    pub(crate) local: Rc<Local>,
     registries: Option<Rc<RefCell<dyn Registries>>>,
     /// The images that were named, with the digests that they have now.
     pinned: Vec<(ImageName, Digest)>,

@@ -9,6 +9,7 @@ mod digest_cache;
 mod directories;
 mod error;
 mod images;
+pub mod line_endings;
 mod local;
 mod objects;
 mod part;
@@ -16,8 +17,9 @@ mod platform;
 mod reading;
 mod times;
 mod used;
+mod verification;
 
-pub use commit::{Checkout, CommitComparison, CommitError, Difference};
+pub use commit::{Checkout, CommitComparison, CommitError, Difference, Lack, convertible};
 pub use comparison::Comparison;
 pub use content::{Image, Inputs, SentFile, Upload};
 pub use digest_cache::{DigestCache, remove_old_records};

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::digest_cache::DigestCache;
 use crate::error::Error;
+use crate::line_endings;
 use crate::used::{SentDirectory, Used, UsedEntry};
 
 /// The settings for local files. The default remembers nothing.
@@ -130,6 +131,15 @@ impl Local {
         };
         let entries = got.iter().map(|entry| (entry.path.clone().into_bytes(), used(&entry.kind)));
         self.used.borrow_mut().got.entry(sent.clone()).or_default().push(entries.collect());
+    }
+
+    /// Whether a reader's file has a signed digest with other line endings. Notes the file if so.
+    pub(crate) fn converts_to(&self, file: &Path, signed: Digest) -> bool {
+        let converts = line_endings::converts_to(file, signed);
+        if converts {
+            self.used.borrow_mut().converted.insert(file.to_owned());
+        }
+        converts
     }
 
     pub(crate) fn note_project(&self, top: &Path) {

@@ -46,6 +46,8 @@ pub(crate) struct Used {
     /// For a reader: the entries that tasks got in place of those, and the directories that a task got as they are.
     pub(crate) got: BTreeMap<SentDirectory, Vec<UsedEntries>>,
     pub(crate) got_unchanged: BTreeSet<SentDirectory>,
+    /// For a reader: the files that tasks got with other line endings.
+    pub(crate) converted: BTreeSet<PathBuf>,
     /// Directories whose entries are single inputs.
     pub(crate) listed: BTreeSet<PathBuf>,
     /// Directories that have become archives.

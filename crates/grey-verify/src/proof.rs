@@ -118,7 +118,10 @@ fn shown(
         text.extend(cosigners.iter().map(|server| format!("  {server}\n")));
     }
     let holds = if verdict.holds { "holds" } else { "does not hold" };
-    let caveat =
-        if verdict.holds && proof.has(Flag::Entered) { " But somebody entered the task." } else { "" };
+    let caveat = match verdict.holds {
+        true if proof.has(Flag::Entered) => " But somebody entered the task.",
+        true if !proof.result().is_success() => " But the task did not succeed.",
+        _ => "",
+    };
     text + &format!("\nThe proof {holds}, under a {} root.{caveat}\n", root.class.name())
 }

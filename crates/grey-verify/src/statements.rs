@@ -67,6 +67,11 @@ impl Circumstances {
                 Gap::Channel,
                 "had a channel, over which the tenant could send any data",
             ),
+            (
+                self.has(Flag::UndeclaredReads),
+                Gap::UndeclaredReads,
+                "had undeclared reads: data of the worker that no hash covers",
+            ),
             (is_untracked, Gap::Unknown, "ran before an upgrade, so it is unknown whether somebody entered"),
             (self.flags.contains(&None), Gap::Unknown, "had a flag that only a later version of Grey knows"),
         ] {

@@ -16,13 +16,14 @@ const MAX_CHARS: usize = 1_000;
 const MAX_SHOWN: usize = 8;
 const STRICT: &str = "strict";
 
-/// A reason why a check is partial. A strict verification refuses each that the reader has not allowed.
+/// A reason why a check is partial. It fails the check unless it is allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gap {
     Entered,
     Unsuccessful,
     Channel,
     Unknown,
+    UndeclaredReads,
     Inputs,
     Commands,
     Extra,
@@ -40,11 +41,12 @@ pub enum Gap {
 }
 
 impl Gap {
-    pub const NAMES: [(Gap, &str); 18] = [
+    pub const NAMES: [(Gap, &str); 19] = [
         (Gap::Entered, "entered"),
         (Gap::Unsuccessful, "unsuccessful"),
         (Gap::Channel, "channel"),
         (Gap::Unknown, "unknown"),
+        (Gap::UndeclaredReads, "undeclared-reads"),
         (Gap::Inputs, "inputs"),
         (Gap::Commands, "commands"),
         (Gap::Extra, "extra"),
@@ -71,12 +73,28 @@ impl Gap {
     }
 }
 
-/// The gaps with which a check fails.
-#[derive(Clone, Default)]
+/// The gaps with which a check still holds.
+#[derive(Clone)]
 pub struct Strictness {
-    pub is_strict: bool,
-    /// The exceptions to a strict check.
-    pub allowed: BTreeSet<Gap>,
+    is_strict: bool,
+    allowed: BTreeSet<Gap>,
+}
+
+impl Strictness {
+    /// Every gap fails the check, apart from these.
+    pub fn allowing(allowed: impl IntoIterator<Item = Gap>) -> Strictness {
+        Strictness { is_strict: true, allowed: BTreeSet::from_iter(allowed) }
+    }
+
+    /// No gap fails the check.
+    pub fn partial() -> Strictness {
+        Strictness { is_strict: false, allowed: BTreeSet::from(Gap::NAMES.map(|(gap, _)| gap)) }
+    }
+
+    pub(crate) fn refusing(mut self, gap: Gap) -> Strictness {
+        self.allowed.remove(&gap);
+        self
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
@@ -168,6 +186,11 @@ impl Findings {
         !self.open.is_empty() || self.checks.iter().any(|check| check.refusal.is_some())
     }
 
+    pub(crate) fn has_refused(&self, name: &str) -> bool {
+        let has_refused = |check: &Check| check.name == name && check.refusal.is_some();
+        self.open.contains_key(name) || self.checks.iter().any(has_refused)
+    }
+
     pub(crate) fn has_gap(&self, kind: Gap) -> bool {
         self.gaps.iter().any(|gap| gap.kind == kind)
     }
@@ -213,7 +236,7 @@ impl Findings {
             kind: gap.kind(),
             name: gap.name(),
             text,
-            allowed: !is_strict || allowed.contains(&gap),
+            allowed: allowed.contains(&gap),
         }));
         let refused = || self.checks.iter().filter(|check| check.refusal.is_some());
         let outcome = if refused().any(|check| ![REQUIRED, OWNERS].contains(&check.name)) {
@@ -223,11 +246,9 @@ impl Findings {
         } else {
             Outcome::Incomplete
         };
-        if *is_strict {
-            gaps.iter().filter(|gap| !gap.allowed).for_each(|gap| self.refuse(STRICT, gap.text.clone()));
-            let meaning = "everything was compared, all tasks succeeded, and nobody entered them";
-            self.end(STRICT, usize::from(outcome == Outcome::Verified), meaning.to_owned());
-        }
+        gaps.iter().filter(|gap| !gap.allowed).for_each(|gap| self.refuse(STRICT, gap.text.clone()));
+        let meaning = "everything was compared, all tasks succeeded, and nobody entered them";
+        self.end(STRICT, usize::from(*is_strict && outcome == Outcome::Verified), meaning.to_owned());
         let accepted = gaps.iter().filter(|gap| gap.allowed).map(|gap| gap.text.clone());
         Verdict {
             holds: !self.has_refusals(),
@@ -256,8 +277,8 @@ pub struct Report {
 pub(crate) struct Verdict {
     pub(crate) holds: bool,
     pub(crate) outcome: Outcome,
-    pub(crate) strict: bool,
-    pub(crate) partial: bool,
+    strict: bool,
+    partial: bool,
     checks: Vec<Check>,
     gaps: Vec<NamedGap>,
     open_doors: Vec<Remark<Door>>,
@@ -323,6 +344,11 @@ impl Verdict {
             text.extend(sentences.into_iter().map(|sentence| format!("  {}\n", harmless(sentence))));
         }
         text
+    }
+
+    /// Whether nothing but gaps keeps it from holding.
+    pub(crate) fn fails_by_gaps(&self) -> bool {
+        !self.holds && self.checks.iter().all(|check| check.refusal.is_none() || check.name == STRICT)
     }
 
     /// The gaps that a reader must not miss, as a part of the last line.

@@ -25,7 +25,7 @@ pub(super) fn of_commit(labels: &BTreeMap<String, String>, reporter: &dyn Report
         Files::Same => reporter.note(&format!("the job's files are those of commit {commit}")),
         Files::SameInputs => reporter.notify(NoticeKind::WeakEvidence, &format!("warning: commit {commit} has the job's inputs, but a reader also needs a task file for it")),
         Files::Differ => reporter.notify(NoticeKind::WeakEvidence, &format!(
-            "warning: a clean clone will not verify strictly, because the job's files differed from commit {commit}: {}. \
+            "warning: a clean clone will not verify, because the job's files differed from commit {commit}: {}. \
              Commit or remove them and submit again, or give them to the reader",
             harmless(differences)
         )),

@@ -9,7 +9,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use grey_api::{Client, ErrorCode, calls};
 use grey_environment::{DISCLOSED_INPUTS, REPORT_FILE};
-use grey_proof::provenance::{BundleEntry, BundleHeader, BundleReader, InputKind};
+use grey_proof::provenance::{BundleEntry, BundleHeader, BundleReader, BundleWriter, InputKind};
 use grey_proof::{Digest, Flag};
 use grey_request::BUILDS_LABEL;
 
@@ -19,6 +19,10 @@ use super::reexecutions::Reexecutions;
 use crate::error::Error;
 use crate::files::atomic_file::AtomicFile;
 use crate::{NoticeKind, Progress, Reporter};
+
+/// The attachment with the state of a job that has not succeeded, if the bundle has a task without a proof. An empty
+/// array has such a task, too.
+pub const UNSUCCESSFUL_ATTACHMENT: &str = "unsuccessful";
 
 /// The first number and the length of a run of tasks.
 pub type Tasks = (u64, u64);
@@ -68,7 +72,9 @@ struct Contents {
     written: BTreeSet<u64>,
     /// The number of proofs without their inputs.
     sealed: u64,
+    lacks_proof: bool,
     first_entered: Option<u64>,
+    first_undeclared: Option<u64>,
     reexecutions: Reexecutions,
     /// The archives of images.
     images: BTreeSet<Digest>,
@@ -90,10 +96,14 @@ impl Contents {
             self.job = self.job.or_else(|| Some(BundleHeader::decode(line)?.job_id));
             let Some(BundleEntry::Task(task)) = reader.read(line).map_err(invalid)? else { continue };
             self.written.insert(task.id);
+            self.lacks_proof |= task.proof.is_none();
             if let Some(proof) = &task.proof {
                 self.reexecutions.note(task.id, proof);
                 self.sealed += u64::from(task.inputs.is_none());
                 self.first_entered = self.first_entered.or(proof.has(Flag::Entered).then_some(task.id));
+                if proof.has(Flag::UndeclaredReads) {
+                    self.first_undeclared.get_or_insert(task.id);
+                }
             }
             let Some(inputs) = task.inputs else { continue };
             if self.builds.contains(&task.id) {
@@ -181,10 +191,15 @@ pub async fn save_bundle(
     let mut contents = Contents::default();
     tasks.into_iter().for_each(|run| contents.ask_for(run));
     contents.fetch(client, has_commands, &mut write, reporter).await?;
-    let labels = match contents.job {
-        Some(job) => client.call(calls::get_job(&format!("j{job}"))).await?.labels,
-        None => BTreeMap::new(),
-    };
+    let mut labels = BTreeMap::new();
+    let mut failure = Vec::new();
+    if let Some(job) = contents.job {
+        let status = client.call(calls::get_job(&format!("j{job}"))).await?;
+        if contents.lacks_proof && status.state != "completed" {
+            BundleWriter::attachment(UNSUCCESSFUL_ATTACHMENT, &status.state, &mut failure);
+        }
+        labels = status.labels;
+    }
     // Anybody can set this label, so it may name tasks that the caller cannot see. Without commands, a build shows nothing.
     for build in labels
         .get(BUILDS_LABEL)
@@ -204,7 +219,8 @@ pub async fn save_bundle(
         contents.ask_for(run);
     }
     contents.fetch(client, has_commands, &mut write, reporter).await?;
-    let Contents { written, sealed, first_entered, images, documents, .. } = contents;
+    let Contents { written, sealed, first_entered, first_undeclared, images, documents, .. } = contents;
+    write(&failure)?;
     write(&attachments::of_commit(&labels, reporter))?;
     // The configuration of an image has variables and commands, too.
     if has_commands {
@@ -222,6 +238,13 @@ pub async fn save_bundle(
     reporter.note(&format!("{} has {} task(s), {commands}", path.display(), written.len()));
     if let Some(task) = first_entered {
         reporter.notify(NoticeKind::WeakEvidence, &format!("warning: somebody entered t{task} while it ran, so the bundle will not verify against a task file"));
+    }
+    if let Some(task) = first_undeclared {
+        let warning = format!(
+            "warning: t{task} read files of its worker, so the bundle will not verify against a task file; \
+             `grey task reads t{task}` lists them, and `inputs` can name them"
+        );
+        reporter.notify(NoticeKind::WeakEvidence, &warning);
     }
     if sealed > 0 {
         reporter.notify(NoticeKind::WeakEvidence, &format!("it lacks the inputs of {sealed} task(s): they ran no program or before an upgrade, or are deleted"));

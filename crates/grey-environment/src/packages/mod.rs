@@ -1,11 +1,12 @@
 //! Builds the first layer inside of a task: the packages and their Python, without the project's own code.
 
+mod enforcement;
 mod files;
-mod hashes;
 mod pixi;
 mod poetry;
 mod prefix;
 mod python;
+mod relock;
 mod resolution;
 mod stubs;
 mod uv;
@@ -35,6 +36,7 @@ pub(crate) fn build(task: &BuildTask) -> Result<(), EnvironmentError> {
             "{lock} is out of date, so the build chose versions as `{tool} run` does; run `{tool} lock` to record them"
         ));
     }
+    report.enforces_hashes = true;
     report.tool_warnings = task.warnings();
     report.installed =
         Installed::at(Path::new(&manifest.prefix)).map(|built| built.packages()).unwrap_or_default();

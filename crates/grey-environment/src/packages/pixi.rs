@@ -9,6 +9,7 @@ use serde::Deserialize;
 use super::prefix::Package;
 use super::{files, prefix, resolution, stubs};
 use crate::error::EnvironmentError;
+use crate::hashes;
 use crate::recipe::{FILES_DIRECTORY, Kind, PIP_SECTION_FILE, Recipe};
 use crate::step::Report;
 use crate::text;
@@ -65,12 +66,15 @@ pub(super) fn install(
 
     let pip_section = root.join(&recipe.directory).join(PIP_SECTION_FILE);
     if is_conda && pip_section.exists() {
-        let mut uv = task.uv()?;
-        // Packages may need the environment's compilers and libraries.
-        uv.envs(&activation.environment_variables).current_dir(root.join(&recipe.directory));
-        uv.args(["pip", "install", "--no-compile-bytecode", "--python"]).arg(prefix.join("bin/python"));
-        super::uv::add_requirements(&mut uv, recipe, &pip_section, &pins)?;
-        task.run(super::python::without_preference(&mut uv))?;
+        let uv = |arguments: &[&str]| {
+            let mut uv = task.uv()?;
+            // Packages may need the environment's compilers and libraries.
+            uv.envs(&activation.environment_variables).current_dir(root.join(&recipe.directory));
+            uv.args(arguments).arg("--python").arg(prefix.join("bin/python"));
+            super::python::without_preference(&mut uv);
+            Ok::<_, EnvironmentError>(uv)
+        };
+        super::uv::install_requirements(task, recipe, &uv, (&root, &prefix), &pins)?;
     }
 
     let mut report = report(task, recipe, &root, &prefix)?;
@@ -125,11 +129,15 @@ fn report(task: &BuildTask, recipe: &Recipe, root: &Path, prefix: &Path) -> Resu
             version: version.to_owned(),
             commit: None,
             is_conda: true,
+            is_enforced: false,
         }));
     }
     let lock_in = |root: &Path| recipe.lock.as_ref().map(|lock| text::read(&root.join(lock))).transpose();
     let before = lock_in(&task.inputs.join(FILES_DIRECTORY))?;
-    let is_current = before.is_some() && before == lock_in(root)?;
+    let after = lock_in(root)?;
+    let is_current = before.is_some() && before == after;
+    let own_files = hashes::pixi::files(before.as_deref().unwrap_or_default());
+    let used_files = hashes::pixi::files(after.as_deref().unwrap_or_default());
     // Every version of the format has the URLs of packages, whose file names start with name and version.
     let plain = |text: &str| text.to_ascii_lowercase().replace(['_', '.'], "-");
     let before = plain(&before.unwrap_or_default());
@@ -140,7 +148,8 @@ fn report(task: &BuildTask, recipe: &Recipe, root: &Path, prefix: &Path) -> Resu
     resolution::record(task, recipe, root, "", &resolved)?;
     let checks_all = numbers(task.pixi_version())[..] >= CHECKING_PIXI[..];
     let is_checked = |package: &Package| {
-        is_locked(package) && package.commit.is_none() && (package.is_conda || checks_all)
+        let is_covered = hashes::pixi::covers(&own_files, &used_files, &package.name, &package.version);
+        package.is_enforced || (is_covered && package.commit.is_none() && (package.is_conda || checks_all))
     };
     Ok(Report {
         python: packages.iter().find(|package| package.name == "python").map(|python| python.version.clone()),

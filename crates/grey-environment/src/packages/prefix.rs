@@ -8,9 +8,9 @@ use std::process::Command;
 
 use grey_image_manifest::layer::LayerManifest;
 
-use super::files;
 use super::resolution::Commit;
 use super::stubs::STUB_MARK;
+use super::{enforcement, files};
 use crate::error::EnvironmentError;
 use crate::installed::origin;
 use crate::layer::{Packer, SITE_HOOK, SITE_HOOK_FILE};
@@ -29,6 +29,8 @@ pub(super) struct Package {
     /// Its commit, if it comes from a repository.
     pub commit: Option<Commit>,
     pub is_conda: bool,
+    /// Whether uv has installed it with `--require-hashes`.
+    pub is_enforced: bool,
 }
 
 impl fmt::Display for Package {
@@ -39,10 +41,15 @@ impl fmt::Display for Package {
 }
 
 /// The prefix's `site-packages`. An environment of pixi may have no Python.
-fn site_packages(prefix: &Path) -> Result<Option<PathBuf>, EnvironmentError> {
+pub(super) fn site_packages(prefix: &Path) -> Result<Option<PathBuf>, EnvironmentError> {
     let libraries = files::list(&prefix.join("lib"))?;
     let pythons = libraries.iter().filter(|path| files::name(path).starts_with("py") && !path.is_symlink());
     Ok(pythons.map(|path| path.join("site-packages")).find(|path| path.is_dir()))
+}
+
+/// Whether uv has installed the package of a `.dist-info` directory.
+pub(super) fn is_from_uv(record: &Path) -> bool {
+    fs::read(record.join("INSTALLER")).is_ok_and(|installer| installer.starts_with(b"uv"))
 }
 
 /// Replaces the stubs by the hook for the project's layer. Returns the packages from uv.
@@ -59,13 +66,14 @@ pub(super) fn finish_site(prefix: &Path) -> Result<Vec<Package>, EnvironmentErro
         };
         if path.join(STUB_MARK).exists() {
             fs::remove_dir_all(&path).map_err(EnvironmentError::io(&path))?;
-        } else if fs::read(path.join("INSTALLER")).is_ok_and(|installer| installer.starts_with(b"uv")) {
+        } else if is_from_uv(&path) {
             let commit = Commit::of(&origin(&path));
             packages.push(Package {
                 name: package_name(name),
                 version: version.to_owned(),
                 commit,
                 is_conda: false,
+                is_enforced: enforcement::is_enforced(&path),
             });
             forget_the_build(&path)?;
         }

@@ -1,20 +1,22 @@
 //! Installs the packages of a source with uv.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
 use grey_image_manifest::layer::LayerManifest;
-use toml::Value;
+use toml::{Table, Value};
 
 use super::prefix::Package;
-use super::{files, hashes, poetry, prefix, python, resolution, stubs};
+use super::{enforcement, poetry, prefix, python, relock, resolution, stubs};
 use crate::error::EnvironmentError;
-use crate::recipe::{FILES_DIRECTORY, Kind, Recipe, Selection};
-use crate::source::requirements;
+use crate::hashes::{locks, requirements};
+use crate::recipe::{FILES_DIRECTORY, Kind, PIP_SECTION_FILE, Recipe, Selection};
 use crate::step::Report;
 use crate::text;
 use crate::tools::{BuildTask, write};
+
+/// Gives uv with these arguments, set up for the environment that is being built.
+type Uv<'a> = &'a dyn Fn(&[&str]) -> Result<Command, EnvironmentError>;
 
 /// Makes a virtual environment that has its Python in `python/`.
 pub(super) fn install(
@@ -40,48 +42,37 @@ pub(super) fn install(
     let lock = recipe.lock.as_ref().map(|lock| text::table(&task.inputs.join(FILES_DIRECTORY).join(lock)));
     let lock = lock.transpose()?.unwrap_or_default();
     let file = root.join(&recipe.file);
-    let mut install = match recipe.kind {
-        Kind::Uv | Kind::Script => uv(&["sync"])?,
-        _ => uv(&["pip", "install"])?,
-    };
+    // Only `uv sync` has no `--require-hashes`. It checks each file for which its lock has a hash.
+    let mut synced = Table::new();
     match recipe.kind {
-        Kind::Uv | Kind::Script => {
-            let mut relock = uv(&["lock"])?;
-            if recipe.kind == Kind::Script {
-                resolution::constrain_script(&file, pins)?;
-                relock.arg("--script").arg(&file);
-                install.args(["--active", "--script"]).arg(&file);
-            }
-            let is_frozen = task.settings.variables.get("UV_FROZEN").is_some_and(|value| value == "1");
-            if let Some(name) = recipe.lock.as_ref().filter(|_| !is_frozen) {
-                // This treats a stale lock file as `uv run` does.
-                task.run(relock.env_remove("VIRTUAL_ENV"))?;
-                let mut new = text::table(&root.join(name))?;
-                if new != lock {
-                    hashes::enforce(&lock, &mut new);
-                    write(&root.join(name), new.to_string())?;
-                }
-                install.arg("--frozen").env_remove("UV_LOCKED");
-            }
-            select(&mut install, &recipe.selection);
-        }
+        Kind::Uv | Kind::Script => synced = sync(task, recipe, &uv, (&root, &lock), pins)?,
         Kind::Poetry => {
             poetry::export(task, &directory, &recipe.selection)?;
             // The hashes decide, so any index may serve a file.
-            install.args([
+            let pip = |command| uv(&["pip", command, "--index-strategy=unsafe-best-match"]);
+            let export = recipe.path_of(poetry::EXPORT_FILE);
+            let files = requirements::with_includes(export, &|path| text::read(&root.join(path)).ok());
+            let mut resolve = pip("compile")?;
+            resolve.args(["--no-deps", poetry::EXPORT_FILE]);
+            enforcement::requirements(task, (&root, &files), (pip("install")?, resolve), &venv)?;
+            task.run(pip("install")?.args([
+                "--no-compile-bytecode",
                 "--no-deps",
-                "--index-strategy=unsafe-best-match",
                 "--requirements",
                 poetry::EXPORT_FILE,
-            ]);
+            ]))?;
         }
-        Kind::Pylock => select(
-            install.args(["--preview-features=pylock", "--requirements"]).arg(&file),
-            &recipe.selection,
-        ),
-        _ => add_requirements(&mut install, recipe, &file, &pins)?,
+        Kind::Pylock => {
+            let install = || {
+                let mut install = uv(&["pip", "install", "--preview-features=pylock"])?;
+                select(&mut install, &recipe.selection);
+                Ok::<_, EnvironmentError>(install)
+            };
+            enforcement::pylock(task, &file, install()?, &venv)?;
+            task.run(install()?.args(["--no-compile-bytecode", "--requirements"]).arg(&file))?;
+        }
+        _ => install_requirements(task, recipe, &uv, (&root, &venv), &pins)?,
     }
-    task.run(install.arg("--no-compile-bytecode"))?;
 
     let packages = prefix::finish_site(&venv)?;
     let is_fixed = |package: &Package| match recipe.kind {
@@ -93,13 +84,8 @@ pub(super) fn install(
                 && field("version").is_none_or(|locked| locked == package.version)
         }),
     };
-    let hashed = if matches!(recipe.kind, Kind::Requirements | Kind::Poetry) {
-        hashed_below(&root)?
-    } else {
-        BTreeSet::new()
-    };
     let is_checked = |package: &Package| {
-        hashed.contains(&package.name) || hashes::has(&lock, &package.name, &package.version)
+        package.is_enforced || locks::covers(&lock, &synced, &package.name, &package.version)
     };
     let resolved = Vec::from_iter(packages.iter().filter(|package| !is_fixed(package)));
     resolution::record(task, recipe, &root, &python.version, &resolved)?;
@@ -122,22 +108,69 @@ pub(super) fn install(
     Ok((manifest, report))
 }
 
-/// Adds a requirements file to `uv pip install`, with the versions of an earlier build.
-pub(super) fn add_requirements(
-    uv: &mut Command,
+/// Installs a project or a script with `uv sync`. Returns the lock that it has followed, unless the user has none.
+fn sync(
+    task: &BuildTask,
     recipe: &Recipe,
-    file: &Path,
+    uv: Uv<'_>,
+    (root, lock): (&Path, &Table),
+    pins: Vec<String>,
+) -> Result<Table, EnvironmentError> {
+    let mut install = uv(&["sync"])?;
+    let mut lock_again = uv(&["lock"])?;
+    if recipe.kind == Kind::Script {
+        let file = root.join(&recipe.file);
+        resolution::constrain_script(&file, pins)?;
+        lock_again.arg("--script").arg(&file);
+        install.args(["--active", "--script"]).arg(&file);
+    }
+    let mut followed = lock.clone();
+    let is_frozen = task.settings.variables.get("UV_FROZEN").is_some_and(|value| value == "1");
+    if let Some(name) = recipe.lock.as_ref().filter(|_| !is_frozen) {
+        // This treats a stale lock file as `uv run` does.
+        task.run(lock_again.env_remove("VIRTUAL_ENV"))?;
+        followed = text::table(&root.join(name))?;
+        if followed != *lock {
+            relock::enforce(lock, &mut followed);
+            write(&root.join(name), followed.to_string())?;
+        }
+        install.arg("--frozen").env_remove("UV_LOCKED");
+    }
+    select(&mut install, &recipe.selection);
+    task.run(install.arg("--no-compile-bytecode"))?;
+    Ok(followed)
+}
+
+/// Installs a requirements file, or the section `pip` of an `environment.yml`, with the versions of an earlier build.
+pub(super) fn install_requirements(
+    task: &BuildTask,
+    recipe: &Recipe,
+    uv: Uv<'_>,
+    (root, prefix): (&Path, &Path),
     pins: &[String],
 ) -> Result<(), EnvironmentError> {
-    uv.arg("--requirements").arg(file);
-    // As with pip, the file's index wins over the user's.
-    uv.args(recipe.index_url.iter().map(|url| format!("--default-index={url}")));
-    if let Some(directory) = uv.get_current_dir().filter(|_| !pins.is_empty()) {
+    let directory = root.join(&recipe.directory);
+    let file =
+        if recipe.kind == Kind::Conda { directory.join(PIP_SECTION_FILE) } else { root.join(&recipe.file) };
+    let pip = |command: &str| {
+        let mut pip = uv(&["pip", command])?;
+        // As with pip, the file's index wins over the user's.
+        pip.args(recipe.index_url.iter().map(|url| format!("--default-index={url}")));
+        Ok::<_, EnvironmentError>(pip)
+    };
+    let mut install = pip("install")?;
+    install.args(["--no-compile-bytecode", "--requirements"]).arg(&file);
+    let mut resolve = pip("compile")?;
+    resolve.arg(&file);
+    if !pins.is_empty() {
         // Uv splits the value of this flag at spaces, which an absolute path may have.
         write(&directory.join("grey-constraints.txt"), pins.join("\n"))?;
-        uv.arg("--constraints=grey-constraints.txt");
+        install.arg("--constraints=grey-constraints.txt");
+        resolve.arg("--constraints=grey-constraints.txt");
     }
-    Ok(())
+    let files = requirements::of_recipe(recipe, &|path| text::read(&root.join(path)).ok());
+    enforcement::requirements(task, (root, &files), (pip("install")?, resolve), prefix)?;
+    task.run(&mut install)
 }
 
 fn select(uv: &mut Command, selection: &Selection) {
@@ -149,13 +182,4 @@ fn select(uv: &mut Command, selection: &Selection) {
             uv.args(names.iter().map(|name| format!("--{option}={name}")));
         }
     }
-}
-
-/// The packages with hashes in the requirements files of a directory, which has only the files that a build needs.
-fn hashed_below(directory: &Path) -> Result<BTreeSet<String>, EnvironmentError> {
-    let mut names = BTreeSet::new();
-    for file in files::texts_below(directory)? {
-        names.extend(requirements::hashed(&text::read(&file)?));
-    }
-    Ok(names)
 }

@@ -119,15 +119,22 @@ impl ProjectBuild {
         self.sources.read(&self.needs)
     }
 
+    /// Those of them that an author's build got with other line endings.
+    pub(crate) fn converted(&self) -> impl Iterator<Item = PathBuf> {
+        self.sources.converted()
+    }
+
     /// The inputs of the step if it follows an author's order, and a way in which that order contradicts these files.
     pub(crate) fn repeat(
         &mut self,
         text: &[u8],
+        digests: &BTreeMap<String, Digest>,
     ) -> Result<(BTreeMap<String, Content>, Option<String>), EnvironmentError> {
         let signed: Order = serde_json::from_slice(text).unwrap_or_default();
         let items = BTreeMap::from_iter(signed.items.iter().map(|(path, item)| (path, item)));
         let paths: Vec<&str> = self.order.packages.iter().map(|package| package.path.as_str()).collect();
         self.needs = self.sources.follow_author(&paths, &items);
+        self.sources.follow_line_endings(&items, digests);
         let mut inputs = self.base.inputs.clone();
         let own = self.sources.items(&self.needs, &mut inputs)?;
         inputs.insert(ORDER_FILE.to_owned(), Content::Bytes(text.to_vec()));

@@ -7,7 +7,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use grey_files::{Found, Purpose, Walk};
-use grey_inputs::is_executable;
+use grey_inputs::{digest_of_file, is_executable, line_endings};
+use grey_proof::Digest;
 
 use super::order::{Item, PACK_FILE};
 use crate::error::EnvironmentError;
@@ -62,6 +63,8 @@ struct Entry {
     is_likely: bool,
     /// Whether the build sees it at all.
     is_shown: bool,
+    /// For a reader: the content with the line endings that the author had, if those differ.
+    converted: Option<Vec<u8>>,
 }
 
 /// The files of a project.
@@ -78,7 +81,8 @@ impl Sources {
             let grey_files::Entry { local, path, found, is_untracked } = entry;
             // A wheel cannot have other names, and Python writes bytecode whenever the user runs the code.
             let path = String::from_utf8(path).ok().filter(|path| !path.contains("__pycache__"));
-            let entry = Entry { local, found, is_untracked, is_likely: false, is_shown: false };
+            let entry =
+                Entry { local, found, is_untracked, is_likely: false, is_shown: false, converted: None };
             entries.extend(path.map(|path| (path, entry)));
             Ok(())
         })?;
@@ -169,6 +173,32 @@ impl Sources {
         needs
     }
 
+    /// Gives text files the line endings with which they have the size or the digest that the author's build got.
+    pub(super) fn follow_line_endings(
+        &mut self,
+        signed: &BTreeMap<&String, &Item>,
+        digests: &BTreeMap<String, Digest>,
+    ) {
+        for (path, entry) in &mut self.entries {
+            let Found::File(facts) = &entry.found else { continue };
+            entry.converted = match signed.get(path) {
+                Some(Item::Packed { size_bytes, .. }) if *size_bytes != facts.len() => {
+                    line_endings::converted(&entry.local, |own, _| own == *size_bytes)
+                }
+                Some(Item::Input { name, .. })
+                    if digest_of_file(&entry.local).ok().as_ref() != digests.get(name) =>
+                {
+                    line_endings::converted(&entry.local, |_, own| Some(&own) == digests.get(name))
+                }
+                _ => None,
+            };
+        }
+    }
+
+    pub(super) fn converted(&self) -> impl Iterator<Item = PathBuf> {
+        self.entries.values().filter(|entry| entry.converted.is_some()).map(|entry| entry.local.clone())
+    }
+
     /// The files whose content the build gets.
     pub(super) fn read(&self, needs: &BTreeSet<String>) -> Vec<PathBuf> {
         let read = self.entries.iter().filter(|(path, entry)| entry.is_likely || needs.contains(*path));
@@ -228,7 +258,8 @@ impl Sources {
         for (path, entry) in self.entries.iter().filter(|(_, entry)| entry.is_shown) {
             let item = match &entry.found {
                 Found::File(facts) if entry.is_likely || needs.contains(path) => {
-                    files.push((path, &entry.local, facts));
+                    let size_bytes = entry.converted.as_ref().map_or(facts.len(), |bytes| bytes.len() as u64);
+                    files.push((path, entry, is_executable(facts), size_bytes));
                     continue;
                 }
                 Found::File(facts) => Item::StandIn { executable: is_executable(facts) },
@@ -237,16 +268,22 @@ impl Sources {
             };
             items.push((path.clone(), item));
         }
-        files.sort_by_key(|(_, _, facts)| Reverse(facts.len()));
+        files.sort_by_key(|(.., size_bytes)| Reverse(*size_bytes));
         let mut pack = Vec::new();
-        for (index, (path, local, facts)) in files.into_iter().enumerate() {
-            let executable = is_executable(facts);
-            let item = if index < MAX_LARGE_FILES && facts.len() > SMALL_FILE_BYTES {
+        for (index, (path, entry, executable, size_bytes)) in files.into_iter().enumerate() {
+            let item = if index < MAX_LARGE_FILES && size_bytes > SMALL_FILE_BYTES {
                 let name = format!("source-{index}");
-                inputs.insert(name.clone(), Content::File(local.clone()));
+                let content = entry
+                    .converted
+                    .clone()
+                    .map_or_else(|| Content::File(entry.local.clone()), Content::Bytes);
+                inputs.insert(name.clone(), content);
                 Item::Input { executable, name }
+            } else if let Some(bytes) = &entry.converted {
+                pack.extend_from_slice(bytes);
+                Item::Packed { executable, size_bytes }
             } else {
-                Item::Packed { executable, size_bytes: append(local, &mut pack)? }
+                Item::Packed { executable, size_bytes: append(&entry.local, &mut pack)? }
             };
             items.push((path.clone(), item));
         }

@@ -16,7 +16,6 @@ mod uv;
 use std::path::{Path, PathBuf};
 
 pub(crate) use outline::Outline;
-#[cfg(feature = "hosting")]
 pub(crate) use outline::is_archive;
 pub use survey::Survey;
 

@@ -66,14 +66,8 @@ fn without_editable_repository(line: &str) -> &str {
     }
 }
 
-/// The packages of a requirements file that have hashes.
-#[cfg(feature = "hosting")]
-pub(crate) fn hashed(text: &str) -> impl Iterator<Item = String> + use<> {
-    lines(text).into_iter().filter(|line| line.contains(" --hash")).map(|line| text::package_name(&line))
-}
-
 /// The lines without comments and continuations.
-pub(super) fn lines(text: &str) -> Vec<String> {
+pub(crate) fn lines(text: &str) -> Vec<String> {
     let words = |line: &str| {
         line.split_whitespace().take_while(|word| !word.starts_with('#')).collect::<Vec<_>>().join(" ")
     };
@@ -82,7 +76,7 @@ pub(super) fn lines(text: &str) -> Vec<String> {
 }
 
 /// The option of a line, which is empty for a requirement, and its value.
-fn split_option(line: &str) -> (&str, &str) {
+pub(crate) fn split_option(line: &str) -> (&str, &str) {
     let (option, value) = match line.as_bytes() {
         [b'-', b'-', ..] => line.split_once([' ', '=']).unwrap_or((line, "")),
         [b'-', ..] => line.split_at_checked(2).unwrap_or((line, "")),

@@ -5,6 +5,9 @@
 
 mod checkout;
 mod contents;
+mod git;
+mod lacks;
+mod lfs;
 mod objects;
 mod trees;
 
@@ -14,9 +17,11 @@ use std::path::{Path, PathBuf};
 
 pub use checkout::Checkout;
 use contents::Pair;
+pub use git::convertible;
 use glob::Pattern;
 use grey_directory::Blob;
 use grey_files::{Exclusions, MAX_RULES_BYTES, Purpose, is_work_tree, local_path, portable};
+pub use lacks::Lack;
 use objects::{Mode, Objects};
 use trees::Trees;
 
@@ -34,6 +39,12 @@ pub enum CommitError {
     NoGit,
     #[error("the repository lacks this commit")]
     NoCommit,
+    #[error("a tag or a branch has this name, which could also be the id of another commit")]
+    Ambiguous(String),
+    #[error("your clone is partial, and lacks files of this commit")]
+    Partial { command: String },
+    #[error("{0}")]
+    Lacking(Box<Lack>),
     #[error("{0}")]
     Unreadable(String),
 }
@@ -42,6 +53,10 @@ pub enum CommitError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Difference {
     Changed,
+    /// It is changed, and has a filter such as nbstripout, so Git may find nothing to commit.
+    Filtered,
+    /// Only its line endings differ, and it has both kinds.
+    MixedEndings,
     /// Only the job has it: it is untracked, ignored, or an empty directory.
     Uncommitted,
     /// Only the commit has it.
@@ -55,6 +70,8 @@ impl core::fmt::Display for Difference {
     fn fmt(&self, formatter: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         formatter.write_str(match self {
             Difference::Changed => "changed",
+            Difference::Filtered => "changed, or rewritten by its filter in .gitattributes",
+            Difference::MixedEndings => "mixed line endings; mark it `-text` in .gitattributes",
             Difference::Uncommitted => "not committed",
             Difference::Missing => "missing",
             Difference::Outside => "outside of the work tree",
@@ -158,9 +175,19 @@ impl Comparer {
                 self.pairs.push(Pair { path, blob, id })
             }
             Some(_) => self.note(&path, Difference::Changed),
+            None if self.is_link_of_submodule(&path)? => {}
             None => self.note(&path, Difference::Uncommitted),
         }
         Ok(())
+    }
+
+    /// Whether a file is the `.git` of a submodule, with the text that it has in every clone.
+    fn is_link_of_submodule(&mut self, path: &Path) -> Result<bool, CommitError> {
+        let Some(above) = path.parent().filter(|_| path.ends_with(".git")) else { return Ok(false) };
+        let text = read_bounded(path, MAX_RULES_BYTES).unwrap_or_default();
+        let target = String::from_utf8_lossy(text.strip_prefix(b"gitdir: ").unwrap_or_default());
+        Ok(target.trim_start_matches("../").starts_with(".git/modules/")
+            && matches!(self.trees.entry(above)?, Some((Mode::Submodule, _))))
     }
 
     /// Notes each entry of the commit's directory for which `is_expected` is false.
@@ -278,8 +305,8 @@ impl Comparer {
 
     /// Takes the differences so far.
     fn finish(&mut self, digest_cache: &DigestCache) -> BTreeMap<PathBuf, Difference> {
-        for path in contents::changed(&core::mem::take(&mut self.pairs), digest_cache) {
-            self.note(&path, Difference::Changed);
+        for (path, difference) in contents::differences(&core::mem::take(&mut self.pairs), digest_cache) {
+            self.note(&path, difference);
         }
         let shown = |(path, difference): (PathBuf, _)| match path.strip_prefix(&self.top) {
             Ok(below) => (below.to_owned(), difference),

@@ -3,17 +3,20 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
-use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdout, Stdio};
 
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
-use super::CommitError;
+use super::{CommitError, git};
 
 const MAX_OBJECT_BYTES: u64 = 128 << 20;
 const MAX_HEADER_BYTES: u64 = 256;
 /// Git prints no shorter ids.
 const MIN_ID_DIGITS: usize = 7;
+const SHA1_DIGITS: usize = 40;
+/// The digits of a date such as 20270105.
+const DATE_DIGITS: usize = 8;
 
 /// The id of an object: its SHA-1 or SHA-256.
 #[derive(Clone)]
@@ -56,6 +59,7 @@ pub(super) type Entries = BTreeMap<Vec<u8>, (Mode, Id)>;
 
 /// The objects of one repository.
 pub(super) struct Objects {
+    repository: PathBuf,
     git: Child,
     answers: BufReader<ChildStdout>,
 }
@@ -74,21 +78,26 @@ fn damaged(name: &str) -> CommitError {
 }
 
 impl Objects {
-    pub(super) fn open(work_tree: &Path) -> Result<Objects, CommitError> {
-        let mut command = Command::new("git");
-        command.args(["--git-dir=.git", "--no-pager", "--no-replace-objects"]).current_dir(work_tree);
-        command.args(["-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null", "cat-file", "--batch"]);
-        // A partial clone would fetch a missing object. Older versions of Git know only the second variable.
-        command.env("GIT_NO_LAZY_FETCH", "1").env("GIT_ALLOW_PROTOCOL", "");
-        // Within a hook, these name another repository.
-        command.env_remove("GIT_COMMON_DIR").env_remove("GIT_OBJECT_DIRECTORY").env_remove("GIT_WORK_TREE");
-        let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
+    pub(super) fn open(repository: &Path) -> Result<Objects, CommitError> {
+        let mut command = git::command(repository);
+        let started =
+            command.args(["cat-file", "--batch"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut git = started.map_err(|error| match error.kind() {
             ErrorKind::NotFound => CommitError::NoGit,
             _ => CommitError::Unreadable(format!("cannot run git: {error}")),
         })?;
         let answers = BufReader::new(git.stdout.take().ok_or(CommitError::NoGit)?);
-        Ok(Objects { git, answers })
+        Ok(Objects { repository: repository.to_owned(), git, answers })
+    }
+
+    /// The error for an object that Git does not deliver.
+    fn missing(&self, name: &str) -> CommitError {
+        if git::is_partial(&self.repository) {
+            return CommitError::Partial {
+                command: git::advice(&self.repository, "fetch --refetch --no-filter"),
+            };
+        }
+        damaged(name)
     }
 
     /// The id and the size of an object, whose content follows. The inner `None` means that the repository lacks it.
@@ -119,7 +128,7 @@ impl Objects {
             content.pop();
             id.names(kind, &content).then_some(Some((id, content)))
         };
-        read().ok_or_else(|| damaged(name))
+        read().ok_or_else(|| self.missing(name))
     }
 
     /// Writes a blob of at most `room_bytes`, and returns its size.
@@ -130,7 +139,7 @@ impl Objects {
         room_bytes: u64,
     ) -> Result<u64, CommitError> {
         let name = id.text();
-        let (_, size_bytes) = self.ask(&name).flatten().ok_or_else(|| damaged(&name))?;
+        let (_, size_bytes) = self.ask(&name).flatten().ok_or_else(|| self.missing(&name))?;
         if size_bytes > room_bytes {
             return Err(CommitError::Unreadable("the commit is too large for a copy".to_owned()));
         }
@@ -147,15 +156,26 @@ impl Objects {
         is_whole.then_some(size_bytes).ok_or_else(|| damaged(&name))
     }
 
-    /// Like [`Objects::commit`], for any name that Git knows. The repository may be the author's, where a branch can have
-    /// the name of an id.
+    /// Like [`Objects::commit`], for any name that Git knows.
     pub(super) fn revision(&mut self, name: &str) -> Result<Option<(Id, Id)>, CommitError> {
         if name.is_empty() || name.contains(char::is_control) {
             return Ok(None);
         }
-        let is_id = name.len() >= MIN_ID_DIGITS && name.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let found = self.commit(&format!("{name}^{{commit}}"))?;
-        Ok(found.filter(|(id, _)| !is_id || id.text().starts_with(&name.to_ascii_lowercase())))
+        let Some((id, root)) = self.commit(&format!("{name}^{{commit}}"))? else { return Ok(None) };
+        let may_be_id = name.len() >= MIN_ID_DIGITS && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        // The repository may be the author's, where a tag or a branch can have the name of another commit's id.
+        if may_be_id && !id.text().starts_with(&name.to_ascii_lowercase()) && !self.is_only_a_date(name) {
+            return Err(CommitError::Ambiguous(name.to_owned()));
+        }
+        Ok(Some((id, root)))
+    }
+
+    /// Whether a name starts like a date, and is the start of no object's id.
+    fn is_only_a_date(&self, name: &str) -> bool {
+        let is_date =
+            name.len() < SHA1_DIGITS && name.bytes().take(DATE_DIGITS).all(|byte| byte.is_ascii_digit());
+        let ids = || git::answer(&self.repository, &["rev-parse", &format!("--disambiguate={name}")]);
+        is_date && ids().is_some_and(|ids| ids.is_empty())
     }
 
     /// The ids of a commit and of its tree. `name` is a whole id, or `HEAD`.
@@ -170,9 +190,8 @@ impl Objects {
 
     pub(super) fn tree(&mut self, id: &Id) -> Result<Entries, CommitError> {
         let name = id.text();
-        self.read("tree", &name)?
-            .and_then(|(_, content)| entries(&content, id.0.len()))
-            .ok_or_else(|| damaged(&name))
+        let (_, content) = self.read("tree", &name)?.ok_or_else(|| self.missing(&name))?;
+        entries(&content, id.0.len()).ok_or_else(|| damaged(&name))
     }
 }
 

@@ -9,13 +9,15 @@ use std::rc::Rc;
 use grey_directory::{MAX_ENTRIES, MAX_PATH_BYTES};
 use grey_files::{is_work_tree, portable};
 
-use super::CommitError;
 use super::objects::{Entries, Id, Mode, Objects};
+use super::{CommitError, git};
 
 pub(super) struct Tree {
     pub(super) entries: Entries,
-    /// The work tree of the repository that has it.
-    repository: Rc<Path>,
+    /// The repository that has it.
+    pub(super) repository: Rc<Path>,
+    /// Whether it stands for a submodule whose commit the clone lacks. It then has no entries, as in a plain clone.
+    pub(super) is_unfetched: bool,
 }
 
 pub(super) struct Trees {
@@ -47,7 +49,21 @@ impl Trees {
         if self.entries > MAX_ENTRIES {
             return Err(CommitError::Unreadable(format!("the commit has more than {MAX_ENTRIES} entries")));
         }
-        Ok(Rc::new(Tree { entries, repository }))
+        Ok(Rc::new(Tree { entries, repository, is_unfetched: false }))
+    }
+
+    /// The top directory of a submodule. Later commits may have moved or removed it, so any repository that has its
+    /// commit will do.
+    fn submodule(&mut self, path: &Path, parent: &Path, id: &Id) -> Result<Rc<Tree>, CommitError> {
+        let checked_out = is_work_tree(path).then(|| path.to_owned());
+        let others = core::iter::once_with(|| git::fetched_submodules(parent)).flatten();
+        for repository in checked_out.into_iter().chain(others) {
+            // One damaged repository must not hide the others.
+            if let Ok(Some((_, root))) = self.objects(&repository)?.commit(&id.text()) {
+                return self.read(repository.into(), &root);
+            }
+        }
+        Ok(Rc::new(Tree { entries: Entries::new(), repository: path.into(), is_unfetched: true }))
     }
 
     /// Writes a file of a directory, and returns its size.
@@ -71,14 +87,7 @@ impl Trees {
         };
         let tree = match self.at(above)?.zip(self.entry(path)?) {
             Some((above, (Mode::Directory, id))) => Some(self.read(above.repository.clone(), &id)?),
-            Some((_, (Mode::Submodule, id))) if is_work_tree(path) => {
-                let commit = self.objects(path)?.commit(&id.text())?;
-                commit.map(|(_, root)| self.read(path.into(), &root)).transpose()?
-            }
-            // A plain clone has an empty directory there.
-            Some((_, (Mode::Submodule, _))) => {
-                Some(Rc::new(Tree { entries: Entries::new(), repository: path.into() }))
-            }
+            Some((above, (Mode::Submodule, id))) => Some(self.submodule(path, &above.repository, &id)?),
             _ => None,
         };
         self.known.insert(path.into(), tree.clone());

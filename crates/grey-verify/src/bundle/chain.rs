@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use grey_client::results::bundle::UNSUCCESSFUL_ATTACHMENT;
 use grey_directory::{MAX_FILES, WHOLE_RESULT, gathered_inputs};
 use grey_proof::provenance::{
     DisclosedInputs, GivenInputs, Input, InputKind, ListedEntry, ListedKind, Program, Source,
@@ -121,6 +122,23 @@ impl Chain {
 
     pub(super) fn has_succeeded(&self, task: u64) -> bool {
         self.tasks.get(&task).is_some_and(|task| task.success().is_some())
+    }
+
+    /// Whether the bundle itself shows that its job has not succeeded. A task without a proof need not: an empty array
+    /// has one such task, and only the task file or the author's note tells it from one that never ran.
+    pub(super) fn shows_failure(&self) -> bool {
+        let mut sizes = BTreeMap::<_, usize>::new();
+        for task in self.tasks.values().filter(|task| !task.name.is_empty()) {
+            *sizes.entry((task.job, &task.name)).or_default() += 1;
+        }
+        let has_failed = |task: &Task| match task.result() {
+            Some(result) => !result.is_success(),
+            None => {
+                self.attachments.contains_key(UNSUCCESSFUL_ATTACHMENT)
+                    || sizes.get(&(task.job, &task.name)).is_some_and(|size| *size > 1)
+            }
+        };
+        self.tasks.values().any(has_failed)
     }
 
     /// The tasks that sources name, each with its path. [`Chain::check_inputs`] refuses a source that names a missing one.

@@ -37,9 +37,13 @@ pub(super) fn check_out(task_file: &Path, revision: &str) -> Result<Checkout, Er
     Checkout::of(task_file, revision).map_err(|error| {
         let failure = Error::usage(format!("--commit {}: {error}", revision.escape_debug()));
         match error {
-            CommitError::NoCommit => {
-                failure.hint("`git fetch --unshallow`, or `git fetch origin ID`, may bring it")
-            }
+            CommitError::NoCommit => failure
+                .hint("`git fetch --tags`, `git fetch --unshallow` or `git fetch origin ID`, may bring it"),
+            CommitError::Ambiguous(name) => failure.hint(format!(
+                "write refs/tags/{name} or refs/heads/{name}, or else the whole id of the commit"
+            )),
+            CommitError::Partial { command } => failure.hint(format!("run `{command}`, and verify again")),
+            CommitError::Lacking(lack) => super::clone::error_of(&lack),
             CommitError::NoWorkTree => failure.hint("give the task file of a clone, or leave out --commit"),
             _ => failure,
         }

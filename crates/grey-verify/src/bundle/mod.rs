@@ -1,6 +1,7 @@
 //! Checks a bundle: the chain from the reader's inputs, through every task, to the reader's results.
 
 mod chain;
+mod clone;
 mod commit;
 mod companions;
 mod disclosure;
@@ -19,8 +20,9 @@ use grey_client::environment::{Environments, directory_of, find_defaults};
 use grey_client::error::Error;
 use grey_client::files::local_inputs::{Reading, for_verification};
 use grey_client::files::registry::Pulls;
+use grey_client::results::bundle::UNSUCCESSFUL_ATTACHMENT;
 use grey_client::{Progress, Reporter};
-use grey_inputs::{Checkout, Inputs};
+use grey_inputs::{Checkout, Inputs, Lack};
 use grey_proof::RootFile;
 pub use reading::is_bundle;
 
@@ -37,7 +39,7 @@ pub struct Comparisons<'a> {
     pub evidence: Vec<PathBuf>,
     pub quorum: Option<u32>,
     pub requirements: &'a Requirements,
-    /// Without a flag, the task file decides.
+    /// Without one, every gap fails a check with a task file, and only a failed job fails any other.
     pub strictness: Option<Strictness>,
     pub is_verbose: bool,
     pub resolves_images: bool,
@@ -59,7 +61,7 @@ pub fn verify(
         code: Some("proof_unreadable"),
         ..Error::failed(format!("{}: {problem}", name.display()))
     })?;
-    if chain.attachments.keys().any(|name| !commit::is_attachment(name) && !images::is_attachment(name)) {
+    if !chain.attachments.keys().all(|name| is_known_attachment(name)) {
         findings.gap(Gap::TaskFile, "The bundle has an attachment that this version of Grey does not know.");
     }
     let images = images::Images::new(&chain.attachments, given.resolves_images.then(|| Pulls::new(reporter)));
@@ -83,37 +85,30 @@ pub fn verify(
     };
     let compared = compared.transpose().map_err(renamed)?;
     images.finish(&mut findings);
-    let (matched, inputs, is_strict) = match given.task_file.zip(compared) {
-        Some((path, Compared { matched, inputs, is_strict })) => {
+    let (matched, inputs) = match given.task_file.zip(compared) {
+        Some((path, Compared { matched, inputs })) => {
             matched.end(path, &mut findings);
-            (matched, Some(inputs), is_strict)
+            (matched, Some(inputs))
         }
         None => {
             findings.gap(Gap::TaskFile, "Commands, input files and the names of tasks were not compared: give them with --task-file FILE.");
-            (task_file::Matched::of_tasks(chain.own_tasks()), None, false)
+            (task_file::Matched::of_tasks(chain.own_tasks()), None)
         }
     };
     chain.tasks.retain(|id, _| !matched.empty_arrays.contains(id));
     let tasks = Vec::from_iter(matched.tasks.iter().filter_map(|id| Some((*id, chain.tasks.get(id)?))));
-    let signed = results::Signed {
-        chain: &chain,
-        tasks,
-        evidence: &given.evidence,
-        accepts_crlf: checkout.is_some(),
-        with_crlf: Default::default(),
-    };
-    match given.results {
-        Some(path) => {
-            reporter.during_blocking("hashing the results", || match stages::is_layout_of(&signed, path) {
-                true => stages::compare(&signed, path, &mut findings),
-                false => results::compare(&signed, path, &mut findings),
-            })?
-        }
-        None => {
-            findings.gap(Gap::Results, "Results were not compared: give their directory with --results DIR.")
-        }
-    }
-    signed.note_line_endings(&mut findings);
+    let signed =
+        results::Signed { chain: &chain, tasks, evidence: &given.evidence, converted: Default::default() };
+    compare_results(&signed, given, &mut findings, reporter)?;
+    let converted =
+        signed.converted.borrow().len() + inputs.as_ref().map_or(0, |inputs| inputs.converted().len());
+    findings.end(
+        "newlines",
+        if findings.has_refusals() { 0 } else { converted },
+        format!(
+            "{converted} text file(s) have other line endings than the signed ones, as Git converts them"
+        ),
+    );
     disclosure::check(&chain, &matched.builds, given.requirements, &mut findings);
     reproduced::check(&chain, given.requirements, &mut findings);
     let commit = match given.task_file.zip(inputs) {
@@ -121,13 +116,12 @@ pub fn verify(
         None => commit::Commit { text: "none without --task-file".to_owned(), ..commit::Commit::default() },
     };
     commit::note_claim(&chain, &commit, &mut findings, reporter);
-    let fails_by_default = is_strict && given.strictness.is_none() && !findings.has_refusals();
-    let verdict = findings
-        .finish(&given.strictness.clone().unwrap_or(Strictness { is_strict, ..Strictness::default() }));
-    if fails_by_default && verdict.partial {
-        reporter.note(
-            "a task file of version 2 is checked strictly; --allow NAME accepts the gap with that name",
-        );
+    let verdict = findings.finish(&strictness(given, &chain));
+    if verdict.fails_by_gaps() && given.strictness.is_none() {
+        reporter.note(match given.task_file {
+            Some(_) => "each gap fails the check; --allow NAME accepts the gap with that name",
+            None => "the job has not succeeded; --allow-partial checks only the signatures of its bundle",
+        });
     }
     let steps = summary::steps(&chain, &matched.builds);
     let report = serde_json::json!({
@@ -148,20 +142,71 @@ pub fn verify(
             overview::stages(&steps, &matched.environments)
         },
         verdict.shown(9, given.is_verbose),
-        overview::last_line(&verdict, &commit)
+        overview::last_line(&verdict, &commit, given.task_file.is_some())
     );
     Ok(Report { holds: verdict.holds, document: verdict.added_to(report), text })
+}
+
+fn is_known_attachment(name: &str) -> bool {
+    name == UNSUCCESSFUL_ATTACHMENT || commit::is_attachment(name) || images::is_attachment(name)
+}
+
+fn strictness(given: &Comparisons<'_>, chain: &chain::Chain) -> Strictness {
+    match &given.strictness {
+        Some(chosen) => chosen.clone(),
+        None if given.task_file.is_some() => Strictness::allowing([]),
+        None if chain.shows_failure() => Strictness::partial().refusing(Gap::Unsuccessful),
+        None => Strictness::partial(),
+    }
+}
+
+fn compare_results(
+    signed: &results::Signed<'_>,
+    given: &Comparisons<'_>,
+    findings: &mut Findings,
+    reporter: &dyn Reporter,
+) -> Result<(), Error> {
+    let Some(path) = given.results else {
+        findings.gap(Gap::Results, "Results were not compared: give their directory with --results DIR.");
+        return Ok(());
+    };
+    let compared =
+        reporter.during_blocking("hashing the results", || match stages::is_layout_of(signed, path) {
+            true => stages::compare(signed, path, findings),
+            false => results::compare(signed, path, findings),
+        });
+    clone::check_results(path, compared, findings)?;
+    // The results of a commit come from a later one, or from another repository that need not be here.
+    if given.commit.is_none() {
+        clone::check_line_endings(results::CHECK, &signed.converted.borrow(), None, findings);
+    }
+    Ok(())
 }
 
 /// The result of the comparison with a task file.
 struct Compared {
     matched: task_file::Matched,
     inputs: Inputs,
-    /// Whether the file asks for a strict check.
-    is_strict: bool,
 }
 
 fn compare(
+    name: &Path,
+    checkout: Option<&Checkout>,
+    chain: &chain::Chain,
+    images: &images::Images,
+    given: &Comparisons<'_>,
+    findings: &mut Findings,
+    reporter: &dyn Reporter,
+) -> Result<Compared, Error> {
+    let lacks = checkout.map_or_else(|| Lack::around(name), |checkout| checkout.lacks.clone());
+    let compared = compare_files(name, checkout, chain, images, given, findings, reporter)
+        .map_err(|error| clone::with_advice(error, lacks.first()))?;
+    clone::check_inputs(&lacks, &compared.inputs, findings)?;
+    clone::check_line_endings("inputs", &compared.inputs.converted(), checkout, findings);
+    Ok(compared)
+}
+
+fn compare_files(
     name: &Path,
     checkout: Option<&Checkout>,
     chain: &chain::Chain,
@@ -185,5 +230,5 @@ fn compare(
     let files = task_file::Files::new(chain, &prepared.inputs, images, &evidence);
     let wanted = task_file::Wanted { environments: &environments, documents: &images.documents() };
     let matched = task_file::compare(name, prepared.request, files, &wanted, findings)?;
-    Ok(Compared { matched, inputs: prepared.inputs, is_strict: prepared.strict_verify })
+    Ok(Compared { matched, inputs: prepared.inputs })
 }

@@ -76,7 +76,7 @@ pub(super) fn stages(steps: &[Step], environments: &[Checked]) -> String {
     text + "\n"
 }
 
-pub(super) fn last_line(verdict: &Verdict, commit: &Commit) -> String {
+pub(super) fn last_line(verdict: &Verdict, commit: &Commit, has_task_file: bool) -> String {
     match verdict.outcome {
         Outcome::Verified if commit.differences.is_empty() && commit.id.is_some() => {
             "The study is verified.".to_owned()
@@ -89,7 +89,7 @@ pub(super) fn last_line(verdict: &Verdict, commit: &Commit) -> String {
         }
         Outcome::Incomplete if verdict.holds => {
             let why =
-                if verdict.strict { "You have allowed its gaps" } else { "With --strict, this check fails" };
+                if has_task_file { "You have allowed its gaps" } else { "Only --task-file can verify it" };
             format!("The study is incomplete{}. {why}.", verdict.caveat())
         }
         Outcome::Incomplete => format!("The study is incomplete{}.", verdict.caveat()),

@@ -2,21 +2,19 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use grey_client::error::Error;
 use grey_client::files::reading::{digest_of, unreadable};
 use grey_directory::WHOLE_RESULT;
-use grey_proof::{DIRECTORY_MARK, Digest, EvidenceFile, ResultFile, StreamDigest};
+use grey_inputs::line_endings;
+use grey_proof::{DIRECTORY_MARK, EvidenceFile, ResultFile};
 
 use super::chain::{Chain, Task};
 use super::companions::is_companion;
 use crate::saved_files::{files_below, is_of_file_manager};
 use crate::verdict::{Findings, Gap};
 
-const MAX_LINE_BYTES: u64 = 16 << 20;
 pub(super) const CHECK: &str = "results";
 pub(super) const WITHOUT_STDOUT: &str = "The results have no standard output, so it was not compared.";
 
@@ -27,10 +25,8 @@ pub(super) struct Signed<'a> {
     pub(super) tasks: Vec<(u64, &'a Task)>,
     /// The bundle and the root file, which may lie beside the results.
     pub(super) evidence: &'a [PathBuf],
-    /// Whether Git may have checked the results out with the line ends of Windows.
-    pub(super) accepts_crlf: bool,
-    /// The results that have them.
-    pub(super) with_crlf: RefCell<BTreeSet<String>>,
+    /// The results that differ from the signed ones only in their line endings.
+    pub(super) converted: RefCell<BTreeSet<PathBuf>>,
 }
 
 /// Whether a path is one of these real ones, and no symlink to it.
@@ -60,15 +56,6 @@ pub(super) fn other_paths(
 }
 
 impl Signed<'_> {
-    pub(super) fn note_line_endings(&self, findings: &mut Findings) {
-        let files = self.with_crlf.borrow().len();
-        findings.end(
-            "newlines",
-            files,
-            format!("{files} text file(s) among them have CRLF where the signed ones have LF"),
-        );
-    }
-
     /// Notes the paths that lie beside the results. A directory often has those of earlier runs.
     pub(super) fn note_others(&self, mut paths: BTreeSet<PathBuf>, findings: &mut Findings) {
         paths.retain(|path| !is_among(self.evidence, path));
@@ -85,23 +72,6 @@ impl Signed<'_> {
     }
 }
 
-/// The size and the digest of a text file after each CRLF has become LF. In any other file, these bytes are data.
-fn with_unix_lines(path: &Path) -> Option<(u64, Digest)> {
-    let mut lines = BufReader::new(path.is_file().then(|| File::open(path))?.ok()?);
-    let mut hash = StreamDigest::new();
-    let mut line = Vec::new();
-    while lines.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).ok()? > 0 {
-        let is_binary = |one: char| one.is_control() && !"\t\n\x0c\r\x1b".contains(one);
-        str::from_utf8(&line).ok().filter(|text| !text.contains(is_binary))?;
-        match line.strip_suffix(b"\r\n") {
-            Some(text) => [text, b"\n"].into_iter().for_each(|piece| hash.update(piece)),
-            None => hash.update(&line),
-        }
-        line.clear();
-    }
-    Some(hash.finish())
-}
-
 /// The way in which a file below a directory differs from a signed one.
 fn difference(
     of: &Signed<'_>,
@@ -109,13 +79,12 @@ fn difference(
     own: &EvidenceFile,
     signed: &ResultFile,
 ) -> Option<&'static str> {
-    let content = (signed.size_bytes, signed.digest);
-    if (own.size_bytes, own.digest) != content {
-        let path = shown(directory, &own.path);
-        if !of.accepts_crlf || with_unix_lines(Path::new(&path)) != Some(content) {
+    if (own.size_bytes, own.digest) != (signed.size_bytes, signed.digest) {
+        let path = PathBuf::from(shown(directory, &own.path));
+        if path.is_symlink() || !line_endings::converts_to(&path, signed.digest) {
             return Some("differs from the signed file");
         }
-        of.with_crlf.borrow_mut().insert(path);
+        of.converted.borrow_mut().insert(path);
     }
     (own.executable != signed.executable)
         .then_some("differs from the signed file in whether it is executable")
@@ -163,8 +132,11 @@ pub(super) fn differences_of_task(
     if found.is_empty() || signed.iter().all(|file| file.path != WHOLE_RESULT) {
         return Ok(found);
     }
-    let named = of.chain.files_of(task).map(|files| differences(of, directory, &files)).transpose()?;
-    Ok(named.filter(|named| !named.is_empty()).unwrap_or(found))
+    let Some(files) = of.chain.files_of(task) else { return Ok(found) };
+    let named = differences(of, directory, &files)?;
+    // Other line endings change the digest of the whole directory, too.
+    let is_converted = || of.converted.borrow().iter().any(|path| path.starts_with(directory));
+    Ok(if named.is_empty() && !is_converted() { found } else { named })
 }
 
 /// The task whose directory has this name.

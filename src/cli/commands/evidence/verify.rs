@@ -26,11 +26,12 @@ Examples:
   grey verify --root root.json proof.json             anywhere, without a network
   grey verify --root root.json --stdout out.txt --results plots proof.json
   grey verify --root root.json --quorum 2 proof.json  at least two servers must have signed the log's root
-  grey verify --strict --root root.json job.bundle --task-file job.toml --results results --commit v1
+  grey verify --root root.json job.bundle --task-file job.toml --results results --commit v1
   grey verify --root root.json --reproduced 2 job.bundle
   grey verify --root root.json bill.jsonl             a bill of `grey tenant usage --bill`: its sums and its cost
 
-The root is never taken from the proof. Exit status: 0 all checks pass, 1 a check fails, 2 a file cannot be read.")]
+The root is never taken from the proof. With --task-file, everything must be compared and all tasks must have succeeded.
+Exit status: 0 all checks pass, 1 a check fails, 2 a file cannot be read or your clone has not fetched it.")]
 pub struct VerifyArguments {
     /// The proof, a bundle, a bill, or a file with one proof per line
     #[arg(value_name = "PROOF")]
@@ -58,10 +59,10 @@ pub struct VerifyArguments {
     #[arg(long, value_name = "OWNERS", value_parser = clap::value_parser!(u32).range(1..), help_heading = TRUST_SUBJECT)]
     reproduced: Option<u32>,
     /// Exit with 0 only if everything was compared, all tasks succeeded, and there are no extra files among the results
-    /// [default: on for a task file of version 2]
+    /// [default: on with --task-file]
     #[arg(long, help_heading = COMPARE_SUBJECT)]
     strict: bool,
-    /// Check strictly, but accept the gap that the verdict calls by this name
+    /// Accept the gap that the verdict calls by this name, and no other
     #[arg(long, value_name = "GAP", value_delimiter = ',', hide_possible_values = true, help_heading = COMPARE_SUBJECT)]
     #[arg(value_parser = PossibleValuesParser::new(Gap::NAMES.map(|(_, name)| name)))]
     allow: Vec<String>,
@@ -151,7 +152,8 @@ fn check(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) 
     let allowed =
         Gap::NAMES.into_iter().filter(|(_, name)| arguments.allow.iter().any(|given| given == name));
     let is_strict = arguments.strict || !arguments.allow.is_empty();
-    let strictness = Strictness { is_strict, allowed: allowed.map(|(gap, _)| gap).collect() };
+    let strictness =
+        if is_strict { Strictness::allowing(allowed.map(|(gap, _)| gap)) } else { Strictness::partial() };
     if bundle::is_bundle(path)? {
         if arguments.stdout.is_some() || arguments.exec_key.is_some() {
             return Err(Error::usage("--stdout and --exec-key compare a single proof")

@@ -116,8 +116,6 @@ pub struct Prepared {
     pub results_by_stage: bool,
     /// Whether the cache is `strict` where it is only switched on.
     pub strict_cache: bool,
-    /// Whether `grey verify` is strict without its flag.
-    pub strict_verify: bool,
 }
 
 /// Whether two names differ in accents only: `ä` is one character or two.
@@ -201,7 +199,6 @@ impl<'a> Builder<'a> {
     fn add(&mut self, mut job: Job) {
         self.is_version_2 = job.version >= Some(2);
         self.prepared.strict_cache = self.is_version_2;
-        self.prepared.strict_verify = self.is_version_2;
         self.prepared.results_by_stage = job.results_by_stage.unwrap_or(self.is_version_2);
         if let Some(cache) = job.cache {
             job.defaults.entry("cache").or_insert(cache);

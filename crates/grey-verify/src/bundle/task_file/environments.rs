@@ -154,6 +154,7 @@ pub(super) fn check(
             findings.gap(gap, format!("The environment of {source}: {text}."));
         }
         audit.files.iter().for_each(|file| inputs.note_read(file));
+        audit.converted.iter().for_each(|file| inputs.note_converted(file));
         used.extend(&audit.builds);
         let builds = BTreeSet::from_iter(&audit.builds).into_iter().map(|id| format!("t{id}")).collect();
         checked.extend(audit.report.map(|report| Checked {

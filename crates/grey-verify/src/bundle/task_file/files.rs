@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use grey_inputs::{Comparison, Inputs, Upload};
 use grey_proof::Digest;
-use grey_proof::provenance::{GivenInputs, Input, InputKind};
+use grey_proof::provenance::{GivenInputs, Input, InputKind, Item};
 use grey_request::{Change, InputDifference, TaskSpec, input_differences, input_role, is_environment_layer};
 
 use super::super::chain::{Chain, without_checkpoint};
@@ -49,6 +49,15 @@ impl<'a> Files<'a> {
         }
     }
 
+    /// The reader's item, with the digest of the signed one if their files differ only in their line endings.
+    pub(super) fn converted_item(&self, own: &Item, signed: Option<&Item>) -> Item {
+        let mut item = own.clone();
+        if let Some((own, signed)) = item.file.as_mut().zip(signed.and_then(|item| item.file.as_ref())) {
+            self.inputs.convert(own, signed);
+        }
+        item
+    }
+
     /// Compares a directory whose digest differs entry by entry, if the bundle has the entries.
     fn directory(&mut self, own: Digest, signed: Digest) -> Option<&Comparison> {
         let entries = self.chain.listings.get(&signed)?;
@@ -82,6 +91,13 @@ impl<'a> Files<'a> {
         if [&own, &signed].iter().all(|given| given.files.iter().any(is_environment_layer)) {
             own.files.retain(|input| !is_environment_layer(input));
             signed.files.retain(|input| !is_environment_layer(input));
+        }
+        let by_path =
+            BTreeMap::from_iter(signed.files.iter().map(|input| ((input.kind, input.path.clone()), input)));
+        for input in &mut own.files {
+            if let Some(other) = by_path.get(&(input.kind, input.path.clone())) {
+                self.inputs.convert(input, other);
+            }
         }
         // An input that is compared or reported in another way takes the signed digest.
         for input in own

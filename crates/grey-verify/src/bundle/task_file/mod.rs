@@ -275,7 +275,8 @@ impl Walk<'_, '_> {
                         .into_iter()
                         .for_each(&mut refuse)
                 });
-                differences::of_place(&name, place, (inputs.index, inputs.item.as_ref()))
+                let item = place.1.map(|item| self.files.converted_item(item, inputs.item.as_ref()));
+                differences::of_place(&name, (place.0, item.as_ref()), (inputs.index, inputs.item.as_ref()))
                     .into_iter()
                     .for_each(&mut refuse);
                 let has_sources = || group.has_sources(position, inputs);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use toml::{Table, Value};
 
+use crate::hashes::locks::{field, files};
 use crate::text;
 
 /// A file of a package, with its hash.
@@ -12,32 +13,13 @@ struct Locked<'a> {
     hash: &'a str,
 }
 
-fn field<'a>(value: &'a Value, key: &str) -> Option<&'a str> {
-    value.get(key)?.as_str()
-}
-
 fn file_name(file: &Value) -> &str {
     let location = ["url", "path", "filename"].iter().find_map(|key| field(file, key)).unwrap_or_default();
     location.split(['?', '#']).next().and_then(|path| path.rsplit('/').next()).unwrap_or_default()
 }
 
-/// The files of a package in `uv.lock` or `pylock.toml`.
-fn files(package: &Value) -> impl Iterator<Item = &Value> {
-    ["sdist", "wheels", "archive"].into_iter().flat_map(|key| text::items(package.get(key)))
-}
-
 fn is_from_index(package: &Value) -> bool {
     package.get("source").is_some_and(|source| source.get("registry").is_some())
-}
-
-/// Whether a lock file has hashes for this version.
-pub(super) fn has(lock: &Table, name: &str, version: &str) -> bool {
-    let mut packages = ["package", "packages"].into_iter().flat_map(|key| text::items(lock.get(key)));
-    packages.any(|package| {
-        field(package, "name") == Some(name)
-            && field(package, "version").is_none_or(|locked| locked == version)
-            && files(package).any(|file| file.get("hash").or(file.get("hashes")).is_some())
-    })
 }
 
 /// Leaves each version in `new` only the files that `original` allows, and gives them their original hashes.
