@@ -28,3 +28,21 @@ fn downloads_stay_at_each_level_until_a_purge_and_never_reach_a_repeatable_task(
         assert!(!machine.run(&["--network", "none"], "false").errors.contains("--network internet"));
     });
 }
+
+#[test]
+fn logins_do_not_outlive_their_task_and_downloads_do() {
+    let log_in = "cd ~/.cache; mkdir -p huggingface/hub $(dirname $HF_TOKEN_PATH); echo model > huggingface/hub/model; \
+                  echo private | tee huggingface/token huggingface/stored_tokens $HF_TOKEN_PATH";
+    let read = "cat $(find ~/.cache/ -type f) $HF_TOKEN_PATH; echo ${HF_TOKEN_PATH#$HOME/}";
+    as_each_user(|machine| {
+        for level in ["limits", "full"] {
+            let run =
+                |script| machine.text(&["run", "--download-cache", "--sandbox", level, "sh", "-c", script]);
+            assert_eq!(run(log_in), "private\n", "{level}");
+            assert_eq!(run(read), "model\n.huggingface/token\n", "{level}");
+        }
+        // The task has chosen where its login is.
+        let chosen = ["run", "--download-cache", "-e", "HF_HOME=/data", "sh", "-c", "echo $HF_TOKEN_PATH"];
+        assert_eq!(machine.text(&chosen), "\n");
+    });
+}

@@ -15,6 +15,7 @@ use grey_agent::{Execution, SharedDirectory};
 use grey_core::{UnixUser, amount};
 use grey_proof::{Digest, DigestBuilder};
 
+use crate::cached_logins;
 use crate::directory::disk_use::{DEPTH, DiskUse, measure};
 use crate::directory::{REMOVING, WorkDirectory};
 
@@ -181,8 +182,14 @@ impl DownloadCaches {
         if let Some(known) = self.state().sizes.get(path) {
             return *known;
         }
+        let mut state = self.state();
+        // The worker has not seen the last attempt leave if its machine has crashed, or it had an earlier version.
+        if !state.users.contains_key(path) {
+            cached_logins::remove(path);
+        }
         // An attempt that leaves during the measurement removes this entry.
-        self.state().sizes.insert(path.to_owned(), 0);
+        state.sizes.insert(path.to_owned(), 0);
+        drop(state);
         let size_bytes = match size_of(path, self.limit_bytes) {
             Ok(DiskUse::Bytes(bytes)) => bytes,
             _ => u64::MAX,
@@ -204,11 +211,13 @@ impl HeldCache {
     pub(crate) fn open(&self, user: Option<UnixUser>, is_full: bool) -> io::Result<SharedDirectory> {
         let uid = user.map_or_else(|| rustix::process::geteuid().as_raw(), |user| user.uid);
         let mut state = self.caches.state();
-        // The tenant has got another user, who could not change the files.
-        if state.users.get(&self.path) == Some(&1)
-            && self.path.metadata().is_ok_and(|facts| facts.uid() != uid)
-        {
-            self.caches.discard(&mut state, &self.path)?;
+        if state.users.get(&self.path) == Some(&1) {
+            // The tenant has got another user, who could not change the files.
+            if self.path.metadata().is_ok_and(|facts| facts.uid() != uid) {
+                self.caches.discard(&mut state, &self.path)?;
+            }
+            // The previous attempt may have been lost in a crash of the machine.
+            cached_logins::remove(&self.path);
         }
         DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
         if let Some(UnixUser { uid, gid }) = user {
@@ -254,6 +263,9 @@ impl Drop for HeldCache {
         let mut state = self.caches.state();
         if let Some(users @ 2..) = state.users.remove(&self.path) {
             state.users.insert(self.path.clone(), users.saturating_sub(1));
+        } else {
+            // Until now, a login could be that of an attempt that still needs it.
+            cached_logins::remove(&self.path);
         }
         state.sizes.remove(&self.path);
         self.caches.request_eviction(&mut state);

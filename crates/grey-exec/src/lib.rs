@@ -16,6 +16,7 @@
 //! When the shim dies, all attempts end with it.
 
 mod attempt;
+mod cached_logins;
 mod cgroup;
 mod directory;
 mod download_cache;

@@ -12,6 +12,9 @@ use crate::output::places::has_project;
 use crate::protocol::plan::Plan;
 
 const CACHE_VARIABLE: &[u8] = b"XDG_CACHE_HOME=";
+/// The variables that tell Hugging Face's libraries where their login is. By default it is in the cache.
+const HUB_HOME_VARIABLE: &[u8] = b"HF_HOME=";
+const HUB_TOKEN_VARIABLE: &[u8] = b"HF_TOKEN_PATH=";
 
 /// Whether a task has a home beside its working directory, so that the caches and settings of programs are no outputs.
 pub(super) fn has_own_home(spec: &TaskSpec) -> bool {
@@ -24,6 +27,10 @@ pub(super) fn create(directory: &AttemptDirectory, user: Option<UnixUser>) -> io
     Ok(rustix::fs::chownat(directory.descriptor(), HOME, uid, gid, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
+fn is_set(plan: &Plan, prefix: &[u8]) -> bool {
+    plan.environment.iter().any(|variable| variable.starts_with(prefix))
+}
+
 /// Makes `~/.cache` lead to the download cache.
 pub(super) fn link_cache(
     directory: &AttemptDirectory,
@@ -33,9 +40,13 @@ pub(super) fn link_cache(
 ) -> io::Result<()> {
     // Programs store absolute paths in their caches, and the path of the home changes with each attempt. A mapped user
     // may have a real home, whose cache counts then.
-    let is_set = plan.environment.iter().any(|variable| variable.starts_with(CACHE_VARIABLE));
-    if !is_set && execution.spec.options.run_as.is_none() {
+    if !is_set(plan, CACHE_VARIABLE) && execution.spec.options.run_as.is_none() {
         plan.environment.push([CACHE_VARIABLE, cache.place.as_os_str().as_bytes()].concat());
+        // A login in the cache would stay for as long as any task of this person runs.
+        if !is_set(plan, HUB_HOME_VARIABLE) && !is_set(plan, HUB_TOKEN_VARIABLE) {
+            let token = plan.directory.join(HOME).join(".huggingface/token");
+            plan.environment.push([HUB_TOKEN_VARIABLE, token.as_os_str().as_bytes()].concat());
+        }
     }
     Ok(rustix::fs::symlinkat(&cache.place, directory.descriptor(), format!("{HOME}/.cache"))?)
 }
