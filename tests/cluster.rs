@@ -27,6 +27,7 @@ mod no_quorum;
 mod one_address;
 mod outages;
 mod owners;
+mod people;
 mod ports;
 mod quarantine;
 mod rekey;

@@ -158,6 +158,28 @@ fn mapped_login_needs_a_verified_name_and_covers_each_of_its_tokens() {
     assert_eq!(uid(earlier), None);
 }
 
+#[test]
+fn tokens_of_one_login_are_one_person_and_a_login_of_the_same_name_is_another() {
+    let site = Site::new(vec![("k1", Key::ed25519())]);
+    let log_in = |subject: &str| {
+        let mut claims = site.claims();
+        claims["sub"] = subject.into();
+        claims["preferred_username"] = "ada".into();
+        site.exchange(site.provider.token("k1", &claims), None).unwrap().token
+    };
+    let grey = |token: &str, arguments: &[&str]| {
+        Ran::of(site.cluster.command(arguments).env("GREY_TOKEN", token).output().unwrap())
+    };
+    let create = ["token", "create", "ci", "--role", "submitter", "--tenant", "blue", "--same-as", "j1"];
+    assert_eq!(grey(&log_in("u1"), &["run", "--detach", "--", "true"]).status, 0);
+    let refused = grey(&log_in("u2"), &["cancel", "j1"]);
+    assert!(refused.errors.contains("another person with the name ada"), "{refused:?}");
+    for token in [log_in("u1"), site.cluster.grey(&create).text.trim().to_owned()] {
+        let ran = grey(&token, &["job", "timeout", "j1", "1h"]);
+        assert_eq!(ran.status, 0, "{ran:?}");
+    }
+}
+
 /// The claims of a job of GitLab that a member of the group `platform` has started.
 fn gitlab_job(site: &Site, project: &str) -> Value {
     json!({

@@ -17,7 +17,7 @@ fn records(home: &Home, filters: &[&str]) -> Vec<Value> {
 #[test]
 fn changes_and_refusals_are_recorded_with_actor_and_origin() {
     let site = Site::new();
-    let red = site.token("red-ci", "submitter", Some("red"));
+    let red = site.token("red-ci", "tenant-admin", Some("red"));
     let operator = site.token("alice", "operator", None);
     assert_eq!(site.as_bearer(&operator, &["tenant", "suspend", "blue"]).status, 0);
     let found = records(&site.home, &["--action", "tenant"]);

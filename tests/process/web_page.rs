@@ -333,3 +333,26 @@ fn pages_show_a_short_commit_and_the_table_of_a_sweep() {
     assert_has(&job, &["Parameters and results", ">rate</th>", "<td>high</td>", "<td>0.25</td>"]);
     assert!(!job.contains("<low>"), "{job}");
 }
+
+#[test]
+fn pages_offer_to_cancel_only_what_the_user_may_cancel() {
+    let home = Home::new();
+    let (address, _) = logged_in(&home);
+    let create =
+        |name, role| home.grey(&["token", "create", name, "--role", role, "--tenant", "default"]).text;
+    let [ada, cyd, boss] =
+        [create("ada", "submitter"), create("cyd", "submitter"), create("boss", "tenant-admin")];
+    let mut run = home.command(&["run", "--detach", "--", "sleep", "600"]);
+    run.env("GREY_ADDR", &address).env("GREY_TOKEN", ada.trim()).env_remove("GREY_DATA");
+    assert!(run.output().unwrap().status.success());
+    for (token, is_offered) in [(ada, true), (cyd, false), (boss, true)] {
+        let entered = answered(&address, "POST /ui/login", FORM, &format!("token={}", token.trim()));
+        let cookie = entered.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap();
+        let cookie = format!("Cookie: {}\r\n", cookie.split(';').next().unwrap());
+        for path in ["/ui/jobs/j1", "/ui/tasks/t1"] {
+            let page = answered(&address, &format!("GET {path}"), &cookie, "");
+            assert!(page.starts_with("HTTP/1.1 200"), "{page}");
+            assert_eq!(page.contains(&format!("{path}/cancel")), is_offered, "{path}");
+        }
+    }
+}

@@ -101,6 +101,8 @@ fn only_its_person_enters_a_task_and_only_while_mapped() {
     let Some(site) = Site::with_workers(1) else { return };
     submit(&site, ADA, task("echo private > file; exec sleep 600"), None).unwrap();
     wait_until("the task runs", || status(&site, "task", "t1")["state"] == "running");
+    // Otherwise ownership alone would refuse these.
+    site.operate(&["tenant", "ownership", LAB, "off"]);
     for line in ["exec t1 -- true", "cp t1:file .", "requeue t1", "verify t1"] {
         assert_refused(site.shell(BOB, &format!("grey task {line}")), "runs as ada");
     }

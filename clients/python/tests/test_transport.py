@@ -300,6 +300,13 @@ def test_token_gets_the_tenant_of_the_client_if_its_role_has_one(server, client)
     assert [json.loads(body).get("tenant") for *_, body in server.requests] == ["acme", "other", None]
 
 
+def test_token_names_a_person_only_on_request(server, client):
+    server.answers = [(200, {}, {})] * 2
+    client.create_token("ci", "operator")
+    client.create_token("ci", "operator", same_as="j17")
+    assert [json.loads(body).get("same_as", "absent") for *_, body in server.requests] == ["absent", "j17"]
+
+
 def test_parts_of_a_path_are_quoted_once(server, client):
     server.answers = [(200, {}, {})] * 2
     client.get_node("a b/c?d%")

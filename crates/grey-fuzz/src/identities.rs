@@ -179,7 +179,7 @@ fn node_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
 fn cluster_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
     let id = Digest([seed; 32]);
     match kind {
-        8 => Command::CreateToken(CreateToken { token: token(bytes) }),
+        8 => Command::CreateToken(CreateToken::new(token(bytes))),
         9 => Command::RevokeToken(RevokeToken { id }),
         15 => Command::RaiseFeatureLevel(RaiseFeatureLevel::to(3 + u16::from(bytes.below(4)))),
         17 => Command::SetIssuingAuthority(SetIssuingAuthority {

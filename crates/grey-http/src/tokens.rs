@@ -6,14 +6,17 @@ use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Path, State};
 use axum::response::Response;
-use grey_api::{ErrorCode, Problem, Role, TokenCreated, TokenList, TokenRequest, TokenStatus};
-use grey_core::{Command, CreateToken, RevokeToken, TenantId, TokenRole, TokenRow, limits};
+use grey_api::{ErrorCode, Problem, Role, Subject, TokenCreated, TokenList, TokenRequest, TokenStatus};
+use grey_core::{
+    Command, CreateToken, JobId, RevokeToken, TenantId, TokenFields, TokenPerson, TokenRole, TokenRow, limits,
+};
 use grey_node::clock::wall_ms;
 use grey_node::membership::MembershipView;
 use grey_node::random::random;
 use grey_proof::Digest;
-use grey_server::auth::{Principal, Scope, role_of, unknown_tenant};
+use grey_server::auth::{Principal, Scope, not_there, person, role_of, unknown_tenant};
 use grey_server::node::Node;
+use grey_server::views;
 use grey_trust::ApiToken;
 
 use super::reply::{Refusal, json, parse, whole};
@@ -37,6 +40,7 @@ pub(crate) fn status(membership: &MembershipView, row: &TokenRow, wall_ms: u64) 
         created_at_ms: row.created_wall_ms,
         expires_at_ms: row.expires_wall_ms,
         created_by: row.created_by.clone(),
+        person: Some(person::of_token(membership, row).id.to_string()),
         expired: wall_ms >= row.expires_wall_ms,
     }
 }
@@ -148,10 +152,77 @@ pub(crate) async fn create(
         created_wall_ms: wall_ms,
         created_by: principal.name().chars().take(limits::NAME_BYTES / 4).collect(),
     };
-    let created = node.control.propose(Command::CreateToken(CreateToken { token: row.clone() })).await;
+    let mut added = TokenFields::default();
+    if let Some(same_as) = &request.same_as {
+        added.person = Some(Box::new(person_named(&node, &principal, &row, same_as).await?));
+    }
+    let created = node.control.propose(Command::CreateToken(CreateToken { token: row.clone(), added })).await;
     let remedy = "revoke the token if `grey token list` shows it, and create another one";
     created.map_err(|problem| not_created(problem, remedy))?;
-    json(&TokenCreated { token: token.reveal(), status: status(&membership, &row, wall_ms) })
+    json(&TokenCreated { token: token.reveal(), status: status(&node.membership(), &row, wall_ms) })
+}
+
+/// The person that `same_as` names for a new token: by the name of a token, the id of a job, or the id of a token.
+async fn person_named(
+    node: &Node,
+    principal: &Principal,
+    new: &TokenRow,
+    same_as: &str,
+) -> Result<TokenPerson, Problem> {
+    let mut rows = rows(node).await?;
+    rows.retain(|row| row.tenant == new.tenant);
+    let membership = node.membership();
+    let mut named =
+        rows.iter().filter(|row| row.name == same_as).map(|row| person::of_token(&membership, row));
+    if let Some(first) = named.next() {
+        if named.any(|other| other.id != first.id) {
+            let detail = format!("the tokens with the name `{same_as}` belong to several people");
+            let problem = Problem::new(ErrorCode::InvalidRequest, detail).field("same_as");
+            return Err(problem.hint("name one of them by its id, which `grey token list` shows"));
+        }
+        return Ok(first);
+    }
+    if let Some(job) = same_as.strip_prefix('j').and_then(|_| same_as.parse().ok()) {
+        return person_of_job(node, principal, new, job).await;
+    }
+    let row = one_of(&rows, same_as, ("token", "token list"), |row| row.id).map_err(|problem| {
+        problem.field("same_as").hint(
+            "name a token of the same tenant by its name or id; if it was revoked or has expired, name one of its jobs",
+        )
+    })?;
+    Ok(person::of_token(&membership, row))
+}
+
+/// The owner of a job, whose tokens may all be gone.
+async fn person_of_job(
+    node: &Node,
+    principal: &Principal,
+    new: &TokenRow,
+    job: JobId,
+) -> Result<TokenPerson, Problem> {
+    let missing = || not_there(Subject::Job, &job.to_string()).field("same_as");
+    let tenant = views::tenant_of_job(node, job).await?.ok_or_else(missing)?;
+    if !principal.scope().has(tenant) {
+        return Err(missing());
+    }
+    let (info, groups) = views::groups(node, job).await?;
+    let (_, first) = groups.first().ok_or_else(missing)?;
+    if let Some(user) = &first.options.run_as {
+        let problem =
+            Problem::new(ErrorCode::InvalidRequest, format!("job {job} belongs to the Unix user {user}"));
+        let hint = "leave out `--same-as`, and ask an operator to map the token with `grey user map`";
+        return Err(problem.field("same_as").hint(hint));
+    }
+    if let Some(id) = &first.options.person {
+        return Ok(TokenPerson { id: **id, earlier_name: None });
+    }
+    // The name could be that of an operator.
+    if principal.scope() != Scope::All {
+        let detail =
+            format!("job {job} records only the name of its submitter, so only an operator may pass it on");
+        return Err(Problem::new(ErrorCode::Forbidden, detail).field("same_as").hint("name a later job"));
+    }
+    Ok(TokenPerson { earlier_name: Some(info.submitter.clone()), ..TokenPerson::new(new) })
 }
 
 /// Refuses names that stand for others in the audit log and in jobs.

@@ -57,13 +57,13 @@ pub(crate) async fn identity(
     State(node): State<Arc<Node>>,
     Extension(principal): Extension<Principal>,
 ) -> Result<Response, Refusal> {
+    let caller = grey_server::auth::person::Caller::of(&node.membership(), &principal);
     json(&Identity {
         name: principal.name().to_owned(),
         role: principal.role_name().to_owned(),
-        user: grey_server::submission::run_as::of(&node, &principal)
-            .as_ref()
-            .map(grey_server::views::mapped_user),
+        user: caller.run_as.as_ref().map(grey_server::views::mapped_user),
         tenant: principal.tenant().map(|tenant| node.tenant_name(tenant)),
+        persons: caller.owners.iter().map(ToString::to_string).collect(),
     })
 }
 

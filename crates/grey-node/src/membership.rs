@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use grey_core::{
     AuthorityRow, JoinTokenRow, NodeRole, NodeRow, NodeStanding, Person, RunAs, SandboxLevel, SecretsKeyRow,
-    State, TaskDefaults, TenantId, TokenRow, TrustPolicyRow,
+    State, TaskDefaults, TenantId, TokenPerson, TokenRow, TrustPolicyRow,
 };
 use grey_proof::Digest;
 
@@ -74,6 +74,8 @@ pub struct MembershipView {
     pub next_secrets_key: Option<SecretsKeyRow>,
     /// The login name behind each token that a login has made.
     pub logins: BTreeMap<Digest, String>,
+    /// The persons that the state stores for tokens.
+    pub token_persons: BTreeMap<Digest, TokenPerson>,
     /// The Unix users of tokens, also of those of logins.
     users: BTreeMap<Digest, RunAs>,
     pub partitions: Vec<Arc<grey_core::Partition>>,
@@ -107,7 +109,7 @@ impl MembershipView {
                 least_isolation: state.least_isolation(*id),
                 weight_milli: tenant.weight_milli,
                 suspended: tenant.suspended,
-                enforces_ownership: state.enforces_ownership(None) || state.enforces_ownership(Some(*id)),
+                enforces_ownership: state.enforces_ownership(Some(*id)),
             };
             (tenant.name.as_ref().to_owned(), entry)
         };
@@ -124,6 +126,7 @@ impl MembershipView {
             tenant_names: state.tenants().iter().map(|(id, tenant)| (*id, tenant.name.clone())).collect(),
             tokens: state.tokens().map(|row| (row.id, row.clone())).collect(),
             logins: state.logins().clone(),
+            token_persons: state.token_persons().clone(),
             users: state
                 .tokens()
                 .filter_map(|row| Some((row.id, state.run_as_of(&state.person_of(&row.id))?.clone())))

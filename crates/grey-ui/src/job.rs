@@ -96,6 +96,7 @@ struct JobPage {
     graph: Option<Graph>,
     /// The number of stages, if they are too many to draw.
     undrawn: Option<String>,
+    may_cancel: bool,
     may_rerun_part: bool,
     shown: Option<Shown>,
     /// Filters of the list of tasks: address, name and whether it is chosen.
@@ -223,6 +224,7 @@ pub(crate) async fn show(
             if query.state.is_empty() { String::new() } else { format!("&state={}", encoded(&query.state)) };
         format!("/ui/jobs/{}?from={from}{state}#tasks", job.id)
     });
+    let may_cancel = session.may_cancel(&user, &job).await?;
     let mut chrome = Chrome::new(format!("{} {}", title_of(&job), state.to_lowercase()), "jobs", user);
     if !job.ended {
         chrome = chrome.live(format!("/ui/jobs/{}/live", job.id));
@@ -250,6 +252,7 @@ pub(crate) async fn show(
             .filter(|stages| *stages > 1 && graph.is_none())
             .map(|stages| number(stages as u64)),
         graph,
+        may_cancel,
         may_rerun_part: may_rerun_part(&job, &stages),
         shown,
         states: STATES

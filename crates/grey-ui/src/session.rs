@@ -7,7 +7,7 @@ use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap, HeaderValue, Uri, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::TryFutureExt;
-use grey_api::{Call, Client, ClientError, ErrorCode, Identity, Problem, Right, Role, calls};
+use grey_api::{Call, Client, ClientError, ErrorCode, Identity, JobStatus, Problem, Right, Role, calls};
 
 use crate::Api;
 use crate::frame::LoginNeeded;
@@ -109,6 +109,17 @@ impl Session {
     /// The user, with the rights of the token.
     pub(crate) async fn user(&self) -> Result<User, Failure> {
         Ok(User { identity: self.call(calls::get_identity()).await? })
+    }
+
+    /// Whether the API would let the user cancel a job.
+    pub(crate) async fn may_cancel(&self, user: &User, job: &JobStatus) -> Result<bool, Failure> {
+        if job.ended || !user.may(Right::ChangeWork) {
+            return Ok(false);
+        }
+        if user.identity.owns(job.person.as_ref(), &job.submitter) {
+            return Ok(true);
+        }
+        Ok(!self.call(calls::get_capacity().tenant(job.tenant.as_str())).await?.enforces_ownership)
     }
 }
 

@@ -63,6 +63,7 @@ struct TaskPage {
     /// The workers that disagree about its result.
     contradiction: Option<String>,
     has_result: bool,
+    may_cancel: bool,
     may_rerun: bool,
     key: String,
 }
@@ -138,6 +139,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
     });
     let (icon, state) = state_of(&task.state);
     let title = title_of(&task);
+    let may_cancel = session.may_cancel(&user, &job).await?;
     let mut chrome = Chrome::new(format!("{title} {}", state.to_lowercase()), "jobs", user);
     if !task.ended() {
         chrome = chrome.live(format!("/ui/jobs/{}/live", job.id));
@@ -173,6 +175,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         cache,
         contradiction: contradiction(&session, &task).await,
         has_result: result.is_some(),
+        may_cancel,
         may_rerun,
         key: format!("page-{}-{}", task.id, now_ms()),
         chrome,

@@ -688,12 +688,21 @@ class Client(Operations):
         return cast("list[TokenStatus]", self.request("GET", "/v1/tokens")["tokens"])
 
     def create_token(
-        self, name: str, role: str, *, tenant: str | None = None, valid_ms: int | None = None
+        self,
+        name: str,
+        role: str,
+        *,
+        tenant: str | None = None,
+        valid_ms: int | None = None,
+        same_as: str | None = None,
     ) -> TokenCreated:
-        """Create a token, for 90 days unless `valid_ms` is given. Only this response has its secret."""
+        """Create a token, for 90 days unless `valid_ms` is given. Only this response has its secret.
+
+        The token is a new person, unless `same_as` names a token or a job of an existing one.
+        """
         valid_ms = TOKEN_VALID_MS if valid_ms is None else valid_ms
         tenant = tenant or (self.tenant if role in TENANT_ROLES else None)
-        options = {"name": name, "role": role, "tenant": tenant, "valid_ms": valid_ms}
+        options = {"name": name, "role": role, "tenant": tenant, "valid_ms": valid_ms, "same_as": same_as}
         body = {name: value for name, value in options.items() if value is not None}
         return cast("TokenCreated", self.request("POST", "/v1/tokens", json=body))
 

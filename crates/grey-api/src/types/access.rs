@@ -152,7 +152,7 @@ pub struct TenantStatus {
     /// Whether its own setting forbids entering running tasks.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub forbids_entering: bool,
-    /// Whether its own setting lets only the owner of a job and the administrators change it.
+    /// Whether only its owner and the administrators may change a job, by the tenant's setting or else the cluster's.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub enforces_ownership: bool,
     /// The only owners whose workers run its tasks; all workers if there are none.
@@ -245,8 +245,12 @@ pub struct MemberList {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
-    /// A name for people. Jobs show it as their submitter.
+    /// A name for people. Jobs show it as their submitter. Tokens of one name are not one person.
     pub name: String,
+    /// The name or id of a token of the same tenant, or the id of a job. The new token is the same person, and so has
+    /// that person's jobs, schedules and download cache. Without this, it is a new person.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub same_as: Option<String>,
     /// The token's role.
     pub role: Role,
     /// The tenant, only for a role within a tenant; the requesting token's tenant when left out.
@@ -278,6 +282,9 @@ pub struct TokenStatus {
     pub expires_at_ms: u64,
     /// The name of its creator.
     pub created_by: String,
+    /// An id that the tokens of one person share. Older servers do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub person: Option<String>,
     /// Whether it has expired.
     pub expired: bool,
 }

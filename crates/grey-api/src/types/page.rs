@@ -20,6 +20,20 @@ pub struct Identity {
     /// The tenant, for a role within a tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
+    /// A job is the sender's own if its `person` is one of these ids. Older servers do not send them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub persons: Vec<String>,
+}
+
+impl Identity {
+    /// Whether a job with this `person` and this `submitter` is the sender's own.
+    pub fn owns(&self, person: Option<&String>, submitter: &str) -> bool {
+        match person {
+            Some(person) => self.persons.contains(person),
+            // A server of an earlier version knows people by their names.
+            None => submitter == self.name,
+        }
+    }
 }
 
 /// Stages of a job. Tasks that wait for the same tasks form a stage.

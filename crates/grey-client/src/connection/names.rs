@@ -273,8 +273,10 @@ impl Names<'_> {
         for _ in 0..MAX_PAGES {
             let list = self.client.call(jobs.clone().before(before.as_deref())).await?;
             for job in list.jobs.into_iter().filter(is_meant) {
-                // A tenant's administrator can make a token of any name, and a rerun would lend its job this user.
-                if job.submitter == user.name && (user.user.is_none() || job.user == user.user) {
+                // A tenant's administrator can make another token of this person, and a rerun would lend its job this user.
+                if user.owns(job.person.as_ref(), &job.submitter)
+                    && (user.user.is_none() || job.user == user.user)
+                {
                     own.push(job);
                 } else if purpose == Purpose::Read && path.is_some() {
                     of_other.get_or_insert(job);

@@ -190,6 +190,10 @@ impl Transaction<'_> {
         if body.level == crate::model::TRUST_LEVEL {
             self.move_verdicts_to_log()?;
         }
+        if body.level == crate::model::SAFETY_LEVEL {
+            self.note_earlier_names();
+            self.turn_ownership_on();
+        }
         Ok(Answer::Identity)
     }
 }

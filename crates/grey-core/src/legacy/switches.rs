@@ -122,4 +122,6 @@ old_rules! {
     ignores_network_rules_below_full: below crate::SAFETY_LEVEL;
     /// No run of a schedule is separated.
     trusts_all_schedules: below crate::SAFETY_LEVEL;
+    /// Ownership is off, unless the tenant or the cluster turns it on.
+    shares_jobs_by_default: below crate::SAFETY_LEVEL;
 }

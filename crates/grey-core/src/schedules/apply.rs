@@ -13,8 +13,8 @@ use crate::command::level_of_entry;
 use crate::content::StoredBytes;
 use crate::jobs::{Submit, validate};
 use crate::model::{
-    AUTOMATION_LEVEL, AfterJob, Answer, JobId, Rejection, RunAs, SITE_LEVEL, TenantId, limits, tagged_fields,
-    tail,
+    AUTOMATION_LEVEL, AfterJob, Answer, JobId, Rejection, RunAs, SAFETY_LEVEL, SITE_LEVEL, TenantId, limits,
+    tagged_fields, tail,
 };
 use crate::state::{Stop, Transaction, refuse, too_many};
 
@@ -109,6 +109,8 @@ tagged_fields! {
     pub struct RunFields ends StartScheduledRun.added {
         /// The Unix user of the person who demands the run. A due run has that of the schedule's author.
         run_as: RunAs = 1, since SITE_LEVEL;
+        /// The person who demands the run, and then owns its job.
+        person: Box<Digest> = 2, since SAFETY_LEVEL;
     }
 }
 
@@ -274,6 +276,9 @@ impl Transaction<'_> {
         }
         if due.is_none() {
             run.set_run_as(added.run_as.as_ref());
+            if let Some(person) = added.person {
+                run.set_person(*person);
+            }
         }
         if !self.old_rules().trusts_all_schedules() {
             run.decide_separation(is_trusted, author_user.as_ref());

@@ -30,6 +30,7 @@ impl State {
         self.check_verifications()?;
         self.check_secrets()?;
         self.check_secret_envs()?;
+        self.check_token_persons()?;
         self.check_grants()?;
         self.check_restarts()?;
         self.check_entered()?;

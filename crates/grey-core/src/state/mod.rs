@@ -42,7 +42,7 @@ use crate::schedules::{DueSchedules, Schedule, ScheduleBytes, ScheduleProgress};
 use crate::secrets::SecretRow;
 use crate::table::{ChangedRows, Committer, EncodedRows, KeyedTable, Layer, Stored, Table, encode_row};
 use crate::tenants::{ChosenUsers, DisconnectSetting, Person, Tenant, Uid, UserRow, UsersByPerson};
-use crate::tokens::GrantedJobs;
+use crate::tokens::{GrantedJobs, TokenPerson};
 use crate::verification::{
     MarkPage, Marks, Reputation, RequestedVerification, Sampling, Verification, VerifiedJob,
 };
@@ -173,8 +173,9 @@ declare::declare_state! {
         pruned: KeyedTable<Digest, u64> = 103;
         /// Only the cluster has a row, with the number 0.
         public_queue: Table<TenantId, bool> = 104;
-        /// The tenants in which only its owner may change a job. Number 0 is the cluster.
+        /// Whether only its owner may change a job of a tenant. Number 0 is the cluster.
         ownership: Table<TenantId, bool> = 105;
+        token_persons: KeyedTable<Digest, TokenPerson> = 106;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

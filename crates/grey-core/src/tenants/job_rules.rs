@@ -12,7 +12,7 @@ pub struct SetPublicQueue {
     pub is_public: bool,
 }
 
-/// Lets only its owner and the administrators change a job.
+/// Decides whether only its owner and the administrators may change a job or a schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetOwnership {
     /// The tenant; without one, the whole cluster.
@@ -41,9 +41,14 @@ impl State {
         self.public_queue.get(&CLUSTER) == Some(&true)
     }
 
-    /// The own setting of a tenant, or of the cluster.
+    /// The rule in force for a tenant, or for all tenants that have no setting of their own.
     pub fn enforces_ownership(&self, tenant: Option<TenantId>) -> bool {
-        self.ownership.get(&tenant.unwrap_or(CLUSTER)) == Some(&true)
+        let of_cluster = self.ownership.get(&CLUSTER).copied();
+        let of_tenant = tenant.and_then(|tenant| self.ownership.get(&tenant)).copied();
+        if self.old_rules().shares_jobs_by_default() {
+            return of_tenant == Some(true) || of_cluster == Some(true);
+        }
+        of_tenant.or(of_cluster).unwrap_or(true)
     }
 }
 
@@ -51,6 +56,16 @@ impl Transaction<'_> {
     pub(crate) fn set_public_queue(&mut self, body: SetPublicQueue) -> Result<Answer, Stop> {
         self.rows.public_queue.insert(CLUSTER, body.is_public);
         Ok(Answer::Identity)
+    }
+
+    /// Removes each `off` of an earlier level, where it spelled the default and was no decision against ownership.
+    pub(crate) fn turn_ownership_on(&mut self) {
+        let state = self.rows.base;
+        for (tenant, is_enforced) in state.ownership.iter() {
+            if !is_enforced {
+                self.rows.ownership.remove(tenant);
+            }
+        }
     }
 
     pub(crate) fn set_ownership(&mut self, body: SetOwnership) -> Result<Answer, Stop> {

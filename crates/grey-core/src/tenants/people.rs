@@ -17,7 +17,8 @@ use crate::model::{
 use crate::state::{ClusterKey, State, Stop, Transaction, check_text, refuse};
 use crate::table::{RowIndex, RowKey, numbered_keys};
 
-/// The holder of a token. The name of a token identifies nobody, because a tenant's administrator chooses it.
+/// The holder of a token, to whom an operator grants a Unix user or a further tenant. A tenant's administrator chooses
+/// the name of a token and its [`TokenPerson`](crate::TokenPerson), so neither of them can carry such a right.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Person {
     /// The id of a token that no login has made.
@@ -250,6 +251,7 @@ impl Transaction<'_> {
     pub(crate) fn forget_token(&mut self, id: &Digest) {
         let (state, person) = (self.rows.base, Person::Token(*id));
         self.rows.logins.remove(id);
+        self.forget_person(id);
         self.forget_member(&person);
         if let Some(row) = state.users.index.0.get(&person).and_then(|uid| self.rows.users.get_mut(uid)) {
             row.people.remove(&person);

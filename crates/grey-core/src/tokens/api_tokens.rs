@@ -3,8 +3,12 @@
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
+use super::persons::TokenPerson;
 use crate::audit::{Audited, Description};
-use crate::model::{AUDIT_LEVEL, Answer, OLDEST_FEATURE_LEVEL, Rejection, TRUST_LEVEL, TenantId, limits};
+use crate::model::{
+    AUDIT_LEVEL, Answer, OLDEST_FEATURE_LEVEL, Rejection, SAFETY_LEVEL, TRUST_LEVEL, TenantId, limits,
+    tagged_fields, tail,
+};
 use crate::state::{
     ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, check_expiry, check_name, refuse, too_many,
 };
@@ -83,15 +87,30 @@ pub struct TokenRow {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateToken {
     pub token: TokenRow,
+    #[serde(with = "tail")]
+    pub added: TokenFields,
+}
+
+tagged_fields! {
+    pub struct TokenFields ends CreateToken.added {
+        /// An existing person, who gets this token. Without one, the token is a new person.
+        person: Box<TokenPerson> = 1, since SAFETY_LEVEL;
+    }
 }
 
 impl Audited for CreateToken {
     fn describe(&self, transaction: &Transaction<'_>) -> Description {
-        transaction.describe_new_token("token.create", &self.token)
+        let person = self.added.person.as_ref().map(|person| person.id);
+        transaction.describe_new_token("token.create", &self.token).with_some("person", person)
     }
 }
 
 impl CreateToken {
+    /// Creates the token of a new person.
+    pub fn new(token: TokenRow) -> CreateToken {
+        CreateToken { token, added: TokenFields::default() }
+    }
+
     pub(crate) fn feature_level(&self) -> u16 {
         match self.token.role {
             TokenRole::AuditReader => AUDIT_LEVEL,
@@ -183,6 +202,9 @@ impl Transaction<'_> {
                 if counts_expired { "tokens of the tenant" } else { "valid tokens" },
                 limits::TENANT_TOKENS as u64,
             ));
+        }
+        if let Some(person) = body.added.person {
+            self.note_person(&body.token, *person)?;
         }
         self.rows.cluster.insert(key, ClusterRow::Token(body.token));
         Ok(Answer::Identity)

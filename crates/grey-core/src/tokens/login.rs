@@ -59,7 +59,7 @@ impl Transaction<'_> {
         }
         let (id, created_wall_ms) = (body.token.id, body.token.created_wall_ms);
         // It removes expired nonces, too.
-        let answer = self.create_token(CreateToken { token: body.token })?;
+        let answer = self.create_token(CreateToken::new(body.token))?;
         body.added.login.map_or(Ok(()), |name| self.note_login(id, name))?;
         let Some(nonce) = body.nonce else { return Ok(answer) };
         let key = ClusterKey::Nonce(nonce.digest);

@@ -88,7 +88,7 @@ fn change_leaves_record_with_requester_target_and_new_values() {
     assert_eq!((record.change.as_str(), record.tenant.as_str()), ("weight_milli 1000", "team-a"));
     assert_eq!((record.outcome, record.count), (AuditOutcome::Applied, 1));
     // A removed row is named as it was before.
-    let create = CreateToken { token: token(TokenRole::Viewer) };
+    let create = CreateToken::new(token(TokenRole::Viewer));
     let created = one(&mut state, Command::CreateToken(create));
     assert_eq!((created.actor.as_str(), created.tenant.as_str()), ("cluster", "default"));
     let revoke = Command::RevokeToken(RevokeToken { id: Digest::of(b"token") });
@@ -154,7 +154,7 @@ fn records_begin_with_their_feature_level() {
     assert!(records(&applied(&mut state, create("early"))).is_empty());
     for command in [
         create("early-too").requested_by(requester("alice", None)),
-        Command::CreateToken(CreateToken { token: token(TokenRole::AuditReader) }),
+        Command::CreateToken(CreateToken::new(token(TokenRole::AuditReader))),
         Command::RecordRefusals(RecordRefusals { refusals: Vec::new() }),
     ] {
         let refused = applied(&mut state, command).answer;

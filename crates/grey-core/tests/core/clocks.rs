@@ -147,7 +147,7 @@ fn token_stays_until_its_expiry_is_confirmed() {
             expires_wall_ms: created_wall_ms + DAY,
             ..token(seed, TokenRole::Viewer)
         };
-        applied(state, Command::CreateToken(CreateToken { token })).answer.unwrap();
+        applied(state, Command::CreateToken(CreateToken::new(token))).answer.unwrap();
         state.tokens().filter(|row| row.created_wall_ms == START).count()
     };
     create(&mut state, 1, START);

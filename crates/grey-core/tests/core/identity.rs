@@ -241,17 +241,16 @@ fn token_tenant_must_match_role_and_expired_tokens_are_removed() {
             .into_iter()
             .filter(|role| !matches!(role, TokenRole::AuditReader | TokenRole::CacheReader)),
     ) {
-        applied(&mut state, Command::CreateToken(CreateToken { token: token(number, role) })).answer.unwrap();
+        applied(&mut state, Command::CreateToken(CreateToken::new(token(number, role)))).answer.unwrap();
         let tenant = (!role.is_of_tenant()).then_some(TENANT);
         let wrong = TokenRow { tenant, ..token(number + 50, role) };
-        assert!(applied(&mut state, Command::CreateToken(CreateToken { token: wrong })).answer.is_err());
+        assert!(applied(&mut state, Command::CreateToken(CreateToken::new(wrong))).answer.is_err());
     }
     let unknown = TokenRow { tenant: Some(TenantId(99)), ..token(80, TokenRole::Viewer) };
-    assert!(applied(&mut state, Command::CreateToken(CreateToken { token: unknown })).answer.is_err());
+    assert!(applied(&mut state, Command::CreateToken(CreateToken::new(unknown))).answer.is_err());
     let past = TokenRow { expires_wall_ms: NOW, ..token(81, TokenRole::Viewer) };
-    assert!(applied(&mut state, Command::CreateToken(CreateToken { token: past })).answer.is_err());
-    let again =
-        applied(&mut state, Command::CreateToken(CreateToken { token: token(10, TokenRole::Viewer) }));
+    assert!(applied(&mut state, Command::CreateToken(CreateToken::new(past))).answer.is_err());
+    let again = applied(&mut state, Command::CreateToken(CreateToken::new(token(10, TokenRole::Viewer))));
     assert!(again.answer.is_err());
     assert_eq!(state.tokens().count(), 6);
     let id = Digest::of(&[10, 3]);
@@ -267,7 +266,7 @@ fn token_tenant_must_match_role_and_expired_tokens_are_removed() {
         expires_wall_ms: NOW + 6_000,
         ..token(90, TokenRole::Operator)
     };
-    applied(&mut state, Command::CreateToken(CreateToken { token: later })).answer.unwrap();
+    applied(&mut state, Command::CreateToken(CreateToken::new(later))).answer.unwrap();
     assert_eq!(state.tokens().count(), 1, "the others have expired by then");
     assert_rows_are_all(&state);
 }
@@ -731,7 +730,7 @@ fn identity_command_encodings_are_stable() {
         Command::ForgetNode(ForgetNode { node }),
         Command::CreateJoinToken(CreateJoinToken { token }),
         Command::RevokeJoinToken(RevokeJoinToken { id }),
-        Command::CreateToken(CreateToken { token: self::token(2, TokenRole::Viewer) }),
+        Command::CreateToken(CreateToken::new(self::token(2, TokenRole::Viewer))),
         Command::RevokeToken(RevokeToken { id }),
         Command::CreateTenant(CreateTenant { name: "ada".to_owned(), defaults, weight_milli: 300 }),
         Command::SetTenantSuspended(SetTenantSuspended { tenant: TENANT, suspended: true }),

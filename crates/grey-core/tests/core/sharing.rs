@@ -7,6 +7,7 @@ mod gangs;
 mod owners;
 mod partitions;
 mod people;
+mod persons;
 mod placement;
 mod preemption;
 mod requeues;

@@ -18,7 +18,7 @@ use grey_server::node::Node;
 use grey_server::problems::unreadable;
 use grey_server::submission::flow::Form;
 use grey_server::submission::rerun_spec::for_single_rerun;
-use grey_server::submission::{flow, inherited_labels, propose, run_as};
+use grey_server::submission::{flow, inherited_labels, ownership, propose, run_as};
 use grey_server::views;
 
 use super::rerun_selection::{PAGE_TASKS, Which, count, select};
@@ -65,7 +65,7 @@ pub(crate) async fn rerun(
             wall_ms: wall_ms(),
             within_quota: false,
         };
-        run_as::stamp_rerun(&submitter, &mut submission)?;
+        run_as::stamp_rerun(&submitter, &mut submission, ownership::owns_job(&node, &principal, &job))?;
         propose(&node, submitter.scope, submission, &[], Some(id), unplaceable).await.map_err(Refusal)
     };
     let proposed = match &selected {

@@ -58,7 +58,7 @@ pub(crate) async fn exchange(
     let level = node.control.read_linearizable(|replica| replica.state().feature_level()).await?;
     // Only an operator can raise the level, so the login works without the nonce, too.
     let command = if level < AUTOMATION_LEVEL {
-        Command::CreateToken(CreateToken { token: row.clone() })
+        Command::CreateToken(CreateToken::new(row.clone()))
     } else {
         let expires_wall_ms = request.time_ms.saturating_add(MAX_AGE_MS + 1);
         Command::CreateLoginToken(Box::new(CreateLoginToken {

@@ -6,14 +6,16 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{ErrorCode, ExecFrame, ExecFrames, Problem};
 use grey_core::{
-    Ability, AttemptId, Command, ENTERING_LEVEL, ExecEvent, ForbiddenBy, Phase, RecordExec, RunAs, State,
-    TaskId, TenantId,
+    Ability, AttemptId, Command, ENTERING_LEVEL, ExecEvent, ForbiddenBy, Phase, RecordExec, State, TaskId,
+    TenantId,
 };
 use grey_node::attempts::programs::{MARK_PORT, NOT_MARKED, attend};
 use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
+use grey_server::auth::Principal;
+use grey_server::auth::person::Caller;
 use grey_server::node::Node;
-use grey_server::submission::run_as::must_be;
+use grey_server::submission::ownership::may_enter;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 /// Pieces that wait in each direction.
@@ -68,12 +70,12 @@ fn forbidden(task: TaskId, by: ForbiddenBy, tenant: &str) -> Problem {
         .hint(hint)
 }
 
-fn target(state: &State, task: TaskId, way: Ability, caller: Option<&RunAs>) -> Option<Target> {
+fn target(state: &State, task: TaskId, way: Ability, caller: &Caller) -> Option<Target> {
     let (held, (first, group)) = (held(state, task, way)?, state.group_of(task)?);
-    let (tenant, spec) = (state.jobs().get(&group.job)?.info.tenant, state.spec(first)?);
-    if let Err(refusal) =
-        must_be(caller, spec.options.run_as.as_ref(), &format!("task {task}"), "enter it or connect to it")
-    {
+    let job = &state.jobs().get(&group.job)?.info;
+    let tenant = job.tenant;
+    let spec = state.spec(first)?;
+    if let Err(refusal) = may_enter(caller, task, &job.submitter, spec) {
         return Some(Target { held, tenant, refusal: Some(refusal), unmarked: Vec::new() });
     }
     if way == Ability::Channel {
@@ -157,13 +159,13 @@ async fn mark_member(node: &Node, member: AttemptId) -> Result<(), Problem> {
 /// worker needs. Every way but [`Ability::Channel`] enters the task.
 pub(super) async fn open(
     node: &Node,
-    caller: Option<RunAs>,
+    principal: &Principal,
     task: TaskId,
     way: Ability,
     program: String,
 ) -> Result<(RecordExec, Link), Problem> {
-    let found =
-        node.control.read_with_history(move |state| target(state, task, way, caller.as_ref())).await?;
+    let caller = Caller::of(&node.membership(), principal);
+    let found = node.control.read_with_history(move |state| target(state, task, way, &caller)).await?;
     let Some(Target { held, tenant, refusal, unmarked }) = found else {
         // The task may not exist.
         grey_server::views::facts(node, task).await?;

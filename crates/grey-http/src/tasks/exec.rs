@@ -14,7 +14,6 @@ use grey_node::spawn::spawn_future;
 use grey_server::audit::on_same_behalf;
 use grey_server::auth::Principal;
 use grey_server::node::Node;
-use grey_server::submission::run_as;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -94,7 +93,7 @@ pub(crate) async fn exec(
         ExecFrame::Channel => (String::new(), Ability::Channel),
         _ => return Err(invalid("the port is 0; write 1 to 65535")),
     };
-    let (record, link) = open(&node, run_as::of(&node, &principal), id, ability, program).await?;
+    let (record, link) = open(&node, &principal, id, ability, program).await?;
     let begin = [asked.encode(), frames.into_rest()];
     for piece in begin.into_iter().filter(|piece| !piece.is_empty()) {
         link.input.send(piece).await.map_err(|_| invalid("the task has ended"))?;

@@ -10,6 +10,7 @@ use axum::extract::{Extension, Path, Query, State};
 use axum::response::Response;
 use grey_api::{ErrorCode, Problem, VerifyRequest};
 use grey_core::{Command, EventKind, Outcome, TRUST_LEVEL, TaskId, VerifyFields, VerifyTask, limits};
+use grey_server::auth::person::Caller;
 use grey_server::auth::{Principal, Scope};
 use grey_server::history::reports::LastReport;
 use grey_server::node::Node;
@@ -113,6 +114,14 @@ pub(super) async fn request_for(
         &format!("task {task}"),
         "verify it",
     )?;
+    // They exist for as long as another job of their owner has the same ones.
+    if facts.spec.options.secret_env.is_some()
+        && !Caller::of(&node.membership(), principal).owns(&facts.info.submitter, &facts.spec)
+    {
+        let owner = &facts.info.submitter;
+        let detail = format!("task {task} has the secret variables of {owner}, so you may not verify it");
+        return Err(Refusal(Problem::new(ErrorCode::Forbidden, detail).hint(format!("ask {owner}"))));
+    }
     let tenant = node.tenant_name(facts.info.tenant);
     let named = matches!(principal.scope(), Scope::All).then_some(tenant.as_str());
     let submitter = auth::submitter_of(&node.membership(), principal, named)?;

@@ -11,6 +11,7 @@ use grey_core::{Partition, Presence, SandboxLevel, TaskNetwork, Worker, WorkerDe
 use grey_server::auth;
 use grey_server::auth::Principal;
 use grey_server::node::Node;
+use grey_server::submission::ownership::is_limited_to_own;
 
 use crate::query::Parameters;
 use crate::reply::{Refusal, json};
@@ -87,7 +88,7 @@ pub(crate) async fn show(
         partitions: partitions(&node.membership().partitions, groups.keys()),
         api_access: node.membership().feature_level >= grey_core::SITE_LEVEL,
         at_most_once: node.membership().feature_level >= grey_core::LAB_LEVEL,
-        enforces_ownership: node.membership().enforces_ownership(tenant),
+        enforces_ownership: is_limited_to_own(&node, &principal, tenant),
         sandbox: Some(user.least_isolation.name().to_owned()),
         host_network: user.least_isolation < SandboxLevel::Full || widest == TaskNetwork::Host,
         workers: groups.into_iter().map(|(equal, names)| EqualWorkers { names, ..equal }).collect(),

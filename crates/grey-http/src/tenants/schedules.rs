@@ -11,8 +11,8 @@ use grey_api::{
     DueTime, ErrorCode, JobCreated, Problem, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun,
 };
 use grey_core::{
-    Answer, Command, Entry, MissedRuns, Overlap, PauseSchedule, Rejection, RemoveSchedule, RunAs, RunFields,
-    RunOutcome, Schedule, ScheduleDefinition, ScheduleProgress, SetSchedule, StartScheduledRun, TenantId,
+    Answer, Command, Entry, MissedRuns, Overlap, PauseSchedule, Rejection, RemoveSchedule, RunAs, RunOutcome,
+    Schedule, ScheduleDefinition, ScheduleProgress, SetSchedule, StartScheduledRun, TenantId,
     check_schedule_name, limits,
 };
 use grey_node::clock::wall_ms;
@@ -23,6 +23,7 @@ use grey_server::auth::{DEFAULT_TENANT, Principal, Scope};
 use grey_server::node::Node;
 use grey_server::schedules::next_run_ms;
 use grey_server::submission::checks::validate_and_measure;
+use grey_server::submission::ownership::may_change_schedule;
 use grey_server::submission::{Unplaceable, prepared, run_as, trace_job, unplaceable_notes};
 use grey_server::views::mapped_user;
 
@@ -119,9 +120,16 @@ async fn shown(node: &Node, tenant: TenantId, name: &str) -> Result<ScheduleStat
     Ok(status)
 }
 
-/// The Unix user of a schedule's due runs.
-async fn user_of(node: &Node, tenant: TenantId, name: &str) -> Result<Option<RunAs>, Refusal> {
-    Ok(stored(node, tenant, name).await?.ok_or_else(|| unknown(name))?.0.definition.run_as())
+/// Refuses a principal who may not change a schedule. Returns the Unix user of its due runs.
+async fn may_change(
+    node: &Node,
+    principal: &Principal,
+    tenant: TenantId,
+    name: &str,
+) -> Result<Option<RunAs>, Refusal> {
+    let (schedule, _) = stored(node, tenant, name).await?.ok_or_else(|| unknown(name))?;
+    may_change_schedule(node, principal, tenant, &schedule.definition)?;
+    Ok(schedule.definition.run_as())
 }
 
 /// `GET /v1/schedules`.
@@ -216,6 +224,9 @@ pub(crate) async fn set(
     };
     let (replaces, mut before) = (request.replace, stored(&node, tenant, &name).await?);
     loop {
+        if let Some((schedule, _)) = before.as_ref().filter(|_| replaces) {
+            may_change_schedule(&node, &principal, tenant, &schedule.definition)?;
+        }
         let progress = before.as_ref().map(|(_, progress)| progress);
         let next_due_ms = first_due_ms(&calendar, request.since_ms, progress, now_ms).ok_or_else(|| {
             refuse("cron", format!("`{}` never comes: no month has such a day", definition.cron))
@@ -243,8 +254,8 @@ pub(crate) async fn remove(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let tenant = tenant_of(&node, &principal, &query)?;
+    let user = may_change(&node, &principal, tenant, &name).await?;
     // A removal and a new schedule of the same name would amount to a replacement.
-    let user = user_of(&node, tenant, &name).await?;
     run_as::must_be_or_operate(&node, &principal, user.as_ref(), "the schedule", "remove it")?;
     let status = shown(&node, tenant, &name).await?;
     node.control.propose(Command::RemoveSchedule(RemoveSchedule { tenant, name })).await?;
@@ -259,8 +270,8 @@ pub(crate) async fn set_paused<const PAUSED: bool>(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let tenant = tenant_of(&node, &principal, &query)?;
+    let user = may_change(&node, &principal, tenant, &name).await?;
     if !PAUSED {
-        let user = user_of(&node, tenant, &name).await?;
         run_as::must_be_or_operate(&node, &principal, user.as_ref(), "the schedule", "resume it")?;
     }
     let body = PauseSchedule { tenant, name: name.clone(), paused: PAUSED };
@@ -278,11 +289,17 @@ pub(crate) async fn submit(
 ) -> Result<Response, Refusal> {
     let tenant = tenant_of(&node, &principal, &query)?;
     node.must_have_room()?;
-    let submitter = principal.name().chars().take(limits::NAME_BYTES / 4).collect();
-    let added = RunFields { run_as: run_as::of(&node, &principal) };
-    let note =
-        run_as::change_note("the schedule", user_of(&node, tenant, &name).await?, added.run_as.clone());
-    let fire = StartScheduledRun { tenant, name, due: None, submitter, wall_ms: wall_ms(), added };
+    let (schedule, _) = stored(&node, tenant, &name).await?.ok_or_else(|| unknown(&name))?;
+    // Such a run cancels the owner's previous one, or keeps the next one from starting.
+    if schedule.definition.overlap != Overlap::Allow {
+        may_change_schedule(&node, &principal, tenant, &schedule.definition)?;
+    }
+    let tenant_name = node.tenant_name(tenant);
+    let (submitter, _) = auth::submitter_and_suspension(&node.membership(), &principal, Some(&tenant_name))?;
+    let added = run_as::run_fields(&submitter);
+    let note = run_as::change_note("the schedule", schedule.definition.run_as(), added.run_as.clone());
+    let fire =
+        StartScheduledRun { tenant, name, due: None, submitter: submitter.name, wall_ms: wall_ms(), added };
     match node.control.propose(Command::StartScheduledRun(fire)).await? {
         Answer::Submitted { job, tasks, duplicate } => {
             let mut notes = Vec::from_iter(note);

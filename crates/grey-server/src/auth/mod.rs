@@ -2,6 +2,7 @@
 
 pub mod blob_access;
 mod members;
+pub mod person;
 pub(crate) mod shown_outputs;
 pub mod task_token;
 
@@ -78,10 +79,15 @@ impl Scope {
     }
 }
 
+/// The part of a name that jobs record.
+fn recorded(name: &str) -> String {
+    name.chars().take(limits::NAME_BYTES / 4).collect()
+}
+
 impl Principal {
     /// The name under which jobs record it.
     pub(crate) fn recorded_name(&self) -> String {
-        self.name().chars().take(limits::NAME_BYTES / 4).collect()
+        recorded(self.name())
     }
 
     pub(crate) fn may(&self, right: Right) -> bool {
@@ -303,6 +309,8 @@ pub struct Submitter {
     pub least_isolation: SandboxLevel,
     /// The name of the authenticated principal.
     pub name: String,
+    /// The owner of the work.
+    pub person: Digest,
     /// The tenants whose blobs the submission may refer to.
     pub scope: Scope,
     /// The Unix user to whom an operator has mapped the principal.
@@ -366,6 +374,7 @@ pub fn submitter_and_suspension(
         defaults,
         least_isolation,
         name,
+        person: person::Caller::of(membership, principal).person,
         scope,
         run_as,
         is_operator: principal.may(Right::ChangeTenants),

@@ -2,8 +2,8 @@
 //! the rest of its tenant.
 
 use grey_api::{ErrorCode, Problem, Right};
-use grey_core::{ExecutorKind, RunAs, SAFETY_LEVEL, Submit};
-use grey_proof::{Digest, DigestBuilder};
+use grey_core::{RunAs, RunFields, SAFETY_LEVEL, Submit};
+use grey_proof::DigestBuilder;
 
 use crate::auth::{Principal, Submitter};
 use crate::node::Node;
@@ -19,11 +19,10 @@ pub(crate) fn stamp(submitter: &Submitter, submission: &mut Submit) {
     submission.set_run_as(submitter.run_as.as_ref());
     submitter.grant(submission);
     if submitter.feature_level >= SAFETY_LEVEL {
-        stamp_programs(submitter, submission);
+        submission.set_person(submitter.person);
         submission.decide_separation(submitter.is_operator, earlier_user.as_ref());
-    }
-    for group in submission.groups.iter_mut().filter(|group| group.spec.options.download_cache.is_some()) {
-        group.spec.options.download_cache.iter_mut().for_each(|cache| cache.owner = Some(person(submitter)));
+    } else {
+        submission.set_cache_owner(submitter.person);
     }
     // A tenant shares its idempotency keys, and the job of a colleague is no answer to the same request.
     if let Some((key, user)) = submission.key.as_mut().zip(submitter.run_as.as_ref()) {
@@ -34,35 +33,29 @@ pub(crate) fn stamp(submitter: &Submitter, submission: &mut Submit) {
     }
 }
 
-/// Tells workers whose programs they run.
-fn stamp_programs(submitter: &Submitter, submission: &mut Submit) {
-    let person = person(submitter);
-    for group in &mut submission.groups {
-        if group.spec.executor != ExecutorKind::Process {
-            continue;
-        }
-        group.spec.options.person = Some(Box::new(person));
+/// [`stamp`] for the run of a schedule that somebody demands. The state has the job.
+pub fn run_fields(submitter: &Submitter) -> RunFields {
+    RunFields {
+        run_as: submitter.run_as.clone(),
+        person: (submitter.feature_level >= SAFETY_LEVEL).then(|| Box::new(submitter.person)),
     }
 }
 
-/// The owner of a download cache. Each login has a new token, but the name stays.
-fn person(submitter: &Submitter) -> Digest {
-    let mut person = DigestBuilder::domain("grey/person/v1");
-    let user = submitter.run_as.as_ref().map(RunAs::as_variable);
-    person.field(&[user.is_some().into()]);
-    person.field(user.as_ref().unwrap_or(&submitter.name).as_bytes());
-    person.finish()
-}
-
-/// [`stamp`] for tasks that somebody has submitted before.
-pub fn stamp_rerun(submitter: &Submitter, submission: &mut Submit) -> Result<(), Problem> {
+/// [`stamp`] for tasks that somebody has submitted before. `is_own` says whether that was the same person.
+pub fn stamp_rerun(submitter: &Submitter, submission: &mut Submit, is_own: bool) -> Result<(), Problem> {
     let before = submission.run_as().cloned();
     stamp(submitter, submission);
-    // The new user could read them, and could not see what they make the program do.
+    // The new owner could read them, and a new user could not see what they make the program do.
     let has_secret_env = submission.groups.iter().any(|group| group.spec.options.secret_env.is_some());
-    if has_secret_env && submission.run_as() != before.as_ref() {
-        let detail =
-            format!("the job has secret variables and ran {}, so you cannot run it again", in_words(before));
+    let reason = if submission.run_as() != before.as_ref() {
+        format!("ran {}", in_words(before))
+    } else if !is_own {
+        "belongs to somebody else".to_owned()
+    } else {
+        return Ok(());
+    };
+    if has_secret_env {
+        let detail = format!("the job has secret variables and {reason}, so you cannot run it again");
         return Err(Problem::new(ErrorCode::Forbidden, detail).hint("submit it yourself"));
     }
     Ok(())

@@ -8,7 +8,9 @@ use grey_core::{
     Counts, Flow, JobId, JobInfo, JobRecord, PartialRerun, RunAs, State, TaskId, TaskRange, TaskSpec,
     TenantId, WorkTally,
 };
+use grey_proof::Digest;
 
+use crate::auth::person;
 use crate::node::Node;
 use crate::problems::unreadable;
 use crate::retention::Class;
@@ -63,6 +65,7 @@ pub struct Produced {
     command: Option<String>,
     tally: Option<WorkTally>,
     user: Option<MappedUser>,
+    person: Option<Digest>,
 }
 
 impl Produced {
@@ -77,6 +80,7 @@ impl Produced {
             command: info.and_then(|info| job_command(info, first)),
             tally: first.and_then(|spec| spec.options.tally.as_deref().cloned()),
             user: first.and_then(|spec| spec.options.run_as.as_ref()).map(mapped_user),
+            person: info.zip(first).map(|(info, spec)| person::owner(&info.submitter, spec)),
         }
     }
 
@@ -90,6 +94,7 @@ impl Produced {
             command: job_command(&record.info, first),
             tally: first.and_then(|spec| spec.options.tally.as_deref().cloned()),
             user: first.and_then(|spec| spec.options.run_as.as_ref()).map(mapped_user),
+            person: first.map(|spec| person::owner(&record.info.submitter, spec)),
         }
     }
 }
@@ -110,6 +115,7 @@ pub fn job_status(
         command,
         tally,
         user,
+        person,
     } = produced;
     let content_deleted = ended_at_ms.is_some() && node.retention.applied.is_deleted(id);
     let kept = |bytes: u64, class| {
@@ -123,6 +129,7 @@ pub fn job_status(
         name: info.name.clone(),
         tenant: node.tenant_name(info.tenant),
         submitter: info.submitter.clone(),
+        person: person.map(|person| person.to_string()),
         user,
         labels: info.labels.iter().cloned().collect(),
         state: job_state(total, tally.as_ref()).to_owned(),

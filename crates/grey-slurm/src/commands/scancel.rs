@@ -56,8 +56,13 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     let names_others = !selection.ids.is_empty() || !selection.users.is_empty();
     let is_denied = std::cell::Cell::new(false);
     // Under Slurm, a filter such as a name never reaches the jobs of colleagues.
-    if selection.ids.is_empty() && selection.users.is_empty() {
-        selection.users.extend(cluster.mapped_user()?);
+    if !names_others || given.has("me") {
+        match cluster.mapped_user()? {
+            Some(user) if !names_others => selection.users.push(user),
+            // `--me` has selected this user already.
+            Some(_) => {}
+            None => selection.owner = Some(cluster.call(calls::get_identity())?),
+        }
     }
     let deny = |id: &dyn std::fmt::Display| {
         note(&format!("scancel: error: Kill job error on job id {id}: Access/permission denied"));

@@ -24,6 +24,9 @@ pub(crate) struct Status {
     pub(crate) tenant: String,
     pub(crate) labels: Labels,
     user: Option<MappedUser>,
+    #[serde(default)]
+    pub(crate) submitter: String,
+    pub(crate) person: Option<String>,
     pub(crate) counts: JobCounts,
     first_task: String,
     tasks: u32,
@@ -93,6 +96,8 @@ impl Job {
             tenant: HIDDEN.to_owned(),
             labels,
             user: None,
+            submitter: String::new(),
+            person: None,
             counts: outline.counts,
             first_task: outline.first_task.clone(),
             tasks: (pending + assigned + running + completed + failed + cancelled).try_into().ok()?,

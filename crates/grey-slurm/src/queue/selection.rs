@@ -41,6 +41,8 @@ pub(crate) struct Selection {
     /// Texts such as `12`, `12_3` and `12_[3-5]`.
     pub(crate) ids: Vec<String>,
     pub(crate) users: Vec<String>,
+    /// The person whose jobs are meant. Without a Unix user, a job has only the name that its submitter has chosen.
+    pub(crate) owner: Option<grey_api::Identity>,
     pub(crate) names: Vec<String>,
     pub(crate) accounts: Vec<String>,
     pub(crate) partitions: Vec<String>,
@@ -108,6 +110,7 @@ impl Selection {
         let has = |list: &[String], value: &str| list.is_empty() || list.iter().any(|one| one == value);
         (has(&self.users, status.user())
             || status.uid().is_some_and(|uid| has(&self.users, &uid.to_string())))
+            && self.owner.as_ref().is_none_or(|owner| owner.owns(status.person.as_ref(), &status.submitter))
             && has(&self.names, name)
             && has(&self.accounts, tenant)
             && has(&self.partitions, labels.partition())

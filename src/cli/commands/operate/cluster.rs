@@ -238,9 +238,9 @@ pub enum ClusterCommand {
         /// The setting; `allow` leaves it to tenants and tasks, which is the default
         permission: Permission,
     },
-    /// Set whether only its owner and the administrators may cancel or change a job, in all tenants
+    /// Set whether only its owner and the administrators may change a job or a schedule, in tenants without a setting
     Ownership {
-        /// The setting; `off` leaves it to each tenant, which is the default
+        /// The setting; `on` is the default, and `off` lets colleagues cancel, change and enter each other's work
         #[arg(value_parser = ["on", "off"])]
         setting: String,
     },

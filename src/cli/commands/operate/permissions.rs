@@ -27,7 +27,7 @@ pub fn ownership_line(is_enforced: bool) -> &'static str {
     if is_enforced {
         "changes   only by the owner of a job, and by administrators\n"
     } else {
-        "changes   by every submitter of a job's tenant, unless the tenant has `ownership`\n"
+        "changes   by every submitter of a job's tenant: `ownership` is off\n"
     }
 }
 

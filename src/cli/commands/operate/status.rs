@@ -281,7 +281,7 @@ fn text(shown: &Shown) -> String {
         text.push_str(&format!("sandbox   {}\n", isolated(status.least_isolation.as_deref())));
     }
     text.extend(status.forbids_entering.then(|| super::permissions::entering_line(false)));
-    text.extend(status.enforces_ownership.then(|| super::permissions::ownership_line(true)));
+    text.extend((!status.enforces_ownership).then(|| super::permissions::ownership_line(false)));
     text.extend(status.public_queue.then(|| super::permissions::queue_line(true)));
     if status.widest_network.is_some() {
         text.push_str(&format!("network   {}\n", networked(status.widest_network.as_deref())));

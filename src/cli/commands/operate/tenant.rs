@@ -79,11 +79,11 @@ pub enum TenantCommand {
         /// The setting; `allow` leaves it to the cluster and to each task
         permission: Permission,
     },
-    /// Set whether only its owner and the administrators may cancel or change a job of a tenant
+    /// Set whether only its owner and the administrators may change a job or a schedule of a tenant
     Ownership {
         /// Name of the tenant
         name: String,
-        /// The setting; `off` leaves it to the cluster, which is the default
+        /// The setting, which overrides the cluster's; `off` lets colleagues cancel, change and enter each other's work
         #[arg(value_parser = ["on", "off"])]
         setting: String,
     },
@@ -185,7 +185,7 @@ fn described(tenant: &TenantStatus) -> String {
     let widest = widest
         + &tolerance.unwrap_or_default()
         + if tenant.forbids_entering { entering_line(false) } else { "" }
-        + if tenant.enforces_ownership { ownership_line(true) } else { "" };
+        + if tenant.enforces_ownership { "" } else { ownership_line(false) };
     let stored = tenant.stored.unwrap_or_default();
     let unused =
         stored.unused_uploads_bytes.map(|bytes| format!(" ({} in unused uploads)", units::shown_size(bytes)));
@@ -322,7 +322,8 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
             }
             TenantCommand::Ownership { name, setting } => {
                 let setting = grey_api::OwnershipSetting { enforced: setting == "on" };
-                client.call(calls::set_tenant_ownership(tenant_name(name)?, &setting)).await?
+                let now = client.call(calls::set_tenant_ownership(tenant_name(name)?, &setting)).await?;
+                return output.result(&now, || ownership_line(now.enforces_ownership).to_owned()).map(|()| 0);
             }
             TenantCommand::Aliases(arguments) => arguments.apply(&client).await?,
             TenantCommand::Members(arguments) => return arguments.apply(&client, output).await,

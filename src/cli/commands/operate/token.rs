@@ -25,6 +25,7 @@ const SHOWN_DIGITS: usize = 12;
 Examples:
   grey token create ci --role submitter --tenant acme --valid 90d > token
   grey context add production https://grey.example.com:7654 --ca ca.pem --token-file token
+  grey token create ci --role submitter --tenant acme --same-as ci > next-token
   grey token revoke 3f9a0c51d2e7
   grey token list --join
   grey token create ada --role operator --root-key root.key > token
@@ -57,8 +58,12 @@ pub enum TokenCommand {
 /// Arguments of `grey token create`.
 #[derive(clap::Args)]
 pub struct CreateArguments {
-    /// Name of the token's owner, recorded as submitter
+    /// Name that jobs show as their submitter
     name: String,
+    /// Give the token to an existing person, with their jobs, schedules and download cache. Name one of their tokens, or
+    /// one of their jobs [default: a new person]
+    #[arg(long, value_name = "TOKEN|JOB", conflicts_with = "root_key")]
+    same_as: Option<String>,
     /// Role: viewer, cache-reader, submitter, tenant-admin, operator, auditor or audit-reader
     #[arg(long, value_name = "ROLE")]
     role: Role,
@@ -127,10 +132,11 @@ fn listed(tokens: &[TokenStatus], wide: bool) -> String {
             token.tenant.as_deref().map(harmless).unwrap_or_default(),
             expiry(token.expired, token.expires_at_ms),
             harmless(&token.created_by),
+            token.person.as_deref().map(|person| shown_id(&harmless(person), wide)).unwrap_or_default(),
         ]
     };
     let rows: Vec<Vec<String>> = tokens.iter().map(row).collect();
-    table(&["TOKEN", "NAME", "ROLE", "TENANT", "EXPIRES", "MADE BY"], &rows)
+    table(&["TOKEN", "NAME", "ROLE", "TENANT", "EXPIRES", "MADE BY", "PERSON"], &rows)
 }
 
 /// Names the identities of the tokens with this name, if no token has it as its identity.
@@ -147,6 +153,22 @@ async fn with_identities(client: &Client, name: &str, mut error: Error) -> Error
     error.message =
         format!("`{}` is the name of a token, not its identity; nothing was revoked", harmless(name));
     error.hint(format!("`grey token revoke` takes the identity: {}", ids.join(", ")))
+}
+
+/// Tells the creator of a token that it is another person than an earlier token of its name.
+async fn note_namesake(client: &Client, new: &TokenStatus, output: &Output) {
+    // The token exists, so a failure here must not look like a refusal.
+    let Ok(list) = client.call(calls::list_tokens()).await else { return };
+    let is_namesake = |token: &&TokenStatus| {
+        token.name == new.name && token.tenant == new.tenant && token.person != new.person
+    };
+    if let Some(namesake) = list.tokens.iter().find(is_namesake) {
+        let id = shown_id(&harmless(&namesake.id), false);
+        output.note(&format!(
+            "token {id} has the same name, but is another person; a token that you create with `--same-as {id}` shares \
+             its jobs and its download cache"
+        ));
+    }
 }
 
 /// Runs a subcommand of `grey token`.
@@ -166,6 +188,7 @@ pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result
                 let usual = || target.tenant().filter(|_| arguments.role.is_of_a_tenant());
                 let request = TokenRequest {
                     name: arguments.name.clone(),
+                    same_as: arguments.same_as.clone(),
                     role: arguments.role,
                     tenant: arguments.tenant.clone().or_else(usual),
                     valid_ms: arguments.valid,
@@ -186,6 +209,9 @@ pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result
                     tenant.unwrap_or_default(),
                     units::shown_span(arguments.valid),
                 ));
+                if arguments.same_as.is_none() && arguments.root_key.is_none() {
+                    note_namesake(&client, status, output).await;
+                }
             }
             TokenCommand::List { join: true } => {
                 let list = client.call(calls::list_join_tokens()).await?;

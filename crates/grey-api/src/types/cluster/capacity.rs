@@ -25,7 +25,7 @@ pub struct Capacity {
     /// Whether its tasks may have `at_most_once`.
     #[serde(default)]
     pub at_most_once: bool,
-    /// Whether only its owner and the administrators may change a job.
+    /// Whether the caller may change only its own jobs in this tenant.
     #[serde(default)]
     pub enforces_ownership: bool,
     /// The lowest isolation level at which its tasks run. Grey 0.3.0 does not state it.

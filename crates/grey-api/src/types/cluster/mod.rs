@@ -166,7 +166,7 @@ pub struct ClusterStatus {
     /// Whether its own setting forbids entering running tasks.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub forbids_entering: bool,
-    /// Whether its own setting lets only the owner of a job and the administrators change it.
+    /// Whether only its owner and the administrators may change a job, in tenants without a setting of their own.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub enforces_ownership: bool,
     /// Whether every tenant sees the outlines of all unfinished jobs.

@@ -548,6 +548,9 @@ pub struct JobStatus {
     /// The submitter: the name of a token, or `owner` for jobs that came over the node's own socket.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub submitter: String,
+    /// The id of the person who owns it. `GET /v1/identity` lists the ids of the caller. Older servers do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub person: Option<String>,
     /// The Unix user of its tasks, if its submitter is mapped to one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<MappedUser>,

@@ -19,7 +19,7 @@ pub struct QueueSetting {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OwnershipSetting {
-    /// Whether only its submitter and the administrators may. It is enough that the tenant or the cluster says so.
+    /// Whether only its owner and the administrators may, which is the default. A tenant's setting overrides the cluster's.
     pub enforced: bool,
 }
 

@@ -42,6 +42,7 @@ pub fn log_of_tour() -> Vec<Vec<u8>> {
     tour.run_like_a_shell();
     tour.run_in_a_lab();
     tour.run_for_a_stranger();
+    tour.act_for_a_person();
     tour.plan_retention();
     tour.run_build_actions();
     tour.run_on_gpus();
@@ -326,6 +327,33 @@ impl Tour {
             let [attempt] = self.start()[..] else { panic!() };
             self.finish(attempt, Outcome::Exited(0));
         }
+    }
+
+    fn act_for_a_person(&mut self) {
+        use grey_core::{CreateToken, RunFields, SetSchedule, StartScheduledRun, TokenFields, TokenPerson};
+        let person = TokenPerson::new(&token(40, TokenRole::Submitter));
+        let added = RunFields { run_as: None, person: Some(person.id.into()) };
+        let fields = TokenFields { person: Some(person.into()) };
+        self.accept(Command::CreateToken(CreateToken {
+            token: token(41, TokenRole::Submitter),
+            added: fields,
+        }));
+        let definition =
+            crate::schedules::definition(submit(vec![(spec("tour"), 1)]), grey_core::Overlap::Allow);
+        let name = "demanded".to_owned();
+        let set = SetSchedule {
+            tenant: TENANT,
+            name: name.clone(),
+            definition,
+            next_due_ms: NOW + 1,
+            replaces: false,
+        };
+        self.accept(Command::SetSchedule(Box::new(set)));
+        let submitter = "ada".to_owned();
+        let run = StartScheduledRun { tenant: TENANT, name, due: None, submitter, wall_ms: NOW, added };
+        self.accept(Command::StartScheduledRun(run));
+        let [attempt] = self.start()[..] else { panic!() };
+        self.finish(attempt, Outcome::Exited(0));
     }
 
     fn plan_retention(&mut self) {

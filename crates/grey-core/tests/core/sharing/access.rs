@@ -21,7 +21,7 @@ fn create_token(cluster: &mut Cluster, number: u8, created_wall_ms: u64) -> Dige
         created_wall_ms,
         created_by: String::new(),
     };
-    cluster.apply(Command::CreateToken(CreateToken { token })).unwrap();
+    cluster.apply(Command::CreateToken(CreateToken::new(token))).unwrap();
     id
 }
 

@@ -79,7 +79,7 @@ fn mapping_follows_id_or_login_and_its_user_outlives_the_token() {
     let ids = [mapped.id, namesake.id, of_login.id];
     assert!(cluster.apply(map(ada(), Person::Token(mapped.id))).is_err());
     for token in [mapped, namesake] {
-        cluster.apply(Command::CreateToken(CreateToken { token })).unwrap();
+        cluster.apply(Command::CreateToken(CreateToken::new(token))).unwrap();
     }
     let added = LoginFields { login: Some("lab:ada".to_owned()) };
     let body = CreateLoginToken {
@@ -151,7 +151,8 @@ fn due_run_has_the_user_of_the_author_and_a_demanded_one_that_of_its_sender() {
     let run = |due_ms: Option<u64>, run_as| {
         let due =
             due_ms.map(|due_ms| DueRun { expected_ms: due_ms, due_ms, next_ms: due_ms + 1, waits: false });
-        let (name, submitter, added) = ("a".to_owned(), String::new(), RunFields { run_as });
+        let (name, submitter, added) =
+            ("a".to_owned(), String::new(), RunFields { run_as, ..RunFields::default() });
         Command::StartScheduledRun(StartScheduledRun {
             tenant: TENANT,
             name,

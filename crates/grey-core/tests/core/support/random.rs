@@ -610,7 +610,7 @@ fn random_identity(kind: u8, seed: u8, other: u8, late_ms: u64) -> Command {
             Command::CreateJoinToken(CreateJoinToken { token })
         }
         8 => Command::RevokeJoinToken(RevokeJoinToken { id: Digest::of(&[seed, 4]) }),
-        9 => Command::CreateToken(CreateToken { token }),
+        9 => Command::CreateToken(CreateToken::new(token)),
         10 => Command::RevokeToken(RevokeToken { id }),
         11 => announcement(seed),
         13 => Command::Recover(Recover { keeper: RecoverySource::Survivor(node), wall_ms }),

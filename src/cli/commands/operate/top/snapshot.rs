@@ -378,7 +378,7 @@ mod tests {
             least_isolation: None,
             widest_network: None,
             forbids_entering: false,
-            enforces_ownership: false,
+            enforces_ownership: true,
             owners: Vec::new(),
             user: None,
         }
