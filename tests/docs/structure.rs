@@ -12,10 +12,11 @@ const MAX_WORDS: usize = 2_000;
 const UPGRADE: &str = "docs/operate/upgrade.md";
 
 /// Pages that released binaries and packages name, and whose content has moved. Each leads to its successors.
-const SIGNPOSTS: [&str; 7] = [
+const SIGNPOSTS: [&str; 8] = [
     "docs/api.md",
     "docs/isolation.md",
     "docs/metrics.md",
+    "docs/operate/logins.md",
     "docs/operations.md",
     "docs/proofs.md",
     "docs/python.md",
