@@ -271,6 +271,12 @@ fn root_worker_runs_strangers_as_the_users_of_their_tenants() {
         host.text(&host.bob, &["run", "--json", "--", "sh", "-c", "test $(id -u) = 0 || exit 0; exit 1"]);
     let job: Value = serde_json::from_str(&job).unwrap();
     host.operate(&["job", "rerun", job["job"].as_str().unwrap(), "--all", "--wait"]);
+
+    // Nor do they go to somebody who starts the operator's schedule, and then owns its job.
+    let create = ["schedule", "create", "yearly", "--tenant", "bob", "--cron", "0 0 1 7 *", "--overlap", "allow"];
+    host.operate(&[&create[..], &["--", "sh", "-c", "test $(id -u) != 0"]].concat());
+    let job = host.text(&host.bob, &["schedule", "run", "yearly", "-o", "name"]);
+    host.text(&host.bob, &["job", "wait", job.trim()]);
 }
 
 #[test]

@@ -111,6 +111,8 @@ tagged_fields! {
         run_as: RunAs = 1, since SITE_LEVEL;
         /// The person who demands the run, and then owns its job.
         person: Box<Digest> = 2, since SAFETY_LEVEL;
+        /// That person is no operator, and must not own a job with the rights of its worker.
+        by_stranger: () = 3, since SAFETY_LEVEL;
     }
 }
 
@@ -269,7 +271,7 @@ impl Transaction<'_> {
         }
         progress.unfinished.retain(|job| self.rows.jobs.contains(job));
         let mut run = schedule.definition.run(&key.1, due_ms, wall_ms)?;
-        let is_trusted = self.rows.base.is_decided_or_of_operator(&run);
+        let is_trusted = added.by_stranger.is_none() && self.rows.base.is_decided_or_of_operator(&run);
         let author_user = run.run_as().cloned();
         if !submitter.is_empty() {
             run.submitter = submitter;

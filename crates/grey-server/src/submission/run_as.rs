@@ -35,10 +35,12 @@ pub(crate) fn stamp(submitter: &Submitter, submission: &mut Submit) {
 
 /// [`stamp`] for the run of a schedule that somebody demands. The state has the job.
 pub fn run_fields(submitter: &Submitter) -> RunFields {
-    RunFields {
-        run_as: submitter.run_as.clone(),
-        person: (submitter.feature_level >= SAFETY_LEVEL).then(|| Box::new(submitter.person)),
+    let mut fields = RunFields { run_as: submitter.run_as.clone(), ..RunFields::default() };
+    if submitter.feature_level >= SAFETY_LEVEL {
+        fields.person = Some(Box::new(submitter.person));
+        fields.by_stranger = (!submitter.is_operator).then_some(());
     }
+    fields
 }
 
 /// [`stamp`] for tasks that somebody has submitted before. `is_own` says whether that was the same person.

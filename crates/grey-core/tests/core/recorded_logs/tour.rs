@@ -332,7 +332,7 @@ impl Tour {
     fn act_for_a_person(&mut self) {
         use grey_core::{CreateToken, RunFields, SetSchedule, StartScheduledRun, TokenFields, TokenPerson};
         let person = TokenPerson::new(&token(40, TokenRole::Submitter));
-        let added = RunFields { run_as: None, person: Some(person.id.into()) };
+        let added = RunFields { run_as: None, person: Some(person.id.into()), by_stranger: Some(()) };
         let fields = TokenFields { person: Some(person.into()) };
         self.accept(Command::CreateToken(CreateToken {
             token: token(41, TokenRole::Submitter),
