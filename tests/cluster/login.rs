@@ -486,6 +486,11 @@ fn root_key_creates_an_operator_token_after_the_last_one_was_revoked() {
         assert!(log_in(now_ms).is_ok());
         assert!(log_in(now_ms).unwrap_err().to_string().contains("completed before"));
         assert!(log_in(now_ms - 301_000).unwrap_err().to_string().contains("the limit is 300 s"));
+
+        // A renewed token is the same person.
+        assert_eq!(create("s1/root.key").status, 0);
+        let [ada, eve, renewed] = &cluster.rows(&["token", "list"])[..] else { panic!() };
+        assert!(ada["person"] == renewed["person"] && ada["person"] != eve["person"]);
     }
 }
 

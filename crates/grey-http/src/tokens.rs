@@ -14,15 +14,13 @@ use grey_node::clock::wall_ms;
 use grey_node::membership::MembershipView;
 use grey_node::random::random;
 use grey_proof::Digest;
+use grey_server::auth::person::ROOT_KEY_ACTOR;
 use grey_server::auth::{Principal, Scope, not_there, person, role_of, unknown_tenant};
 use grey_server::node::Node;
 use grey_server::views;
 use grey_trust::ApiToken;
 
 use super::reply::{Refusal, json, parse, whole};
-
-/// The creator of a token that the root key has requested, in the token's row and in the audit log.
-pub(crate) const ROOT_KEY_ACTOR: &str = "root key";
 
 pub(crate) fn status(membership: &MembershipView, row: &TokenRow, wall_ms: u64) -> TokenStatus {
     // A client of an earlier version cannot read a list in which one token has a role that it does not know.

@@ -13,12 +13,12 @@ use grey_core::{
 };
 use grey_node::clock::wall_ms;
 use grey_server::audit::as_actor;
+use grey_server::auth::person::ROOT_KEY_ACTOR;
 use grey_server::node::Node;
 use grey_trust::ApiToken;
 
 use crate::reply::{Refusal, json, parse, whole};
 use crate::tokens;
-use crate::tokens::ROOT_KEY_ACTOR;
 
 /// The most by which the time of a request may differ from the leader's clock.
 const MAX_AGE_MS: u64 = 5 * 60_000;

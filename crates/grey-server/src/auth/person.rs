@@ -8,6 +8,9 @@ use grey_proof::{Digest, DigestBuilder};
 
 use super::{Principal, recorded};
 
+/// The creator of a token that the root key has requested, in the token's row and in the audit log.
+pub const ROOT_KEY_ACTOR: &str = "root key";
+
 fn digest(is_user: bool, text: &str) -> Digest {
     let mut person = DigestBuilder::domain("grey/person/v1");
     person.field(&[is_user.into()]);
@@ -60,6 +63,10 @@ pub fn of_token(membership: &MembershipView, token: &TokenRow) -> TokenPerson {
         // An identity provider may let people choose any name, and an operator's earlier work is not separated.
         person.earlier_name.take_if(|name| token.tenant.is_some() && is_name_of_operator(membership, name));
         return person;
+    }
+    // The root key vouches for a name as a provider does, and `grey cluster up` renews its token this way unasked.
+    if token.tenant.is_none() && token.created_by == ROOT_KEY_ACTOR {
+        return TokenPerson::of_login(&format!("{ROOT_KEY_ACTOR}:{}", token.name), token);
     }
     membership.token_persons.get(&token.id).cloned().unwrap_or_else(|| TokenPerson::new(token))
 }
