@@ -6,6 +6,7 @@
 mod attempts;
 mod choice;
 mod container;
+mod damage;
 mod devices;
 mod download_cache;
 mod files;

@@ -25,7 +25,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("agent", &["core", "health", "proof"]),
     ("replica", &["core", "health", "proof"]),
     ("store", &["core", "proof", "replica"]),
-    ("blob", &["proof"]),
+    ("blob", &["files", "proof"]),
     ("directory", &["proof"]),
     ("files", &["directory"]),
     ("image-manifest", &[]),

@@ -4,12 +4,13 @@ use core::fmt;
 use core::time::Duration;
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use grey_core::{
-    Abilities, AttemptId, AttemptResult, DirectoryReference, Note, NoteKind, Outcome, Resources,
-    ResultFields, Sample, SandboxLevel, TaskSpec, Tolerance, Usage, UsageSource,
+    Abilities, AttemptId, AttemptResult, BlobReference, DirectoryReference, Note, NoteKind, Outcome,
+    Resources, ResultFields, Sample, SandboxLevel, TaskSpec, Tolerance, Usage, UsageSource,
 };
 use grey_proof::Digest;
 
@@ -35,6 +36,27 @@ impl fmt::Debug for SecretValues {
     }
 }
 
+/// The store that has the blobs of an [`Execution`]. Its calls block the thread.
+pub trait InputStore: fmt::Debug + Send + Sync {
+    /// Puts an intact copy into the place of a damaged blob.
+    ///
+    /// # Errors
+    /// No intact copy is available, or `is_stopped` has become true.
+    fn repair(&self, blob: BlobReference, is_stopped: &dyn Fn() -> bool) -> io::Result<()>;
+
+    /// Gives a blob another name. The store would take any other new link for a change of the blob.
+    ///
+    /// # Errors
+    /// The errors of the system.
+    fn link(&self, digest: &Digest, name: &Path) -> io::Result<()>;
+
+    /// Removes such a name.
+    ///
+    /// # Errors
+    /// The errors of the system.
+    fn unlink(&self, digest: &Digest, name: &Path) -> io::Result<()>;
+}
+
 /// One attempt to be run.
 #[derive(Debug, Clone)]
 pub struct Execution {
@@ -48,10 +70,12 @@ pub struct Execution {
     pub spec: Arc<TaskSpec>,
     /// Standard input as a file that may be read, already checked against its digest.
     pub stdin: Option<PathBuf>,
-    /// The contents of the input files, already checked, in the order of `spec.inputs`.
+    /// The contents of the input files, in the order of `spec.inputs`. Only their stamps were checked.
     pub inputs: Vec<PathBuf>,
-    /// The checked blobs of its directories, with their indexes, and the times of its inputs.
+    /// The same for the blobs of its directories, with their indexes, and for the times of its inputs.
     pub blobs: BTreeMap<Digest, PathBuf>,
+    /// Without a store, no input is shared, and a damaged one fails the attempt.
+    pub store: Option<Arc<dyn InputStore>>,
     /// The secrets that `spec.options` names. An adopted attempt has received them already.
     pub secrets: SecretValues,
     pub surroundings: Surroundings,

@@ -17,7 +17,7 @@ pub use agent::{Agent, AgentOptions, Output, Start, stopped_before_start, unstar
 pub use error::AgentError;
 pub use executor::{
     Adoptable, CONTEXT_FILE, Capabilities, Captured, CapturedFile, CompleteState, EventSink, Executed,
-    Execution, Executor, ExecutorEvent, OutputStream, SecretValues, StateError, StopReason, Tail,
+    Execution, Executor, ExecutorEvent, InputStore, OutputStream, SecretValues, StateError, StopReason, Tail,
 };
 pub use lease::WorkerLeaseOptions;
 pub use surroundings::{SharedDirectory, ShownDevice, ShownFile, ShownLayer, ShownTree, Surroundings};

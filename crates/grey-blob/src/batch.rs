@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -66,7 +66,7 @@ impl BlobStore {
                     file.write_all(&bytes)?;
                     file
                 }
-                SmallBlob::File(..) if self.reuses(digest, until)? => {
+                SmallBlob::File(source, _) if self.reuses(digest, &source, until)? => {
                     stored.push(digest);
                     continue;
                 }
@@ -92,9 +92,9 @@ impl BlobStore {
         placed.map(|()| stored)
     }
 
-    fn reuses(&self, digest: Digest, until: SystemTime) -> io::Result<bool> {
+    fn reuses(&self, digest: Digest, source: &Path, until: SystemTime) -> io::Result<bool> {
         let path = self.path_of(&digest);
-        let is_kept = self.watch.look(&path, &digest).is_some_and(|(_, is_checked)| is_checked)
+        let is_kept = self.watch.has(&path, &digest, source)
             && self.watch.retain_until(&path, &digest, until)?.is_some();
         if is_kept {
             self.note_reuse(digest);

@@ -6,9 +6,9 @@
 //! A blob's modification time, if it lies in the future, is a promise to keep the blob until then. Clients that upload
 //! a blob, or ask for one that exists, get this promise. The time has no other meaning.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -64,14 +64,22 @@ fn relative(digest: &Digest) -> String {
     format!("{folder}/{name}")
 }
 
+/// Takes a file from the user of a task. Returns whether nobody has it open for writing: a task can pass an open file to
+/// another one, which outlives it.
+fn take_over(path: &Path, facts: &std::fs::Metadata) -> std::io::Result<bool> {
+    let user = rustix::process::geteuid().as_raw();
+    if facts.uid() != user {
+        std::os::unix::fs::lchown(path, Some(user), Some(rustix::process::getegid().as_raw()))?;
+        std::fs::set_permissions(path, Permissions::from_mode(facts.mode() & 0o755))?;
+    }
+    Ok(grey_files::has_writer(&File::open(path)?) != Some(true))
+}
+
 /// Gives a regular file of this size another name, and this process's user as its owner.
 pub(crate) fn link_as_own(source: &Path, place: PathBuf, size_bytes: u64) -> Option<PathBuf> {
     std::fs::hard_link(source, &place).ok()?;
-    let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let is_right = |facts: std::fs::Metadata| {
-        facts.is_file()
-            && facts.len() == size_bytes
-            && (facts.uid() == user || std::os::unix::fs::lchown(&place, Some(user), Some(group)).is_ok())
+        facts.is_file() && facts.len() == size_bytes && take_over(&place, &facts).unwrap_or(false)
     };
     if place.symlink_metadata().is_ok_and(is_right) {
         return Some(place);
@@ -341,7 +349,7 @@ impl BlobStore {
     /// Stores a file that the caller has hashed and that nobody writes any more; durable when this returns. The blob is
     /// another name of the file where the file system allows that, and a checked copy otherwise.
     pub async fn link_file(&self, path: &Path, digest: &Digest, size_bytes: u64) -> Result<(), BlobError> {
-        if self.is_checked(digest).await && self.retain_until(digest, SystemTime::now()).await?.is_some() {
+        if self.has(*digest, path).await && self.retain_until(digest, SystemTime::now()).await?.is_some() {
             self.note_reuse(*digest);
             return Ok(());
         }
@@ -359,12 +367,15 @@ impl BlobStore {
         tokio::task::spawn_blocking(move || watch.look(&path, &digest)).await.ok().flatten()
     }
 
-    async fn is_checked(&self, digest: &Digest) -> bool {
-        self.look(digest).await.is_some_and(|(_, is_checked)| is_checked)
+    async fn has(&self, digest: Digest, source: &Path) -> bool {
+        let path = self.path_of(&digest);
+        let watch = self.watch.clone();
+        let source = source.to_owned();
+        tokio::task::spawn_blocking(move || watch.has(&path, &digest, &source)).await.unwrap_or(false)
     }
 
-    /// Like [`BlobStore::verified_path`], but it reads a blob only if this process has not checked it since its last
-    /// change. So it does not notice a later fault of the disk.
+    /// Like [`BlobStore::verified_path`], but it reads a blob only if its stamp has changed since this process checked it.
+    /// So it does not notice a later fault of the disk, and a caller that copies the blob hashes it meanwhile.
     pub async fn checked_path(&self, digest: &Digest) -> Result<PathBuf, BlobError> {
         let before = self.look(digest).await;
         if let Some((_, true)) = before {
@@ -373,6 +384,17 @@ impl BlobStore {
         let path = self.verified_path(digest).await?;
         before.iter().for_each(|(facts, _)| self.watch.checked.note(*digest, facts));
         Ok(path)
+    }
+
+    /// Gives a blob another name. It blocks the thread.
+    pub fn link(&self, digest: &Digest, name: &Path) -> std::io::Result<()> {
+        let path = self.path_of(digest);
+        self.watch.restamp(&path, digest, || std::fs::hard_link(&path, name))
+    }
+
+    /// Removes a name that [`BlobStore::link`] has made. After any other removal, the next check reads the blob.
+    pub fn unlink(&self, digest: &Digest, name: &Path) -> std::io::Result<()> {
+        self.watch.restamp(&self.path_of(digest), digest, || std::fs::remove_file(name))
     }
 
     /// The blobs that reads have found damaged, and that were neither replaced nor removed since.

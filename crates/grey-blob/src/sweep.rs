@@ -85,8 +85,12 @@ impl Watch {
         if let Some(until) = before.filter(|until| Some(*until) > retained_until) {
             File::open(incoming)?.set_modified(until)?;
         }
-        self.checked.note(*digest, &std::fs::metadata(incoming)?);
         std::fs::rename(incoming, path)?;
+        let facts = std::fs::metadata(path)?;
+        // A file with another name is the output of a task, which may have changed since it was hashed.
+        if facts.nlink() == 1 {
+            self.checked.note(*digest, &facts);
+        }
         self.damage.note(*digest, *digest);
         Ok(())
     }
@@ -115,6 +119,25 @@ impl Watch {
             }
         }
         Ok(Some(facts.len()))
+    }
+
+    /// Runs a change of a blob's stamp that leaves its content as it is. A checked blob stays checked.
+    pub(crate) fn restamp<T>(&self, path: &Path, digest: &Digest, change: impl FnOnce() -> T) -> T {
+        let _place = self.place(digest);
+        let was_checked = std::fs::metadata(path).is_ok_and(|facts| self.checked.has(digest, &facts));
+        let outcome = change();
+        if was_checked && let Ok(facts) = std::fs::metadata(path) {
+            self.checked.note(*digest, &facts);
+        }
+        outcome
+    }
+
+    /// Whether it is needless to store the file `source` as a blob.
+    pub(crate) fn has(&self, path: &Path, digest: &Digest, source: &Path) -> bool {
+        let Some((facts, is_checked)) = self.look(path, digest) else { return false };
+        // Storing the blob's own file again would reset its promise.
+        let is_same = |other: Metadata| (other.dev(), other.ino()) == (facts.dev(), facts.ino());
+        is_checked || source.symlink_metadata().is_ok_and(is_same)
     }
 
     /// The facts about a blob's file, and whether its content is as this process has checked it.

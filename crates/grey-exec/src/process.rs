@@ -407,7 +407,7 @@ impl Executor for ProcessExecutor {
             );
             self.shared.work.wait_for_guard(attempt)
         });
-        self.shared.inputs.kept.keep(&self.shared.work, attempt);
+        self.shared.inputs.release(&self.shared.work, attempt);
         if let Err(error) = ended.and_then(|()| self.shared.work.remove(attempt)) {
             tracing::warn!(task = %attempt.task, epoch = %attempt.epoch, %error, "the work directory of an attempt was not removed");
         } else if is_entered {

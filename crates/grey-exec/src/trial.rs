@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use grey_core::{FullObstacle, LimitsObstacle, NetworkObstacle, UnixUser};
 use rustix::fs::AtFlags;
@@ -226,7 +226,7 @@ impl Trial<'_> {
         &self,
         attempt: impl FnOnce(&Path) -> Result<(), Unconfinable>,
     ) -> Result<(), Unconfinable> {
-        let directory = self.work.create(PROBE, &Arc::from(""));
+        let directory = self.work.create(PROBE, None);
         let directory = directory.map_err(failed(FullObstacle::NoPrivateRoot, "create its directory"))?;
         let ran = attempt(&directory.path);
         let work = directory.path.join(WORK);

@@ -26,6 +26,8 @@ pub use remark::Remark;
 pub use selection::{
     GIT_IGNORE, GREY_IGNORE, KEPT, REBUILDABLE_MARKS, is_ignored, is_of_tool, is_rebuildable,
 };
-pub use stamp::{FileSystem, Stamp, read_stamped};
+#[cfg(target_os = "linux")]
+pub use stamp::records_every_change;
+pub use stamp::{FileSystem, Stamp, has_writer, read_stamped};
 pub use unsent::{Unsent, unsent};
 pub use walk::{Entry, Found, LeftOut, Purpose, Report, Walk};

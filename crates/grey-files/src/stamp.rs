@@ -119,23 +119,43 @@ pub enum FileSystem {
     Local,
     /// Other machines may write to it, as with NFS. A stamp is up to date only after its file was opened.
     Other,
-    /// Some writes change no time: those through a memory map on tmpfs, and on FAT those whose writer restores the time.
+    /// Some writes change no time: those through a memory map on tmpfs, also below an overlay, and on FAT those whose writer
+    /// restores the time.
     Unstamped,
+}
+
+/// The numbers of `statfs(2)` for ext4, XFS and Btrfs.
+#[cfg(target_os = "linux")]
+const TESTED: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
+
+#[cfg(target_os = "linux")]
+fn type_of(file: impl std::os::fd::AsFd) -> Option<u32> {
+    rustix::fs::fstatfs(file).ok().map(|facts| facts.f_type as u32)
+}
+
+/// Whether a directory is on a file system that was tested to set the time of the last change at every kind of change, of
+/// directories and attributes too. Decision 93 has the test.
+#[cfg(target_os = "linux")]
+pub fn records_every_change(directory: impl std::os::fd::AsFd) -> bool {
+    type_of(directory).is_some_and(|number| TESTED.contains(&number))
 }
 
 impl FileSystem {
     #[cfg(target_os = "linux")]
     pub fn of(file: impl std::os::fd::AsFd) -> FileSystem {
-        // The numbers are those of `statfs(2)`.
-        match rustix::fs::fstatfs(file).map(|facts| facts.f_type as u32) {
-            // ext4, XFS, Btrfs, F2FS, ZFS, bcachefs, overlay
-            Ok(
-                0xef53 | 0x5846_5342 | 0x9123_683e | 0xf2f5_2010 | 0x2fc1_2fc1 | 0xca45_1a4e | 0x794c_7630,
-            ) => FileSystem::Local,
+        const OVERLAY: u32 = 0x794c_7630;
+        match type_of(&file) {
+            Some(number) if TESTED.contains(&number) => FileSystem::Local,
+            // F2FS, ZFS, bcachefs
+            Some(0xf2f5_2010 | 0x2fc1_2fc1 | 0xca45_1a4e) => FileSystem::Local,
+            // The layer that has the file sets its times, and may be a tmpfs.
+            Some(OVERLAY) if is_on_a_disk(&file) => FileSystem::Local,
+            Some(OVERLAY) | None => FileSystem::Unstamped,
             // tmpfs, ramfs, hugetlbfs, FAT, exFAT, proc, sysfs
-            Ok(0x0102_1994 | 0x8584_58f6 | 0x9584_58f6 | 0x4d44 | 0x2011_bab0 | 0x9fa0 | 0x6265_6572)
-            | Err(_) => FileSystem::Unstamped,
-            Ok(_) => FileSystem::Other,
+            Some(0x0102_1994 | 0x8584_58f6 | 0x9584_58f6 | 0x4d44 | 0x2011_bab0 | 0x9fa0 | 0x6265_6572) => {
+                FileSystem::Unstamped
+            }
+            Some(_) => FileSystem::Other,
         }
     }
 
@@ -145,11 +165,24 @@ impl FileSystem {
     }
 }
 
+/// Whether a regular file can name its blocks on a disk. An overlay does not tell the types of its layers, but passes this
+/// question on to them.
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "no library offers this request")]
+fn is_on_a_disk(file: impl std::os::fd::AsFd) -> bool {
+    use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
+    const FS_IOC_FIEMAP: Opcode = opcode::read_write::<[u64; 4]>(b'f', 11);
+    // A `struct fiemap` for the first byte, with room for no extent.
+    let mut request: [u64; 4] = [0, 1, 0, 0];
+    // SAFETY: the request has the size of that struct, and the kernel writes no extent behind it.
+    unsafe { ioctl(file, Updater::<FS_IOC_FIEMAP, _>::new(&mut request)) }.is_ok()
+}
+
 /// Whether any process has the file open for writing, also only through a memory map. Linux refuses a read lease then.
 /// `None` if it does not tell, as for another user's file.
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "no library offers leases")]
-fn has_writer(file: &File) -> Option<bool> {
+pub fn has_writer(file: &File) -> Option<bool> {
     const F_SETSIG: libc::c_int = 10;
     let control = |command: libc::c_int, argument: libc::c_int| {
         // SAFETY: the descriptor is open, and these commands take a number and touch no memory.
@@ -167,7 +200,7 @@ fn has_writer(file: &File) -> Option<bool> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn has_writer(_file: &File) -> Option<bool> {
+pub fn has_writer(_file: &File) -> Option<bool> {
     None
 }
 

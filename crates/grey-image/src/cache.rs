@@ -16,6 +16,7 @@ use crate::archive::{Layers, unpack_archive};
 use crate::environment::{LayerPlace, LayerSettings, change_modes, install};
 use crate::error::TreeError;
 use crate::image::ImageSettings;
+use crate::stamp::stamp_of_tree;
 
 /// The files of a tree, and the facts about it. A tree without its facts is incomplete.
 const ROOT: &str = "root";
@@ -31,13 +32,17 @@ struct Facts {
     size_bytes: u64,
     image: Option<ImageSettings>,
     layer: Option<Arc<LayerSettings>>,
+    /// The [`stamp_of_tree`] of its files. Unknown if an earlier release has unpacked it.
+    stamp: Option<[u8; 32]>,
 }
 
 /// A tree in use. It stays until this value is dropped.
 #[derive(Debug)]
 pub struct Tree {
-    digest: Digest,
+    /// Its name in the cache.
+    pub digest: Digest,
     size_bytes: u64,
+    stamp: Option<[u8; 32]>,
     /// The directory with its files.
     pub root: PathBuf,
     /// The settings of the image, if it is one.
@@ -93,10 +98,18 @@ fn remove(directory: &Path) -> io::Result<()> {
 }
 
 impl Tree {
-    /// Whether it still has the files that were unpacked. For an exposed layer, this looks at each file.
+    /// Whether tasks can write to it.
+    pub fn is_exposed(&self) -> bool {
+        self.layer.as_ref().is_some_and(|layer| layer.stamp.is_some())
+    }
+
+    /// Whether it still has the files that were unpacked. This looks at the stamp of each.
     pub fn is_intact(&self) -> bool {
-        let stamp = self.layer.as_ref().and_then(|layer| layer.stamp);
-        stamp.is_none_or(|stamp| stamp_of_layer(&self.root).is_ok_and(|now| now == stamp))
+        match self.layer.as_ref().and_then(|layer| layer.stamp) {
+            // The stamp of an exposed layer allows for the bytecode that Python writes.
+            Some(stamp) => stamp_of_layer(&self.root).is_ok_and(|now| now == stamp),
+            None => stamp_of_tree(&self.root).is_ok_and(|now| Some(now.0) == self.stamp),
+        }
     }
 }
 
@@ -194,10 +207,11 @@ impl TreeCache {
         // The next process evicts trees in the order of these times.
         let touched = File::options().append(true).open(directory.join(FACTS));
         drop(touched.and_then(|facts| facts.set_modified(SystemTime::now())));
-        let Facts { size_bytes, image, layer } = kept.facts.clone();
+        let Facts { size_bytes, image, layer, stamp } = kept.facts.clone();
         Some(Tree {
             digest: *digest,
             size_bytes,
+            stamp,
             root: directory.join(ROOT),
             image,
             layer,
@@ -294,7 +308,8 @@ impl TreeCache {
         let (mut size_bytes, image) = unpack_archive(archive, layers, directory, &root, reserve)?;
         let mut grow = |more_bytes| reserve(more_bytes).map(|()| size_bytes += more_bytes);
         let layer = place.map(|place| install(&root, place, &mut grow).map(Arc::new)).transpose()?;
-        let facts = Facts { size_bytes, image, layer };
+        let stamp = stamp_of_tree(&root).map_err(TreeError::io("read", root.display()))?;
+        let facts = Facts { size_bytes, image, layer, stamp: Some(stamp.0) };
         let written = || -> io::Result<()> {
             if facts.layer.is_some() {
                 // `find` removes it after a power cut.

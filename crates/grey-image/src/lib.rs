@@ -13,6 +13,7 @@ mod image;
 mod members;
 mod pax;
 mod prefix;
+mod stamp;
 mod unpack;
 mod written;
 

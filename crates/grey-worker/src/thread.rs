@@ -643,6 +643,7 @@ fn execution(start: Start, gpus: &Gpus) -> Execution {
         stdin: None,
         inputs: Vec::new(),
         blobs: BTreeMap::new(),
+        store: None,
         secrets,
         surroundings,
         held: Vec::new(),
@@ -717,6 +718,7 @@ async fn prepare(
         execution.blobs.insert(times.digest, inputs.path(times, &mut hold).await?);
     }
     execution.held.push(Arc::new(hold));
+    execution.store = Some(Arc::new(inputs.store()));
     let options = &execution.spec.options;
     execution.surroundings.directories =
         match (&options.mounts, options.full_isolation.and(options.workdir.as_ref())) {

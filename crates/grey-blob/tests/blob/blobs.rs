@@ -112,6 +112,32 @@ async fn read_only_file_of_several_write_back_steps_is_linked() {
 }
 
 #[tokio::test]
+async fn file_of_another_user_is_copied_while_somebody_can_write_to_it() {
+    use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+    if !grey_testkit::require("root") {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let store = BlobStore::open(&directory.path().join("blobs")).unwrap();
+    for (content, is_open) in [("closed", false), ("open", true)] {
+        let path = directory.path().join(content);
+        std::fs::write(&path, content).unwrap();
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666)).unwrap();
+        std::os::unix::fs::chown(&path, Some(70_000), None).unwrap();
+        let writer = is_open.then(|| std::fs::File::options().write(true).open(&path).unwrap());
+        let digest = Digest::of(content.as_bytes());
+        store.link_file(&path, &digest, content.len() as u64).await.unwrap();
+        if let Some(writer) = writer {
+            writer.write_all_at(b"!", 0).unwrap();
+        }
+        let stored = store.path_of(&digest).metadata().unwrap();
+        assert_eq!(stored.ino() == path.metadata().unwrap().ino(), !is_open);
+        assert_eq!((stored.uid(), stored.mode() & 0o002), (0, 0));
+        assert_eq!(std::fs::read(store.path_of(&digest)).unwrap(), content.as_bytes());
+    }
+}
+
+#[tokio::test]
 async fn streamed_blob_is_stored_whole_or_not_at_all() {
     let directory = tempfile::tempdir().unwrap();
     let store = BlobStore::open(directory.path()).unwrap();

@@ -31,6 +31,17 @@ struct Owner {
     stage: Option<Arc<Stage>>,
 }
 
+/// Whether a task must get no file that another attempt has had, not even one of its own submitter.
+fn needs_new_files(spec: &TaskSpec) -> bool {
+    let options = &spec.options;
+    // Other people take such a result from the cache, or judge a worker by it.
+    let is_relied_on = options.cache.is_some()
+        || options.reproducible.is_some()
+        || options.reexecutions.is_some()
+        || options.avoided_nodes.is_some();
+    is_relied_on || (options.separated.is_some() && options.full_isolation.is_some())
+}
+
 impl Transaction<'_> {
     pub(crate) fn plan(&mut self, plan: Plan) -> Result<Answer, Stop> {
         let (mut placed, mut stale) = (0u64, 0u64);
@@ -214,7 +225,12 @@ impl Transaction<'_> {
     ) -> Arc<TaskSpec> {
         let none = Abilities::default();
         let abilities = self.rows.workers.get(&worker).map_or(&none, |row| &row.abilities);
+        let withholds_person = spec.options.person.is_some() && needs_new_files(&spec);
         let mut spec = spec.for_worker(abilities);
+        // A worker passes files on only between attempts with the same person.
+        if withholds_person {
+            Arc::make_mut(&mut spec).options.person = None;
+        }
         if spec.executor == ExecutorKind::Process
             && self.rows.meta.feature_level >= ENTERING_LEVEL
             && abilities.has(Ability::TrackEntering)

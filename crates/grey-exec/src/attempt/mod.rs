@@ -33,6 +33,7 @@ use rustix::io::Errno;
 use rustix::pipe::PipeFlags;
 use shortage::{OUTPUT_FILLS_DISK, Shortages, is_shortage};
 
+use crate::directory::owner::directory_owner;
 use crate::directory::{AttemptDirectory, STDERR, STDOUT, WorkDirectory};
 use crate::download_cache::{CacheError, DownloadCaches, HeldCache};
 use crate::inputs::{Inputs, NotPlaced, Placement};
@@ -181,7 +182,7 @@ fn start_and_run(
     let account = user::account(ground, execution)?;
     let (started_at_ms, started_ns) = (wall_clock_ms(), monotonic_ns());
     let attempt = execution.attempt;
-    let directory = (ground.work.create(attempt, &user::directory_owner(execution)))
+    let directory = (ground.work.create(attempt, directory_owner(execution)))
         .map_err(|error| NotStarted::failed("the attempt's directory cannot be created", error))?;
     let mut plan = prepare::plan(ground.fence, execution, &directory)
         .map_err(|message| NotStarted::Ended(Outcome::Infrastructure, message))?;
@@ -224,7 +225,7 @@ fn start_and_run(
         user: plan.user(),
         may_mount: ground.fence == Fence::Namespaces && ground.shim_client.takes_layers(),
         work: ground.work,
-        owner: (ground.fence.level() >= SandboxLevel::PidNamespace).then(|| user::directory_owner(execution)),
+        owner: directory_owner(execution).filter(|_| ground.fence.level() >= SandboxLevel::PidNamespace),
         is_stopped: &|| pending_control.stop_reason().is_some(),
     };
     match ground.inputs.place(execution, &directory, &placement) {

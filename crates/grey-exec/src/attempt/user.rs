@@ -30,14 +30,6 @@ pub(super) fn account(
     })
 }
 
-/// The name of those whose attempts may reuse each other's directories. A person could keep one open, and list it later.
-pub(super) fn directory_owner(execution: &Execution) -> Arc<str> {
-    match &execution.spec.options.run_as {
-        Some(user) => format!("{}:{}", execution.tenant, user.uid).into(),
-        None => execution.tenant.clone(),
-    }
-}
-
 /// Lets the task of a plan run as this account.
 pub(super) fn log_in(
     account: &Account,

@@ -1,6 +1,7 @@
 //! The directories of attempts: made, swept and removed without following a link.
 
 pub(crate) mod disk_use;
+pub(crate) mod owner;
 mod spare;
 
 use std::collections::BTreeSet;
@@ -187,14 +188,16 @@ impl WorkDirectory {
         self.remove_all_but(&kept).map_err(unusable)
     }
 
-    /// Creates the directory of an attempt and its subdirectories, or reuses one that a task of the tenant left empty.
-    pub(crate) fn create(&self, attempt: AttemptId, tenant: &Arc<str>) -> io::Result<AttemptDirectory> {
+    /// Creates the directory of an attempt and its subdirectories, or reuses one that a task of the same owner left empty.
+    pub(crate) fn create(&self, attempt: AttemptId, owner: Option<Arc<str>>) -> io::Result<AttemptDirectory> {
         let name = name_of(attempt);
-        let descriptor = match self.use_again(&name, tenant)? {
-            Some(descriptor) => descriptor,
+        let descriptor = match owner.as_ref().and_then(|owner| self.spares.take(owner)) {
+            Some(number) => self.use_again(&name, number)?,
             None => self.make(&name)?,
         };
-        self.spares.given(attempt, tenant);
+        if let Some(owner) = owner {
+            self.spares.given(attempt, &owner);
+        }
         Ok(AttemptDirectory { path: self.path.join(name), descriptor })
     }
 
@@ -208,10 +211,9 @@ impl WorkDirectory {
         Ok(descriptor)
     }
 
-    fn use_again(&self, name: &str, tenant: &str) -> io::Result<Option<OwnedFd>> {
-        let Some(number) = self.spares.take(tenant) else { return Ok(None) };
+    fn use_again(&self, name: &str, number: u64) -> io::Result<OwnedFd> {
         self.rename(&self.descriptor, &CString::new(name_aside(number))?, name)?;
-        Ok(Some(rustix::fs::openat(&self.descriptor, name, OPEN_DIRECTORY, Mode::empty())?))
+        Ok(rustix::fs::openat(&self.descriptor, name, OPEN_DIRECTORY, Mode::empty())?)
     }
 
     /// Opens the directory of an attempt that goes on.
@@ -258,7 +260,7 @@ impl WorkDirectory {
             // Otherwise the next sweep removes it.
             drop(self.remove_entry(&name));
         }
-        let (name, tenant) = (CString::new(name_of(attempt))?, self.spares.ended(attempt));
+        let (name, owner) = (CString::new(name_of(attempt))?, self.spares.ended(attempt));
         match self.remove_entry(&CString::new(name_of(attempt) + LAYERS_SUFFIX)?) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -268,12 +270,12 @@ impl WorkDirectory {
                 let _ = rustix::fs::unlinkat(&directory, file, AtFlags::empty());
             }
             // If the check fails, the directory is removed.
-            if let Some(tenant) = tenant
+            if let Some(owner) = owner
                 && take_back(&directory)
                     .and_then(|()| is_as_made(&self.descriptor, &directory))
                     .unwrap_or(false)
             {
-                return self.keep(&name, tenant);
+                return self.keep(&name, owner);
             }
         }
         self.remove_whole(&name)
@@ -285,10 +287,10 @@ impl WorkDirectory {
         self.remove(attempt)
     }
 
-    /// Keeps a directory for another attempt of the same tenant.
-    fn keep(&self, name: &CStr, tenant: Arc<str>) -> io::Result<()> {
+    /// Keeps a directory for another attempt of the same owner.
+    fn keep(&self, name: &CStr, owner: Arc<str>) -> io::Result<()> {
         let number = self.move_up(&self.descriptor, name)?;
-        match self.spares.keep(tenant, number) {
+        match self.spares.keep(owner, number) {
             Some(oldest) => self.remove_whole(&CString::new(name_aside(oldest))?),
             None => Ok(()),
         }
@@ -517,13 +519,13 @@ mod tests {
     fn an_attempt_directory_is_private_and_whole() {
         let root = tempfile::tempdir().unwrap();
         let work = WorkDirectory::open(root.path()).unwrap();
-        let attempt = work.create(ATTEMPT, &"t".into()).unwrap();
+        let attempt = work.create(ATTEMPT, Some("t".into())).unwrap();
         assert!(attempt.path.ends_with("t7-e2"));
         for below in ["", WORK, OUT, TEMPORARY] {
             let mode = attempt.path.join(below).metadata().unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o700, "{below}");
         }
-        assert!(work.create(ATTEMPT, &"t".into()).is_err(), "a directory in use was given out again");
+        assert!(work.create(ATTEMPT, Some("t".into())).is_err(), "a directory in use was given out again");
     }
 
     #[test]
@@ -532,7 +534,7 @@ mod tests {
         let outside = tempfile::tempdir().unwrap();
         std::fs::write(outside.path().join("kept"), "x").unwrap();
         let work = WorkDirectory::open(root.path()).unwrap();
-        let attempt = work.create(ATTEMPT, &"t".into()).unwrap();
+        let attempt = work.create(ATTEMPT, Some("t".into())).unwrap();
         let inside = attempt.path.join(WORK);
         std::os::unix::fs::symlink(outside.path(), inside.join("link")).unwrap();
         let mut deep = rustix::fs::open(&inside, OPEN_DIRECTORY, Mode::empty()).unwrap();
@@ -554,26 +556,29 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_directory_serves_the_next_attempt_of_its_tenant_only() {
+    fn an_empty_directory_serves_the_next_attempt_of_its_owner_only() {
         let root = tempfile::tempdir().unwrap();
         let work = WorkDirectory::open(root.path()).unwrap();
         let (one, other): (Arc<str>, Arc<str>) = ("one".into(), "other".into());
         let inode = |attempt: &AttemptDirectory| rustix::fs::fstat(attempt.descriptor()).unwrap().st_ino;
-        let first = work.create(attempt(1), &one).unwrap();
+        let first = work.create(attempt(1), Some(one.clone())).unwrap();
         std::fs::write(first.path.join(STDOUT), "captured").unwrap();
         std::fs::write(first.path.join(READS), "noted").unwrap();
         work.remove(attempt(1)).unwrap();
         assert!(!first.path.exists());
-        let of_another = work.create(attempt(2), &other).unwrap();
+        let of_another = work.create(attempt(2), Some(other)).unwrap();
         assert_ne!(inode(&of_another), inode(&first));
-        let second = work.create(attempt(3), &one).unwrap();
+        let second = work.create(attempt(3), Some(one.clone())).unwrap();
         assert_eq!(inode(&second), inode(&first));
         assert!(second.path.ends_with("t3-e1"));
         let mut names: Vec<_> =
             std::fs::read_dir(&second.path).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         names.sort();
         assert_eq!(names, [OUT, TEMPORARY, WORK]);
-        assert!(work.create(attempt(3), &one).is_err(), "a directory in use was given out again");
+        assert!(
+            work.create(attempt(3), Some(one.clone())).is_err(),
+            "a directory in use was given out again"
+        );
     }
 
     #[test]
@@ -602,7 +607,7 @@ mod tests {
         ];
         for (number, change) in changes.iter().enumerate() {
             let attempt = attempt(number as u64);
-            let made = work.create(attempt, &"t".into()).unwrap();
+            let made = work.create(attempt, Some("t".into())).unwrap();
             change(&made.path);
             work.remove(attempt).unwrap();
             assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 0, "change {number}");
@@ -615,7 +620,7 @@ mod tests {
         let work = WorkDirectory::open(root.path()).unwrap();
         let count = || std::fs::read_dir(root.path()).unwrap().count();
         for number in 0..300 {
-            work.create(attempt(number), &"t".into()).unwrap();
+            work.create(attempt(number), Some("t".into())).unwrap();
         }
         for number in 0..300 {
             work.remove(attempt(number)).unwrap();

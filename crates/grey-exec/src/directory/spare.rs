@@ -1,7 +1,7 @@
 //! Reuse of attempts' directories.
 //!
 //! Most tasks leave their directories empty, and a file system makes and removes directories far more slowly than it
-//! renames them: ext4 searches past every inode that was freed in the last minutes. Only tasks of the same tenant share
+//! renames them: ext4 searches past every inode that was freed in the last minutes. Only tasks of the same owner share
 //! a directory, one after another.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -19,8 +19,8 @@ use super::{HANDED_OVER, OPEN_DIRECTORY, OUT, TEMPORARY, WORK};
 
 /// The maximum of spare directories: as many attempts end between 2 syncs of the outbox under load.
 pub(crate) const SPARES: usize = 256;
-/// The maximum of attempts whose tenant is stored: as many as a worker may hold.
-const TENANTS: usize = WORKER_SLOTS as usize;
+/// The maximum of attempts whose owner is stored: as many as a worker may hold.
+const MAX_OWNERS: usize = WORKER_SLOTS as usize;
 /// Attributes that the owner of a directory may change.
 const CHANGEABLE: IFlags = IFlags::APPEND
     .union(IFlags::COMPRESSED)
@@ -35,9 +35,9 @@ const CHANGEABLE: IFlags = IFlags::APPEND
 
 #[derive(Default)]
 struct Pool {
-    /// Tenants of the attempts that have a directory.
-    tenants: BTreeMap<AttemptId, Arc<str>>,
-    /// Tenant and number of each spare directory, the oldest first.
+    /// Owners of the attempts that have a directory.
+    owners: BTreeMap<AttemptId, Arc<str>>,
+    /// Owner and number of each spare directory, the oldest first.
     spares: VecDeque<(Arc<str>, u64)>,
 }
 
@@ -51,30 +51,30 @@ impl Spares {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the latest spare directory of the tenant.
-    pub(crate) fn take(&self, tenant: &str) -> Option<u64> {
+    /// Takes the latest spare directory of the owner.
+    pub(crate) fn take(&self, owner: &str) -> Option<u64> {
         let mut pool = self.pool();
-        let position = pool.spares.iter().rposition(|(owner, _)| **owner == *tenant)?;
+        let position = pool.spares.iter().rposition(|(own, _)| **own == *owner)?;
         pool.spares.remove(position).map(|(_, number)| number)
     }
 
-    /// Stores the tenant of an attempt that has a directory.
-    pub(crate) fn given(&self, attempt: AttemptId, tenant: &Arc<str>) {
+    /// Stores the owner of an attempt that has a directory.
+    pub(crate) fn given(&self, attempt: AttemptId, owner: &Arc<str>) {
         let mut pool = self.pool();
-        if pool.tenants.len() < TENANTS {
-            pool.tenants.insert(attempt, tenant.clone());
+        if pool.owners.len() < MAX_OWNERS {
+            pool.owners.insert(attempt, owner.clone());
         }
     }
 
-    /// Forgets an attempt. Returns its tenant, if the directory may be reused for it.
+    /// Forgets an attempt. Returns its owner, if the directory may be reused for it.
     pub(crate) fn ended(&self, attempt: AttemptId) -> Option<Arc<str>> {
-        self.pool().tenants.remove(&attempt)
+        self.pool().owners.remove(&attempt)
     }
 
     /// Adds a spare directory. If there are too many, returns the number of the oldest one, which the caller removes.
-    pub(crate) fn keep(&self, tenant: Arc<str>, number: u64) -> Option<u64> {
+    pub(crate) fn keep(&self, owner: Arc<str>, number: u64) -> Option<u64> {
         let mut pool = self.pool();
-        pool.spares.push_back((tenant, number));
+        pool.spares.push_back((owner, number));
         let is_full = pool.spares.len() > SPARES;
         is_full.then(|| pool.spares.pop_front().map(|(_, oldest)| oldest)).flatten()
     }

@@ -29,7 +29,7 @@ const SKETCH_DIGESTS: usize = 64;
 /// The only attempts that may use a tree again.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Owner {
-    /// The tenant, with the mapped user.
+    /// The tenant and the person, with the mapped user.
     pub(crate) name: Arc<str>,
     /// The owner of the files, unless it is Grey's user.
     pub(crate) user: Option<UnixUser>,

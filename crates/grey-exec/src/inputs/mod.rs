@@ -7,24 +7,25 @@ mod listing;
 mod modes;
 pub(crate) mod overlay;
 mod placer;
+mod stored;
 mod times;
 
 use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::io;
-use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use grey_agent::Execution;
-use grey_core::{DirectoryReference, InputDirectory, TaskSpec, UnixUser};
+use grey_core::{AttemptId, DirectoryReference, InputDirectory, TaskSpec, UnixUser};
 use grey_directory::{Blob, DirectoryError, Entry, Index, Kind, LARGE_FILE_BYTES, Merkle, Order, Summary};
-use grey_files::FileSystem;
+use grey_files::records_every_change;
 use grey_image_manifest::layer::PROJECT_DIRECTORY;
 use kept::{KeptTrees, Owner, Sketch, Tree};
 use listing::{Listing, Listings};
-use overlay::Layers;
+use overlay::{Layers, Links};
 use placer::{Content, Placer, Source};
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
+use stored::StoredBlobs;
 use times::InputTimes;
 
 use crate::directory::{AttemptDirectory, LACKS_OUTPUTS, OUT, STATE, WORK, WorkDirectory};
@@ -67,7 +68,7 @@ pub(crate) struct Placement<'a> {
     /// Whether its guard can mount an overlay, if the file system supports one.
     pub(crate) may_mount: bool,
     pub(crate) work: &'a WorkDirectory,
-    /// The name of those whose inputs it may use again; `None` if a process of a task could outlive it.
+    /// The name of those whose inputs it may use again; `None` if it gets new ones and leaves none.
     pub(crate) owner: Option<Arc<str>>,
     pub(crate) is_stopped: &'a dyn Fn() -> bool,
 }
@@ -78,25 +79,28 @@ pub(crate) struct Inputs {
     has_overlays: OnceLock<bool>,
     checked: Mutex<VecDeque<DirectoryReference>>,
     listings: Listings,
+    links: Links,
     pub(crate) kept: KeptTrees,
 }
 
 /// A pack that is read at its first use.
 struct LazyPack<'a> {
     blob: Blob,
-    path: &'a Path,
+    blobs: StoredBlobs<'a>,
     bytes: OnceCell<Vec<u8>>,
 }
 
 impl<'a> LazyPack<'a> {
-    fn of(execution: &'a Execution, blob: Blob) -> Result<LazyPack<'a>, NotPlaced> {
-        Ok(LazyPack { blob, path: source(execution, blob)?, bytes: OnceCell::new() })
+    fn of(blobs: StoredBlobs<'a>, blob: Blob) -> Result<LazyPack<'a>, NotPlaced> {
+        // The listing of a pack is shared with other tenants, so the attempt must have the pack itself.
+        blobs.path(blob)?;
+        Ok(LazyPack { blob, blobs, bytes: OnceCell::new() })
     }
 
-    fn bytes(&self) -> io::Result<&[u8]> {
+    fn bytes(&self) -> Result<&[u8], NotPlaced> {
         match self.bytes.get() {
             Some(bytes) => Ok(bytes),
-            None => std::fs::read(self.path).map(|bytes| self.bytes.get_or_init(|| bytes).as_slice()),
+            None => self.blobs.read(self.blob).map(|bytes| self.bytes.get_or_init(|| bytes).as_slice()),
         }
     }
 
@@ -112,16 +116,9 @@ pub(crate) fn wants_outputs(spec: &TaskSpec) -> bool {
     !spec.outputs.is_empty() || spec.options.optional_outputs.is_some() || spec.options.output_paths.is_some()
 }
 
-fn source(execution: &Execution, blob: Blob) -> Result<&Path, NotPlaced> {
-    let refusal = || NotPlaced::Refused(format!("the index of a directory lacks its blob {}", blob.digest));
-    let path = execution.blobs.get(&blob.digest).ok_or_else(refusal)?;
-    if path.metadata()?.len() == blob.size_bytes { Ok(path) } else { Err(refusal()) }
-}
-
-fn index_of(execution: &Execution, directory: &InputDirectory) -> Result<Index, NotPlaced> {
-    let index = directory.content.index;
-    let file = std::fs::File::open(source(execution, index)?)?;
-    Index::read(io::BufReader::new(file))?.map_err(refused(directory))
+fn index_of(blobs: StoredBlobs<'_>, directory: &InputDirectory) -> Result<Index, NotPlaced> {
+    let bytes = blobs.read(directory.content.index)?;
+    Index::read(bytes.as_slice())?.map_err(refused(directory))
 }
 
 fn refused(directory: &InputDirectory) -> impl Fn(DirectoryError) -> NotPlaced {
@@ -141,21 +138,29 @@ impl Inputs {
         attempt: &AttemptDirectory,
         placement: &Placement<'_>,
     ) -> Result<(), NotPlaced> {
-        self.kept.placed(execution.attempt, self.place_inputs(execution, attempt, placement)?);
+        let blobs = StoredBlobs { execution, is_stopped: placement.is_stopped };
+        self.kept.placed(execution.attempt, self.place_inputs(blobs, attempt, placement)?);
         match execution.spec.options.resume {
-            Some(()) => self.place_state(execution, attempt, placement),
+            Some(()) => self.place_state(blobs, attempt, placement),
             None => Ok(()),
         }
     }
 
+    /// Takes the inputs from an attempt whose directory is about to be removed.
+    pub(crate) fn release(&self, work: &WorkDirectory, attempt: AttemptId) {
+        self.kept.keep(work, attempt);
+        self.links.remove(attempt);
+    }
+
     fn place_inputs(
         &self,
-        execution: &Execution,
+        blobs: StoredBlobs<'_>,
         attempt: &AttemptDirectory,
         placement: &Placement<'_>,
     ) -> Result<Option<Tree>, NotPlaced> {
+        let execution = blobs.execution;
         let files = &execution.spec.inputs;
-        let mut times = InputTimes::of(execution)?;
+        let mut times = InputTimes::of(blobs)?;
         let file_times = times.next_list();
         let directories = execution.spec.options.directories.iter().flatten();
         let mut directories: Vec<_> = directories.map(|directory| (directory, times.next_list())).collect();
@@ -178,16 +183,17 @@ impl Inputs {
         let mut sketch = Sketch::default();
         files.iter().for_each(|file| sketch.add(file.blob.digest));
         for (directory, _) in directories.iter().rev() {
-            let index = first.insert(index_of(execution, directory)?);
+            let index = first.insert(index_of(blobs, directory)?);
             large_bytes = index.files.iter().fold(large_bytes, add_large);
-            self.add_to_sketch(execution, directory, index, &mut sketch)?;
+            self.add_to_sketch(blobs, directory, index, &mut sketch)?;
         }
         let shares = large_bytes >= SHARED_FROM_BYTES && placement.may_mount && self.has_overlays(attempt);
-        let (layers, has_outputs) =
-            (shares.then(|| Layers::of(&attempt.path)), wants_outputs(&execution.spec));
-        let mut placer = Placer::new((attempt, WORK), placement, layers, files, has_outputs)?;
-        // On other file systems, a change may not show in the times of a file.
-        let name = placement.owner.clone().filter(|_| FileSystem::of(&placer.root) == FileSystem::Local);
+        let mut placer =
+            Placer::new((attempt, WORK), placement, blobs, files, wants_outputs(&execution.spec))?;
+        if shares {
+            placer.share(Layers::of(&attempt.path), &self.links);
+        }
+        let name = placement.owner.clone().filter(|_| records_every_change(&placer.root));
         let owner = name.map(|name| Owner { name, user: placement.user });
         if let Some(owner) = &owner {
             placer.reuse(self.kept.take(placement.work, owner, &sketch, &placer.root)?);
@@ -202,9 +208,9 @@ impl Inputs {
             if directory.is_project() {
                 generated.try_for_each(|source| placer.generated(&source, first_layer))?;
             }
-            let index = &first.take().map_or_else(|| index_of(execution, directory), Ok)?;
+            let index = &first.take().map_or_else(|| index_of(blobs, directory), Ok)?;
             placer.begin(directory)?;
-            self.each_entry(execution, directory, index, &mut |entry, source| {
+            self.each_entry(blobs, directory, index, &mut |entry, source| {
                 placer.entry(directory, entry, times.next().flatten(), source)
             })?;
         }
@@ -226,14 +232,14 @@ impl Inputs {
     /// An edit may change the only pack of a small project, so the files of the first pack count too.
     fn add_to_sketch(
         &self,
-        execution: &Execution,
+        blobs: StoredBlobs<'_>,
         directory: &InputDirectory,
         index: &Index,
         sketch: &mut Sketch,
     ) -> Result<(), NotPlaced> {
         index.blobs().for_each(|blob| sketch.add(blob.digest));
         let Some(first) = index.packs.first() else { return Ok(()) };
-        for (entry, _) in self.listing(directory, &LazyPack::of(execution, *first)?)?.entries() {
+        for (entry, _) in self.listing(directory, &LazyPack::of(blobs, *first)?)?.entries() {
             if let Kind::Named { blob, .. } = entry.kind {
                 sketch.add(blob.digest);
             }
@@ -245,10 +251,11 @@ impl Inputs {
     /// places, where they replace inputs and count as new.
     fn place_state(
         &self,
-        execution: &Execution,
+        blobs: StoredBlobs<'_>,
         attempt: &AttemptDirectory,
         placement: &Placement<'_>,
     ) -> Result<(), NotPlaced> {
+        let execution = blobs.execution;
         let (user, group) =
             placement.user.map(|user| (Uid::from_raw(user.uid), Gid::from_raw(user.gid))).unzip();
         rustix::fs::mkdirat(attempt.descriptor(), STATE, Mode::RWXU)
@@ -258,10 +265,10 @@ impl Inputs {
             .map_err(io::Error::from)?;
         let Some(&content) = execution.spec.attempt_facts().saved_state else { return Ok(()) };
         let directory = InputDirectory { path: String::new(), content };
-        let placer = |below| Placer::new((attempt, below), placement, None, &[], false);
+        let placer = |below| Placer::new((attempt, below), placement, blobs, &[], false);
         let mut places = [(OUT, placer(OUT)?.after_inputs()), (WORK, placer(WORK)?.after_inputs())];
         let (mut own, mut has_outputs) = (placer(STATE)?, false);
-        self.each_entry(execution, &directory, &index_of(execution, &directory)?, &mut |entry, source| {
+        self.each_entry(blobs, &directory, &index_of(blobs, &directory)?, &mut |entry, source| {
             let mut names = entry.path.splitn(2, |byte| *byte == b'/');
             let (first, path) = (names.next(), names.next());
             let Some((below, placer)) = places.iter_mut().find(|(below, _)| first == Some(below.as_bytes()))
@@ -301,7 +308,7 @@ impl Inputs {
     /// Passes the checked entries of a directory to `place`.
     fn each_entry(
         &self,
-        execution: &Execution,
+        blobs: StoredBlobs<'_>,
         directory: &InputDirectory,
         index: &Index,
         place: &mut dyn FnMut(&Entry<'_>, Source<'_, '_>) -> Result<(), NotPlaced>,
@@ -313,7 +320,7 @@ impl Inputs {
         let mut order = Order::default();
         let wrong = || refused(DirectoryError::Malformed("digest or size"));
         for pack in &index.packs {
-            let pack = LazyPack::of(execution, *pack)?;
+            let pack = LazyPack::of(blobs, *pack)?;
             for (entry, start) in self.listing(directory, &pack)?.entries() {
                 order.add(&entry).map_err(&refused)?;
                 merkle.iter_mut().try_for_each(|merkle| merkle.add(&entry)).map_err(&refused)?;
@@ -323,7 +330,7 @@ impl Inputs {
                 match (entry.kind, start) {
                     (Kind::Named { blob, .. }, Some(start)) => place(&entry, &|| pack.content(start, blob))?,
                     (Kind::Named { blob, .. }, None) if index.files.contains(&blob) => {
-                        let path = source(execution, blob)?;
+                        let path = blobs.path(blob)?;
                         place(&entry, &|| Ok(Content::Stored(path)))?;
                     }
                     (Kind::Named { .. }, None) => return Err(refused(DirectoryError::Malformed("index"))),

@@ -5,12 +5,16 @@
 //! kernel copies the data at the first write. The overlay covers the whole directory, so that a task can still rename
 //! files between its working directory, `$GREY_OUT` and `$TMPDIR`.
 
+use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use grey_agent::{Execution, InputStore};
+use grey_core::AttemptId;
 use grey_directory::Blob;
 use grey_proof::Digest;
 use rustix::fs::{CWD, Mode, OFlags, XattrFlags};
@@ -37,6 +41,38 @@ pub(crate) struct Layers {
     path: PathBuf,
 }
 
+struct Link {
+    store: Arc<dyn InputStore>,
+    digest: Digest,
+    name: PathBuf,
+}
+
+/// The links in the lower layers of attempts. Each changes the stamp of its blob, so the store makes and removes them.
+#[derive(Default)]
+pub(super) struct Links(Mutex<BTreeMap<AttemptId, Vec<Link>>>);
+
+impl Links {
+    fn by_attempt(&self) -> MutexGuard<'_, BTreeMap<AttemptId, Vec<Link>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn add(&self, execution: &Execution, digest: Digest, name: &Path) -> io::Result<()> {
+        let store = execution.store.clone().ok_or(io::ErrorKind::Unsupported)?;
+        store.link(&digest, name)?;
+        let link = Link { store, digest, name: name.to_owned() };
+        self.by_attempt().entry(execution.attempt).or_default().push(link);
+        Ok(())
+    }
+
+    pub(super) fn remove(&self, attempt: AttemptId) {
+        let links = self.by_attempt().remove(&attempt);
+        for Link { store, digest, name } in links.unwrap_or_default() {
+            // Otherwise it goes with the layers.
+            drop(store.unlink(&digest, &name));
+        }
+    }
+}
+
 fn create(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
@@ -52,11 +88,16 @@ impl Layers {
         self.path.join(LOWER).join(SHARED).join(digest.to_string())
     }
 
-    /// Makes an empty file of the upper layer show a blob. Returns false if the blob cannot be linked.
-    pub(super) fn share(&self, blob: Blob, source: &Path, file: &File) -> io::Result<bool> {
+    /// Makes an empty file of the upper layer show a blob. Returns false if `link` cannot give the blob another name.
+    pub(super) fn share(
+        &self,
+        blob: Blob,
+        file: &File,
+        link: impl FnOnce(&Path) -> io::Result<()>,
+    ) -> io::Result<bool> {
         create(&self.path.join(LOWER).join(SHARED))?;
         create(&self.path.join(SCRATCH))?;
-        match std::fs::hard_link(source, self.link_of(&blob.digest)) {
+        match link(&self.link_of(&blob.digest)) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Ok(false),
             _ => {}
         }
@@ -129,7 +170,9 @@ pub(super) fn probe(attempt: &Path) -> io::Result<()> {
         let (layers, source) = (Layers::of(&folder.join("upper")), folder.join("source"));
         create(&layers.upper)?;
         std::fs::write(&source, CONTENT)?;
-        layers.share(Blob::of(CONTENT), &source, &File::create(layers.upper.join("file"))?)?;
+        let file = File::create(layers.upper.join("file"))?;
+        layers.share(Blob::of(CONTENT), &file, |name| std::fs::hard_link(&source, name))?;
+        drop(file);
         let (flags, mut found) = (OFlags::RDONLY | OFlags::CLOEXEC, Vec::new());
         File::from(rustix::fs::openat(layers.overlay()?, "file", flags, Mode::empty())?)
             .read_to_end(&mut found)?;

@@ -20,14 +20,13 @@ use super::baseline::NewBaseline;
 use super::inventory::{Inventory, Placed};
 use super::kept::{MAX_MEMORY_BYTES, is_worth_keeping};
 use super::modes::{HEAD_BYTES, create_directory, file_mode, hand_over};
-use super::overlay::Layers;
+use super::overlay::{Layers, Links};
+use super::stored::StoredBlobs;
 use super::times::{TOUCHED, in_ns, modified_at};
 use super::{NotPlaced, Placement};
 use crate::directory::{AttemptDirectory, OPEN_DIRECTORY};
 use crate::reading::digest_of;
 
-/// Bytes that are copied between 2 checks for a stop.
-const COPY_BYTES: u64 = 16 << 20;
 /// The most bytes that a layer adds to the inputs. With hard links, they can be far more than the layer has.
 const MAX_GENERATED_BYTES: u64 = 4 << 30;
 
@@ -59,8 +58,9 @@ pub(super) struct Placer<'a> {
     attempt: &'a AttemptDirectory,
     pub(super) root: OwnedFd,
     placement: &'a Placement<'a>,
+    blobs: StoredBlobs<'a>,
     /// The place of shared files; `None` if all are copied.
-    layers: Option<Layers>,
+    layers: Option<(Layers, &'a Links)>,
     listed: BTreeMap<&'a [u8], Digest>,
     baseline: NewBaseline,
     /// A directory of the project that another input has replaced, with its final `/`.
@@ -88,7 +88,7 @@ impl<'a> Placer<'a> {
     pub(super) fn new(
         (attempt, below): (&'a AttemptDirectory, &str),
         placement: &'a Placement<'a>,
-        layers: Option<Layers>,
+        blobs: StoredBlobs<'a>,
         listed: &'a [InputFile],
         has_outputs: bool,
     ) -> io::Result<Placer<'a>> {
@@ -96,7 +96,8 @@ impl<'a> Placer<'a> {
             attempt,
             root: rustix::fs::openat(attempt.descriptor(), below, OPEN_DIRECTORY, Mode::empty())?,
             placement,
-            layers,
+            blobs,
+            layers: None,
             listed: listed.iter().map(|file| (file.path.as_bytes(), file.blob.digest)).collect(),
             baseline: NewBaseline::new(has_outputs),
             replaced: None,
@@ -104,6 +105,11 @@ impl<'a> Placer<'a> {
             unclaimed: Inventory::default(),
             inventory: None,
         })
+    }
+
+    /// Lets an overlay show large files.
+    pub(super) fn share(&mut self, layers: Layers, links: &'a Links) {
+        self.layers = Some((layers, links));
     }
 
     /// Uses the entries that the directory has from an earlier attempt, and notes all for a later one.
@@ -312,16 +318,21 @@ impl<'a> Placer<'a> {
             self.set_time(path, time_ns).and_then(|()| self.stat(path))
         } else {
             let content = source()?;
-            let mode = content.mode(path, executable)?;
-            let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+            let mut mode = content.mode(path, executable)?;
+            let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
             let mut file = match rustix::fs::openat(&self.root, path, flags, mode) {
                 Ok(file) => File::from(file),
                 Err(error) => return Ok(Err(error)),
             };
             match content {
                 Content::Bytes(bytes) => file.write_all(bytes)?,
-                Content::Stored(source) if self.fill(&mut file, blob, source)? => {}
-                Content::Stored(_) => placed = Placed::Other,
+                Content::Stored(source) => {
+                    if !self.fill(&file, blob, source)? {
+                        placed = Placed::Other;
+                    }
+                    // The first bytes decide the mode, and a repair may have changed them.
+                    mode = content.mode(path, executable)?;
+                }
                 Content::Copied(source) => io::copy(&mut File::open(source)?, &mut file).map(drop)?,
             }
             self.set_attributes(&file, mode, time_ns)
@@ -347,23 +358,29 @@ impl<'a> Placer<'a> {
 
     /// Gives a file the content of a blob, in the cheapest way with which no change of the file reaches the blob. Returns
     /// whether the file has that content without an overlay.
-    fn fill(&mut self, file: &mut File, blob: Blob, source: &Path) -> Result<bool, NotPlaced> {
-        let stored = File::open(source)?;
+    fn fill(&self, file: &File, blob: Blob, source: &Path) -> Result<bool, NotPlaced> {
         if blob.size_bytes >= LARGE_FILE_BYTES {
-            if rustix::fs::ioctl_ficlone(&*file, &stored).is_ok() {
+            if self.clone_into(file, blob, source)? {
                 return Ok(true);
             }
-            if let Some(layers) = &self.layers
-                && layers.share(blob, source, file)?
+            if let Some((layers, links)) = &self.layers
+                && layers.share(blob, file, |name| links.add(self.blobs.execution, blob.digest, name))?
             {
                 return Ok(false);
             }
         }
-        while io::copy(&mut (&stored).take(COPY_BYTES), file)? == COPY_BYTES {
-            if (self.placement.is_stopped)() {
-                return Err(NotPlaced::Stopped);
-            }
+        self.blobs.copy(blob, source, file).map(|()| true)
+    }
+
+    /// Lets a file share the blocks of a blob, if the file system can do that. Returns whether it has the blob's content.
+    fn clone_into(&self, file: &File, blob: Blob, source: &Path) -> io::Result<bool> {
+        if rustix::fs::ioctl_ficlone(file, File::open(source)?).is_err() {
+            return Ok(false);
         }
-        Ok(true)
+        // A blob can be the output of a task. Only root can take that from a task that has passed it on while it was open.
+        if self.placement.may_mount || self.placement.owner.is_some() {
+            return Ok(true);
+        }
+        Ok(self.blobs.digest(file.try_clone()?, io::sink())? == blob.digest)
     }
 }

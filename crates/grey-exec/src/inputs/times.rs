@@ -2,11 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use grey_agent::Execution;
 use grey_directory::decode_times;
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW};
 
-use super::{NotPlaced, source};
+use super::NotPlaced;
+use super::stored::StoredBlobs;
 
 /// The newest input is at least this old, because the clock of file systems lags by a tick.
 const MIN_AGE: Duration = Duration::from_millis(20);
@@ -40,9 +40,9 @@ pub(super) struct InputTimes {
 }
 
 impl InputTimes {
-    pub(super) fn of(execution: &Execution) -> Result<InputTimes, NotPlaced> {
-        let Some(blob) = &execution.spec.options.input_times else { return Ok(InputTimes::default()) };
-        let lists = decode_times(&std::fs::read(source(execution, **blob)?)?);
+    pub(super) fn of(blobs: StoredBlobs<'_>) -> Result<InputTimes, NotPlaced> {
+        let Some(blob) = &blobs.execution.spec.options.input_times else { return Ok(InputTimes::default()) };
+        let lists = decode_times(&blobs.read(**blob)?);
         let lists =
             lists.map_err(|error| NotPlaced::Refused(format!("`input_times` cannot be used: {error}")))?;
         let latest = SystemTime::now().checked_sub(MIN_AGE).unwrap_or(SystemTime::UNIX_EPOCH);

@@ -26,10 +26,11 @@ fn inputs_and_stdin_reach_the_task() {
         let large = vec![b'x'; 3_000_000];
         let mut wanted =
             script("cat; bin/run; wc -c <data; stat -c '%a %n' . bin data bin/run; echo changed >>data");
-        wanted.inputs = vec![input("bin/run", true), input("data", false)];
-        let mut execution = execution(fresh_attempt(), wanted);
+        let run = rig.file("blob-run", b"#!/bin/sh\necho ran\n");
         let data = rig.file("blob-data", &large);
-        execution.inputs = vec![rig.file("blob-run", b"#!/bin/sh\necho ran\n"), data.clone()];
+        wanted.inputs = vec![input("bin/run", &run, true), input("data", &data, false)];
+        let mut execution = execution(fresh_attempt(), wanted);
+        execution.inputs = vec![run, data.clone()];
         execution.stdin = Some(rig.file("blob-stdin", b"from stdin\n"));
         let executed = rig.run_execution(execution);
         assert_eq!(executed.outcome, Outcome::Exited(0), "{}", executed.message);
@@ -47,10 +48,13 @@ fn inputs_and_stdin_reach_the_task() {
 
 fn failed_input_copy_names_input() {
     let rig = Rig::new();
-    for (path, source) in [("../escape", "blob"), ("/absolute", "blob"), ("", "blob"), ("here", "missing")] {
-        rig.file("blob", b"x");
+    let blob = rig.file("blob", b"x");
+    rig.file("damaged", b"y");
+    for (path, source) in
+        [("../escape", "blob"), ("/absolute", "blob"), ("", "blob"), ("here", "missing"), ("here", "damaged")]
+    {
         let mut wanted = spec(&["true"]);
-        wanted.inputs = vec![input(path, false)];
+        wanted.inputs = vec![input(path, &blob, false)];
         let mut execution = execution(fresh_attempt(), wanted);
         execution.inputs = vec![rig.root.path().join(source)];
         let executed = rig.run_execution(execution);

@@ -67,7 +67,8 @@ fn inputs_and_outputs_work_as_at_other_levels() {
     let data = rig.file("data", &vec![b'x'; 100_000]);
     let mut wanted = execution(fresh_attempt(), full(spec(&["./tool"])));
     let inner = std::sync::Arc::make_mut(&mut wanted.spec);
-    inner.inputs = vec![input("tool", true), input("data/in", false), input("moved", false)];
+    inner.inputs =
+        vec![input("tool", &tool, true), input("data/in", &data, false), input("moved", &data, false)];
     inner.outputs = vec!["*".to_owned()];
     wanted.inputs = vec![tool, data.clone(), data];
     wanted.stdin = Some(rig.file("stdin", b"typed"));

@@ -158,7 +158,7 @@ fn connected(network: &str) -> TaskSpec {
     spec.options.full_isolation = Some(());
     spec.options.internet = (network == "internet").then_some(());
     spec.options.host_network = (network == "host").then_some(());
-    spec.inputs = vec![input("test", true)];
+    spec.inputs = vec![input("test", &std::env::current_exe().unwrap(), true)];
     spec.timeout_ms = 60_000;
     spec
 }

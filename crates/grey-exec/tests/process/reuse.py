@@ -45,7 +45,9 @@ def overwrite(path, is_mapped):
     before = path.stat()
     with path.open("r+b") as file:
         if is_mapped:
-            mmap.mmap(file.fileno(), 1)[0] = ord("!")
+            # On tmpfs, a write changes no time if the page was read first.
+            page = mmap.mmap(file.fileno(), 1)
+            page[0] = page[0] ^ 1
         else:
             file.write(b"?")
     if not is_mapped:
@@ -66,6 +68,7 @@ def link_in_place(path):
 CHANGES = [
     lambda path, _: overwrite(path, is_mapped=True),
     lambda path, _: overwrite(path, is_mapped=False),
+    lambda path, _: os.truncate(path, 0),
     lambda path, _: path.chmod(random.choice([0, 0o500, 0o700, 0o2755, 0o1777])),
     lambda path, _: os.setxattr(path, "user.left", b"1"),
     lambda path, _: os.setxattr(path, random.choice(["system.posix_acl_access", "system.posix_acl_default"]), ACL),

@@ -1,10 +1,13 @@
 //! A worker uses the inputs of an earlier attempt again, and nothing that the earlier one did shows.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 
 use grey_agent::{Execution, Executor};
 use grey_core::{DirectoryReference, InputDirectory, Outcome, SandboxLevel, TaskSpec};
 use grey_directory::{Blob, Builder, Kind, LARGE_FILE_BYTES, encode_times, walk_order};
+use grey_proof::Digest;
 use grey_testkit::require;
 use proptest::prelude::RngExt;
 use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -18,8 +21,16 @@ pub(crate) const TESTS: &[Test] = &[
         task_after_random_changes_sees_what_a_fresh_worker_shows,
     ),
     (
-        "inputs_are_reused_only_by_their_tenant_in_a_namespace",
-        inputs_are_reused_only_by_their_tenant_in_a_namespace,
+        "inputs_are_reused_only_by_their_person_in_a_namespace",
+        inputs_are_reused_only_by_their_person_in_a_namespace,
+    ),
+    (
+        "file_that_is_still_open_reaches_only_its_own_person",
+        file_that_is_still_open_reaches_only_its_own_person,
+    ),
+    (
+        "directory_that_is_still_open_reaches_only_its_own_person",
+        directory_that_is_still_open_reaches_only_its_own_person,
     ),
     ("kept_inputs_are_checked_again_and_can_be_evicted", kept_inputs_are_checked_again_and_can_be_evicted),
 ];
@@ -107,9 +118,18 @@ fn output_of(rig: &Rig, execution: Execution) -> String {
     output
 }
 
-fn reused(rig: &Rig, tenant: &str) -> String {
-    let execution = Project::of_files().execution(rig, script(COUNT_REUSED), false);
+fn of_person(person: &str, mut spec: TaskSpec) -> TaskSpec {
+    spec.options.person = Some(Box::new(Digest::of(person.as_bytes())));
+    spec
+}
+
+fn reused_by(rig: &Rig, tenant: &str, spec: TaskSpec) -> String {
+    let execution = Project::of_files().execution(rig, spec, false);
     output_of(rig, Execution { tenant: tenant.into(), ..execution })
+}
+
+fn reused(rig: &Rig, tenant: &str) -> String {
+    reused_by(rig, tenant, of_person("ada", script(COUNT_REUSED)))
 }
 
 /// `GREY_TEST_SEED` chooses other changes.
@@ -134,7 +154,7 @@ fn task_after_random_changes_sees_what_a_fresh_worker_shows() {
             let run = |tenant: String, changes: u32| {
                 let line =
                     format!("{COUNT_REUSED} >&2; exec /usr/bin/python3 -c \"$0\" {seed}-{round} {changes}");
-                let mut spec = script(&line);
+                let mut spec = of_person("ada", script(&line));
                 spec.command.push(include_str!("reuse.py").to_owned());
                 let mut spec = if *is_full { crate::full::full(spec) } else { spec };
                 spec.options.user = is_full.then_some(grey_core::UnixUser { uid: 70_000, gid: 70_000 });
@@ -163,13 +183,75 @@ fn task_after_random_changes_sees_what_a_fresh_worker_shows() {
     }
 }
 
-fn inputs_are_reused_only_by_their_tenant_in_a_namespace() {
+fn inputs_are_reused_only_by_their_person_in_a_namespace() {
     if !require("temporary-disk") {
         return;
     }
     for (level, again) in [(SandboxLevel::PidNamespace, "150\n"), (SandboxLevel::ProcessGroup, "0\n")] {
         let rig = Rig::with(level, 1);
         assert_eq!(["a", "b", "a"].map(|tenant| reused(&rig, tenant)), ["0\n", "0\n", again]);
+        let unknown = script(COUNT_REUSED);
+        for other in [of_person("bob", unknown.clone()), unknown.clone(), unknown] {
+            assert_eq!(reused_by(&rig, "a", other), "0\n");
+        }
+    }
+}
+
+/// Pairs of tasks, of which the second must not get the files of the first one.
+fn unrelated_tasks(line: &str) -> [[TaskSpec; 2]; 3] {
+    let unknown = script(line);
+    let ada = of_person("ada", script(line));
+    let bob = of_person("bob", script(line));
+    [[bob, ada.clone()], [ada, unknown.clone()], [unknown.clone(), unknown]]
+}
+
+/// Runs an attempt that waits for the file `go`, and returns its output. `meanwhile` runs before that file appears.
+fn output_after(rig: &Rig, execution: Execution, meanwhile: impl FnOnce(&std::path::Path)) -> String {
+    let attempt = execution.attempt;
+    rig.executor.start(execution);
+    rig.expect_started(attempt);
+    meanwhile(&rig.directory(attempt).join("work"));
+    let go = rig.directory(attempt).join("tmp/go");
+    std::fs::write(&go, "").unwrap();
+    let executed = rig.expect_finished();
+    std::fs::remove_file(go).unwrap();
+    let output = text(&executed.stdout);
+    rig.executor.release(attempt);
+    output
+}
+
+const WAIT: &str = "until [ -e $TMPDIR/go ]; do sleep 0.01; done";
+
+fn file_that_is_still_open_reaches_only_its_own_person() {
+    let rig = Rig::new();
+    let pairs = unrelated_tasks(&format!("{WAIT}; cat 1/2/6"));
+    for (number, [earlier, later]) in pairs.into_iter().enumerate() {
+        let mut kept = None;
+        let earlier = Project::of_files().execution(&rig, earlier, false);
+        let expected = output_after(&rig, earlier, |work| {
+            kept = Some(File::options().write(true).open(work.join("1/2/6")).unwrap());
+        });
+        assert_eq!(expected, "a");
+        let later = Project::of_files().execution(&rig, later, false);
+        let seen = output_after(&rig, later, |_| kept.unwrap().write_all_at(b"!", 0).unwrap());
+        assert_eq!(seen, expected, "pair {number}");
+    }
+}
+
+fn directory_that_is_still_open_reaches_only_its_own_person() {
+    let rig = Rig::new();
+    let pairs = unrelated_tasks(&format!("{WAIT}; ls"));
+    for (number, [earlier, later]) in pairs.into_iter().enumerate() {
+        let mut kept = None;
+        let tenant = format!("t{number}");
+        let of_tenant =
+            |spec| Execution { tenant: tenant.as_str().into(), ..execution(fresh_attempt(), spec) };
+        output_after(&rig, of_tenant(earlier), |work| kept = Some(File::open(work).unwrap()));
+        let seen = output_after(&rig, of_tenant(later), |_| {
+            // This fails if the directory was removed.
+            let _ = rustix::fs::mkdirat(kept.unwrap(), "added", rustix::fs::Mode::RWXU);
+        });
+        assert_eq!(seen, "", "pair {number}");
     }
 }
 

@@ -34,9 +34,9 @@ pub(crate) fn script(text: &str) -> TaskSpec {
     spec(&["sh", "-c", text])
 }
 
-/// An input file. The executor ignores the reference to its content.
-pub(crate) fn input(path: &str, executable: bool) -> InputFile {
-    let blob = BlobReference { digest: Digest::ZERO, size_bytes: 0 };
+/// An input file with the content of `source`.
+pub(crate) fn input(path: &str, source: &Path, executable: bool) -> InputFile {
+    let blob = BlobReference::of(&std::fs::read(source).unwrap());
     InputFile { path: path.to_owned(), blob, executable }
 }
 
@@ -57,6 +57,7 @@ pub(crate) fn execution(attempt: AttemptId, spec: TaskSpec) -> Execution {
         stdin: None,
         inputs: Vec::new(),
         blobs: Default::default(),
+        store: None,
         secrets: Default::default(),
         surroundings: Surroundings::default(),
         held: Vec::new(),

@@ -3,29 +3,32 @@
 pub(super) mod api_access;
 pub(super) mod mounts;
 mod room;
+mod store;
 pub(super) mod trees;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_agent::SecretValues;
-use grey_blob::{BlobError, Hold};
+use grey_blob::Hold;
 use grey_core::{AttemptId, BlobReference, DirectoryReference, InputFile, Stage, TaskId, TaskSpec};
 use grey_node::attempts::items::ItemLists;
-use grey_node::attempts::room_wait::{RoomWait, could_hold, waits_after};
-use grey_node::blobs::{Blobs, BlobsError, directories};
+use grey_node::blobs::{Blobs, directories};
 use grey_node::core_dumps::forbid_core_dumps;
 use grey_node::error::GatherError;
 use grey_node::node_client::Gathered;
 use grey_proof::Digest;
 use grey_request::ListedItem;
+use tokio::runtime::Handle;
 
 use self::api_access::ApiAccess;
 use self::mounts::Mounts;
+pub(super) use self::store::MAX_BUCKET_WAIT;
+use self::store::{Check, Store};
 use self::trees::Trees;
 use super::devices::gpus::Gpus;
 use super::local_server::LocalServer;
@@ -34,10 +37,6 @@ use super::local_server::LocalServer;
 const SECRETS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Inputs of an attempt that are fetched at the same time.
 const CONCURRENT_FETCHES: usize = 8;
-/// The pause before a transfer that broke off continues.
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// The time for which attempts keep their resources while their inputs wait for the bucket.
-pub(super) const MAX_BUCKET_WAIT: Duration = Duration::from_secs(5);
 
 /// The sources of an attempt's inputs.
 #[derive(Clone)]
@@ -114,80 +113,56 @@ impl Inputs {
     /// The path of a blob. The blob is fetched if it is missing, and its content is verified. It stays as long as `hold`.
     pub(crate) async fn path(&self, blob: &BlobReference, hold: &mut Hold) -> Result<PathBuf, GatherError> {
         hold.add(blob.digest);
-        self.path_of_held(blob).await
+        self.store().path(blob, Check::Digest).await
     }
 
-    /// Like [`Inputs::path`], for each file in order.
+    /// Like [`Inputs::path`], for each file in order. It checks only their stamps.
     pub(crate) async fn paths(
         &self,
         files: &[InputFile],
         hold: &mut Hold,
     ) -> Result<Vec<PathBuf>, GatherError> {
-        let paths = self
-            .paths_by_digest(files.iter().map(|file| (file.blob.digest, file.blob)).collect(), hold)
-            .await?;
+        let blobs = files.iter().map(|file| (file.blob.digest, file.blob)).collect();
+        let paths = self.paths_by_digest(blobs, Check::Stamp, hold).await?;
         Ok(files.iter().filter_map(|file| paths.get(&file.blob.digest).cloned()).collect())
     }
 
-    /// Like [`Inputs::path`], for all blobs of a directory.
+    /// Like [`Inputs::paths`], for all blobs of a directory.
     pub(crate) async fn directory(
         &self,
         directory: &DirectoryReference,
         hold: &mut Hold,
     ) -> Result<BTreeMap<Digest, PathBuf>, GatherError> {
         hold.add(directory.index.digest);
-        self.fetch(&directory.index).await?;
+        self.store().path(&directory.index, Check::Digest).await?;
         let index = directories::index(&self.blobs, directory).await?;
         let blobs = index.blobs().chain([directory.index]);
-        self.paths_by_digest(blobs.map(|blob| (blob.digest, blob)).collect(), hold).await
+        self.paths_by_digest(blobs.map(|blob| (blob.digest, blob)).collect(), Check::Stamp, hold).await
     }
 
-    pub(super) async fn paths_by_digest(
+    async fn paths_by_digest(
         &self,
         blobs: BTreeMap<Digest, BlobReference>,
+        check: Check,
         hold: &mut Hold,
     ) -> Result<BTreeMap<Digest, PathBuf>, GatherError> {
         blobs.keys().for_each(|digest| hold.add(*digest));
         let all = blobs.values().copied().collect();
         self.blobs.fetch_small(all).await;
+        let store = &self.store();
         let fetching = stream::iter(blobs)
-            .map(|(digest, blob)| async move { self.path_of_held(&blob).await.map(|path| (digest, path)) });
+            .map(|(digest, blob)| async move { store.path(&blob, check).await.map(|path| (digest, path)) });
         fetching.buffer_unordered(CONCURRENT_FETCHES).try_collect().await
     }
 
-    async fn path_of_held(&self, blob: &BlobReference) -> Result<PathBuf, GatherError> {
-        self.fetch(blob).await?;
-        let mut path = self.blobs.local.checked_path(&blob.digest).await;
-        if matches!(path, Err(BlobError::Damaged { .. })) {
-            // The store now reports the blob as absent, so this gets another copy.
-            self.fetch(blob).await?;
-            path = self.blobs.local.checked_path(&blob.digest).await;
+    /// Only the runtime's threads may call this.
+    pub(crate) fn store(&self) -> Store {
+        Store {
+            blobs: self.blobs.clone(),
+            task: self.task,
+            waits_for_bucket: self.waits_for_bucket.clone(),
+            runtime: Handle::current(),
         }
-        path.map_err(|error| GatherError::Failed(error.to_string()))
-    }
-
-    /// Fetches a missing blob that the caller holds. It waits for the link and the bucket, and for disk space unless the disk
-    /// is too small for the blob.
-    async fn fetch(&self, blob: &BlobReference) -> Result<(), GatherError> {
-        let fetching = async {
-            let mut room = RoomWait::default();
-            let mut advanced_at = Instant::now();
-            while let Err(error) = self.blobs.ensure(&blob.digest).await {
-                advanced_at = advanced_at.max(self.blobs.advanced_at(&blob.digest).unwrap_or(advanced_at));
-                if matches!(error, BlobsError::Bucket(_)) && advanced_at.elapsed() >= MAX_BUCKET_WAIT {
-                    self.waits_for_bucket.store(true, Ordering::Relaxed);
-                }
-                if error.is_interrupted() {
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                } else if could_hold(self.blobs.local.directory(), blob.size_bytes) && waits_after(&error) {
-                    room.wait().await;
-                } else {
-                    return Err(GatherError::Failed(error.to_string()));
-                }
-            }
-            Ok(())
-        };
-        self.blobs.watched(self.task, blob.digest, fetching).await
     }
 
     /// The item of one task of an array.
@@ -198,7 +173,7 @@ impl Inputs {
         hold: &mut Hold,
     ) -> Result<ListedItem, GatherError> {
         hold.add(list.digest);
-        self.fetch(&list).await?;
+        self.store().fetch(&list).await?;
         self.items.item(&self.blobs.local, list, index).await
     }
 }

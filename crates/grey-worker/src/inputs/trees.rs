@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use grey_agent::{Execution, ShownLayer, ShownTree, Surroundings};
@@ -15,6 +15,7 @@ use grey_node::spawn::spawn_blocking;
 use grey_proof::{Digest, DigestBuilder};
 
 use super::Inputs;
+use super::store::Check;
 
 /// The directory of unpacked trees, in the data directory.
 const DIRECTORY: &str = "trees";
@@ -24,8 +25,10 @@ const DISK_PART: u64 = 4;
 const IMAGE: &str = "/";
 /// The directory with the layers of an environment at the level `full`.
 const ENVIRONMENT: &str = "/run/grey/environment";
-/// The most copies of an environment. A task gets a further one while others still run in one that has changed.
+/// The most copies of a tree. A task gets a further one while others still run in one that has changed.
 const MAX_COPIES: u8 = 64;
+/// The check of a tree also serves the next tasks of its job, for this multiple of the time that it took.
+const CHECK_LIFETIME_FACTOR: u32 = 20;
 /// How often a local cluster looks for layers whose archives are gone.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(20);
 
@@ -46,14 +49,18 @@ fn asks_for_entrypoint(spec: &TaskSpec) -> bool {
     spec.command.first().is_some_and(|word| word == Surroundings::ENTRYPOINT_WORD)
 }
 
-fn wanted(spec: &TaskSpec) -> Vec<Wanted> {
+/// One copy of the image and the archives of a task.
+fn archives(spec: &TaskSpec, copy: u8) -> Vec<Wanted> {
     let one = |tree: &TaskTree| {
         let layers = spec.options.image_layers.clone().filter(|_| tree.place == IMAGE).unwrap_or_default();
         // A tenant that has only the manifest of an image must not get the layers that another one has brought.
         let mut hash = DigestBuilder::domain("grey/image/v1");
         [tree.blob].iter().chain(&layers).for_each(|blob| hash.field(&blob.digest.0));
+        if copy > 0 {
+            hash.field(&[copy]);
+        }
         // Trees that earlier versions have unpacked are named by their archive, and do not record an entry point.
-        let is_plain = layers.is_empty() && !(tree.place == IMAGE && asks_for_entrypoint(spec));
+        let is_plain = copy == 0 && layers.is_empty() && !(tree.place == IMAGE && asks_for_entrypoint(spec));
         let key = if is_plain { tree.blob.digest } else { hash.finish() };
         let subject =
             if tree.place == IMAGE { "the image".to_owned() } else { format!("the tree at {}", tree.place) };
@@ -78,6 +85,8 @@ pub(crate) struct Trees {
     turn: tokio::sync::Mutex<()>,
     /// Whether each attempt has a mount namespace, in which its environment is read-only.
     has_mounts: bool,
+    /// The end of the time in which the tasks of a job take a tree without another check.
+    checked_until: Mutex<BTreeMap<(Digest, String), Instant>>,
 }
 
 impl Trees {
@@ -95,7 +104,13 @@ impl Trees {
         let cache = TreeCache::open(&directory, limit_bytes)
             .map_err(|error| NodeError::io("open", directory.display())(std::io::Error::other(error)))?;
         let has_mounts = sandbox >= SandboxLevel::PidNamespace;
-        Ok(Trees { cache, unpacking: Mutex::default(), turn: tokio::sync::Mutex::default(), has_mounts })
+        Ok(Trees {
+            cache,
+            unpacking: Mutex::default(),
+            turn: tokio::sync::Mutex::default(),
+            has_mounts,
+            checked_until: Mutex::default(),
+        })
     }
 
     /// The layers of one copy of an attempt's environment.
@@ -181,9 +196,8 @@ impl Trees {
         while self.cache.get(key).is_none() {
             let mut hold = inputs.blobs.local.hold();
             let (blob, archive) = (archive.digest, inputs.path(archive, &mut hold).await?);
-            let layers = inputs
-                .paths_by_digest(layers.iter().map(|layer| (layer.digest, *layer)).collect(), &mut hold)
-                .await?;
+            let layers = layers.iter().map(|layer| (layer.digest, *layer)).collect();
+            let layers = inputs.paths_by_digest(layers, Check::Digest, &mut hold).await?;
             let (trees, digest, others, only) = (self.clone(), *key, others.clone(), only.clone());
             let turn = grey_node::memory::decoder_turn().await;
             let (place, started) = (environment.clone(), Instant::now());
@@ -237,18 +251,49 @@ impl Trees {
         }
     }
 
+    fn checked_until(&self) -> MutexGuard<'_, BTreeMap<(Digest, String), Instant>> {
+        self.checked_until.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn was_just_checked(&self, tree: &Tree, job: &str) -> bool {
+        self.checked_until().get(&(tree.digest, job.to_owned())).is_some_and(|until| Instant::now() < *until)
+    }
+
+    /// Whether a tree is intact. A look at each file of an image would take longer than a short task runs, so the tasks of a
+    /// job share one, unless they could have changed the tree.
+    fn is_intact(&self, tree: &Tree, job: &str) -> bool {
+        if self.was_just_checked(tree, job) {
+            return true;
+        }
+        let begun = Instant::now();
+        let is_intact = tree.is_intact();
+        let now = Instant::now();
+        let mut checked_until = self.checked_until();
+        checked_until.retain(|(digest, _), until| now < *until && (is_intact || *digest != tree.digest));
+        if is_intact && !tree.is_exposed() {
+            checked_until.insert((tree.digest, job.to_owned()), now + (now - begun) * CHECK_LIFETIME_FACTOR);
+        }
+        is_intact
+    }
+
     /// Returns the trees that are intact, and discards the others. Also tells whether one of those is still in use.
-    async fn intact(self: &Arc<Trees>, trees: Vec<Tree>) -> Result<(Vec<Tree>, bool), GatherError> {
-        if trees.iter().all(|tree| tree.layer.as_ref().is_none_or(|layer| layer.stamp.is_none())) {
+    async fn intact(
+        self: &Arc<Trees>,
+        trees: Vec<Tree>,
+        job: &str,
+    ) -> Result<(Vec<Tree>, bool), GatherError> {
+        if trees.iter().all(|tree| self.was_just_checked(tree, job)) {
             return Ok((trees, false));
         }
         let own = self.clone();
+        let job = job.to_owned();
         let check = move || {
-            let (intact, changed): (Vec<_>, Vec<_>) = trees.into_iter().partition(Tree::is_intact);
+            let (intact, changed): (Vec<_>, Vec<_>) =
+                trees.into_iter().partition(|tree| own.is_intact(tree, &job));
             let mut is_in_use = false;
             for tree in changed {
                 let path = tree.root.display();
-                tracing::info!(%path, "a task has changed its environment, so later tasks get a new copy");
+                tracing::info!(%path, "an unpacked environment or archive has changed, so it is unpacked again");
                 is_in_use |=
                     !own.cache.discard(tree).map_err(|error| GatherError::Failed(error.to_string()))?;
             }
@@ -267,8 +312,8 @@ impl Trees {
         for _ in 0..MAX_COPIES {
             // The environment comes first, because its variables yield to the task's own, but not to the image's.
             let mut all = self.environment(execution, copy);
-            all.extend(wanted(&execution.spec));
-            let (trees, is_in_use) = self.intact(self.obtain(inputs, &all).await?).await?;
+            all.extend(archives(&execution.spec, copy));
+            let (trees, is_in_use) = self.intact(self.obtain(inputs, &all).await?, &execution.job).await?;
             if trees.len() < all.len() {
                 copy += u8::from(is_in_use);
                 continue;
@@ -286,10 +331,13 @@ impl Trees {
         )))
     }
 
-    /// Keeps the trees of an attempt that runs already. It may use any copy of its environment.
+    /// Keeps the trees of an attempt that runs already. It may use any copy of them.
     pub(crate) fn hold(&self, execution: &mut Execution) {
-        let mut all = wanted(&execution.spec);
-        all.extend((0..MAX_COPIES).flat_map(|copy| self.environment(execution, copy)));
+        let mut all = Vec::new();
+        for copy in 0..MAX_COPIES {
+            all.extend(archives(&execution.spec, copy));
+            all.extend(self.environment(execution, copy));
+        }
         for wanted in all {
             if let Some(tree) = self.cache.get(&wanted.key) {
                 add(execution, tree, wanted.place);

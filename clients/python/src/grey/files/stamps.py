@@ -13,6 +13,7 @@ import operator
 import os
 import signal
 import stat
+import struct
 import sys
 import time
 from pathlib import Path
@@ -31,13 +32,14 @@ COARSE_TICK_NS = 2 * SECOND_NS
 # The age of a change after which no writer can hide a further one. Linux writes changed pages to the disk within 35 s,
 # and the next write to such a page sets the time again. This also allows for a file server with another clock.
 WRITTEN_BACK_AFTER_NS = 60 * SECOND_NS
+FS_IOC_FIEMAP = 0xC020660B
 # This machine's kernel sees every writer, and sets the times.
-LOCAL = {b"ext2", b"ext3", b"ext4", b"xfs", b"btrfs", b"f2fs", b"zfs", b"bcachefs", b"overlay"}
+LOCAL = {b"ext2", b"ext3", b"ext4", b"xfs", b"btrfs", b"f2fs", b"zfs", b"bcachefs"}
 # Some writes change no time: those through a memory map on tmpfs, and on FAT those whose writer restores the time.
 UNSTAMPED = {b"tmpfs", b"devtmpfs", b"rootfs", b"ramfs", b"hugetlbfs", b"vfat", b"msdos", b"exfat", b"proc", b"sysfs"}
 
 # Other machines may write to an "other" one, as with NFS. A stamp there is up to date only after its file was opened.
-FileSystem: TypeAlias = Literal["local", "other", "unstamped"]
+FileSystem: TypeAlias = Literal["local", "overlay", "other", "unstamped"]
 Stamp: TypeAlias = tuple[int, ...]
 
 stamp_of: Callable[[os.stat_result], Stamp] = operator.attrgetter(
@@ -61,7 +63,18 @@ def file_system_of(descriptor: int) -> FileSystem:
     except (OSError, ValueError):
         return "unstamped"
     name = next((line.partition(b" - ")[2].split()[0] for line in mounts if line.startswith(mount + b" ")), None)
+    if name == b"overlay":
+        return "overlay"
     return "local" if name in LOCAL else "unstamped" if name is None or name in UNSTAMPED else "other"
+
+
+def is_on_a_disk(descriptor: int) -> bool:
+    """Whether a regular file can name its blocks. An overlay passes this question on to the layer that has the file."""
+    try:
+        fcntl.ioctl(descriptor, FS_IOC_FIEMAP, struct.pack("4Q", 0, 1, 0, 0))
+    except OSError:
+        return False
+    return True
 
 
 def has_writer(descriptor: int) -> bool | None:
@@ -84,6 +97,9 @@ def has_writer(descriptor: int) -> bool | None:
 def is_reliable(descriptor: int, status: os.stat_result, file_system: FileSystem) -> bool:
     """Whether every write to the open file or directory from now on will change its stamp."""
     age_ns = time.time_ns() - status.st_ctime_ns
+    if file_system == "overlay":
+        # The layer that has the file sets its times, and may be a tmpfs.
+        file_system = "local" if stat.S_ISDIR(status.st_mode) or is_on_a_disk(descriptor) else "unstamped"
     if file_system != "local":
         return file_system == "other" and age_ns > WRITTEN_BACK_AFTER_NS
     if age_ns <= (FINE_TICK_NS if status.st_ctime_ns % SECOND_NS else COARSE_TICK_NS):

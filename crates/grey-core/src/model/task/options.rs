@@ -203,7 +203,7 @@ task_options! {
         inputs_in_place: () = InputsInPlace, since SHELL_LEVEL;
         /// An attempt that may have started is not repeated, unless it was preempted or its user has requeued it.
         at_most_once: () = AtMostOnce, since LAB_LEVEL;
-        /// The submitter within the tenant. Only servers set it.
+        /// The submitter within the tenant. Only servers set it. An assignment lacks it if the task must get new files.
         person: Box<Digest> = Person, since SAFETY_LEVEL;
     }
     cluster: {

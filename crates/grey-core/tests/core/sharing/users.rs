@@ -1,6 +1,10 @@
 //! The Unix users of tenants.
 
-use grey_core::{Abilities, Ability, Command, DeclaredMount, Outcome, SetTenantUser, TenantId, UnixUser};
+use grey_core::{
+    Abilities, Ability, Command, DeclaredMount, Outcome, SetTenantUser, TaskLimits, TaskOptions, TenantId,
+    UnixUser,
+};
+use grey_proof::Digest;
 
 use super::{Cluster, task, with};
 use crate::identity::assert_rows_are_all;
@@ -42,6 +46,29 @@ fn user_of_the_system_or_of_another_tenant_is_refused() {
     assert_eq!(choose(&mut cluster, 2, Some(1_500), true), "");
     assert!(choose(&mut cluster, 1, Some(1_500), true).contains("is the user of"));
     assert_rows_are_all(&cluster.state);
+}
+
+#[test]
+fn worker_gets_the_person_only_of_tasks_that_may_reuse_files() {
+    fn full(options: &mut TaskOptions) {
+        options.limits = Some(TaskLimits::default());
+        options.full_isolation = Some(());
+    }
+    let mut cluster = Cluster::new(&[]);
+    add_worker(&mut cluster, 1, true);
+    let mut gets_person = |change: fn(&mut TaskOptions)| {
+        let own = with(spec("a"), |options| options.person = Some(Digest([1; 32]).into()));
+        let task = cluster.submit(1, with(own, change), 1);
+        cluster.assignment(task).spec.options.person.is_some()
+    };
+    assert!(gets_person(|_| {}) && gets_person(full));
+    assert!(gets_person(|options| options.separated = Some(())));
+    assert!(!gets_person(|options| options.reproducible = Some(())));
+    assert!(!gets_person(|options| options.reexecutions = Some(1)));
+    assert!(!gets_person(|options| {
+        full(options);
+        options.separated = Some(());
+    }));
 }
 
 #[test]
