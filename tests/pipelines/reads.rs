@@ -119,6 +119,7 @@ fn proof_has_a_flag_for_undeclared_reads_and_only_the_tenant_gets_the_paths() {
     home.fails("grey task proof t1 | sed s/+undeclared-reads// > p.json; grey verify p.json");
     assert_has(&home.runs("grey job proof j2 --bundle b; grey verify b"), &["1 with undeclared reads"]);
     assert_eq!(home.runs("grey task reads t2"), format!("1 B  {}\n", home.path("private-name").display()));
+    assert_has(&home.runs("grey task reads t2 --all"), &["bin/cat\n"]);
     assert_has(&home.fails("grey run true; grey task reads t4"), &["were not recorded", "--cache=refresh"]);
 }
 
@@ -172,7 +173,7 @@ fn worker_that_cannot_trace_runs_the_task_and_says_that_it_is_not_cached() {
 }
 
 #[test]
-fn hit_without_reads_needs_no_worker_and_one_with_reads_waits_for_any_that_could_run_it() {
+fn hit_of_always_needs_no_worker_and_another_waits_for_any_that_could_run_it() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
     // The list of so many files is a blob.
@@ -181,9 +182,11 @@ fn hit_without_reads_needs_no_worker_and_one_with_reads_waits_for_any_that_could
     let run = || cluster.command(&["run", "--cache", "--", "sh", "-c", &reading]);
     let first = Ran::of(run().output().unwrap());
     cached(&cluster, "--cache", "date +%N");
+    let dating = || cluster.command(&["run", "--cache", "-e", "D=1", "--", "date", "+%N"]);
+    dating().output().unwrap();
     cluster.runs("grey node remove w1");
     wait_until("the worker has left", || cluster.workers() == 0);
-    assert!(is_hit(&cached(&cluster, "--cache", "date +%N")));
+    assert!(is_hit(&cached(&cluster, "--cache=always", "date +%N")));
 
     let piped = std::process::Stdio::piped;
     let waiting = run().stdout(piped()).stderr(piped()).spawn().unwrap();
@@ -192,8 +195,11 @@ fn hit_without_reads_needs_no_worker_and_one_with_reads_waits_for_any_that_could
             .block_on(async { cluster.client(1).call(grey_api::calls::get_demand()).await });
         demand.unwrap().kinds.iter().map(|kind| kind.tasks).eq([1])
     });
+    let mut only_programs = dating().stdout(piped()).stderr(piped()).spawn().unwrap();
+    wait_until("the job is there", || cluster.rows(&["job", "list"]).len() == 6);
+    assert!(only_programs.try_wait().unwrap().is_none());
     cluster.start_worker("w2");
-    assert!(is_hit(&finish(waiting)));
+    assert!(is_hit(&finish(waiting)) && is_hit(&finish(only_programs)));
     cluster.writes("set/xaa", "7\n");
     assert_ne!(Ran::of(run().output().unwrap()).text, first.text);
 }
@@ -222,6 +228,64 @@ fn task_that_asks_a_server_is_cached_only_if_it_has_started_that() {
         assert_eq!(is_hit(&second), is_cached, "{code}: {}", second.errors);
         assert_eq!(first.errors.contains("a server that it did not start"), !is_cached, "{code}");
     }
+}
+
+#[test]
+fn task_runs_again_after_a_program_or_a_setting_of_the_distribution_has_changed() {
+    if !require("user-namespaces") {
+        return;
+    }
+    let home = Home::new();
+    home.runs(
+        "cp /bin/echo program; echo old > setting
+         unshare --map-root-user --mount sh -ec '
+           mount --bind program /usr/bin/yes; mount --bind setting /etc/passwd; grey run true'",
+    );
+    let script = "yes /dev/null | head -1; cat /etc/passwd";
+    assert_eq!(cached(&home, "--cache", script).text, "/dev/null\nold\n");
+    // An equal file with other times is no change.
+    home.runs("echo old > setting");
+    assert!(is_hit(&cached(&home, "--cache", script)));
+    home.runs("echo new > setting");
+    assert_eq!(cached(&home, "--cache", script).text, "/dev/null\nnew\n");
+    home.runs("cat /bin/cat > program");
+    let again = cached(&home, "--cache", script);
+    assert_eq!(again.text, "new\n");
+    assert_has(&explanation(&home, &again), &["bin/yes`, which it read on the worker, has changed"]);
+}
+
+#[test]
+fn task_at_full_runs_again_after_a_file_of_the_machine_has_changed() {
+    as_each_user(|machine| {
+        if !require("root") {
+            return;
+        }
+        // The worker gets a directory of the test as `/usr/local`.
+        machine.text(&["down"]);
+        std::fs::create_dir(machine.path("local")).unwrap();
+        let start = machine.command(&["run", "true"]);
+        let mut within = std::process::Command::new("unshare");
+        within.args(["--mount", "sh", "-ec", "mount --bind local /usr/local; exec \"$@\"", "sh"]);
+        within.arg(start.get_program()).args(start.get_args()).current_dir(machine.path(""));
+        for (name, value) in start.get_envs() {
+            match value {
+                Some(value) => within.env(name, value),
+                None => within.env_remove(name),
+            };
+        }
+        assert!(within.output().unwrap().status.success());
+
+        let script =
+            "cat /usr/local/data; id -un > /tmp/own; date > /dev/shm/own; cat /etc/hosts > /dev/null";
+        for (content, hits) in [("old", false), ("old", true), ("new", false), ("new", true)] {
+            machine.file("local/data", content.as_bytes());
+            let ran = machine.run(&["--cache"], script);
+            assert_eq!((ran.text.as_str(), is_hit(&ran)), (content, hits), "{}", ran.errors);
+        }
+        assert_eq!(machine.run(&["--cache=always"], "cat /usr/local/data").text, "new");
+        machine.file("local/data", b"newer");
+        assert_eq!(machine.run(&["--cache"], "cat /usr/local/data").text, "newer");
+    });
 }
 
 #[test]

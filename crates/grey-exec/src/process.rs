@@ -239,7 +239,7 @@ impl ProcessExecutor {
 
     /// A sentence about the first path of a list that a task of this user would find changed here. It blocks the thread.
     pub fn first_change(&self, list: &ReadList, user: Option<&RunAs>) -> Option<String> {
-        if self.shared.options.least_isolation == SandboxLevel::Full {
+        if self.shared.options.least_isolation == SandboxLevel::Full && !list.is_shown_at_full() {
             return Some("tasks cannot read the files of this worker".to_owned());
         }
         let Shared { accounts, inspector, .. } = &*self.shared;

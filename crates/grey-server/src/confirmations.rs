@@ -41,7 +41,7 @@ pub(crate) struct Question {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Asker {
     pub(crate) job: JobId,
-    /// Unset for a search for programs, whose answer serves the whole job.
+    /// Unset for a question about programs, whose answer serves the whole job.
     pub(crate) task: Option<TaskId>,
     /// Tasks with the same selection have the same tenant and needs.
     pub(crate) selection: Digest,

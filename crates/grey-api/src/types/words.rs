@@ -98,7 +98,7 @@ words! {
     /// The signal that warns of a timeout.
     WarningSignal = "USR1" | "USR2" | "HUP" | "INT" | "TERM";
     /// The kind of a path that a task has used.
-    PathKind = "file" | "directory" | "symlink" | "other" | "missing";
+    PathKind = "file" | "directory" | "symlink" | "other" | "missing" | "distribution";
     /// The use of the result cache.
     CachePolicy = "off" | "on" | "always" | "refresh" | "strict";
     /// Whether a change took effect, or requests were refused.

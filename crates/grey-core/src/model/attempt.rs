@@ -224,13 +224,13 @@ impl ResultFields {
     }
 }
 
-/// The paths that an attempt has used outside of its inputs and of the distribution's directories.
+/// The paths that an attempt has used outside of its inputs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reads {
     /// The paths with their states, in an encoding of workers. It is empty if there are none.
     pub list: Content,
-    /// Whether the list has more than missing paths, and places that a search for the distribution's programs has
-    /// passed. The attempt's statement says so.
+    /// Whether the list has more than missing paths, the files of the distribution, and places that a search for its
+    /// programs has passed. The attempt's statement says so.
     pub are_undeclared: bool,
     /// The reason why the result must not be used again, for people. At most 512 bytes.
     pub not_cached: Option<String>,

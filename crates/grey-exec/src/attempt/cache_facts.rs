@@ -8,14 +8,16 @@ use crate::directory::KILLED_STRAGGLERS;
 impl Running<'_> {
     fn reads(&self) -> Reads {
         let spec = &self.execution.spec;
-        match spec.is_watched() {
-            true => self.ground.inspector.reads_of(
-                self.directory,
-                self.ground.accounts,
-                spec.options.run_as.as_ref(),
-            ),
-            false => Reads::NONE,
+        if !spec.is_watched() {
+            return Reads::NONE;
         }
+        let user = spec.options.run_as.as_ref();
+        let mut reads = self.ground.inspector.reads_of(self.directory, self.ground.accounts, user);
+        // At this level, a task sees only the machine's programs, even in `/usr/local`.
+        if spec.options.full_isolation.is_some() {
+            reads.are_undeclared = false;
+        }
+        reads
     }
 
     /// The facts that decide whether the result of a cached task can be used again.

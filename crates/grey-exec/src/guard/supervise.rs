@@ -42,11 +42,7 @@ pub(crate) fn supervise(
 ) -> Result<(), Failure> {
     let process = || Failure::at(Stage::Process);
     let signals = system::child_signals().map_err(process())?;
-    let tracer = plan
-        .is_watched
-        .then(|| Tracer::start(thread, &plan.directory, &plan.given_paths(), plan.login.as_ref()))
-        .transpose()
-        .map_err(process())?;
+    let tracer = plan.is_watched.then(|| Tracer::start(thread, plan)).transpose().map_err(process())?;
     let (verdict, answer) =
         rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(io::Error::from).map_err(process())?;
     let isolated = plan.fence != Fence::Subreaper;

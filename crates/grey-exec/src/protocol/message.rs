@@ -191,6 +191,8 @@ pub(crate) const INTERRUPT_TAG: u8 = b'I';
 pub(crate) const WORKDIR_TAG: u8 = b'w';
 /// Listed by a shim whose guards watch the paths that a task uses.
 pub(crate) const WATCH_TAG: u8 = b'v';
+/// Listed by a shim whose guards also watch the files of the distribution, at every isolation level.
+pub(crate) const WATCH_ALL_TAG: u8 = b'z';
 /// Listed by a shim whose guards take a group beside the user, and expect that attempts share users.
 pub(crate) const USERS_TAG: u8 = b'u';
 /// Listed by a shim whose guards take the layers of an environment.
@@ -222,6 +224,7 @@ pub(crate) const ADDED_TAGS: &[u8] = &[
     WARN_TAG,
     WORKDIR_TAG,
     WATCH_TAG,
+    WATCH_ALL_TAG,
     USERS_TAG,
     CONNECTION_TAG,
     ENVIRONMENT_TAG,

@@ -1,6 +1,6 @@
 //! Compares paths with this machine: after an attempt with its notes, and before a cache hit with its list.
 //!
-//! Below the isolation level `full`, tasks have the mounts of their worker. With the rights of their user, it sees the same.
+//! At the paths that are watched, tasks have the files of their worker. With the rights of their user, it sees the same.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ffi::OsStr;

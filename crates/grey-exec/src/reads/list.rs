@@ -6,13 +6,15 @@ use std::path::Path;
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use super::paths::ALTERNATIVES;
 use super::state::{Access, State, as_path};
+use super::zones::{Zone, is_shown_at_full};
 use super::{MAX_PATHS, shown};
 use crate::protocol::plan::SEARCH_PATH;
 
 /// The most bytes of an encoded list, and of the paths in it.
 pub const MAX_LIST_BYTES: u64 = 96 << 20;
+/// The symlinks by which an administrator chooses among the versions of a program.
+const ALTERNATIVES: &str = "/etc/alternatives";
 
 /// The means by which the data of a file is recognised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +58,11 @@ impl Entry {
         }
     }
 
+    /// Whether a task uses a path like this just by running the distribution's programs.
+    fn is_of_distribution(&self, path: &[u8]) -> bool {
+        Zone::of(path) == Zone::Distribution || self.is_of_search(path)
+    }
+
     /// A sentence about a change of its path.
     pub(super) fn change(&self, path: &[u8], now: &State) -> String {
         let used = if self.state == State::Missing { "looked for" } else { "read" };
@@ -93,7 +100,7 @@ impl ReadList {
         bytes.is_empty().then(|| ReadList(entries.into_iter().collect()))
     }
 
-    /// Whether the task has got anything from these paths.
+    /// Whether the task has got anything from these paths beside the files of the distribution.
     pub(super) fn has_undeclared_reads(&self) -> bool {
         let gave_nothing = |entry: &Entry| {
             matches!(
@@ -101,12 +108,22 @@ impl ReadList {
                 State::Missing | State::Unreachable(_) | State::Directory { names: None, modified: None, .. }
             )
         };
-        !self.0.iter().all(|(path, entry)| gave_nothing(entry) || entry.is_of_search(path))
+        !self.0.iter().all(|(path, entry)| gave_nothing(entry) || entry.is_of_distribution(path))
     }
 
     /// Whether it has only the paths that nearly every task passes on the way to the distribution's programs.
     pub fn is_only_search(&self) -> bool {
         self.0.iter().all(|(path, entry)| entry.is_of_search(path))
+    }
+
+    /// Whether it has only these, and the files of the distribution.
+    pub fn is_only_distribution(&self) -> bool {
+        self.0.iter().all(|(path, entry)| entry.is_of_distribution(path))
+    }
+
+    /// Whether a task at the isolation level `full` could have used all of its paths.
+    pub(crate) fn is_shown_at_full(&self) -> bool {
+        self.0.keys().all(|path| is_shown_at_full(path))
     }
 
     /// Each path in order, with its kind and the size of a file that was read.
@@ -116,6 +133,7 @@ impl ReadList {
                 State::Missing | State::Unreachable(_) => "missing",
                 State::Link(_) => "symlink",
                 State::Directory { .. } => "directory",
+                State::File { .. } if Zone::of(path) == Zone::Distribution => "distribution",
                 State::File { .. } => "file",
                 State::Stream | State::Other => "other",
             };

@@ -14,6 +14,7 @@ mod paths;
 mod sockets;
 mod state;
 pub(crate) mod tracer;
+mod zones;
 
 pub(crate) use inspector::Inspector;
 pub use list::{MAX_LIST_BYTES, ReadList};

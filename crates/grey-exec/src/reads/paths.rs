@@ -7,53 +7,11 @@ use rustix::process::Pid;
 
 use super::notes::{Note, Notes};
 use super::state::{Access, PYTHON_CACHE, State, as_path, short};
+use super::zones::{Zone, is_within};
 use super::{MAX_PATHS, shown};
 
 /// The kernel follows this many symlinks in one path.
 const MAX_LINKS: usize = 40;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Zone {
-    /// Nothing is noted. Symlinks may change at any time, and may lead to another zone.
-    Ignored,
-    /// Only writes are noted.
-    Distribution,
-    Watched,
-}
-
-/// The symlinks by which an administrator chooses among the versions of a program.
-pub(super) const ALTERNATIVES: &str = "/etc/alternatives";
-
-/// The first directory that a path lies in decides.
-const ZONES: &[(&str, Zone)] = &[
-    (ALTERNATIVES, Zone::Watched),
-    ("/dev/shm", Zone::Watched),
-    ("/usr/bin", Zone::Distribution),
-    ("/usr/games", Zone::Distribution),
-    ("/usr/include", Zone::Distribution),
-    ("/usr/lib", Zone::Distribution),
-    ("/usr/lib32", Zone::Distribution),
-    ("/usr/lib64", Zone::Distribution),
-    ("/usr/libexec", Zone::Distribution),
-    ("/usr/libx32", Zone::Distribution),
-    ("/usr/sbin", Zone::Distribution),
-    ("/usr/share", Zone::Distribution),
-    ("/etc", Zone::Distribution),
-    ("/bin", Zone::Distribution),
-    ("/sbin", Zone::Distribution),
-    ("/lib", Zone::Distribution),
-    ("/lib32", Zone::Distribution),
-    ("/lib64", Zone::Distribution),
-    ("/libx32", Zone::Distribution),
-    ("/run/systemd", Zone::Distribution),
-    ("/dev", Zone::Ignored),
-    ("/proc", Zone::Ignored),
-    ("/sys", Zone::Ignored),
-];
-
-pub(super) fn is_within(path: &[u8], directory: &[u8]) -> bool {
-    path.strip_prefix(directory).is_some_and(|rest| rest.first().is_none_or(|byte| *byte == b'/'))
-}
 
 fn parent_length(path: &[u8]) -> usize {
     path.iter().rposition(|byte| *byte == b'/').unwrap_or(0)
@@ -91,13 +49,15 @@ struct Known {
 pub(super) struct Paths {
     /// The real paths of the attempt's directory and of its environment. The cache key covers their files.
     own: Vec<Vec<u8>>,
+    /// Whether the task has the isolation level `full`.
+    pub(super) is_full: bool,
     known: HashMap<Vec<u8>, Known>,
     pub(super) notes: Notes,
 }
 
 impl Paths {
-    pub(super) fn new(own: Vec<Vec<u8>>, notes: Notes) -> Paths {
-        Paths { own, known: HashMap::new(), notes }
+    pub(super) fn new(own: Vec<Vec<u8>>, is_full: bool, notes: Notes) -> Paths {
+        Paths { own, is_full, known: HashMap::new(), notes }
     }
 
     pub(super) fn is_own(&self, path: &[u8]) -> bool {
@@ -108,7 +68,7 @@ impl Paths {
         if self.is_own(path) || path.get(parent_length(path) + 1..) == Some(PYTHON_CACHE) {
             return Zone::Ignored;
         }
-        ZONES.iter().find(|(top, _)| is_within(path, top.as_bytes())).map_or(Zone::Watched, |(_, zone)| *zone)
+        if self.is_full { Zone::at_full(path) } else { Zone::of(path) }
     }
 
     /// The step at a path outside; `None` at one that is not watched at all.
@@ -137,19 +97,11 @@ impl Paths {
         }
         // These directories exist for every attempt on every worker.
         let is_given = self.own.iter().any(|own| is_within(own, path))
-            || [
-                &b"/"[..],
-                b"/tmp",
-                b"/var/tmp",
-                b"/dev/shm",
-                b"/usr",
-                b"/usr/local",
-                ALTERNATIVES.as_bytes(),
-            ]
-            .contains(&path);
+            || [&b"/"[..], b"/tmp", b"/var/tmp", b"/dev/shm", b"/usr", b"/usr/local"].contains(&path);
         let counts = match self.zone(path) {
-            Zone::Watched => !is_given || access.has(Access::LIST),
-            Zone::Distribution | Zone::Ignored => access.has(Access::WRITE),
+            Zone::Watched | Zone::Distribution => !is_given || access.has(Access::LIST),
+            Zone::Services => access.has(Access::WRITE),
+            Zone::Passed | Zone::Ignored => false,
         };
         let Some(known) = self.known.get_mut(path).filter(|_| counts) else { return };
         let access = *known.noted.insert(known.noted.map_or(access, |noted| noted.and(access)));

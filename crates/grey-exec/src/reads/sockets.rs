@@ -6,9 +6,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use rustix::process::Pid;
 
-use super::paths::{Paths, is_within};
+use super::paths::Paths;
 use super::shown;
 use super::state::{Access, as_path};
+use super::zones::is_within;
 
 const DNS_PORT: u16 = 53;
 /// The state of a listening socket in `/proc/net/tcp`.

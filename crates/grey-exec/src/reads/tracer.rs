@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rustix::process::{PTracer, Pid};
 
@@ -17,8 +17,9 @@ use super::sockets::{Address, OwnSockets, Socket};
 use super::state::Access;
 use crate::os::ptrace::{self, Call};
 use crate::os::system::{self, Forked, SingleThread};
+use crate::protocol::plan::Plan;
 use crate::sandbox::seccomp::{ARCHITECTURE, X32_CALLS};
-use crate::user::Login;
+use crate::user::Identity;
 
 /// A script can name another script as its interpreter, 4 times.
 const MAX_INTERPRETERS: usize = 6;
@@ -32,19 +33,14 @@ pub(crate) struct Tracer {
 }
 
 impl Tracer {
-    /// Forks the tracer for the attempt in this directory. It exits after the last process of the task.
-    pub(crate) fn start(
-        thread: &SingleThread,
-        directory: &Path,
-        layers: &[PathBuf],
-        login: Option<&Login>,
-    ) -> io::Result<Tracer> {
+    /// Forks the tracer for the attempt of a plan. It exits after the last process of the task.
+    pub(crate) fn start(thread: &SingleThread, plan: &Plan) -> io::Result<Tracer> {
         let (socket, theirs) = UnixStream::pair()?;
         if let Forked::Parent(pid) = system::fork(thread)? {
             return Ok(Tracer { pid, socket });
         }
         if system::close_all_but(thread, &[theirs.as_fd()]).is_ok() {
-            trace(theirs, directory, layers, login);
+            trace(theirs, plan);
         }
         system::exit_now(0)
     }
@@ -81,7 +77,17 @@ fn attach(mut socket: UnixStream, directory: &Path) -> io::Result<Vec<u8>> {
     socket.write_all(&[0]).map(|()| own)
 }
 
-fn trace(socket: UnixStream, directory: &Path, layers: &[PathBuf], login: Option<&Login>) {
+/// The ids with which the task of a plan runs, unless they are Grey's.
+fn identity_of(plan: &Plan) -> Option<Identity> {
+    match &plan.login {
+        Some(login) => Some(login.identity.clone()),
+        None => plan.user().map(|user| Identity { user, groups: Vec::new() }),
+    }
+}
+
+fn trace(socket: UnixStream, plan: &Plan) {
+    let directory = &plan.directory;
+    let is_full = plan.confinement.is_some();
     let own = match attach(socket, directory) {
         Ok(own) => own,
         Err(error) => {
@@ -90,14 +96,14 @@ fn trace(socket: UnixStream, directory: &Path, layers: &[PathBuf], login: Option
         }
     };
     // In the directories that are closed to its user, the task finds nothing but its own files.
-    let given = layers.iter().chain(login.iter().flat_map(|login| &login.closed));
+    let given = plan.layers.iter().chain(plan.login.iter().flat_map(|login| &login.closed));
     let own: Vec<_> = given.map(|path| path.clone().into_os_string().into_vec()).chain([own]).collect();
     let begin = || {
         let mut notes = Notes::create(directory);
-        if let Some(Err(error)) = login.map(|login| login.identity.become_tracer()) {
+        if let Some(Err(error)) = identity_of(plan).map(|identity| identity.become_tracer()) {
             notes.give_up(format!("its worker cannot watch it with the rights of its user: {error}"));
         }
-        Paths::new(own.clone(), notes)
+        Paths::new(own.clone(), is_full, notes)
     };
     let mut paths = None;
     let mut sockets = OwnSockets::default();
@@ -165,6 +171,8 @@ impl Stopped {
                 Operand::Listing => {
                     drop(paths.visit(self.process, self.directory(Some(0))?, Access::LIST, true))
                 }
+                // Its network has only its own servers. A task with another network is not cached.
+                Operand::Serves(_) | Operand::Connects if paths.is_full => {}
                 Operand::Serves(true) => sockets.add(socket, self.address()?, paths)?,
                 Operand::Serves(false) => sockets.add(socket, None, paths)?,
                 Operand::Connects => {

@@ -20,7 +20,7 @@ use crate::os::restrictions::Restrictions;
 use crate::user::database::Account;
 
 /// Settings that programs need. None is secret.
-const SETTINGS: [&str; 15] = [
+pub(crate) const SETTINGS: [&str; 15] = [
     "/etc/alternatives",
     "/etc/crypto-policies",
     "/etc/fonts",
@@ -38,7 +38,7 @@ const SETTINGS: [&str; 15] = [
     "/etc/ssl/openssl.cnf",
 ];
 /// Java's settings are in directories with its version in their names.
-const JAVA_SETTINGS: &str = "java";
+pub(crate) const JAVA_SETTINGS: &str = "java";
 /// The files with the accounts that a task sees.
 const ACCOUNTS: [&str; 2] = ["/etc/passwd", "/etc/group"];
 /// The topology of CPUs and memory, which numeric libraries read.

@@ -30,7 +30,7 @@ use crate::protocol::message::{
     ADDED_TAGS, CONNECTION_TAG, DEVICES_TAG, ENVIRONMENT_TAG, EXEC_TAG, FULL_TAG, FromShim, GRACE_TAG,
     HELD_DESCRIPTORS, IMAGES_TAG, INTERRUPT_TAG, LAYERS_TAG, LIMITS_TAG, LOGIN_TAG, MESSAGE_BYTES,
     MOUNTS_TAG, NETWORK_TAG, PREPARED_TAG, PROTOCOL, SECRETS_TAG, SOCKETS_TAG, TOLERATE_TAG, ToShim,
-    USERS_TAG, WARN_TAG, WATCH_TAG, WORKDIR_TAG,
+    USERS_TAG, WARN_TAG, WATCH_ALL_TAG, WORKDIR_TAG,
 };
 use crate::protocol::plan::{DESCRIPTORS_VARIABLE, LAUNCH_ARGUMENT};
 use crate::protocol::record;
@@ -192,7 +192,7 @@ impl ShimClient {
 
     /// Whether its guards watch the paths that a task uses.
     pub(crate) fn takes_watches(&self) -> bool {
-        self.added_tags().contains(&WATCH_TAG)
+        self.added_tags().contains(&WATCH_ALL_TAG)
     }
 
     /// Whether guards run tasks as the users of their tenants.

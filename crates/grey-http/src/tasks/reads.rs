@@ -24,12 +24,11 @@ pub(crate) async fn list(State(node): State<Arc<Node>>, Path(id): Path<String>) 
         return Err(node.retention.not_retained(what, Class::Results).into());
     }
     let reads = attempt.result().and_then(|result| result.added.reads.as_ref());
-    let Some(reads) = reads.filter(|_| !facts.spec.needs().isolation.is_full()) else {
+    let Some(reads) = reads.filter(|_| facts.spec.is_watched() || !facts.spec.needs().isolation.is_full())
+    else {
         let problem =
             Problem::new(ErrorCode::NotFound, format!("the reads of task {task} were not recorded"));
-        return Err(problem
-            .hint("run it to completion with --cache=refresh, below the isolation level `full`")
-            .into());
+        return Err(problem.hint("run it to completion with --cache=refresh, without an image").into());
     };
     let paths = with_read_list(&node.blobs, &reads.list, |list| {
         let shown = |(path, kind, size_bytes): (&[u8], &str, _)| ReadPath {

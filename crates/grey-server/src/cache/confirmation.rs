@@ -16,8 +16,8 @@ use crate::node::Node;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 /// The same for a search for programs. After it, the task is a hit.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time that one turn of lookups waits for all its searches. Slower ones are repeated in the background.
-pub(super) const SEARCH_WAIT: Duration = Duration::from_millis(20);
+/// The time that one turn of lookups waits for all its answers about programs. Slower ones are repeated in the background.
+pub(super) const ANSWER_WAIT: Duration = Duration::from_millis(20);
 
 /// The reads that a worker has to confirm before a task takes a result, or the reason why the task cannot take it.
 pub(super) fn reads_to_confirm<'a>(
@@ -34,6 +34,8 @@ pub(super) fn reads_to_confirm<'a>(
         }
         (Some(ReadCheck::Off), _) | (None, None) => Ok(None),
         (_, Some(reads)) => Ok((reads.list != Content::EMPTY).then_some(reads)),
+        // Grey 0.4.0 recorded no reads at this level, so only the task of such a result shows whether it had `always`.
+        (_, None) if result.added.architecture.is_some() && spec.needs().isolation.is_full() => Ok(None),
         (_, None) if result.added.architecture.is_some() => match spec.is_watched() {
             true => Err("that run had `cache = \"always\"`, so its reads were not watched".to_owned()),
             false => Ok(None),
@@ -43,12 +45,22 @@ pub(super) fn reads_to_confirm<'a>(
     }
 }
 
-/// Whether a task has only searched `/usr/local/bin`, as nearly every task does. Waiting for a worker to confirm that
-/// would start machines for cached work.
+/// The list of reads, if it is short and none of them is undeclared.
+fn short_list(reads: &Reads) -> Option<ReadList> {
+    match &reads.list {
+        Content::Inline(bytes) if !reads.are_undeclared => ReadList::decode_within(bytes, &|_| true),
+        _ => None,
+    }
+}
+
+/// Whether a list names only a search in `/usr/local/bin`, and no program. No machine is started to confirm it.
 pub(super) fn is_search(reads: &Reads) -> bool {
-    let Content::Inline(bytes) = &reads.list else { return false };
-    !reads.are_undeclared
-        && ReadList::decode_within(bytes, &|_| true).is_some_and(|list| list.is_only_search())
+    short_list(reads).is_some_and(|list| list.is_only_search())
+}
+
+/// Whether a task has used only a few programs of the distribution. Stages do not change these, so one answer serves a job.
+pub(super) fn has_only_programs(reads: &Reads) -> bool {
+    short_list(reads).is_some_and(|list| list.is_only_distribution())
 }
 
 impl Question {
@@ -88,16 +100,11 @@ impl Question {
 }
 
 impl Questions {
-    /// Asks a new question about a search for programs at once, if `time_left` allows it, and says whether the task is a
+    /// Asks a new question about programs at once, if `time_left` allows it, and says whether the task is a
     /// hit. The answer serves a whole array, whose tasks would otherwise be looked up twice. Blocks the thread.
-    pub(super) fn search_now(
-        &mut self,
-        node: &Node,
-        asker: &Asker,
-        time_left: &mut Duration,
-    ) -> Option<bool> {
+    pub(super) fn ask_now(&mut self, node: &Node, asker: &Asker, time_left: &mut Duration) -> Option<bool> {
         let (question, _) = self.0.get(&asker.subject())?;
-        if !is_search(&question.reads) || time_left.is_zero() {
+        if !has_only_programs(&question.reads) || time_left.is_zero() {
             return None;
         }
         let begun = Instant::now();
@@ -107,7 +114,7 @@ impl Questions {
         let answer = answer.ok()?;
         let (_, askers) = self.0.remove(&asker.subject())?;
         node.confirmations.note_answer(askers, &answer);
-        Some(answer == Answer::Unchanged)
+        (answer != Answer::NoWorker).then_some(answer == Answer::Unchanged)
     }
 
     /// Asks in the background, so that a slow file system delays no lookup without reads.

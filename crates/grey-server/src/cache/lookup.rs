@@ -11,16 +11,16 @@ use std::time::{Duration, Instant};
 
 use grey_api::Problem;
 use grey_core::{
-    AttemptId, CacheUse, Definition, Epoch, Hit, JobId, Origin, RESILIENCE_LEVEL, Reads, ResolveTasks,
-    ReusedReport, RunContext, Signer, Stage, State, StoredResult, TRUST_LEVEL, TaskId, TaskSpec, TenantId,
-    Unusable, Verdict,
+    AttemptId, CacheUse, Definition, Epoch, Hit, JobId, Origin, RESILIENCE_LEVEL, ReadCheck, Reads,
+    ResolveTasks, ReusedReport, RunContext, Signer, Stage, State, StoredResult, TRUST_LEVEL, TaskId,
+    TaskSpec, TenantId, Unusable, Verdict,
 };
 use grey_node::clock::wall_ms;
 use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
 use tokio::runtime::Handle;
 
-use super::confirmation::{SEARCH_WAIT, is_search, reads_to_confirm};
+use super::confirmation::{ANSWER_WAIT, has_only_programs, reads_to_confirm};
 use crate::confirmations::{Answer, Asker, Question, Questions};
 use crate::history::cache_index::Index;
 use crate::history::records::Unjudged;
@@ -155,7 +155,7 @@ pub struct Lookup<'a> {
     claimed: BTreeSet<Digest>,
     signers: BTreeMap<Digest, Option<Signer>>,
     jobs: BTreeMap<JobId, HoldingJob>,
-    search_time_left: Duration,
+    answer_time_left: Duration,
     /// Its tasks wait until these are asked and answered.
     pub(crate) questions: Questions,
 }
@@ -167,7 +167,7 @@ impl<'a> Lookup<'a> {
             claimed: BTreeSet::new(),
             signers: BTreeMap::new(),
             jobs: BTreeMap::new(),
-            search_time_left: SEARCH_WAIT,
+            answer_time_left: ANSWER_WAIT,
             questions: Questions::default(),
         }
     }
@@ -216,7 +216,18 @@ impl<'a> Lookup<'a> {
         let attempt = results.success(holder).ok()?.filter(|attempt| attempt.entered() != Some(true))?;
         (attempt.manifest() == Some(one.manifest) && self.has_kept_timeout(holder, &one.group.spec))
             .then_some(())?;
+        let spec = &one.group.spec;
+        let lacks_reads = attempt.result()?.added.reads.is_none();
+        if lacks_reads && spec.is_watched() && spec.needs().isolation.is_full() && self.had_always(holder) {
+            return None;
+        }
         Some((self.hit(one.task, one.key, holder, &attempt).ok()?, attempt))
+    }
+
+    /// Whether a task had `cache = "always"`, or is not known any more.
+    fn had_always(&self, task: TaskId) -> bool {
+        let facts = Handle::current().block_on(views::facts(self.node, task));
+        facts.ok().is_none_or(|facts| facts.spec.options.read_check == Some(ReadCheck::Off))
     }
 
     /// The task and the attempt whose result a single task would take now.
@@ -300,14 +311,14 @@ impl<'a> Lookup<'a> {
             Ok(Some(reads)) => reads,
             decided => return Some(decided.is_ok()),
         };
-        let task = (!is_search(reads)).then_some(one.task);
+        let task = (!has_only_programs(reads)).then_some(one.task);
         let selection = one.group.selections.own;
         let uid = one.group.spec.options.run_as.as_ref().map(|user| user.uid);
         let asker = Asker { job, task, selection, uid, list: reads.list.digest() };
         self.node
             .confirmations
             .is_confirmed((asker, one.task), &mut self.questions, || one.question(attempt, reads))
-            .or_else(|| self.questions.search_now(self.node, &asker, &mut self.search_time_left))
+            .or_else(|| self.questions.ask_now(self.node, &asker, &mut self.answer_time_left))
     }
 
     /// The findings for tasks of a job. A task that waits for an equal one or for a worker is in neither list. History

@@ -11,7 +11,7 @@ use crate::cli::output::{Output, table};
 pub struct ReadsArguments {
     /// The task, such as t42 or JOB/STAGE/ITEM [default: the only task of your latest job]
     pub task: Option<String>,
-    /// Also list directories, symlinks, and paths that the task looked for but did not find
+    /// Also list the files of the Linux distribution, directories, symlinks, and paths that the task looked for but did not find
     #[arg(long)]
     all: bool,
 }

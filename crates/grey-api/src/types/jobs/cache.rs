@@ -26,7 +26,8 @@ pub struct TaskReads {
 pub struct ReadPath {
     /// The absolute path.
     pub path: String,
-    /// `file`, `directory`, `symlink`, `other`, or `missing` if the task looked for it and it did not exist.
+    /// `file`, `distribution` for a file of the Linux distribution, `directory`, `symlink`, `other`, or `missing` if the task
+    /// looked for it and it did not exist.
     #[schema(value_type = PathKind)]
     pub kind: String,
     /// The size of a file, unless the task has only checked that it exists.

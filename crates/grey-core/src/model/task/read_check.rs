@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::spec::TaskSpec;
+use super::trees::TaskTree;
 
 /// The stored results that a cached task accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,9 +17,9 @@ pub enum ReadCheck {
 }
 
 impl TaskSpec {
-    /// Whether its worker records the paths that it uses. At the isolation level `full`, it sees no files of users.
+    /// Whether its worker records the paths that it uses. An image replaces all files of the worker.
     pub fn is_watched(&self) -> bool {
         matches!(self.options.read_check, Some(ReadCheck::On | ReadCheck::Strict))
-            && self.options.full_isolation.is_none()
+            && !self.options.trees.iter().flatten().any(TaskTree::is_root)
     }
 }
