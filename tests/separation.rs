@@ -273,7 +273,8 @@ fn root_worker_runs_strangers_as_the_users_of_their_tenants() {
     host.operate(&["job", "rerun", job["job"].as_str().unwrap(), "--all", "--wait"]);
 
     // Nor do they go to somebody who starts the operator's schedule, and then owns its job.
-    let create = ["schedule", "create", "yearly", "--tenant", "bob", "--cron", "0 0 1 7 *", "--overlap", "allow"];
+    let create =
+        ["schedule", "create", "yearly", "--tenant", "bob", "--cron", "0 0 1 7 *", "--overlap", "allow"];
     host.operate(&[&create[..], &["--", "sh", "-c", "test $(id -u) != 0"]].concat());
     let job = host.text(&host.bob, &["schedule", "run", "yearly", "-o", "name"]);
     host.text(&host.bob, &["job", "wait", job.trim()]);
@@ -292,6 +293,14 @@ fn worker_without_root_or_cgroups_hides_its_account_from_strangers() {
     let to_service = connect("AF_UNIX", &format!("{:?}", host.path("data/service.sock")));
     host.operate(&["run", "--", "sh", "-c", &to_service]);
     wait_until("the worker has seen the socket", || !host.bob_can(&to_service));
+
+    // The task owns the file with its notes, but the worker describes no hidden file for it.
+    let forger = format!(
+        "test -e {0}/data/of-forger; sed -i s,data/of-forger,home/id_ed2551, ../reads",
+        host.files.path().display()
+    );
+    let forged = host.grey(&host.bob, &["run", "--cache", "--", "sh", "-c", &forger]);
+    assert!(forged.errors.contains("a file that it cannot have read"), "{}", forged.errors);
 
     let name = format!("grey-test-{}", std::process::id());
     let _abstract = UnixListener::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();

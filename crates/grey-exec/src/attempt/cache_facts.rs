@@ -1,18 +1,43 @@
 //! The part of a result that only cached tasks have.
 
+use std::io;
+
 use grey_core::{Architecture, Outcome, ReadCheck, Reads, ResultFields};
 
-use super::{Running, bounded};
+use super::{Running, bounded, separation};
 use crate::directory::KILLED_STRAGGLERS;
+use crate::reads::sight::Sight;
+use crate::user::Identity;
 
 impl Running<'_> {
+    fn sight(&self) -> io::Result<Sight<'_>> {
+        let options = &self.execution.spec.options;
+        let separator = separation::separator(self.ground, self.execution).ok().flatten();
+        if options.run_as.is_some() || (separator.is_none() && options.full_isolation.is_none()) {
+            return Ok(Sight::Account(options.run_as.as_ref()));
+        }
+        if let Some(user) = self.execution.spec.attempt_facts().user {
+            return Ok(Sight::TenantUser(Identity { user, groups: Vec::new() }));
+        }
+        match separator {
+            Some(separator) => Ok(Sight::Separated(separator.covered_paths()?)),
+            None => Ok(Sight::Full),
+        }
+    }
+
     fn reads(&self) -> Reads {
         let spec = &self.execution.spec;
         if !spec.is_watched() {
             return Reads::NONE;
         }
-        let user = spec.options.run_as.as_ref();
-        let mut reads = self.ground.inspector.reads_of(self.directory, self.ground.accounts, user);
+        let sight = match self.sight() {
+            Ok(sight) => sight,
+            Err(error) => {
+                let reason = format!("its worker cannot tell which files it has seen: {error}");
+                return Reads { not_cached: Some(reason), ..Reads::NONE };
+            }
+        };
+        let mut reads = self.ground.inspector.reads_of(self.directory, self.ground.accounts, &sight);
         // At this level, a task sees only the machine's programs, even in `/usr/local`.
         if spec.options.full_isolation.is_some() {
             reads.are_undeclared = false;

@@ -24,7 +24,7 @@ use std::time::Duration;
 use grey_agent::{Captured, CapturedFile, Executed, Execution, StopReason};
 use grey_core::limits::MESSAGE_BYTES;
 use grey_core::{
-    AttemptId, AttemptResult, Content, Note, NoteKind, Outcome, ResultFields, SandboxLevel, Usage,
+    AttemptId, AttemptResult, Content, Note, NoteKind, Outcome, ResultFields, SandboxLevel, UnixUser, Usage,
     UsageSource, amount,
 };
 use limits::{Capped, Limits};
@@ -221,26 +221,7 @@ fn start_and_run(
             .try_for_each(|shown| home::link_cache(&directory, shown, execution, &mut plan))
             .map_err(no_home)?;
     }
-    let placement = Placement {
-        user: plan.user(),
-        may_mount: ground.fence == Fence::Namespaces && ground.shim_client.takes_layers(),
-        work: ground.work,
-        owner: directory_owner(execution).filter(|_| ground.fence.level() >= SandboxLevel::PidNamespace),
-        is_stopped: &|| pending_control.stop_reason().is_some(),
-    };
-    match ground.inputs.place(execution, &directory, &placement) {
-        // A stopped attempt ends below, before the shim gets it.
-        Ok(()) | Err(NotPlaced::Stopped) => {}
-        Err(NotPlaced::Refused(message)) => return Err(NotStarted::Ended(Outcome::InputRefused, message)),
-        Err(NotPlaced::Failed(None, error)) => {
-            return Err(NotStarted::failed("the inputs cannot be placed", error));
-        }
-        Err(NotPlaced::Failed(Some(path), error)) => {
-            let path = path.get(..path.floor_char_boundary(256)).unwrap_or_default();
-            let what = format!("the input `{path}` cannot be placed in the working directory");
-            return Err(NotStarted::failed(&what, error));
-        }
-    }
+    place_inputs(ground, execution, &directory, plan.user(), pending_control)?;
     let level = level_of(capped.as_ref(), confined.as_ref(), ground.fence.level());
     let made = record::write(&plan, &execution.record).and_then(|file| {
         let (stdout, stderr, mailbox) = (pipe()?, pipe()?, Arc::new(Mailbox::new()?));
@@ -272,6 +253,36 @@ fn start_and_run(
     let pipes = pipes.map(Some);
     let watched = Watched { level, mailbox, captures, pipes, capped, confined, cache, may_begin_again: true };
     Ok(Running::new(ground, execution, pending_control, &directory, watched).run(ran, started))
+}
+
+fn place_inputs(
+    ground: &Ground<'_>,
+    execution: &Execution,
+    directory: &AttemptDirectory,
+    user: Option<UnixUser>,
+    pending_control: &PendingControl,
+) -> Result<(), NotStarted> {
+    let placement = Placement {
+        user,
+        may_mount: ground.fence == Fence::Namespaces && ground.shim_client.takes_layers(),
+        work: ground.work,
+        owner: directory_owner(execution).filter(|_| ground.fence.level() >= SandboxLevel::PidNamespace),
+        is_stopped: &|| pending_control.stop_reason().is_some(),
+    };
+    match ground.inputs.place(execution, directory, &placement) {
+        // A stopped attempt ends below, before the shim gets it.
+        Ok(()) | Err(NotPlaced::Stopped) => {}
+        Err(NotPlaced::Refused(message)) => return Err(NotStarted::Ended(Outcome::InputRefused, message)),
+        Err(NotPlaced::Failed(None, error)) => {
+            return Err(NotStarted::failed("the inputs cannot be placed", error));
+        }
+        Err(NotPlaced::Failed(Some(path), error)) => {
+            let path = path.get(..path.floor_char_boundary(256)).unwrap_or_default();
+            let what = format!("the input `{path}` cannot be placed in the working directory");
+            return Err(NotStarted::failed(&what, error));
+        }
+    }
+    Ok(())
 }
 
 /// Resumes an attempt that a shim holds, and ends as [`run`] does. Its inputs are not available, so an attempt whose

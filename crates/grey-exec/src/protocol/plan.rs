@@ -410,6 +410,7 @@ impl Plan {
     /// The paths beside its directory at which the task finds only what Grey has given it.
     pub(crate) fn given_paths(&self) -> Vec<PathBuf> {
         let mut given = self.layers.clone();
+        given.extend(self.login.iter().flat_map(|login| login.closed.clone()));
         given.extend(self.separation.iter().flat_map(Separation::covered));
         given.extend(self.own_files.iter().map(|file| file.path.clone()));
         given

@@ -8,12 +8,13 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use grey_core::{Content, Reads, RunAs};
+use grey_core::{Content, Reads};
 use grey_files::{Stamp, read_stamped};
 use grey_proof::Digest;
 
 use super::list::{Data, Entry, ReadList};
 use super::notes::{self, Note};
+use super::sight::Sight;
 use super::state::{Access, State, as_path, short};
 use super::{MAX_PATHS, shown};
 use crate::directory::AttemptDirectory;
@@ -89,12 +90,22 @@ impl Inspector {
         &self,
         directory: &AttemptDirectory,
         accounts: &Accounts,
-        user: Option<&RunAs>,
+        sight: &Sight<'_>,
     ) -> Reads {
         let unread = |_| vec![Note::Incomplete("its worker could not watch what it read".to_owned())];
-        let notes = notes::read(directory).unwrap_or_else(unread);
-        let reads = accounts.with_rights_of(user, || self.reads_in(notes));
-        reads.unwrap_or_else(|error| self.reads_in(vec![Note::Incomplete(error.to_string())]))
+        let mut notes = notes::read(directory).unwrap_or_else(unread);
+        if notes.iter().any(|note| matches!(note, Note::Path { path, .. } if !sight.has(path))) {
+            notes = vec![Note::Incomplete("its notes name a file that it cannot have read".to_owned())];
+        }
+        let inspect = || self.reads_in(notes);
+        let reads = match sight {
+            Sight::Account(user) => {
+                accounts.with_rights_of(*user, inspect).map_err(|error| error.to_string())
+            }
+            Sight::TenantUser(identity) => identity.run(inspect).map_err(|error| error.to_string()),
+            Sight::Separated(_) | Sight::Full => Ok(inspect()),
+        };
+        reads.unwrap_or_else(|reason| self.reads_in(vec![Note::Incomplete(reason)]))
     }
 
     fn reads_in(&self, notes: Vec<Note>) -> Reads {

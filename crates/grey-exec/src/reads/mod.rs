@@ -11,6 +11,7 @@ mod interpreter;
 mod list;
 mod notes;
 mod paths;
+pub(crate) mod sight;
 mod sockets;
 mod state;
 pub(crate) mod tracer;

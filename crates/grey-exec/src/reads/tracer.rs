@@ -79,8 +79,8 @@ fn attach(mut socket: UnixStream, directory: &Path) -> io::Result<Vec<u8>> {
 
 /// The ids with which the task of a plan runs, unless they are Grey's.
 fn identity_of(plan: &Plan) -> Option<Identity> {
-    match &plan.login {
-        Some(login) => Some(login.identity.clone()),
+    match plan.identity() {
+        Some(identity) => Some(identity.clone()),
         None => plan.user().map(|user| Identity { user, groups: Vec::new() }),
     }
 }
@@ -95,9 +95,8 @@ fn trace(socket: UnixStream, plan: &Plan) {
                 .give_up(format!("its worker cannot watch tasks, because {error}"));
         }
     };
-    // In the directories that are closed to its user, the task finds nothing but its own files.
-    let given = plan.layers.iter().chain(plan.login.iter().flat_map(|login| &login.closed));
-    let own: Vec<_> = given.map(|path| path.clone().into_os_string().into_vec()).chain([own]).collect();
+    let given = plan.given_paths().into_iter();
+    let own: Vec<_> = given.map(|path| path.into_os_string().into_vec()).chain([own]).collect();
     let begin = || {
         let mut notes = Notes::create(directory);
         if let Some(Err(error)) = identity_of(plan).map(|identity| identity.become_tracer()) {

@@ -118,6 +118,14 @@ impl Separator {
         Ok(paths)
     }
 
+    /// The paths at which a task with the worker's user finds nothing of the machine's.
+    pub(crate) fn covered_paths(&self) -> io::Result<Vec<PathBuf>> {
+        let mut covered = self.private_paths()?;
+        covered.push(SERVICES.into());
+        covered.extend(TEMPORARY_DIRECTORIES.map(PathBuf::from));
+        Ok(covered)
+    }
+
     /// Separates the task of a plan. `user` is that of its tenant.
     pub(crate) fn separate(&self, user: Option<UnixUser>, needed: Needed, plan: &mut Plan) -> io::Result<()> {
         let Needed { mut shown, mut writable } = needed;
