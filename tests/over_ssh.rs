@@ -34,3 +34,13 @@ fn root_restores_a_cluster_whose_only_server_is_lost() {
 fn ordinary_user_restores_a_cluster_whose_only_server_is_lost() {
     scenario("restore_as_user");
 }
+
+#[test]
+fn cluster_that_root_sets_up_keeps_strangers_apart() {
+    scenario("strangers_as_root");
+}
+
+#[test]
+fn cluster_that_an_ordinary_user_sets_up_keeps_strangers_apart() {
+    scenario("strangers_as_user");
+}

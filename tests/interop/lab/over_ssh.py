@@ -14,6 +14,16 @@ from hosts import HERE, Hosts, Site, wait_until
 
 # Runs until the file `finish` exists, and counts its starts.
 LONG_TASK = "cd /home/shared; echo run >>runs; until [ -e finish ]; do sleep 0.2; done"
+# Needs a private file and a key, leaves copies of both in temporary directories, and then waits for some seconds.
+STUDY = """
+import csv, json, os, sys, time
+rows = list(csv.DictReader(open("patients.csv")))
+for path in ["/tmp/copy", "/dev/shm/copy"]:
+    open(path, "w").write(json.dumps([rows, os.environ["KEY"]]))
+json.dump(rows, open("report.json", "w"))
+print("written")
+time.sleep(sum(map(int, sys.argv[1:])))
+"""
 
 
 class Person:
@@ -164,6 +174,62 @@ def restore_as_user(hosts: Hosts) -> None:
     disasters(Person(hosts, "ada"), "/home/ada/.local/state/grey-cluster")
 
 
+def strangers(user: Person, top: str) -> None:
+    """Ann and Cyd of one tenant, and Eve of another, share a cluster with the default settings."""
+    user.changes("n1 n2")
+    user.says("grey tenant create lab; grey tenant create firm")
+    user.hosts.write("home/shared/study.py", STUDY)
+    for name, tenant in [("ann", "lab"), ("cyd", "lab"), ("eve", "firm")]:
+        user.says(f"grey token create {name} --role submitter --tenant {tenant} >{name}.token; mkdir {name}")
+        user.says(f"cd {name}; git init -q; cp /home/shared/study.py .; echo .env >.gitignore; grey init")
+        user.says(f"cd {name}; printf 'name,age\\nPRIVATE-{name},40\\n' >patients.csv; echo KEY=KEY-{name} >.env")
+
+    def of(name: str, script: str, *parts: str, status: int = 0) -> str:
+        return user.says(f"export GREY_TOKEN=$(cat {name}.token); cd {name}; {script}", *parts, status=status).strip()
+
+    def runs_studies() -> None:
+        for name in ["ann", "cyd", "eve"]:
+            of(name, "rm -f report.json; grey run --env-file .env python3 study.py; cat report.json", f"PRIVATE-{name}")
+
+    runs_studies()
+    task = of("ann", "grey run --detach --workers n1 --env-file .env python3 study.py 600")
+    user.awaits(f"grey task logs {task} | grep written")
+
+    # Each task searches all that it can read for files and keys. The operator's shows that the search works.
+    places = f"{top} /home /root /tmp /var/tmp /dev/shm /proc/[0-9]*/environ"
+    search = f"grep -rlsE 'PRIVAT[E]-ann|KE[Y]-ann|PRIVAT[E] KEY' {places}; find {places} -name '*.key' 2>/dev/null; true"
+    user.hosts.write("home/shared/search", search)
+    command = 'grey run --no-defaults --workers n1 sh -c "$(cat /home/shared/search)"'
+    user.says(command, "/attempts/", "authority.key")
+    for name in ["cyd", "eve"]:
+        found = of(name, command)
+        assert found == "", (name, found)
+        of(name, f"grey run --no-defaults --workers n1 touch {top}/n1/planted", status=1)
+
+    for change in [f"task exec {task} -- printenv KEY", f"cancel {task}", f"task timeout {task} 1s"]:
+        of("cyd", f"grey {change}", "[forbidden]", status=3)
+        of("eve", f"! grey {change}", "[not_found]")
+    assert of("eve", "grey job list -o name | wc -l") == "3"
+    assert of("ann", f"grey task exec {task} -- printenv KEY") == "KEY-ann"
+    of("ann", f"grey cancel {task}")
+
+    user.says("grey cluster snapshot monday.snapshot")
+    loss = f"kill -9 $(cat {top}/n1/server.pid) $(cat {top}/n1/worker.pid); rm -r {top}/n1"
+    Person(user.hosts, "root").says(loss, host="n1")
+    user.says(manual("Restore").replace("gpu2", "n1"))
+    of("ann", f"grey task logs {task}", "written")
+    runs_studies()
+    assert "authority.key" not in of("eve", command)
+
+
+def strangers_as_root(hosts: Hosts) -> None:
+    strangers(Person(hosts, "root"), "/var/lib/grey-cluster")
+
+
+def strangers_as_user(hosts: Hosts) -> None:
+    strangers(Person(hosts, "ada"), "/home/ada/.local/state/grey-cluster")
+
+
 def troubles(hosts: Hosts) -> None:
     root = Person(hosts, "root")
     root.says("grey cluster up -- '-oProxyCommand=touch x' 'n1;id'", "is not a host", status=2)
@@ -274,6 +340,7 @@ def lab(hosts: Hosts) -> None:
 def main() -> None:
     binary, directory, name = sys.argv[1:]
     scenarios = [as_root, as_user, restore_as_root, restore_as_user, troubles, old_keys, lab]
+    scenarios += [strangers_as_root, strangers_as_user]
     scenario = {one.__name__: one for one in scenarios}[name]
     shutil.rmtree(directory, ignore_errors=True)
     hosts = Hosts(Path(directory))
