@@ -69,7 +69,7 @@ pub(crate) struct Run<'a> {
     pub(crate) reporter: &'a dyn Reporter,
     pub(crate) reached: BTreeMap<String, Reached<'a>>,
     summary: Summary,
-    /// The servers that did not start. That is a fault only if the cluster has not removed them.
+    /// The servers that did not start. They are at fault only if the cluster has not removed them.
     exited: Vec<(Host, Error)>,
     /// After a fault, a further restart could cost the majority, or spread a broken binary.
     may_restart: bool,
