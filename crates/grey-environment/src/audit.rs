@@ -433,6 +433,24 @@ mod tests {
     }
 
     #[test]
+    fn report_of_0_5_0_counts_no_hash_of_a_constraint() {
+        let recipe = Recipe { kind: Kind::Requirements, file: "r.txt".to_owned(), ..Recipe::default() };
+        let mut plan = Plan::default();
+        for (path, content) in [
+            (RECIPE_FILE, text::json(&recipe).unwrap().as_str()),
+            ("files/r.txt", "exact==1 --hash=sha256:1\nloose\n-c c.txt"),
+            ("files/c.txt", "loose==1 --hash=sha256:2"),
+        ] {
+            plan.packages.inputs.insert(path.to_owned(), Content::Bytes(content.into()));
+        }
+        let released = r#"{ "unchecked": [], "installed": { "exact": "1", "loose": "1" } }"#;
+        let mut report: Report = serde_json::from_str(released).unwrap();
+        assert_eq!(plan.unchecked(&report), Some(["loose==1".to_owned()].into()));
+        report.enforces_hashes = true;
+        assert_eq!(plan.unchecked(&report), Some(BTreeSet::new()));
+    }
+
+    #[test]
     fn recipes_may_differ_only_by_a_preferred_minor_version() {
         let with = |pythons: &[&str]| Recipe {
             pythons: pythons.iter().map(|one| (*one).to_owned()).collect(),

@@ -242,7 +242,7 @@ pub async fn save_bundle(
     if let Some(task) = first_undeclared {
         let warning = format!(
             "warning: t{task} read files of its worker, so the bundle will not verify against a task file; \
-             `grey task reads t{task}` lists them, and `inputs` can name them"
+             `grey task reads t{task}` lists them. Name data in `inputs`, and take programs from an environment"
         );
         reporter.notify(NoticeKind::WeakEvidence, &warning);
     }
