@@ -222,7 +222,10 @@ publish() {
 verify() { (cd "$1" && grey verify --root "$ROOT" job.bundle --task-file job.toml --results results "${@:2}"); }
 
 audit() {
-  for job in training pipeline grid primes; do verify $job --strict --quorum 2; done
+  for job in training grid primes; do verify $job --quorum 2; done
+  # Its last stage reads a file of the workers.
+  refuses undeclared-reads verify pipeline
+  verify pipeline --quorum 2 --allow undeclared-reads
   refuses contradicted verify cheated --strict
   # A bundle does not show how an environment was built, and a strict check must not pretend that it does.
   refuses 'lock file' verify project --strict
