@@ -74,8 +74,13 @@ fn undeclared_read_of_data_is_a_gap_and_the_workers_programs_are_none() {
     };
     run("seq 29 | sort | wc -l");
     assert_has(&home.runs(VERIFY), &["The study is verified"]);
+    // Debian's lists a directory in `/usr/local/lib`.
+    if std::path::Path::new("/usr/bin/python3").exists() {
+        run("/usr/bin/python3 -c \"print(29)\"");
+        assert_has(&home.runs(VERIFY), &["The study is verified"]);
+    }
     let said = run(&format!("expr 29 + $(cat {})", home.path("offset").display()));
-    assert_has(&said, &["will not verify", "grey task reads t2"]);
+    assert_has(&said, &["will not verify", "`grey task reads t"]);
     assert_has(&home.fails(VERIFY), &["GAP      undeclared-reads", "The study is incomplete."]);
     home.runs(&format!("{VERIFY} --allow undeclared-reads; {BARE}"));
 }

@@ -70,6 +70,13 @@ impl Entry {
     }
 }
 
+/// Whether a path is among the programs and libraries that an administrator has installed. They are no data, and even
+/// the distribution's Python looks there at each start.
+fn is_installed_locally(path: &[u8]) -> bool {
+    let Ok(below) = as_path(path).strip_prefix("/usr/local") else { return false };
+    ["bin", "include", "lib", "lib32", "lib64", "libexec", "sbin"].iter().any(|name| below.starts_with(name))
+}
+
 /// The paths that an attempt has used outside of its inputs, with their states.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ReadList(pub(super) BTreeMap<Vec<u8>, Entry>);
@@ -108,7 +115,8 @@ impl ReadList {
                 State::Missing | State::Unreachable(_) | State::Directory { names: None, modified: None, .. }
             )
         };
-        !self.0.iter().all(|(path, entry)| gave_nothing(entry) || entry.is_of_distribution(path))
+        let mut others = self.0.iter().filter(|(path, _)| !is_installed_locally(path));
+        !others.all(|(path, entry)| gave_nothing(entry) || entry.is_of_distribution(path))
     }
 
     /// Whether it has only the paths that nearly every task passes on the way to the distribution's programs.
