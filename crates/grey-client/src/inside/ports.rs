@@ -11,6 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::stream::{PIECE_BYTES, open};
 use crate::error::Error;
+use crate::system::is_own_connection;
 use crate::{Reporter, harmless};
 
 /// A local port, and the task's port to which it leads.
@@ -48,16 +49,21 @@ pub async fn serve(
     report: &dyn Fn(&str),
     reporter: &dyn Reporter,
 ) -> Error {
-    let mut accepted = stream::select_all(listeners.into_iter().map(|Listener { socket, port, .. }| {
-        stream::poll_fn(move |context| socket.poll_accept(context).map(|accepted| Some((accepted, port))))
+    let mut accepted = stream::select_all(listeners.into_iter().map(|Listener { socket, address, port }| {
+        stream::poll_fn(move |context| {
+            socket.poll_accept(context).map(|accepted| Some((accepted, address, port)))
+        })
     }));
     // A browser tries again and again.
     let mut said = String::new();
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
-            Some((connection, port)) = accepted.next() => match connection {
-                Ok((connection, _)) => connections.push(carry(client, task, port, connection, reporter)),
+            Some((connection, address, port)) = accepted.next() => match connection {
+                Ok((connection, peer)) => connections.push(async move {
+                    must_be_own(peer, address).await?;
+                    carry(client, task, port, connection, reporter).await
+                }),
                 Err(error) => return Error::io("accept", "a connection", &error),
             },
             Some(carried) = connections.next() => {
@@ -70,6 +76,21 @@ pub async fn serve(
             else => return core::future::pending().await,
         }
     }
+}
+
+/// Refuses another Unix user of this machine. A user who listens at another address than loopback has invited others.
+async fn must_be_own(peer: SocketAddr, address: SocketAddr) -> Result<(), Error> {
+    if !address.ip().to_canonical().is_loopback() {
+        return Ok(());
+    }
+    // Reading the kernel's tables must not stall the other connections.
+    let is_own = tokio::task::spawn_blocking(move || is_own_connection(peer, address)).await;
+    if is_own.unwrap_or(false) {
+        return Ok(());
+    }
+    Err(Error::failed(format!(
+        "{address} answers only your own Unix user; `grey task port --address 0.0.0.0` opens a port to everybody"
+    )))
 }
 
 /// Carries one connection in both directions, until the task closes it or the local program is gone.
