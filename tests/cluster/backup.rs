@@ -436,6 +436,25 @@ fn restore_names_its_obstacles_and_can_keep_an_old_backup() {
 }
 
 #[test]
+fn snapshot_saves_the_rest_at_once_if_it_meets_damaged_files() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    for count in ["50000", "60000", "70000"] {
+        let digest = grey_proof::Digest::of(&cluster.grey(&["run", "--", "seq", count]).stdout).to_string();
+        let path = cluster.path("s1/blobs").join(&digest[..2]).join(digest);
+        let mut bytes = std::fs::read(&path).unwrap();
+        bytes[1_000] ^= 1;
+        std::fs::remove_file(&path).unwrap();
+        std::fs::write(&path, bytes).unwrap();
+    }
+    let taken = cluster.grey(&["cluster", "snapshot", "nightly.snapshot"]);
+    assert_eq!(taken.status, 1, "{}", taken.errors);
+    assert!(
+        cluster.path("nightly.snapshot.incomplete").exists() && !cluster.path("nightly.snapshot").exists()
+    );
+}
+
+#[test]
 fn rotation_keeps_the_last_backup_with_a_lost_file_in_both_forms() {
     for is_incremental in [false, true] {
         let cluster = TestCluster::founded(2);

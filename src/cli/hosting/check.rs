@@ -119,7 +119,7 @@ impl Repair<'_> {
     }
 }
 
-async fn run_check(client: &Client, quick: bool) -> Result<StorageCheck, Error> {
+pub(super) async fn run_check(client: &Client, quick: bool) -> Result<StorageCheck, Error> {
     let mut request = StorageCheckRequest { id: None, quick };
     loop {
         let check = client.call(calls::check_storage(&request)).await?;
@@ -154,8 +154,10 @@ fn text(check: &StorageCheck) -> String {
 
 /// Exits with 1 if a file is lost, or a server has a problem.
 pub fn check(arguments: &CheckArguments, target: &Target, output: &Output) -> Result<u8, Error> {
-    let backups =
-        arguments.backups.iter().map(|path| backups_at(path)).collect::<Result<Vec<_>, _>>()?.concat();
+    let list_backups =
+        || arguments.backups.iter().map(|path| backups_at(path)).collect::<Result<Vec<_>, _>>();
+    // A wrong path fails at once. The list is not kept, because backups rotate while the check runs.
+    list_backups()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.map_err(|error| Error::io("start", "a thread", &error))?;
     let client = runtime.block_on(connect(target, output))?;
@@ -171,7 +173,7 @@ pub fn check(arguments: &CheckArguments, target: &Target, output: &Output) -> Re
             open: None,
             failure: None,
         };
-        if repair.take_from(&backups)? == 0 {
+        if repair.take_from(&list_backups()?.concat())? == 0 {
             break;
         }
         let before = core::mem::replace(&mut check, runtime.block_on(run_check(&client, true))?);
@@ -188,7 +190,7 @@ pub fn check(arguments: &CheckArguments, target: &Target, output: &Output) -> Re
     }
     output.result(&check, || text(&check))?;
     if check.lost > 0 {
-        let other = if backups.is_empty() {
+        let other = if arguments.backups.is_empty() {
             "`--backup PATH` restores files from a backup. Otherwise"
         } else {
             "Now"

@@ -5,9 +5,9 @@ use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use grey_api::calls;
+use grey_api::{Client, calls};
 use grey_client::connection::session::{Target, connect};
-use grey_client::error::{ANSWER_IS_NO, Error};
+use grey_client::error::{ANSWER_IS_NO, Error, UNREACHABLE};
 use grey_client::files::atomic_file::is_replaceable;
 use grey_client::system::block_on;
 use grey_client::{NoticeKind, Reporter, harmless, units};
@@ -181,9 +181,12 @@ fn final_name(
 }
 
 /// Writes a checked backup of the cluster, atomically. Returns its name, which is `file` only if it is complete.
-async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<(PathBuf, SnapshotSummary), Error> {
-    let earlier_cluster = cluster_of_earlier(file)?;
-    let client = connect(target, output).await?;
+async fn fetch(
+    client: &Client,
+    output: &Output,
+    file: &Path,
+    earlier_cluster: Option<Digest>,
+) -> Result<(PathBuf, SnapshotSummary), Error> {
     let mut body = client.open(calls::download_cluster_snapshot()).await?;
     let unfinished = file.with_added_extension(UNFINISHED);
     let failed = |error: std::io::Error| Error::io("write", unfinished.display(), &error);
@@ -222,12 +225,36 @@ async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<(PathBuf
     renamed.map(|()| (name, summary)).map_err(failed)
 }
 
+/// A server ends the transfer at each damaged file that it has not noticed before. A check finds all of them at once, and
+/// repairs those of which another server has a copy.
+async fn fetch_past_damage(
+    target: &Target,
+    output: &Output,
+    file: &Path,
+) -> Result<(PathBuf, SnapshotSummary), Error> {
+    let earlier_cluster = cluster_of_earlier(file)?;
+    let client = connect(target, output).await?;
+    let broken = match fetch(&client, output, file, earlier_cluster).await {
+        Err(error) if error.exit_status == UNREACHABLE => error,
+        fetched => return fetched,
+    };
+    // If the cluster is gone, the first error says so.
+    if super::check::run_check(&client, false).await.is_err() {
+        return Err(broken);
+    }
+    output.note("the transfer broke, so the servers have checked their files; trying once more");
+    fetch(&client, output, file, earlier_cluster).await
+}
+
 /// Writes a backup, or checks an existing one. Exits with 1 if it is incomplete.
 pub fn snapshot(arguments: &SnapshotArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     let file = &arguments.file;
     let replaces = !arguments.check && file.is_file();
-    let (name, summary) =
-        if arguments.check { (file.clone(), check(file)?) } else { block_on(fetch(target, output, file))? };
+    let (name, summary) = if arguments.check {
+        (file.clone(), check(file)?)
+    } else {
+        block_on(fetch_past_damage(target, output, file))?
+    };
     let shown = Summary::new(&name, &summary);
     output.result(&shown, || shown.text())?;
     if summary.is_complete() {
