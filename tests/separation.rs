@@ -39,7 +39,7 @@ impl Host {
             created.unwrap()["token"].as_str().unwrap().to_owned()
         });
         let host = Host { cluster, files, uid, ada, bob };
-        for name in ["", "home", "data"] {
+        for name in ["", "home", "data", "of-ada"] {
             fs::create_dir_all(host.path(name)).unwrap();
             chown(host.path(name), Some(uid), Some(uid)).unwrap();
         }
@@ -55,7 +55,9 @@ impl Host {
             return None;
         }
         let host = Host::of(TestCluster::founded(1), uid);
-        host.start_worker("w1", &[], &[]);
+        let mounts =
+            format!("[worker.mounts]\nown = {{ path = {:?}, tenants = ['ada'] }}\n", host.path("of-ada"));
+        host.start_worker("w1", &[], &["--config", &host.write("worker.toml", &mounts)]);
         Some(host)
     }
 
@@ -150,6 +152,8 @@ fn stranger_reaches_nothing_private(host: &Host) {
         assert!(host.as_account(&[], &arguments).output().unwrap().status.success());
     }
     let key = host.write("home/id_ed25519", "CANARY\n");
+    let granted = host.write("of-ada/data.csv", "CANARY\n");
+    assert_eq!(host.text(&host.ada, &["run", "--", "cat", &granted]), "CANARY\n");
     let _agent = listen(&host.path("home/agent.sock"));
 
     // An operator's task shows that these attempts would succeed without separation.
@@ -167,6 +171,7 @@ fn stranger_reaches_nothing_private(host: &Host) {
         search,
         format!("cat {top}/w1/node.key"),
         format!("cat {key}"),
+        format!("cat {granted}"),
         format!("touch {top}/home/planted"),
         format!("touch {top}/data/planted"),
         format!("touch {top}/w1/planted"),
@@ -213,7 +218,9 @@ fn stranger_keeps_programs_data_and_network(host: &Host) {
     assert_eq!(host.text(&host.bob, &with_inputs), "input\n");
     let with_downloads =
         |script| host.text(&host.bob, &["run", "--download-cache", "--", "sh", "-c", script]);
-    with_downloads("echo model >~/.cache/model");
+    with_downloads("echo model >~/.cache/model && echo login >$HF_TOKEN_PATH");
+    with_downloads("mkdir ~/.cache/tool && echo login >~/.cache/tool/token && chmod a-w ~/.cache/tool");
+    with_downloads("test ! -e ~/.cache/tool/token");
     assert_eq!(with_downloads("cat ~/.cache/model"), "model\n");
 
     // Its files would be lost.
@@ -229,8 +236,10 @@ fn network_rule_holds_below_full(host: &Host) {
     host.operate(&["tenant", "network", "bob", "none"]);
     assert!(!host.bob_can(&to_worker) && host.bob_can(own_port));
     assert_ne!(host.cluster.grey(&["run", "--tenant", "bob", "--", "sh", "-c", &to_worker]).status, 0);
-    let gang = host.grey(&host.bob, &["run", "--gang", "2", "--", "true"]);
-    assert!(gang.status == 125 && gang.errors.contains("grey tenant network bob host"), "{}", gang.errors);
+    for needs_nodes in ["--gang=2", "--api-access"] {
+        let ran = host.grey(&host.bob, &["run", needs_nodes, "--", "true"]);
+        assert!(ran.status == 125 && ran.errors.contains("grey tenant network bob host"), "{}", ran.errors);
+    }
 
     // Without root, the gateway depends on the permissions of /dev/net/tun.
     if host.uid == 0 {
@@ -265,6 +274,13 @@ fn root_worker_runs_strangers_as_the_users_of_their_tenants() {
     stranger_keeps_programs_data_and_network(&host);
     network_rule_holds_below_full(&host);
     members_of_a_gang_reach_each_other(&host);
+
+    // A hit is confirmed with the rights of the task, and not with those of the worker.
+    let read = format!("cat {}; true", host.write("data/read.csv", "1\n"));
+    let cached = ["run", "--cache", "--", "sh", "-c", &read];
+    assert_eq!(host.text(&host.bob, &cached), "1\n");
+    fs::set_permissions(host.path("data"), Permissions::from_mode(0o700)).unwrap();
+    assert_eq!(host.text(&host.bob, &cached), "");
 
     // The operator's rights do not go to the author of a job that the operator starts again.
     let job =
@@ -360,6 +376,8 @@ fn upgrade_lists_its_changes_and_strangers_then_wait_for_a_worker_that_separates
     let reason = host.text(&host.bob, &["task", "explain", task.trim()]);
     assert!(reason.contains("user namespaces") && reason.contains("trusted_submitters = true"), "{reason}");
 
+    assert!(host.cluster.grey(&["cluster", "status", "--json"]).text.contains("isolation_unavailable"));
+
     host.start_worker("w2", &in_container, &["--trusted-submitters"]);
     host.text(&host.bob, &["job", "wait", job.trim()]);
     assert!(host.cluster.grey(&["cluster", "status", "--json"]).text.contains("tenants_unisolated"));
@@ -367,4 +385,13 @@ fn upgrade_lists_its_changes_and_strangers_then_wait_for_a_worker_that_separates
     let task = host.text(&host.ada, &["run", "--detach", "--", "true"]);
     let reason = host.text(&host.ada, &["task", "explain", task.trim()]);
     assert!(reason.contains("network rule `none`"), "{reason}");
+}
+
+#[test]
+fn configuration_refuses_a_mount_that_would_show_a_hidden_path() {
+    let home = grey_testkit::Home::new();
+    let text = "[worker]\ndata_dir = '/var/lib/w'\nhide = ['/srv/a/keys']\nmounts.a = { path = '/srv/a' }\n";
+    fs::write(home.path("grey.toml"), text).unwrap();
+    let checked = home.grey(&["config", "check", "grey.toml"]);
+    assert!(checked.status != 0 && checked.errors.contains("lies in the mount `a`"), "{}", checked.errors);
 }

@@ -54,7 +54,7 @@ fn sacct_has_the_columns_of_its_manual_and_each_element_a_proof() {
         "JobID|State|",
         "1_2|FAILED|",
         "3|CANCELLED|",
-        "The proof holds, under a local root.",
+        "The proof holds, under a local root. But the task did not succeed.",
     ];
     assert_eq!(on(&Home::new(), script).lines().collect::<Vec<_>>(), expected);
 }

@@ -83,7 +83,7 @@ type ClusterStatus struct {
 	CommitTimes *CommitTimes `json:"commit_times"`
 	// How long tasks keep running on a disconnected worker, if a default or a maximum is set.
 	Disconnect *DisconnectSetting `json:"disconnect"`
-	// Whether its own setting lets only the owner of a job and the administrators change it.
+	// Whether only its owner and the administrators may change a job, in tenants without a setting of their own.
 	EnforcesOwnership bool `json:"enforces_ownership"`
 	// The feature level in force, which limits the formats that servers write.
 	FeatureLevel uint32 `json:"feature_level"`
@@ -96,6 +96,8 @@ type ClusterStatus struct {
 	GuaranteeWarning string `json:"guarantee_warning"`
 	// The health conditions that hold. Older servers do not send it.
 	Health *HealthStatus `json:"health"`
+	// The separation or the minimum isolation level that no worker enforces, so that tasks wait for it.
+	IsolationWarning string `json:"isolation_warning"`
 	// The key that issues certificates; absent in a local cluster, which has none.
 	IssuingKey *IssuingKeyStatus `json:"issuing_key"`
 	// The leader's number; null when this server knows no leader. Older servers send 0 instead.
@@ -131,8 +133,8 @@ type ClusterStatus struct {
 	UncappedTenants *uint64 `json:"uncapped_tenants"`
 	// The newest feature level that every server understands.
 	UnderstoodByAll uint32 `json:"understood_by_all"`
-	// Number of tenants whose tasks may run below the isolation level `full`, and so may read files of other tenants.
-	// Absent if there is none, or only 1 tenant.
+	// Number of tenants whose tasks may run without separation, and so may read files of other tenants. Absent if
+	// there is none, or only 1 tenant.
 	UnisolatedTenants *uint64 `json:"unisolated_tenants"`
 	// Servers that vote, by their numbers.
 	Voters []uint64 `json:"voters"`
@@ -172,6 +174,8 @@ type JobStatus struct {
 	EndedAtMS *int64 `json:"ended_at_ms"`
 	// The job of which it repeats only some tasks, if it is such a rerun.
 	PartialRerunOf string `json:"partial_rerun_of"`
+	// The id of the person who owns it. `GET /v1/identity` lists the ids of the caller. Older servers do not send it.
+	Person string `json:"person"`
 	// Its state. Older servers do not send it.
 	State State `json:"state"`
 	// The size of its logs and output files that are stored, without small ones. Its inputs count for its tenant.
@@ -325,6 +329,9 @@ type Worker struct {
 	Quarantined bool `json:"quarantined"`
 	// Running attempts. Other held attempts start within moments, or wait until a running one finishes.
 	Running *uint32 `json:"running"`
+	// Whether it takes the tasks of people who are neither operators nor mapped: it separates them, or it trusts all
+	// submitters.
+	TakesSeparated bool `json:"takes_separated"`
 	// The worker's trust tier.
 	Tier string `json:"tier"`
 }

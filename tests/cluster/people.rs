@@ -117,7 +117,12 @@ fn upgrade_turns_ownership_on_and_leaves_everybody_their_earlier_work() {
     cluster.terminate("s1");
     cluster.set_limit(None);
     cluster.start_server("s1");
-    wait_until("the level has risen", || cluster.grey(&["cluster", "upgrade"]).status == 0);
+    // The command changes nothing until the server has reported its new version.
+    wait_until("the level has risen", || {
+        cluster
+            .json(&["cluster", "upgrade"])
+            .is_some_and(|now| now["feature_level"] == grey_core::SAFETY_LEVEL)
+    });
     let after = r#"
         earlier=$(grey token list | awk '$2 == "ada" { print $1; exit }')
         person namesake ada submitter; person next laptop submitter --same-as $earlier

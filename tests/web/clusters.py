@@ -64,7 +64,11 @@ class Cluster:
 @contextmanager
 def local(folder: Path) -> Iterator[Cluster]:
     """Run a local cluster, which the first command starts in the background."""
-    variables = {"GREY_DATA": str(folder / "data"), "GREY_QUEUE_UNPLACEABLE": "1", "GREY_TRUSTED_SUBMITTERS": "1"}
+    variables = {
+        "GREY_DATA": str(folder / "data"),
+        "GREY_QUEUE_UNPLACEABLE": "1",
+        "GREY_TRUSTED_SUBMITTERS": "1",
+    }
     cluster = Cluster(folder, variables)
     try:
         cluster.grey("run", "--quiet", "--", "true")

@@ -216,7 +216,7 @@ conditions! {
         "Tasks can use more than the quota of their tenant.",
         "`grey tenant show NAME` names the setting to change.";
     IsolationUnavailable = "isolation_unavailable", "isolation", Warning, Cluster, Some(("GreyIsolationIsUnavailable", 600)),
-        "No worker enforces a minimum isolation level, so the tasks that need it wait.",
+        "No worker separates tasks, or none enforces a minimum isolation level, so the tasks that need this wait.",
         "`grey doctor` on a worker says why. `grey cluster isolation` and `grey tenant isolation` lower the level.";
     TenantsUnisolated = "tenants_unisolated", "tenants", Notice, Cluster, None,
         "Tasks may read the files of other tenants.",

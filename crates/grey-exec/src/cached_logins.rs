@@ -56,7 +56,12 @@ fn remove_if_login(directory: &OwnedFd, name: &CStr) {
     if !is_login(name) {
         return;
     }
-    match rustix::fs::unlinkat(directory, name, AtFlags::empty()) {
+    let mut removed = rustix::fs::unlinkat(directory, name, AtFlags::empty());
+    // Some tools make their directory read-only, which stops a worker that is not root.
+    if removed == Err(rustix::io::Errno::ACCESS) && rustix::fs::fchmod(directory, Mode::RWXU).is_ok() {
+        removed = rustix::fs::unlinkat(directory, name, AtFlags::empty());
+    }
+    match removed {
         Ok(()) | Err(rustix::io::Errno::ISDIR | rustix::io::Errno::NOENT) => {}
         Err(error) => tracing::warn!(%error, "a login cannot be removed from a download cache"),
     }

@@ -15,8 +15,8 @@ use grey_agent::{
 };
 use grey_core::limits::WORKER_SLOTS;
 use grey_core::{
-    Abilities, AttemptId, Influences, LimitsObstacle, Outcome, Resources, RunAs, SandboxLevel, TaskLimits,
-    TaskSpec, Tolerance,
+    Abilities, AttemptId, Influences, LimitsObstacle, Outcome, Resources, SandboxLevel, TaskLimits, TaskSpec,
+    Tolerance,
 };
 use offer::{abilities, findings};
 
@@ -34,7 +34,7 @@ use crate::os::machine::memory_for_all_tasks;
 use crate::output::capture::Brought;
 use crate::output::state;
 use crate::probe::{probe, without_earlier_probe};
-use crate::reads::{Inspector, ReadList};
+use crate::reads::{Inspector, ReadList, Reader};
 use crate::sandbox::network::spec::NetworkOptions;
 use crate::sandbox::prepare::Confiner;
 use crate::separation::SeparationOptions;
@@ -43,6 +43,7 @@ use crate::shim_client::pending_control::PendingControl;
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
 use crate::trial::{Trial, Tried};
 use crate::usage::sampler::{MIN_PAUSE, Sampler};
+use crate::user::Identity;
 use crate::user::database::Accounts;
 
 /// The maximum of accepted, unfinished attempts: as many as a worker may hold.
@@ -238,13 +239,22 @@ impl ProcessExecutor {
     }
 
     /// A sentence about the first path of a list that a task of this user would find changed here. It blocks the thread.
-    pub fn first_change(&self, list: &ReadList, user: Option<&RunAs>) -> Option<String> {
+    pub fn first_change(&self, list: &ReadList, reader: &Reader) -> Option<String> {
         if self.shared.options.least_isolation == SandboxLevel::Full && !list.is_shown_at_full() {
             return Some("tasks cannot read the files of this worker".to_owned());
         }
         let Shared { accounts, inspector, .. } = &*self.shared;
-        let change = accounts.with_rights_of(user, || inspector.first_change(list));
-        change.unwrap_or_else(|error| Some(error.to_string()))
+        let compare = || inspector.first_change(list);
+        match reader {
+            Reader::Worker => compare(),
+            Reader::Mapped(user) => {
+                accounts.with_rights_of(Some(user), compare).unwrap_or_else(|error| Some(error.to_string()))
+            }
+            Reader::Tenant(user) => {
+                let identity = Identity { user: *user, groups: Vec::new() };
+                identity.run(compare).unwrap_or_else(|error| Some(error.to_string()))
+            }
+        }
     }
 
     /// A sentence about each part of the isolation that does not work here, with the reason.

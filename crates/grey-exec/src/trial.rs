@@ -127,7 +127,7 @@ impl Trial<'_> {
     fn separation(&self) -> Result<Separator, Inseparable> {
         let mut hidden = self.separation.hidden.clone();
         hidden.push(self.work.path().to_owned());
-        let separator = Separator::new(self.fence, hidden)?;
+        let separator = Separator::new(self.fence, hidden, self.separation.reserved.clone())?;
         self.separated(&separator, |_| {}).map_err(|why| Inseparable::Refused(why.detail))?;
         Ok(separator)
     }
@@ -138,7 +138,7 @@ impl Trial<'_> {
             let mut plan = plan(self.fence, directory);
             adapt(&mut plan);
             separator
-                .separate(Some(UnixUser::with_own_group(MAPPED_USER)), Needed::default(), &mut plan)
+                .separate("", Some(UnixUser::with_own_group(MAPPED_USER)), Needed::default(), &mut plan)
                 .map_err(failed(FullObstacle::NoPrivateRoot, "find the files to hide"))?;
             self.run(&plan)
         })

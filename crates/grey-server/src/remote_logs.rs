@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grey_agent::OutputStream;
-use grey_core::{AttemptId, Content, RunAs, limits};
+use grey_core::{AttemptId, Content, limits};
 use grey_node::attempts::StreamId;
 use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
@@ -138,15 +138,14 @@ impl RemoteLogs {
         &self,
         worker: &Digest,
         list: &Content,
-        user: Option<&RunAs>,
+        reader: &grey_exec::Reader,
     ) -> Option<Option<String>> {
         let (_, questions) = self.workers().get(worker).cloned()?;
         let awaited = matches!(list, Content::Blob(_)).then(|| Arc::new((*worker, list.digest())));
         self.checks().extend(awaited.as_ref().map(Arc::downgrade));
         let (reply, answer) = oneshot::channel();
-        let asked =
-            user.map_or_else(|| postcard::to_allocvec(list), |user| postcard::to_allocvec(&(list, user)));
-        questions.send(Asked::Check(asked.ok()?.into(), reply)).await.ok()?;
+        let asked = [postcard::to_allocvec(list).ok()?, reader.encode().ok()?].concat();
+        questions.send(Asked::Check(asked.into(), reply)).await.ok()?;
         let reason = answer.await.ok()?.error;
         Some((!reason.is_empty()).then(|| reason.chars().take(limits::MESSAGE_BYTES).collect()))
     }
@@ -254,7 +253,7 @@ mod tests {
             (Arc::new(RemoteLogs::default()), Digest::of(b"worker"), Digest::of(b"list"));
         let _connected = streams.connected(worker, 1);
         let list = Content::Blob(grey_core::BlobReference { digest, size_bytes: 4 });
-        let mut check = Box::pin(streams.check(&worker, &list, None));
+        let mut check = Box::pin(streams.check(&worker, &list, &grey_exec::Reader::Worker));
         assert!(futures_util::poll!(check.as_mut()).is_pending());
         assert!(streams.is_checking(worker, digest));
         assert!(!streams.is_checking(Digest::ZERO, digest) && !streams.is_checking(worker, Digest::ZERO));

@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use grey_agent::{Agent, AgentOptions, EventSink, Executor, WorkerLeaseOptions};
 use grey_core::{FromWorker, SandboxLevel, Signer, TaskLimits};
 use grey_exec::{
-    NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, SeparationOptions, Submitters,
+    NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, Reserved, SeparationOptions, Submitters,
     machine_resources, raise_descriptors,
 };
 use grey_node::attempts::items::ItemLists;
@@ -68,7 +68,18 @@ pub fn separation_options(config: &WorkerConfig) -> SeparationOptions {
     let mut hidden = config.hidden.clone();
     hidden.push(config.data_dir.clone());
     let submitters = if config.trusts_submitters { Submitters::Trusted } else { Submitters::Untrusted };
-    SeparationOptions { submitters, hidden }
+    SeparationOptions { submitters, hidden, reserved: reserved_directories(&config.mounts) }
+}
+
+/// The mounts that are granted to some tenants only.
+fn reserved_directories(mounts: &[MountConfig]) -> Vec<Reserved> {
+    let mut reserved = Vec::new();
+    for mount in mounts {
+        if let Some(tenants) = &mount.tenants {
+            reserved.push(Reserved { path: mount.path.clone(), tenants: tenants.clone() });
+        }
+    }
+    reserved
 }
 
 /// The executors of a worker, and the way to its thread.

@@ -197,7 +197,9 @@ def strangers(user: Person, top: str) -> None:
 
     # Each task searches all that it can read for files and keys. The operator's shows that the search works.
     places = f"{top} /home /root /tmp /var/tmp /dev/shm /proc/[0-9]*/environ"
-    search = f"grep -rlsE 'PRIVAT[E]-ann|KE[Y]-ann|PRIVAT[E] KEY' {places}; find {places} -name '*.key' 2>/dev/null; true"
+    search = (
+        f"grep -rlsE 'PRIVAT[E]-ann|KE[Y]-ann|PRIVAT[E] KEY' {places}; find {places} -name '*.key' 2>/dev/null; true"
+    )
     user.hosts.write("home/shared/search", search)
     command = 'grey run --no-defaults --workers n1 sh -c "$(cat /home/shared/search)"'
     user.says(command, "/attempts/", "authority.key")

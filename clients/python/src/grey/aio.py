@@ -470,7 +470,11 @@ class AsyncClient:
         return self._iterate(self.client.export_audit_records, from_=from_)
 
     async def save_snapshot(self, path: str | PathLike[str]) -> None:
-        """Write a backup of the whole cluster to a local file, which only its owner can read."""
+        """Write a backup of the whole cluster to a local file, which only its owner can read.
+
+        It replaces an earlier file only if `grey cluster snapshot --check` finds the new backup complete. Otherwise it
+        saves the new one beside it, and raises `GreyError`.
+        """
         return await self._run(self.client.save_snapshot, path)
 
     async def tokens(self) -> list[TokenStatus]:
@@ -478,10 +482,19 @@ class AsyncClient:
         return await self._run(self.client.tokens)
 
     async def create_token(
-        self, name: str, role: str, *, tenant: str | None = None, valid_ms: int | None = None
+        self,
+        name: str,
+        role: str,
+        *,
+        tenant: str | None = None,
+        valid_ms: int | None = None,
+        same_as: str | None = None,
     ) -> TokenCreated:
-        """Create a token, for 90 days unless `valid_ms` is given. Only this response has its secret."""
-        return await self._run(self.client.create_token, name, role, tenant=tenant, valid_ms=valid_ms)
+        """Create a token, for 90 days unless `valid_ms` is given. Only this response has its secret.
+
+        The token is a new person, unless `same_as` names a token or a job of an existing one.
+        """
+        return await self._run(self.client.create_token, name, role, tenant=tenant, valid_ms=valid_ms, same_as=same_as)
 
     async def revoke_token(self, token: str) -> TokenStatus:
         """Revoke a token by the first digits of its identity."""

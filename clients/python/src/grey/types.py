@@ -322,7 +322,7 @@ class Capacity(_Capacity, total=False):
     api_access: bool
     # Whether its tasks may have `at_most_once`.
     at_most_once: bool
-    # Whether only its owner and the administrators may change a job.
+    # Whether the caller may change only its own jobs in this tenant.
     enforces_ownership: bool
     # The partitions, sorted by name, including those that only the label `partition` of its workers names.
     partitions: list[PartitionTerms]
@@ -418,7 +418,7 @@ class ClusterStatus(_ClusterStatus, total=False):
     backup: BackupStatus | None
     commit_times: CommitTimes | None
     disconnect: DisconnectSetting | None
-    # Whether its own setting lets only the owner of a job and the administrators change it.
+    # Whether only its owner and the administrators may change a job, in tenants without a setting of their own.
     enforces_ownership: bool
     # The feature level in force, which limits the formats that servers write.
     feature_level: int
@@ -430,6 +430,8 @@ class ClusterStatus(_ClusterStatus, total=False):
     # The reason why the cluster cannot keep the guarantees of its tenants, if there is one.
     guarantee_warning: str | None
     health: HealthStatus | None
+    # The separation or the minimum isolation level that no worker enforces, so that tasks wait for it.
+    isolation_warning: str | None
     issuing_key: IssuingKeyStatus | None
     # The leader's number; null when this server knows no leader. Older servers send 0 instead.
     leader: int | None
@@ -459,8 +461,8 @@ class ClusterStatus(_ClusterStatus, total=False):
     uncapped_tenants: int | None
     # The newest feature level that every server understands.
     understood_by_all: int
-    # Number of tenants whose tasks may run below the isolation level `full`, and so may read files of other tenants.
-    # Absent if there is none, or only 1 tenant.
+    # Number of tenants whose tasks may run without separation, and so may read files of other tenants. Absent if
+    # there is none, or only 1 tenant.
     unisolated_tenants: int | None
     # Servers that vote, by their numbers.
     voters: list[int]
@@ -988,6 +990,8 @@ class _Identity(TypedDict):
 class Identity(_Identity, total=False):
     """The identity of the sender of a request."""
 
+    # A job is the sender's own if its `person` is one of these ids. Older servers do not send them.
+    persons: list[str]
     # The tenant, for a role within a tenant.
     tenant: str | None
     user: MappedUser | None
@@ -1211,6 +1215,8 @@ class JobStatus(_JobStatus, total=False):
     ended_at_ms: int | None
     # The job of which it repeats only some tasks, if it is such a rerun.
     partial_rerun_of: str | None
+    # The id of the person who owns it. `GET /v1/identity` lists the ids of the caller. Older servers do not send it.
+    person: str | None
     # Its state. Older servers do not send it.
     state: JobState
     # The size of its logs and output files that are stored, without small ones. Its inputs count for its tenant.
@@ -1646,7 +1652,8 @@ class OutvotedTask(TypedDict):
 class OwnershipSetting(TypedDict):
     """The rule for changing the jobs of colleagues."""
 
-    # Whether only its submitter and the administrators may. It is enough that the tenant or the cluster says so.
+    # Whether only its owner and the administrators may, which is the default. A tenant's setting overrides the
+    # cluster's.
     enforced: bool
 
 
@@ -1984,7 +1991,8 @@ class QuotaRequest(TypedDict, total=False):
 
 
 class _ReadPath(TypedDict):
-    # `file`, `directory`, `symlink`, `other`, or `missing` if the task looked for it and it did not exist.
+    # `file`, `distribution` for a file of the Linux distribution, `directory`, `symlink`, `other`, or `missing` if
+    # the task looked for it and it did not exist.
     kind: PathKind
     # The absolute path.
     path: str
@@ -3106,7 +3114,7 @@ class TenantStatus(_TenantStatus, total=False):
     # Its aliases. Requests can use them in any letter case.
     aliases: list[str]
     disconnect: DisconnectSetting | None
-    # Whether its own setting lets only the owner of a job and the administrators change it.
+    # Whether only its owner and the administrators may change a job, by the tenant's setting or else the cluster's.
     enforces_ownership: bool
     # Whether its own setting forbids entering running tasks.
     forbids_entering: bool
@@ -3220,6 +3228,8 @@ class TokenCreated(_TokenCreated, total=False):
 
     # The token's role, if some clients do not know it, such as `audit-reader`.
     exact_role: str | None
+    # An id that the tokens of one person share. Older servers do not send it.
+    person: str | None
     # The tenant, for a role within a tenant.
     tenant: str | None
 
@@ -3253,6 +3263,8 @@ class TokenStatus(_TokenStatus, total=False):
 
     # The token's role, if some clients do not know it, such as `audit-reader`.
     exact_role: str | None
+    # An id that the tokens of one person share. Older servers do not send it.
+    person: str | None
     # The tenant, for a role within a tenant.
     tenant: str | None
 
@@ -3712,6 +3724,9 @@ class WorkerStatus(_WorkerStatus, total=False):
     quarantined: bool
     # Running attempts. Other held attempts start within moments, or wait until a running one finishes.
     running: int | None
+    # Whether it takes the tasks of people who are neither operators nor mapped: it separates them, or it trusts all
+    # submitters.
+    takes_separated: bool
     # The worker's trust tier.
     tier: TierName
 

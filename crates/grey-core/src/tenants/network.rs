@@ -96,8 +96,11 @@ impl State {
             return Err(Rejection::OutOfBounds { field, problem: problem.to_owned(), limit: 0 });
         }
         let below_full = self.network_below_full(body.tenant);
-        // The members of a gang reach each other only on the network of their workers.
-        let needed = |spec: &TaskSpec| if spec.members() > 1 { TaskNetwork::Host } else { spec.network() };
+        let needed = |spec: &TaskSpec| {
+            // Only the network of its worker leads a task to the other members of its gang, and to the servers.
+            let reaches_nodes = spec.members() > 1 || spec.options.api_access.is_some();
+            if reaches_nodes && !is_full(spec) { TaskNetwork::Host } else { spec.network() }
+        };
         let is_refused = |spec: &TaskSpec| match is_full(spec) {
             true => spec.network() > widest,
             false => spec.executor == ExecutorKind::Process && needed(spec) > below_full,

@@ -51,7 +51,10 @@ fn job() -> Submit {
 fn scheduled(overlap: Overlap) -> State {
     let (mut state, _) = founded_at_newest();
     applied(&mut state, register(1, 1, 100, vec![]));
-    set(&mut state, "a", definition(job(), overlap), false).unwrap();
+    // Without a person, its runs would be separated, which this worker cannot do.
+    let mut job = job();
+    job.set_person(Digest([1; 32]));
+    set(&mut state, "a", definition(job, overlap), false).unwrap();
     state
 }
 
@@ -358,6 +361,7 @@ fn hex(bytes: &[u8]) -> String {
 fn published_bytes_stay_the_same() {
     let mut state = scheduled(Overlap::Replace);
     let stored = definition(job(), Overlap::Replace);
+    set(&mut state, "a", stored.clone(), true).unwrap();
     assert!(stored.job.len() < 128);
     let job = format!("{:02x}{}", stored.job.len(), hex(&stored.job));
     let defined = format!("092a202a202a202a202a035554430101{job}08736f6d65626f6479e807");

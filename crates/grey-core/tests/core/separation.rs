@@ -83,3 +83,11 @@ fn network_rule_binds_no_task_below_full_before_its_level() {
     }
     assert_eq!(network_under(&mut state, Some(TaskNetwork::None), program()), Some(TaskNetwork::Host));
 }
+
+#[test]
+fn separated_task_below_full_takes_no_result_of_an_operator() {
+    let (state, _) = founded_at_newest();
+    let mut separated = program();
+    separated.options.separated = Some(());
+    assert_ne!(state.selection_digest(TENANT, &separated), state.selection_digest(TENANT, &program()));
+}

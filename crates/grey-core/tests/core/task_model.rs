@@ -75,10 +75,18 @@ macro_rules! cases {
 const WARNING: TimeoutWarning = TimeoutWarning::DEFAULT;
 
 fn cases() -> Vec<Case> {
-    let (text, digest, set) = (|| "x".to_owned(), Digest([7; 32]), Some(()));
+    let digest = Digest([7; 32]);
     let directory = DirectoryReference { digest, files: 1, size_bytes: 1, index: blob(1, 1) };
     let mut part = ArrayPart::default();
     part.push(0, 5);
+    cases_with(digest, directory, part, Some(()))
+}
+
+fn text() -> String {
+    "x".to_owned()
+}
+
+fn cases_with(digest: Digest, directory: DirectoryReference, part: ArrayPart, set: Option<()>) -> Vec<Case> {
     cases! {
         name = text() => Hit;
         executor = ExecutorKind::Noop => Miss;
@@ -138,7 +146,8 @@ fn cases() -> Vec<Case> {
         warning = Some(WARNING) => Miss, Keeps;
         reexecutions = Some(1) => Miss, Keeps;
         avoided_nodes = Some(vec![digest]) => Miss, Drops;
-        separated = set => Miss, Keeps;
+        // It changes what a task sees only below `full`.
+        separated = set => Hit, Keeps;
         // The state then replaces them by the present rule of the tenant.
         closed_network = set => Miss, Keeps;
         gateway_network = set => Miss, Keeps;
@@ -282,7 +291,6 @@ fn selection_differs_from_the_released_one_only_where_that_lacked_a_field() {
         "gang",
         "warning",
         "avoided_nodes",
-        "separated",
         "closed_network",
         "gateway_network",
     ];

@@ -20,7 +20,7 @@ impl Running<'_> {
             return Ok(Sight::TenantUser(Identity { user, groups: Vec::new() }));
         }
         match separator {
-            Some(separator) => Ok(Sight::Separated(separator.covered_paths()?)),
+            Some(separator) => Ok(Sight::Separated(separator.covered_paths(&self.execution.tenant)?)),
             None => Ok(Sight::Full),
         }
     }

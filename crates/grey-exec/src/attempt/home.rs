@@ -22,9 +22,13 @@ pub(super) fn has_own_home(spec: &TaskSpec) -> bool {
 }
 
 pub(super) fn create(directory: &AttemptDirectory, user: Option<UnixUser>) -> io::Result<()> {
-    rustix::fs::mkdirat(directory.descriptor(), HOME, Mode::RWXU)?;
+    create_directory(directory, HOME, user)
+}
+
+fn create_directory(directory: &AttemptDirectory, path: &str, user: Option<UnixUser>) -> io::Result<()> {
+    rustix::fs::mkdirat(directory.descriptor(), path, Mode::RWXU)?;
     let (uid, gid) = user.map(|user| (Uid::from_raw(user.uid), Gid::from_raw(user.gid))).unzip();
-    Ok(rustix::fs::chownat(directory.descriptor(), HOME, uid, gid, AtFlags::SYMLINK_NOFOLLOW)?)
+    Ok(rustix::fs::chownat(directory.descriptor(), path, uid, gid, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
 fn is_set(plan: &Plan, prefix: &[u8]) -> bool {
@@ -44,7 +48,9 @@ pub(super) fn link_cache(
         plan.environment.push([CACHE_VARIABLE, cache.place.as_os_str().as_bytes()].concat());
         // A login in the cache would stay for as long as any task of this person runs.
         if !is_set(plan, HUB_HOME_VARIABLE) && !is_set(plan, HUB_TOKEN_VARIABLE) {
-            let token = plan.directory.join(HOME).join(".huggingface/token");
+            let logins = format!("{HOME}/.huggingface");
+            create_directory(directory, &logins, plan.user())?;
+            let token = plan.directory.join(logins).join("token");
             plan.environment.push([HUB_TOKEN_VARIABLE, token.as_os_str().as_bytes()].concat());
         }
     }

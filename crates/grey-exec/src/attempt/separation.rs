@@ -47,7 +47,7 @@ pub(super) fn separate(
         writable: cache.iter().map(|cache| cache.source.clone()).collect(),
     };
     separator
-        .separate(execution.spec.attempt_facts().user, needed, plan)
+        .separate(&execution.tenant, execution.spec.attempt_facts().user, needed, plan)
         .map_err(|error| NotStarted::failed("the task cannot be separated", error))?;
     if execution.spec.options.gang.is_some() {
         plan.set_default_variable(NCCL_HOST, &execution.attempt.task.to_string());

@@ -75,7 +75,8 @@ pub(crate) fn enter_own_network(
     if !plan.has_own_network {
         return Ok(None);
     }
-    namespace::enter(thread, plan, cgroups).map_err(at(Stage::Fence, NETWORK_REFUSED))
+    namespace::enter(thread, plan.user(), plan.network.as_ref(), None, cgroups)
+        .map_err(at(Stage::Fence, NETWORK_REFUSED))
 }
 
 /// Enters the attempt's root file system. Returns standard input, and the gateway.
@@ -85,7 +86,13 @@ pub(crate) fn enter(
     confinement: &Confinement,
     cgroups: &CgroupHandles,
 ) -> Result<(File, Option<Started>), Failure> {
-    let entered = namespace::enter(thread, plan, cgroups);
+    let entered = namespace::enter(
+        thread,
+        confinement.user,
+        plan.network.as_ref(),
+        confinement.network.as_ref(),
+        cgroups,
+    );
     let gateway = entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
     let groups = control_groups::views(plan.resource_caps.iter().flat_map(|caps| &caps.cgroup_files));
     enter_root(thread, plan, confinement, &groups).map_err(at(Stage::Fence, ROOT_REFUSED))?;

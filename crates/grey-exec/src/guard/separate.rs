@@ -14,7 +14,7 @@ use crate::directory::TEMPORARY;
 use crate::os::system::{self, SingleThread};
 use crate::sandbox::landlock;
 use crate::sandbox::private_root::{NOTHING, READ_ONLY, SHARED_MEMORY, TERMINALS, attach, copy};
-use crate::separation::{Separation, TEMPORARY_DIRECTORIES};
+use crate::sandbox::separation::{Separation, TEMPORARY_DIRECTORIES};
 
 /// This process must have a mount namespace of its own. `directory` is that of the attempt.
 pub(super) fn enter(thread: &SingleThread, directory: &Path, separation: &Separation) -> io::Result<()> {

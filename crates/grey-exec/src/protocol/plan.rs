@@ -16,8 +16,8 @@ use crate::encoding::{path, put, put_length, take, take_byte, take_list, take_u3
 use crate::os::fence::Fence;
 use crate::os::system::Consumed;
 use crate::sandbox::network::spec::{Network, RESOLVER_FILE};
+use crate::sandbox::separation::Separation;
 use crate::sandbox::spec::Confinement;
-use crate::separation::Separation;
 use crate::user::{Identity, Login};
 
 /// The argument that turns the binary into a launcher.

@@ -11,6 +11,7 @@ mod interpreter;
 mod list;
 mod notes;
 mod paths;
+mod reader;
 pub(crate) mod sight;
 mod sockets;
 mod state;
@@ -19,6 +20,7 @@ mod zones;
 
 pub(crate) use inspector::Inspector;
 pub use list::{MAX_LIST_BYTES, ReadList};
+pub use reader::Reader;
 
 /// The most paths of an attempt. One that uses more is not cached.
 const MAX_PATHS: usize = 250_000;

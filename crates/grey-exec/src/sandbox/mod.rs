@@ -13,6 +13,7 @@ mod prepared_root;
 pub(crate) mod private_root;
 pub(crate) mod privileges;
 pub(crate) mod seccomp;
+pub(crate) mod separation;
 pub(crate) mod spec;
 pub(crate) mod surroundings;
 mod sysfs;

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use grey_proof::Digest;
 
-use super::TEMPORARY_DIRECTORIES;
 use crate::sandbox::aliases::Aliases;
+use crate::sandbox::separation::TEMPORARY_DIRECTORIES;
 use crate::user::database::own_home;
 
 /// Below the home: a symlink to each file and directory that a node of this account has registered.
@@ -114,6 +114,16 @@ pub(super) fn outermost(paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf
     kept
 }
 
+/// Those of the paths that exist, without symlinks, and the other paths at which bind mounts show them.
+pub(super) fn with_aliases(paths: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
+    // The task cannot reach a path that the worker cannot resolve.
+    let existing: Vec<PathBuf> = paths.iter().filter_map(|path| path.canonicalize().ok()).collect();
+    let mut all = Aliases::of_all(&existing)?.into_paths();
+    // A task needs the root, also where it is an alias of a directory.
+    all.retain(|path| path.parent().is_some());
+    Ok(all)
+}
+
 /// The private paths that exist now, without symlinks. `named` are those of the worker's settings.
 pub(super) fn find(named: &[PathBuf], hides_sockets: bool) -> io::Result<Vec<PathBuf>> {
     let mut wanted = homes();
@@ -128,15 +138,11 @@ pub(super) fn find(named: &[PathBuf], hides_sockets: bool) -> io::Result<Vec<Pat
     wanted.extend(HOME_PARTS.iter().filter_map(std::env::var_os).map(PathBuf::from));
     wanted.extend(ALWAYS.map(PathBuf::from));
     wanted.extend_from_slice(named);
-    // The task cannot reach a path that the worker cannot resolve.
-    let existing: Vec<PathBuf> = wanted.iter().filter_map(|path| path.canonicalize().ok()).collect();
-    let mut private = Aliases::of_all(&existing)?.into_paths();
+    let mut private = with_aliases(&wanted)?;
     if hides_sockets {
         let sockets = bound_sockets(&private)?;
         private.extend(sockets);
     }
-    // A task needs the root, also where it is an alias of a directory.
-    private.retain(|path| path.parent().is_some());
     Ok(outermost(private))
 }
 

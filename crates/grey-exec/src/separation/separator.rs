@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 use grey_core::UnixUser;
 use rustix::process::Gid;
 
+use super::Reserved;
 use super::private_paths::{self, outermost};
-use super::{Separation, TEMPORARY_DIRECTORIES};
 use crate::os::fence::Fence;
 use crate::protocol::plan::{OwnFile, Plan};
 use crate::sandbox::network::spec::RESOLVER_FILE;
+use crate::sandbox::separation::{Separation, TEMPORARY_DIRECTORIES};
 use crate::user::{Identity, closed_above};
 
 /// How long one search for private paths serves further attempts.
@@ -65,8 +66,15 @@ pub(crate) struct Separator {
     switches_users: bool,
     /// The private paths of the worker's settings.
     named: Vec<PathBuf>,
-    /// The last search.
-    found: Mutex<Option<(Instant, Vec<PathBuf>)>>,
+    reserved: Vec<Reserved>,
+    last_search: Mutex<Option<Search>>,
+}
+
+struct Search {
+    time: Instant,
+    private: Vec<PathBuf>,
+    /// The reserved directories, by all of their paths.
+    reserved: Vec<Reserved>,
 }
 
 /// The paths of the machine that one attempt needs, wherever they lie.
@@ -77,7 +85,11 @@ pub(crate) struct Needed {
 }
 
 impl Separator {
-    pub(crate) fn new(fence: Fence, named: Vec<PathBuf>) -> Result<Separator, Inseparable> {
+    pub(crate) fn new(
+        fence: Fence,
+        named: Vec<PathBuf>,
+        reserved: Vec<Reserved>,
+    ) -> Result<Separator, Inseparable> {
         if fence == Fence::Subreaper {
             return Err(Inseparable::NoNamespaces);
         }
@@ -86,7 +98,7 @@ impl Separator {
         if !switches_users && rustix::process::geteuid().is_root() {
             return Err(Inseparable::NoOwnUser);
         }
-        Ok(Separator { switches_users, named, found: Mutex::default() })
+        Ok(Separator { switches_users, named, reserved, last_search: Mutex::default() })
     }
 
     /// Whether tasks get the user of their tenant.
@@ -106,32 +118,53 @@ impl Separator {
         )
     }
 
-    fn private_paths(&self) -> io::Result<Vec<PathBuf>> {
-        let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((time, paths)) = &*found
-            && time.elapsed() < SEARCH_INTERVAL
-        {
-            return Ok(paths.clone());
+    fn search(&self) -> io::Result<Search> {
+        let mut reserved = Vec::new();
+        for Reserved { path, tenants } in &self.reserved {
+            for path in private_paths::with_aliases(std::slice::from_ref(path))? {
+                reserved.push(Reserved { path, tenants: tenants.clone() });
+            }
         }
-        let paths = private_paths::find(&self.named, !self.switches_users)?;
-        *found = Some((Instant::now(), paths.clone()));
+        let private = private_paths::find(&self.named, !self.switches_users)?;
+        Ok(Search { time: Instant::now(), private, reserved })
+    }
+
+    /// The paths to hide from the tasks of a tenant.
+    fn private_paths(&self, tenant: &str) -> io::Result<Vec<PathBuf>> {
+        let mut last = self.last_search.lock().unwrap_or_else(PoisonError::into_inner);
+        let search = match last.take() {
+            Some(search) if search.time.elapsed() < SEARCH_INTERVAL => last.insert(search),
+            _ => last.insert(self.search()?),
+        };
+        let mut paths = search.private.clone();
+        for reserved in &search.reserved {
+            if !reserved.tenants.iter().any(|granted| granted == tenant) {
+                paths.push(reserved.path.clone());
+            }
+        }
         Ok(paths)
     }
 
     /// The paths at which a task with the worker's user finds nothing of the machine's.
-    pub(crate) fn covered_paths(&self) -> io::Result<Vec<PathBuf>> {
-        let mut covered = self.private_paths()?;
+    pub(crate) fn covered_paths(&self, tenant: &str) -> io::Result<Vec<PathBuf>> {
+        let mut covered = self.private_paths(tenant)?;
         covered.push(SERVICES.into());
         covered.extend(TEMPORARY_DIRECTORIES.map(PathBuf::from));
         Ok(covered)
     }
 
     /// Separates the task of a plan. `user` is that of its tenant.
-    pub(crate) fn separate(&self, user: Option<UnixUser>, needed: Needed, plan: &mut Plan) -> io::Result<()> {
+    pub(crate) fn separate(
+        &self,
+        tenant: &str,
+        user: Option<UnixUser>,
+        needed: Needed,
+        plan: &mut Plan,
+    ) -> io::Result<()> {
         let Needed { mut shown, mut writable } = needed;
         shown.extend_from_slice(&plan.layers);
         writable.push(plan.directory.clone());
-        let mut hidden = self.private_paths()?;
+        let mut hidden = self.private_paths(tenant)?;
         let identity = self.identity(user)?;
         if let Some(identity) = &identity {
             // The task's own files must keep their paths, which lead through directories that only root can enter.

@@ -5,6 +5,7 @@ pub(crate) mod authority;
 pub(crate) mod check;
 pub(crate) mod clock;
 pub(crate) mod demand;
+mod isolation;
 pub(crate) mod join_tokens;
 pub(crate) mod nodes;
 pub(crate) mod partitions;
@@ -31,7 +32,7 @@ use grey_server::auth::{Principal, Scope};
 use grey_server::followers;
 use grey_server::metrics::{known_workers, sampling_status};
 use grey_server::node::Node;
-use grey_server::views::{isolation, sharing};
+use grey_server::views::sharing;
 
 use super::query::Parameters;
 use super::reply::{Refusal, json, parse, typed, value, whole};

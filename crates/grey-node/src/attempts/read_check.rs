@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use grey_core::{Content, RunAs};
-use grey_exec::{MAX_LIST_BYTES, ProcessExecutor, ReadList};
+use grey_core::Content;
+use grey_exec::{MAX_LIST_BYTES, ProcessExecutor, ReadList, Reader};
 use grey_wire::{CheckRequest, StreamPiece};
 
 use crate::blobs::{Blobs, directories};
@@ -42,10 +42,10 @@ pub async fn first_change(
     executor: Arc<ProcessExecutor>,
     blobs: &Blobs,
     list: &Content,
-    user: Option<RunAs>,
+    reader: Reader,
 ) -> Option<String> {
     let account = memory::of_background();
-    let compare = with_read_list(blobs, list, move |list| executor.first_change(&list, user.as_ref()));
+    let compare = with_read_list(blobs, list, move |list| executor.first_change(&list, &reader));
     memory::within(account.clone(), compare).await.unwrap_or_else(|error| match account.refusal() {
         Some(_) => Some("the worker had too little memory to check its reads".to_owned()),
         None => Some(error.to_string()),
@@ -53,11 +53,10 @@ pub async fn first_change(
 }
 
 pub async fn answer(executor: Arc<ProcessExecutor>, blobs: &Blobs, ask: CheckRequest) -> StreamPiece {
-    let asked = postcard::take_from_bytes::<Content>(&ask.list).and_then(|(list, user)| {
-        Ok((list, (!user.is_empty()).then(|| postcard::from_bytes::<RunAs>(user)).transpose()?))
-    });
+    let asked = postcard::take_from_bytes::<Content>(&ask.list)
+        .and_then(|(list, rest)| Ok((list, Reader::decode(rest)?)));
     let change = match asked {
-        Ok((list, user)) => first_change(executor, blobs, &list, user).await,
+        Ok((list, reader)) => first_change(executor, blobs, &list, reader).await,
         Err(_) => Some(ReadListError::Damaged.to_string()),
     };
     StreamPiece { number: ask.number, error: change.unwrap_or_default(), ..StreamPiece::default() }

@@ -580,6 +580,16 @@ fn worker(
     let confines = section.flag("confine").unwrap_or(false);
     let trusts_submitters = section.flag("trusted_submitters").unwrap_or(false);
     let mut hidden = section.list("hide", directory);
+    for mount in &mounts {
+        if let Some(path) = hidden.iter().find(|path| path.starts_with(&mount.path)) {
+            let problem = format!(
+                "{} lies in the mount `{}`, which would show it to tasks; move it, or share another directory",
+                path.display(),
+                mount.name
+            );
+            section.wrong("hide", problem);
+        }
+    }
     hidden.extend(server_data_dir.map(Path::to_owned));
     if let Some(TokenSource::File(file)) = &token {
         hidden.push(file.clone());

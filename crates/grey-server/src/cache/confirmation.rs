@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use grey_core::{Ability, AttemptResult, Content, NoteKind, ReadCheck, Reads, TaskSpec};
+use grey_core::{Ability, AttemptResult, Content, NoteKind, ReadCheck, Reads, TaskSpec, UnixUser, Worker};
 use grey_exec::ReadList;
+use grey_exec::Reader;
 use grey_node::attempts::read_check::first_change;
 use grey_node::spawn::spawn_future;
 use tokio::runtime::Handle;
@@ -63,6 +64,19 @@ pub(super) fn has_only_programs(reads: &Reads) -> bool {
     short_list(reads).is_some_and(|list| list.is_only_distribution())
 }
 
+/// The user as whom a task would run on a worker.
+fn reader_on(worker: &Worker, spec: &TaskSpec, tenant_user: Option<UnixUser>) -> Reader {
+    if let Some(user) = &spec.options.run_as {
+        return Reader::Mapped(user.clone());
+    }
+    let switches_users =
+        worker.abilities.has(Ability::User) && !worker.abilities.has(Ability::TrustsSubmitters);
+    match tenant_user {
+        Some(user) if switches_users && spec.options.separated.is_some() => Reader::Tenant(user),
+        _ => Reader::Worker,
+    }
+}
+
 impl Question {
     pub(super) async fn ask(&self, node: &Node) -> Answer {
         let is_search = is_search(&self.reads);
@@ -77,21 +91,21 @@ impl Question {
     async fn ask_a_worker(&self, node: &Node) -> Answer {
         let (tenant, spec, origin) = (self.tenant, self.spec.clone(), self.origin);
         let best = node.control.read_local(move |replica| {
-            let workers = replica.state().workers_for(tenant, &spec);
-            workers
-                .map(|worker| (worker.abilities.has(Ability::ReadCheck), worker.node == origin, worker.node))
-                .max()
+            let state = replica.state();
+            let checks = |worker: &Worker| worker.abilities.has(Ability::ReadCheck);
+            let workers = state.workers_for(tenant, &spec);
+            let worker = workers.max_by_key(|worker| (checks(worker), worker.node == origin, worker.node))?;
+            Some((checks(worker), reader_on(worker, &spec, state.user_of(tenant)), worker.node))
         });
-        let user = self.spec.options.run_as.as_ref();
         let change = match (best.await.ok().flatten(), &node.programs, &node.remote_logs) {
             (Some((false, ..)), ..) if !is_search(&self.reads) => {
                 Some(Some("its workers are too old to check what that run read".to_owned()))
             }
-            (Some((true, ..)), Some(executor), _) => {
-                Some(first_change(executor.clone(), &node.blobs, &self.reads.list, user.cloned()).await)
+            (Some((true, reader, _)), Some(executor), _) => {
+                Some(first_change(executor.clone(), &node.blobs, &self.reads.list, reader).await)
             }
-            (Some((true, _, worker)), None, Some(workers)) => {
-                workers.check(&worker, &self.reads.list, user).await
+            (Some((true, reader, worker)), None, Some(workers)) => {
+                workers.check(&worker, &self.reads.list, &reader).await
             }
             _ => None,
         };

@@ -6,7 +6,6 @@ pub mod environments;
 mod estimate;
 pub mod explanation;
 pub mod health;
-pub mod isolation;
 mod jobs;
 pub mod placement;
 pub mod quota;

@@ -321,7 +321,7 @@ fn no_separation(state: &State, spec: &TaskSpec) -> Option<String> {
     if spec.options.separated.is_some() && !separates {
         return Some(
             "no worker that could run it can separate it from other people's files; an operator can upgrade the \
-             workers, run them as root or allow them user namespaces (`grey doctor` on a worker says more), or set \
+             workers and drain them once, run them as root or allow them user namespaces (`grey doctor` on a worker says more), or set \
              `trusted_submitters = true` for workers whose users all trust each other"
                 .to_owned(),
         );

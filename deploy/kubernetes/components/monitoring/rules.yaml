@@ -297,6 +297,14 @@ spec:
           annotations:
             summary: "The leader's queues fill up, so clients have to slow down."
             description: "`grey doctor` has the details. Find the busy tenant with `grey top`, and limit its rate or let it submit arrays."
+        - alert: GreyIsolationIsUnavailable
+          expr: >-
+            max by (namespace) (grey_health_condition{condition="isolation_unavailable"}) > 0
+          for: 10m
+          labels: { severity: warning, condition: isolation_unavailable }
+          annotations:
+            summary: "No worker separates tasks, or none enforces a minimum isolation level, so the tasks that need this wait."
+            description: "`grey doctor` has the details. `grey doctor` on a worker says why. `grey cluster isolation` and `grey tenant isolation` lower the level."
         - alert: GreyInternalBug
           expr: >-
             grey_internal_bugs_total > 0 or grey_invariant_violations_total > 0

@@ -10,8 +10,8 @@ use crate::cli::output::{Output, table};
 
 /// The most unmapped logins that a list names.
 const MAX_SHOWN_LOGINS: usize = 20;
-const NOT_REQUIRED: &str = "below the isolation level `full`, unmapped submitters run as the worker's user, which may be \
-                            root; `grey user require on` refuses them";
+const NOT_REQUIRED: &str = "the tasks of unmapped submitters are separated, and do not run as their own Unix users; \
+                            `grey user require on` refuses them";
 
 /// Subcommands of `grey user`.
 #[derive(clap::Subcommand)]

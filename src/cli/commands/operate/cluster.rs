@@ -1,6 +1,7 @@
 //! `grey cluster`.
 
 pub mod deploy;
+mod level_changes;
 mod retention;
 
 use std::ops::RangeInclusive;
@@ -22,7 +23,6 @@ use self::deploy::{DOWN_EXAMPLES, DownArguments, UP_EXAMPLES, UpArguments};
 use self::retention::{RetentionArguments, retention};
 use super::clock::{ClockArguments, clock};
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
-use super::level_changes;
 use super::permissions::{Permission, entering_line, ownership_line, queue_line};
 use super::preemption::{PREEMPTION_EXAMPLES, PreemptionArguments, preemption_text};
 use super::prices::{PRICES_HELP, PriceArguments, prices};

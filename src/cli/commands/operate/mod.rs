@@ -7,7 +7,6 @@ mod clock;
 pub mod cluster;
 mod disconnect;
 pub mod doctor;
-mod level_changes;
 pub mod node;
 pub mod partition;
 mod permissions;

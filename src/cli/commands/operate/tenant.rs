@@ -96,7 +96,7 @@ pub enum TenantCommand {
     /// Show or restrict whose workers may run a tenant's tasks. A change also applies to waiting tasks
     #[command(after_help = OWNERS_EXAMPLES)]
     Owners(OwnersArguments),
-    /// Show or choose the Unix user of a tenant's tasks at the isolation level `full`
+    /// Show or choose the Unix user of a tenant's tasks that are separated or at the isolation level `full`
     #[command(after_help = USER_EXAMPLES)]
     User(UserArguments),
     /// Show the hit rate of a tenant's build tools, or let them put their own results into its cache

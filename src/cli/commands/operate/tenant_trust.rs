@@ -104,7 +104,10 @@ pub fn trust_lines(tenant: &TenantStatus) -> String {
     }
     text.extend(tenant.user.map(|user| {
         let origin = if user.chosen { "chosen" } else { "automatic" };
-        format!("user      uid {}, gid {} ({origin}), at the isolation level `full`\n", user.uid, user.gid)
+        format!(
+            "user      uid {}, gid {} ({origin}), when separated or at the isolation level `full`\n",
+            user.uid, user.gid
+        )
     }));
     text
 }

@@ -181,7 +181,7 @@ pub struct ClusterStatus {
     /// The state of sampling, while it is on or a worker is suspected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sampling: Option<SamplingStatus>,
-    /// The minimum isolation levels that no worker enforces, and whose tasks wait for that reason.
+    /// The separation or the minimum isolation level that no worker enforces, so that tasks wait for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub isolation_warning: Option<String>,
     /// Number of tenants whose tasks may run without separation, and so may read files of other tenants.

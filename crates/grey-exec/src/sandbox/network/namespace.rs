@@ -14,8 +14,8 @@ use super::loopback;
 use super::netlink::Netlink;
 use super::spec::{Gateway, Network, PREFIX_V4, PREFIX_V6, TASK_V4, TASK_V6};
 use crate::cgroup::handles::CgroupHandles;
+use crate::os::namespace_file::NamespaceFile;
 use crate::os::system::{self, SingleThread};
-use crate::protocol::plan::Plan;
 
 /// The file that creates network devices for programs.
 const DEVICES: &str = "/dev/net/tun";
@@ -26,13 +26,14 @@ const DEVICE: &str = "grey0";
 /// has one.
 pub(crate) fn enter(
     thread: &SingleThread,
-    plan: &Plan,
+    user: Option<UnixUser>,
+    network: Option<&Network>,
+    prepared: Option<&NamespaceFile>,
     cgroups: &CgroupHandles,
 ) -> io::Result<Option<Started>> {
-    let prepared = plan.confinement.as_ref().and_then(|confinement| confinement.network.as_ref());
-    match (&plan.network, prepared) {
+    match (network, prepared) {
         (Some(Network::Host), _) => Ok(None),
-        (Some(Network::Internet(gateway)), _) => connect(thread, plan.user(), gateway, cgroups).map(Some),
+        (Some(Network::Internet(gateway)), _) => connect(thread, user, gateway, cgroups).map(Some),
         (None, Some(file)) => file.enter(LinkNameSpaceType::Network).map(|()| None),
         (None, None) => {
             system::unshare(thread, UnshareFlags::NEWNET).and_then(|()| loopback::turn_on()).map(|()| None)

@@ -26,7 +26,8 @@ fn of_safety_level(status: &ClusterStatus, ruled: &str) -> Vec<String> {
     let mut changes = vec![
         "New tasks of people who are neither operators nor mapped users are separated. They no longer see the home \
          or the /tmp of the worker's account, and cannot write with its rights. Map people whose jobs need that with \
-         `grey user map`, or grant them a writable mount. Jobs that were submitted before keep their rights."
+         `grey user map`, or grant them a writable mount at the isolation level `full`. Jobs that were submitted \
+         before keep their rights."
             .to_owned(),
         "Only its owner and the administrators can change or enter a job or a schedule, and only its owner can enter a \
          task with secret variables. `grey tenant ownership NAME off` undoes the first."
@@ -39,8 +40,8 @@ fn of_safety_level(status: &ClusterStatus, ruled: &str) -> Vec<String> {
         names(status.workers.iter().filter(|worker| !worker.takes_separated).map(|worker| &worker.name));
     if !unable.is_empty() {
         changes.push(format!(
-            "These workers will get no such tasks: {unable}. Upgrade them, run them as root or with user namespaces, \
-             or set `trusted_submitters = true` for them."
+            "These workers will get no such tasks: {unable}. Upgrade them and drain them once, run them as root or with \
+             user namespaces, or set `trusted_submitters = true` for them."
         ));
     }
     let mut rules = Vec::new();
@@ -52,8 +53,8 @@ fn of_safety_level(status: &ClusterStatus, ruled: &str) -> Vec<String> {
     }
     if !rules.is_empty() {
         changes.push(format!(
-            "The network rules of {} also hold below the isolation level `full`, and refuse gangs. The rule `host` \
-             lifts them.",
+            "The network rules of {} also hold below the isolation level `full`, and refuse gangs and `api_access`. \
+             The rule `host` lifts them.",
             rules.join(" and of ")
         ));
     }

@@ -1,0 +1,34 @@
+//! The user with whose rights a worker confirms a cache hit.
+
+use grey_core::{RunAs, UnixUser};
+
+/// The user as whom a task would read the machine's files.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reader {
+    Worker,
+    Mapped(RunAs),
+    /// The user of a separated task's tenant.
+    Tenant(UnixUser),
+}
+
+/// Precedes the user of a tenant. A mapped user begins with the length of its name, which is never 0.
+const TENANT_MARK: u8 = 0;
+
+impl Reader {
+    /// Its form between nodes.
+    pub fn encode(&self) -> Result<Vec<u8>, postcard::Error> {
+        match self {
+            Reader::Worker => Ok(Vec::new()),
+            Reader::Mapped(user) => postcard::to_allocvec(user),
+            Reader::Tenant(user) => postcard::to_allocvec(&(TENANT_MARK, user)),
+        }
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Reader, postcard::Error> {
+        match bytes {
+            [] => Ok(Reader::Worker),
+            [TENANT_MARK, user @ ..] => postcard::from_bytes(user).map(Reader::Tenant),
+            user => postcard::from_bytes(user).map(Reader::Mapped),
+        }
+    }
+}
