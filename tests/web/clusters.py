@@ -26,7 +26,9 @@ class Cluster:
         """Variables of a command, without those of the caller's clusters."""
         kept = {k: v for k, v in os.environ.items() if not k.startswith("GREY_")}
         home = {"XDG_CONFIG_HOME": str(self.folder / "config")}
-        return {**kept, **home, **self.variables, **more}
+        # Tests must pass without root or user namespaces.
+        trust = {"GREY_TRUSTED_SUBMITTERS": "1"}
+        return {**kept, **home, **trust, **self.variables, **more}
 
     def grey(self, *arguments: str, stdin: str = "", **more: str) -> str:
         """Run a command of `grey`, and return its standard output."""
@@ -64,11 +66,7 @@ class Cluster:
 @contextmanager
 def local(folder: Path) -> Iterator[Cluster]:
     """Run a local cluster, which the first command starts in the background."""
-    variables = {
-        "GREY_DATA": str(folder / "data"),
-        "GREY_QUEUE_UNPLACEABLE": "1",
-        "GREY_TRUSTED_SUBMITTERS": "1",
-    }
+    variables = {"GREY_DATA": str(folder / "data"), "GREY_QUEUE_UNPLACEABLE": "1"}
     cluster = Cluster(folder, variables)
     try:
         cluster.grey("run", "--quiet", "--", "true")
