@@ -111,7 +111,7 @@ tagged_fields! {
         run_as: RunAs = 1, since SITE_LEVEL;
         /// The person who demands the run, and then owns its job.
         person: Box<Digest> = 2, since SAFETY_LEVEL;
-        /// That person is no operator, and must not own a job with the rights of its worker.
+        /// The person is no operator, and must not own a job with the rights of its worker.
         by_stranger: () = 3, since SAFETY_LEVEL;
     }
 }

@@ -1,4 +1,4 @@
-//! Installs the packages that have hashes with `--require-hashes`, before all others. That flag refuses a package
+//! Installs the packages that have hashes with `--require-hashes`, before all others. The flag refuses a package
 //! without one, so uv gets copies of the user's files that have only those. The usual installation then finds them in
 //! place.
 

@@ -1,4 +1,4 @@
-//! What changes for the users of a cluster when `grey cluster upgrade` raises its feature level.
+//! The changes for the users of a cluster when `grey cluster upgrade` raises its feature level.
 
 use grey_api::{Client, ClusterStatus, calls};
 use serde::Serialize;
