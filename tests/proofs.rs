@@ -133,7 +133,7 @@ fn python_verifier_and_grey_verify_agree_on_altered_proofs_of_founded_cluster() 
 
 #[test]
 fn python_verifier_accepts_published_proofs_with_their_quorum() {
-    let published = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/grey-proof/tests/published");
+    let published = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/formats/grey-proof/tests/published");
     for (name, signed) in [("one", 1), ("three", 3)] {
         let directory = published.join(name);
         let Some(verifiers) = Verifiers::new(&std::fs::read(directory.join("root.json")).unwrap()) else {
@@ -148,7 +148,7 @@ fn python_verifier_accepts_published_proofs_with_their_quorum() {
 
 #[test]
 fn python_verifier_and_grey_verify_agree_on_altered_published_proofs_of_both_versions() {
-    let published = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/grey-proof/tests/published");
+    let published = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/formats/grey-proof/tests/published");
     for name in ["one", "version-2"] {
         let directory = published.join(name);
         let Some(verifiers) = Verifiers::new(&std::fs::read(directory.join("root.json")).unwrap()) else {
@@ -160,7 +160,8 @@ fn python_verifier_and_grey_verify_agree_on_altered_published_proofs_of_both_ver
 
 #[test]
 fn python_verifier_and_grey_verify_agree_on_altered_manifests_of_published_bundle() {
-    let published = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/grey-proof/tests/published/bundle");
+    let published =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/formats/grey-proof/tests/published/bundle");
     let Some(verifiers) = Verifiers::new(&std::fs::read(published.join("root.json")).unwrap()) else {
         return;
     };
@@ -204,8 +205,8 @@ fn python_verifier_and_grey_verify_agree_on_altered_manifests_of_published_bundl
 
 #[test]
 fn python_verifier_and_grey_verify_refuse_contradictions_and_every_altered_verdict() {
-    let published =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/grey-proof/tests/published/verdicts/owners");
+    let published = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("crates/formats/grey-proof/tests/published/verdicts/owners");
     let root = std::fs::read(published.join("root.json")).unwrap();
     let Some(verifiers) = Verifiers::new(&root) else { return };
     let bundles = ["reproduced.bundle", "contradicted.bundle"].map(|name| published.join(name));

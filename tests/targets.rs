@@ -20,8 +20,11 @@ fn sources(folder: &Path) -> Vec<(PathBuf, String)> {
 }
 
 fn packages() -> Vec<PathBuf> {
-    [entries(&repository().join("crates")), vec![repository().to_owned(), repository().join("xtask")]]
-        .concat()
+    let mut packages = vec![repository().to_owned(), repository().join("xtask")];
+    for group in entries(&repository().join("crates")) {
+        packages.extend(entries(&group));
+    }
+    packages
 }
 
 fn manifest(package: &Path) -> toml::Table {

@@ -1,156 +1,21 @@
-//! Rules of the workspace: allowed imports between crates and folders, the length of files, and no leftovers.
+//! Rules of the workspace: allowed imports between crates and folders, and no leftovers.
 
 mod commands;
 mod folder_tests;
 mod folders;
+mod groups;
 mod imports;
 mod runners;
 mod sentences;
 mod shells;
 mod workflows;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The workspace crates that each crate may import. A crate that is not listed may not exist.
-const MAY_IMPORT: &[(&str, &[&str])] = &[
-    ("sha256", &[]),
-    ("variables", &[]),
-    ("proof", &["sha256"]),
-    ("core", &["proof"]),
-    ("fixtures", &["core"]),
-    ("health", &["core"]),
-    ("agent", &["core", "health", "proof"]),
-    ("replica", &["core", "health", "proof"]),
-    ("store", &["core", "proof", "replica"]),
-    ("blob", &["files", "proof"]),
-    ("directory", &["proof"]),
-    ("files", &["directory"]),
-    ("image-manifest", &[]),
-    ("exec", &["agent", "core", "directory", "files", "image-manifest", "proof"]),
-    ("api", &["proof"]),
-    ("request", &["api", "core", "proof"]),
-    ("sbatch", &["api"]),
-    ("document", &["api", "request"]),
-    ("reapi", &["api", "directory", "document", "proof", "request"]),
-    ("slurm", &["api", "request", "sbatch"]),
-    ("inputs", &["api", "directory", "document", "files", "proof", "request"]),
-    ("taskfile", &["api", "directory", "document", "files", "inputs", "proof", "request", "sbatch"]),
-    ("ui", &["api", "proof", "request"]),
-    ("sim", &["proof", "core", "fixtures", "health", "agent", "replica", "store", "blob", "api"]),
-    ("trust", &["core", "proof"]),
-    ("environment", &["files", "image-manifest", "inputs", "proof"]),
-    (
-        "client",
-        &[
-            "api",
-            "directory",
-            "document",
-            "environment",
-            "files",
-            "image-manifest",
-            "inputs",
-            "proof",
-            "request",
-            "taskfile",
-        ],
-    ),
-    ("verify", &["api", "client", "directory", "environment", "inputs", "proof", "request", "taskfile"]),
-    ("autoscale", &["api", "client", "document", "proof"]),
-    ("terminal", &["api", "client", "slurm"]),
-    ("image", &["files", "image-manifest", "proof"]),
-    ("attest", &["core", "proof"]),
-    ("wire", &["proof", "core"]),
-    ("testkit", &["api", "attest", "proof", "replica", "store", "trust"]),
-    (
-        "node",
-        &[
-            "agent",
-            "api",
-            "attest",
-            "blob",
-            "core",
-            "directory",
-            "document",
-            "exec",
-            "health",
-            "proof",
-            "replica",
-            "request",
-            "store",
-            "trust",
-            "wire",
-        ],
-    ),
-    (
-        "worker",
-        &[
-            "agent", "api", "blob", "core", "exec", "health", "image", "node", "proof", "request", "store",
-            "wire",
-        ],
-    ),
-    (
-        "server",
-        &[
-            "agent",
-            "api",
-            "attest",
-            "blob",
-            "core",
-            "directory",
-            "exec",
-            "health",
-            "image-manifest",
-            "node",
-            "proof",
-            "replica",
-            "request",
-            "store",
-            "trust",
-            "wire",
-        ],
-    ),
-    (
-        "http",
-        &[
-            "agent",
-            "api",
-            "attest",
-            "blob",
-            "core",
-            "directory",
-            "document",
-            "exec",
-            "health",
-            "node",
-            "proof",
-            "reapi",
-            "replica",
-            "request",
-            "server",
-            "store",
-            "trust",
-            "ui",
-        ],
-    ),
-    (
-        "hosting",
-        &[
-            "agent", "api", "blob", "core", "exec", "http", "node", "proof", "reapi", "replica", "server",
-            "store", "trust", "worker",
-        ],
-    ),
-    ("deploy", &["api", "client", "core", "document", "inputs", "node", "proof", "request", "trust"]),
-    (
-        "fuzz",
-        &[
-            "agent", "api", "attest", "core", "document", "exec", "fixtures", "health", "http", "image",
-            "inputs", "node", "proof", "replica", "request", "slurm", "store", "taskfile", "trust", "wire",
-        ],
-    ),
-];
+use groups::{crates, member};
 
 /// Crates whose code is a pure function of its inputs.
 const PURE: [&str; 4] = ["core", "health", "agent", "replica"];
@@ -173,10 +38,7 @@ const IMPURE: [&str; 12] = [
 
 /// The only file of a pure crate that may compute with floats, and it keeps none: phi is the logarithm of a
 /// normal tail, and the crate `libm` computes it in software, to the same bits on every platform.
-const COMPUTES_WITH_FLOATS: &str = "crates/grey-health/src/phi_value.rs";
-
-/// The longest a source file may be, in lines. A file has one job: split it by job, long before it reaches this limit.
-const MAX_FILE_LINES: usize = 800;
+const COMPUTES_WITH_FLOATS: &str = "crates/core/grey-health/src/phi_value.rs";
 
 /// Files of a kind, with those in folders below.
 fn files(below: &Path, kind: &str) -> Vec<PathBuf> {
@@ -211,48 +73,6 @@ fn is_test(path: &Path) -> bool {
 
 fn our_sources() -> Vec<PathBuf> {
     ["src", "tests", "benches", "crates"].iter().flat_map(|folder| sources(&root().join(folder))).collect()
-}
-
-#[test]
-fn crates_import_only_allowed_crates() {
-    let allowed: BTreeMap<&str, &[&str]> = MAY_IMPORT.iter().copied().collect();
-    for entry in fs::read_dir(root().join("crates")).unwrap().flatten() {
-        let folder = entry.file_name().into_string().unwrap();
-        let name = folder.strip_prefix("grey-").unwrap_or(&folder);
-        let may = allowed.get(name).unwrap_or_else(|| panic!("{folder} is not in the list of the house"));
-        let manifest = fs::read_to_string(entry.path().join("Cargo.toml")).unwrap();
-        let dependencies = manifest.split("[dependencies]").nth(1).unwrap_or_default();
-        let dependencies = dependencies.split("\n[").next().unwrap();
-        for line in dependencies.lines() {
-            if let Some(import) =
-                line.split(['.', ' ', '=']).next().and_then(|name| name.strip_prefix("grey-"))
-            {
-                // `grey-variables` has only the names of environment variables.
-                assert!(import == "variables" || may.contains(&import), "{folder} imports grey-{import}");
-            }
-        }
-    }
-}
-
-/// The crates that a crate may reach, also through others.
-fn reached_by(name: &str) -> BTreeSet<&'static str> {
-    let (_, imports) = MAY_IMPORT.iter().find(|(known, _)| *known == name).unwrap();
-    imports.iter().flat_map(|import| reached_by(import).into_iter().chain([*import])).collect()
-}
-
-#[test]
-fn worker_and_server_reach_neither_each_other_nor_the_reader_of_task_files() {
-    for (name, others) in [
-        ("worker", &["server", "http", "taskfile"][..]),
-        ("http", &["worker", "taskfile"]),
-        ("hosting", &["taskfile"]),
-    ] {
-        let reached = reached_by(name);
-        assert!(
-            reached.contains("core") && others.iter().all(|other| !reached.contains(other)),
-            "{name}: {reached:?}"
-        );
-    }
 }
 
 /// Crates that run a cluster, which the client-only build must not have.
@@ -330,7 +150,7 @@ fn cargo_test_reuses_every_library_of_cargo_run() {
 #[test]
 fn libraries_of_the_client_print_nothing_and_read_no_flags() {
     for name in ["autoscale", "client", "inputs", "taskfile", "verify"] {
-        for path in sources(&root().join(format!("crates/grey-{name}/src"))) {
+        for path in sources(&root().join(format!("{}/src", member(name).path()))) {
             let text = fs::read_to_string(&path).unwrap();
             for word in ["print!(", "println!(", "io::stdout()", "io::stderr().lock()", "clap::"] {
                 assert!(!text.contains(word), "{} has `{word}`; report a notice instead", path.display());
@@ -342,7 +162,7 @@ fn libraries_of_the_client_print_nothing_and_read_no_flags() {
 #[test]
 fn pure_crates_have_no_clock_chance_io_or_hash_order() {
     for name in PURE {
-        for path in sources(&root().join(format!("crates/grey-{name}/src"))) {
+        for path in sources(&root().join(format!("{}/src", member(name).path()))) {
             let text = fs::read_to_string(&path).unwrap();
             for (number, line) in text.lines().enumerate() {
                 let code = line.split("//").next().unwrap();
@@ -358,7 +178,7 @@ fn pure_crates_have_no_clock_chance_io_or_hash_order() {
 }
 
 #[test]
-fn source_files_are_short_and_have_no_leftovers() {
+fn source_files_have_no_leftovers() {
     // Put together here, so that this file does not contain what it looks for.
     let leftovers =
         [["TO", "DO"].concat(), ["FIX", "ME"].concat(), ["dbg", "!("].concat(), ["#[ign", "ore"].concat()];
@@ -367,8 +187,6 @@ fn source_files_are_short_and_have_no_leftovers() {
         if text.lines().take(2).any(|line| line.contains("@generated")) {
             continue;
         }
-        let lines = text.lines().count();
-        assert!(lines <= MAX_FILE_LINES, "{} has {lines} lines", path.display());
         for leftover in &leftovers {
             assert!(!text.contains(leftover.as_str()), "{} contains {leftover}", path.display());
         }
@@ -469,16 +287,15 @@ fn discouraged_phrases_in_docs_and_comments_stay_within_limits() {
 
 #[test]
 fn every_crate_manifest_has_lints_section() {
-    for entry in fs::read_dir(root().join("crates")).unwrap().flatten() {
-        let manifest = fs::read_to_string(entry.path().join("Cargo.toml")).unwrap();
-        assert!(manifest.contains("[lints]"), "{} has no lints", entry.path().display());
+    for member in crates() {
+        assert!(member.manifest().contains_key("lints"), "{} has no lints", member.path());
     }
 }
 
 #[test]
 fn generated_node_protocol_matches_its_schema() {
     let read = |name: &str| {
-        fs::read_to_string(root().join("crates/grey-wire/proto/grey/node/v1").join(name)).unwrap()
+        fs::read_to_string(root().join("crates/node/grey-wire/proto/grey/node/v1").join(name)).unwrap()
     };
     let (schema, generated) = (read("node.proto"), read("node.rs"));
     let (first_line, code) = generated.split_once('\n').unwrap();

@@ -6,8 +6,8 @@ on:
       - benches/**
       - crates/**
       # These crates take no part in a benchmark.
-      - "!crates/grey-fuzz/**"
-      - "!crates/grey-ui/**"
+      - "!crates/testing/grey-fuzz/**"
+      - "!crates/adapters/grey-ui/**"
       - src/**
       - Cargo.lock
       - Cargo.toml

@@ -1,4 +1,4 @@
-//! The cases of `crates/grey-proof/tests/published/verdicts`, which the Go verifier runs, too. Its README has their form.
+//! The cases of `crates/formats/grey-proof/tests/published/verdicts`, which the Go verifier runs, too. Its README has their form.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -9,7 +9,8 @@ use grey_testkit::{Home, Ran};
 use serde::Deserialize;
 use serde_json::Value;
 
-const VERDICTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/crates/grey-proof/tests/published/verdicts");
+const VERDICTS: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/crates/formats/grey-proof/tests/published/verdicts");
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]

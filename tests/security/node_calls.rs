@@ -11,7 +11,7 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Request, Status};
 
-const SCHEMA: &str = include_str!("../../crates/grey-wire/proto/grey/node/v1/node.proto");
+const SCHEMA: &str = include_str!("../../crates/node/grey-wire/proto/grey/node/v1/node.proto");
 /// A call that waits for more messages has accepted its caller.
 const ACCEPTED_AFTER: Duration = Duration::from_secs(2);
 

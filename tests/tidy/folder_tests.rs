@@ -1,7 +1,5 @@
 //! The rules for folders hold in the workspace, and their checker finds the faults of made-up crates.
 
-use std::fs;
-
 use super::folders::{MAX_FOLDER_FILES, REGISTRIES, crowded_folders, cycles, cycles_in, read_sources};
 use super::imports::Modules;
 use super::root;
@@ -9,19 +7,19 @@ use super::root;
 /// The source directories whose folders have a limited number of files.
 const WITH_SMALL_FOLDERS: [&str; 8] = [
     "src",
-    "crates/grey-api/src",
-    "crates/grey-exec/src",
-    "crates/grey-hosting/src",
-    "crates/grey-http/src",
-    "crates/grey-node/src",
-    "crates/grey-server/src",
-    "crates/grey-worker/src",
+    "crates/formats/grey-api/src",
+    "crates/worker/grey-exec/src",
+    "crates/hosting/grey-hosting/src",
+    "crates/server/grey-http/src",
+    "crates/node/grey-node/src",
+    "crates/server/grey-server/src",
+    "crates/worker/grey-worker/src",
 ];
 
 #[test]
 fn no_cycle_of_imports_passes_through_a_folder() {
-    let crates = fs::read_dir(root().join("crates")).unwrap().map(|entry| entry.unwrap().file_name());
-    let sources = crates.map(|name| format!("crates/{}/src", name.display())).chain(["src".to_owned()]);
+    let crates = super::crates().into_iter().map(|member| format!("{}/src", member.path()));
+    let sources = crates.chain(["src".to_owned()]);
     let found: Vec<String> = sources
         .flat_map(|source| {
             cycles_in(&root(), &source).into_iter().map(move |cycle| format!("{source}/{cycle}"))
@@ -36,7 +34,7 @@ fn no_cycle_of_imports_passes_through_a_folder() {
 
 #[test]
 fn checker_finds_the_imports_of_the_server() {
-    let imports = Modules::read(&read_sources(&root().join("crates/grey-server/src"))).imports();
+    let imports = Modules::read(&read_sources(&root().join("crates/server/grey-server/src"))).imports();
     assert!(imports.iter().any(|import| import.from == ["leader", "gates"] && import.to == ["node"]));
 }
 

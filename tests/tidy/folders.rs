@@ -12,13 +12,13 @@ use super::imports::{Modules, Sources};
 /// Modules that list every feature of their crate and that every feature names: the source directory, the module's path
 /// below it, and the reason. Their imports of other modules do not count.
 pub const REGISTRIES: &[(&str, &str, &str)] = &[
-    ("crates/grey-core/src", "state", "it has the tables of all features, and all features read them"),
-    ("crates/grey-core/src", "command", "it has the commands of all features in one encoded type"),
+    ("crates/core/grey-core/src", "state", "it has the tables of all features, and all features read them"),
+    ("crates/core/grey-core/src", "command", "it has the commands of all features in one encoded type"),
 ];
 
 /// The source directories among whose children even a cycle of files is forbidden.
 pub const WITHOUT_ANY_CYCLE: [&str; 3] =
-    ["crates/grey-node/src", "crates/grey-server/src", "crates/grey-hosting/src"];
+    ["crates/node/grey-node/src", "crates/server/grey-server/src", "crates/hosting/grey-hosting/src"];
 
 /// A folder should have about 20 files at most. Its `mod.rs` and files of tests do not count.
 pub const MAX_FOLDER_FILES: usize = 22;
@@ -118,7 +118,7 @@ pub fn crowded_folders(modules: &Modules) -> Vec<(String, usize)> {
     counts.into_iter().filter(|(_, files)| *files > MAX_FOLDER_FILES).collect()
 }
 
-/// The forbidden cycles of a source directory of the workspace, such as `crates/grey-api/src`.
+/// The forbidden cycles of a source directory of the workspace, such as `crates/formats/grey-api/src`.
 pub fn cycles_in(root: &Path, source: &str) -> Vec<String> {
     let modules = Modules::read(&read_sources(&root.join(source)));
     let registries: Vec<&str> =

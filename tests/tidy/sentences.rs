@@ -11,31 +11,31 @@ use super::{files, is_test, root, sources};
 const OF_RELEASES: [&str; 4] = [
     "clients/go/released.go",
     "clients/python/src/grey/released.py",
-    "crates/grey-api/src/released.rs",
-    "crates/grey-core/src/legacy/sentences.rs",
+    "crates/formats/grey-api/src/released.rs",
+    "crates/core/grey-core/src/legacy/sentences.rs",
 ];
 /// Files that search the message of a foreign program, or only reword one.
 const OF_OTHERS: [&str; 13] = [
     // Errors of the parsers of TOML, YAML and JSON.
-    "crates/grey-document/src/settings.rs",
-    "crates/grey-document/src/syntax.rs",
-    "crates/grey-http/src/reply.rs",
-    "crates/grey-taskfile/src/job/line.rs",
+    "crates/base/grey-document/src/settings.rs",
+    "crates/base/grey-document/src/syntax.rs",
+    "crates/server/grey-http/src/reply.rs",
+    "crates/client/grey-taskfile/src/job/line.rs",
     // An error of the library for object storage.
-    "crates/grey-client/src/files/object_storage/bucket.rs",
+    "crates/client/grey-client/src/files/object_storage/bucket.rs",
     // An error of an identity provider, and the signed part of its token.
-    "crates/grey-client/src/login/provider.rs",
-    "crates/grey-client/src/login/device.rs",
-    "crates/grey-server/src/oidc/mod.rs",
-    "crates/grey-server/src/oidc/token.rs",
+    "crates/client/grey-client/src/login/provider.rs",
+    "crates/client/grey-client/src/login/device.rs",
+    "crates/server/grey-server/src/oidc/mod.rs",
+    "crates/server/grey-server/src/oidc/token.rs",
     // The name of a field gives way to its key or flag. A test compares messages.
     "src/cli/commands/work/run/arguments.rs",
-    "crates/grey-taskfile/src/job/builder/mod.rs",
+    "crates/client/grey-taskfile/src/job/builder/mod.rs",
     "src/cli/usage/field_options.rs",
-    "crates/grey-taskfile/src/job/agreement.rs",
+    "crates/client/grey-taskfile/src/job/agreement.rs",
 ];
 /// Folders that are not checked.
-const UNCHECKED: [&str; 2] = ["crates/grey-fuzz/", "crates/grey-sim/"];
+const UNCHECKED: [&str; 2] = ["crates/testing/grey-fuzz/", "crates/testing/grey-sim/"];
 
 /// The ends of names that hold a sentence.
 const SENTENCES: [&str; 9] =

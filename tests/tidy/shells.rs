@@ -10,47 +10,47 @@ use super::{files, is_test, root, sources};
 /// The only production files that start a process.
 const START_PROCESSES: [&str; 27] = [
     // The operator's commands for machines.
-    "crates/grey-autoscale/src/provider.rs",
+    "crates/hosting/grey-autoscale/src/provider.rs",
     // The credential helper of the user's Docker.
-    "crates/grey-client/src/files/registry/credentials.rs",
+    "crates/client/grey-client/src/files/registry/credentials.rs",
     // The user's browser, and `getent` with a number.
-    "crates/grey-client/src/system/unix.rs",
-    "crates/grey-client/src/system/windows.rs",
+    "crates/client/grey-client/src/system/unix.rs",
+    "crates/client/grey-client/src/system/windows.rs",
     // `id`, `useradd`, this binary and systemd's tools, on a host that is being set up.
-    "crates/grey-deploy/src/host/account.rs",
-    "crates/grey-deploy/src/host/mod.rs",
-    "crates/grey-deploy/src/host/service.rs",
+    "crates/hosting/grey-deploy/src/host/account.rs",
+    "crates/hosting/grey-deploy/src/host/mod.rs",
+    "crates/hosting/grey-deploy/src/host/service.rs",
     // `ssh`, with fixed scripts and a checked name.
-    "crates/grey-deploy/src/ssh.rs",
+    "crates/hosting/grey-deploy/src/ssh.rs",
     // The activation scripts of the user's installed conda environment.
-    "crates/grey-environment/src/local/activation.rs",
+    "crates/client/grey-environment/src/local/activation.rs",
     // Python with fixed scripts, and `ldd`, inside of a build task.
-    "crates/grey-environment/src/packages/poetry.rs",
-    "crates/grey-environment/src/packages/prefix.rs",
-    "crates/grey-environment/src/packages/python.rs",
-    "crates/grey-environment/src/packages/stubs.rs",
+    "crates/client/grey-environment/src/packages/poetry.rs",
+    "crates/client/grey-environment/src/packages/prefix.rs",
+    "crates/client/grey-environment/src/packages/python.rs",
+    "crates/client/grey-environment/src/packages/stubs.rs",
     // Git, for the version of a project.
-    "crates/grey-environment/src/project/version.rs",
+    "crates/client/grey-environment/src/project/version.rs",
     // uv and pixi, inside of a build task.
-    "crates/grey-environment/src/tools/mod.rs",
+    "crates/client/grey-environment/src/tools/mod.rs",
     // This binary.
-    "crates/grey-exec/src/shim_client/mod.rs",
+    "crates/worker/grey-exec/src/shim_client/mod.rs",
     // `getent` and `id`, with the checked name of a mapped user.
-    "crates/grey-exec/src/user/database.rs",
+    "crates/worker/grey-exec/src/user/database.rs",
     // `git cat-file` and other commands of Git that only read.
-    "crates/grey-inputs/src/commit/git.rs",
+    "crates/client/grey-inputs/src/commit/git.rs",
     // `mkfifo`, for the input of a job.
-    "crates/grey-slurm/src/inside/live_input.rs",
+    "crates/adapters/grey-slurm/src/inside/live_input.rs",
     // The login shell of a job's user, with a fixed script.
-    "crates/grey-slurm/src/inside/login.rs",
+    "crates/adapters/grey-slurm/src/inside/login.rs",
     // A shell that ends a job's task with the signal of its script.
-    "crates/grey-slurm/src/inside/runner.rs",
+    "crates/adapters/grey-slurm/src/inside/runner.rs",
     // The script and the steps of a job, inside of its task.
-    "crates/grey-slurm/src/limits.rs",
+    "crates/adapters/grey-slurm/src/limits.rs",
     // The program of an interactive task, inside of that task.
-    "crates/grey-terminal/src/program.rs",
+    "crates/adapters/grey-terminal/src/program.rs",
     // The tools that list GPUs.
-    "crates/grey-worker/src/devices/vendor_tools.rs",
+    "crates/worker/grey-worker/src/devices/vendor_tools.rs",
     // `id`, for the id of a Unix user.
     "src/cli/commands/access/user.rs",
     // The `credential_process` of the operator's profile, as it stands there.

@@ -200,15 +200,15 @@ mod tests {
                        #[cfg(all(test, unix))]\nmod tests {\n    const A: &str = r#\"\n}\n\"#;\n}\n\
                        fn last() {}";
         let others = [
-            "crates/a/src/both.rs",
-            "crates/a/src/checks/mod.rs",
-            "crates/a/src/checks/deep.rs",
-            "crates/a/tests/src/a.rs",
-            "crates/grey-sim/src/lib.rs",
+            "crates/base/a/src/both.rs",
+            "crates/base/a/src/checks/mod.rs",
+            "crates/base/a/src/checks/deep.rs",
+            "crates/base/a/tests/src/a.rs",
+            "crates/testing/grey-sim/src/lib.rs",
         ];
         let mut report = "SF:/other/src/a.rs\nDA:1,1\nend_of_record\n".to_owned();
         for (file, source) in
-            others.map(|file| (file, "fn a() {}")).into_iter().chain([("crates/a/src/lib.rs", library)])
+            others.map(|file| (file, "fn a() {}")).into_iter().chain([("crates/base/a/src/lib.rs", library)])
         {
             let path = directory.path().join(file);
             write(&path, source.as_bytes()).unwrap();
@@ -222,7 +222,10 @@ mod tests {
         let described: Vec<String> = files.iter().map(|(file, lines)| describe(file, lines)).collect();
         assert_eq!(
             described,
-            ["    1 of     1  crates/a/src/both.rs", "    0 of     6  crates/a/src/lib.rs 3-5 11-12 19"]
+            [
+                "    1 of     1  crates/base/a/src/both.rs",
+                "    0 of     6  crates/base/a/src/lib.rs 3-5 11-12 19"
+            ]
         );
     }
 

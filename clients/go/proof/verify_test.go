@@ -11,7 +11,7 @@ import (
 )
 
 // published has proofs of real clusters, which every later version must accept.
-const published = "../../../crates/grey-proof/tests/published"
+const published = "../../../crates/formats/grey-proof/tests/published"
 
 func read(t *testing.T, name string) (*Root, []byte) {
 	t.Helper()

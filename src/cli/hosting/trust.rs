@@ -13,7 +13,7 @@ use grey_client::files::reading::read_policy_text;
 use grey_client::harmless;
 use grey_document::typed_toml;
 use grey_inputs::read_bounded;
-use grey_request::text;
+use grey_io::text;
 use serde::Serialize;
 
 use crate::cli::output::Output;

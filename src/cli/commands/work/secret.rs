@@ -12,7 +12,8 @@ use grey_client::connection::session::{Target, connect, tenant_of};
 use grey_client::error::{Error, INTERRUPTED};
 use grey_client::system::{InputMode, block_on, interrupts};
 use grey_client::{Reporter, harmless};
-use grey_request::{limits, text};
+use grey_io::text;
+use grey_request::limits;
 
 use crate::cli::output::{Output, table};
 

@@ -43,7 +43,7 @@ pub fn slurm(SlurmCommand::Install { directory }: &SlurmCommand, output: &Output
     {
         output.note(&format!(
             "to use them: export PATH={}:$PATH",
-            grey_api::shell_word(&directory.to_string_lossy())
+            grey_io::shell::shell_word(&directory.to_string_lossy())
         ));
     }
     Ok(0)

@@ -97,7 +97,7 @@ impl UpArguments {
     fn wish(&self) -> Result<Wish, Error> {
         let config = self.config.as_ref().map(|path| {
             let wrong = |error: &dyn std::fmt::Display| Error::usage(format!("{}: {error}", path.display()));
-            let text = grey_request::text::decode(grey_inputs::read_bounded(path, MAX_CONFIG_BYTES)?);
+            let text = grey_io::text::decode(grey_inputs::read_bounded(path, MAX_CONFIG_BYTES)?);
             let table: toml::Table = grey_document::typed_toml(&text.map_err(|error| wrong(&error))?)
                 .map_err(|error| wrong(&error))?;
             Ok::<_, Error>(table.to_string())

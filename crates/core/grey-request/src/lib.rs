@@ -1,0 +1,41 @@
+//! Requests of users: text, sizes and times as people write them, and jobs, which become commands. Clients check with
+//! this code what every server checks.
+
+mod calendar;
+mod devices;
+mod following;
+pub mod image;
+mod item_inputs;
+mod items;
+pub mod memory;
+mod parse;
+mod placeholders;
+mod placement;
+mod rejection;
+mod scripts;
+mod stages;
+mod submission;
+mod surroundings;
+mod task;
+
+pub use calendar::Calendar;
+pub use devices::devices;
+pub use grey_core::{
+    Change, DOWNLOAD_CACHE_MOUNT, Definition, GPU_MODEL_LABEL, GpuNeeds, IN_PLACE, InputDifference,
+    InputRole, Items, NEWEST_FEATURE_LEVEL, ProgramDifference, RUN_AS_VARIABLE, SandboxLevel, Source,
+    StageSubmission, Submit, TaskSpec, Tier, amount, input_differences, input_role, is_environment_layer,
+    is_place, limits, program_differences,
+};
+pub use items::{INDEX_VARIABLE, ListedItem, MAX_ITEM_LINE_BYTES, UnusablePath, names_index, parse_item};
+pub use parse::{named, ranges, refuse, value};
+pub use placeholders::{
+    PATH_PLACEHOLDERS, PathTemplate, PlaceholderError, fill_in, has_placeholder, variable_of_column,
+};
+pub use placement::{named_partition, worker_set};
+pub use rejection::{placed, rejected};
+pub use stages::{earlier_job, stages_in_order};
+pub use submission::{
+    BUILDS_LABEL, COMMIT_LABELS, JobFields, TaskGroup, check_job, checked, listed, positions, push,
+    submission,
+};
+pub use task::{TenantSettings, must_be_repeatable, uncovered_input};
