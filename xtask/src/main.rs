@@ -68,7 +68,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
             asked for. The cluster is first upgraded from the revision's version. With the target `compose` the nodes are
             the containers of the development cluster, and each fault comes once, or for so many minutes
   costs     minutes and cost of each pipeline, from the spans in DIR (target/ci/spans)
-  counts    lines of the product, test programs and servers of tests; fails above their limits in .ci/counts.toml
+  counts    tokens of the product; test programs and servers of tests, which fail above their limits in .ci/counts.toml
   coverage  lines that tests cover, for each workflow in .ci/coverage; fails below its target
   deploy    a version into an environment on Kubernetes, step by step; it goes back by itself if it does not work;
             gate waits until the other pipelines of a commit have passed; rehearse does all of it on a test cluster

@@ -4,13 +4,8 @@ use std::fs;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-/// Crates that only test the product.
-const TOOLS: [&str; 4] = [
-    "crates/testing/grey-fixtures",
-    "crates/testing/grey-fuzz",
-    "crates/testing/grey-sim",
-    "crates/testing/grey-testkit",
-];
+/// The group of the crates that only test the product.
+const TESTING: &str = "crates/testing";
 
 /// The lines of the items that only tests compile. It relies on rustfmt, which closes a block at the indentation of
 /// its beginning.
@@ -60,7 +55,5 @@ fn is_test_module(root: &Path, file: &Path) -> bool {
 /// Whether a source file, by its path below `root`, belongs to the product.
 pub fn is_product(root: &Path, file: &Path) -> bool {
     let is_of_a_crate = file.starts_with("crates") && file.iter().nth(3).is_some_and(|part| part == "src");
-    (file.starts_with("src") || is_of_a_crate)
-        && !TOOLS.iter().any(|tool| file.starts_with(tool))
-        && !is_test_module(root, file)
+    (file.starts_with("src") || is_of_a_crate) && !file.starts_with(TESTING) && !is_test_module(root, file)
 }
